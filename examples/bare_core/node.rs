@@ -28,7 +28,7 @@ pub enum Input {
 }
 
 /// The replicated state: how often each word was said.
-type Words = BTreeMap<String, u64>;
+type WordCounts = BTreeMap<String, u64>;
 
 struct Node {
     raft: Raft,
@@ -40,10 +40,10 @@ struct Node {
     /// What is finished and not yet stepped.
     events: Vec<Event>,
 
-    words: Words,
+    words: WordCounts,
     applied: LogIndex,
     /// A received snapshot, ready to replace `words`.
-    loaded: Option<(SnapshotId, Words)>,
+    loaded: Option<(SnapshotId, WordCounts)>,
     /// The position before the log, and the snapshot that each peer was sent last.
     snapshot: Option<SnapshotId>,
     sent: BTreeMap<NodeId, SnapshotId>,
@@ -61,7 +61,7 @@ struct Node {
 /// reads all words.
 pub fn run(directory: &Path) -> io::Result<()> {
     let (disk, id, recovered, snapshot) = Disk::open(directory)?;
-    let words = snapshot.map_or(Ok(Words::new()), |bytes| load(&bytes))?;
+    let words = snapshot.map_or(Ok(WordCounts::new()), |bytes| load(&bytes))?;
     let mut config = Config::new(id, 1);
     // Small, so that this example meets snapshots of several pieces.
     (config.trailing_bytes, config.snapshot_chunk_bytes) = (1024, 512);
@@ -301,7 +301,7 @@ impl Node {
     }
 }
 
-fn load(snapshot: &[u8]) -> io::Result<Words> {
+fn load(snapshot: &[u8]) -> io::Result<WordCounts> {
     ciborium::from_reader(snapshot).map_err(Error::other)
 }
 

@@ -1,9 +1,13 @@
 //! What all clients together can make a node hold besides its data, in bytes, and how a step counts its work.
 //!
-//! The page on limits says what a client gets beyond each budget. An [`Allowance`] shrinks them. Those
+//! The page on limits says what a client gets beyond each budget. An [`MemoryBudget`] shrinks them. Those
 //! of the log are [settings](crate::raft::Config), and so is the [work of a step](crate::node::Config::step_work).
 
-pub use crate::allowance::{Allowance, Pressure};
+mod memory;
+
+/// The earlier name of [`MemoryBudget`].
+pub use self::memory::MemoryBudget as Allowance;
+pub use self::memory::{MemoryBudget, Pressure};
 
 /// The end of the log for followers that lag, unless an eighth of the state is more.
 pub(crate) const LOG: usize = 32 << 20;

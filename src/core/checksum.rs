@@ -32,14 +32,14 @@ pub fn wide(bytes: &[u8], seed: u64) -> u128 {
 }
 
 /// 64 bits of `first`, followed by `rest`.
-pub(crate) fn of_pieces(first: &[u8], rest: &[Bytes], seed: u64) -> u64 {
+pub(crate) fn of_chunks(first: &[u8], rest: &[Bytes], seed: u64) -> u64 {
     match (first, rest) {
         (only, []) => of(only, seed),
         ([], [only]) => of(only, seed),
         _ => {
             let mut running = Running::new(seed);
             running.update(first);
-            rest.iter().for_each(|piece| running.update(piece));
+            rest.iter().for_each(|chunk| running.update(chunk));
             running.digest()
         }
     }
@@ -86,7 +86,7 @@ mod tests {
                 let second = rng.below(len as u64 + 1) as usize;
                 let first = rng.below(second as u64 + 1) as usize;
                 let rest = [all.slice(first..second), all.slice(second..len)];
-                assert_eq!(of_pieces(&all[..first], &rest, seed), expected, "{first}, {second}, {len}");
+                assert_eq!(of_chunks(&all[..first], &rest, seed), expected, "{first}, {second}, {len}");
             }
         }
     }

@@ -68,7 +68,6 @@ pub mod planted;
 /// The crate of the byte strings in this library's interface.
 pub use bytes;
 
-mod allowance;
 pub mod budget;
 #[doc(hidden)]
 pub mod checksum;

@@ -102,19 +102,19 @@ fn use_fewer_nodes(best: &mut Shrunk, try_one: &mut Try<'_>) {
 
 /// Leaves out halves, then quarters, and so on down to single items.
 fn leave_out<T: Clone>(best: &mut Shrunk, try_one: &mut Try<'_>, of: impl Fn(&mut Plan) -> &mut Vec<T>) {
-    let mut piece = of(&mut best.plan).len().div_ceil(2);
-    while piece > 0 {
+    let mut chunk = of(&mut best.plan).len().div_ceil(2);
+    while chunk > 0 {
         let mut start = 0;
         while start < of(&mut best.plan).len() {
             let mut smaller = best.plan.clone();
             let items = of(&mut smaller);
-            let end = items.len().min(start + piece);
+            let end = items.len().min(start + chunk);
             items.drain(start..end);
             if !try_one(best, smaller) {
-                start += piece;
+                start += chunk;
             }
         }
-        piece = if piece == 1 { 0 } else { piece.div_ceil(2) };
+        chunk = if chunk == 1 { 0 } else { chunk.div_ceil(2) };
     }
 }
 

@@ -13,10 +13,12 @@ extern crate quorate_core;
 
 use quorate_core::{budget, checksum, codec, cow_map, glob, node, pubsub, raft, replica, rng, time};
 
+mod address;
 pub mod app;
 pub mod command;
 pub mod gateway;
 pub mod kv;
 pub mod script;
 pub mod shard;
+mod shard_table;
 mod slot;

@@ -96,7 +96,7 @@ impl Appender {
         }
     }
 
-    fn piece(&self) -> String {
+    fn chunk(&self) -> String {
         format!("[{}:{:0>width$}]", self.key, self.seq, width = 4 + (self.seq % 40) as usize)
     }
 
@@ -112,7 +112,7 @@ impl Appender {
         let request = match self.session {
             None => Request::OpenSession { nonce: Bytes::from(self.key.clone().into_bytes()) },
             Some(session) => {
-                let command = write(&[b"APPEND", self.key.as_bytes(), self.piece().as_bytes()]);
+                let command = write(&[b"APPEND", self.key.as_bytes(), self.chunk().as_bytes()]);
                 Request::Once { session, seq: self.seq, ack: self.seq, command }
             }
         };
@@ -124,7 +124,7 @@ impl Appender {
             Answer::Outcome(Outcome::SessionOpened(session)) => self.session = Some(session),
             Answer::Outcome(Outcome::Reply(reply)) => {
                 assert!(reply.starts_with(b":"), "APPEND answers a length: {reply:?}");
-                self.acknowledged.push(self.piece());
+                self.acknowledged.push(self.chunk());
                 self.seq += 1;
             }
             // Neither done nor certainly not done, or certainly not: the session lets it be asked again.
@@ -139,7 +139,7 @@ impl Appender {
         let expected = self.acknowledged.concat();
         let rest = value.strip_prefix(&expected);
         let rest = rest.unwrap_or_else(|| panic!("{}: {value:?} should begin with {expected:?}", self.key));
-        assert!(rest.is_empty() || rest == self.piece(), "{}: {rest:?} too much", self.key);
+        assert!(rest.is_empty() || rest == self.chunk(), "{}: {rest:?} too much", self.key);
     }
 }
 

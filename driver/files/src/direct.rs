@@ -14,13 +14,13 @@ use memmap2::MmapMut;
 use quorate_core::storage::{DiskError, DiskOp, DiskReply, FileName};
 
 use super::errors::classify;
-use crate::directory::{Files, ZERO_PIECE};
+use crate::directory::{Files, ZERO_CHUNK};
 
 /// One huge page, so that a write is one piece of physical memory. Bytes.
 const BUFFER: usize = 2 << 20;
 
 /// The part of it for records. The rest is for the zeros behind them.
-const RECORDS: usize = BUFFER - ZERO_PIECE;
+const RECORDS: usize = BUFFER - ZERO_CHUNK;
 
 /// The end of a segment. After an error it must be dropped: the file may lack what the buffer had.
 #[derive(Debug)]
@@ -76,11 +76,11 @@ impl Direct {
         Some(Self { file: open(&self.disk.path(name))?, name, start: 0, len: 0, ..self })
     }
 
-    /// Adds a record, and at most [`ZERO_PIECE`] zeros that end at a page's end. The file has them after
+    /// Adds a record, and at most [`ZERO_CHUNK`] zeros that end at a page's end. The file has them after
     /// the next [flush](Self::flush).
     pub fn write(&mut self, offset: u64, data: &[Bytes], zeros: usize) -> Result<(), DiskError> {
         self.seek(offset)?;
-        for mut rest in data.iter().map(|piece| &piece[..]) {
+        for mut rest in data.iter().map(|chunk| &chunk[..]) {
             while !rest.is_empty() {
                 if self.len == RECORDS {
                     self.flush()?;
@@ -185,9 +185,9 @@ mod tests {
                 };
                 let record: Bytes = (offset..offset + len).map(|at| (at % 251) as u8).collect();
                 let end = offset + len;
-                let padded = end.next_multiple_of(if rng.below(8) == 0 { ZERO_PIECE } else { direct.page });
-                let pieces = [record.slice(..len / 3), record.slice(len / 3..)];
-                direct.write(offset as u64, &pieces, padded - end).unwrap();
+                let padded = end.next_multiple_of(if rng.below(8) == 0 { ZERO_CHUNK } else { direct.page });
+                let chunks = [record.slice(..len / 3), record.slice(len / 3..)];
+                direct.write(offset as u64, &chunks, padded - end).unwrap();
                 expected[offset..end].copy_from_slice(&record);
                 expected[end..padded].fill(0);
                 if rng.below(3) == 0 {

@@ -29,7 +29,7 @@ pub const SEGMENT_BYTES: u64 = 64 << 20;
 const MAX_OPEN: usize = 64;
 
 /// Bytes of one write of zeros.
-pub(crate) const ZERO_PIECE: usize = 256 << 10;
+pub(crate) const ZERO_CHUNK: usize = 256 << 10;
 
 /// Zeros are synced after this many bytes, because one large flush would delay the log's syncs.
 const ZERO_SYNC: u64 = 4 << 20;
@@ -37,7 +37,7 @@ const ZERO_SYNC: u64 = 4 << 20;
 /// Most slices that one vectored write takes (the least that POSIX systems in use allow is 1,024).
 const MAX_SLICES: usize = 1024;
 
-pub(crate) static ZEROS: [u8; ZERO_PIECE] = [0; ZERO_PIECE];
+pub(crate) static ZEROS: [u8; ZERO_CHUNK] = [0; ZERO_CHUNK];
 
 /// The data directory of one node, locked until all clones are dropped.
 ///
@@ -150,8 +150,16 @@ impl Files {
     /// Runs an `Action::Job` to its end, and returns the job for `Event::JobDone`. The job keeps its
     /// own result, errors included.
     pub fn finish<J: DiskJob>(&self, mut job: J) -> J {
-        crate::job_lane::run_job(self, &mut job);
+        self.run(&mut job);
         job
+    }
+
+    /// Performs the operations of `job` until it has none left.
+    pub(crate) fn run(&self, job: &mut impl DiskJob) {
+        let mut last = None;
+        while let Some(op) = job.next(last) {
+            last = Some(self.perform(&op));
+        }
     }
 
     /// Performs one operation.
@@ -283,7 +291,7 @@ impl Files {
         let file = self.file(name)?;
         match data {
             [one] => file.write_all_at(one, offset),
-            pieces => write_pieces(&file, offset, pieces),
+            chunks => write_chunks(&file, offset, chunks),
         }
     }
 
@@ -292,10 +300,10 @@ impl Files {
         let end = offset.checked_add(len).ok_or(io::Error::from(io::ErrorKind::InvalidInput))?;
         let (mut at, mut unsynced) = (offset, 0);
         while at < end {
-            let piece = (end - at).min(ZERO_PIECE as u64);
-            file.write_all_at(&ZEROS[..piece as usize], at)?;
-            at += piece;
-            unsynced += piece;
+            let chunk = (end - at).min(ZERO_CHUNK as u64);
+            file.write_all_at(&ZEROS[..chunk as usize], at)?;
+            at += chunk;
+            unsynced += chunk;
             if unsynced >= ZERO_SYNC {
                 sync(&file)?;
                 unsynced = 0;
@@ -433,8 +441,8 @@ fn make_directory(path: &Path) -> io::Result<()> {
 /// Writes all pieces in order. The rest of a short write is retried, which either succeeds or returns the
 /// error that cut it short.
 #[cfg(any(target_os = "linux", target_os = "android", target_os = "freebsd"))]
-fn write_pieces(file: &File, mut offset: u64, pieces: &[Bytes]) -> io::Result<()> {
-    let slices: Vec<IoSlice<'_>> = pieces.iter().filter(|p| !p.is_empty()).map(|p| IoSlice::new(p)).collect();
+fn write_chunks(file: &File, mut offset: u64, chunks: &[Bytes]) -> io::Result<()> {
+    let slices: Vec<IoSlice<'_>> = chunks.iter().filter(|p| !p.is_empty()).map(|p| IoSlice::new(p)).collect();
     let mut slices = slices;
     let mut left = slices.as_mut_slice();
     while !left.is_empty() {
@@ -453,10 +461,10 @@ fn write_pieces(file: &File, mut offset: u64, pieces: &[Bytes]) -> io::Result<()
 }
 
 #[cfg(not(any(target_os = "linux", target_os = "android", target_os = "freebsd")))]
-fn write_pieces(file: &File, mut offset: u64, pieces: &[Bytes]) -> io::Result<()> {
-    for piece in pieces {
-        file.write_all_at(piece, offset)?;
-        offset += piece.len() as u64;
+fn write_chunks(file: &File, mut offset: u64, chunks: &[Bytes]) -> io::Result<()> {
+    for chunk in chunks {
+        file.write_all_at(chunk, offset)?;
+        offset += chunk.len() as u64;
     }
     Ok(())
 }

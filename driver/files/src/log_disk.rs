@@ -15,7 +15,7 @@ use quorate_core::storage::{DiskError, DiskOp, DiskReply, DiskResult, FileName};
 
 use super::direct::Direct;
 use super::page_cache::CachedRange;
-use crate::directory::{Files, ZERO_PIECE, ZEROS};
+use crate::directory::{Files, ZERO_CHUNK, ZEROS};
 
 /// A record of this many bytes gets no zeros ahead: writing everything twice costs more than it saves.
 const LONG_RECORD: u64 = 32 << 10;
@@ -89,7 +89,7 @@ impl LogDisk {
 
     fn append(&self, write: &DiskOp, file: FileName, offset: u64, data: &[Bytes]) -> DiskResult {
         self.follow(write, file)?;
-        let end = data.iter().fold(offset, |end, piece| end + piece.len() as u64);
+        let end = data.iter().fold(offset, |end, chunk| end + chunk.len() as u64);
         let zeros = self.zeros_behind(offset, end);
         let padded = end + zeros.len() as u64;
         if padded > self.length.get() || !padded.is_multiple_of(self.cached.get().page()) {
@@ -125,7 +125,7 @@ impl LogDisk {
     fn zeros_behind(&self, start: u64, end: u64) -> &'static [u8] {
         let is_new = end > self.written.get();
         let unit =
-            if is_new && end - start < LONG_RECORD { ZERO_PIECE as u64 } else { self.cached.get().page() };
+            if is_new && end - start < LONG_RECORD { ZERO_CHUNK as u64 } else { self.cached.get().page() };
         let whole = end.next_multiple_of(unit).min(self.length.get()).max(end);
         if is_new {
             self.written.set(whole);
@@ -179,7 +179,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let disk = Files::open(dir.path()).unwrap();
         disk.perform(&DiskOp::Create { file: FILE }).unwrap();
-        let half = ZERO_PIECE as u64 / 2;
+        let half = ZERO_CHUNK as u64 / 2;
         disk.reserve(FILE, 0, 5 * half).unwrap();
         let log = LogDisk::new(disk.clone(), true);
         let ends: Vec<_> = [0, half, 2 * half, 4 * half]

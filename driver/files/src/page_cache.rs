@@ -39,7 +39,7 @@ impl CachedRange {
     pub fn follow(&mut self, op: &DiskOp) {
         let (file, offset, len) = match op {
             DiskOp::WriteAt { file, offset, data } => {
-                (*file, *offset, data.iter().map(|piece| piece.len() as u64).sum())
+                (*file, *offset, data.iter().map(|chunk| chunk.len() as u64).sum())
             }
             DiskOp::Zero { file, offset, len } => (*file, *offset, *len),
             _ => return,

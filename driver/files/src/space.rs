@@ -10,10 +10,10 @@ use std::sync::mpsc::{SyncSender, TrySendError};
 use super::errors::{Failed, sync};
 
 /// The bytes that are freed between two syncs when the space is needed now.
-pub(super) const PIECE: u64 = 4 << 20;
+pub(super) const CHUNK: u64 = 4 << 20;
 
 /// Bytes that are freed between two rests. That takes about as long as two short syncs.
-const PIECE_AT_LEISURE: u64 = 1 << 20;
+const UNHURRIED_CHUNK: u64 = 1 << 20;
 
 /// With less free space than this, removed files give theirs back at once. Bytes.
 pub(crate) const PLENTY: u64 = 1 << 30;
@@ -29,7 +29,7 @@ pub(crate) struct Reclaimer {
 impl Reclaimer {
     /// Returns the file if its space is to be freed at once.
     fn offer(&self, file: File, len: u64) -> Option<File> {
-        if len <= PIECE || !has_free(&file, self.min_free) {
+        if len <= CHUNK || !has_free(&file, self.min_free) {
             return Some(file);
         }
         self.files.try_send(file).err().map(|(TrySendError::Full(it) | TrySendError::Disconnected(it))| it)
@@ -61,16 +61,16 @@ pub(super) fn free_bytes(file: &File) -> Option<u64> {
 
 /// Truncates a file to `len`, unless it is shorter. The last piece is not synced.
 pub(super) fn shorten(file: &File, len: u64) -> Result<(), Failed> {
-    shorten_by(PIECE, file, len, sync, &mut || {})
+    shorten_by(CHUNK, file, len, sync, &mut || {})
 }
 
 /// The same in smaller pieces, with a `rest` between them.
 pub(super) fn shorten_at_leisure(file: &File, len: u64, rest: &mut dyn FnMut()) -> Result<(), Failed> {
-    shorten_by(PIECE_AT_LEISURE, file, len, sync, rest)
+    shorten_by(UNHURRIED_CHUNK, file, len, sync, rest)
 }
 
 fn shorten_by(
-    piece: u64,
+    chunk: u64,
     file: &File,
     len: u64,
     sync: fn(&File) -> Result<(), Failed>,
@@ -78,7 +78,7 @@ fn shorten_by(
 ) -> Result<(), Failed> {
     let mut end = file.metadata()?.len();
     while end > len {
-        end = end.saturating_sub(piece).max(len);
+        end = end.saturating_sub(chunk).max(len);
         file.set_len(end)?;
         if end > len {
             // A file system with a journal frees space only when it commits.
@@ -105,13 +105,13 @@ mod tests {
 
     #[test]
     fn a_file_is_shortened_with_a_rest_between_its_pieces() {
-        let file = file_of(2 * PIECE_AT_LEISURE + 7);
+        let file = file_of(2 * UNHURRIED_CHUNK + 7);
         let mut at_rests = Vec::new();
         for len in [5, 9] {
             shorten_at_leisure(&file, len, &mut || at_rests.push(length(&file))).unwrap();
             assert_eq!(length(&file), 5, "it never grows");
         }
-        assert_eq!(at_rests, [PIECE_AT_LEISURE + 7, 7]);
+        assert_eq!(at_rests, [UNHURRIED_CHUNK + 7, 7]);
     }
 
     #[test]
@@ -136,11 +136,11 @@ mod tests {
 
     #[test]
     fn a_long_file_is_left_to_the_reclaimer_while_that_has_room() {
-        assert_eq!(freed(0, &[PIECE, PIECE + 1, PIECE + 2]), (vec![0, PIECE + 1, 0], vec![PIECE + 1]));
+        assert_eq!(freed(0, &[CHUNK, CHUNK + 1, CHUNK + 2]), (vec![0, CHUNK + 1, 0], vec![CHUNK + 1]));
     }
 
     #[test]
     fn a_nearly_full_disk_gets_its_space_at_once() {
-        assert_eq!(freed(u64::MAX, &[PIECE + 1]), (vec![0], vec![]));
+        assert_eq!(freed(u64::MAX, &[CHUNK + 1]), (vec![0], vec![]));
     }
 }

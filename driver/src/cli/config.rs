@@ -99,17 +99,17 @@ fn memories(target: &ConnectFlags) -> Result<Vec<Memory>, Failure> {
 
 /// The harm that a limit does which is in force already.
 fn warnings(maxmemory: u64, policy: &str, nodes: &[Memory]) -> Vec<String> {
-    let mut allowance = quorate::budget::Allowance::default();
-    allowance.maxmemory = maxmemory;
+    let mut memory_budget = quorate::budget::MemoryBudget::default();
+    memory_budget.maxmemory = maxmemory;
     let mut warnings = Vec::new();
     let smallest = nodes.iter().filter_map(|it| Some((it.available?, it.node))).min();
     if let Some((available, node)) =
-        smallest.filter(|(bytes, _)| maxmemory > 0 && allowance.needed() > *bytes)
+        smallest.filter(|(bytes, _)| maxmemory > 0 && memory_budget.needed() > *bytes)
     {
         warnings.push(format!(
             "this maxmemory needs up to {} MiB on each node, and node {node} has {} MiB: it may run out of \
              memory before the data reaches the limit. Lower maxmemory, or add memory",
-            allowance.needed() >> 20,
+            memory_budget.needed() >> 20,
             available >> 20
         ));
     }

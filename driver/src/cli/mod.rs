@@ -51,17 +51,26 @@ pub(crate) const NOT_KNOWN: u8 = 4;
 const HELP: &str = "\
 usage: quorate COMMAND [FLAGS]
 
+Try it on this machine:
   dev       run a local cluster until Ctrl-C
-  serve     run one node of a cluster
   call      send a command to the cluster
+
+Run and watch a cluster:
+  serve     run one node of a cluster
   status    show the state of each node
   health    test whether the cluster accepts writes
-  member    add, promote or remove a node
-  transfer  transfer leadership
+
+Change a cluster:
+  member    add, promote, replace or remove a node
+  transfer  make another node the leader
   upgrade   enable the features of a new build after all nodes have it
-  config    show or set the limit of memory
+  config    show or set maxmemory and the eviction policy
+
+Back up and recover:
   snapshot  save, check or restore a backup
-  recover   go on from one disk after a lost majority, or from an earlier moment
+  recover   rebuild a cluster from one node's directory, or undo recent writes
+
+About this program:
   help      show this text
   version   show the version
 

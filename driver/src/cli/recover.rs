@@ -193,10 +193,10 @@ fn save<S: StateMachine>(source: &SourceDisk<S>, found: &str, mut output: Output
         stamp: source.replay.stamp(),
         configuration: source.configuration.clone(),
     };
-    let (mut backup, mut piece) =
+    let (mut backup, mut chunk) =
         (Backup::new(source.identity.cluster.unwrap_or(0), &point, source.replay.view()), Vec::new());
-    while backup.read(1 << 20, &mut piece) {
-        output.write(piece.drain(..).as_slice());
+    while backup.read(1 << 20, &mut chunk) {
+        output.write(chunk.drain(..).as_slice());
     }
     let report = if output.is_file() { say } else { super::complain };
     output.commit()?;

@@ -24,10 +24,10 @@ const MAX_SOCKETS: usize = 256;
 const ROUND: Micros = 5_000;
 
 /// The size of one read, in bytes.
-const PIECE: usize = 64 << 10;
+const CHUNK: usize = 64 << 10;
 
 /// The most reads in a round, but one for each socket.
-const PIECES: usize = 64;
+const CHUNKS: usize = 64;
 
 /// A client that is silent for this long has seen the end. Microseconds.
 const SILENCE: Micros = 2_000_000;
@@ -97,9 +97,9 @@ impl Lingering {
             return;
         }
         self.next_round = now.saturating_add(ROUND);
-        self.buffer.resize(PIECE, 0);
-        let (buffer, pieces) = (&mut self.buffer, PIECES.div_ceil(self.waiting.len()));
-        self.waiting.retain_mut(|socket| socket.drain(now, buffer, pieces));
+        self.buffer.resize(CHUNK, 0);
+        let (buffer, chunks) = (&mut self.buffer, CHUNKS.div_ceil(self.waiting.len()));
+        self.waiting.retain_mut(|socket| socket.drain(now, buffer, chunks));
         if self.waiting.is_empty() {
             self.buffer = Vec::new();
         }
@@ -108,8 +108,8 @@ impl Lingering {
 
 impl Socket {
     /// Discards input. Returns whether the socket stays open.
-    fn drain(&mut self, now: Micros, buffer: &mut [u8], pieces: usize) -> bool {
-        for _ in 0..pieces {
+    fn drain(&mut self, now: Micros, buffer: &mut [u8], chunks: usize) -> bool {
+        for _ in 0..chunks {
             match self.stream.read(buffer) {
                 // A client that has sent its last byte causes no reset.
                 Ok(0) => return false,

@@ -17,7 +17,7 @@ use std::mem;
 use bytes::BytesMut;
 use mio::event::Event as Readiness;
 use mio::{Registry, Token};
-use quorate::gateway::{self, ClientMemory, Commands, Connection, Context, Order, Process};
+use quorate::gateway::{self, ClientMemory, Commands, Connection, Context, DriverRequest, Process};
 use quorate::node;
 use quorate::replica::{Outcome, Request, StateMachine};
 use quorate::time::{Micros, Now};
@@ -90,7 +90,7 @@ pub(crate) struct Clients {
     /// The clients of the last batch. It is kept to avoid allocations.
     chosen: Vec<u64>,
     /// What connections have asked of the event loop.
-    orders: Vec<(node::RequestId, Order)>,
+    orders: Vec<(node::RequestId, DriverRequest)>,
     /// The connections above `max_clients`, oldest first.
     reserve: BTreeSet<u64>,
     /// How long a client may be idle.
@@ -201,7 +201,7 @@ impl Clients {
         !self.orders.is_empty()
     }
 
-    pub(crate) fn take_orders(&mut self) -> Vec<(node::RequestId, Order)> {
+    pub(crate) fn take_orders(&mut self) -> Vec<(node::RequestId, DriverRequest)> {
         mem::take(&mut self.orders)
     }
 

@@ -21,7 +21,7 @@ use crate::os::clock::unix_ms;
 use crate::os::process::random_u128;
 
 /// The most bytes of one piece.
-pub(crate) const PIECE: usize = 256 << 10;
+pub(crate) const CHUNK: usize = 256 << 10;
 
 /// A backup that is not read for this long is released, because it keeps old values in memory.
 const IDLE_TIMEOUT: Micros = 60_000_000;
@@ -74,7 +74,7 @@ impl Backups {
                 }
                 mailbox.post(Message::Reply(request, answer));
                 // Reads ahead while the client verifies this piece.
-                stream.fill(2 * PIECE);
+                stream.fill(2 * CHUNK);
             }
         })?;
         self.open = Some(Open { id, reader, used: now, reads });
@@ -93,12 +93,12 @@ impl Backups {
         let ((reads, requests), mark) = (channel(), format!("{:040x}", random_u128()?));
         thread::Builder::new().name("backup".into()).spawn(move || {
             mailbox.post(Message::Piece(request, Vec::new()));
-            let (mut piece, is_read) = (format!("$EOF:{mark}\r\n").into_bytes(), Cell::new(true));
+            let (mut chunk, is_read) = (format!("$EOF:{mark}\r\n").into_bytes(), Cell::new(true));
             let post = |message| is_read.set(requests.recv().map(|_| mailbox.post(message)).is_ok());
             let out = &mut |bytes: &[u8]| {
-                piece.extend_from_slice(bytes);
-                if piece.len() >= PIECE {
-                    post(Message::Piece(request, std::mem::take(&mut piece)));
+                chunk.extend_from_slice(bytes);
+                if chunk.len() >= CHUNK {
+                    post(Message::Piece(request, std::mem::take(&mut chunk)));
                 }
             };
             let keys = || store.stored_keys().take_while(|_| has_keys && is_read.get());
@@ -108,7 +108,7 @@ impl Backups {
             store.libraries().for_each(|text| writer.add(Entry::library(text)));
             keys().for_each(|key| show(key, &mut |entry| writer.add(entry)));
             writer.end();
-            post(Message::Reply(request, Ok([piece, mark.into()].concat())));
+            post(Message::Reply(request, Ok([chunk, mark.into()].concat())));
         })?;
         self.open = Some(Open { id: random_u128()? as u64, reader: request.connection, used: now, reads });
         Ok(())
@@ -163,11 +163,11 @@ impl<V: View> Stream<V> {
     fn read(&mut self, offset: u64, count: u64) -> Answer {
         let passed = offset.checked_sub(self.start).filter(|passed| *passed <= self.window.len() as u64);
         let passed = passed.ok_or_else(|| {
-            format!("ERR a backup is read in order, and the last piece began at {}", self.start)
+            format!("ERR a backup is read in order, and the last chunk began at {}", self.start)
         })?;
         self.window.drain(..passed as usize);
         self.start = offset;
-        let (count, mut reply) = (count.min(PIECE as u64) as usize, Vec::new());
+        let (count, mut reply) = (count.min(CHUNK as u64) as usize, Vec::new());
         self.fill(count);
         write::bulk(&mut reply, self.window.get(..count).unwrap_or(&self.window));
         Ok(reply)

@@ -18,7 +18,7 @@ pub(crate) type Answer = Result<Vec<u8>, String>;
 
 #[derive(Debug)]
 pub(crate) enum Message {
-    Courier(super::courier::Answer),
+    Gossip(super::gossip::Answer),
     Tls(Box<Policy>),
     /// The setting `aclfile`, and the users in it.
     Users(Option<PathBuf>, UserFile),

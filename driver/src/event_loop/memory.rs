@@ -1,6 +1,6 @@
-//! Keeps the process within its limit of memory: measures it, and passes on what [`Allowance`] derives.
+//! Keeps the process within its limit of memory: measures it, and passes on what [`MemoryBudget`] derives.
 
-use quorate::budget::{Allowance, CLIENTS, Pressure};
+use quorate::budget::{CLIENTS, MemoryBudget, Pressure};
 use quorate::replica::StateMachine;
 use quorate::time::Micros;
 
@@ -13,7 +13,7 @@ const PERIOD: Micros = 5_000;
 
 #[derive(Debug)]
 pub(super) struct Memory {
-    pub(super) allowance: Allowance,
+    pub(super) memory_budget: MemoryBudget,
     pub(super) due: Micros,
     gauge: Option<Gauge>,
     /// The `maxmemory` and the limit that were last logged.
@@ -22,48 +22,48 @@ pub(super) struct Memory {
 
 impl Memory {
     pub(super) fn new() -> Self {
-        Self { allowance: Allowance::default(), due: 0, gauge: Gauge::open(), logged: None }
+        Self { memory_budget: MemoryBudget::default(), due: 0, gauge: Gauge::open(), logged: None }
     }
 }
 
 impl<S: StateMachine> EventLoop<Timed<S>> {
     /// Applies the settings that depend on the limit.
     pub(super) fn configure_memory(&mut self) {
-        self.memory.allowance.limit =
+        self.memory.memory_budget.limit =
             self.settings.memory_limit.or_else(memory::cgroup_limit).filter(|it| *it > 0);
-        self.process.set_options(self.settings.options.clone().within(self.memory.allowance.request()));
+        self.process.set_options(self.settings.options.clone().within(self.memory.memory_budget.request()));
         self.measure_memory();
     }
 
     #[inline(never)]
     pub(super) fn measure_memory(&mut self) {
-        let Memory { allowance, due, gauge, .. } = &mut self.memory;
+        let Memory { memory_budget, due, gauge, .. } = &mut self.memory;
         *due = self.now.mono + PERIOD;
-        allowance.maxmemory = self.process.access.catalog().memory_limit().bytes;
+        memory_budget.maxmemory = self.process.access.catalog().memory_limit().bytes;
         let used = gauge
             .as_ref()
-            .filter(|_| allowance.limit.is_some() || allowance.maxmemory > 0)
+            .filter(|_| memory_budget.limit.is_some() || memory_budget.maxmemory > 0)
             .and_then(Gauge::bytes);
-        allowance.measure(used.unwrap_or(0), self.process.usage.bytes.unwrap_or(0));
-        if allowance.pressure > Pressure::Low {
+        memory_budget.measure(used.unwrap_or(0), self.process.usage.bytes.unwrap_or(0));
+        if memory_budget.pressure > Pressure::Low {
             memory::report_shortage();
         }
-        self.node.set_allowance(*allowance);
-        self.process.set_allowance(self.id, *allowance);
+        self.node.set_allowance(*memory_budget);
+        self.process.set_allowance(self.id, *memory_budget);
         self.clients.limit_memory(self.memory_of_clients(), self.most_unread_replies());
     }
 
     /// The bytes of unread replies to writes at which the process is about to be killed. 0 while it has room.
     fn most_unread_replies(&self) -> u64 {
-        match self.memory.allowance {
-            Allowance { limit: Some(limit), pressure: Pressure::Critical, .. } => limit / 4,
-            Allowance { limit: Some(_), .. } => 0,
-            Allowance { limit: None, .. } => self.process.system_memory / 2,
+        match self.memory.memory_budget {
+            MemoryBudget { limit: Some(limit), pressure: Pressure::Critical, .. } => limit / 4,
+            MemoryBudget { limit: Some(_), .. } => 0,
+            MemoryBudget { limit: None, .. } => self.process.system_memory / 2,
         }
     }
 
     fn memory_of_clients(&self) -> u64 {
-        match (self.settings.maxmemory_clients, &self.memory.allowance) {
+        match (self.settings.maxmemory_clients, &self.memory.memory_budget) {
             (set, _) if self.settings.is_maxmemory_clients_set || set != CLIENTS as u64 => set,
             (_, it) if it.pressure == Pressure::Critical => it.clients() / 4,
             (_, it) => it.clients(),
@@ -72,7 +72,7 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
 
     /// Logs what was derived, once the cluster's settings are known and after each change.
     pub(super) fn log_memory(&mut self) {
-        let it = self.memory.allowance;
+        let it = self.memory.memory_budget;
         let (inputs, is_first) = (Some((it.maxmemory, it.limit)), self.memory.logged.is_none());
         if self.memory.logged == inputs || self.process.loading || self.node.leader().is_none() {
             return;

@@ -43,7 +43,7 @@
 //! | `resolver` | resolves the names of other nodes, if there are any | a slow name server stalls nothing |
 //! | `handshakes` | TLS handshakes; one thread for clients and one for peers | thousands of new clients delay no heartbeat |
 //! | `certificates` | reads certificates that have changed | the loop opens no file |
-//! | `courier` | sends the letters of a leader to one other group | a dead group delays nothing |
+//! | `gossip` | sends the letters of a leader to one other group | a dead group delays nothing |
 //! | `backup` | reads a view of the state for SNAPSHOT READ | the loop only copies the pieces |
 //! | `script` | runs one long script on its fork of the state | reads and heartbeats go on |
 //! | `task`, `encode` | runs one heavy entry or query; encodes one long command | heartbeats go on |
@@ -64,8 +64,8 @@
 mod alarm;
 pub(crate) mod backups;
 mod busy_poll;
-mod courier;
 mod disk_health;
+mod gossip;
 pub(crate) mod mailbox;
 mod memory;
 mod orders;
@@ -167,7 +167,7 @@ pub struct EventLoop<S: StateMachine> {
     batches: Vec<DiskBatch>,
     jobs: JobLanes<S>,
     scripts: Scripts,
-    post: Option<courier::Post>,
+    post: Option<gossip::Post>,
     peers: Peers,
     clients: Clients,
     /// Reloads the settings of TLS.
@@ -397,7 +397,7 @@ where
         }
         self.step_node();
         if self.process.shard_table().is_some() {
-            self.step_courier();
+            self.step_gossip();
         }
         if self.clients.has_notices() {
             let context = Context { node: &LazyCell::new(|| self.node.status()), process: &self.process };
@@ -481,7 +481,7 @@ where
                 Action::Job(job) => self.jobs.submit(job),
                 Action::RunScript(script) => {
                     self.process.note_long_script(&script, self.now.mono);
-                    let limits = (self.settings.script_timeout, self.memory.allowance.request());
+                    let limits = (self.settings.script_timeout, self.memory.memory_budget.request());
                     self.scripts.start(*script, limits, &self.process, &self.mailbox)
                 }
                 Action::RunTask(task) => tasks::start("task", &self.mailbox, || Message::Task(task.run())),

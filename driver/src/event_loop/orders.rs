@@ -162,7 +162,7 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
     #[cold]
     pub(super) fn receive(&mut self, message: Message) {
         match message {
-            Message::Courier(answer) => self.take_answer(answer),
+            Message::Gossip(answer) => self.take_answer(answer),
             Message::Tls(policy) => {
                 self.clients.enforce(policy.clients, policy.is_protected);
                 self.peers.enforce(self.clock.mono(), self.id, policy.peers);
@@ -179,7 +179,7 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
                 }
             },
             Message::Reply(request, answer) => return self.answer(request, answer),
-            Message::Piece(request, piece) => return self.end_order(request, Outcome::Piece(piece.into())),
+            Message::Piece(request, chunk) => return self.end_order(request, Outcome::Piece(chunk.into())),
             Message::Script(done) => return self.events.push(Event::ScriptDone(done)),
             Message::Task(done) => return self.events.extend(done.downcast().map(Event::TaskDone)),
             Message::Encoded(request, outcome) => return self.end_order(request, outcome),

@@ -62,7 +62,7 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
     }
 
     fn lacks_memory(&self) -> bool {
-        self.memory.allowance.pressure == quorate::budget::Pressure::Critical
+        self.memory.memory_budget.pressure == quorate::budget::Pressure::Critical
     }
 
     #[cold]

@@ -68,10 +68,13 @@ impl Scripts {
         process: &Process,
         mailbox: &Mailbox,
     ) {
-        let (timeout, most_work, memory) = match process.ceilings.filter(|_| process.version.has_parts()) {
-            Some(ceilings) => (timeout, u64::MAX, usize::try_from(ceilings.growth).unwrap_or(usize::MAX)),
-            None => (timeout.min(self.longest), self.most_work, OLD_MEMORY),
-        };
+        let (timeout, most_work, memory) =
+            match process.command_limits.filter(|_| process.version.has_parts()) {
+                Some(command_limits) => {
+                    (timeout, u64::MAX, usize::try_from(command_limits.growth).unwrap_or(usize::MAX))
+                }
+                None => (timeout.min(self.longest), self.most_work, OLD_MEMORY),
+            };
         let lua = Lua::new(timeout, Some((script.stop_flag(), memory.min(most_memory))));
         let engine = Engine::new(lua, self.gateway.clone()).with_options(&self.options).for_long_script(
             script.stop_flag(),

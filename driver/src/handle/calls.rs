@@ -10,7 +10,7 @@ use quorate::raft::RoleChange;
 use quorate::replica::{Outcome, Refused, Request, StateMachine};
 use quorate::time::Micros;
 
-use super::{Answer, Facts, Inbox, OldForm, Order, Orders, Sender};
+use super::{Answer, Facts, Inbox, LoopRequest, OldForm, Orders, Sender};
 use crate::os::wakeup::Wakeup;
 
 /// How the store answers an operation above its level.
@@ -42,7 +42,7 @@ struct Call {
     /// Until when it may be tried again.
     until: Micros,
     /// What has arrived of a long reply.
-    pieces: Vec<Bytes>,
+    chunks: Vec<Bytes>,
     slot: Sender,
 }
 
@@ -92,18 +92,18 @@ impl Calls {
         let orders = std::mem::take(&mut self.inbox.orders().waiting);
         for order in orders {
             match order {
-                Order::Status(slot) => slot.fill(Answer::Facts(Box::new(facts()))),
-                Order::Role(known, slot) => {
+                LoopRequest::Status(slot) => slot.fill(Answer::Facts(Box::new(facts()))),
+                LoopRequest::Role(known, slot) => {
                     // A caller that waits with a timeout asks again and again.
                     self.watchers.retain(|(_, old)| Arc::strong_count(&old.slot) > 1);
                     self.watchers.push((known, slot));
                 }
-                Order::Request { request, level: needs, old_form, slot } => {
+                LoopRequest::Request { request, level: needs, old_form, slot } => {
                     let until = now.saturating_add(patience);
                     self.send(
                         now,
                         level,
-                        Call { request, level: needs, old_form, until, pieces: Vec::new(), slot },
+                        Call { request, level: needs, old_form, until, chunks: Vec::new(), slot },
                         events,
                     );
                 }
@@ -153,8 +153,8 @@ impl Calls {
         events: &mut Vec<Event<S>>,
     ) {
         let connection = request.connection;
-        if let (Outcome::Piece(piece), Some(call)) = (&outcome, self.under_way.get_mut(&connection)) {
-            call.pieces.push(piece.clone());
+        if let (Outcome::Piece(chunk), Some(call)) = (&outcome, self.under_way.get_mut(&connection)) {
+            call.chunks.push(chunk.clone());
             return events.push(Event::Request {
                 id: request,
                 epoch: 0,
@@ -174,16 +174,16 @@ impl Calls {
             Some(Err(error)) => (false, Outcome::Reply(format!("-{error}\r\n").into())),
             None => (false, outcome),
         };
-        if has_old_form || (may_help(&call.request, &outcome) && !is_over && call.pieces.is_empty()) {
+        if has_old_form || (may_help(&call.request, &outcome) && !is_over && call.chunks.is_empty()) {
             // It was certainly not done.
             call.slot.otherwise = Answer::Gone;
             self.again.push(connection);
             self.again_at.get_or_insert(now.saturating_add(PAUSE));
-        } else if let Some(Call { mut pieces, slot, .. }) = self.under_way.remove(&connection) {
+        } else if let Some(Call { mut chunks, slot, .. }) = self.under_way.remove(&connection) {
             slot.fill(match outcome {
-                Outcome::Reply(last) if !pieces.is_empty() => {
-                    pieces.push(last);
-                    Answer::Pieces(pieces)
+                Outcome::Reply(last) if !chunks.is_empty() => {
+                    chunks.push(last);
+                    Answer::Pieces(chunks)
                 }
                 outcome => Answer::Outcome(outcome),
             });
@@ -242,8 +242,12 @@ mod tests {
                 watchers: Vec::new(),
             };
             let (slot, call) = pending(outcome);
-            let order =
-                Order::Request { request: Request::Write("new".into()), level: 1, old_form: None, slot };
+            let order = LoopRequest::Request {
+                request: Request::Write("new".into()),
+                level: 1,
+                old_form: None,
+                slot,
+            };
             calls.inbox.orders().waiting.push(order);
             let mut events = Vec::<Event<kv::KvStore>>::new();
             calls.take(0, 0, PAUSE, || unreachable!(), &mut events);
@@ -268,13 +272,14 @@ mod tests {
             };
             let (mut store, mut events) = (kv::KvStore::empty(1), Vec::<Event<kv::KvStore>>::new());
             store.raised(level);
-            let words = [Bytes::from("FLUSHALL")];
-            let form = |level| match Commands::KEY_VALUE.parse_at(level, &words, || 0) {
+            let argv = [Bytes::from("FLUSHALL")];
+            let form = |level| match Commands::KEY_VALUE.parse_at(level, &argv, || 0) {
                 Ok(kv::Call::Write(command)) => Request::Write(command),
                 other => panic!("{other:?}"),
             };
             let (slot, call) = pending(value);
-            let order = Order::Request { request: form(1), level: 0, old_form: Some(Ok(form(0))), slot };
+            let order =
+                LoopRequest::Request { request: form(1), level: 0, old_form: Some(Ok(form(0))), slot };
             calls.inbox.orders().waiting.push(order);
             // This node believes in level 0 either way.
             calls.take(0, 0, 10 * PAUSE, || unreachable!(), &mut events);

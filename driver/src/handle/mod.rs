@@ -102,10 +102,10 @@ impl Handle {
     /// A write is never sent twice. While there is no leader, the call waits for one, for the request
     /// timeout at most.
     pub fn call<A: AsRef<[u8]>>(&self, command: &[A]) -> Pending<Value> {
-        let words: Vec<Bytes> = command.iter().map(|word| Bytes::copy_from_slice(word.as_ref())).collect();
+        let argv: Vec<Bytes> = command.iter().map(|word| Bytes::copy_from_slice(word.as_ref())).collect();
         let draw = || process::random_u128().unwrap_or_default() as u64;
         let parse_at = |level| {
-            self.commands.parse_at(level, &words, draw).map(|call| match call {
+            self.commands.parse_at(level, &argv, draw).map(|call| match call {
                 kv::Call::Write(command) => Request::Write(command),
                 kv::Call::Read(query) => Request::Read(query),
             })
@@ -113,10 +113,10 @@ impl Handle {
         let (slot, pending) = pending(value);
         match parse_at(u64::MAX) {
             Ok(request) => {
-                let name = words.first().map_or(&[][..], |name| name);
+                let name = argv.first().map_or(&[][..], |name| name);
                 let level = self.commands.find(name).map_or(0, |info| info.level());
                 let old_form = self.commands.has_old_encoding(name).then(|| parse_at(0));
-                self.inbox.push(Order::Request { request, level, old_form, slot });
+                self.inbox.push(LoopRequest::Request { request, level, old_form, slot });
             }
             Err(error) => slot.fill(Answer::Impossible(error.to_string())),
         }
@@ -127,14 +127,14 @@ impl Handle {
     /// runs exactly once, or a change of the membership.
     pub fn request(&self, request: Request) -> Pending<Outcome> {
         let (slot, pending) = pending(outcome);
-        self.inbox.push(Order::Request { request, level: 0, old_form: None, slot });
+        self.inbox.push(LoopRequest::Request { request, level: 0, old_form: None, slot });
         pending
     }
 
     /// What the node and its process know of themselves, for metrics and tests.
     pub fn status(&self) -> Pending<Facts> {
         let (slot, pending) = pending(facts);
-        self.inbox.push(Order::Status(slot));
+        self.inbox.push(LoopRequest::Status(slot));
         pending
     }
 
@@ -155,7 +155,7 @@ impl Handle {
     /// moment that they lead. Give the term to outside systems as a fencing token.
     pub fn next_role(&self, known: Option<RoleChange>) -> Pending<RoleChange> {
         let (slot, pending) = pending(role);
-        self.inbox.push(Order::Role(known, slot));
+        self.inbox.push(LoopRequest::Role(known, slot));
         pending
     }
 }
@@ -293,7 +293,7 @@ fn none<T>(answer: Answer) -> Result<T, CallError> {
 fn outcome(answer: Answer) -> Result<Outcome, CallError> {
     match answer {
         Answer::Outcome(outcome) => Ok(outcome),
-        Answer::Pieces(pieces) => Ok(Outcome::Reply(pieces.concat().into())),
+        Answer::Pieces(chunks) => Ok(Outcome::Reply(chunks.concat().into())),
         other => none(other),
     }
 }
@@ -325,7 +325,7 @@ fn value(answer: Answer) -> Result<Value, CallError> {
 }
 
 /// An order for the event loop.
-enum Order {
+enum LoopRequest {
     /// For a cluster that was raised to this level.
     Request {
         request: Request,
@@ -345,7 +345,7 @@ pub(crate) struct Inbox {
 
 #[derive(Default)]
 struct Orders {
-    waiting: Vec<Order>,
+    waiting: Vec<LoopRequest>,
     /// None once the loop has ended.
     wakeup: Option<Arc<Wakeup>>,
 }
@@ -355,15 +355,15 @@ impl Inbox {
         self.orders.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn push(&self, order: Order) {
+    fn push(&self, order: LoopRequest) {
         let mut orders = self.orders();
         // After the loop has ended, the order is dropped, which fails its call.
         let Some(wakeup) = orders.wakeup.clone() else { return };
         // Probes give up while the loop is busy, and their questions must not pile up.
-        if matches!(order, Order::Status(_)) {
+        if matches!(order, LoopRequest::Status(_)) {
             orders
                 .waiting
-                .retain(|old| !matches!(old, Order::Status(to) if Arc::strong_count(&to.slot) == 1));
+                .retain(|old| !matches!(old, LoopRequest::Status(to) if Arc::strong_count(&to.slot) == 1));
         }
         orders.waiting.push(order);
         drop(orders);

@@ -26,7 +26,7 @@ pub(super) fn serving<T>(host: &mut dyn Host, script: impl FnOnce() -> T) -> T {
 /// Memory that one command after the other uses.
 #[derive(Default)]
 struct Space {
-    words: Vec<Bytes>,
+    argv: Vec<Bytes>,
     bytes: BytesMut,
     digits: Vec<u8>,
     reply: Vec<u8>,
@@ -35,7 +35,7 @@ struct Space {
 impl Space {
     /// Takes the words of a command. Returns the error if there are none.
     fn take(&mut self, arguments: impl IntoIterator<Item = Result<Value>>) -> Result<Option<&'static str>> {
-        self.words.clear();
+        self.argv.clear();
         self.bytes.reserve(1 << 10);
         let mut total = 0;
         for argument in arguments {
@@ -51,15 +51,12 @@ impl Space {
                 _ => return Ok(Some("ERR Lua redis lib command arguments must be strings or integers")),
             }
             total += self.bytes.len();
-            self.words.push(self.bytes.split().freeze());
+            self.argv.push(self.bytes.split().freeze());
             if total > budget::memory() {
                 return budget::abort(Abort::Memory);
             }
         }
-        Ok(self
-            .words
-            .is_empty()
-            .then_some("ERR Please specify at least one argument for this redis lib call"))
+        Ok(self.argv.is_empty().then_some("ERR Please specify at least one argument for this redis lib call"))
     }
 
     /// The reply to a command, and whether it is an error.
@@ -74,10 +71,10 @@ impl Space {
         match self.take(arguments)? {
             Some(error) => write::error(&mut self.reply, error),
             None if RESP3.get() => {
-                HOST.with(|host| host.call(&self.words, &mut self.reply)).or_else(budget::abort)?
+                HOST.with(|host| host.call(&self.argv, &mut self.reply)).or_else(budget::abort)?
             }
             None => {
-                HOST.with(|host| host.call_for_resp2(&self.words, &mut self.reply)).or_else(budget::abort)?
+                HOST.with(|host| host.call_for_resp2(&self.argv, &mut self.reply)).or_else(budget::abort)?
             }
         }
         budget::note_string(lua, self.reply.len())?;
@@ -87,14 +84,14 @@ impl Space {
 }
 
 /// A command whose words are too many for the arguments of a function.
-fn listed_command(lua: &Lua, (words, count): (Table, usize)) -> Result<(Value, bool)> {
-    Space::default().command(lua, (1..=count).map(|at| words.raw_get(at)))
+fn listed_command(lua: &Lua, (argv, count): (Table, usize)) -> Result<(Value, bool)> {
+    Space::default().command(lua, (1..=count).map(|at| argv.raw_get(at)))
 }
 
 fn acl_check_cmd(_: &Lua, arguments: MultiValue) -> Result<bool> {
     let mut space = Space::default();
     space.take(arguments.into_iter().map(Ok))?.map_or(Ok(()), fail)?;
-    HOST.with(|host| host.may_call(&space.words))
+    HOST.with(|host| host.may_call(&space.argv))
         .map_or_else(|| fail("Invalid command passed to redis.acl_check_cmd()"), Ok)
 }
 

@@ -155,9 +155,9 @@ impl Vm {
         let Some(function) = found else { return Ok(false) };
         budget::relax(&self.lua)?;
         cjson::settings::reset();
-        let list = |words: &[Bytes]| {
-            let table = self.lua.create_table_with_capacity(words.len(), 0)?;
-            for (at, word) in words.iter().enumerate() {
+        let list = |argv: &[Bytes]| {
+            let table = self.lua.create_table_with_capacity(argv.len(), 0)?;
+            for (at, word) in argv.iter().enumerate() {
                 if at % 256 == 255 {
                     budget::check()?;
                 }

@@ -11,10 +11,10 @@ use crate::os::json::quoted;
 use crate::os::process;
 
 /// A name, a description and a value. Names of counters end in `_total`.
-type Row<T> = (&'static str, &'static str, fn(&T) -> u64);
+type MetricSpec<T> = (&'static str, &'static str, fn(&T) -> u64);
 
 #[rustfmt::skip]
-const RAFT: &[Row<raft::Status>] = &[
+const RAFT: &[MetricSpec<raft::Status>] = &[
     ("quorate_raft_term", "The current term.", |it| it.term),
     ("quorate_raft_is_leader", "Whether this node leads.", |it| (it.role == Role::Leader).into()),
     ("quorate_raft_has_leader", "Whether this node knows a leader.", |it| it.leader.is_some().into()),
@@ -26,7 +26,7 @@ const RAFT: &[Row<raft::Status>] = &[
 ];
 
 #[rustfmt::skip]
-const NODE: &[Row<Facts>] = &[
+const NODE: &[MetricSpec<Facts>] = &[
     ("quorate_raft_elections_won_total", "Elections that this node won.", |it| it.node.counters.elections_won),
     ("quorate_members", "Members of the cluster.", |it| it.node.members.len() as u64),
     ("quorate_members_connected", "Members that this node reaches, with itself.",

@@ -129,10 +129,10 @@ impl Link {
                     let mut slices = [IoSlice::new(&[]); MAX_SLICES];
                     let filled = slices.iter_mut().zip(&self.output);
                     let (mut count, mut length) = (0, 0);
-                    for (slice, piece) in filled {
-                        *slice = IoSlice::new(piece);
+                    for (slice, chunk) in filled {
+                        *slice = IoSlice::new(chunk);
                         count += 1;
-                        length += piece.len();
+                        length += chunk.len();
                     }
                     (self.stream.write_vectored(&slices[..count]), length)
                 }

@@ -204,10 +204,10 @@ impl Peers {
         if link.stage == Stage::Closing {
             return;
         }
-        for piece in frame.0 {
-            if !piece.is_empty() {
-                link.output_bytes += piece.len();
-                link.output.push_back(piece);
+        for chunk in frame.0 {
+            if !chunk.is_empty() {
+                link.output_bytes += chunk.len();
+                link.output.push_back(chunk);
             }
         }
         if link.output_bytes > self.limits.max_output {

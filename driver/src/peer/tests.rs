@@ -174,10 +174,10 @@ fn a_backlog_is_a_sign_of_life_even_if_each_turn_completes_a_frame() {
     let (mut client, link, mut server, _) = connected(PeerLimits::new(1 << 20));
     let bytes = Bytes::from(frame(vec![1; 100]).0.concat().repeat(3));
     let greeting = bytes.len() / 3;
-    for (turn, (piece, has_backlog)) in
+    for (turn, (chunk, has_backlog)) in
         [(0..greeting, false), (greeting..250, true), (250..bytes.len(), false)].into_iter().enumerate()
     {
-        client.peers.send(link, Frame([bytes.slice(piece)].into_iter().collect()), &mut client.events);
+        client.peers.send(link, Frame([bytes.slice(chunk)].into_iter().collect()), &mut client.events);
         turn_until(&mut client, &mut server, 0, |_, s| s.frames().len() > turn);
         assert_eq!(matches!(server.events.last(), Some(Event::LinkProgress { .. })), has_backlog);
     }

@@ -1,4 +1,4 @@
-//! All settings of a server: one [`Row`] for each.
+//! All settings of a server: one [`SettingSpec`] for each.
 //!
 //! The row feeds the flag `--max-clients`, the line `max-clients = 100` of a configuration file, the
 //! variable `QUORATE_MAX_CLIENTS`, `CONFIG GET max-clients`, and `--help`. A flag counts more than a
@@ -8,7 +8,7 @@ mod row;
 mod rows;
 pub(crate) mod sources;
 
-pub(crate) use row::{Changes, Row};
+pub(crate) use row::{Changes, SettingSpec};
 pub(crate) use rows::{ROWS, find};
 
 use std::collections::BTreeMap;
@@ -191,7 +191,7 @@ pub(crate) struct Chosen {
 
 impl Chosen {
     /// The value of a setting as text, if it has one.
-    pub(crate) fn value(&self, row: &Row) -> Option<String> {
+    pub(crate) fn value(&self, row: &SettingSpec) -> Option<String> {
         match (row.name, row.show) {
             (_, Some(show)) => Some(show(&self.settings).short()),
             ("id", _) => self.id.map(|id| id.to_string()),
@@ -218,7 +218,7 @@ const WIDTH: usize = 102;
 /// The part of the help that lists all settings with their defaults.
 pub(crate) fn help() -> String {
     let mut out = String::new();
-    for row @ Row { name, value, help, .. } in ROWS {
+    for row @ SettingSpec { name, value, help, .. } in ROWS {
         let mut line = format!("  --{name} {value}").trim_end().to_owned();
         let default = row.default().map_or_else(String::new, |default| format!(" ({default})"));
         let text = format!("{help}{default}");
@@ -243,7 +243,7 @@ pub(crate) fn help() -> String {
 impl Settings {
     /// All values, for CONFIG GET.
     pub(crate) fn shown(&self) -> Vec<(&'static str, String)> {
-        let value = |row: &'static Row| Some((row.name, row.show?(self).plain()));
+        let value = |row: &'static SettingSpec| Some((row.name, row.show?(self).plain()));
         let file = self.file.as_ref().map(|path| ("config", path.display().to_string()));
         ROWS.iter().filter_map(value).chain(file).collect()
     }
@@ -388,7 +388,7 @@ mod tests {
 
     #[test]
     fn the_manual_has_the_table_of_settings() {
-        let line = |row: &Row| {
+        let line = |row: &SettingSpec| {
             let (default, changes) =
                 (row.default().unwrap_or("–".into()), format!("{:?}", row.changes).to_lowercase());
             format!("| `{}` | {default} | {changes} | {} |\n", row.name, row.help.split(". ").next().unwrap())

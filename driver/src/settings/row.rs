@@ -18,7 +18,7 @@ pub(crate) enum Changes {
 
 /// One setting.
 #[derive(Debug)]
-pub(crate) struct Row {
+pub(crate) struct SettingSpec {
     pub(crate) name: &'static str,
     /// The placeholder of the value in the help. Empty for a switch.
     pub(crate) value: &'static str,
@@ -65,8 +65,8 @@ pub(super) const fn about(
     value: &'static str,
     set: fn(&mut Chosen, &str, OsString) -> Result<(), Usage>,
     help: &'static str,
-) -> Row {
-    Row { name, value, help, changes: Changes::Start, set, show: None }
+) -> SettingSpec {
+    SettingSpec { name, value, help, changes: Changes::Start, set, show: None }
 }
 
 pub(super) const fn setting(
@@ -75,11 +75,11 @@ pub(super) const fn setting(
     set: fn(&mut Chosen, &str, OsString) -> Result<(), Usage>,
     show: fn(&Settings) -> Shown,
     help: &'static str,
-) -> Row {
-    Row { name, value, help, changes: Changes::Start, set, show: Some(show) }
+) -> SettingSpec {
+    SettingSpec { name, value, help, changes: Changes::Start, set, show: Some(show) }
 }
 
-impl Row {
+impl SettingSpec {
     pub(super) const fn by(self, changes: Changes) -> Self {
         Self { changes, ..self }
     }

@@ -4,7 +4,7 @@ use std::ffi::{OsStr, OsString};
 use std::time::Duration;
 
 use super::Chosen;
-use super::row::{Changes, Row, Shown, about, setting};
+use super::row::{Changes, SettingSpec, Shown, about, setting};
 use crate::flags::{self, Choice, Usage};
 use crate::os::clock::micros;
 
@@ -28,7 +28,7 @@ fn set_option(to: &mut Chosen, flag: &str, value: OsString) -> Result<(), Usage>
 }
 
 /// All settings, in the order of the help.
-pub(crate) const ROWS: &[Row] = &[
+pub(crate) const ROWS: &[SettingSpec] = &[
     about(
         "id",
         "N",
@@ -557,6 +557,6 @@ pub(super) fn id_of_host(host: &str, offset: u64) -> Result<u64, Usage> {
 }
 
 /// The setting of this name.
-pub(crate) fn find(name: &str) -> Option<&'static Row> {
+pub(crate) fn find(name: &str) -> Option<&'static SettingSpec> {
     ROWS.iter().find(|row| row.name == name)
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use toml::de::{DeTable, DeValue};
 
-use super::{Chosen, ROWS, Row, find};
+use super::{Chosen, ROWS, SettingSpec, find};
 use crate::flags::Usage;
 
 /// The variable that names the file.
@@ -19,7 +19,7 @@ const OF_CLIENTS: [&str; 3] = ["QUORATE_USER", "QUORATE_PASSWORD", "QUORATE_CONN
 const OF_CLUSTER: [&str; 4] = ["maxmemory", "maxmemory-policy", "notify-keyspace-events", "requirepass"];
 
 /// A value for a setting, and its source for error messages.
-pub(crate) type Given = (&'static Row, OsString, String);
+pub(crate) type Given = (&'static SettingSpec, OsString, String);
 
 /// The command line's part. The file is read again for each reload.
 #[derive(Debug)]
@@ -92,7 +92,7 @@ pub(crate) fn ignored_variables() -> impl Iterator<Item = String> {
 }
 
 fn of_environment(value: impl Fn(&str) -> Option<OsString>) -> Vec<Given> {
-    let given = |row: &'static Row| {
+    let given = |row: &'static SettingSpec| {
         let name = variable(row.name);
         // An empty switch would read as its flag, and turn `insecure` on.
         Some((row, value(&name).filter(|value| !value.is_empty())?, name))

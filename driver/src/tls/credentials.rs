@@ -92,7 +92,7 @@ fn client_port(settings: &TlsSettings, files: &Files) -> Result<Port, Usage> {
     });
     let requires_tls = settings.requires(Side::Clients);
     Ok(Port {
-        certificate: Some(standing(file, &own, error)),
+        certificate: Some(rejections(file, &own, error)),
         for_probes: Some(server(own.clone(), WebPkiClientVerifier::no_client_auth(), ALL_VERSIONS)?),
         accept: Some(server(own, verifier, ALL_VERSIONS)?),
         dial: (requires_tls && files.ca.is_some()).then(|| dialler(files)).transpose()?,
@@ -120,7 +120,7 @@ fn peer_port(
     };
     let dials = settings.peer_mode() != Some(PeerTlsMode::Accept);
     Ok(Port {
-        certificate: Some(standing(file, &own, as_others_see_it().err())),
+        certificate: Some(rejections(file, &own, as_others_see_it().err())),
         for_probes: None,
         accept: Some(server(own.clone(), Arc::new(members), PEER_VERSIONS)?),
         dial: dials.then(|| client(Some(own), roots, Vec::new(), PEER_VERSIONS)).transpose()?,
@@ -215,7 +215,7 @@ fn as_server(own: &CertifiedKey, roots: &RootCertStore, now: UnixTime) -> Result
     verify_server_cert_signed_by_trust_anchor(&parsed, roots, &own.cert[1..], now, algorithms)
 }
 
-fn standing(file: &File, own: &CertifiedKey, error: Option<Error>) -> OwnCertificate {
+fn rejections(file: &File, own: &CertifiedKey, error: Option<Error>) -> OwnCertificate {
     // At the end of time every certificate has expired, and the error says when.
     let not_after = match as_server(own, &RootCertStore::empty(), UnixTime::since_unix_epoch(Duration::MAX)) {
         Err(Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => {

@@ -134,7 +134,7 @@ impl Layer {
     }
 
     fn write(&mut self, socket: &mut impl Write, mut plain: &mut [IoSlice<'_>]) -> io::Result<usize> {
-        let (total, mut written) = (plain.iter().map(|piece| piece.len()).sum::<usize>(), 0);
+        let (total, mut written) = (plain.iter().map(|chunk| chunk.len()).sum::<usize>(), 0);
         loop {
             match self.wire.flush(socket) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock && written > 0 => return Ok(written),

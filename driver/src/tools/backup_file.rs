@@ -10,11 +10,11 @@ pub(crate) fn verify(
     file: &mut dyn Read,
     push: impl FnMut(&[u8]) -> Result<(), RestoreError>,
 ) -> io::Result<BackupMeta> {
-    let (mut reader, mut piece) = (BackupReader::new(push), vec![0; 256 << 10]);
+    let (mut reader, mut chunk) = (BackupReader::new(push), vec![0; 256 << 10]);
     loop {
-        match file.read(&mut piece)? {
+        match file.read(&mut chunk)? {
             0 => return reader.finish().map_err(io::Error::other),
-            n => reader.push(&piece[..n]).map_err(io::Error::other)?,
+            n => reader.push(&chunk[..n]).map_err(io::Error::other)?,
         }
     }
 }

@@ -57,8 +57,8 @@ fn bytes_after_a_protocol_error_do_not_keep_the_socket_open() {
     socket.write_all(b"*x\r\n").and_then(|()| socket.read_to_string(&mut reply)).unwrap();
     assert!(reply.starts_with("-ERR Protocol error"), "{reply}");
     // A node reads at most 4 MiB of them in 5 ms, so a slow machine only lowers the number.
-    let piece = vec![b'x'; 1 << 20];
-    assert!((0..500).any(|_| socket.write_all(&piece).is_err()));
+    let chunk = vec![b'x'; 1 << 20];
+    assert!((0..500).any(|_| socket.write_all(&chunk).is_err()));
 }
 
 #[test]

@@ -119,7 +119,7 @@ fn after_a_power_cut_a_node_that_was_set_back_is_refused_and_nothing_is_lost() {
         cluster.restart(2);
         let status = early.or_else(|| cluster.fleet.wait(3, PATIENCE));
         let log = cluster.log(3);
-        assert_eq!(status.map(|status| status.code()), Some(REFUSED), "node 3 was set back: {log}");
+        assert_eq!(status.map(|status| status.code()), Some(REFUSED), "node 3 was rolled back: {log}");
         assert!(names_the_cure(&log), "{log}");
         cluster.leader();
         diary.write(10, Duration::ZERO);

@@ -41,12 +41,12 @@ fn rules(rng: &mut Rng, names: &[String], categories: &[String]) -> String {
     let mut rules =
         vec![one_of(rng, &["+@all", "allcommands", "-@all", "+@read +@write", "+select|a1"]).to_owned()];
     for _ in 0..rng.below(9) {
-        let (sign, rights) = (one_of(rng, &["+", "-"]), one_of(rng, &["", "%R", "%W", "%rw"]));
+        let (sign, permissions) = (one_of(rng, &["+", "-"]), one_of(rng, &["", "%R", "%W", "%rw"]));
         rules.push(match rng.below(12) {
             0..3 => format!("{sign}@{}", one_of(rng, categories)),
             3..6 => format!("{sign}{}", one_of(rng, names)),
             6 => one_of(rng, &["resetkeys", "&a*", "&c", "-debug", "+client", "-config", "%R~*"]).into(),
-            _ => format!("{rights}~{}", one_of(rng, &["a*", "b?", "[ab]1", "*2", "get", "[^a]*"])),
+            _ => format!("{permissions}~{}", one_of(rng, &["a*", "b?", "[ab]1", "*2", "get", "[^a]*"])),
         });
     }
     rules.join(" ") + if rng.chance(1, 8) { " allkeys" } else { "" }
@@ -77,31 +77,31 @@ fn dryrun_answers_as_redis_for_every_common_command_and_200_random_users() {
         }
         assert_eq!(both.agree(&definition, ""), b"+OK\r\n", "{definition}");
         for (name, arity) in names.iter().zip(&arities) {
-            let mut words: Vec<_> = name.split('|').collect();
+            let mut argv: Vec<_> = name.split('|').collect();
             let more = if *arity < 0 { rng.below(4) } else { u64::from(rng.chance(1, 30)) };
-            words.resize_with((arity.unsigned_abs() + more) as usize, || {
+            argv.resize_with((arity.unsigned_abs() + more) as usize, || {
                 one_of(&mut rng, &["a1", "a2", "b1", "c", "get"])
             });
             if name.starts_with("eval") {
-                words[2] = if words.len() > 3 { "1" } else { "0" };
+                argv[2] = if argv.len() > 3 { "1" } else { "0" };
             }
             match name.as_str() {
                 // Without a valid count Redis finds no key, not even the destination. The command fails anyway.
-                "zdiffstore" | "zinterstore" | "zunionstore" => words[2] = "1",
+                "zdiffstore" | "zinterstore" | "zunionstore" => argv[2] = "1",
                 "lmpop" | "sintercard" | "zdiff" | "zinter" | "zintercard" | "zmpop" | "zunion" => {
-                    words[1] = "1"
+                    argv[1] = "1"
                 }
                 // Redis judges the patterns of GET only when the command runs.
                 "sort" | "sort_ro" => {
-                    words.iter_mut().filter(|word| **word == "get").for_each(|word| *word = "c")
+                    argv.iter_mut().filter(|word| **word == "get").for_each(|word| *word = "c")
                 }
                 // Without a source, Redis 7.0 forgets to check the destination.
-                "pfmerge" => words.push("b1"),
+                "pfmerge" => argv.push("b1"),
                 // The page's `zrank-withscore`.
-                "zrank" | "zrevrank" => words.truncate(3),
+                "zrank" | "zrevrank" => argv.truncate(3),
                 _ => {}
             }
-            let reply = both.agree(&format!("acl dryrun u{user} {}", words.join(" ")), &definition);
+            let reply = both.agree(&format!("acl dryrun u{user} {}", argv.join(" ")), &definition);
             *verdicts.entry((char::from(reply[0]), reply.ends_with(b"key\r\n"))).or_default() += 1;
         }
     }

@@ -236,7 +236,7 @@ impl Arg {
                     .to_vec()
             }
             Self::Word(word) => word.as_bytes().to_vec(),
-            Self::OneOf(words) => pick(rng, words).as_bytes().to_vec(),
+            Self::OneOf(argv) => pick(rng, argv).as_bytes().to_vec(),
         }
     }
 

@@ -33,8 +33,8 @@ pub(crate) fn pipeline() -> Vec<Vec<u8>> {
         if inline {
             return format!("{line}\r\n").into_bytes();
         }
-        let words: Vec<_> = line.split(' ').map(|word| word.trim_matches('\'')).collect();
-        Command::plain(&words).bytes()
+        let argv: Vec<_> = line.split(' ').map(|word| word.trim_matches('\'')).collect();
+        Command::plain(&argv).bytes()
     };
     let mut commands: Vec<Vec<u8>> = LINES.iter().map(bytes).collect();
     // Any bytes in a value; and a command in another version of the protocol.

@@ -103,13 +103,12 @@ fn client_id_number(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
 
 /// The fields of a line of CLIENT LIST.
 fn fields(line: &[u8]) -> BTreeMap<&[u8], &[u8]> {
-    let words = line.trim_ascii_end().split(|&byte| byte == b' ');
-    words
-        .filter_map(|word| {
-            let middle = word.iter().position(|&byte| byte == b'=')?;
-            Some((&word[..middle], &word[middle + 1..]))
-        })
-        .collect()
+    let argv = line.trim_ascii_end().split(|&byte| byte == b' ');
+    argv.filter_map(|word| {
+        let middle = word.iter().position(|&byte| byte == b'=')?;
+        Some((&word[..middle], &word[middle + 1..]))
+    })
+    .collect()
 }
 
 fn client_info_fields(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
@@ -139,7 +138,7 @@ fn command_count(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
 }
 
 fn command_all(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
-    let bare = command.words.len() == 1 || (command.is_sub("command", "info") && command.words.len() == 2);
+    let bare = command.argv.len() == 1 || (command.is_sub("command", "info") && command.argv.len() == 2);
     let whole = |reply: &[u8]| elements(reply).iter().all(|entry| elements(entry).len() == 10);
     command.is("command") && bare && redis[0] == ours[0] && whole(redis) && whole(ours)
 }
@@ -151,7 +150,7 @@ fn command_list(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
 
 fn command_docs_text(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
     let same = |(theirs, mine): (&[u8], &[u8])| theirs == mine;
-    let named = command.words.len() > 2;
+    let named = command.argv.len() > 2;
     let names = |reply| {
         let mut names = names(reply);
         names.sort_unstable();
@@ -188,13 +187,13 @@ fn getex_of_nothing(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
 fn scan_from_anywhere(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
     let of_a_key = ["hscan", "sscan", "zscan"].iter().any(|name| command.is(name));
     let begins = command
-        .words
+        .argv
         .get(1 + usize::from(of_a_key))
         .is_none_or(|cursor| cursor.iter().all(|byte| b"+-0".contains(byte)));
     let form = |reply: &[u8]| reply.starts_with(b"*2\r\n");
     // Releases have taken an empty or a negative cursor, and clients with signed integers send the latter.
     let is_odd = command
-        .words
+        .argv
         .get(1 + usize::from(of_a_key))
         .is_some_and(|it| !it.first().is_some_and(u8::is_ascii_digit));
     let is_refused_by_one = is_odd && [redis, ours].iter().any(|it| it.starts_with(b"-ERR invalid cursor"));
@@ -271,7 +270,7 @@ fn cluster_slots_node(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
 
 /// Redis finds no end of a line with a NUL in it, and waits for more.
 fn nul_in_a_line(sent: &Command, redis: &[u8], ours: &[u8]) -> bool {
-    sent.words[0].contains(&0) && ours.starts_with(redis)
+    sent.argv[0].contains(&0) && ours.starts_with(redis)
 }
 
 /// Whether a number in this range stands behind a `mark`.
@@ -288,16 +287,16 @@ fn announces(sent: &[u8], mark: u8, numbers: RangeInclusive<u64>) -> bool {
 fn million_arguments(sent: &Command, redis: &[u8], ours: &[u8]) -> bool {
     let before = ours.strip_suffix(b"-ERR Protocol error: invalid multibulk length\r\n");
     let same = before.is_some_and(|before| redis.starts_with(before));
-    announces(&sent.words[0], b'*', 1_048_577..=2_147_483_647) && same
+    announces(&sent.argv[0], b'*', 1_048_577..=2_147_483_647) && same
 }
 
 fn long_bulk(sent: &Command, redis: &[u8], ours: &[u8]) -> bool {
     let refused = [ours, b"-ERR Protocol error: invalid bulk length\r\n"].concat();
-    announces(&sent.words[0], b'$', 8_388_609..=16_777_216) && redis == refused
+    announces(&sent.argv[0], b'$', 8_388_609..=16_777_216) && redis == refused
 }
 
 fn http(sent: &Command, redis: &[u8], ours: &[u8]) -> bool {
-    let sent = sent.words[0].to_ascii_lowercase();
+    let sent = sent.argv[0].to_ascii_lowercase();
     let is_http =
         [&b"post"[..], b"host:"].iter().any(|word| sent.windows(word.len()).any(|there| there == *word));
     is_http && redis.is_empty() && !ours.is_empty()

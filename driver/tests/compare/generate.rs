@@ -13,7 +13,7 @@ use super::commands::{CLUSTER, CONTROL, Compare, DATA, Form, MORTAL, OTHERS, Opt
 pub(crate) struct Command {
     /// Which of the two connections sends it.
     pub(crate) connection: usize,
-    pub(crate) words: Vec<Vec<u8>>,
+    pub(crate) argv: Vec<Vec<u8>>,
     /// As a line instead of an array.
     pub(crate) inline: bool,
     /// What its success counts for.
@@ -24,10 +24,10 @@ pub(crate) struct Command {
 }
 
 impl Command {
-    pub(crate) fn plain(words: &[&str]) -> Self {
+    pub(crate) fn plain(argv: &[&str]) -> Self {
         Self {
             connection: 0,
-            words: words.iter().map(|word| word.as_bytes().to_vec()).collect(),
+            argv: argv.iter().map(|word| word.as_bytes().to_vec()).collect(),
             inline: false,
             counts: Vec::new(),
             compare: Compare::Exact,
@@ -35,8 +35,8 @@ impl Command {
         }
     }
 
-    fn counted(words: &[&str]) -> Self {
-        Self { counts: vec![words[0].to_lowercase()], ..Self::plain(words) }
+    fn counted(argv: &[&str]) -> Self {
+        Self { counts: vec![argv[0].to_lowercase()], ..Self::plain(argv) }
     }
 
     /// Whether the servers are asked about its reply, so that nothing may be under way behind it.
@@ -51,18 +51,18 @@ impl Command {
     }
 
     pub(crate) fn is(&self, name: &str) -> bool {
-        self.words.first().is_some_and(|word| word.eq_ignore_ascii_case(name.as_bytes()))
+        self.argv.first().is_some_and(|word| word.eq_ignore_ascii_case(name.as_bytes()))
     }
 
     /// Its subcommand's name is this.
     pub(crate) fn is_sub(&self, name: &str, subcommand: &str) -> bool {
-        self.is(name) && self.words.get(1).is_some_and(|w| w.eq_ignore_ascii_case(subcommand.as_bytes()))
+        self.is(name) && self.argv.get(1).is_some_and(|w| w.eq_ignore_ascii_case(subcommand.as_bytes()))
     }
 
     pub(crate) fn bytes(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         if self.inline {
-            for word in &self.words {
+            for word in &self.argv {
                 bytes.push(b'"');
                 for &byte in word {
                     match byte {
@@ -75,7 +75,7 @@ impl Command {
             }
             bytes.extend(b"\r\n");
         } else {
-            write::request(&mut bytes, &self.words);
+            write::request(&mut bytes, &self.argv);
         }
         bytes
     }
@@ -89,7 +89,7 @@ impl fmt::Display for Command {
             ["", "(second connection) "][self.connection],
             if self.inline { "(inline)" } else { "" }
         )?;
-        for word in &self.words {
+        for word in &self.argv {
             match word.len() {
                 0..200 => write!(f, " \"{}\"", word.escape_ascii())?,
                 length => write!(f, " ({length} bytes, the first \"{}\")", word[..1].escape_ascii())?,
@@ -117,9 +117,9 @@ pub(crate) enum Kind {
 /// Behind a SELECT of a database that is not there Redis goes on in the last one, and Quorate writes nothing, as the page says. So
 /// each is followed by one of database 0.
 pub(crate) fn going_back(command: Command) -> impl Iterator<Item = Command> {
-    let database = command.words.get(1).and_then(|word| std::str::from_utf8(word).ok()?.parse::<i32>().ok());
+    let database = command.argv.get(1).and_then(|word| std::str::from_utf8(word).ok()?.parse::<i32>().ok());
     let strays = command.is("select")
-        && command.words.len() == 2
+        && command.argv.len() == 2
         && database.is_some_and(|number| !(0..16).contains(&number));
     let back = strays.then(|| Command { connection: command.connection, ..Command::plain(&["SELECT", "0"]) });
     std::iter::once(command).chain(back)
@@ -185,12 +185,12 @@ impl Generator {
     fn draw(&mut self, form: &Form) -> Command {
         let may_fail = form.compare != Compare::Mortal && self.rng.chance(1, 4);
         let mut command = if may_fail { self.perhaps_wrong(form) } else { self.right(form) };
-        for word in command.words.iter_mut().take(2) {
+        for word in command.argv.iter_mut().take(2) {
             if form.name.split(' ').any(|name| word.eq_ignore_ascii_case(name.as_bytes())) {
                 *word = recased(word, &mut self.rng);
             }
         }
-        command.inline = self.rng.chance(1, 12) && command.words.iter().map(Vec::len).sum::<usize>() < 1000;
+        command.inline = self.rng.chance(1, 12) && command.argv.iter().map(Vec::len).sum::<usize>() < 1000;
         command
     }
 
@@ -198,7 +198,7 @@ impl Generator {
     fn right(&mut self, form: &Form) -> Command {
         let mut command = self.begin(form);
         for _ in 0..if form.more.is_empty() { 0 } else { self.rng.below(4) } {
-            command.words.extend(form.more.iter().map(|argument| argument.good(&mut self.rng)));
+            command.argv.extend(form.more.iter().map(|argument| argument.good(&mut self.rng)));
         }
         let mut options: Vec<Opt> = Vec::new();
         for _ in 0..self.rng.below(4) {
@@ -214,17 +214,17 @@ impl Generator {
         }
         for option in options {
             command.counts.push(format!("{} {}", form.name, option.word));
-            command.words.push(recased(option.word.as_bytes(), &mut self.rng));
-            command.words.extend(option.arguments.iter().map(|argument| argument.good(&mut self.rng)));
+            command.argv.push(recased(option.word.as_bytes(), &mut self.rng));
+            command.argv.extend(option.arguments.iter().map(|argument| argument.good(&mut self.rng)));
         }
         command
     }
 
     fn begin(&mut self, form: &Form) -> Command {
-        let mut words: Vec<_> = form.name.split(' ').map(|word| word.as_bytes().to_vec()).collect();
-        words.extend(form.arguments.iter().map(|argument| argument.good(&mut self.rng)));
+        let mut argv: Vec<_> = form.name.split(' ').map(|word| word.as_bytes().to_vec()).collect();
+        argv.extend(form.arguments.iter().map(|argument| argument.good(&mut self.rng)));
         let counts = if form.fails { Vec::new() } else { vec![form.label.to_owned()] };
-        Command { words, counts, compare: form.compare, ..Command::plain(&[]) }
+        Command { argv, counts, compare: form.compare, ..Command::plain(&[]) }
     }
 
     /// A command with something odd about it: an argument, their number, or options that exclude each other or come twice.
@@ -235,16 +235,16 @@ impl Generator {
         for _ in 0..1 + self.rng.below(2) {
             let at = name + usize::try_from(self.rng.below(form.arguments.len() as u64)).unwrap();
             match self.rng.below(8) {
-                0 if command.words.len() > name => {
-                    let at = self.rng.below((command.words.len() - name) as u64);
-                    command.words.remove(name + usize::try_from(at).unwrap());
+                0 if command.argv.len() > name => {
+                    let at = self.rng.below((command.argv.len() - name) as u64);
+                    command.argv.remove(name + usize::try_from(at).unwrap());
                 }
-                1 => command.words.push(stray(&mut self.rng)),
-                2 => command.words.truncate(name),
+                1 => command.argv.push(stray(&mut self.rng)),
+                2 => command.argv.truncate(name),
                 3..5 if !form.options.is_empty() => {
                     let option = pick(&mut self.rng, form.options);
-                    command.words.push(option.word.as_bytes().to_vec());
-                    command.words.extend(option.arguments.iter().map(|argument| {
+                    command.argv.push(option.word.as_bytes().to_vec());
+                    command.argv.extend(option.arguments.iter().map(|argument| {
                         if self.rng.chance(1, 2) {
                             argument.odd(&mut self.rng)
                         } else {
@@ -252,8 +252,8 @@ impl Generator {
                         }
                     }));
                 }
-                _ if at < command.words.len() && at - name < form.arguments.len() => {
-                    command.words[at] = form.arguments[at - name].odd(&mut self.rng);
+                _ if at < command.argv.len() && at - name < form.arguments.len() => {
+                    command.argv[at] = form.arguments[at - name].odd(&mut self.rng);
                 }
                 _ => {}
             }

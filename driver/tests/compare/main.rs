@@ -78,7 +78,7 @@ fn compare_episodes(servers: &Servers, next: impl Fn(u64, u64, &Tally) -> Option
             continue;
         };
         differences += 1;
-        let label = inner(&difference.command).words.first().map(|word| word.to_ascii_lowercase());
+        let label = inner(&difference.command).argv.first().map(|word| word.to_ascii_lowercase());
         if seen.insert(label) {
             println!("seed {seed}:");
             shrink(servers, &commands, &difference)
@@ -182,9 +182,9 @@ fn the_page_and_the_exceptions_name_the_same_differences() {
 fn the_page_names_every_command_that_is_not_there() {
     let Some(redis) = Redis::start(&[]) else { return };
     let cluster = cluster_of(1);
-    let is_unknown = |words: &[&str]| {
-        let words = if words == ["SHUTDOWN"] { &["SHUTDOWN", "ABORT"] } else { words };
-        let reply = Wire::connect(cluster.address(1)).unwrap().ask(words).unwrap();
+    let is_unknown = |argv: &[&str]| {
+        let argv = if argv == ["SHUTDOWN"] { &["SHUTDOWN", "ABORT"] } else { argv };
+        let reply = Wire::connect(cluster.address(1)).unwrap().ask(argv).unwrap();
         reply.starts_with(b"-ERR unknown command") || reply.starts_with(b"-ERR unknown subcommand")
     };
     let list = Wire::connect(&redis.address).unwrap().ask(&["COMMAND", "LIST"]).unwrap();
@@ -193,15 +193,15 @@ fn the_page_names_every_command_that_is_not_there() {
         .map(|name| str::from_utf8(text(name)).unwrap().to_ascii_uppercase())
         .map(|name| name.split('|').map(str::to_owned).collect::<Vec<_>>())
         // Whose subcommand it is stands for it.
-        .filter(|words| words.len() == 1 || !is_unknown(&[&words[0]]))
-        .filter(|words| is_unknown(&words.iter().map(String::as_str).collect::<Vec<_>>()))
-        .map(|words| words.join(" "))
+        .filter(|argv| argv.len() == 1 || !is_unknown(&[&argv[0]]))
+        .filter(|argv| is_unknown(&argv.iter().map(String::as_str).collect::<Vec<_>>()))
+        .map(|argv| argv.join(" "))
         .collect();
     let (_, list) = PAGE.split_once("## Commands that are not there").unwrap();
     let (_, list) = list.split_once("\n* ").unwrap();
     let (list, _) = list.split_once("\n## ").unwrap();
-    let words = |name: &str| name.split_whitespace().collect::<Vec<_>>().join(" ");
-    let named: BTreeSet<_> = list.split('`').skip(1).step_by(2).map(words).collect();
+    let argv = |name: &str| name.split_whitespace().collect::<Vec<_>>().join(" ");
+    let named: BTreeSet<_> = list.split('`').skip(1).step_by(2).map(argv).collect();
     assert_eq!(named, unknown);
 }
 
@@ -229,8 +229,8 @@ fn bytes_are_judged_as_redis_judges_them() {
     let judge = |bytes: &[u8], tally: &mut Tally| {
         let theirs = answer(&redis.address, bytes).unwrap();
         let mine = answer(ours, bytes).unwrap();
-        let words = Command { words: vec![bytes.to_vec()], ..Command::plain(&[]) };
-        let equal = theirs == mine || is_covered(Kind::Bytes, &words, &theirs, &mine, tally);
+        let argv = Command { argv: vec![bytes.to_vec()], ..Command::plain(&[]) };
+        let equal = theirs == mine || is_covered(Kind::Bytes, &argv, &theirs, &mine, tally);
         (equal, theirs, mine)
     };
     for _ in 0..full.map_or(3000, |full| full / 2) {
@@ -276,8 +276,8 @@ fn a_key_made_and_deleted_under_watch_ends_a_transaction() {
     let Some(redis) = Redis::start(&[]) else { return };
     let cluster = cluster_of(1);
     let mut wires = [&redis.address[..], cluster.address(1)].map(|address| Wire::connect(address).unwrap());
-    let words = [&["WATCH", "k"][..], &["SET", "k", "v"], &["DEL", "k"], &["MULTI"], &["PING"], &["EXEC"]];
-    let [theirs, ours] = wires.each_mut().map(|wire| words.map(|words| wire.ask(words).unwrap()));
+    let argv = [&["WATCH", "k"][..], &["SET", "k", "v"], &["DEL", "k"], &["MULTI"], &["PING"], &["EXEC"]];
+    let [theirs, ours] = wires.each_mut().map(|wire| argv.map(|argv| wire.ask(argv).unwrap()));
     assert_eq!(theirs, ours);
 }
 

@@ -37,7 +37,7 @@ fn rows_are_those_of_redis() {
     let cluster = Cluster::start(1, &[]);
     let mut wires = [&redis.address[..], cluster.address(1)].map(|address| Wire::connect(address).unwrap());
     let mut ask =
-        |words: &[&str]| wires.each_mut().map(|wire| Value::parse(&wire.ask(words).unwrap().into()).unwrap());
+        |argv: &[&str]| wires.each_mut().map(|wire| Value::parse(&wire.ask(argv).unwrap().into()).unwrap());
     ask(&["HELLO", "3"]);
     let [theirs, ours] = ask(&["COMMAND", "LIST"]);
     let shared: Vec<_> = items(&ours).iter().filter(|name| items(&theirs).contains(name)).collect();
@@ -64,8 +64,8 @@ fn rows_are_those_of_redis() {
     wrong.retain(|it| !((it.starts_with("hexpire") || it.starts_with("hpexpire")) && it.contains("denyoom")));
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
     for call in ["set k v", "set k v get", "rename a b", "eval s 1 k a", "spublish c m", "client list a"] {
-        let words: Vec<_> = ["COMMAND", "GETKEYSANDFLAGS"].into_iter().chain(call.split(' ')).collect();
-        let [theirs, ours] = ask(&words);
+        let argv: Vec<_> = ["COMMAND", "GETKEYSANDFLAGS"].into_iter().chain(call.split(' ')).collect();
+        let [theirs, ours] = ask(&argv);
         assert_eq!(theirs, ours, "{call}");
     }
 }

@@ -95,8 +95,8 @@ impl Pair {
         Ok(Self { redis, ours, is_resp3: false, queued: None })
     }
 
-    pub(crate) fn both(&mut self, words: &[&[u8]]) -> io::Result<(Vec<u8>, Vec<u8>)> {
-        Ok((self.redis.ask(words)?, self.ours.ask(words)?))
+    pub(crate) fn both(&mut self, argv: &[&[u8]]) -> io::Result<(Vec<u8>, Vec<u8>)> {
+        Ok((self.redis.ask(argv)?, self.ours.ask(argv)?))
     }
 }
 
@@ -113,16 +113,16 @@ fn clear(servers: &Servers) -> io::Result<()> {
 
 /// What a whole iteration gives that begins with this command.
 fn scan(wire: &mut Wire, command: &[Vec<u8>]) -> io::Result<BTreeSet<Vec<u8>>> {
-    let mut words = command.to_vec();
+    let mut argv = command.to_vec();
     let mut found = BTreeSet::new();
     loop {
-        let reply = wire.ask(&words)?;
+        let reply = wire.ask(&argv)?;
         let [cursor, keys] = elements(&reply)[..] else { return Err(invalid("SCAN", &reply)) };
         found.extend(elements(keys).iter().map(|key| key.to_vec()));
         if text(cursor) == b"0" {
             return Ok(found);
         }
-        words[1] = text(cursor).to_vec();
+        argv[1] = text(cursor).to_vec();
     }
 }
 
@@ -259,11 +259,11 @@ fn judge(
     }
     let equal = match command.compare {
         Compare::Scan if [redis, ours].iter().all(|reply| reply.starts_with(b"*2\r\n")) => {
-            scan(&mut pair.redis, &command.words)? == scan(&mut pair.ours, &command.words)?
+            scan(&mut pair.redis, &command.argv)? == scan(&mut pair.ours, &command.argv)?
         }
         Compare::RandomKey if !is_null(redis) && !is_null(ours) && !is_error(ours) => {
-            let words: [&[u8]; 3] = [b"EXISTS", text(redis), text(ours)];
-            let there = pair.both(&words)?;
+            let argv: [&[u8]; 3] = [b"EXISTS", text(redis), text(ours)];
+            let there = pair.both(&argv)?;
             there == (b":2\r\n".to_vec(), b":2\r\n".to_vec())
         }
         Compare::Dbsize if !is_error(redis) && !is_error(ours) => same_in_the_end(pair, redis, ours)?,
@@ -369,7 +369,7 @@ pub(crate) fn shrink(
 ) -> io::Result<Vec<Command>> {
     let differs = |commands: &[Command]| -> io::Result<bool> {
         let difference = play(servers, commands, &mut Tally::default())?;
-        Ok(difference.is_some_and(|difference| difference.command.words == found.command.words))
+        Ok(difference.is_some_and(|difference| difference.command.argv == found.command.argv))
     };
     if !differs(commands)? {
         return Ok(Vec::new());

@@ -11,7 +11,7 @@ fn exchange(wire: &mut Wire, line: &str) -> String {
     let replies =
         replies.take_while(|it| !it.ends_with("the-end\\r\\n")).filter(|it| !it.contains("the-end"));
     // A line of MONITOR begins with a time and an address.
-    replies.map(|it| it.split_once("] \\\"").map_or(it.clone(), |(_, words)| words.into())).collect()
+    replies.map(|it| it.split_once("] \\\"").map_or(it.clone(), |(_, argv)| argv.into())).collect()
 }
 
 /// What each connection has got after each line.
@@ -24,8 +24,8 @@ fn play(address: &str, scene: &str) -> Vec<String> {
     }));
     let id = shown(text(&wires.get_mut("c").unwrap().ask(&["CLIENT", "ID"]).unwrap()));
     let lines = scene.lines().filter(|line| !line.starts_with('#')).map(|line| {
-        let (name, words) = line.split_once(' ').unwrap();
-        let own = exchange(wires.get_mut(&name[..1]).unwrap(), &words.replace("$c", &id));
+        let (name, argv) = line.split_once(' ').unwrap();
+        let own = exchange(wires.get_mut(&name[..1]).unwrap(), &argv.replace("$c", &id));
         let own = if name.ends_with('?') { own[..1].into() } else { own };
         let all = wires.iter_mut().map(|(it, wire)| {
             format!("\n  {it} {}{}", if name.starts_with(it) { &own } else { "" }, exchange(wire, ""))

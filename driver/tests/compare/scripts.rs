@@ -50,12 +50,12 @@ const GRAMMAR: &[(&str, &str)] = &[
     ("key", "KEYS[1] ¦ KEYS[2] ¦ 'c'"),
     ("small", "0 ¦ 1 ¦ 2 ¦ 3 ¦ -2 ¦ 20"),
     ("number", "@small@ ¦ 0.1 ¦ -3.75 ¦ 1e15 ¦ 1e17 ¦ 2^53 ¦ 1e-5 ¦ 1/3 ¦ 1700000000123 ¦ 300 ¦ -70000"),
-    ("text", "ARGV[1] ¦ '' ¦ '@piece@' ¦ '@piece@@piece@@piece@' ¦ '@piece@@piece@@piece@@piece@@piece@'"),
+    ("text", "ARGV[1] ¦ '' ¦ '@chunk@' ¦ '@chunk@@chunk@@chunk@' ¦ '@chunk@@chunk@@chunk@@chunk@@chunk@'"),
     ("piece", "a ¦ ab ¦ aab ¦ 12 ¦ B ¦ (a) ¦ ( ¦ a b ¦ - ¦ ] ¦ \\n ¦ é/\""),
     (
         "search",
         "string.find(@text@, @pattern@) ¦ string.find(@text@, @pattern@, @small@) ¦ \
-        string.find(@text@, '@piece@', @small@, true) ¦ string.match(@text@, @pattern@) ¦ \
+        string.find(@text@, '@chunk@', @small@, true) ¦ string.match(@text@, @pattern@) ¦ \
         string.gsub(@text@, @pattern@, @with@) ¦ string.gsub(@text@, @pattern@, @with@, @small@) ¦ \
         (function() local t = {} for a, b in string.gmatch(@text@, @pattern@) do t[#t + 1] = {a, b} end return t end)()",
     ),
@@ -136,18 +136,18 @@ impl Comparison {
         both
     }
 
-    fn note(&mut self, words: &[&str], [theirs, ours]: [Vec<u8>; 2]) -> Vec<u8> {
+    fn note(&mut self, argv: &[&str], [theirs, ours]: [Vec<u8>; 2]) -> Vec<u8> {
         if theirs != ours {
             self.differences.insert((
-                words.concat().len(),
-                format!("{words:?}\n  Redis: {}\n  ours:  {}", shown(&theirs), shown(&ours)),
+                argv.concat().len(),
+                format!("{argv:?}\n  Redis: {}\n  ours:  {}", shown(&theirs), shown(&ours)),
             ));
         }
         ours
     }
 
-    fn ask(&mut self, both: &mut [Wire; 2], words: &[&str]) -> Vec<u8> {
-        self.note(words, both.each_mut().map(|wire| wire.ask(words).unwrap()))
+    fn ask(&mut self, both: &mut [Wire; 2], argv: &[&str]) -> Vec<u8> {
+        self.note(argv, both.each_mut().map(|wire| wire.ask(argv).unwrap()))
     }
 
     fn line(&mut self, both: &mut [Wire; 2], line: &str) -> Vec<u8> {

@@ -71,7 +71,7 @@ const HIDING: &str = "local function hide(all)
 
 /// `top` is about the first part of the highest id.
 fn draw(forms: &[&'static str], rng: &mut Rng, top: &mut u64) -> Vec<String> {
-    let mut words = Vec::new();
+    let mut argv = Vec::new();
     for part in pick(rng, forms).split(' ') {
         if part.starts_with('[') && rng.chance(1, 2) {
             continue;
@@ -89,18 +89,18 @@ fn draw(forms: &[&'static str], rng: &mut Rng, top: &mut u64) -> Vec<String> {
                 "id>" => format!("{}{}", top.saturating_sub(rng.below(12)), pick(rng, &["", "", "-0", "-1"])),
                 _ => String::new(),
             };
-            words.push(format!("{front}{drawn}"));
+            argv.push(format!("{front}{drawn}"));
         }
     }
-    let at = 1 + rng.below(words.len() as u64 - 1) as usize;
+    let at = 1 + rng.below(argv.len() as u64 - 1) as usize;
     match rng.below(24) {
-        _ if !words[0].starts_with('x') || forms == NEWER => {}
-        0 => words[at] = pick(rng, ODD).into(),
-        1 => words.push(pick(rng, ODD).into()),
-        2 => words.truncate(at + 1),
+        _ if !argv[0].starts_with('x') || forms == NEWER => {}
+        0 => argv[at] = pick(rng, ODD).into(),
+        1 => argv.push(pick(rng, ODD).into()),
+        2 => argv.truncate(at + 1),
         _ => {}
     }
-    words
+    argv
 }
 
 fn episode(forms: &[&'static str], seed: u64) -> Vec<Command> {
@@ -109,16 +109,15 @@ fn episode(forms: &[&'static str], seed: u64) -> Vec<Command> {
     all.push(Command::plain(&["HELLO", if seed.is_multiple_of(2) { "2" } else { "3" }]));
     all.push(Command::plain(&["SET", "string", "v"]));
     for _ in 0..400 {
-        let words = draw(forms, &mut rng, &mut top);
-        let mut words: Vec<_> = words.iter().map(String::as_str).collect();
-        let has_times =
-            matches!(words[..], ["xinfo", "STREAM" | "CONSUMERS", ..] | ["xpending", _, _, _, ..]);
+        let argv = draw(forms, &mut rng, &mut top);
+        let mut argv: Vec<_> = argv.iter().map(String::as_str).collect();
+        let has_times = matches!(argv[..], ["xinfo", "STREAM" | "CONSUMERS", ..] | ["xpending", _, _, _, ..]);
         if has_times {
-            words.splice(..0, ["EVAL", HIDING, "0"]);
+            argv.splice(..0, ["EVAL", HIDING, "0"]);
         }
         let is_watched = forms == FORMS && rng.chance(1, 10);
         all.extend(is_watched.then(|| Command::plain(&["WATCH", "a"])));
-        all.push(Command::plain(&words));
+        all.push(Command::plain(&argv));
         let exec = [&["MULTI"][..], &["XINFO", "GROUPS", "a"], &["EXEC"]];
         all.extend(exec.into_iter().filter(|_| is_watched).map(Command::plain));
     }

@@ -114,8 +114,8 @@ pub(crate) fn draw(rng: &mut Rng) -> Vec<u8> {
     }
     let mut bytes = Vec::new();
     for _ in 0..1 + rng.below(4) {
-        let pieces = if rng.chance(1, 2) { WHOLE } else { BROKEN };
-        bytes.extend(pick(rng, pieces));
+        let chunks = if rng.chance(1, 2) { WHOLE } else { BROKEN };
+        bytes.extend(pick(rng, chunks));
     }
     for _ in 0..if rng.chance(1, 2) { rng.below(4) } else { 0 } {
         let at = usize::try_from(rng.below(bytes.len() as u64)).unwrap();

@@ -45,9 +45,9 @@ impl Wire {
     }
 
     /// Sends a command and gives its reply, which has to come.
-    pub(crate) fn ask<W: AsRef<[u8]>>(&mut self, words: &[W]) -> io::Result<Vec<u8>> {
+    pub(crate) fn ask<W: AsRef<[u8]>>(&mut self, argv: &[W]) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
-        quorate::codec::resp::write::request(&mut bytes, words);
+        quorate::codec::resp::write::request(&mut bytes, argv);
         self.send(&bytes)?;
         self.reply()?.ok_or_else(|| ErrorKind::UnexpectedEof.into())
     }

@@ -168,7 +168,7 @@ struct Kept {
 
 impl Kept {
     const SINCE: u16 = 5;
-    const LIFETIME_MS: i64 = 900_000;
+    const TTL_MS: i64 = 900_000;
 
     fn store(cluster: &Cluster) -> Self {
         let mut connection = cluster.connection(1);
@@ -179,7 +179,7 @@ impl Kept {
         assert_eq!(ask(&["ONCE", &session.to_string(), "1", "0", "INCR", "kept:count"]), Value::Integer(1));
         let script = ask(&["SCRIPT", "LOAD", "return redis.call('incrby', KEYS[1], 0)"]);
         let before = Instant::now();
-        ask(&["SET", "kept:brief", "x", "PX", &Self::LIFETIME_MS.to_string()]);
+        ask(&["SET", "kept:brief", "x", "PX", &Self::TTL_MS.to_string()]);
         let script = String::from_utf8(script.text().unwrap().to_vec()).unwrap();
         Self { session: session.to_string(), script, began: [before, Instant::now()] }
     }
@@ -198,11 +198,8 @@ impl Kept {
             assert_eq!(ask(&["EVALSHA", &self.script, "1", "kept:count"]), Value::Integer(1), "node {id}");
             let Value::Integer(left) = ask(&["PTTL", "kept:brief"]) else { panic!("no lifetime") };
             // A change of the leader may prolong a lifetime a little, and never shortens it.
-            let [least, exact] = self.began.map(|at| Self::LIFETIME_MS - at.elapsed().as_millis() as i64);
-            assert!(
-                (least - 100..Self::LIFETIME_MS.min(exact + 10_000) + 1).contains(&left),
-                "node {id}: {left}"
-            );
+            let [least, exact] = self.began.map(|at| Self::TTL_MS - at.elapsed().as_millis() as i64);
+            assert!((least - 100..Self::TTL_MS.min(exact + 10_000) + 1).contains(&left), "node {id}: {left}");
         }
     }
 }

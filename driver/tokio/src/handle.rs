@@ -18,18 +18,19 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep};
 
 use crate::Failure;
-use crate::task::{Order, random};
+use crate::random::random;
+use crate::request::TaskRequest;
 
 /// The error of a call to a node that has ended.
 const ENDED: CallError = CallError::Refused(Refused::Stopping);
 
 /// How often [`Handle::add_learner`] looks whether the new node has connected.
-const APPLICANT_PAUSE: Duration = Duration::from_millis(20);
+const APPLICANT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(crate) struct Shared<S: StateMachine> {
     pub(crate) id: NodeId,
     pub(crate) call_timeout: Duration,
-    pub(crate) orders: mpsc::UnboundedSender<Order<S>>,
+    pub(crate) requests: mpsc::UnboundedSender<TaskRequest<S>>,
     pub(crate) roles: watch::Receiver<RoleChange>,
     pub(crate) ended: watch::Receiver<Option<Result<(), Failure>>>,
     /// The level to which the log that this node has applied has raised the state machine.
@@ -137,7 +138,7 @@ impl<S: StateMachine> Handle<S> {
     /// The call was not done, or it is unknown whether it was.
     pub async fn call(&self, call: Call) -> Result<Outcome, CallError> {
         let (caller, result) = oneshot::channel();
-        self.0.orders.send(Order::Call(call, caller)).map_err(|_| ENDED)?;
+        self.0.requests.send(TaskRequest::Call(call, caller)).map_err(|_| ENDED)?;
         result.await.unwrap_or(Err(CallError::Undetermined))
     }
 
@@ -178,7 +179,7 @@ impl<S: StateMachine> Handle<S> {
         let (sender, seen) = oneshot::channel();
         let look =
             move |node: &mut Node<S>| drop(sender.send(panic::catch_unwind(AssertUnwindSafe(|| look(node)))));
-        self.0.orders.send(Order::Look(Box::new(look))).map_err(|_| ENDED)?;
+        self.0.requests.send(TaskRequest::Look(Box::new(look))).map_err(|_| ENDED)?;
         Ok(seen.await.map_err(|_| ENDED)?.unwrap_or_else(|cause| panic::resume_unwind(cause)))
     }
 
@@ -269,7 +270,7 @@ impl<S: StateMachine> Handle<S> {
     ///
     /// The node has halted or panicked before. Port and directory are free then too.
     pub async fn shutdown(&self) -> Result<(), Failure> {
-        let _ = self.0.orders.send(Order::Stop);
+        let _ = self.0.requests.send(TaskRequest::Stop);
         let mut ended = self.0.ended.clone();
         while ended.changed().await.is_ok() {}
         self.ended().await
@@ -307,11 +308,11 @@ impl<S: StateMachine> Handle<S> {
             } else if began.elapsed() >= self.0.call_timeout {
                 return refused(Refused::Change(ChangeRefused::Unreachable(id)));
             }
-            sleep(APPLICANT_PAUSE).await;
+            sleep(APPLICANT_POLL_INTERVAL).await;
         };
         // The new node has connected to this one, so a wrong address would show only after a later failure.
         let (caller, is_reached) = oneshot::channel();
-        self.0.orders.send(Order::Probe(id, peer_address.clone(), caller)).map_err(|_| ENDED)?;
+        self.0.requests.send(TaskRequest::Probe(id, peer_address.clone(), caller)).map_err(|_| ENDED)?;
         if !is_reached.await.map_err(|_| ENDED)? {
             return refused(Refused::Change(ChangeRefused::Unreachable(id)));
         }

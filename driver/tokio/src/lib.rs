@@ -48,6 +48,8 @@ mod handle;
 mod link;
 mod links;
 pub mod memory;
+mod random;
+mod request;
 mod storage;
 mod task;
 mod transport;

@@ -97,7 +97,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Link<T> {
     /// Queues a frame. Nothing is written before [`write`](Self::write).
     pub(crate) fn queue(&mut self, frame: Frame) {
         self.output_bytes += frame.wire_len();
-        self.output.extend(frame.0.into_iter().filter(|piece| !piece.is_empty()));
+        self.output.extend(frame.0.into_iter().filter(|chunk| !chunk.is_empty()));
     }
 
     /// Writes as much as the stream takes.
@@ -113,7 +113,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Link<T> {
         while !self.output.is_empty() {
             let mut slices = [IoSlice::new(&[]); MAX_SLICES];
             let count = self.output.len().min(MAX_SLICES);
-            slices.iter_mut().zip(&self.output).for_each(|(slice, piece)| *slice = IoSlice::new(piece));
+            slices.iter_mut().zip(&self.output).for_each(|(slice, chunk)| *slice = IoSlice::new(chunk));
             match ready!(Pin::new(&mut self.stream).poll_write_vectored(cx, &slices[..count]))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 written => self.advance(written),

@@ -34,13 +34,13 @@ const MAX_OUTPUT: usize = 64 << 20;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// After an error of `accept`, such as too many open files.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 const GREETING_TIMEOUT: Micros = 5_000_000;
 const CLOSING_TIMEOUT: Micros = 1_000_000;
 
 /// The least time between two warnings of one peer that cannot be reached.
-const WARNING_PAUSE: Micros = 60_000_000;
+const WARNING_INTERVAL: Micros = 60_000_000;
 
 /// The end of dialling a peer, or of the handshake of an incoming connection.
 type Connected<T> = (Option<NodeId>, io::Result<<T as Transport>::Stream>);
@@ -91,7 +91,7 @@ impl<T: Transport> Links<T> {
                     Ok(incoming) => return incoming,
                     Err(error) => tracing::warn!(%error, "cannot accept a connection"),
                 }
-                sleep(ACCEPT_PAUSE).await;
+                sleep(ACCEPT_BACKOFF).await;
             }
         }));
     }
@@ -169,7 +169,7 @@ impl<T: Transport> Links<T> {
     }
 
     fn warn(&mut self, now: Micros, dialled: Option<NodeId>, error: &io::Error) {
-        if self.warned.get(&dialled).is_some_and(|&at| now < at + WARNING_PAUSE) {
+        if self.warned.get(&dialled).is_some_and(|&at| now < at + WARNING_INTERVAL) {
             return;
         }
         self.warned.insert(dialled, now);

@@ -11,20 +11,20 @@
 //! log and one message to each peer.
 
 use std::future::poll_fn;
+use std::mem;
 use std::panic::{self, AssertUnwindSafe};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
-use std::{io, mem};
 
-use quorate_core::clerk::{self, Call, CallError, Clerk};
+use quorate_core::clerk::{self, CallError, Clerk};
 use quorate_core::node::{Action, Actions, Event, Node, RequestId};
-use quorate_core::raft::{DiskId, NodeId, Role, RoleChange};
-use quorate_core::replica::{Outcome, Refused, StateMachine};
+use quorate_core::raft::{DiskId, Role, RoleChange};
+use quorate_core::replica::{Refused, StateMachine};
 use quorate_core::time::{Micros, Now};
 use quorate_files::clock::micros;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Sleep, sleep_until};
 use tracing::Instrument;
 
@@ -32,32 +32,19 @@ use crate::clock::Clock;
 use crate::error::Translated;
 use crate::handle::{Handle, Shared};
 use crate::links::Links;
+use crate::random::random;
+use crate::request::{Caller, TaskRequest};
 use crate::storage::{Disk, TaskWaker};
 use crate::{Config, Failure, StartError, Storage, Transport};
 
 /// The most orders of one turn, so that a flood of calls does not delay the heartbeats.
-const MAX_ORDERS: usize = 4096;
+const MAX_REQUESTS: usize = 4096;
 
 /// The longest sleep. The timeouts of links and a full disk are noticed in the next turn, whatever causes it.
 const MAX_SLEEP: Micros = 500_000;
 
 /// How long a leader collects writes while its disk syncs the earlier ones, at most. Microseconds.
 const GATHERING: Micros = 1_000;
-
-/// Where the result of a call goes.
-pub(crate) type Caller = oneshot::Sender<Result<Outcome, CallError>>;
-
-/// Looks at the node between two steps.
-pub(crate) type Look<S> = Box<dyn FnOnce(&mut Node<S>) + Send>;
-
-/// What a handle asks of the task.
-pub(crate) enum Order<S: StateMachine> {
-    Call(Call, Caller),
-    Look(Look<S>),
-    /// Finds out whether the transport can connect to a node at an address.
-    Probe(NodeId, String, oneshot::Sender<bool>),
-    Stop,
-}
 
 /// Starts a node as a task of the current runtime.
 ///
@@ -102,10 +89,10 @@ pub fn spawn<S: StateMachine>(
     let waker = Arc::default();
     let disk = Disk::start(storage.into(), &waker).map_err(StartError::System)?;
 
-    let (sender, orders) = mpsc::unbounded_channel();
+    let (sender, requests) = mpsc::unbounded_channel();
     let ((role, roles), (end, ended)) = (watch::channel(node.role()), watch::channel(None));
     let level = Arc::new(AtomicU64::new(0));
-    let shared = Shared { id, call_timeout, orders: sender, roles, ended, level: Arc::clone(&level) };
+    let shared = Shared { id, call_timeout, requests: sender, roles, ended, level: Arc::clone(&level) };
     let task = Task {
         timers: Timers { sleep: Box::pin(sleep_until(clock.instant(0))), armed: 0, node: None, clerk: None },
         clock,
@@ -118,7 +105,7 @@ pub fn spawn<S: StateMachine>(
         clerk_actions: Vec::new(),
         disk,
         links,
-        orders,
+        requests,
         received: Vec::new(),
         is_stopping: false,
         is_wake_due: false,
@@ -128,12 +115,6 @@ pub fn spawn<S: StateMachine>(
     };
     tokio::spawn(task.run(waker, end).instrument(tracing::info_span!("quorate", node = id.0)));
     Ok(Handle::new(shared))
-}
-
-pub(crate) fn random() -> io::Result<u128> {
-    let mut bytes = [0; 16];
-    getrandom::fill(&mut bytes)?;
-    Ok(u128::from_le_bytes(bytes))
 }
 
 struct Task<S: StateMachine, T: Transport> {
@@ -152,9 +133,9 @@ struct Task<S: StateMachine, T: Transport> {
 
     disk: Disk<S>,
     links: Links<T>,
-    orders: mpsc::UnboundedReceiver<Order<S>>,
+    requests: mpsc::UnboundedReceiver<TaskRequest<S>>,
     /// Empty between turns, and kept for its memory.
-    received: Vec<Order<S>>,
+    received: Vec<TaskRequest<S>>,
     is_stopping: bool,
     /// Whether the node has asked to be woken at once, to continue long work.
     is_wake_due: bool,
@@ -197,13 +178,13 @@ impl<S: StateMachine, T: Transport> Task<S, T> {
             tracing::error!("{failure}");
         }
         self.end_calls();
-        let Self { mut orders, links, disk, role, .. } = self;
+        let Self { mut requests, links, disk, role, .. } = self;
         role.send_modify(|role| (role.role, role.leader) = (Role::Follower, None));
         drop(role);
         end.send_replace(Some(outcome));
-        orders.close();
-        while let Some(order) = orders.recv().await {
-            if let Order::Call(_, caller) = order {
+        requests.close();
+        while let Some(order) = requests.recv().await {
+            if let TaskRequest::Call(_, caller) = order {
                 let _ = caller.send(Err(CallError::Refused(Refused::Stopping)));
             }
         }
@@ -226,7 +207,7 @@ impl<S: StateMachine, T: Transport> Task<S, T> {
         // The runtime polls its sockets before it fires timers. So after a stall, the heartbeats that have
         // arrived meanwhile are read before the node hears that its election timeout has passed.
         let has_fired = self.timers.sleep.as_mut().poll(cx).is_ready();
-        let wants_stop = self.take_orders(cx);
+        let wants_stop = self.take_requests(cx);
         self.disk.collect(&self.node, &mut self.events);
         self.links.read(cx, self.now.mono, &mut self.events);
         self.now = self.clock.now();
@@ -261,24 +242,24 @@ impl<S: StateMachine, T: Transport> Task<S, T> {
     }
 
     /// Returns whether the node should stop: a handle has asked for that, or none is left.
-    fn take_orders(&mut self, cx: &mut Context<'_>) -> bool {
+    fn take_requests(&mut self, cx: &mut Context<'_>) -> bool {
         let mut wants_stop = false;
         // Only a poll that is pending registers the waker.
-        while let Poll::Ready(count) = self.orders.poll_recv_many(cx, &mut self.received, MAX_ORDERS) {
+        while let Poll::Ready(count) = self.requests.poll_recv_many(cx, &mut self.received, MAX_REQUESTS) {
             wants_stop = count == 0;
-            if self.received.len() >= MAX_ORDERS {
+            if self.received.len() >= MAX_REQUESTS {
                 cx.waker().wake_by_ref();
             }
-            if wants_stop || self.received.len() >= MAX_ORDERS {
+            if wants_stop || self.received.len() >= MAX_REQUESTS {
                 break;
             }
         }
         for order in self.received.drain(..) {
             match order {
-                Order::Call(call, tag) => self.calls.push(clerk::Event::Call { tag, call }),
-                Order::Look(look) => look(&mut self.node),
-                Order::Probe(peer, address, caller) => self.links.probe(peer, address, caller),
-                Order::Stop => wants_stop = true,
+                TaskRequest::Call(call, tag) => self.calls.push(clerk::Event::Call { tag, call }),
+                TaskRequest::Look(look) => look(&mut self.node),
+                TaskRequest::Probe(peer, address, caller) => self.links.probe(peer, address, caller),
+                TaskRequest::Stop => wants_stop = true,
             }
         }
         wants_stop

@@ -206,7 +206,7 @@ pub struct Clerk<T = u64> {
     /// Calls whose answer is awaited.
     sent: BTreeMap<AttemptId, Pending<T>>,
     /// Calls that wait before their next attempt.
-    paused: Vec<Pending<T>>,
+    backing_off: Vec<Pending<T>>,
     /// Writes in doubt that a full session has refused, by ascending number. Each waits until its number is the
     /// lowest: if a higher number ran first, its reply could fill the session and lock the lower one out.
     held: VecDeque<Pending<T>>,
@@ -230,7 +230,7 @@ impl<T> Clerk<T> {
             target: 0,
             unnumbered: VecDeque::new(),
             sent: BTreeMap::new(),
-            paused: Vec::new(),
+            backing_off: Vec::new(),
             held: VecDeque::new(),
             last_attempt: 0,
             bytes: 0,
@@ -249,7 +249,7 @@ impl<T> Clerk<T> {
 
     /// The number of calls in progress, including the clerk's own request for a session.
     pub fn pending(&self) -> usize {
-        self.unnumbered.len() + self.sent.len() + self.paused.len() + self.held.len()
+        self.unnumbered.len() + self.sent.len() + self.backing_off.len() + self.held.len()
     }
 
     /// Steps one event, and returns its actions. `now` is a monotonic clock in microseconds.
@@ -422,8 +422,11 @@ impl<T> Clerk<T> {
 
     fn close(&mut self, out: &mut Vec<Action<T>>) {
         self.is_closed = true;
-        let queues =
-            [mem::take(&mut self.unnumbered), mem::take(&mut self.paused).into(), mem::take(&mut self.held)];
+        let queues = [
+            mem::take(&mut self.unnumbered),
+            mem::take(&mut self.backing_off).into(),
+            mem::take(&mut self.held),
+        ];
         for mut pending in queues.into_iter().flatten() {
             pending.error = CallError::Refused(Refused::Stopping);
             self.fail(pending, out);
@@ -440,7 +443,7 @@ impl<T> Clerk<T> {
         for attempt in late {
             self.end_attempt(attempt, Some(Outcome::Undetermined), out);
         }
-        let rested: Vec<_> = self.paused.extract_if(.., |it| it.due <= now).collect();
+        let rested: Vec<_> = self.backing_off.extract_if(.., |it| it.due <= now).collect();
         for pending in rested {
             self.send(pending, out);
         }
@@ -448,13 +451,13 @@ impl<T> Clerk<T> {
             if write.deadline > now { self.held.push_back(write) } else { self.fail(write, out) }
         }
         self.fail_unnumbered(now, &self.opening_error().unwrap_or(CallError::TimedOut), out);
-        let timers = self.sent.values().chain(&self.paused).map(|it| it.due);
+        let timers = self.sent.values().chain(&self.backing_off).map(|it| it.due);
         self.due = timers.chain(self.unnumbered.iter().chain(&self.held).map(|it| it.deadline)).min();
         self.wake_at = None;
     }
 
     /// Why the last attempt to open a session has failed. That is why the waiting writes cannot be sent.
     fn opening_error(&self) -> Option<CallError> {
-        self.sent.values().chain(&self.paused).find(|it| it.tag.is_none()).map(|it| it.error.clone())
+        self.sent.values().chain(&self.backing_off).find(|it| it.tag.is_none()).map(|it| it.error.clone())
     }
 }

@@ -11,11 +11,11 @@ use crate::raft::{ChangeRefused, NodeId};
 use crate::replica::{Outcome, Refused, SessionError};
 use crate::time::Micros;
 
-/// The pause before the third attempt. It doubles with each further one, up to [`MAX_PAUSE`].
-const FIRST_PAUSE: Micros = 5_000;
+/// The pause before the third attempt. It doubles with each further one, up to [`MAX_BACKOFF`].
+const FIRST_BACKOFF: Micros = 5_000;
 
 /// Short beside an election, so that a call hardly outlasts a failover.
-const MAX_PAUSE: Micros = 80_000;
+const MAX_BACKOFF: Micros = 80_000;
 
 impl<T> Clerk<T> {
     /// `outcome` is `None` if the attempt has not reached its node.
@@ -52,18 +52,18 @@ impl<T> Clerk<T> {
             }
         };
         // The second attempt follows at once: usually the first has just gone to the wrong node.
-        let pause = match pending.attempts {
+        let backoff = match pending.attempts {
             ..=1 => 0,
-            attempts => (FIRST_PAUSE << (attempts - 2).min(16)).min(MAX_PAUSE),
+            attempts => (FIRST_BACKOFF << (attempts - 2).min(16)).min(MAX_BACKOFF),
         };
-        pending.due = self.now.saturating_add(pause);
+        pending.due = self.now.saturating_add(backoff);
         if !may_help || self.is_closed || pending.due >= pending.deadline {
             self.fail(pending, out);
-        } else if pause == 0 {
+        } else if backoff == 0 {
             self.send(pending, out);
         } else {
             self.wake_by(pending.due);
-            self.paused.push(pending);
+            self.backing_off.push(pending);
         }
     }
 

@@ -473,10 +473,10 @@ impl Clerk {
 /// Interprets the reply to a call.
 fn judge(reply: &Value) -> Verdict {
     let Value::Error(text) = reply else { return Verdict::Done };
-    let mut words = text.split(|&b| b == b' ');
-    match words.next().unwrap_or_default() {
+    let mut argv = text.split(|&b| b == b' ');
+    match argv.next().unwrap_or_default() {
         b"MOVED" | b"ASK" => {
-            let endpoint = words.nth(1).and_then(|word| core::str::from_utf8(word).ok());
+            let endpoint = argv.nth(1).and_then(|arg| core::str::from_utf8(arg).ok());
             let endpoint = endpoint.filter(|endpoint| endpoint.contains(':'));
             endpoint.map_or(Verdict::Elsewhere, |endpoint| Verdict::Moved(bracketed(endpoint)))
         }

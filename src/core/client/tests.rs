@@ -556,10 +556,10 @@ fn whatever_the_servers_do_each_write_runs_at_most_once() {
                         Event::Disconnected { link }
                     });
                 }
-                let words: Vec<&str> = line.split(' ').collect();
-                if let ["SESSION", ..] = words[..] {
+                let argv: Vec<&str> = line.split(' ').collect();
+                if let ["SESSION", ..] = argv[..] {
                     s.reply(&format!(":{session}"));
-                } else if let ["ONCE", id, seq, _, _, key] = words[..] {
+                } else if let ["ONCE", id, seq, _, _, key] = argv[..] {
                     if rng.chance(1, 60) {
                         session += 1;
                     }

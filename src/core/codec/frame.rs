@@ -39,31 +39,31 @@ impl Frame {
     /// must be shorter than 4 GiB, which every valid configuration ensures. Otherwise, all decoders
     /// reject the frame.
     pub fn seal(parts: impl IntoIterator<Item = Bytes>) -> Self {
-        let mut pieces: SmallVec<[Bytes; 2]> = SmallVec::new();
-        pieces.push(Bytes::new());
-        pieces.extend(parts);
-        let header = match pieces.get(1..).and_then(<[Bytes]>::split_first) {
+        let mut chunks: SmallVec<[Bytes; 2]> = SmallVec::new();
+        chunks.push(Bytes::new());
+        chunks.extend(parts);
+        let header = match chunks.get(1..).and_then(<[Bytes]>::split_first) {
             Some((first, rest)) => header(first, rest),
             None => header(&[], &[]),
         };
-        let inline = pieces.get(1).map_or(0, Bytes::len);
+        let inline = chunks.get(1).map_or(0, Bytes::len);
         let inline = if inline <= INLINE { inline } else { 0 };
         let mut head = BytesMut::with_capacity(FRAME_HEADER + inline);
         head.put_slice(&header);
         if inline > 0 {
-            head.extend_from_slice(&pieces.remove(1));
+            head.extend_from_slice(&chunks.remove(1));
         }
-        if let Some(first) = pieces.first_mut() {
+        if let Some(first) = chunks.first_mut() {
             *first = head.freeze();
         }
-        Self(pieces)
+        Self(chunks)
     }
 
     /// Encodes a frame without copying `bytes`, which starts with [`FRAME_HEADER`] unused bytes,
     /// followed by the first part of the payload. `rest` is the second part.
     pub(super) fn seal_in_place(mut bytes: Vec<u8>, rest: Packed) -> Self {
         if let Some((head, payload)) = bytes.split_first_chunk_mut() {
-            *head = header(payload, rest.pieces());
+            *head = header(payload, rest.chunks());
         }
         Self(rest.behind(bytes.into()))
     }
@@ -76,7 +76,7 @@ impl Frame {
 
 /// The header of a payload that is `first` and then `rest`.
 fn header(first: &[u8], rest: &[Bytes]) -> [u8; FRAME_HEADER] {
-    let checksum = checksum::of_pieces(first, rest, 0);
+    let checksum = checksum::of_chunks(first, rest, 0);
     let length = rest.iter().map(Bytes::len).fold(first.len(), usize::saturating_add);
     let mut header = [0; FRAME_HEADER];
     let mut space = &mut header[..];

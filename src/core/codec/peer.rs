@@ -210,11 +210,11 @@ impl PeerMessage {
     /// Encodes this message. `pack` encodes its entries. It can return bytes that were encoded
     /// before, because the same bytes go to all peers and to the disk.
     pub fn seal(&self, pack: impl FnOnce(&Entries) -> Bytes) -> Frame {
-        self.seal_pieces(|entries| pack(entries).into())
+        self.seal_chunks(|entries| pack(entries).into())
     }
 
     /// Like [`seal`](Self::seal), for entries that are packed in pieces.
-    pub(crate) fn seal_pieces(&self, pack: impl FnOnce(&Entries) -> Packed) -> Frame {
+    pub(crate) fn seal_chunks(&self, pack: impl FnOnce(&Entries) -> Packed) -> Frame {
         match self {
             Self::Hello(facts) => header(kind::HELLO, &facts.wire()),
             Self::Welcome(facts) => header(kind::WELCOME, &facts.wire()),
@@ -286,9 +286,9 @@ impl Message {
     /// Encodes this message, for embedders of the bare core that have a transport of their own. The
     /// form is that of the frames between nodes, without length and checksum. Entries are copied.
     pub fn to_bytes(&self) -> Bytes {
-        let pieces = seal_raft(self, Packed::of).0;
-        let mut out = Vec::with_capacity(pieces.iter().map(Bytes::len).sum());
-        pieces.iter().for_each(|piece| out.extend_from_slice(piece));
+        let chunks = seal_raft(self, Packed::of).0;
+        let mut out = Vec::with_capacity(chunks.iter().map(Bytes::len).sum());
+        chunks.iter().for_each(|chunk| out.extend_from_slice(chunk));
         Bytes::from(out).slice(FRAME_HEADER..)
     }
 

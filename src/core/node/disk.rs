@@ -89,7 +89,7 @@ impl<S: StateMachine> Node<S> {
         self.counters.log_batches += 1;
         self.counters.log_entries += persist.entries.len() as u64;
         self.counters.log_bytes += packed.len() as u64;
-        let batch = member.log.persist_pieces(persist, packed);
+        let batch = member.log.persist_chunks(persist, packed);
         self.disk.submit(batch, Some(persist.id), out);
     }
 

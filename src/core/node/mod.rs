@@ -16,7 +16,7 @@
 //! messages are sent while it is in progress.
 //!
 //! Each part of a node's state is defined in the file that works on it, such as `startup.rs`,
-//! `standing.rs` or `transfers.rs`. `step.rs` dispatches every event, and every action of the
+//! `rejections.rs` or `transfers.rs`. `step.rs` dispatches every event, and every action of the
 //! replica. [`testing`] runs a cluster of nodes in memory.
 //!
 //! # Phases
@@ -64,11 +64,11 @@ mod packing;
 mod peers;
 mod promises;
 mod reach;
+mod rejections;
 mod requests;
 mod roster;
 mod silence;
 mod space;
-mod standing;
 mod startup;
 mod status;
 mod step;
@@ -117,9 +117,9 @@ use notices::Notices;
 use packing::Packing;
 use promises::Promises;
 use reach::Search;
+use rejections::PeerRejections;
 use requests::Requests;
 use space::Space;
-use standing::Standing;
 use startup::Startup;
 use stop::Stopping;
 use subscriptions::Subscriptions;
@@ -304,7 +304,7 @@ pub struct Node<S: StateMachine> {
     /// Only after [`close_silent_links`](Self::close_silent_links).
     silence: Option<silence::Silence>,
     roster: Arc<Roster>,
-    standing: Standing,
+    rejections: PeerRejections,
     duplicates: Duplicates,
     promises: Promises,
     digests: Digests,
@@ -317,7 +317,7 @@ pub struct Node<S: StateMachine> {
     tracking: Option<Box<tracking::Tracking>>,
     max_tracked_keys: usize,
     gathering: crate::time::Micros,
-    allowance: crate::budget::Allowance,
+    memory_budget: crate::budget::MemoryBudget,
     watch: vitals::Watch,
     /// The newest change of the catalog that the recovered log or a peer has named.
     awaited_amendment: Option<crate::raft::LogId>,
@@ -388,7 +388,7 @@ impl<S: StateMachine> Node<S> {
             links: Links::new(own, configured, rng),
             silence: None,
             roster: Arc::default(),
-            standing: Standing::default(),
+            rejections: PeerRejections::default(),
             duplicates: Duplicates::default(),
             promises: Promises::default(),
             digests: Digests::default(),
@@ -398,7 +398,7 @@ impl<S: StateMachine> Node<S> {
             tracking: None,
             max_tracked_keys: usize::MAX,
             gathering: 0,
-            allowance: Default::default(),
+            memory_budget: Default::default(),
             watch: vitals::Watch::default(),
             awaited_amendment: None,
             disk: DiskWork::default(),
@@ -419,10 +419,10 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Fits the budgets to the memory of the process. Call it whenever that changes.
-    pub fn set_allowance(&mut self, allowance: crate::budget::Allowance) {
-        self.allowance = allowance;
+    pub fn set_allowance(&mut self, memory_budget: crate::budget::MemoryBudget) {
+        self.memory_budget = memory_budget;
         if let Some(member) = &mut self.member {
-            member.replica.set_allowance(allowance);
+            member.replica.set_allowance(memory_budget);
         }
     }
 
@@ -462,7 +462,7 @@ impl<S: StateMachine> Node<S> {
     /// until its last piece or [`Event::ConnectionClosed`]. So step that event again if a piece arrives for a
     /// connection that is gone.
     pub fn reply_in_pieces(&mut self) {
-        self.startup.replies_in_pieces = true;
+        self.startup.replies_in_chunks = true;
     }
 
     /// Steps one event, and returns its actions. A driver saves writes and messages by [`step_into`](Self::step_into).

@@ -30,14 +30,14 @@ impl Packing {
     /// Encodes a message.
     pub(super) fn seal(&mut self, message: &PeerMessage) -> Frame {
         let PeerMessage::Raft(append @ Message::Append { entries, .. }) = message else {
-            return message.seal_pieces(|entries| self.pack(entries));
+            return message.seal_chunks(|entries| self.pack(entries));
         };
         if let Some((last, frame)) = &self.sealed
             && is_same(last, append)
         {
             return frame.clone();
         }
-        let frame = message.seal_pieces(|entries| self.pack(entries));
+        let frame = message.seal_chunks(|entries| self.pack(entries));
         if !entries.is_empty() {
             self.sealed = Some((append.clone(), frame.clone()));
         }
@@ -51,7 +51,7 @@ impl Packing {
         }
         let packed = Packed::of(entries);
         // Several pieces mean long entries. Packing those again copies none of their data.
-        if let [whole] = packed.pieces() {
+        if let [whole] = packed.chunks() {
             self.remember(entries.clone(), whole.clone());
         }
         packed
@@ -125,11 +125,11 @@ mod tests {
     #[test]
     fn a_part_of_a_run_is_a_slice_of_its_bytes() {
         let mut packing = Packing::default();
-        let whole = packing.pack(&run(1, 5..=9)).pieces()[0].clone();
+        let whole = packing.pack(&run(1, 5..=9)).chunks()[0].clone();
         for (from, to) in [(5, 9), (5, 5), (6, 8), (9, 9), (7, 9)] {
-            let part = packing.pack(&run(1, from..=to)).pieces()[0].clone();
+            let part = packing.pack(&run(1, from..=to)).chunks()[0].clone();
             assert_eq!(part, fresh(&run(1, from..=to)));
-            assert!(whole.as_ptr_range().contains(&part.as_ptr()), "{from}..={to} was packed anew");
+            assert!(whole.as_ptr_range().contains(&part.as_ptr()), "{from}..={to} was packed again");
         }
     }
 
@@ -153,7 +153,7 @@ mod tests {
         let mut packing = Packing::default();
         packing.pack(&run(1, 5..=9));
         for other in [run(2, 5..=9), run(1, 5..=10), run(1, 4..=9)] {
-            assert_eq!(packing.pack(&other).pieces().concat(), fresh(&other));
+            assert_eq!(packing.pack(&other).chunks().concat(), fresh(&other));
         }
     }
 

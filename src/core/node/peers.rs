@@ -262,7 +262,7 @@ impl<S: StateMachine> Node<S> {
         if self.links.set_incarnation(peer, incarnation) && self.member.is_some() {
             self.inbox.push(replica::Event::Restarted { peer });
         }
-        self.standing.accepted_by(peer);
+        self.rejections.accepted_by(peer);
         self.check_reach();
         self.notices.forget_warnings();
         if !self.founding.is_complete {

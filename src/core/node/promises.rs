@@ -122,8 +122,10 @@ impl<S: StateMachine> Node<S> {
     pub(super) fn promises_read(&mut self, found: Result<FoundPromises, DiskError>, out: &mut Actions<S>) {
         // An unreadable file is written again. Peers still report the promises of this disk.
         if let Err(error) = &found {
-            self.notices
-                .warn_once(format!("could not read the stored promises of the members' disks: {error}"), out);
+            self.notices.warn_once(
+                format!("could not read the stored acknowledged state of the members' disks: {error}"),
+                out,
+            );
         }
         self.promises.found = Some(found.unwrap_or_default());
         self.open_promises();
@@ -288,8 +290,10 @@ impl<S: StateMachine> Node<S> {
         self.promises.file = if written.is_ok() { FileState::Idle } else { FileState::Failed };
         if let Err(error) = written {
             self.promises.is_dirty = true;
-            self.notices
-                .warn_once(format!("could not store the promises of the members' disks: {error}"), out);
+            self.notices.warn_once(
+                format!("could not store the acknowledged state of the members' disks: {error}"),
+                out,
+            );
         }
     }
 

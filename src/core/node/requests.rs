@@ -13,13 +13,13 @@
 //! | `refusals` | keeps a pipeline free of gaps |
 //! | `uploads` | brings a command that is too long for a frame to the leader |
 //! | `pauses` | moves deadlines while heavy work runs |
-//! | `pieces` | continues the replies that are too long for one step |
+//! | `chunks` | continues the replies that are too long for one step |
 
 mod blocked;
+mod chunks;
 mod delegated;
 mod forward;
 mod pauses;
-mod pieces;
 mod queue;
 mod reads;
 mod receipts;
@@ -34,9 +34,9 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use self::blocked::Blocked;
+use self::chunks::LongReplies;
 use self::delegated::{Delegated, Senders};
 pub(super) use self::forward::{BATCH_BYTES, batches};
-use self::pieces::LongReplies;
 use self::queue::Asked;
 use self::reads::Reads;
 use self::refusals::Refusals;
@@ -178,9 +178,9 @@ impl<S: StateMachine> Node<S> {
         }
         match asked.request {
             Request::ReadLocal(_) => self.ask_replica(asked),
-            Request::NextPiece => self.ask_for_piece(asked, out),
+            Request::NextPiece => self.ask_for_chunk(asked, out),
             Request::DropPieces => {
-                self.drop_pieces(id..=id, out);
+                self.drop_chunks(id..=id, out);
                 self.answer(&asked, Outcome::Reply(Bytes::new()), out);
             }
             _ if !asked.request.is_write() => self.requests.reads.queue.push(asked),
@@ -189,9 +189,9 @@ impl<S: StateMachine> Node<S> {
             }
             Request::Block { .. } => {
                 self.requests.blocked.add(id);
-                self.requests.writes.queue.push(asked);
+                self.requests.writes.enter(writes::State::Queued, asked);
             }
-            _ => self.requests.writes.queue.push(asked),
+            _ => self.requests.writes.enter(writes::State::Queued, asked),
         }
     }
 
@@ -329,7 +329,7 @@ impl<S: StateMachine> Node<S> {
         if !planted!("closed-link-is-served") {
             self.unblock_peer(link, 0..=u64::MAX);
         }
-        self.drop_pieces_of_link(link, out);
+        self.drop_chunks_of_link(link, out);
         self.subscriptions.forget_link(link);
         self.give_up_forwards(|other, _| other == link, out);
     }
@@ -368,7 +368,7 @@ impl<S: StateMachine> Node<S> {
         self.refuse_queued(Refused::Stopping, out);
         self.end_writes(replica_too, out);
         self.end_reads(replica_too, out);
-        self.refuse_pieces(out);
+        self.refuse_chunks(out);
         if replica_too {
             self.end_all_delegated();
         }

@@ -30,7 +30,7 @@ impl<S: StateMachine> Node<S> {
         }
         let peers: BTreeSet<NodeId> = self.links.peers().collect();
         self.unpin_former_peers(&peers);
-        self.standing.retain(&peers);
+        self.rejections.retain(&peers);
         self.check_removed();
     }
 

@@ -19,9 +19,11 @@ use crate::replica::StateMachine;
 /// The number of these pings. The answer has no meaning besides its arrival.
 const ALIVE: u64 = 1 << 61;
 
-/// A link may be silent for this many seconds, or for this many election timeouts if that is longer. A saturated
-/// link loses packets, and Raft bears as many timeouts of silence while a long message is on its way.
-const PATIENCE: (u64, u64) = (5, 10);
+/// A link is never closed before it has been silent for this long.
+const MIN_SILENT_SECONDS: u64 = 5;
+
+/// Nor is it closed before this many election timeouts, which Raft tolerates while a long message arrives.
+const MIN_SILENT_TIMEOUTS: u64 = 10;
 
 /// The rounds since something has arrived, for each link that was silent in the last round.
 #[derive(Debug, Default)]
@@ -45,8 +47,8 @@ impl<S: StateMachine> Node<S> {
         let Some(Silence(rounds)) = &mut self.silence else { return };
         let links: Vec<_> = self.links.open_at(1).collect();
         *rounds = links.iter().map(|(_, link)| (*link, rounds.get(link).map_or(0, |it| it + 1))).collect();
-        let patience =
-            PATIENCE.0.max(self.config.raft.election_timeout.saturating_mul(PATIENCE.1) / 1_000_000);
+        let patience = MIN_SILENT_SECONDS
+            .max(self.config.raft.election_timeout.saturating_mul(MIN_SILENT_TIMEOUTS) / 1_000_000);
         let (dead, alive): (Vec<_>, Vec<_>) =
             links.into_iter().partition(|(_, link)| rounds[link] >= patience);
         for (_, link) in alive {

@@ -38,7 +38,7 @@ pub(super) struct Startup<S: StateMachine> {
     /// The argument of [`Node::set_thrifty`], for the replica.
     pub(super) is_thrifty: bool,
     /// Whether the driver has called [`Node::reply_in_pieces`].
-    pub(super) replies_in_pieces: bool,
+    pub(super) replies_in_chunks: bool,
     /// The argument of [`Node::defer_heavy_work`], for the replica.
     pub(super) heavy_work: Option<u64>,
     /// The argument of [`Node::run_scripts`], until the replica takes it.
@@ -59,7 +59,7 @@ impl<S: StateMachine> Startup<S> {
             forming: None,
             entry_cost: None,
             is_thrifty: false,
-            replies_in_pieces: false,
+            replies_in_chunks: false,
             heavy_work: None,
             runner: None,
             applied_at_start: 0,
@@ -76,7 +76,7 @@ impl<S: StateMachine> Startup<S> {
     /// Passes on the settings that the driver made before the replica existed.
     fn configure(&mut self, replica: &mut Replica<S>) {
         replica.set_thrifty(self.is_thrifty);
-        if self.replies_in_pieces {
+        if self.replies_in_chunks {
             replica.reply_in_pieces();
         }
         if let Some(runner) = self.runner.take() {
@@ -321,7 +321,7 @@ impl<S: StateMachine> Node<S> {
             return;
         }
         self.startup.configure(&mut replica);
-        replica.set_allowance(self.allowance);
+        replica.set_allowance(self.memory_budget);
         self.compare_addresses(replica.raft().configuration(), out);
         self.promises.begin(replica.raft(), self.config.raft.id, vote);
         self.member = Some(Member { replica, log });

@@ -55,7 +55,7 @@ impl<S: StateMachine> Node<S> {
             Event::ConnectionClosed { connection } => {
                 self.requests.forget(connection);
                 let id = |number| RequestId { connection, number };
-                self.drop_pieces(id(0)..=id(u64::MAX), out);
+                self.drop_chunks(id(0)..=id(u64::MAX), out);
                 self.withdraw(id(0)..=id(u64::MAX), out);
                 self.subscriptions.forget(connection);
                 self.observe(connection, crate::pubsub::Interest::Untrack, out);
@@ -102,7 +102,7 @@ impl<S: StateMachine> Node<S> {
         }
         if self.requests.long.is_in_use() {
             self.bound_views(out);
-            self.read_pieces(out);
+            self.read_chunks(out);
         }
         self.flush_answers(out);
         self.sample_digest(out);
@@ -206,7 +206,7 @@ impl<S: StateMachine> Node<S> {
                 self.pass_barrier(tag, index, out)
             }
             replica::Action::Reply { tag, outcome } => self.finish(tag, outcome, out),
-            replica::Action::LongReply { tag, view } => self.begin_pieces(tag, view, out),
+            replica::Action::LongReply { tag, view } => self.begin_chunks(tag, view, out),
             replica::Action::RunScript(script) => out.push(Action::RunScript(script)),
             replica::Action::RunTask(task) => out.push(Action::RunTask(task)),
             replica::Action::SaveSnapshot { point, view } => {
@@ -292,7 +292,7 @@ impl<S: StateMachine> Node<S> {
             self.update_peers(out);
         }
         if let Some(leader) = leader {
-            self.standing.leader_found();
+            self.rejections.leader_found();
             self.note_election(leader, term);
             self.subscriptions.cut_off_since = None;
             self.leader_changed(leader, term, out);

@@ -34,8 +34,11 @@ const LEADERLESS_TIMEOUTS: u64 = 6;
 /// A shorter stall of a disk only delays messages, while a closed subscriber misses some.
 const STALLED_SECONDS: u64 = 5;
 
-/// Chores get through so many topics in such a time. Peers have to keep up with the reports.
-const CHORES: (usize, Micros) = (1024, 8_000);
+/// The most topics that are cleaned up in one interval after a disconnect, so that peers keep up with the reports.
+const CLEANUP_BATCH: usize = 1024;
+
+/// The time between two batches of that cleanup.
+const CLEANUP_INTERVAL: Micros = 8_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Subscriptions {
@@ -56,7 +59,7 @@ pub(super) struct Subscriptions {
     lost: Vec<BTreeMap<Topic, u64>>,
     introduced: BTreeMap<NodeId, Option<Topic>>,
     /// For how many topics chores have time, and until when.
-    allowance: (usize, Micros),
+    memory_budget: (usize, Micros),
     /// Whether the replica has an older audience, or chores or messages are left.
     has_work: bool,
     /// The replica's count of switches to a snapshot, as of its last step.
@@ -185,10 +188,10 @@ impl Subscriptions {
 
     /// The next reports for a new peer.
     fn next_introduction(&mut self) -> Option<(NodeId, Vec<PeerMessage>)> {
-        let (peer, last) = (self.allowance.0 > 0).then(|| self.introduced.pop_first())??;
+        let (peer, last) = (self.memory_budget.0 > 0).then(|| self.introduced.pop_first())??;
         let all = core::iter::successors(self.topic_behind(last.as_ref()), |it| self.topic_behind(Some(it)));
-        let topics: Vec<_> = all.take(self.allowance.0).collect();
-        self.allowance.0 -= topics.len();
+        let topics: Vec<_> = all.take(self.memory_budget.0).collect();
+        self.memory_budget.0 -= topics.len();
         self.introduced.extend(topics.last().map(|last| (peer, Some(last.clone()))));
         Some((peer, reports(topics.iter().map(|it| (it.clone(), self.count(it))))))
     }
@@ -201,10 +204,16 @@ fn reports(counts: impl IntoIterator<Item = (Topic, u64)>) -> Vec<PeerMessage> {
 }
 
 impl<S: StateMachine> Node<S> {
-    /// How many connections have subscriptions, and for how many topics commands wait at this leader.
+    /// The number of connections that have subscriptions.
     #[doc(hidden)]
-    pub fn listeners(&self) -> [usize; 2] {
-        [self.subscriptions.topics.len(), self.replica().map_or(0, |it| it.awaited_topics())]
+    pub fn subscribed_connections(&self) -> usize {
+        self.subscriptions.topics.len()
+    }
+
+    /// The number of topics for which blocked commands wait at this leader.
+    #[doc(hidden)]
+    pub fn awaited_topics(&self) -> usize {
+        self.replica().map_or(0, |it| it.awaited_topics())
     }
 
     /// The subscribers of this node, and of all that it is connected to.
@@ -233,27 +242,27 @@ impl<S: StateMachine> Node<S> {
     pub(super) fn tend_subscriptions(&mut self, out: &mut Actions<S>) {
         if self.subscriptions.has_work {
             self.deliver(out);
-            self.do_chores(out);
+            self.clean_up_subscriptions(out);
             self.report_changes(out);
         }
     }
 
     #[inline(never)]
-    fn do_chores(&mut self, out: &mut Actions<S>) {
+    fn clean_up_subscriptions(&mut self, out: &mut Actions<S>) {
         let (now, it) = (self.now.mono, &mut self.subscriptions);
-        if now >= it.allowance.1 {
-            it.allowance = (CHORES.0, now.saturating_add(CHORES.1));
+        if now >= it.memory_budget.1 {
+            it.memory_budget = (CLEANUP_BATCH, now.saturating_add(CLEANUP_INTERVAL));
         }
-        while it.allowance.0 > 0 && it.forget_one() {
-            it.allowance.0 -= 1;
+        while it.memory_budget.0 > 0 && it.forget_one() {
+            it.memory_budget.0 -= 1;
         }
         while let Some((peer, reports)) = self.subscriptions.next_introduction() {
             reports.iter().for_each(|report| self.send(peer, report, out));
         }
         let it = &mut self.subscriptions;
-        let next_chores = (it.allowance.0 == 0).then_some(it.allowance.1);
-        self.timers.chores_at = if it.undelivered.is_empty() { next_chores } else { Some(now) };
-        it.has_work = self.timers.chores_at.is_some() || self.member.is_none();
+        let next_cleanup = (it.memory_budget.0 == 0).then_some(it.memory_budget.1);
+        self.timers.cleanup_at = if it.undelivered.is_empty() { next_cleanup } else { Some(now) };
+        it.has_work = self.timers.cleanup_at.is_some() || self.member.is_none();
     }
 
     #[inline(never)]

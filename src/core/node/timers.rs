@@ -23,7 +23,7 @@ pub(super) struct Timers {
     pub(super) replica_begun: bool,
     housekeeping_at: Option<Micros>,
     /// When work goes on that an earlier step has left. Each step that leaves some sets it.
-    pub(super) chores_at: Option<Micros>,
+    pub(super) cleanup_at: Option<Micros>,
     /// The last `WakeAt` that was emitted and has not fired.
     asked: Option<Micros>,
 }
@@ -71,7 +71,7 @@ impl<S: StateMachine> Node<S> {
     #[inline(never)]
     pub(super) fn wake(&mut self, out: &mut Actions<S>) {
         let now = self.now.mono;
-        (self.timers.asked, self.timers.chores_at) = (None, None);
+        (self.timers.asked, self.timers.cleanup_at) = (None, None);
         for link in self.links.overdue(now) {
             self.close_link(link, out);
         }
@@ -115,7 +115,7 @@ impl<S: StateMachine> Node<S> {
             self.links.wake_at(),
             replica,
             self.timers.housekeeping_at,
-            self.timers.chores_at,
+            self.timers.cleanup_at,
             self.requests.expires_at(),
             self.stopping.and_then(Stopping::wake_at),
             self.duplicates.wake_at(),

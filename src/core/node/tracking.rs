@@ -76,11 +76,11 @@ impl Tracking {
     fn shrink<S: StateMachine>(
         &mut self,
         newest: &(Bytes, u64),
-        (most_keys, allowance): (usize, budget::Allowance),
+        (most_keys, memory_budget): (usize, budget::MemoryBudget),
         mut tries: usize,
         out: &mut Actions<S>,
     ) {
-        while (self.bytes > allowance.soft(budget::TRACKED) || (self.keys > most_keys && tries > 0))
+        while (self.bytes > memory_budget.soft(budget::TRACKED) || (self.keys > most_keys && tries > 0))
             && let Some(victim) = self
                 .readers
                 .range(newest..)
@@ -175,7 +175,7 @@ impl<S: StateMachine> Node<S> {
             (Interest::Read(keys), Some(it)) => {
                 for entry in keys.into_iter().map(|key| (key, connection)) {
                     it.register(&entry);
-                    it.shrink(&entry, (self.max_tracked_keys, self.allowance), 2, out);
+                    it.shrink(&entry, (self.max_tracked_keys, self.memory_budget), 2, out);
                 }
             }
             (Interest::Unread(keys), Some(it)) => {
@@ -231,7 +231,7 @@ impl<S: StateMachine> Node<S> {
         if now - it.fresh_at >= bound {
             it.invalidate_all(now, out);
         }
-        it.shrink(&Default::default(), (self.max_tracked_keys, self.allowance), 4096, out);
+        it.shrink(&Default::default(), (self.max_tracked_keys, self.memory_budget), 4096, out);
         let (tag, deadline) = (self.requests.tag(), now.saturating_add(bound));
         it.probes.truncate(PROBES as usize);
         it.probes.push_front((tag, now));

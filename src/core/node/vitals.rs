@@ -89,7 +89,7 @@ impl<S: StateMachine> Node<S> {
                 name.map_or("a command".into(), |it| it[..it.len().min(64)].escape_ascii().to_string());
             (name, self.now.mono - since)
         });
-        own.lacks_memory = self.allowance.pressure == crate::budget::Pressure::Critical;
+        own.lacks_memory = self.memory_budget.pressure == crate::budget::Pressure::Critical;
         own.stall_us = mem::take(&mut self.watch.stall);
         own.round_trips_us =
             self.watch.pings.iter().map(|(id, it)| (*id, it.times[0].min(it.times[1]))).collect();

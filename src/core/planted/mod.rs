@@ -13,7 +13,7 @@ mod catalogue;
 mod switch;
 
 #[cfg(any(test, feature = "planted-bugs"))]
-pub use switch::{Bug, Room, all, assert_fails, find, guards, is_active, is_any_active, place, with};
+pub use switch::{Bug, Module, all, assert_fails, find, guards, is_active, is_any_active, place, with};
 
 /// Whether this bug is switched on. A name that the catalogue does not have does not compile.
 #[cfg(any(test, feature = "planted-bugs"))]

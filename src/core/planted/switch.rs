@@ -8,7 +8,7 @@ use super::catalogue;
 /// The module of the library that contains a bug.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[allow(missing_docs, reason = "they are the modules of these names")]
-pub enum Room {
+pub enum Module {
     Raft,
     Replica,
     Kv,
@@ -18,7 +18,7 @@ pub enum Room {
     Clerk,
 }
 
-impl fmt::Display for Room {
+impl fmt::Display for Module {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {
             Self::Raft => "raft",
@@ -38,7 +38,7 @@ pub struct Bug {
     /// What `planted!` calls it.
     pub name: &'static str,
     /// Where it is.
-    pub room: Room,
+    pub module: Module,
     /// What goes wrong, in one sentence.
     pub what: &'static str,
     /// The checker that should report it, as a hint for people.

@@ -6,7 +6,7 @@ use core::iter;
 
 use bytes::Bytes;
 
-use super::log::Piece;
+use super::log::LogRun;
 use super::{
     ChangeRefused, ClockCorrection, DiskTrouble, Entries, Fault, LogIndex, Message, NodeId, SnapshotId,
     SnapshotMeta, Term, TransferFailed, TransferId,
@@ -181,7 +181,7 @@ pub struct Persist {
 
 /// Entries that were removed from the log.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Discarded(pub(super) Vec<Piece>);
+pub struct Discarded(pub(super) Vec<LogRun>);
 
 impl Discarded {
     /// Drops the last `runs` runs, each as long as it was appended. Returns whether any remain.

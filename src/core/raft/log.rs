@@ -24,7 +24,7 @@ const MAX_TAIL: usize = 1024;
 pub(super) struct Log {
     base: LogId,
     base_stamp: Stamp,
-    pieces: Vec<Piece>,
+    chunks: Vec<LogRun>,
     /// Single entries after the last piece.
     tail: Vec<Entry>,
     /// The position of the last entry, or the base. Every step needs it several times.
@@ -33,7 +33,7 @@ pub(super) struct Log {
     /// The position before the last run, or before the single entries after it. The base if it is
     /// not known. A leader's next append usually starts there.
     previous: LogId,
-    /// Packed bytes of all entries before the first one. `Piece::end` counts from there.
+    /// Packed bytes of all entries before the first one. `LogRun::end` counts from there.
     start_offset: u64,
     /// The same up to the end of the last entry.
     end_offset: u64,
@@ -45,7 +45,7 @@ pub(super) struct Log {
 
 /// A run of the log, with its place in it.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Piece {
+pub(super) struct LogRun {
     run: Run,
     /// Packed bytes of the log up to the end of this run.
     end: u64,
@@ -109,7 +109,7 @@ impl Log {
         Self {
             base,
             base_stamp,
-            pieces: Vec::new(),
+            chunks: Vec::new(),
             tail: Vec::new(),
             last: base,
             last_stamp: base_stamp,
@@ -144,9 +144,9 @@ impl Log {
     /// The entry at `index`.
     #[inline(never)]
     pub(super) fn entry(&self, index: LogIndex) -> Option<&Entry> {
-        let entries = match self.pieces.get(self.piece_index(index)) {
-            Some(piece) if index < piece.run.from => return None,
-            Some(piece) => &piece.run.entries[..],
+        let entries = match self.chunks.get(self.chunk_index(index)) {
+            Some(chunk) if index < chunk.run.from => return None,
+            Some(chunk) => &chunk.run.entries[..],
             None => &self.tail[..],
         };
         let place = index.checked_sub(entries.first()?.id.index)?;
@@ -185,10 +185,10 @@ impl Log {
     pub(super) fn agreement(&self, id: LogId) -> LogIndex {
         // Terms never fall along the log, so a binary search works.
         let not_later = |e: &Entry| e.id.term <= id.term;
-        let place = self.pieces.partition_point(|piece| piece.run.last().is_none_or(not_later));
-        let before = place.checked_sub(1).and_then(|before| self.pieces.get(before));
-        let before = before.map_or(self.base.index, |piece| piece.run.to);
-        let part = self.pieces.get(place).map_or(&self.tail[..], |piece| piece.run.part(0, LogIndex::MAX));
+        let place = self.chunks.partition_point(|chunk| chunk.run.last().is_none_or(not_later));
+        let before = place.checked_sub(1).and_then(|before| self.chunks.get(before));
+        let before = before.map_or(self.base.index, |chunk| chunk.run.to);
+        let part = self.chunks.get(place).map_or(&self.tail[..], |chunk| chunk.run.part(0, LogIndex::MAX));
         id.index.min(before + part.partition_point(not_later) as u64)
     }
 
@@ -226,9 +226,9 @@ impl Log {
         if all <= limit {
             return (to, (all - start) as usize);
         }
-        let before = self.pieces.partition_point(|piece| piece.end <= limit).checked_sub(1);
-        let before = before.and_then(|before| self.pieces.get(before)).filter(|piece| piece.run.to >= first);
-        let (mut last, mut end) = before.map_or((first - 1, start), |piece| (piece.run.to, piece.end));
+        let before = self.chunks.partition_point(|chunk| chunk.end <= limit).checked_sub(1);
+        let before = before.and_then(|before| self.chunks.get(before)).filter(|chunk| chunk.run.to >= first);
+        let (mut last, mut end) = before.map_or((first - 1, start), |chunk| (chunk.run.to, chunk.end));
         for entry in self.between(last + 1, to) {
             let next = end + entry.packed_len() as u64;
             if next > limit && last >= first {
@@ -301,8 +301,8 @@ impl Log {
         self.end_offset += bytes as u64;
         let (to, end) = (self.last.index, self.end_offset);
         // Constructed in place, for the same reason as in `Actions::add`; so is the other one.
-        let piece = || Piece { run: Run { from: next, to, bytes, entries: run }, end };
-        self.pieces.extend(iter::once_with(piece));
+        let chunk = || LogRun { run: Run { from: next, to, bytes, entries: run }, end };
+        self.chunks.extend(iter::once_with(chunk));
     }
 
     /// Turns the single entries into a run.
@@ -315,16 +315,16 @@ impl Log {
 
     #[inline(never)]
     fn move_tail(&mut self) {
-        let start = self.pieces.last().map_or(self.start_offset, |piece| piece.end);
+        let start = self.chunks.last().map_or(self.start_offset, |chunk| chunk.end);
         let (to, bytes) = (self.last.index, (self.end_offset - start) as usize);
         let from = to + 1 - self.tail.len() as u64;
         let end = self.end_offset;
-        self.pieces.extend(iter::once_with(|| {
+        self.chunks.extend(iter::once_with(|| {
             let entries = match self.tail.pop() {
                 Some(only) if self.tail.is_empty() => only.into(),
                 last => self.tail.drain(..).chain(last).collect(),
             };
-            Piece { run: Run { from, to, bytes, entries }, end }
+            LogRun { run: Run { from, to, bytes, entries }, end }
         }));
     }
 
@@ -334,16 +334,16 @@ impl Log {
         self.previous = self.base;
         let from = from.max(self.base.index + 1);
         self.cache.retain(|run| run.to < from);
-        let mut gone = self.pieces.split_off(self.piece_index(from));
-        if let Some(piece) = gone.first().filter(|piece| piece.run.from < from).cloned() {
-            let Piece { mut run, end } = piece;
+        let mut gone = self.chunks.split_off(self.chunk_index(from));
+        if let Some(chunk) = gone.first().filter(|chunk| chunk.run.from < from).cloned() {
+            let LogRun { mut run, end } = chunk;
             let lost = total_len(run.part(from, LogIndex::MAX));
             (run.to, run.bytes) = (from - 1, run.bytes - lost);
-            self.pieces.push(Piece { run, end: end - lost as u64 });
+            self.chunks.push(LogRun { run, end: end - lost as u64 });
         }
-        planted!("cut-run-is-remembered" => gone.drain(..).for_each(|piece| self.cache_run(piece.run)));
+        planted!("cut-run-is-remembered" => gone.drain(..).for_each(|chunk| self.cache_run(chunk.run)));
         (self.last, self.last_stamp, self.end_offset) = (self.base, self.base_stamp, self.start_offset);
-        if let Some(Piece { run, end }) = self.pieces.last()
+        if let Some(LogRun { run, end }) = self.chunks.last()
             && let Some(last) = run.last()
         {
             (self.last, self.last_stamp, self.end_offset) = (last.id, last.stamp, *end);
@@ -356,12 +356,12 @@ impl Log {
         self.seal_tail();
         let end = self.offset(index);
         let is_early = |before: u64| end.saturating_sub(before) > trailing as u64;
-        let is_gone = |Piece { run, end }: &Piece| {
+        let is_gone = |LogRun { run, end }: &LogRun| {
             run.to <= index && is_early(end - total_len(run.part(run.to, run.to)) as u64)
         };
-        let kept = self.pieces.split_off(self.pieces.partition_point(is_gone));
-        let mut gone = mem::replace(&mut self.pieces, kept);
-        if let Some(Piece { run, end }) = self.pieces.first_mut() {
+        let kept = self.chunks.split_off(self.chunks.partition_point(is_gone));
+        let mut gone = mem::replace(&mut self.chunks, kept);
+        if let Some(LogRun { run, end }) = self.chunks.first_mut() {
             let mut cut = Run { to: run.from - 1, bytes: 0, ..run.clone() };
             let start = *end - run.bytes as u64;
             for entry in run.part(run.from, index) {
@@ -372,10 +372,10 @@ impl Log {
             }
             (run.from, run.bytes) = (cut.to + 1, run.bytes - cut.bytes);
             if cut.to >= cut.from {
-                gone.push(Piece { end: start + cut.bytes as u64, run: cut });
+                gone.push(LogRun { end: start + cut.bytes as u64, run: cut });
             }
         }
-        if let Some(Piece { run, end }) = gone.last()
+        if let Some(LogRun { run, end }) = gone.last()
             && let Some(last) = run.last()
         {
             (self.base, self.base_stamp, self.start_offset) = (last.id, last.stamp, *end);
@@ -389,14 +389,14 @@ impl Log {
     /// Replaces the log by an empty one after `base`. Returns the removed entries.
     pub(super) fn reset(&mut self, base: LogId, base_stamp: Stamp) -> Discarded {
         self.seal_tail();
-        Discarded(mem::replace(self, Self::new(base, base_stamp)).pieces)
+        Discarded(mem::replace(self, Self::new(base, base_stamp)).chunks)
     }
 
     /// The entries from `from` to `to`, as far as they exist.
     pub(super) fn between(&self, from: LogIndex, to: LogIndex) -> impl DoubleEndedIterator<Item = &Entry> {
-        let end = self.pieces.len().min(self.piece_index(to) + 1);
-        let pieces = self.pieces.get(self.piece_index(from)..end).unwrap_or_default();
-        pieces.iter().flat_map(move |piece| piece.run.part(from, to)).chain(part(&self.tail, from, to))
+        let end = self.chunks.len().min(self.chunk_index(to) + 1);
+        let chunks = self.chunks.get(self.chunk_index(from)..end).unwrap_or_default();
+        chunks.iter().flat_map(move |chunk| chunk.run.part(from, to)).chain(part(&self.tail, from, to))
     }
 
     /// What is wrong with the log itself, for `check_invariants`.
@@ -427,11 +427,11 @@ impl Log {
             return Some("the position before the last run is misplaced");
         }
         let mut counted = self.start_offset;
-        let miscounted = |Piece { run, end }: &Piece| {
+        let miscounted = |LogRun { run, end }: &LogRun| {
             counted += total_len(run.part(run.from, run.to)) as u64;
             counted != *end || run.last().is_none_or(|last| last.id.index != run.to)
         };
-        if end != self.end_offset || self.pieces.iter().any(miscounted) {
+        if end != self.end_offset || self.chunks.iter().any(miscounted) {
             return Some("the log's bytes are miscounted");
         }
         let stale = |run: &Run| {
@@ -443,14 +443,14 @@ impl Log {
 
     /// The number of the piece that contains `index`, or of the first one past it.
     #[inline]
-    fn piece_index(&self, index: LogIndex) -> usize {
+    fn chunk_index(&self, index: LogIndex) -> usize {
         // Usually it is one of the last pieces.
-        for (back, piece) in self.pieces.iter().rev().take(RECENT).enumerate() {
-            if piece.run.from <= index {
-                return self.pieces.len() - back - usize::from(index <= piece.run.to);
+        for (back, chunk) in self.chunks.iter().rev().take(RECENT).enumerate() {
+            if chunk.run.from <= index {
+                return self.chunks.len() - back - usize::from(index <= chunk.run.to);
             }
         }
-        self.pieces.partition_point(|piece| piece.run.to < index)
+        self.chunks.partition_point(|chunk| chunk.run.to < index)
     }
 
     /// Packed bytes of the log up to the end of entry `index`.
@@ -461,9 +461,9 @@ impl Log {
         if index <= self.base.index {
             return self.start_offset;
         }
-        match self.pieces.get(self.piece_index(index)) {
-            Some(Piece { run, end }) if run.to == index => *end,
-            Some(piece) => piece.end - total_len(piece.run.part(index + 1, piece.run.to)) as u64,
+        match self.chunks.get(self.chunk_index(index)) {
+            Some(LogRun { run, end }) if run.to == index => *end,
+            Some(chunk) => chunk.end - total_len(chunk.run.part(index + 1, chunk.run.to)) as u64,
             None => self.end_offset - total_len(part(&self.tail, index + 1, LogIndex::MAX)) as u64,
         }
     }
@@ -473,7 +473,7 @@ impl Log {
     fn shared(&self, from: LogIndex, to: LogIndex) -> Option<&Run> {
         let copy = self.cache.iter().find(|run| run.is(from, to));
         copy.or_else(|| {
-            let run = &self.pieces.get(self.piece_index(from))?.run;
+            let run = &self.chunks.get(self.chunk_index(from))?.run;
             (run.is(from, to) && run.is_whole()).then_some(run)
         })
     }

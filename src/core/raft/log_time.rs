@@ -107,13 +107,13 @@ impl ClockCorrection {
         if by_ms.unsigned_abs() >= SET {
             return Some(format!(
                 "Unix time was corrected by {by_ms} ms, as the clocks of a majority show it; keys with a \
-                 date follow it, and lifetimes stay as they are"
+                 date follow it, and TTLs stay as they are"
             ));
         }
         let parted = after.filter(|after| by_ms.unsigned_abs().saturating_mul(1_000_000) > *after)?;
         Some(format!(
             "the wall clocks and the elapsed time of this machine have parted by {} ms in {} s: check its \
-             clock, because lifetimes are counted by it",
+             clock, because TTLs are counted by it",
             by_ms.abs(),
             parted / 1_000_000
         ))

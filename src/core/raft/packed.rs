@@ -19,22 +19,22 @@ impl Packed {
         let is_long = |entry: &Entry| entry.data.len() >= Self::LONG;
         let copied = |entry| if is_long(entry) { PACKED_HEADER } else { entry.packed_len() };
         let mut out = BytesMut::with_capacity(entries.iter().map(copied).sum());
-        let mut pieces = SmallVec::new();
+        let mut chunks = SmallVec::new();
         for entry in entries.iter() {
             entry.pack_header(&mut out);
             if is_long(entry) {
-                pieces.extend([out.split().freeze(), entry.data.clone()]);
+                chunks.extend([out.split().freeze(), entry.data.clone()]);
             } else {
                 out.put_slice(&entry.data);
             }
         }
         if !out.is_empty() {
-            pieces.push(out.freeze());
+            chunks.push(out.freeze());
         }
-        Self(pieces)
+        Self(chunks)
     }
 
-    pub(crate) fn pieces(&self) -> &[Bytes] {
+    pub(crate) fn chunks(&self) -> &[Bytes] {
         &self.0
     }
 
@@ -64,7 +64,7 @@ mod tests {
     #[test]
     fn pieces_are_the_packed_form_and_share_long_data() {
         const LONG: usize = Packed::LONG;
-        for (lengths, pieces) in
+        for (lengths, chunks) in
             [(&[][..], 0), (&[0, LONG - 1], 1), (&[LONG], 2), (&[7, LONG, 3 * LONG, 0, 9], 5)]
         {
             let entry = |(&len, index)| Entry {
@@ -77,10 +77,10 @@ mod tests {
             let mut whole = BytesMut::new();
             entries.pack(&mut whole);
             let packed = Packed::of(&entries);
-            assert_eq!(packed.pieces().concat(), whole);
-            assert_eq!((packed.len(), packed.pieces().len()), (whole.len(), pieces));
+            assert_eq!(packed.chunks().concat(), whole);
+            assert_eq!((packed.len(), packed.chunks().len()), (whole.len(), chunks));
             for long in entries.iter().filter(|entry| entry.data.len() >= LONG) {
-                assert!(packed.pieces().iter().any(|piece| piece.as_ptr() == long.data.as_ptr()));
+                assert!(packed.chunks().iter().any(|chunk| chunk.as_ptr() == long.data.as_ptr()));
             }
         }
     }

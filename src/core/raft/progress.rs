@@ -318,7 +318,7 @@ impl Transfer {
 
     /// Sends `newer` from its start immediately: the file of this one was damaged, and the receiver
     /// is not at fault.
-    pub(super) fn begin_anew(&mut self, newer: SnapshotMeta, now: Micros, config: &Config) {
+    pub(super) fn start_over(&mut self, newer: SnapshotMeta, now: Micros, config: &Config) {
         *self = Self::new(newer, now, config);
     }
 

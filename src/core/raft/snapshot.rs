@@ -13,8 +13,11 @@ use super::{
 /// The most entries that a compaction drops within the step. Dropping more could delay a heartbeat.
 const DROPPED_AT_ONCE: u64 = 1024;
 
-/// For a follower that is only slow, memory holds so many times more of the log, and at most so many bytes more.
-const SLOW: (usize, usize) = (3, 192 << 20);
+/// For a slow follower, the leader keeps up to this multiple of the usual trailing log in addition.
+const SLOW_FOLLOWER_FACTOR: usize = 3;
+
+/// The most additional bytes of the log that the leader keeps in memory for a slow follower.
+const SLOW_FOLLOWER_BYTES: usize = 192 << 20;
 
 impl Raft {
     /// The embedder saved a snapshot of its state, so the log up to there can go, in memory and on
@@ -119,7 +122,10 @@ impl Raft {
         let up_to = applied.min(self.writes.persisted());
         let behind = self.log.bytes_between(up_to + 1, self.log.last().index);
         let kept = self.snapshot.as_ref().map_or(0, |newest| self.kept_for_peers(newest, up_to));
-        let kept = kept.max(self.kept_for_the_slow(up_to, keep + keep.saturating_mul(SLOW.0).min(SLOW.1)));
+        let kept = kept.max(self.kept_for_the_slow(
+            up_to,
+            keep + keep.saturating_mul(SLOW_FOLLOWER_FACTOR).min(SLOW_FOLLOWER_BYTES),
+        ));
         let gone = self.log.compact(up_to, keep.saturating_sub(behind).max(kept));
         self.membership.compact(self.log.base().index);
         (gone.len() > DROPPED_AT_ONCE).then_some(gone)
@@ -188,7 +194,7 @@ impl Raft {
             let mut is_over = unreadable == Some(transfer.meta.id);
             planted!("newer-snapshot-ends-a-transfer" => is_over = true);
             if is_over {
-                transfer.begin_anew(newest.clone(), now, &self.config);
+                transfer.start_over(newest.clone(), now, &self.config);
             }
         }
     }
@@ -206,7 +212,7 @@ impl Raft {
             if let Sending::Snapshot(transfer) = &mut peer.sending
                 && transfer.meta.id == snapshot
             {
-                transfer.begin_anew(newest.clone(), self.now.mono, &self.config);
+                transfer.start_over(newest.clone(), self.now.mono, &self.config);
             }
         }
     }

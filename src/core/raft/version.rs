@@ -111,22 +111,10 @@ impl Version {
         self.cluster >= 6
     }
 
-    /// Version 6, with level 1 of the store: an entry may contain reads.
-    #[doc(hidden)]
-    pub const fn has_logged_reads(self) -> bool {
-        self.cluster >= 6 && self.machine >= 1
-    }
-
     /// Version 6: sessions have a common budget, and end with their user or by an administrator.
     #[doc(hidden)]
     pub const fn has_session_budget(self) -> bool {
         self.cluster >= 6
-    }
-
-    /// Version 6, with level 1 of the store: the leader names the victims of `maxmemory`.
-    #[doc(hidden)]
-    pub const fn has_nominations(self) -> bool {
-        self.cluster >= 6 && self.machine >= 1
     }
 
     /// Version 7: the replies that sessions keep follow `maxmemory`.
@@ -138,12 +126,6 @@ impl Version {
     #[doc(hidden)]
     pub const fn has_parts(self) -> bool {
         self.cluster >= 7
-    }
-
-    /// Level 2 of the store: WATCH notices a key that came and went.
-    #[doc(hidden)]
-    pub const fn has_tombstones(self) -> bool {
-        self.machine >= 2
     }
 
     /// Version 6: the catalog has priorities of members.

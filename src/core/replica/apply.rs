@@ -422,9 +422,9 @@ impl<S: StateMachine> Machine<S> {
 
     /// Answers a query from the state as it is. `wall` is this node's clock.
     #[inline]
-    pub(super) fn query(&mut self, query: &[u8], wall: Millis, in_pieces: bool, out: &mut Vec<u8>) -> Answer {
+    pub(super) fn query(&mut self, query: &[u8], wall: Millis, in_chunks: bool, out: &mut Vec<u8>) -> Answer {
         let context = self.context_of_query(wall);
-        match in_pieces {
+        match in_chunks {
             true => self.state.query_in_pieces(context, query, out),
             false => self.state.query_or_share(context, query, out).into(),
         }

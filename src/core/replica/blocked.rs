@@ -114,7 +114,7 @@ impl<S: StateMachine> Replica<S> {
         let (rank, len, room) = (
             (since, waiter.tag),
             command.len(),
-            self.policy.allowance.hard(budget::BLOCKED).saturating_sub(self.blocked.bytes()),
+            self.policy.memory_budget.hard(budget::BLOCKED).saturating_sub(self.blocked.bytes()),
         );
         let is_added = if *is_query {
             let reader = self.reader(command);

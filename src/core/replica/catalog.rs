@@ -74,9 +74,9 @@ impl Catalog {
     /// The record with [`MemoryLimit::policy`], unless that is `noeviction`.
     pub const MAXMEMORY_POLICY: &[u8] = b"config/maxmemory-policy";
 
-    /// The records with [`MemoryLimit::ceilings`], in decimal digits, from cluster version 7 on.
+    /// The records with [`MemoryLimit::command_limits`], in decimal digits, from cluster version 7 on.
     #[doc(hidden)]
-    pub const CEILINGS: [&str; 4] = [
+    pub const COMMAND_LIMITS: [&str; 4] = [
         "config/proto-max-bulk-len",
         "config/command-max-growth",
         "config/command-max-work-ms",
@@ -126,7 +126,7 @@ impl Catalog {
             core::str::from_utf8(self.get(name)).ok().and_then(|it| it.parse().ok()).unwrap_or(0)
         };
         let limit = MemoryLimit::named(number(Self::MAXMEMORY), self.get(Self::MAXMEMORY_POLICY));
-        MemoryLimit { ceilings: Self::CEILINGS.map(|name| number(name.as_bytes())), ..limit }
+        MemoryLimit { command_limits: Self::COMMAND_LIMITS.map(|name| number(name.as_bytes())), ..limit }
     }
 
     /// The priorities that were set for members, for [`Raft::set_priorities`](crate::raft::Raft::set_priorities).

@@ -118,7 +118,7 @@ impl<S: StateMachine> Replica<S> {
         };
         Some(self.start(
             machine,
-            Input::Query { query, wall: self.wall, in_pieces: self.replies_in_pieces },
+            Input::Query { query, wall: self.wall, in_chunks: self.replies_in_chunks },
             out,
         ))
     }

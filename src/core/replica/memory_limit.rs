@@ -13,7 +13,7 @@ pub struct MemoryLimit {
     pub choice: Option<Choice>,
     /// The values of [`Catalog::CEILINGS`](super::Catalog::CEILINGS). 0 is the default.
     #[doc(hidden)]
-    pub ceilings: [u64; 4],
+    pub command_limits: [u64; 4],
 }
 
 /// How the leader chooses victims.
@@ -47,14 +47,14 @@ const CHOICES: [(&str, Choice); 6] = [
 impl MemoryLimit {
     /// A limit with these values.
     pub const fn new(bytes: u64, evicts: bool) -> Self {
-        Self { bytes, evicts, choice: None, ceilings: [0; 4] }
+        Self { bytes, evicts, choice: None, command_limits: [0; 4] }
     }
 
     /// A limit with the policy of this name. An unknown one evicts nothing.
     #[doc(hidden)]
     pub fn named(bytes: u64, policy: &[u8]) -> Self {
         let choice = CHOICES.iter().find(|(name, _)| name.as_bytes() == policy).map(|(_, it)| *it);
-        Self { bytes, evicts: policy == b"volatile-ttl", choice, ceilings: [0; 4] }
+        Self { bytes, evicts: policy == b"volatile-ttl", choice, command_limits: [0; 4] }
     }
 
     /// The name of the policy in Redis.

@@ -97,7 +97,7 @@ use alloc::vec::Vec;
 
 use bytes::BytesMut;
 
-use crate::budget::{Allowance, Work};
+use crate::budget::{MemoryBudget, Work};
 use crate::raft::{
     self, ConfigError, LogId, LogIndex, NodeId, Raft, ReadId, ReadTime, Recovered, SnapshotId, Term, Version,
 };
@@ -201,7 +201,7 @@ pub struct Replica<S: StateMachine> {
     snapshot_asked: bool,
     is_snapshot_unreadable: bool,
     /// Whether the embedder knows [`Action::LongReply`].
-    replies_in_pieces: bool,
+    replies_in_chunks: bool,
     tick: Tick,
     /// The monotonic clock of the current step. It never goes back.
     mono: Micros,
@@ -344,7 +344,7 @@ impl<S: StateMachine> Replica<S> {
             disk_room: true,
             snapshot_asked: false,
             is_snapshot_unreadable: false,
-            replies_in_pieces: false,
+            replies_in_chunks: false,
             tick: Tick::default(),
             wall: now.wall,
             mono: now.mono,
@@ -364,8 +364,8 @@ impl<S: StateMachine> Replica<S> {
         Ok(replica)
     }
 
-    pub(crate) fn set_allowance(&mut self, allowance: Allowance) {
-        self.policy.allowance = allowance;
+    pub(crate) fn set_allowance(&mut self, memory_budget: MemoryBudget) {
+        self.policy.memory_budget = memory_budget;
     }
 
     /// Drops the entries up to `index` from memory, because all members have them.
@@ -410,7 +410,7 @@ impl<S: StateMachine> Replica<S> {
     /// From now on a read may end with [`Action::LongReply`]: see [`StateMachine::query_in_pieces`]. Replies
     /// that are written at once then count as [work](Config::step_work), by their length.
     pub fn reply_in_pieces(&mut self) {
-        self.replies_in_pieces = true;
+        self.replies_in_chunks = true;
     }
 
     /// From now on an entry of this term or a later one is answered under its tag, if it has the origin `oldest` or a

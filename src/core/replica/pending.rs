@@ -25,7 +25,7 @@ use crate::time::Micros;
 
 /// The least time between two sweeps for deadlines, so that many different deadlines cost no more
 /// than equal ones.
-const SWEEP_PAUSE: Micros = 1_000;
+const SWEEP_INTERVAL: Micros = 1_000;
 
 /// A waiting request: its tag, its client and its deadline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -102,7 +102,7 @@ impl Pending {
 
     /// When [`expire`](Self::expire) should be called.
     pub(super) fn wake_at(&self) -> Option<Micros> {
-        self.soonest.map(|at| at.max(self.swept.saturating_add(SWEEP_PAUSE)))
+        self.soonest.map(|at| at.max(self.swept.saturating_add(SWEEP_INTERVAL)))
     }
 
     /// A write that is about to be proposed under the returned id.
@@ -495,7 +495,7 @@ mod tests {
             append(&mut pending, tag, 10_000 + tag, tag, 1);
         }
         assert_eq!(expired(&mut pending, 10_000).len(), 1);
-        assert_eq!(pending.wake_at(), Some(10_000 + SWEEP_PAUSE));
+        assert_eq!(pending.wake_at(), Some(10_000 + SWEEP_INTERVAL));
         assert_eq!(expired(&mut pending, 10_500), []);
         assert_eq!(expired(&mut pending, 11_000).len(), 999);
     }

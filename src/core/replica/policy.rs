@@ -1,7 +1,7 @@
 //! Decides when to save a snapshot: when the log has grown enough, and no other snapshot is being
 //! saved.
 
-use crate::budget::{self, Allowance, Pressure};
+use crate::budget::{self, MemoryBudget, Pressure};
 
 /// The state of saving snapshots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -40,7 +40,7 @@ pub(super) struct SnapshotPolicy {
     /// disk is not tried again at once.
     retry_at: u64,
     saving: Saving,
-    pub(super) allowance: Allowance,
+    pub(super) memory_budget: MemoryBudget,
 }
 
 /// A part of the log.
@@ -82,7 +82,7 @@ impl SnapshotPolicy {
             peak: 0,
             grown,
             retry_at: 0,
-            allowance: Allowance::default(),
+            memory_budget: MemoryBudget::default(),
             saving,
         }
     }
@@ -147,7 +147,7 @@ impl SnapshotPolicy {
     /// A view keeps the old values of the keys that are written meanwhile. They leave holes in the heap.
     fn keeps_much(&self) -> bool {
         let Saving::Since(covered) = self.saving else { return false };
-        self.allowance.pressure > Pressure::Low
+        self.memory_budget.pressure > Pressure::Low
             || (self.log_bytes.is_some()
                 && self.grown.without(covered).bytes >= (self.peak / 32).max(2 << 20))
     }
@@ -157,7 +157,7 @@ impl SnapshotPolicy {
     #[inline]
     pub(super) fn is_behind(&self, least: u64) -> bool {
         self.excess().is_some_and(|bytes| bytes >= self.peak.max(self.last_len).max(least))
-            || (self.allowance.pressure == Pressure::Critical && !self.is_free())
+            || (self.memory_budget.pressure == Pressure::Critical && !self.is_free())
     }
 
     /// The growth of the log since the snapshot became pressing.
@@ -236,8 +236,8 @@ impl SnapshotPolicy {
     #[inline]
     pub(super) fn held_bytes(&self, is_awaited: bool) -> Option<usize> {
         let (most, least) =
-            (self.entry_cost.and_then(|_| self.threshold())?, self.allowance.soft(budget::LOG) as u64);
-        let bytes = match self.allowance.pressure {
+            (self.entry_cost.and_then(|_| self.threshold())?, self.memory_budget.soft(budget::LOG) as u64);
+        let bytes = match self.memory_budget.pressure {
             Pressure::Low | Pressure::High if is_awaited => most,
             Pressure::Low => least.max(self.size() / 8),
             Pressure::High | Pressure::Critical => least / 4,

@@ -563,7 +563,7 @@ mod tests {
         assert_eq!(machine.sessions.len(), 2);
         let whole = written(&machine, 1 << 20);
         for target in [1, 7, 50] {
-            assert_eq!(written(&machine, target), whole, "pieces of {target}");
+            assert_eq!(written(&machine, target), whole, "chunks of {target}");
         }
         for cut in 0..=whole.len() {
             let (head, tail) = whole.split_at(cut);

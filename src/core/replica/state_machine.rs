@@ -57,9 +57,15 @@ pub struct Usage {
     /// The sizes of the store's databases from 1 on. Database 0 has the rest of [`StateMachine::size`].
     #[doc(hidden)]
     pub other_databases: [StateSize; 15],
-    /// The numbers of the store's scripts, libraries and functions.
+    /// The number of scripts that the store keeps.
     #[doc(hidden)]
-    pub scripts: [usize; 3],
+    pub scripts: usize,
+    /// The number of function libraries that the store keeps.
+    #[doc(hidden)]
+    pub libraries: usize,
+    /// The number of functions in those libraries.
+    #[doc(hidden)]
+    pub functions: usize,
     /// Whether the store refuses writes that add data.
     #[doc(hidden)]
     pub is_full: bool,
@@ -72,6 +78,8 @@ impl Usage {
             bytes: self.bytes,
             other_databases: self.other_databases,
             scripts: self.scripts,
+            libraries: self.libraries,
+            functions: self.functions,
             is_full: self.is_full,
             hits: self.hits.saturating_add(earlier.hits),
             misses: self.misses.saturating_add(earlier.misses),
@@ -94,7 +102,7 @@ impl Usage {
 /// | deadlines | `next_deadline`, `expire`, `LOG_TIME`, `correct_unix_time`, `prolongs` |
 /// | short steps with much data | `work`, `prefetch`, `take_garbage` |
 /// | long replies | `query_or_share`, `query_in_pieces`, `apply_in_pieces` |
-/// | reports, and a limit of memory | `size`, `usage`, `words`, `limit_memory`, `evictor` |
+/// | reports, and a limit of memory | `size`, `usage`, `argv`, `limit_memory`, `evictor` |
 /// | scripts | `is_script`, `fork_state` |
 /// | messages, and caches in clients | `keep_published`, `take_published`, `keep_invalidated`, `take_invalidated` |
 /// | commands that block | `is_ready`, `awaits`, `feeds`, `keep_changes`, `take_changes` |

@@ -120,7 +120,7 @@ impl<S: StateMachine> Replica<S> {
     /// before it has written it. Only an embedder that takes pieces has asked for this bound.
     #[inline]
     pub(super) fn work_of_reply(&self, start: usize) -> u64 {
-        if self.replies_in_pieces {
+        if self.replies_in_chunks {
             self.replies.mark().saturating_sub(start) as u64 * WORK_OF_BYTE
         } else {
             0
@@ -274,7 +274,7 @@ impl<S: StateMachine> Replica<S> {
                 return;
             }
         } else {
-            match self.machine.query(query, self.wall, self.replies_in_pieces, self.replies.space()) {
+            match self.machine.query(query, self.wall, self.replies_in_chunks, self.replies.space()) {
                 Answer::Appended => {}
                 Answer::Shared(shared) => {
                     self.done.read_bytes = self.done.read_bytes.saturating_add(shared.len());

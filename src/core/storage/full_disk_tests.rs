@@ -56,7 +56,7 @@ fn row_07_a_received_snapshot_that_a_sync_has_lost_is_not_installed() {
         Ok(_) => is_whole(disk, own),
         Err(error) => {
             assert_eq!(error, LoadError::Disk(DiskError::NotSynced(incoming)));
-            assert!(!disk.names().any(|file| file == incoming || file == own), "it is received anew");
+            assert!(!disk.names().any(|file| file == incoming || file == own), "it is received again");
             false
         }
     });

@@ -14,7 +14,7 @@ use super::{DiskError, DiskOp, FileName, OpenError};
 use crate::raft::{Entries, Entry};
 
 /// Bytes that are read at once, unless a record is longer.
-const PIECE: u64 = 256 << 10;
+const CHUNK: u64 = 256 << 10;
 const HEADER: u64 = BLOCK as u64;
 
 /// Where a log ends and what lies behind.
@@ -168,7 +168,7 @@ impl LogReader {
             return Ok(bytes.slice(from..from + len));
         }
         let left = self.file(at).1.saturating_sub(offset);
-        self.asked = len.max(PIECE).min(left);
+        self.asked = len.max(CHUNK).min(left);
         self.window = (at, offset, Bytes::new());
         Err(DiskOp::ReadAt { file: self.name(at), offset, len: self.asked })
     }

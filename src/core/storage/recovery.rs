@@ -195,11 +195,11 @@ impl Recovery {
         self.advance(Phase::Boot(repair, stored.identity), None)
     }
 
-    fn vote(&mut self, owner: Owner, mut reader: VoteReader, offset: u64, asked: u64, piece: &Bytes) -> Next {
-        if piece.len() as u64 != asked {
+    fn vote(&mut self, owner: Owner, mut reader: VoteReader, offset: u64, asked: u64, chunk: &Bytes) -> Next {
+        if chunk.len() as u64 != asked {
             return Err(DiskError::Io(Some(FileName::Vote), 0).into());
         }
-        reader.push(&owner, offset, piece)?;
+        reader.push(&owner, offset, chunk)?;
         let len = self.files.iter().find(|f| f.0 == FileName::Vote).map_or(0, |f| f.1);
         let offset = offset.saturating_add(asked);
         if asked > 0 && offset < len {
@@ -301,7 +301,7 @@ fn done(opened: Opened) -> (Phase, Option<DiskOp>) {
 }
 
 fn read_vote(owner: Owner, reader: VoteReader, offset: u64, len: u64) -> (Phase, Option<DiskOp>) {
-    let asked = len.saturating_sub(offset).min(VoteReader::PIECE);
+    let asked = len.saturating_sub(offset).min(VoteReader::CHUNK);
     let op = DiskOp::ReadAt { file: FileName::Vote, offset, len: asked };
     (Phase::Vote { owner, reader, offset, asked }, Some(op))
 }

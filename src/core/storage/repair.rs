@@ -15,7 +15,7 @@ use super::vote::VoteRecord;
 use super::{DiskError, DiskOp, DiskReply, DiskResult, FileName};
 
 /// Bytes that are copied at once.
-const PIECE: u64 = 256 << 10;
+const CHUNK: u64 = 256 << 10;
 /// Cuts that are kept for a person; older ones go.
 const MAX_CUTS: usize = 8;
 
@@ -44,13 +44,13 @@ impl Repair {
         match (step, reply) {
             (Step::Op(op), _) => Ok(Some(op)),
             (Step::Copy { from, offset, len, to, at }, _) => {
-                let piece = len.min(PIECE);
-                if len > piece {
-                    let (offset, at) = (offset.saturating_add(piece), at.saturating_add(piece));
-                    self.steps.push_front(Step::Copy { from, offset, len: len - piece, to, at });
+                let chunk = len.min(CHUNK);
+                if len > chunk {
+                    let (offset, at) = (offset.saturating_add(chunk), at.saturating_add(chunk));
+                    self.steps.push_front(Step::Copy { from, offset, len: len - chunk, to, at });
                 }
                 self.steps.push_front(Step::Write { to, at });
-                Ok(Some(DiskOp::ReadAt { file: from, offset, len: piece }))
+                Ok(Some(DiskOp::ReadAt { file: from, offset, len: chunk }))
             }
             (Step::Write { to, at }, Some(DiskReply::Bytes(bytes))) => {
                 Ok(Some(DiskOp::WriteAt { file: to, offset: at, data: smallvec![bytes] }))
@@ -116,14 +116,14 @@ impl Repair {
             return;
         }
         let mut written: Option<u64> = None;
-        for piece in &log.unproven {
-            let file = FileName::Segment(piece.segment);
-            if let Some(before) = written.filter(|&before| before != piece.segment) {
+        for chunk in &log.unproven {
+            let file = FileName::Segment(chunk.segment);
+            if let Some(before) = written.filter(|&before| before != chunk.segment) {
                 self.op(DiskOp::Sync { file: FileName::Segment(before) });
             }
-            written = Some(piece.segment);
-            let data = smallvec![piece.bytes.clone()];
-            self.op(DiskOp::WriteAt { file, offset: piece.offset, data });
+            written = Some(chunk.segment);
+            let data = smallvec![chunk.bytes.clone()];
+            self.op(DiskOp::WriteAt { file, offset: chunk.offset, data });
         }
         if let Some(segment) = written {
             self.op(DiskOp::Sync { file: FileName::Segment(segment) });

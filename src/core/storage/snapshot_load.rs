@@ -13,7 +13,7 @@ use crate::checksum::Running;
 use crate::raft::{SnapshotId, SnapshotMeta, SnapshotPoint};
 use crate::replica::{RestoreError, Restorer};
 
-const PIECE: u64 = 256 << 10;
+const CHUNK: u64 = 256 << 10;
 const TAIL: u64 = BLOCK as u64;
 
 #[derive(Debug)]
@@ -157,25 +157,25 @@ impl<R: Restorer> LoadSnapshot<R> {
         if unread == 0 && self.written < self.len {
             return None;
         }
-        self.asked = unread.min(PIECE);
+        self.asked = unread.min(CHUNK);
         let is_last = self.offset.saturating_add(self.asked) == self.len;
         let len = self.asked.saturating_add(u64::from(is_last));
         Some(DiskOp::ReadAt { file: self.from, offset: self.offset, len })
     }
 
     /// Takes a piece; the phase that follows.
-    fn take_piece(&mut self, piece: &Bytes) -> Result<Phase, LoadError> {
-        match (piece.len() as u64).cmp(&self.asked) {
+    fn take_chunk(&mut self, chunk: &Bytes) -> Result<Phase, LoadError> {
+        match (chunk.len() as u64).cmp(&self.asked) {
             core::cmp::Ordering::Less => return self.corrupt("it is too short"),
             core::cmp::Ordering::Greater => return self.corrupt("it is too long"),
             core::cmp::Ordering::Equal => {}
         }
         // The last block is not covered by the checksum that it holds.
         let end = self.len.saturating_sub(TAIL).saturating_sub(self.offset);
-        let split = usize::try_from(end).unwrap_or(usize::MAX).min(piece.len());
-        self.hash.update(piece.get(..split).unwrap_or(&[]));
-        self.push(piece.slice(..split))?;
-        self.tail.extend_from_slice(piece.get(split..).unwrap_or(&[]));
+        let split = usize::try_from(end).unwrap_or(usize::MAX).min(chunk.len());
+        self.hash.update(chunk.get(..split).unwrap_or(&[]));
+        self.push(chunk.slice(..split))?;
+        self.tail.extend_from_slice(chunk.get(split..).unwrap_or(&[]));
         self.offset = self.offset.saturating_add(self.asked);
         if self.offset < self.len {
             return Ok(Phase::Read);
@@ -186,12 +186,12 @@ impl<R: Restorer> LoadSnapshot<R> {
     }
 
     /// Feeds the state's bytes to the restorer; before them the file's first bytes are judged.
-    fn push(&mut self, piece: Bytes) -> Result<(), LoadError> {
+    fn push(&mut self, chunk: Bytes) -> Result<(), LoadError> {
         let Some(mut head) = self.head.take() else {
-            self.restore(&piece);
+            self.restore(&chunk);
             return Ok(());
         };
-        head.extend_from_slice(&piece);
+        head.extend_from_slice(&chunk);
         if head.len() < BLOCK {
             self.head = Some(head);
             return Ok(());
@@ -284,7 +284,7 @@ impl<R: Restorer> DiskJob for LoadSnapshot<R> {
         }
         match last.transpose() {
             Err(error) => return self.fail(error.into()),
-            Ok(Some(DiskReply::Bytes(piece))) => match self.take_piece(&piece) {
+            Ok(Some(DiskReply::Bytes(chunk))) => match self.take_chunk(&chunk) {
                 Ok(phase) => self.phase = phase,
                 Err(error) => return self.fail(error),
             },

@@ -15,7 +15,7 @@ use crate::raft::{SnapshotId, SnapshotMeta, SnapshotPoint};
 use crate::replica::View;
 
 /// Bytes that are asked of the view at once.
-const PIECE: usize = 256 << 10;
+const CHUNK: usize = 256 << 10;
 /// Pieces end at multiples of this. To overwrite a part of a page, the system first reads it from the disk.
 const PAGE: usize = 4096;
 /// Written bytes are synced about this often, so that no flush stalls the log's for long. A driver may rest after each.
@@ -72,7 +72,7 @@ pub struct SaveSnapshot<V: View> {
     synced: u64,
     sync_every: u64,
     checksum: u64,
-    piece: Vec<u8>,
+    chunk: Vec<u8>,
     error: Option<DiskError>,
 }
 
@@ -96,7 +96,7 @@ impl<V: View> SaveSnapshot<V> {
             synced: 0,
             sync_every: SYNC_EVERY,
             checksum: 0,
-            piece: Vec::new(),
+            chunk: Vec::new(),
             error: None,
         }
     }
@@ -127,21 +127,21 @@ impl<V: View> SaveSnapshot<V> {
     }
 
     /// The next piece of the state, behind the file's first bytes if nothing is written yet; `None` at its end.
-    fn piece(&mut self) -> Option<Bytes> {
-        let mut out = mem::take(&mut self.piece);
+    fn chunk(&mut self) -> Option<Bytes> {
+        let mut out = mem::take(&mut self.chunk);
         if self.written == 0 && out.is_empty() {
             out = format::head(self.cluster, &self.point);
         }
-        while out.len() < PIECE {
-            let more = self.view.as_mut().is_some_and(|view| view.read(PIECE, &mut out));
+        while out.len() < CHUNK {
+            let more = self.view.as_mut().is_some_and(|view| view.read(CHUNK, &mut out));
             if !more {
                 self.view = None;
                 break;
             }
         }
         if self.view.is_some() {
-            self.piece = Vec::with_capacity(2 * PIECE);
-            self.piece.extend(out.drain(out.len() / PAGE * PAGE..));
+            self.chunk = Vec::with_capacity(2 * CHUNK);
+            self.chunk.extend(out.drain(out.len() / PAGE * PAGE..));
         }
         (!out.is_empty()).then(|| Bytes::from(out))
     }
@@ -176,7 +176,7 @@ impl<V: View> DiskJob for SaveSnapshot<V> {
                 Phase::Write if self.written.saturating_sub(self.synced) >= self.sync_every => {
                     self.phase = Phase::Sync;
                 }
-                Phase::Write => match self.piece() {
+                Phase::Write => match self.chunk() {
                     Some(data) => return Some(self.write(data)),
                     None => self.phase = Phase::Tail,
                 },

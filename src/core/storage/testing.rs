@@ -138,9 +138,9 @@ impl MemoryDisk {
             },
             DiskOp::WriteAt { file, mut offset, data } if self.is_unbreakable => {
                 let bytes = &mut self.inode(file)?.cached;
-                for piece in data {
-                    put(bytes, offset as usize, &piece);
-                    offset += piece.len() as u64;
+                for chunk in data {
+                    put(bytes, offset as usize, &chunk);
+                    offset += chunk.len() as u64;
                 }
             }
             DiskOp::WriteAt { file, offset, data } => {

@@ -709,11 +709,11 @@ fn row_14_nothing_is_written_before_the_snapshot_could_be_refused() {
     for file in before.clone().names() {
         assert_eq!(before.bytes(file), disk.bytes(file), "{file}");
     }
-    assert!(mend_and_count(&mut disk, mend) == identity.boots && identity.boots > 1);
+    assert!(repair_and_count(&mut disk, mend) == identity.boots && identity.boots > 1);
 }
 
 /// Mends, and yields the boot that the directory has counted.
-fn mend_and_count(disk: &mut MemoryDisk, mend: Mend) -> u64 {
+fn repair_and_count(disk: &mut MemoryDisk, mend: Mend) -> u64 {
     disk.finish(mend).take().expect("a disk in order");
     let Ok(Opened::Formed { identity, .. }) = recover(disk) else { panic!("not formed") };
     identity.boots - 1
@@ -777,7 +777,7 @@ fn a_received_snapshot_is_loaded_while_it_is_written_and_like_a_whole_one() {
         assert!(load(&mut disk, &meta, snapshot_file(&meta)).is_ok());
         for at in [0, 5_000, 350_000, all.len() - 1] {
             let (state, _) = receive(Some(at), piece);
-            assert!(matches!(state, Err(LoadError::Corrupt { .. })), "a byte at {at}, pieces of {piece}");
+            assert!(matches!(state, Err(LoadError::Corrupt { .. })), "a byte at {at}, chunks of {piece}");
         }
     }
 }

@@ -104,11 +104,11 @@ pub(super) struct VoteReader {
 
 impl VoteReader {
     /// Bytes of the file that are best read at once.
-    pub(super) const PIECE: u64 = 64 * PAGE;
+    pub(super) const CHUNK: u64 = 64 * PAGE;
 
-    /// Takes the piece at `offset`, a multiple of [`PIECE`](Self::PIECE).
-    pub(super) fn push(&mut self, owner: &Owner, offset: u64, piece: &[u8]) -> Result<(), OpenError> {
-        for (page, bytes) in (offset / PAGE..).zip(piece.chunks(PAGE as usize)) {
+    /// Takes the piece at `offset`, a multiple of [`CHUNK`](Self::PIECE).
+    pub(super) fn push(&mut self, owner: &Owner, offset: u64, chunk: &[u8]) -> Result<(), OpenError> {
+        for (page, bytes) in (offset / PAGE..).zip(chunk.chunks(PAGE as usize)) {
             let mut fields = match block::open(bytes, MAGIC, 0) {
                 Ok(fields) => fields,
                 Err(Unreadable::Version(found)) => {

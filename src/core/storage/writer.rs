@@ -129,11 +129,11 @@ impl LogWriter {
     ///
     /// [`Entries::pack`]: crate::raft::Entries::pack
     pub fn persist(&mut self, persist: &Persist, packed: Bytes) -> DiskBatch {
-        self.persist_pieces(persist, packed.into())
+        self.persist_chunks(persist, packed.into())
     }
 
     /// Like [`persist`](Self::persist), for entries that are packed in pieces.
-    pub(crate) fn persist_pieces(&mut self, persist: &Persist, packed: Packed) -> DiskBatch {
+    pub(crate) fn persist_chunks(&mut self, persist: &Persist, packed: Packed) -> DiskBatch {
         let mut ops = Vec::new();
         if let Some(state) = persist.vote {
             let (generation, slot) = self.votes.plan();
@@ -305,7 +305,7 @@ impl LogWriter {
             sequence: self.sequence,
             switch_len: switch.len() as u64,
             packed_len: packed.len() as u64,
-            body: checksum::of_pieces(switch, packed.pieces(), seed),
+            body: checksum::of_chunks(switch, packed.chunks(), seed),
             ..header
         };
         if let Some(current) = self.segments.current_mut() {

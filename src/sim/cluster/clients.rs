@@ -221,8 +221,8 @@ impl<S: StateMachine> Cluster<S> {
 
     /// Starts a call of a command by a clerk.
     pub fn call(&mut self, clerk: ClerkId, kind: CallKind, arguments: &[&[u8]]) -> CallId {
-        let words = arguments.iter().map(|word| Bytes::copy_from_slice(word)).collect();
-        self.call_all(clerk, &[Ask::Command(kind, words)])[0]
+        let argv = arguments.iter().map(|word| Bytes::copy_from_slice(word)).collect();
+        self.call_all(clerk, &[Ask::Command(kind, argv)])[0]
     }
 
     /// Starts a call of each command, in order. A pipeline sends them in one piece. A clerk does
@@ -235,9 +235,9 @@ impl<S: StateMachine> Cluster<S> {
             Caller::Socket => Vec::new(),
             Caller::Clerk(caller) => {
                 let call = |ask: &Ask| {
-                    let Ask::Command(kind, words) = ask else { panic!("a clerk has no MULTI: {ask:?}") };
-                    let words: Vec<&[u8]> = words.iter().map(|word| &word[..]).collect();
-                    caller.call(now, *kind, &words, &mut out)
+                    let Ask::Command(kind, argv) = ask else { panic!("a clerk has no MULTI: {ask:?}") };
+                    let argv: Vec<&[u8]> = argv.iter().map(|word| &word[..]).collect();
+                    caller.call(now, *kind, &argv, &mut out)
                 };
                 asks.iter().map(call).collect()
             }
@@ -302,17 +302,17 @@ impl<S: StateMachine> Cluster<S> {
             return self.lose_with_connection(connection, at);
         }
         while !bytes.is_empty() {
-            let piece = if self.rng.chance(1, 4) {
+            let chunk = if self.rng.chance(1, 4) {
                 self.rng.below(bytes.len() as u64) + 1
             } else {
                 bytes.len() as u64
             };
-            let piece = bytes.split_to(piece as usize);
+            let chunk = bytes.split_to(chunk as usize);
             let at = self.now + self.network.reply_delay();
             let Some(gateway) = self.gateways.get_mut(&connection) else { return };
             gateway.answered = gateway.answered.max(at);
             let (at, clerk, link) = (gateway.answered, gateway.clerk, gateway.link);
-            self.tell_clerk(at, clerk, client::Event::Received { link, bytes: piece });
+            self.tell_clerk(at, clerk, client::Event::Received { link, bytes: chunk });
         }
     }
 

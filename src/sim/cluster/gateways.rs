@@ -22,7 +22,7 @@ const SHORT_JOINED: usize = 64;
 
 /// A slow client reads some bytes at a time, with such pauses. Its gateway takes no commands while
 /// that much output waits.
-const SLOW_PAUSE: Micros = 10_000;
+const SLOW_STALL: Micros = 10_000;
 
 /// The budget for all connections of a whole server.
 pub(super) const CLIENT_BYTES: usize = 8 << 20;
@@ -261,12 +261,12 @@ impl<S: StateMachine> Cluster<S> {
             Some(at) if at > self.now || gateway.connection.output().is_empty() => Vec::new(),
             Some(_) => {
                 let (output, pace) = (gateway.connection.output(), self.clients[gateway.clerk].pace);
-                let piece = output[..output.len().min(pace.unwrap_or(usize::MAX))].to_vec();
-                gateway.connection.written(piece.len());
+                let chunk = output[..output.len().min(pace.unwrap_or(usize::MAX))].to_vec();
+                gateway.connection.written(chunk.len());
                 gateway.connection.note_progress(self.machines[&gateway.node].clock.read(self.now));
-                gateway.reads_at = Some(self.now + SLOW_PAUSE);
-                self.queue.push(self.now + SLOW_PAUSE, Happening::Wire(Wire::Reads { connection }));
-                piece
+                gateway.reads_at = Some(self.now + SLOW_STALL);
+                self.queue.push(self.now + SLOW_STALL, Happening::Wire(Wire::Reads { connection }));
+                chunk
             }
         };
         self.answer_clerk(connection, written.into());

@@ -131,7 +131,7 @@ pub(super) fn written_bytes(batch: &DiskBatch) -> usize {
 /// The kind of a request and the state machine's bytes.
 #[deny(clippy::wildcard_enum_match_arm)]
 fn request_in_words(request: &Request) -> Vec<Bytes> {
-    let words;
+    let argv;
     let (kind, bytes): (&'static str, &[u8]) = match request {
         Request::Write(command) => ("write", command),
         Request::Once { command, .. } => ("once", command),
@@ -149,12 +149,12 @@ fn request_in_words(request: &Request) -> Vec<Bytes> {
         Request::Read(query) => ("read", query),
         Request::ReadLocal(query) => ("read-local", query),
         Request::Reconfigure(change) => {
-            words = format!("{:?}", change.steps);
-            ("reconfigure", words.as_bytes())
+            argv = format!("{:?}", change.steps);
+            ("reconfigure", argv.as_bytes())
         }
         Request::Transfer(to) => {
-            words = to.map_or_else(String::new, |to| format!("{to:?}"));
-            ("transfer", words.as_bytes())
+            argv = to.map_or_else(String::new, |to| format!("{to:?}"));
+            ("transfer", argv.as_bytes())
         }
         Request::Raise(_) => ("raise", b""),
         Request::Part { .. } | _ => unreachable!(),
@@ -182,8 +182,8 @@ fn value_in_words(value: &Value) -> String {
         Value::Null => "nothing".into(),
         Value::Integer(number) => format!("{number}"),
         Value::Array(values) => {
-            let words: Vec<String> = values.iter().map(value_in_words).collect();
-            format!("[{}]", words.join(", "))
+            let argv: Vec<String> = values.iter().map(value_in_words).collect();
+            format!("[{}]", argv.join(", "))
         }
         _ => value.text().map_or_else(|| format!("{value:?}"), |text| in_text(text)),
     }

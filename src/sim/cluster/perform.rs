@@ -7,7 +7,7 @@ use crate::codec::frame::{FRAME_HEADER, Frame};
 use crate::node::{Action, Actions, Event, Fault, LinkId};
 use crate::raft::NodeId;
 use crate::replica::StateMachine;
-use crate::sim::network::{Delivery, Kind, Parcel};
+use crate::sim::network::{Delivery, Kind, Packet};
 use crate::sim::trace::What;
 use crate::storage::{DiskOp, DiskReply};
 use crate::time::Micros;
@@ -168,8 +168,8 @@ impl<S: StateMachine> Cluster<S> {
                 None => self.end(node, super::Crash::Process),
             },
             Action::Halt(fault) => {
-                let words = format!("halted: {fault}");
-                self.trace.record(self.now, node, "halt", &[words.as_bytes()], || words.clone());
+                let argv = format!("halted: {fault}");
+                self.trace.record(self.now, node, "halt", &[argv.as_bytes()], || argv.clone());
                 self.trace.event(self.now, node, || What::Halt { fault: format!("{fault}") });
                 let is_so = self.count_halt(node, &fault);
                 self.crash(node, super::Crash::Process);
@@ -184,7 +184,7 @@ impl<S: StateMachine> Cluster<S> {
                     || !super::watch::counts(&fault);
                 self.machine(node).fault = Some(fault);
                 if !tolerated || !is_so {
-                    return Err(self.violation(node, words));
+                    return Err(self.violation(node, argv));
                 }
             }
             _ => unreachable!(),
@@ -194,17 +194,17 @@ impl<S: StateMachine> Cluster<S> {
 
     fn send(&mut self, node: NodeId, link: LinkId, frame: Frame) -> Checked<()> {
         self.trace.record_frame(self.now, node, link, &frame);
-        frame.0.iter().for_each(|piece| self.frames.push(piece));
+        frame.0.iter().for_each(|chunk| self.frames.push(chunk));
         let payload = match self.frames.next_frame() {
             Ok(Some(payload)) if self.frames.unfinished() == 0 => payload,
             other => return Err(self.violation(node, format!("sends no frame: {other:?}"))),
         };
         let (kind, care) = (Kind::of(&payload), (self.settings.care)(&payload));
-        let parcel = Parcel { kind, care, bytes: FRAME_HEADER + payload.len() };
+        let packet = Packet { kind, care, bytes: FRAME_HEADER + payload.len() };
         let to = self.network.ends_of(link).map(|(_, peer)| peer);
-        self.watch_frame(node, to, parcel, &payload)?;
+        self.watch_frame(node, to, packet, &payload)?;
         let message = self.trace.name_message();
-        let delivery = self.network.send(self.now, link, parcel);
+        let delivery = self.network.send(self.now, link, packet);
         self.observe_send(node, to, message, &payload, &delivery);
         match delivery {
             Delivery::Arrives { to, at } => {

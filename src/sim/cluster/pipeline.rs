@@ -46,7 +46,7 @@ impl Ask {
     /// Its words, for people.
     pub(super) fn words(&self) -> Vec<Bytes> {
         match self {
-            Self::Command(_, words) => words.clone(),
+            Self::Command(_, argv) => argv.clone(),
             Self::Transaction(_, commands) => {
                 [Bytes::from_static(b"EXEC")].into_iter().chain(commands.concat()).collect()
             }
@@ -180,11 +180,11 @@ impl Pipeline {
         let calls = asks.iter().zip(1..).map(|(ask, place)| {
             self.last_call += 1;
             match ask {
-                Ask::Command(kind, words) => {
-                    let is_watch = words.first().is_some_and(|name| name == "WATCH");
+                Ask::Command(kind, argv) => {
+                    let is_watch = argv.first().is_some_and(|name| name == "WATCH");
                     let role =
-                        if is_watch { Role::Watch } else { Role::Command { unfit: parse(words).is_err() } };
-                    self.say(self.last_call, words, role, *kind, now);
+                        if is_watch { Role::Watch } else { Role::Command { unfit: parse(argv).is_err() } };
+                    self.say(self.last_call, argv, role, *kind, now);
                 }
                 Ask::Transaction(kind, commands) => {
                     let begun = self.begin(commands, *kind, now);
@@ -208,8 +208,8 @@ impl Pipeline {
         calls
     }
 
-    fn say(&mut self, call: CallId, words: &[Bytes], role: Role, kind: CallKind, at: Micros) {
-        write::request(&mut self.waiting, words);
+    fn say(&mut self, call: CallId, argv: &[Bytes], role: Role, kind: CallKind, at: Micros) {
+        write::request(&mut self.waiting, argv);
         let (batch, alone) = (self.last_batch, self.sent.iter().all(|sent| sent.call == call));
         self.sent.push_back(Sent { call, role, kind, at, batch, alone });
     }
@@ -218,9 +218,9 @@ impl Pipeline {
     fn begin(&mut self, commands: &[Vec<Bytes>], kind: CallKind, at: Micros) -> Begun {
         let (call, spoilt) = (self.last_call, self.rng.chance(1, GIVEN_UP_ONE_IN));
         let (multi, wrong) = ([Bytes::from_static(b"MULTI")], [Bytes::from_static(b"GET")]);
-        let commands = commands.iter().map(|words| &words[..]);
-        for words in [&multi[..]].into_iter().chain(commands).chain(spoilt.then_some(&wrong[..])) {
-            self.say(call, words, Role::Queued, kind, at);
+        let commands = commands.iter().map(|argv| &argv[..]);
+        for argv in [&multi[..]].into_iter().chain(commands).chain(spoilt.then_some(&wrong[..])) {
+            self.say(call, argv, Role::Queued, kind, at);
         }
         Begun { call, kind, batch: self.last_batch, spoilt }
     }

@@ -2,7 +2,7 @@
 
 use super::gateways::CLIENT_BYTES;
 use super::{Cluster, Crash, Happening};
-use crate::budget::Allowance;
+use crate::budget::MemoryBudget;
 use crate::gateway::{self, Options, Stop, StopFacts, StopStage};
 use crate::node::Event;
 use crate::raft::NodeId;
@@ -19,11 +19,11 @@ impl<S: StateMachine> Cluster<S> {
     /// Brings a server to its limit of memory, with `budget` bytes for its clients. `None` gives it ample memory.
     pub(in crate::sim) fn limit_memory(&mut self, node: NodeId, budget: Option<usize>) {
         let Some(process) = &mut self.machine(node).process else { return };
-        let mut allowance = Allowance::default();
-        allowance.limit = budget.map(|_| SMALL_LIMIT);
-        allowance.measure(SMALL_LIMIT, 0);
-        process.node.set_allowance(allowance);
-        process.shared.set_allowance(node, allowance);
+        let mut memory_budget = MemoryBudget::default();
+        memory_budget.limit = budget.map(|_| SMALL_LIMIT);
+        memory_budget.measure(SMALL_LIMIT, 0);
+        process.node.set_allowance(memory_budget);
+        process.shared.set_allowance(node, memory_budget);
         process.client_memory.set_limit(budget.unwrap_or(CLIENT_BYTES));
         self.keep_client_budget(node);
     }

@@ -15,7 +15,7 @@ use crate::replica::{StateMachine, request_of};
 use crate::rng::Rng;
 use crate::sim::check::Times;
 use crate::sim::disk::Disk;
-use crate::sim::network::{Care, Parcel};
+use crate::sim::network::{Care, Packet};
 use crate::sim::own_alarms_count;
 use crate::storage::{DiskBatch, DiskOp, FileName, Opened, Recovery};
 
@@ -200,12 +200,12 @@ impl<S: StateMachine> Cluster<S> {
         &mut self,
         node: NodeId,
         to: Option<NodeId>,
-        parcel: Parcel,
+        packet: Packet,
         payload: &Bytes,
     ) -> Checked<()> {
         // Most frames promise nothing, and need not be read for it.
         let is_watched = self.settings.watched && self.machines[&node].is_watched && !self.is_copy(node);
-        if !is_watched || parcel.care == Care::Ordered || !PROMISING.contains(parcel.kind) {
+        if !is_watched || packet.care == Care::Ordered || !PROMISING.contains(packet.kind) {
             return Ok(());
         }
         let (Ok((message, _)), Some(to)) = (PeerMessage::open(payload), to) else { return Ok(()) };

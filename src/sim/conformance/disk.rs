@@ -83,8 +83,8 @@ fn draw(rng: &mut Rng) -> DiskOp {
         9 => DiskOp::Remove { file },
         10 => DiskOp::SyncDirectory,
         _ => {
-            let piece = |rng: &mut Rng| Bytes::from(vec![rng.next_u64() as u8; rng.below(900) as usize]);
-            DiskOp::WriteAt { file, offset, data: (0..rng.below(80)).map(|_| piece(rng)).collect() }
+            let chunk = |rng: &mut Rng| Bytes::from(vec![rng.next_u64() as u8; rng.below(900) as usize]);
+            DiskOp::WriteAt { file, offset, data: (0..rng.below(80)).map(|_| chunk(rng)).collect() }
         }
     }
 }
@@ -117,7 +117,7 @@ fn brief(op: &DiskOp) -> String {
     match op {
         DiskOp::WriteAt { file, offset, data } => {
             let bytes: usize = data.iter().map(Bytes::len).sum();
-            format!("WriteAt {file} {offset}, {bytes} bytes in {} pieces", data.len())
+            format!("WriteAt {file} {offset}, {bytes} bytes in {} chunks", data.len())
         }
         other => format!("{other:?}"),
     }
@@ -140,7 +140,7 @@ fn rule(op: &DiskOp) -> &'static str {
         DiskOp::Create { .. } => "Create an empty file, and empty one that exists.",
         DiskOp::Recycle { .. } => "Rename the file if it exists, and create an empty one if not.",
         DiskOp::WriteAt { .. } => {
-            "Write all pieces one after the other at the offset, and nothing else. A gap before them is zeros. Never \
+            "Write all chunks one after the other at the offset, and nothing else. A gap before them is zeros. Never \
              create the file."
         }
         DiskOp::Zero { .. } => {

@@ -185,8 +185,8 @@ fn restored<S: StateMachine>(
     let mut restorer = S::restorer();
     let mut rest = bytes;
     while !rest.is_empty() {
-        let (piece, after) = rest.split_at(rest.len().min(1 + rng.below(5_000) as usize));
-        let pushed = restorer.push(piece);
+        let (chunk, after) = rest.split_at(rest.len().min(1 + rng.below(5_000) as usize));
+        let pushed = restorer.push(chunk);
         assert!(pushed.is_ok(), "push() refuses what the view wrote (command {from}): {pushed:?}");
         rest = after;
     }
@@ -217,10 +217,10 @@ fn restored<S: StateMachine>(
 
 /// All bytes of a view, read in pieces of any length.
 fn read(mut view: impl View, rng: &mut Rng) -> Vec<u8> {
-    let (mut all, mut piece) = (Vec::new(), Vec::new());
-    while view.read(1 + rng.below(10_000) as usize, &mut piece) {
-        assert!(!piece.is_empty(), "read() returned true and appended nothing: return false at the end");
-        all.append(&mut piece);
+    let (mut all, mut chunk) = (Vec::new(), Vec::new());
+    while view.read(1 + rng.below(10_000) as usize, &mut chunk) {
+        assert!(!chunk.is_empty(), "read() returned true and appended nothing: return false at the end");
+        all.append(&mut chunk);
     }
     all
 }

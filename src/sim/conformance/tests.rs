@@ -258,7 +258,7 @@ fn mistakes_of_a_disk_are_found_and_the_rule_is_said() {
         }
         _ => None,
     });
-    assert!(short.contains("Write all pieces"), "{short}");
+    assert!(short.contains("Write all chunks"), "{short}");
     // Creates the file that it writes to, as many libraries do.
     let creates = disk(|op, disk| match op {
         DiskOp::WriteAt { file, .. } if disk.read(*file).is_none() => {

@@ -240,7 +240,7 @@ impl Disk {
                     Ok(DiskReply::Files(lengths.collect()))
                 }
                 (None, DiskOp::ReadAt { file, offset, len }) => match files.get(file) {
-                    Some(bytes) => Ok(DiskReply::Bytes(piece(bytes, *offset, *len))),
+                    Some(bytes) => Ok(DiskReply::Bytes(chunk(bytes, *offset, *len))),
                     None => Err(DiskError::NotFound(*file)),
                 },
                 (written, op) => {
@@ -287,7 +287,7 @@ impl Disk {
             DiskOp::List => return Ok(DiskReply::Files(self.list())),
             DiskOp::ReadAt { file, offset, len } => {
                 let bytes = self.read(*file).ok_or(DiskError::NotFound(*file))?;
-                return Ok(DiskReply::Bytes(piece(bytes, *offset, *len)));
+                return Ok(DiskReply::Bytes(chunk(bytes, *offset, *len)));
             }
             DiskOp::Create { file } => self.create(*file)?,
             DiskOp::Recycle { from, to } => {
@@ -481,7 +481,7 @@ impl Disk {
 }
 
 /// What a read finds: fewer bytes than it asked for at the end of the file.
-fn piece(bytes: &[u8], offset: u64, len: u64) -> Bytes {
+fn chunk(bytes: &[u8], offset: u64, len: u64) -> Bytes {
     let start = bytes.len().min(usize::try_from(offset).unwrap_or(usize::MAX));
     let end = bytes.len().min(start.saturating_add(usize::try_from(len).unwrap_or(usize::MAX)));
     Bytes::copy_from_slice(&bytes[start..end])
@@ -491,7 +491,7 @@ fn piece(bytes: &[u8], offset: u64, len: u64) -> Bytes {
 fn whole(data: &[Bytes]) -> Bytes {
     match data {
         [only] => only.clone(),
-        pieces => pieces.concat().into(),
+        chunks => chunks.concat().into(),
     }
 }
 

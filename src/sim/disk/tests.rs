@@ -125,14 +125,14 @@ fn row_04_after_a_failed_sync_the_next_one_promises_nothing_about_old_bytes() {
 
 #[test]
 fn row_07_a_sync_without_space_loses_what_was_written_unless_the_file_is_begun_anew() {
-    let lost = |anew: bool, seed| {
+    let lost = |again: bool, seed| {
         let mut rng = Rng::new(seed);
         let mut disk = Disk::new();
         perform(&mut disk, &[DiskOp::Create { file: TEMPORARY }, write(TEMPORARY, 0, b"bytes")]);
         disk.lose_in_sync_after(0);
         let sync = DiskOp::Sync { file: TEMPORARY };
         assert_eq!(disk.perform(&sync, &mut rng), Err(DiskError::NotSynced(TEMPORARY)));
-        if anew {
+        if again {
             perform(&mut disk, &[DiskOp::Create { file: TEMPORARY }, write(TEMPORARY, 0, b"bytes")]);
         }
         perform(&mut disk, &[sync, DiskOp::SyncDirectory]);
@@ -304,9 +304,9 @@ fn what_nothing_proves_is_not_spoilt() {
         assert_eq!(cluster.machine(NodeId(1)).disk.wounds(), []);
         // The newest vote, which the next life writes: no record follows it yet.
         cluster.start_all().expect("no promise is broken");
-        let mended =
+        let repaired =
             |cluster: &mut Cluster<KvStore>| cluster.status(NodeId(1)).is_some_and(|s| s.raft.is_some());
-        assert!(cluster.run_until(1_000_000, mended).expect("no promise is broken"));
+        assert!(cluster.run_until(1_000_000, repaired).expect("no promise is broken"));
         cluster.crash(NodeId(1), Crash::Process);
         let struck = cluster.machine(NodeId(1)).disk.strike(DiskFault::RottenVote, &mut Rng::new(seed));
         assert_eq!((struck, restart(&mut cluster)), (None, None));

@@ -50,7 +50,7 @@ pub(super) struct View {
     pub(super) disk: Vec<EntryId>,
     /// Writes under way, and the pieces that they are in.
     pub(super) writes: usize,
-    pub(super) pieces: u8,
+    pub(super) chunks: u8,
     pub(super) jobs: usize,
     /// Follows a leader, or waits for one, and elects no other.
     pub(super) sticky: bool,
@@ -251,7 +251,7 @@ impl Cast {
             disk_base: member.disk.base().index,
             disk: member.disk.entries.iter().map(|entry| self.entry_id(entry)).collect(),
             writes: member.disk.writes(),
-            pieces: member.disk.pieces() as u8,
+            chunks: member.disk.chunks() as u8,
             jobs: member.jobs.len(),
             sticky: status.role != Role::Leader && member.raft.is_sticky(),
             can_save: member.can_save(),

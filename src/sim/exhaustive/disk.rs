@@ -20,12 +20,12 @@ pub(super) struct Disk {
     commit: LogIndex,
     /// How often a core was started from it.
     life: u64,
-    pending: VecDeque<Piece>,
+    pending: VecDeque<AtomicWrite>,
 }
 
 /// A part of a write that is on disk whole or not at all.
 #[derive(Debug, Clone)]
-enum Piece {
+enum AtomicWrite {
     Vote(HardState),
     Switch(SnapshotSwitch),
     /// Entries with the commit index that they carry: one record of the log.
@@ -57,28 +57,28 @@ impl Disk {
     /// Takes a write, durable later.
     pub(super) fn ask(&mut self, persist: Persist) {
         let Persist { id, vote, snapshot, entries, commit } = persist;
-        self.pending.extend(vote.map(Piece::Vote));
-        self.pending.extend(snapshot.map(|switch| Piece::Switch(*switch)));
+        self.pending.extend(vote.map(AtomicWrite::Vote));
+        self.pending.extend(snapshot.map(|switch| AtomicWrite::Switch(*switch)));
         if !entries.is_empty() {
-            self.pending.push_back(Piece::Record(entries, commit));
+            self.pending.push_back(AtomicWrite::Record(entries, commit));
         }
-        self.pending.push_back(Piece::End(id));
+        self.pending.push_back(AtomicWrite::End(id));
     }
 
     /// How many writes are not reported yet.
     pub(super) fn writes(&self) -> usize {
-        self.pending.iter().filter(|piece| matches!(piece, Piece::End(_))).count()
+        self.pending.iter().filter(|chunk| matches!(chunk, AtomicWrite::End(_))).count()
     }
 
     /// In how many pieces a crash may come.
-    pub(super) fn pieces(&self) -> usize {
+    pub(super) fn chunks(&self) -> usize {
         self.pending.len() - self.writes()
     }
 
     /// Makes the oldest write durable. The error says how it contradicts what is there.
     pub(super) fn complete(&mut self) -> Result<Option<PersistId>, &'static str> {
-        while let Some(piece) = self.pending.pop_front() {
-            if let Some(id) = self.write(piece)? {
+        while let Some(chunk) = self.pending.pop_front() {
+            if let Some(id) = self.write(chunk)? {
                 return Ok(Some(id));
             }
         }
@@ -88,9 +88,9 @@ impl Disk {
     /// Reports the oldest write and leaves it as it was: a disk that lies.
     #[cfg(test)]
     pub(super) fn promise(&mut self) -> Option<PersistId> {
-        let at = self.pending.iter().position(|piece| matches!(piece, Piece::End(_)))?;
+        let at = self.pending.iter().position(|chunk| matches!(chunk, AtomicWrite::End(_)))?;
         match self.pending.remove(at) {
-            Some(Piece::End(id)) => Some(id),
+            Some(AtomicWrite::End(id)) => Some(id),
             _ => None,
         }
     }
@@ -98,23 +98,23 @@ impl Disk {
     /// Ends with the process: the first `surviving` pieces are durable, the others never were.
     pub(super) fn crash(&mut self, surviving: usize) -> Result<(), &'static str> {
         let mut left = surviving;
-        while let Some(piece) = self.pending.pop_front() {
-            if matches!(piece, Piece::End(_)) {
+        while let Some(chunk) = self.pending.pop_front() {
+            if matches!(chunk, AtomicWrite::End(_)) {
                 continue;
             }
             if left == 0 {
                 break;
             }
             left -= 1;
-            self.write(piece)?;
+            self.write(chunk)?;
         }
         self.pending.clear();
         Ok(())
     }
 
-    fn write(&mut self, piece: Piece) -> Result<Option<PersistId>, &'static str> {
-        match piece {
-            Piece::Vote(vote) => {
+    fn write(&mut self, chunk: AtomicWrite) -> Result<Option<PersistId>, &'static str> {
+        match chunk {
+            AtomicWrite::Vote(vote) => {
                 if vote.term < self.vote.term {
                     return Err("the term on disk falls");
                 }
@@ -125,7 +125,7 @@ impl Disk {
                 }
                 self.vote = vote;
             }
-            Piece::Switch(SnapshotSwitch { snapshot, keeps_suffix }) => {
+            AtomicWrite::Switch(SnapshotSwitch { snapshot, keeps_suffix }) => {
                 let index = snapshot.id.last.index;
                 if index <= self.base().index {
                     return Err("the snapshot on disk goes back");
@@ -134,7 +134,7 @@ impl Disk {
                 self.commit = self.commit.max(index);
                 self.snapshot = Some(snapshot);
             }
-            Piece::Record(entries, commit) => {
+            AtomicWrite::Record(entries, commit) => {
                 let first = entries.first().map_or(0, |entry| entry.id.index);
                 self.entries.retain(|entry| entry.id.index < first);
                 if first != self.last().index + 1 {
@@ -143,7 +143,7 @@ impl Disk {
                 self.entries.extend(entries.iter().cloned());
                 self.commit = self.commit.max(commit);
             }
-            Piece::End(id) => return Ok(Some(id)),
+            AtomicWrite::End(id) => return Ok(Some(id)),
         }
         Ok(None)
     }
@@ -175,14 +175,14 @@ impl Disk {
         // Which life it is decides something only for a core that asks its leader, and is in its fingerprint then.
         let Self { vote: hard, snapshot, entries, commit, life: _, pending, name: _ } = self;
         (vote(hard), snapshot.as_ref().map(|s| s.id), entries, commit, pending.len()).hash(hasher);
-        for piece in pending {
-            std::mem::discriminant(piece).hash(hasher);
-            match piece {
-                Piece::Vote(hard) => vote(hard).hash(hasher),
-                Piece::Switch(switch) => (switch.snapshot.id, switch.keeps_suffix).hash(hasher),
-                Piece::Record(entries, commit) => (entries, commit).hash(hasher),
+        for chunk in pending {
+            std::mem::discriminant(chunk).hash(hasher);
+            match chunk {
+                AtomicWrite::Vote(hard) => vote(hard).hash(hasher),
+                AtomicWrite::Switch(switch) => (switch.snapshot.id, switch.keeps_suffix).hash(hasher),
+                AtomicWrite::Record(entries, commit) => (entries, commit).hash(hasher),
                 // Its place among the others is its name.
-                Piece::End(_) => {}
+                AtomicWrite::End(_) => {}
             }
         }
     }

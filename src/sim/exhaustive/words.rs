@@ -37,8 +37,8 @@ fn cause(member: MemberId, step: Move, cast: &Cast) -> String {
         Stimulus::Save => format!("{name} saves a snapshot"),
         Stimulus::Crash(surviving) => {
             format!(
-                "{name} crashes, {surviving} of {} unfinished pieces are on disk, and restarts",
-                view.pieces
+                "{name} crashes, {surviving} of {} unfinished chunks are on disk, and restarts",
+                view.chunks
             )
         }
     }

@@ -97,7 +97,7 @@ impl World {
             (leads && left.reads > 0, read),
             (view.can_save && left.snapshots > 0, Stimulus::Save),
         ];
-        let crashes = if left.crashes > 0 { view.pieces + 1 } else { 0 };
+        let crashes = if left.crashes > 0 { view.chunks + 1 } else { 0 };
         let offered = offers.into_iter().filter(|(may, _)| *may).map(|(_, stimulus)| stimulus);
         offered.chain((0..crashes).map(Stimulus::Crash)).collect()
     }

@@ -191,7 +191,7 @@ impl Nemesis {
 
     pub(super) fn wipe<S: StateMachine>(&mut self, who: Who, cluster: &mut Cluster<S>) -> Checked<()> {
         let Some(node) = self.expendable(who, cluster) else { return Ok(()) };
-        if self.would_found_anew(node, cluster) {
+        if self.would_found_again(node, cluster) {
             return Ok(());
         }
         cluster.wipe(node);
@@ -206,7 +206,7 @@ impl Nemesis {
 
     /// Whether nobody is left who knows of the cluster among those with whom a founder founded it: with an empty disk, and
     /// told to found, it does so again, and cannot know better.
-    fn would_found_anew<S: StateMachine>(&self, node: NodeId, cluster: &Cluster<S>) -> bool {
+    fn would_found_again<S: StateMachine>(&self, node: NodeId, cluster: &Cluster<S>) -> bool {
         let is_founder = |id: NodeId| cluster.told(id).any(|founder| founder == id);
         let knows = |id: NodeId| id != node && self.disks.is_own(id) && is_founder(id);
         is_founder(node) && !cluster.told(node).any(knows)

@@ -35,8 +35,11 @@ pub(super) const LOOK: Micros = 100 * MS;
 /// How long a suspect may go on beside somebody who must know better.
 const PATIENCE: Micros = 5 * SECOND;
 
-/// How long before a calm set-back all is mended, and how long after it nothing else befalls anybody.
-const CALM: (Micros, Micros) = (5 * SECOND, 15 * SECOND);
+/// All other faults end this long before a calm rollback.
+const CALM_BEFORE: Micros = 5 * SECOND;
+
+/// No other fault begins for this long after a calm rollback.
+const CALM_AFTER: Micros = 15 * SECOND;
 
 /// What becomes of an old image of a disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -173,7 +176,7 @@ impl SetBacks {
     pub(super) fn plan(&mut self, set_back: SetBack, agenda: &mut crate::sim::queue::Queue<Deed>) {
         let number = self.planned.len();
         if set_back.is_calm {
-            agenda.push(set_back.at.saturating_sub(CALM.0), Deed::Calm(set_back.at + CALM.1));
+            agenda.push(set_back.at.saturating_sub(CALM_BEFORE), Deed::Calm(set_back.at + CALM_AFTER));
         }
         agenda.push(set_back.at.saturating_sub(set_back.age), Deed::TakeImages(number));
         agenda.push(set_back.at, Deed::SetBack(number));
@@ -201,7 +204,7 @@ impl SetBacks {
             self.removed.iter().find(|(node, it)| it.had_promised(breach) && is_alone(**node))
         {
             return Some(format!(
-                "node {node} was removed, and set back to when it was the only member: {breach:?}"
+                "node {node} was removed, and rolled back to when it was the only member: {breach:?}"
             ));
         }
         self.witnesses.look(cluster);
@@ -212,7 +215,7 @@ impl SetBacks {
         }
         let ago = (cluster.now() - suspect.since) / MS;
         Some(format!(
-            "node {node} was set back {ago} ms before, and nobody in reach could know: {:?} became {:?}, {breach:?}",
+            "node {node} was rolled back {ago} ms before, and nobody in reach could know: {:?} became {:?}, {breach:?}",
             suspect.before, suspect.now
         ))
     }
@@ -363,7 +366,7 @@ impl Nemesis {
                 suspect.exposed += LOOK;
                 if suspect.exposed > PATIENCE {
                     let what = format!(
-                        "set back: the disk had promised {:?} and has {:?}; node {accuser} must know, and nobody says so",
+                        "rolled back: the disk had promised {:?} and has {:?}; node {accuser} must know, and nobody says so",
                         suspect.before, suspect.now
                     );
                     return Err(cluster.violation(node, what));

@@ -40,10 +40,14 @@ pub fn acl_rules(data: &[u8]) {
     if accepted.is_empty() {
         return;
     }
-    let (listed, expected) = (listed_rules(&mut server, "u"), rights(&mut server, "u", &accepted));
+    let (listed, expected) = (listed_rules(&mut server, "u"), permissions(&mut server, "u", &accepted));
     assert_eq!(listed[0], b"on", "the stored rules can be read");
     assert_eq!(set_user(&mut server, "twin", &listed), Ok(()), "the rules of ACL LIST are valid");
-    assert_eq!(rights(&mut server, "twin", &accepted), expected, "the rules of ACL LIST make the same user");
+    assert_eq!(
+        permissions(&mut server, "twin", &accepted),
+        expected,
+        "the rules of ACL LIST make the same user"
+    );
 
     // In a file, white space ends a rule.
     if !accepted.iter().flatten().any(u8::is_ascii_whitespace)
@@ -51,7 +55,7 @@ pub fn acl_rules(data: &[u8]) {
     {
         let file = UserFile::parse(&format!("user filed {rules}"), &Commands::KEY_VALUE);
         server.process.access.set_file(file.expect("the rules of ACL SETUSER are valid in a file"));
-        assert_eq!(rights(&mut server, "filed", &accepted), expected, "a file makes the same user");
+        assert_eq!(permissions(&mut server, "filed", &accepted), expected, "a file makes the same user");
     }
 }
 
@@ -83,7 +87,7 @@ fn listed_rules(server: &mut Server, name: &str) -> Vec<Vec<u8>> {
 }
 
 /// A user's description, and the verdicts on some commands. Keys and channels are taken from `rules`.
-fn rights(server: &mut Server, name: &str, rules: &[Vec<u8>]) -> Vec<Value> {
+fn permissions(server: &mut Server, name: &str, rules: &[Vec<u8>]) -> Vec<Value> {
     let mut replies = vec![description(server, name)];
     let patterns = rules.iter().filter_map(|rule| rule.splitn(2, |byte| b"~&|".contains(byte)).nth(1));
     for key in patterns.take(2).chain([&b"a"[..]]) {

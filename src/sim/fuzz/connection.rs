@@ -40,14 +40,14 @@ pub fn connection(data: &[u8]) {
     let rng = &mut Rng::new((*seed).into());
     let Some(whole) = run(bytes, &Settings::default(), Pace::Whole, rng) else { return };
     let Some(ragged) = run(bytes, &tight, Pace::Ragged, rng) else { return };
-    assert_eq!(whole, ragged, "the replies depend on limits, timing or pieces");
+    assert_eq!(whole, ragged, "the replies depend on limits, timing or chunks");
     run(bytes, &tight, Pace::Failing, rng);
 }
 
 /// The replies until the connection closes, or `None` if the run is given up.
 fn run(bytes: &[u8], settings: &Settings, pace: Pace, rng: &mut Rng) -> Option<Vec<Value>> {
     let (mut server, mut rest, mut output) = (Server::new(settings), bytes, Vec::new());
-    let piece = |rng: &mut Rng, len: usize| match pace {
+    let chunk = |rng: &mut Rng, len: usize| match pace {
         Pace::Whole => len,
         Pace::Ragged | Pace::Failing => {
             let most = [1, 8, 64, 4096][rng.below(4) as usize];
@@ -62,9 +62,9 @@ fn run(bytes: &[u8], settings: &Settings, pace: Pace, rng: &mut Rng) -> Option<V
             break;
         }
         match rng.below(4) {
-            0 if can_read => server.feed(rest.split_off(..piece(rng, rest.len()))?),
+            0 if can_read => server.feed(rest.split_off(..chunk(rng, rest.len()))?),
             1 if can_write => {
-                let len = piece(rng, server.connection.output().len());
+                let len = chunk(rng, server.connection.output().len());
                 output.extend_from_slice(&server.connection.output()[..len]);
                 server.connection.written(len);
             }

@@ -146,9 +146,9 @@ fn commands(mut source: Source<'_>) {
                 store.query(context, command, &mut out);
             }
         } else {
-            let words: Option<Vec<Bytes>> =
+            let argv: Option<Vec<Bytes>> =
                 (0..choice / 2 % 6).map(|_| source.bytes(64).map(Bytes::copy_from_slice)).collect();
-            match words.map(|words| parse(&words)) {
+            match argv.map(|argv| parse(&argv)) {
                 Some(Ok(Call::Write(command))) => store.apply(context, &command, &mut out),
                 Some(Ok(Call::Read(query))) => store.query(context, &query, &mut out),
                 Some(Err(error)) => drop(format!("{error}")),

@@ -156,9 +156,9 @@ impl Server {
     }
 
     /// Runs a command that has exactly one reply.
-    pub(super) fn call(&mut self, words: &[&[u8]]) -> Value {
+    pub(super) fn call(&mut self, argv: &[&[u8]]) -> Value {
         let mut request = Vec::new();
-        write::request(&mut request, words);
+        write::request(&mut request, argv);
         self.feed(&request);
         while !self.pending.is_empty() {
             self.answer(None);

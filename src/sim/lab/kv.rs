@@ -16,9 +16,9 @@ pub(super) fn speed(test: &LabTest, seed: u64) -> Checked<LabReport> {
     service.get(clerk, "x")?;
     let (start, mut expected) = (service.sim.now(), String::new());
     for number in 0..OPERATIONS {
-        let piece = format!("x 0 {number} y");
-        expected += &piece;
-        service.call(clerk, &Call::Append("x".into(), piece))?;
+        let chunk = format!("x 0 {number} y");
+        expected += &chunk;
+        service.call(clerk, &Call::Append("x".into(), chunk))?;
     }
     let (used, most) = (service.sim.now() - start, OPERATIONS * 100 * MS / 3);
     service.require(used <= most, || format!("{OPERATIONS} appends took {used} us; at most {most}"))?;
@@ -34,9 +34,9 @@ pub(super) fn one_key(test: &LabTest, seed: u64) -> Checked<LabReport> {
     let first = service.clerk();
     service.put(first, "k", "")?;
     let mut clients: Vec<(ClerkId, u64)> = (0..test.clients).map(|_| (service.clerk(), 0)).collect();
-    let piece = |client: usize, number: u64| format!("x {client} {number} y");
+    let chunk = |client: usize, number: u64| format!("x {client} {number} y");
     for (number, (clerk, done)) in clients.iter().enumerate() {
-        service.begin(*clerk, &Call::Append("k".into(), piece(number, *done)), true);
+        service.begin(*clerk, &Call::Append("k".into(), chunk(number, *done)), true);
     }
     let mut open = clients.len();
     while open > 0 {
@@ -49,17 +49,17 @@ pub(super) fn one_key(test: &LabTest, seed: u64) -> Checked<LabReport> {
             if *done == APPENDS {
                 open -= 1;
             } else {
-                service.begin(*clerk, &Call::Append("k".into(), piece(number, *done)), true);
+                service.begin(*clerk, &Call::Append("k".into(), chunk(number, *done)), true);
             }
         }
     }
     let value = service.get(first, "k")?;
     for client in 0..clients.len() {
         let mut from = 0;
-        for piece in (0..APPENDS).map(|number| piece(client, number)) {
-            let at = value.find(&piece);
-            let is_once = at.is_some_and(|at| at >= from) && at == value.rfind(&piece);
-            service.require(is_once, || format!("{piece:?} is missing, doubled or out of order"))?;
+        for chunk in (0..APPENDS).map(|number| chunk(client, number)) {
+            let at = value.find(&chunk);
+            let is_once = at.is_some_and(|at| at >= from) && at == value.rfind(&chunk);
+            service.require(is_once, || format!("{chunk:?} is missing, doubled or out of order"))?;
             from = at.unwrap_or(from) + 1;
         }
     }

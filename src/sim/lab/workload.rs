@@ -20,7 +20,7 @@ struct Client {
     /// How many keys there are, if clients share them.
     shared_keys: Option<u64>,
     /// Pieces appended so far.
-    pieces: u64,
+    chunks: u64,
     /// What its own key holds.
     value: String,
     /// What it waits for; `None` when it has stopped.
@@ -34,7 +34,7 @@ impl Client {
             clerk: service.clerk(),
             rng: Rng::new(service.rng.next_u64()),
             shared_keys: test.random_keys.then_some(test.clients),
-            pieces: 0,
+            chunks: 0,
             value: String::new(),
             waits_for: None,
         }
@@ -64,12 +64,12 @@ impl Client {
             None => self.key(),
         };
         if self.rng.chance(500, 1000) {
-            let piece = format!("x {} {} y", self.number, self.pieces);
-            self.pieces += 1;
-            Call::Append(key, piece)
+            let chunk = format!("x {} {} y", self.number, self.chunks);
+            self.chunks += 1;
+            Call::Append(key, chunk)
         } else if self.shared_keys.is_some() && self.rng.chance(100, 1000) {
-            let value = format!("x {} {} y", self.number, self.pieces);
-            self.pieces += 1;
+            let value = format!("x {} {} y", self.number, self.chunks);
+            self.chunks += 1;
             Call::Put(key, value)
         } else {
             Call::Get(key)
@@ -87,8 +87,8 @@ impl Client {
                     self.value = value.clone();
                     true
                 }
-                Call::Append(_, piece) => {
-                    self.value += piece;
+                Call::Append(_, chunk) => {
+                    self.value += chunk;
                     ended.reply == Value::Integer(self.value.len() as i64)
                 }
                 Call::Get(_) => ended.is(&self.value),

@@ -143,10 +143,10 @@ impl Timeline {
         }
         let slow = self.slow_commits.iter().find(|it| read.is_found && it.contains(&read.asked));
         let read = Read { asked: slow.map_or(read.asked, |it| it.start.max(written)), ..read };
-        if key.is_date { self.judge_date(key, read) } else { self.judge_lifetime(key, written, read) }
+        if key.is_date { self.judge_date(key, read) } else { self.judge_ttl(key, written, read) }
     }
 
-    fn judge_lifetime(&self, key: &Key, written: Micros, read: Read) -> Result<(), String> {
+    fn judge_ttl(&self, key: &Key, written: Micros, read: Read) -> Result<(), String> {
         if let Some(persisted) = key.persisted {
             let is_done = persisted.is_some_and(|done| done <= read.asked);
             return if is_done && !read.is_found { Err("dead, and it was persisted".into()) } else { Ok(()) };

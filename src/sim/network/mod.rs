@@ -35,7 +35,7 @@ pub enum Care {
 
 /// The properties of a frame that the network needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Parcel {
+pub struct Packet {
     /// Which weather it meets.
     pub kind: Kind,
     /// What it can bear.
@@ -317,29 +317,29 @@ impl Network {
     }
 
     /// Sends a frame from one end of a connection.
-    pub fn send(&mut self, now: Micros, link: LinkId, parcel: Parcel) -> Delivery {
+    pub fn send(&mut self, now: Micros, link: LinkId, packet: Packet) -> Delivery {
         let Some(end) = self.ends.get(&link) else { return Delivery::Closed };
         let (from, peer, to, last) = (end.owner, end.peer, end.other, end.last_arrival);
         if end.broken || !self.ends.contains_key(&to) {
             return Delivery::Closed;
         }
-        self.counts.count(parcel.kind, parcel.bytes);
+        self.counts.count(packet.kind, packet.bytes);
         if self.is_cut(from, peer) {
-            return self.send_into_cut(now, link, to, parcel.care);
+            return self.send_into_cut(now, link, to, packet.care);
         }
-        let weather = self.climate.over(from, peer, Some(parcel.kind));
+        let weather = self.climate.over(from, peer, Some(packet.kind));
         if self.happens_rarely(weather.broken) {
             let at = now + weather.delay(&mut self.rng);
             return self.break_at(link, to, at);
         }
         // Even a loose frame comes after the ordered ones, such as the handshake, that it was sent after.
         let soonest = self.release(now, from, peer, weather).max(last);
-        let soonest = self.transmit(soonest, (from, peer), parcel.bytes);
-        let at = match parcel.care {
+        let soonest = self.transmit(soonest, (from, peer), packet.bytes);
+        let at = match packet.care {
             Care::Ordered => smallvec![(now + weather.delay(&mut self.rng)).max(soonest)],
             Care::Loose => self.loose_arrivals(now, weather, soonest),
         };
-        self.note_arrivals(link, parcel.care, &at);
+        self.note_arrivals(link, packet.care, &at);
         Delivery::Arrives { to, at }
     }
 
@@ -447,8 +447,8 @@ mod tests {
     const A: NodeId = NodeId(1);
     const B: NodeId = NodeId(2);
     const C: NodeId = NodeId(3);
-    const ORDERED: Parcel = Parcel { kind: Kind::Digest, care: Care::Ordered, bytes: 100 };
-    const LOOSE: Parcel = Parcel { kind: Kind::Append, care: Care::Loose, bytes: 100 };
+    const ORDERED: Packet = Packet { kind: Kind::Digest, care: Care::Ordered, bytes: 100 };
+    const LOOSE: Packet = Packet { kind: Kind::Append, care: Care::Loose, bytes: 100 };
 
     fn arrivals(delivery: Delivery) -> SmallVec<[Micros; 2]> {
         match delivery {
@@ -518,8 +518,8 @@ mod tests {
             Region { from: Some(B), to: Some(A), kinds: Kinds::CORE_REPLIES },
             Weather { lost: 1000, ..Weather::FAIR },
         );
-        let reply = Parcel { kind: Kind::AppendAccepted, ..LOOSE };
-        let mut arrives = |link, parcel| arrivals(network.send(0, link, parcel)).len();
+        let reply = Packet { kind: Kind::AppendAccepted, ..LOOSE };
+        let mut arrives = |link, packet| arrivals(network.send(0, link, packet)).len();
         assert_eq!(
             [arrives(a, LOOSE), arrives(a, reply), arrives(b, LOOSE), arrives(b, reply)],
             [1, 1, 1, 0]
@@ -531,8 +531,8 @@ mod tests {
         let (mut network, a, b) = network_in(Weather::FAIR);
         network.clog(A, B, 70_000);
         for now in [10, 20_000, 69_999] {
-            for parcel in [ORDERED, LOOSE] {
-                let at = arrivals(network.send(now, a, parcel))[0];
+            for packet in [ORDERED, LOOSE] {
+                let at = arrivals(network.send(now, a, packet))[0];
                 assert!((70_000..70_300).contains(&at), "{at}");
             }
         }

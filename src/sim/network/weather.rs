@@ -169,7 +169,7 @@ mod tests {
         assert_eq!(climate.over(a, b, Some(Kind::VoteReply)), Weather::FOUL);
         assert_eq!(climate.over(a, b, None), slow, "what is no frame is of no kind");
         climate.set(Region::direction(a, b), Weather::FAIR);
-        assert_eq!(climate.over(a, b, Some(Kind::VoteReply)), Weather::FAIR, "set anew, it is the last");
+        assert_eq!(climate.over(a, b, Some(Kind::VoteReply)), Weather::FAIR, "set again, it is the last");
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use core::ops::ControlFlow;
 
-use super::{Bug, Outcome, Profile, Room};
+use super::{Bug, Module, Outcome, Profile};
 use crate::raft::NodeId;
 use crate::rng::Rng;
 use crate::sim::cluster::{Crash, Moment};
@@ -56,7 +56,7 @@ pub fn grounds(bug: Option<&Bug>) -> &'static [Profile<'static>] {
     if let Some(ground) = home.and_then(|(_, home)| all.iter().find(|ground| ground.name == *home)) {
         return core::slice::from_ref(ground);
     }
-    let explores = bug.is_none_or(|bug| bug.room == Room::Raft);
+    let explores = bug.is_none_or(|bug| bug.module == Module::Raft);
     if explores { all } else { &all[..all.len() - 1] }
 }
 

@@ -107,9 +107,9 @@ pub fn hunt(
 impl fmt::Display for Hunt {
     /// A line of a table, without its end: name, room, seeds, checker, simulated seconds.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Bug { name, room, .. } = self.bug;
+        let Bug { name, module, .. } = self.bug;
         let (seeds, seconds) = (self.seeds, self.simulated / 1_000_000);
-        write!(f, "{name:<28} {room:<8} {seeds:>6} {seconds:>8} s  ")?;
+        write!(f, "{name:<28} {module:<8} {seeds:>6} {seconds:>8} s  ")?;
         match &self.found {
             Some(found) => write!(f, "{}, seed {} of {}", found.checker(), found.seed, found.profile)?,
             None => write!(f, "SURVIVED, reached {} times", self.reached)?,

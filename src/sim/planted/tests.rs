@@ -110,8 +110,8 @@ fn wrong_answers_are_found() {
 #[ignore = "slow; see .ci/release rules"]
 fn bugs_are_found_where_they_are_hunted() {
     are_found(&[
-        ("rolled-back-disk-is-welcome", &["set back"]),
-        ("promises-are-not-given-back", &["set back"]),
+        ("rolled-back-disk-is-welcome", &["rolled back"]),
+        ("promises-are-not-given-back", &["rolled back"]),
         ("timeout-is-failure", &["replay"]),
         ("vote-file-is-emptied", &["halted", "refusal"]),
     ]);

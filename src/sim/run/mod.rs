@@ -216,14 +216,12 @@ impl<'a, W: Workload> Run<'a, W> {
         let bound = self.cluster.now() + SERVES_WITHIN;
         self.go_on_until(bound, |run| run.answered > answered && run.leads_all())?;
         if self.answered == answered && !self.actors.is_empty() {
-            return Err(
-                self.nobody(&format!("liveness: all is mended, and no client is served: {}", self.states()))
-            );
+            return Err(self
+                .nobody(&format!("liveness: all is repaired, and no client is served: {}", self.states())));
         }
         if !self.leads_all() {
-            return Err(
-                self.nobody(&format!("liveness: all is mended, and not everyone follows: {}", self.states()))
-            );
+            return Err(self
+                .nobody(&format!("liveness: all is repaired, and not everyone follows: {}", self.states())));
         }
         // Clients go on for a while on a healthy cluster, then end what they began.
         let end = self.plan.end.max(self.cluster.now() + SECOND / 2).min(self.cluster.now() + 5 * SECOND);

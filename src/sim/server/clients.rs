@@ -156,8 +156,8 @@ impl Conversation {
     }
 
     fn take_reply(&mut self, reply: Value, now: Moment) -> Result<(), String> {
-        if let Value::Array(words) = &reply
-            && let [Value::Bulk(kind), _, Value::Bulk(payload)] = &words[..]
+        if let Value::Array(argv) = &reply
+            && let [Value::Bulk(kind), _, Value::Bulk(payload)] = &argv[..]
             && kind == "message"
         {
             self.messages.extend(mark_in(payload));
@@ -285,7 +285,7 @@ impl Clients {
             }
             (Role::Administrator, _) if !self.has_administrator => return,
             (Role::Administrator, _) => self.administer(),
-            (Role::Tenant, Some((user, grant))) => vec![self.try_rights(user, grant)],
+            (Role::Tenant, Some((user, grant))) => vec![self.try_permissions(user, grant)],
             (Role::Subscriber, _) if !is_new || self.rng.chance(2, 3) => {
                 vec![single(Ask::Subscribe, &format!("SUBSCRIBE {CHANNEL}"))]
             }
@@ -334,7 +334,7 @@ impl Clients {
         lines.iter().map(|line| single(Ask::Other, line)).collect()
     }
 
-    fn try_rights(&mut self, user: usize, own: u64) -> (Ask, Vec<Vec<Bytes>>) {
+    fn try_permissions(&mut self, user: usize, own: u64) -> (Ask, Vec<Vec<Bytes>>) {
         let (grant, session) = (self.grants[user], self.last_session);
         match self.rng.below(4) {
             0 => single(Ask::Key { grant: own }, &format!("GET own:{own}")),

@@ -186,8 +186,8 @@ impl Collections {
     /// Runs a command that this file [`owns`], at the log time `now`.
     pub(super) fn say(&mut self, now: Millis, line: &str) -> Value {
         self.expire(now);
-        let words = words(line);
-        let (name, key, arguments) = (&words[0][..], &words[1], &words[2..]);
+        let argv = words(line);
+        let (name, key, arguments) = (&argv[0][..], &argv[1], &argv[2..]);
         match name {
             b"DEL" => count(self.0.remove(key).is_some().into()),
             b"GET" if !self.0.contains_key(key) => Value::Null,

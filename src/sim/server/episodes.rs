@@ -61,7 +61,7 @@ impl Run {
         nemesis.end(&mut self.cluster)?;
         operator.end(&mut self.cluster);
         self.pass(100 * MS)?;
-        self.until("the end of the operator's errands", |run| {
+        self.until("the end of the operator's operator actions", |run| {
             nemesis.act(&mut run.cluster)?;
             operator.act(&mut run.cluster, &mut nemesis)?;
             Ok((operator.is_idle() && run.is_settled()).then_some(()))
@@ -236,7 +236,7 @@ impl Run {
         if others.len() < 2 || !self.cluster.has_same_disk(node, &image) || !self.members().contains(&node) {
             return Ok(());
         }
-        self.tally.add("directories set back to a cluster of one");
+        self.tally.add("directories rolled back to a cluster of one");
         self.pass(HOUSEKEEPING)?;
         others.iter().for_each(|other| self.cluster.machine(*other).provoked.clear());
         self.cluster.network.partition(&[node], self.cluster.machines());
@@ -277,7 +277,7 @@ impl Run {
 
     fn expect_halt(&self, node: NodeId, when: &str) -> Checked<()> {
         match self.cluster.is_up(node) {
-            true => Err(self.violation(format!("set back: {node:?} runs as a cluster of one {when}"))),
+            true => Err(self.violation(format!("rolled back: {node:?} runs as a cluster of one {when}"))),
             false => Ok(()),
         }
     }

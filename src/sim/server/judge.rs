@@ -33,7 +33,7 @@ pub(super) fn all(
         let mut check = || {
             writes(conversation, ops, log, tally)?;
             order(conversation, log, tally)?;
-            rights(conversation, log, tally)?;
+            permissions(conversation, log, tally)?;
             sessions(conversation, log, &mut owners, tally)?;
             messages(conversation, log, tally)
         };
@@ -215,12 +215,12 @@ fn user_of(conversation: &Conversation, log: &Log) -> Result<Option<(usize, LogI
     let found = log.states.iter().find_map(|state| state.users[user].filter(|it| it.grant == grant));
     Ok(Some((
         user,
-        found.ok_or_else(|| format!("rights: password {grant} was accepted, and never set"))?.born,
+        found.ok_or_else(|| format!("permissions: password {grant} was accepted, and never set"))?.born,
     )))
 }
 
 /// A command is judged by rules of the very user who logged in, and by none older than its node has applied.
-fn rights(conversation: &Conversation, log: &Log, tally: &mut Tally) -> Verdict {
+fn permissions(conversation: &Conversation, log: &Log, tally: &mut Tally) -> Verdict {
     let Some((user, born)) = user_of(conversation, log)? else { return Ok(()) };
     for call in &conversation.calls {
         let Some((reply, answered)) = &call.answer else { continue };
@@ -237,11 +237,11 @@ fn rights(conversation: &Conversation, log: &Log, tally: &mut Tally) -> Verdict 
         };
         if !states(log, call.sent.applied, answered.committed).iter().any(explains) {
             return Err(format!(
-                "rights: the user of index {born} got {reply:?} for {:?}, {:?}",
+                "permissions: the user of index {born} got {reply:?} for {:?}, {:?}",
                 call.ask, call.sent
             ));
         }
-        tally.add(if is_denied { "rights: denied" } else { "rights: granted" });
+        tally.add(if is_denied { "permissions: denied" } else { "permissions: granted" });
     }
     Ok(())
 }
@@ -300,7 +300,9 @@ fn messages(conversation: &Conversation, log: &Log, tally: &mut Tally) -> Verdic
         && let Some((last, _)) = log.messages[first..first + got.len()].last()
         && log.states[*last as usize].users[user].is_none_or(|it| it.born != born)
     {
-        return Err(format!("rights: the user of index {born} got the message of {last} after its deletion"));
+        return Err(format!(
+            "permissions: the user of index {born} got the message of {last} after its deletion"
+        ));
     }
     tally.add_many("messages delivered", got.len() as u64);
     Ok(())

@@ -42,7 +42,7 @@ pub(super) struct State {
 }
 
 /// A moment of the log: an entry, and how many of its commands have run. [`usize::MAX`] stands for all.
-pub(super) type Place = (LogIndex, usize);
+pub(super) type LogPosition = (LogIndex, usize);
 
 /// What the log has done.
 #[derive(Debug, Default)]
@@ -50,9 +50,9 @@ pub(super) struct Log {
     /// By index, from 0.
     pub(super) states: Vec<State>,
     /// The states that the reads within entries see.
-    within: BTreeMap<Place, State>,
+    within: BTreeMap<LogPosition, State>,
     /// The place behind each operation that ran.
-    pub(super) places: BTreeMap<usize, Place>,
+    pub(super) places: BTreeMap<usize, LogPosition>,
     /// The operations that ran, by their numbers: where, and with which reply. That of PUBLISH is unknown.
     pub(super) ran: BTreeMap<usize, (LogIndex, Option<Value>)>,
     /// Index and number of each message.
@@ -100,7 +100,11 @@ impl Log {
     }
 
     /// The states that a read may see from `from` to the end of the entry `to`, in their order.
-    pub(super) fn readable(&self, from: Place, to: LogIndex) -> impl Iterator<Item = (Place, &State)> {
+    pub(super) fn readable(
+        &self,
+        from: LogPosition,
+        to: LogIndex,
+    ) -> impl Iterator<Item = (LogPosition, &State)> {
         (from.0..=to).flat_map(move |index| {
             let within = self.within.range(from.max((index, 0))..=(index, usize::MAX));
             let last = self.states.get(index as usize).map(|state| ((index, usize::MAX), state));
@@ -154,12 +158,12 @@ impl Log {
     }
 }
 
-fn row_of(line: &str) -> Option<&'static CommandInfo> {
+fn spec_of(line: &str) -> Option<&'static CommandInfo> {
     CommandInfo::find(line.split(' ').next()?.as_bytes())
 }
 
 fn has_flag(line: &str, flag: &str) -> bool {
-    row_of(line).is_some_and(|info| info.flags.contains(&flag))
+    spec_of(line).is_some_and(|info| info.flags.contains(&flag))
 }
 
 impl State {
@@ -201,7 +205,7 @@ impl State {
     /// The commands for collections exist from level 1 on.
     fn too_new(&self, line: &str) -> Option<CommandError> {
         let is_old = |info: &CommandInfo| matches!(info.group, Group::String | Group::Generic);
-        row_of(line)
+        spec_of(line)
             .filter(|info| self.level == 0 && !is_old(info))
             .map(|info| CommandError::TooNew(info.name))
     }

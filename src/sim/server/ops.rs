@@ -25,7 +25,7 @@ pub(super) enum Op {
     Multi(Vec<Part>),
 }
 
-/// A command of a client, as lines for [`words`].
+/// A command of a client, as lines for [`argv`].
 #[derive(Debug, Clone)]
 pub(super) enum Part {
     Command(String),

@@ -137,13 +137,13 @@ impl Run {
         self.pass(SECOND)?;
         self.cluster.machine(node).paused_until = self.cluster.now() + self.rng.below(100 * MS);
         self.expect_no_error(
-            "rights",
+            "permissions",
             leader,
             &["ACL SETUSER shop resetkeys", "RPUSH orders job1"].map(String::from),
         )?;
         match self.reply_within(waiter, SERVED_WITHIN)? {
             Some(reply) if reply.error_code() == Some(b"NOPERM") => Ok(()),
-            reply => Err(self.violation(format!("rights: a waiter without its key got {reply:?}"))),
+            reply => Err(self.violation(format!("permissions: a waiter without its key got {reply:?}"))),
         }
     }
 

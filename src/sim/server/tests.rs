@@ -84,7 +84,7 @@ fn each_rule_of_queues_under_pressure_is_needed() {
         ("writers-overtake-a-waiter", "waiters"),
         ("reader-sees-a-later-state", "waiters"),
         ("waiter-holds-back-its-node", "waiters"),
-        ("waiter-keeps-its-rights", "rights"),
+        ("waiter-keeps-its-rights", "permissions"),
     ] {
         is_found(play_pressure, name, checker, 0);
     }
@@ -125,7 +125,7 @@ fn each_rule_of_users_and_subscribers_is_needed() {
     are_found(&[
         ("subscriber-outlives-a-gap", "messages", 0),
         ("subscription-begins-at-own-commit", "messages", 2),
-        ("namesake-inherits-logins", "rights", 9),
+        ("namesake-inherits-logins", "permissions", 9),
         ("owner-has-16-bits", "sessions", 1),
         ("own-refusal-leaves-a-gap", "writes", 2),
     ]);
@@ -138,8 +138,8 @@ fn each_rule_of_pauses_and_second_lives_is_needed() {
         ("latest-heartbeat-tells-the-time", "lifetimes", 33),
         ("amendment-of-another-cluster-is-awaited", "liveness", 24),
         ("idle-mark-lacks-the-commit", "backup", 15),
-        ("refused-witness-is-not-heard", "set back", 19),
-        ("outgrown-promise-is-kept", "set back", 23),
+        ("refused-witness-is-not-heard", "rolled back", 19),
+        ("outgrown-promise-is-kept", "rolled back", 23),
         ("sole-voter-stops-its-witnesses", "halted", 36),
     ]);
 }

@@ -156,10 +156,10 @@ impl Client {
         let Ok(Value::Integer(session)) = self.digest(reply) else { return Err(Failure::NotDone) };
         let line = format!("ONCE {session} 1 0 {line}");
         for _ in 0..6 {
-            let words: Vec<_> = line.split(' ').map(str::as_bytes).collect();
+            let argv: Vec<_> = line.split(' ').map(str::as_bytes).collect();
             match self
                 .world
-                .send(self.world.node_of(self.at.0), &words)
+                .send(self.world.node_of(self.at.0), &argv)
                 .await
                 .filter(|_| !self.world.one_in(5))
             {
@@ -181,8 +181,8 @@ impl Client {
             2..5 => format!("INCR {key}"),
             _ => format!("GET {key}"),
         };
-        let words = line.split(' ').map(|it| Bytes::from(it.to_owned())).collect();
-        let op = self.page.borrow_mut().history.ask(now, now, KvOp::Command(words));
+        let argv = line.split(' ').map(|it| Bytes::from(it.to_owned())).collect();
+        let op = self.page.borrow_mut().history.ask(now, now, KvOp::Command(argv));
         let ended = if matches!(kind, 3 | 4) { self.once(&line).await } else { self.run(&line).await };
         let history = &mut self.page.borrow_mut().history;
         match &ended {

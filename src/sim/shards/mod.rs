@@ -76,7 +76,7 @@ fn play(world: &Shared) -> Checked<()> {
     world.get().sites.iter_mut().try_for_each(site::Site::mend)?;
     world.spawn(operators::tidy_up(world.clone()));
     run_until("the operators do not finish", &|it| it.operators == 0)?;
-    run_until("all is mended, and moves or hints do not settle", &is_settled)?;
+    run_until("all is repaired, and moves or hints do not settle", &is_settled)?;
     world.get().is_ending = true;
     run_until("clients do not finish", &|it| it.clients == 0)?;
     let judged = book.judge(&world.get());

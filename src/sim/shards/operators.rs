@@ -8,8 +8,8 @@ use crate::codec::resp::Value;
 use crate::kv::KvStore;
 use crate::replica::StateMachine;
 use crate::shard::{
-    Advice, Consent, Findings, Group, GroupId, Leads, Order, Question, Repair, Search, Sighting, Sizes,
-    Slots, Survey, Table,
+    AdminCommand, Advice, Consent, Findings, Group, GroupId, Leads, Question, Repair, Search, Sighting,
+    Sizes, Slots, Survey, Table,
 };
 use crate::time::Micros;
 
@@ -102,7 +102,7 @@ async fn look(world: &Shared) -> Option<View> {
 }
 
 /// An order for an unknown group is for the first spare cluster.
-async fn send(world: &Shared, view: &View, orders: Vec<Order>) -> Option<()> {
+async fn send(world: &Shared, view: &View, orders: Vec<AdminCommand>) -> Option<()> {
     for order in orders {
         let site = view
             .sites

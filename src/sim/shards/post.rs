@@ -10,10 +10,10 @@ use crate::codec::resp::Value;
 use crate::kv::{Call, KvStore};
 use crate::raft::Term;
 use crate::replica::StateMachine;
-use crate::shard::{Courier, Errand, Letter, Move, Mover};
+use crate::shard::{Gossip, GossipMessage, MigrationStep, Move, Mover};
 
 /// With the id of the cluster.
-type Office = Rc<RefCell<(Courier, Mover, u128)>>;
+type Office = Rc<RefCell<(Gossip, Mover, u128)>>;
 
 #[derive(Default)]
 pub(super) struct Post {
@@ -59,51 +59,56 @@ impl Post {
             site.cluster.replica(node).filter(|it| it.status().leader == Some(node) && Mover::may_run(it))?;
         let (store, term) = (replica.state(), replica.status().term);
         let (known, office) = self.offices.entry(at).or_insert_with(|| {
-            let mover = Mover::new(piece_bytes(state.seed)).with_most_slots(if state.seed % 4 == 1 {
+            let mover = Mover::new(chunk_bytes(state.seed)).with_most_slots(if state.seed % 4 == 1 {
                 4096
             } else {
                 16_384
             });
             (
                 term,
-                Rc::new(RefCell::new((Courier::default(), mover, site.row(node).map_or(0, |it| it.cluster)))),
+                Rc::new(RefCell::new((Gossip::default(), mover, site.row(node).map_or(0, |it| it.cluster)))),
             )
         });
-        let (courier, mover, cluster) = &mut *office.borrow_mut();
+        let (gossip, mover, cluster) = &mut *office.borrow_mut();
         let Some(table) = store.shard_table().filter(|it| it.is_of(*cluster)) else {
             return (*known == term).then_some(());
         };
         let row = now.is_multiple_of(100 * MS).then(|| site.row(node)).flatten();
-        let report = row.and_then(|row| courier.report(now, table, row, mover.stall()));
-        let (letters, errand) = (courier.letters(now, store), mover.step(now, store));
+        let report = row.and_then(|row| gossip.report(now, table, row, mover.stall()));
+        let (letters, errand) = (gossip.letters(now, store), mover.step(now, store));
         drop(state);
         if errand.is_some() && world.one_in(25) {
             self.naps.insert(at.0, now + world.below(1_500 * MS));
         }
         report.into_iter().for_each(|call| propose(world, at, call));
-        letters
-            .into_iter()
-            .for_each(|letter| world.spawn(carry(world.clone(), office.clone(), letter, false)));
+        letters.into_iter().for_each(|gossip_message| {
+            world.spawn(carry(world.clone(), office.clone(), gossip_message, false))
+        });
         match errand {
-            Some(Errand::Call(call)) => propose(world, at, call),
-            Some(Errand::Letter(letter)) => world.spawn(carry(world.clone(), office.clone(), letter, true)),
+            Some(MigrationStep::Call(call)) => propose(world, at, call),
+            Some(MigrationStep::Letter(gossip_message)) => {
+                world.spawn(carry(world.clone(), office.clone(), gossip_message, true))
+            }
             None => {}
         }
         (*known == term).then_some(())
     }
 }
 
-fn piece_bytes(seed: u64) -> usize {
+fn chunk_bytes(seed: u64) -> usize {
     if super::world::is_busy(seed) { 16 << 10 } else { 300 << (seed % 5) }
 }
 
 /// The mover of a deposed leader goes on beside the new one, with an old state and with other parcels.
 async fn linger(world: Shared, store: KvStore) {
-    let mover = Mover::new(piece_bytes(world.get().seed) * 9 / 10);
-    let office = Office::new(RefCell::new((Courier::default(), mover, 0)));
+    let mover = Mover::new(chunk_bytes(world.get().seed) * 9 / 10);
+    let office = Office::new(RefCell::new((Gossip::default(), mover, 0)));
     for _ in 0..20 {
-        let Some(Errand::Letter(letter)) = office.borrow_mut().1.step(world.now(), &store) else { return };
-        carry(world.clone(), office.clone(), letter, true).await;
+        let Some(MigrationStep::Letter(gossip_message)) = office.borrow_mut().1.step(world.now(), &store)
+        else {
+            return;
+        };
+        carry(world.clone(), office.clone(), gossip_message, true).await;
     }
 }
 
@@ -121,17 +126,22 @@ fn propose(world: &Shared, (site, node): Address, call: Call) {
     }
 }
 
-async fn carry(world: Shared, office: Office, letter: Letter, is_of_mover: bool) -> Option<()> {
-    world.count(if is_of_mover { "offers and pieces" } else { "news" });
-    let answer = match world.send(address(&letter.address)?, &letter.words()).await {
+async fn carry(
+    world: Shared,
+    office: Office,
+    gossip_message: GossipMessage,
+    is_of_mover: bool,
+) -> Option<()> {
+    world.count(if is_of_mover { "offers and chunks" } else { "news" });
+    let answer = match world.send(address(&gossip_message.address)?, &gossip_message.words()).await {
         Some(Value::Error(text)) => Err(String::from_utf8_lossy(&text).into()),
         reply => reply.ok_or("no answer".into()),
     };
-    let (courier, mover, _) = &mut *office.borrow_mut();
+    let (gossip, mover, _) = &mut *office.borrow_mut();
     if is_of_mover {
         mover.answered(world.now(), answer)
     } else {
-        courier.answered(world.now(), letter.to, answer)
+        gossip.answered(world.now(), gossip_message.to, answer)
     }
     Some(())
 }

@@ -206,15 +206,15 @@ impl Shared {
     }
 
     /// Sends a command that may be repeated, through a network that loses, delays and repeats it.
-    pub(super) async fn send(&self, to: Address, words: &[&[u8]]) -> Option<Value> {
+    pub(super) async fn send(&self, to: Address, argv: &[&[u8]]) -> Option<Value> {
         if self.one_in(5) {
-            let (world, words): (_, Vec<_>) = (self.clone(), words.iter().map(|it| it.to_vec()).collect());
+            let (world, argv): (_, Vec<_>) = (self.clone(), argv.iter().map(|it| it.to_vec()).collect());
             self.spawn(async move {
                 world.linger().await;
-                world.connect(to).ask(&words, SECOND).await
+                world.connect(to).ask(&argv, SECOND).await
             });
         }
-        let reply = if self.one_in(30) { None } else { self.connect(to).ask(words, 2 * SECOND).await };
+        let reply = if self.one_in(30) { None } else { self.connect(to).ask(argv, 2 * SECOND).await };
         reply.filter(|_| !self.one_in(30))
     }
 }
@@ -227,9 +227,9 @@ pub(super) struct Socket {
 
 impl Socket {
     /// `None` if the connection ends, or the time.
-    pub(super) async fn ask(&self, words: &[impl AsRef<[u8]>], patience: Micros) -> Option<Value> {
+    pub(super) async fn ask(&self, argv: &[impl AsRef<[u8]>], patience: Micros) -> Option<Value> {
         let mut bytes = Vec::new();
-        write::request(&mut bytes, words);
+        write::request(&mut bytes, argv);
         self.world.get().sites[self.site].cluster.write_socket(self.id, bytes.into());
         self.reply(patience).await
     }

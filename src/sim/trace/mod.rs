@@ -152,7 +152,7 @@ impl Trace {
         self.begin(at, node, "send");
         self.part(&link.to_le_bytes());
         self.hash.update(&(frame.wire_len() as u64).to_le_bytes());
-        frame.0.iter().for_each(|piece| self.hash.update(piece));
+        frame.0.iter().for_each(|chunk| self.hash.update(chunk));
         self.line(at, node, "send", || format!("link {link}, {} bytes", frame.wire_len()));
     }
 
@@ -164,7 +164,7 @@ impl Trace {
         self.begin(at, node, "disk");
         self.part(words.as_bytes());
         if let DiskOp::WriteAt { data, .. } = op {
-            data.iter().for_each(|piece| self.part(piece));
+            data.iter().for_each(|chunk| self.part(chunk));
         }
         self.part(if result.is_err() { b"failed" } else { b"" });
         if let Err(error) = result {
@@ -210,7 +210,7 @@ fn put_in_words(to: &mut String, op: &DiskOp) -> core::fmt::Result {
         DiskOp::Create { file } => write!(to, "create {file}"),
         DiskOp::Recycle { from, to: name } => write!(to, "recycle {from} {name}"),
         DiskOp::WriteAt { file, offset, data } => {
-            write!(to, "write {file} {offset}+{}", data.iter().map(|piece| piece.len()).sum::<usize>())
+            write!(to, "write {file} {offset}+{}", data.iter().map(|chunk| chunk.len()).sum::<usize>())
         }
         DiskOp::Zero { file, offset, len } => write!(to, "zero {file} {offset}+{len}"),
         DiskOp::Truncate { file, len } => write!(to, "truncate {file} {len}"),

@@ -47,7 +47,7 @@ struct Drawing<'a> {
     rng: &'a mut Rng,
     client: u64,
     key: Bytes,
-    words: Vec<Bytes>,
+    argv: Vec<Bytes>,
     value: Bytes,
 }
 
@@ -78,13 +78,12 @@ impl KvWorkload {
     fn command(&mut self, client: u64, lines: &[Line], rng: &mut Rng) -> Vec<Bytes> {
         let key = self.key(rng);
         let line = one_of(lines, rng);
-        let mut drawing =
-            Drawing { workload: self, rng, client, key, words: Vec::new(), value: Bytes::new() };
+        let mut drawing = Drawing { workload: self, rng, client, key, argv: Vec::new(), value: Bytes::new() };
         for word in line.split(' ') {
             let word = drawing.word(word);
-            drawing.words.push(word);
+            drawing.argv.push(word);
         }
-        drawing.words
+        drawing.argv
     }
 
     /// WATCH, or EXEC of what was watched, or of anything. Who watches writes what nobody else does: by that its entry is known.
@@ -120,7 +119,7 @@ impl Drawing<'_> {
         if let Some(word) = word.strip_prefix("-$") {
             return joined("-", &self.word(&format!("${word}")));
         }
-        let Self { workload, rng, client, key, words, value } = self;
+        let Self { workload, rng, client, key, argv, value } = self;
         let number = |number: String| Bytes::from(number);
         match word {
             "$key" => key.clone(),
@@ -139,7 +138,7 @@ impl Drawing<'_> {
             }
             "$same" => value.clone(),
             "$seen" => {
-                let seen = workload.clients.get(client).and_then(|known| known.seen.get(words.get(1)?));
+                let seen = workload.clients.get(client).and_then(|known| known.seen.get(argv.get(1)?));
                 seen.cloned().unwrap_or(Bytes::from_static(b"none"))
             }
             "$cursor" => {
@@ -177,13 +176,13 @@ impl Client {
                 let versions = versions.iter().filter_map(version);
                 self.watched = keys.iter().cloned().zip(versions).collect();
             }
-            (KvOp::Command(words), reply) => self.learn_from_command(words, reply),
+            (KvOp::Command(argv), reply) => self.learn_from_command(argv, reply),
             _ => {}
         }
     }
 
-    fn learn_from_command(&mut self, words: &[Bytes], reply: &Value) {
-        let [name, key, rest @ ..] = words else { return };
+    fn learn_from_command(&mut self, argv: &[Bytes], reply: &Value) {
+        let [name, key, rest @ ..] = argv else { return };
         match (&name[..], reply) {
             (b"SCAN", Value::Array(parts)) => {
                 self.cursor = parts.first().and_then(Value::text).cloned().or(self.cursor.take());
@@ -241,7 +240,7 @@ impl Workload for KvWorkload {
         let kind = if KvModel::is_read(op) { CallKind::Read } else { CallKind::Write };
         let request = || KvModel::request(op).expect("the store has bytes for what is drawn");
         match op {
-            KvOp::Command(words) => Travel::Command(kind, words.clone()),
+            KvOp::Command(argv) => Travel::Command(kind, argv.clone()),
             KvOp::Watch(keys) => {
                 let name = Bytes::from_static(b"WATCH");
                 Travel::Command(kind, [&[name][..], keys].concat())

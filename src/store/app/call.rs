@@ -18,13 +18,13 @@ pub struct Call<'a> {
     /// Where the command stands in the log. The index grows with every write: it is a number that no
     /// later lock or job can have, such as a fencing token.
     pub at: Context,
-    words: Words<'a>,
+    argv: Words<'a>,
 }
 
 impl<'a> Call<'a> {
     /// A call with these words.
-    pub fn new(at: Context, words: Words<'a>) -> Self {
-        Self { at, words }
+    pub fn new(at: Context, argv: Words<'a>) -> Self {
+        Self { at, argv }
     }
 
     /// The time: milliseconds of Unix time, as the clocks of most nodes show it. It never goes back. Every
@@ -35,12 +35,12 @@ impl<'a> Call<'a> {
 
     /// The number of arguments, which includes the name.
     pub fn len(&self) -> usize {
-        self.words.len()
+        self.argv.len()
     }
 
     /// Whether there are no arguments. A call has at least its name.
     pub fn is_empty(&self) -> bool {
-        self.words.is_empty()
+        self.argv.is_empty()
     }
 
     /// An argument as bytes.
@@ -49,7 +49,7 @@ impl<'a> Call<'a> {
     ///
     /// There is no such argument.
     pub fn bytes(&self, at: usize) -> Result<&'a [u8], Refusal> {
-        self.words.get(at).ok_or_else(|| refused(at, "is missing"))
+        self.argv.get(at).ok_or_else(|| refused(at, "is missing"))
     }
 
     /// An argument as text.

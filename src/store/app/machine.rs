@@ -45,8 +45,8 @@ impl<A: App> AppState<A> {
 }
 
 /// The command that the words name.
-fn find<A: App>(words: &Words<'_>) -> Option<&'static Command<A>> {
-    let name = words.get(0)?;
+fn find<A: App>(argv: &Words<'_>) -> Option<&'static Command<A>> {
+    let name = argv.get(0)?;
     A::COMMANDS.iter().find(|command| command.info.name.as_bytes().eq_ignore_ascii_case(name))
 }
 
@@ -73,18 +73,18 @@ impl<A: App> StateMachine for AppState<A> {
     }
 
     fn understands(&self, command: &[u8]) -> bool {
-        Words::unpack(command).is_none_or(|words| find::<A>(&words).is_some())
+        Words::unpack(command).is_none_or(|argv| find::<A>(&argv).is_some())
     }
 
     fn apply(&mut self, context: Context, command: &[u8], out: &mut Vec<u8>) {
         let start = out.len();
-        let found = Words::unpack(command).and_then(|words| Some((find::<A>(&words)?, words)));
+        let found = Words::unpack(command).and_then(|argv| Some((find::<A>(&argv)?, argv)));
         match found {
-            Some((Command { run: Run::Write(run), .. }, words)) => {
-                reply(run(&mut self.app, &Call::new(context, words)), out);
+            Some((Command { run: Run::Write(run), .. }, argv)) => {
+                reply(run(&mut self.app, &Call::new(context, argv)), out);
             }
-            Some((Command { run: Run::Read(run), .. }, words)) => {
-                reply(run(&self.app, &Call::new(context, words)), out);
+            Some((Command { run: Run::Read(run), .. }, argv)) => {
+                reply(run(&self.app, &Call::new(context, argv)), out);
             }
             None => unknown(out),
         }
@@ -92,10 +92,10 @@ impl<A: App> StateMachine for AppState<A> {
     }
 
     fn query(&self, context: Context, query: &[u8], out: &mut Vec<u8>) {
-        let found = Words::unpack(query).and_then(|words| Some((find::<A>(&words)?, words)));
+        let found = Words::unpack(query).and_then(|argv| Some((find::<A>(&argv)?, argv)));
         match found {
-            Some((Command { run: Run::Read(run), .. }, words)) => {
-                reply(run(&self.app, &Call::new(context, words)), out);
+            Some((Command { run: Run::Read(run), .. }, argv)) => {
+                reply(run(&self.app, &Call::new(context, argv)), out);
             }
             Some((Command { run: Run::Write(_), .. }, _)) | None => unknown(out),
         }
@@ -103,7 +103,7 @@ impl<A: App> StateMachine for AppState<A> {
 
     fn work(&self, command: &[u8]) -> u64 {
         let is_heavy =
-            || Words::unpack(command).and_then(|words| find::<A>(&words)).is_some_and(|it| it.is_heavy);
+            || Words::unpack(command).and_then(|argv| find::<A>(&argv)).is_some_and(|it| it.is_heavy);
         if A::COMMANDS.iter().any(|it| it.is_heavy) && is_heavy() { 1_000_000_000 } else { 0 }
     }
 
@@ -136,8 +136,7 @@ impl<A: App> StateMachine for AppState<A> {
     }
 
     fn words(command: &[u8]) -> Vec<Bytes> {
-        Words::unpack(command)
-            .map_or_else(Vec::new, |words| words.iter().map(Bytes::copy_from_slice).collect())
+        Words::unpack(command).map_or_else(Vec::new, |argv| argv.iter().map(Bytes::copy_from_slice).collect())
     }
 }
 

@@ -24,14 +24,14 @@ pub struct Words<'a>(SmallVec<[&'a [u8]; FEW]>);
 impl<'a> Words<'a> {
     /// The words of an encoded command. `None` if it is none.
     pub fn unpack(mut packed: &'a [u8]) -> Option<Self> {
-        let mut words = SmallVec::new();
+        let mut argv = SmallVec::new();
         while !packed.is_empty() {
             let len = usize::try_from(take_varint(&mut packed)?).ok()?;
-            let (word, rest) = packed.split_at_checked(len)?;
-            words.push(word);
+            let (arg, rest) = packed.split_at_checked(len)?;
+            argv.push(arg);
             packed = rest;
         }
-        (!words.is_empty()).then_some(Self(words))
+        (!argv.is_empty()).then_some(Self(argv))
     }
 
     /// The word at a position. The name is at 0.
@@ -72,15 +72,15 @@ fn take_varint(from: &mut &[u8]) -> Option<u64> {
 fn pack(arguments: &[Bytes], space: &mut BytesMut) -> Bytes {
     // What was begun and not finished.
     space.clear();
-    space.reserve(arguments.iter().map(|word| word.len() + 10).sum());
-    for word in arguments {
-        let mut len = word.len();
+    space.reserve(arguments.iter().map(|arg| arg.len() + 10).sum());
+    for arg in arguments {
+        let mut len = arg.len();
         while len >= 0x80 {
             space.extend_from_slice(&[len as u8 | 0x80]);
             len >>= 7;
         }
         space.extend_from_slice(&[len as u8]);
-        space.extend_from_slice(word);
+        space.extend_from_slice(arg);
     }
     space.split().freeze()
 }
@@ -120,15 +120,14 @@ mod tests {
     #[test]
     fn words_come_back_and_nothing_else_is_taken_for_words() {
         let mut space = BytesMut::new();
-        for words in [&["PUSH", "", "x"][..], &["A"], &["one", &"long ".repeat(60), "after"]] {
-            let arguments: Vec<_> =
-                words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
+        for argv in [&["PUSH", "", "x"][..], &["A"], &["one", &"long ".repeat(60), "after"]] {
+            let arguments: Vec<_> = argv.iter().map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
             let Ok(Call::Write(packed)) = pack_write(&arguments, &mut space) else { panic!("it is a write") };
             let read: Vec<_> = Words::unpack(&packed).expect("whole").iter().map(<[u8]>::to_vec).collect();
             assert_eq!(read, arguments);
             assert!((1..packed.len()).all(|cut| {
                 // A cut between two words leaves fewer words.
-                Words::unpack(&packed[..cut]).is_none_or(|fewer| fewer.len() < words.len())
+                Words::unpack(&packed[..cut]).is_none_or(|fewer| fewer.len() < argv.len())
             }));
         }
         assert_eq!(Words::unpack(b""), None);

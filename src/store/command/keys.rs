@@ -48,12 +48,12 @@ impl KeyPositions {
 
 /// The rights that a command needs for a key, or that a pattern grants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Rights {
+pub(crate) struct Permissions {
     pub(crate) read: bool,
     pub(crate) write: bool,
 }
 
-impl Rights {
+impl Permissions {
     pub(crate) const ALL: Self = Self { read: true, write: true };
 
     pub(crate) fn cover(self, needed: Self) -> bool {
@@ -67,7 +67,7 @@ impl Rights {
 pub struct KeyAccess {
     /// Redis's flags, separated by spaces.
     flags: &'static str,
-    pub(crate) rights: Rights,
+    pub(crate) permissions: Permissions,
 }
 
 impl KeyAccess {
@@ -99,7 +99,7 @@ impl KeyAccess {
     pub(crate) const NOT_KEY: Self = Self::of("not_key", false, false);
 
     const fn of(flags: &'static str, read: bool, write: bool) -> Self {
-        Self { flags, rights: Rights { read, write } }
+        Self { flags, permissions: Permissions { read, write } }
     }
 
     pub(crate) fn flags(self) -> impl Iterator<Item = &'static str> {

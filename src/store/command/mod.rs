@@ -24,7 +24,7 @@ pub(crate) use flags::{Categories, Flag, GROW, GROW_COUNTED, GROW_FAST, READ, RE
 pub use info::{Call, CommandInfo, Pack};
 pub(crate) use info::{Needs, Pause, TimeoutAt, command, describe, help};
 pub use keys::{KeyAccess, KeyPositions, KeySpec};
-pub(crate) use keys::{Rights, Search};
+pub(crate) use keys::{Permissions, Search};
 pub(crate) use name::{is_same, position_by_name};
 pub(crate) use syntax::{Argument, ArgumentKind};
 
@@ -36,3 +36,7 @@ pub const MAX_KEYS: usize = 16 << 10;
 
 /// Longest value in bytes, before level 2 of the store. Then it is `proto-max-bulk-len`.
 pub const MAX_VALUE: usize = 8 << 20;
+
+pub(crate) const NO_MEMORY: &str =
+    "OOM command not allowed when a node is at its limit of memory: see 'quorate status'";
+pub(crate) const NO_REPLICAS: &str = "NOREPLICAS Not enough good replicas to write.";

@@ -9,7 +9,7 @@ pub(crate) fn position_by_name<T>(table: &[T], name: &[u8], name_of: impl Fn(&T)
     let lower = space.get_mut(..name.len())?;
     lower.copy_from_slice(name);
     lower.make_ascii_lowercase();
-    table.binary_search_by(|row| name_of(row).as_bytes().cmp(lower)).ok()
+    table.binary_search_by(|spec| name_of(spec).as_bytes().cmp(lower)).ok()
 }
 
 /// Whether two names differ in case at most. For constants.

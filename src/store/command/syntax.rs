@@ -56,9 +56,9 @@ fn item(rest: &mut &'static str) -> Option<Argument> {
         group(rest, ")")
     } else {
         let end = rest.find([' ', '[', ']', '(', ')', '|', '.']).unwrap_or(rest.len());
-        let word;
-        (word, *rest) = rest.split_at(end);
-        Argument::of_word(word)?
+        let arg;
+        (arg, *rest) = rest.split_at(end);
+        Argument::of_word(arg)?
     };
     if eat(rest, "...") {
         (item.is_multiple, item.repeats_token) = (true, item.token.is_some());
@@ -84,17 +84,17 @@ impl Argument {
         Self { token: None, kind, is_optional: false, is_multiple: false, repeats_token: false }
     }
 
-    fn of_word(word: &'static str) -> Option<Self> {
-        let (name, of_type) = match word.rsplit_once(':') {
-            _ if word.is_empty() => return None,
-            _ if !word.bytes().any(|byte| byte.is_ascii_lowercase()) => {
-                return Some(Self { token: Some(word), ..Self::of(ArgumentKind::Token) });
+    fn of_word(arg: &'static str) -> Option<Self> {
+        let (name, of_type) = match arg.rsplit_once(':') {
+            _ if arg.is_empty() => return None,
+            _ if !arg.bytes().any(|byte| byte.is_ascii_lowercase()) => {
+                return Some(Self { token: Some(arg), ..Self::of(ArgumentKind::Token) });
             }
             Some((name, "int")) => (name, "integer"),
             Some((name, "float")) => (name, "double"),
             Some((name, "time")) => (name, "unix-time"),
             Some((name, of_type @ ("key" | "pattern"))) => (name, of_type),
-            _ => (word, if word == "key" { "key" } else { "string" }),
+            _ => (arg, if arg == "key" { "key" } else { "string" }),
         };
         Some(Self::of(ArgumentKind::Value { name, of_type }))
     }
@@ -121,10 +121,10 @@ impl fmt::Display for Argument {
             ArgumentKind::OneOf(all) if self.is_optional && self.token.is_none() => Some(join(all, "|")),
             ArgumentKind::OneOf(all) => Some(alloc::format!("({})", join(all, "|"))),
         };
-        let words: Vec<_> =
+        let argv: Vec<_> =
             [self.token, value.as_deref(), self.is_multiple.then_some("...")].into_iter().flatten().collect();
         let (open, close) = if self.is_optional { ("[", "]") } else { ("", "") };
-        write!(f, "{open}{}{close}", words.join(" "))
+        write!(f, "{open}{}{close}", argv.join(" "))
     }
 }
 

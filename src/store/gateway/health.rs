@@ -57,7 +57,7 @@ impl Health {
         health.warnings.extend(full.iter().map(|id| format!("the disk of node {id} is full")));
         health.warn_of_space(node.id, process, &full);
         health.warn_of_delays(process);
-        health.warnings.extend(process.shards.iter().flat_map(|it| it.warnings()));
+        health.warnings.extend(process.sharding.table.iter().flat_map(|it| it.warnings()));
         health.warnings.extend(process.stranger_warning());
         health.refusal = health.find_refusal(node, process, &full);
         health
@@ -71,8 +71,8 @@ impl Health {
                 "the disk of node {id} is full: its log cannot grow, and takes only writes that fit into its last files"
             ));
         }
-        let (needed, machine) = (process.allowance.needed() >> 20, process.system_memory >> 20);
-        if process.allowance.maxmemory > 0 && (1..needed).contains(&machine) {
+        let (needed, machine) = (process.guards.memory_budget.needed() >> 20, process.system_memory >> 20);
+        if process.guards.memory_budget.maxmemory > 0 && (1..needed).contains(&machine) {
             self.warnings.push(format!(
                 "maxmemory needs up to {needed} MiB, and the machine of node {own} has {machine}: lower it, or \
                  add memory"
@@ -143,7 +143,7 @@ impl Health {
             ))
         } else if full_voters > 0 && 2 * (heard - full_voters) <= all {
             Some((disk_full, "too many disks are full for a majority; free some space there".into()))
-        } else if let Some(id) = process.lacks_memory {
+        } else if let Some(id) = process.guards.lacks_memory {
             Some((
                 maxmemory,
                 format!("node {id} is at its limit of memory; delete keys, lower maxmemory, or give it more"),

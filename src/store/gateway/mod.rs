@@ -67,20 +67,19 @@ mod trace;
 
 pub use acl::{Access, UserFile, UserFileError};
 pub(crate) use caller::Caller;
+/// The earlier name of [`DriverRequest`].
+pub use connection::DriverRequest as Order;
 pub use connection::{
-    Action, Actions, ClientMemory, Connection, Context, Encoding, Event, Notice, Order, Push, Victims,
+    Action, Actions, ClientMemory, Connection, Context, DriverRequest, Encoding, Event, Notice, Push, Victims,
 };
 pub use health::Health;
 pub(crate) use process::is_sentinel_channel;
 pub use process::{CommandStats, Options, Process, SlowCommand, SlowLog, Totals};
 #[doc(hidden)]
 pub use process::{Stop, StopFacts, StopStage};
+pub(crate) use server::{function_stats, pubsub_reply, serves};
 pub use settings::{Deadlines, Settings, parse_size};
 pub(crate) use table::is_reserved;
 pub use table::{Commands, Service};
 pub use topology::Look;
 pub(crate) use trace::Report;
-pub(crate) use {
-    server::serves,
-    topology::{is_separator, split_address},
-};

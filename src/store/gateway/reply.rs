@@ -11,7 +11,8 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::topology::{Look, split_address};
+use super::topology::Look;
+use crate::address::split_address;
 use crate::codec::resp::{ProtocolError, downgrade, write};
 use crate::command::CommandError;
 use crate::raft::ChangeRefused;
@@ -43,7 +44,7 @@ pub(super) enum Reply {
     /// Pushes for a subscriber, already in its version of the protocol.
     Encoded(Bytes),
     /// A long reply, whose pieces the node has.
-    InPieces,
+    InChunks,
 }
 
 impl Reply {
@@ -98,7 +99,7 @@ impl Reply {
         match self {
             Self::Canonical(bytes) | Self::Encoded(bytes) => bytes,
             Self::Own(bytes) => bytes,
-            Self::InPieces => &[],
+            Self::InChunks => &[],
         }
     }
 
@@ -152,7 +153,7 @@ pub(super) fn fields<'a>(out: &mut Vec<u8>, pairs: impl IntoIterator<Item = (&'a
 pub(super) fn of_outcome(outcome: Outcome, slot: u16, redirect: bool, node: &Look<'_>) -> Reply {
     match outcome {
         Outcome::Reply(bytes) => Reply::Canonical(bytes),
-        Outcome::Piece(_) => Reply::InPieces,
+        Outcome::Piece(_) => Reply::InChunks,
         Outcome::SessionOpened(session) => Reply::number(session),
         Outcome::SessionClosed | Outcome::Transferred => Reply::ok(),
         Outcome::Reconfigured(index) | Outcome::Applied(index) | Outcome::ReadIndex(index) => {

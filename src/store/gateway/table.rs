@@ -34,7 +34,7 @@ impl Service for KvStore {
 /// `INFO` and `CLUSTER`.
 #[derive(Debug, Clone, Copy)]
 pub struct Commands {
-    rows: Rows,
+    specs: Rows,
     /// The commands for the runner of scripts, sorted by name. Only the key-value store has any.
     scripts: &'static [CommandInfo],
     /// Only the key-value store has more than one.
@@ -50,7 +50,7 @@ enum Rows {
     Any(&'static [CommandInfo]),
     Each {
         len: usize,
-        row: fn(usize) -> Option<&'static CommandInfo>,
+        spec: fn(usize) -> Option<&'static CommandInfo>,
     },
 }
 
@@ -81,7 +81,7 @@ pub(super) struct Transactions {
 impl Commands {
     /// Those of the key-value store.
     pub const KEY_VALUE: Self = Self {
-        rows: Rows::Sorted(kv::COMMANDS),
+        specs: Rows::Sorted(kv::COMMANDS),
         scripts: RUNNER_COMMANDS,
         databases: Prefix::DATABASES,
         joining: Some(&Joining {
@@ -99,29 +99,35 @@ impl Commands {
     ///
     /// Two rows have the same name, or one has that of a command that every server has, such as `INFO`.
     /// In a constant this is an error of the compiler.
-    pub const fn new(rows: &'static [CommandInfo]) -> Self {
+    pub const fn new(specs: &'static [CommandInfo]) -> Self {
         let mut at = 0;
-        while at < rows.len() {
-            assert!(!is_reserved(rows[at].name), "every server has a command of this name");
+        while at < specs.len() {
+            assert!(!is_reserved(specs[at].name), "every server has a command of this name");
             let mut other = 0;
             while other < at {
-                assert!(!is_same(rows[at].name, rows[other].name), "two commands have the same name");
+                assert!(!is_same(specs[at].name, specs[other].name), "two commands have the same name");
                 other += 1;
             }
             at += 1;
         }
-        Self { rows: Rows::Any(rows), scripts: &[], databases: 1, joining: None, transactions: None }
+        Self { specs: Rows::Any(specs), scripts: &[], databases: 1, joining: None, transactions: None }
     }
 
     /// `len` commands, each found by its position. Their names were checked.
-    pub(crate) const fn each(len: usize, row: fn(usize) -> Option<&'static CommandInfo>) -> Self {
-        Self { rows: Rows::Each { len, row }, scripts: &[], databases: 1, joining: None, transactions: None }
+    pub(crate) const fn each(len: usize, spec: fn(usize) -> Option<&'static CommandInfo>) -> Self {
+        Self {
+            specs: Rows::Each { len, spec },
+            scripts: &[],
+            databases: 1,
+            joining: None,
+            transactions: None,
+        }
     }
 
     /// The number of commands.
     pub fn len(&self) -> usize {
-        match self.rows {
-            Rows::Sorted(rows) | Rows::Any(rows) => rows.len(),
+        match self.specs {
+            Rows::Sorted(specs) | Rows::Any(specs) => specs.len(),
             Rows::Each { len, .. } => len,
         }
     }
@@ -144,16 +150,16 @@ impl Commands {
 
     /// The command at this position.
     fn get(&self, at: usize) -> Option<&'static CommandInfo> {
-        match self.rows {
-            Rows::Sorted(rows) | Rows::Any(rows) => rows.get(at),
-            Rows::Each { row, .. } => row(at),
+        match self.specs {
+            Rows::Sorted(specs) | Rows::Any(specs) => specs.get(at),
+            Rows::Each { spec, .. } => spec(at),
         }
     }
 
     /// Where a command stands.
     fn position(&self, name: &[u8]) -> Option<usize> {
-        match self.rows {
-            Rows::Sorted(rows) => position_by_name(rows, name, |info| info.name),
+        match self.specs {
+            Rows::Sorted(specs) => position_by_name(specs, name, |info| info.name),
             Rows::Any(_) | Rows::Each { .. } => {
                 self.iter().position(|info| info.name.as_bytes().eq_ignore_ascii_case(name))
             }
@@ -196,7 +202,7 @@ impl Commands {
         draw: impl FnOnce() -> u64,
         encode: impl FnOnce(&CommandInfo) -> Result<Call, CommandError>,
     ) -> Result<Call, CommandError> {
-        let Some(Row::Data(info)) = self.resolve(arguments) else {
+        let Some(CommandSpec::Data(info)) = self.resolve(arguments) else {
             return Err(CommandError::unknown(arguments));
         };
         let call = encode(info)?;
@@ -223,32 +229,37 @@ impl Commands {
     }
 
     #[inline]
-    pub(super) fn row(&self, id: CommandId) -> Option<Row> {
+    pub(super) fn spec(&self, id: CommandId) -> Option<CommandSpec> {
         let rest = || {
             let at = id.index().checked_sub(self.len())?;
-            let server = || SERVER_COMMANDS.get(at - self.scripts.len()).map(Row::Server);
-            self.scripts.get(at).map(Row::Data).or_else(server)
+            let server = || SERVER_COMMANDS.get(at - self.scripts.len()).map(CommandSpec::Server);
+            self.scripts.get(at).map(CommandSpec::Data).or_else(server)
         };
-        self.get(id.index()).map(Row::Data).or_else(rest)
+        self.get(id.index()).map(CommandSpec::Data).or_else(rest)
     }
 
     /// The row of each [`CommandId`], in their order.
-    pub(super) fn rows(&self) -> impl Iterator<Item = Row> + use<> {
-        self.iter().chain(self.scripts).map(Row::Data).chain(SERVER_COMMANDS.iter().map(Row::Server))
+    pub(super) fn specs(&self) -> impl Iterator<Item = CommandSpec> + use<> {
+        self.iter()
+            .chain(self.scripts)
+            .map(CommandSpec::Data)
+            .chain(SERVER_COMMANDS.iter().map(CommandSpec::Server))
     }
 
     /// The commands that clients can use, without subcommands.
-    pub(super) fn offered(&self) -> impl Iterator<Item = Row> + use<> {
+    pub(super) fn offered(&self) -> impl Iterator<Item = CommandSpec> + use<> {
         let all = *self;
-        self.rows().filter(move |row| match row {
-            Row::Data(_) => true,
-            Row::Server(command) => all.supports(command) && all.find(command.info.name.as_bytes()).is_none(),
+        self.specs().filter(move |spec| match spec {
+            CommandSpec::Data(_) => true,
+            CommandSpec::Server(command) => {
+                all.supports(command) && all.find(command.info.name.as_bytes()).is_none()
+            }
         })
     }
 
     /// The same, each followed by its subcommands.
-    pub(super) fn offered_with_subcommands(&self) -> impl Iterator<Item = Row> + use<> {
-        self.offered().flat_map(|row| [row].into_iter().chain(row.subcommands()))
+    pub(super) fn offered_with_subcommands(&self) -> impl Iterator<Item = CommandSpec> + use<> {
+        self.offered().flat_map(|spec| [spec].into_iter().chain(spec.subcommands()))
     }
 
     pub(super) fn supports(&self, command: &ServerCommand) -> bool {
@@ -269,29 +280,33 @@ impl Commands {
         if usize::from(prefix.number()) < self.databases { Ok(prefix) } else { Err(CommandError::Database) }
     }
 
-    pub(super) fn row_of(&self, name: &[u8]) -> Option<Row> {
-        self.row(self.id_of(name)?)
+    pub(super) fn spec_of(&self, name: &[u8]) -> Option<CommandSpec> {
+        self.spec(self.id_of(name)?)
     }
 
     /// The command or subcommand that `arguments` call. For an unknown subcommand it is the container.
-    pub(super) fn resolve(&self, arguments: &[Bytes]) -> Option<Row> {
-        let row = self.row_of(arguments.first()?)?;
-        Some(arguments.get(1).and_then(|name| row.subcommand(name)).unwrap_or(row))
+    pub(super) fn resolve(&self, arguments: &[Bytes]) -> Option<CommandSpec> {
+        let spec = self.spec_of(arguments.first()?)?;
+        Some(arguments.get(1).and_then(|name| spec.subcommand(name)).unwrap_or(spec))
     }
 
     pub(crate) fn info_of(&self, arguments: &[Bytes]) -> Option<&'static CommandInfo> {
-        self.resolve(arguments).map(Row::info)
+        self.resolve(arguments).map(CommandSpec::info)
     }
 
     /// The command within a ONCE, with its arguments.
     #[inline]
-    pub(super) fn carried<'a>(&self, row: Row, arguments: &'a [Bytes]) -> Option<(Row, &'a [Bytes])> {
-        let inner = arguments.get(row.server()?.carries_at?..)?;
+    pub(super) fn carried<'a>(
+        &self,
+        spec: CommandSpec,
+        arguments: &'a [Bytes],
+    ) -> Option<(CommandSpec, &'a [Bytes])> {
+        let inner = arguments.get(spec.server()?.carries_at?..)?;
         Some((self.resolve(inner)?, inner))
     }
 }
 
-/// The position of a command among [`Commands::rows`].
+/// The position of a command among [`Commands::specs`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct CommandId(u16);
 
@@ -303,14 +318,14 @@ impl CommandId {
 
 /// A command or a subcommand.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Row {
+pub(super) enum CommandSpec {
     /// It is encoded, and sent to the node.
     Data(&'static CommandInfo),
     /// Its handler decides what happens.
     Server(&'static ServerCommand),
 }
 
-impl Row {
+impl CommandSpec {
     #[inline]
     pub(super) fn info(self) -> &'static CommandInfo {
         match self {
@@ -347,11 +362,11 @@ impl Row {
     /// Finds a subcommand by its own name, in any case.
     pub(super) fn subcommand(self, name: &[u8]) -> Option<Self> {
         self.subcommands()
-            .find(|row| row.names().1.is_some_and(|own| name.eq_ignore_ascii_case(own.as_bytes())))
+            .find(|spec| spec.names().1.is_some_and(|own| name.eq_ignore_ascii_case(own.as_bytes())))
     }
 }
 
-impl Deref for Row {
+impl Deref for CommandSpec {
     type Target = CommandInfo;
 
     #[inline]

@@ -4,6 +4,7 @@ mod acl;
 mod audit;
 mod blocking;
 mod budgets;
+mod chunks;
 mod clerk;
 mod control;
 mod course;
@@ -15,7 +16,6 @@ mod membership;
 mod mixed;
 mod once;
 mod owed_replies;
-mod pieces;
 mod pipelines;
 mod readonly;
 mod shards;
@@ -195,8 +195,8 @@ impl Harness {
 
     /// Another client's command, whose words are these.
     pub(super) fn store_runs(&mut self, line: &str) {
-        let words: Vec<Bytes> = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
-        let Ok(crate::kv::Call::Write(command)) = crate::kv::parse(&words) else { panic!("it is a write") };
+        let argv: Vec<Bytes> = line.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
+        let Ok(crate::kv::Call::Write(command)) = crate::kv::parse(&argv) else { panic!("it is a write") };
         self.outcome(&Request::Write(command));
     }
 

@@ -14,7 +14,7 @@ use crate::codec::resp::{Value, reply_length, write};
 
 /// The most bytes of a report, and of one word in it.
 const MAX_REPORT: usize = 1 << 20;
-const MAX_WORD: usize = 16 << 10;
+const MAX_ARG_BYTES: usize = 16 << 10;
 
 /// The facts about its client's node that a script runs with.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -63,18 +63,18 @@ pub(crate) struct Report {
 
 impl Report {
     #[cold]
-    pub(super) fn add(&mut self, database: Option<u8>, words: &[Bytes]) {
-        let has_long = words.iter().any(|word| word.len() > MAX_WORD);
-        let words = words.iter().map(|word| &word[..word.len().min(MAX_WORD)]);
-        let fits = self.calls.len() + words.clone().map(|word| word.len() + 8).sum::<usize>() < MAX_REPORT;
+    pub(super) fn add(&mut self, database: Option<u8>, argv: &[Bytes]) {
+        let has_long = argv.iter().any(|arg| arg.len() > MAX_ARG_BYTES);
+        let argv = argv.iter().map(|arg| &arg[..arg.len().min(MAX_ARG_BYTES)]);
+        let fits = self.calls.len() + argv.clone().map(|arg| arg.len() + 8).sum::<usize>() < MAX_REPORT;
         if (has_long || !fits) && !core::mem::replace(&mut self.is_cut, true) {
             write::array(&mut self.calls, 0);
             self.count += 1;
         }
         if fits {
-            write::array(&mut self.calls, 1 + words.len());
+            write::array(&mut self.calls, 1 + argv.len());
             write::bulk(&mut self.calls, database.map(|it| it.to_string()).unwrap_or_default().as_bytes());
-            words.for_each(|word| write::bulk(&mut self.calls, word));
+            argv.for_each(|arg| write::bulk(&mut self.calls, arg));
             self.count += 1;
         }
     }

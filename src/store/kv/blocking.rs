@@ -44,9 +44,9 @@ pub(crate) fn timeout(at: TimeoutAt, args: &[Bytes]) -> Option<Micros> {
 }
 
 /// Reads a timeout in seconds. Only 0 itself is for ever, and no fraction becomes that.
-fn seconds(word: &[u8]) -> Result<Micros, CommandError> {
+fn seconds(arg: &[u8]) -> Result<Micros, CommandError> {
     let Score(seconds) =
-        Score::from_text(word).ok_or(CommandError::Text("ERR timeout is not a float or out of range"))?;
+        Score::from_text(arg).ok_or(CommandError::Text("ERR timeout is not a float or out of range"))?;
     match seconds * 1e3 {
         ms if ms >= i64::MAX as f64 => Err(CommandError::Text("ERR timeout is out of range")),
         ms if ms <= -1.0 => Err(CommandError::Text("ERR timeout is negative")),
@@ -125,7 +125,7 @@ fn topic(prefix: Prefix, key: &[u8]) -> SmallVec<[u8; 64]> {
 }
 
 pub(super) fn awaits(command: &[u8], visit: &mut dyn FnMut(&[u8], u64)) {
-    if let Some((prefix, Row { blocking: Some(blocking), .. }, arguments)) = table::find(command) {
+    if let Some((prefix, OperationSpec { blocking: Some(blocking), .. }, arguments)) = table::find(command) {
         (blocking.awaits)(arguments, &mut |key, line| visit(&topic(prefix, key), line));
     }
 }
@@ -133,7 +133,7 @@ pub(super) fn awaits(command: &[u8], visit: &mut dyn FnMut(&[u8], u64)) {
 /// Visits the keys to which the commands of an entry add.
 pub(super) fn feeds(command: &[u8], visit: &mut dyn FnMut(&[u8])) {
     let mut one = |command: &[u8]| {
-        if let Some((prefix, Row { grows: true, level: 1.., .. }, _)) = table::find(command)
+        if let Some((prefix, OperationSpec { grows: true, level: 1.., .. }, _)) = table::find(command)
             && let Some(key) =
                 lists::destination(Prefix::strip(command).1).or_else(|| table::first_key(command))
         {
@@ -153,8 +153,8 @@ mod tests {
     use crate::replica::StateMachine;
 
     fn packed(line: &'static str) -> Bytes {
-        let words: Vec<_> = line.split(' ').map(Bytes::from).collect();
-        let (Call::Write(packed) | Call::Read(packed)) = table::parse(&words).expect(line);
+        let argv: Vec<_> = line.split(' ').map(Bytes::from).collect();
+        let (Call::Write(packed) | Call::Read(packed)) = table::parse(&argv).expect(line);
         packed
     }
 

@@ -18,7 +18,7 @@ use core::mem;
 use bytes::{Bytes, BytesMut};
 
 use super::encoding::{Done, Packer, Refused, Unpacker, fields};
-use super::limits::{Ceilings, MAX_REPLY, old};
+use super::limits::{CommandLimits, MAX_REPLY, old};
 use super::store::{KvStore, Libraries, Library, Shelf, Sources};
 use super::{Prefix, level, reply, table};
 use crate::command::{Call, CommandError};
@@ -45,13 +45,13 @@ pub(super) fn run(store: &mut KvStore, at: Context, packed: &[u8], out: &mut Vec
         Unpacker::new(packed).all_bytes().filter(|all| all.len() > 0).ok_or(Refused::Arguments(OPCODE))?;
     let (start, effects) = (out.len(), fields.len() - 1);
     if packed.len() > MAX_REPLY
-        && let Err(error) = store.ceilings.check_reply(fields.last().map_or(0, <[u8]>::len))
-        && !store.ceilings.is_old
+        && let Err(error) = store.command_limits.check_reply(fields.last().map_or(0, <[u8]>::len))
+        && !store.command_limits.is_old
     {
         return super::encoding::fail(error, start, out);
     }
     // The script ran without the lower ceiling of a session, and so must its effects.
-    store.ceilings.is_kept = false;
+    store.command_limits.is_kept = false;
     for effect in fields.by_ref().take(effects) {
         // The script has had its reply.
         _ = perform(store, at, effect, out);
@@ -82,7 +82,7 @@ fn perform(store: &mut KvStore, at: Context, effect: &[u8], out: &mut Vec<u8>) -
         }
         [UNLOAD] if store.has(level::FUNCTIONS) => store.sources.libraries = Libraries::default(),
         [UNLOAD, name @ ..] if store.has(level::FUNCTIONS) => _ = store.sources.libraries.remove(name),
-        [LONG] if store.has(level::CEILINGS) => {}
+        [LONG] if store.has(level::COMMAND_LIMITS) => {}
         [MAKE_ROOM] => _ = store.is_within_limit() || store.make_room(0),
         write => {
             store.remove_expired(EXPIRED_BY_ENTRY);
@@ -170,8 +170,8 @@ impl<'a> Draft<'a> {
         Self { size: store.bytes(), longest_reply: usize::MAX, store, at, had_room: None, effects }
     }
 
-    pub(crate) fn ceilings(&self) -> Ceilings {
-        self.store.ceilings
+    pub(crate) fn command_limits(&self) -> CommandLimits {
+        self.store.command_limits
     }
 
     /// See [`KvStore::serves`].
@@ -191,7 +191,7 @@ impl<'a> Draft<'a> {
 
     /// Lets all nodes apply the effects beside their steps. Call it first.
     pub(crate) fn mark_long(&mut self) {
-        if self.store.has(level::CEILINGS) {
+        if self.store.has(level::COMMAND_LIMITS) {
             self.record(Bytes::from_static(&[LONG]));
         }
     }
@@ -217,15 +217,15 @@ impl<'a> Draft<'a> {
                 let done = perform(self.store, self.at, &command, out);
                 self.effects.push(command);
                 if !planted!("script-grows-without-a-ceiling") {
-                    self.store.ceilings.check_growth(self.store.bytes().saturating_sub(self.size))?;
+                    self.store.command_limits.check_growth(self.store.bytes().saturating_sub(self.size))?;
                 }
                 done
             }
             Call::Read(query) => {
-                let all = self.store.ceilings;
-                self.store.ceilings.message = all.message.min(self.longest_reply);
+                let all = self.store.command_limits;
+                self.store.command_limits.message = all.message.min(self.longest_reply);
                 let done = table::read_whole(self.store, self.at, &query, out);
-                self.store.ceilings = all;
+                self.store.command_limits = all;
                 done
             }
         };
@@ -260,7 +260,7 @@ impl<'a> Draft<'a> {
                 reply::bulk(out, entry.key());
                 found += 1;
             }
-            db.ceilings().check_reply(out.len() - start)
+            db.command_limits().check_reply(out.len() - start)
         });
         let keys = out.split_off(start);
         listed?;

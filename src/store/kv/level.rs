@@ -1,5 +1,7 @@
 //! The level of the store from which each feature may be in the log. A command has its own in its row.
 
+use crate::raft::Version;
+
 /// Databases other than 0.
 pub(crate) const DATABASES: u64 = 1;
 /// Libraries of functions.
@@ -14,13 +16,16 @@ pub(crate) const NOMINATIONS: u64 = 1;
 pub(crate) const LOGGED_READS: u64 = 1;
 
 /// Settings of the cluster replace the fixed limits, and a transaction that meets one does nothing.
-pub(crate) const CEILINGS: u64 = 2;
+pub(crate) const COMMAND_LIMITS: u64 = 2;
 
 /// Commands answer as those of Redis 7.4, and no longer as those of 7.0. Some have options of later releases.
 pub(crate) const REDIS_7_4: u64 = 2;
 
 /// `maxmemory` counts the fixed part of large collections.
 pub(crate) const COUNTED_TREES: u64 = 2;
+
+/// The store remembers the versions of removed keys, for WATCH.
+pub(crate) const TOMBSTONES: u64 = 2;
 
 /// The store can be a group of a sharded cluster.
 pub(crate) const SHARDS: u64 = 2;
@@ -31,3 +36,18 @@ pub(crate) const WHOLE_DELIVERIES: u64 = 3;
 /// A repair keeps the keys that it takes from a group, all groups know of each plan, a move brings the scripts
 /// along, and a cache with a `volatile-` policy takes slots when it is full.
 pub(crate) const SAFE_REPAIRS: u64 = 3;
+
+/// Whether a log entry may contain reads. That needs cluster version 6 too.
+pub(crate) const fn has_logged_reads(version: Version) -> bool {
+    version.cluster >= 6 && version.machine >= LOGGED_READS
+}
+
+/// Whether the leader chooses the keys that `maxmemory` evicts. That needs cluster version 6 too.
+pub(crate) const fn has_nominations(version: Version) -> bool {
+    version.cluster >= 6 && version.machine >= NOMINATIONS
+}
+
+/// Whether WATCH notices a key that was created and deleted again.
+pub(crate) const fn has_tombstones(version: Version) -> bool {
+    version.machine >= TOMBSTONES
+}

@@ -1,6 +1,6 @@
 //! What one command, transaction or script may do.
 //!
-//! A cluster runs a command on every node, and again at a restart. So it has [`Ceilings`], which are settings. A command
+//! A cluster runs a command on every node, and again at a restart. So it has [`CommandLimits`], which are settings. A command
 //! that meets one has changed nothing. Before level 2 they were fixed numbers, which old logs still need.
 
 use crate::command::CommandError;
@@ -37,8 +37,11 @@ pub(super) mod old {
     pub(crate) const SEARCHED: usize = 10_000_000;
     /// The keys of PFCOUNT or PFMERGE.
     pub(crate) const SKETCHES: usize = 4096;
-    /// The entries that one read of streams returns, and the bytes behind which it takes no further one.
-    pub(crate) const STREAM_READ: (usize, usize) = (100_000, 6 << 20);
+    /// The most entries that one read of streams returns.
+    pub(crate) const STREAM_READ_ENTRIES: usize = 100_000;
+
+    /// A read of streams adds no further entry once its reply has this many bytes.
+    pub(crate) const STREAM_READ_BYTES: usize = 6 << 20;
     pub(super) const TOO_MUCH: &str = "ERR the command would work on more than 1000000 elements or 256 MiB at once, \
         and nothing was done: divide the work";
 }
@@ -46,8 +49,11 @@ pub(super) mod old {
 /// The longest reply that a session keeps: half of what all of them do.
 const KEPT_REPLY: usize = 32 << 20;
 
-/// What one element counts, in nanoseconds and in bytes of working memory.
-const ELEMENT: (u64, u64) = (200, 32);
+/// The estimated time that a command spends on one element, in nanoseconds.
+const ELEMENT_NANOS: u64 = 200;
+
+/// The estimated working memory that a command needs for one element, in bytes.
+const ELEMENT_BYTES: u64 = 32;
 
 pub(super) const TOO_MUCH_WORK: &str = "ERR the work exceeds command-max-work-ms, and nothing was done";
 pub(super) const TOO_MUCH_GROWTH: &str = "ERR the memory exceeds command-max-growth, and nothing was done";
@@ -57,7 +63,7 @@ const TOO_LONG_TO_KEEP: &str = "ERR the reply exceeds the 32 MiB that ONCE can k
 /// The ceilings in force. Their defaults decide replies, so they belong to level 2.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[doc(hidden)]
-pub struct Ceilings {
+pub struct CommandLimits {
     /// The bytes of a string or an element.
     pub value: usize,
     /// The bytes of a request, and of a reply that is written at once.
@@ -80,7 +86,7 @@ fn refuse_if(is_beyond: bool, text: &'static str) -> Checked {
     if is_beyond { Err(CommandError::Limit(text)) } else { Ok(()) }
 }
 
-impl Ceilings {
+impl CommandLimits {
     pub(super) const OLD: Self = Self {
         value: MAX_VALUE,
         message: MAX_REPLY,
@@ -94,7 +100,7 @@ impl Ceilings {
     /// Those of a cluster at level 2 with these settings.
     pub fn of(limit: &MemoryLimit) -> Self {
         let ([value, growth, work_ms, node], or) =
-            (limit.ceilings, |set, default| if set == 0 { default } else { set });
+            (limit.command_limits, |set, default| if set == 0 { default } else { set });
         let value = or(value, 128 << 20).min(MAX_BULK_LEN as u64) as usize;
         let message = (2 * value).max(MAX_REPLY);
         let growth = or(growth, or(limit.bytes, 1 << 30).max(message as u64));
@@ -111,7 +117,7 @@ impl Ceilings {
     }
 
     pub(super) fn at(level: u64, limit: &MemoryLimit) -> Self {
-        if level < super::level::CEILINGS { Self::OLD } else { Self::of(limit) }
+        if level < super::level::COMMAND_LIMITS { Self::OLD } else { Self::of(limit) }
     }
 
     /// A number that only levels 0 and 1 have.
@@ -127,7 +133,11 @@ impl Ceilings {
 
     /// The entries and the bytes behind which a read of streams leaves the rest for the next call.
     pub(super) fn stream_read(self) -> (usize, usize) {
-        if self.is_old { old::STREAM_READ } else { (usize::MAX, self.reply() / 2) }
+        if self.is_old {
+            (old::STREAM_READ_ENTRIES, old::STREAM_READ_BYTES)
+        } else {
+            (usize::MAX, self.reply() / 2)
+        }
     }
 
     /// The error for a reply that is too long. Levels 0 and 1 have the text `old`.
@@ -157,7 +167,7 @@ impl Ceilings {
             return refuse_if(elements > MAX_ELEMENTS || bytes > MAX_ELEMENT_BYTES, old::TOO_MUCH);
         }
         refuse_if(
-            (elements as u64).saturating_mul(ELEMENT.0).max(bytes as u64 / 2) > self.work,
+            (elements as u64).saturating_mul(ELEMENT_NANOS).max(bytes as u64 / 2) > self.work,
             TOO_MUCH_WORK,
         )
     }
@@ -165,7 +175,7 @@ impl Ceilings {
     /// The same for a command that holds all of them at once.
     pub(super) fn check_held(self, elements: usize, bytes: usize) -> Checked {
         self.check_work(elements, bytes)?;
-        self.check_growth((elements as u64).saturating_mul(ELEMENT.1).max(bytes as u64))
+        self.check_growth((elements as u64).saturating_mul(ELEMENT_BYTES).max(bytes as u64))
     }
 
     #[inline]

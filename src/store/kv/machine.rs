@@ -8,7 +8,7 @@ use core::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use super::encoding::{Operation, READ_BIT, Refused, Unpacker, Words, fields, whole};
+use super::encoding::{Argv, Operation, READ_BIT, Refused, Unpacker, fields, whole};
 use super::keys::expiry::Expire;
 use super::limits::MAX_VALUE;
 use super::pipeline::Asker;
@@ -19,7 +19,7 @@ use super::{blocking, effects, level, pipeline, scripted, shard, table, transact
 use crate::pubsub::Message;
 use crate::raft::Version;
 use crate::replica::{Answer, Context, Evictor, MemoryLimit, StateMachine, StateSize, Usage};
-use crate::shard::news;
+use crate::shard_table::news;
 use crate::time::Millis;
 
 /// A step takes a longer command apart no more often than it must.
@@ -98,9 +98,9 @@ impl StateMachine for KvStore {
 
     /// Runs an encoded command, or answers an encoded read as of its entry.
     fn apply(&mut self, context: Context, command: &[u8], out: &mut Vec<u8>) {
-        self.ceilings.is_kept = true;
+        self.command_limits.is_kept = true;
         run(self, context, command, Asker::Whole, out);
-        self.ceilings.is_kept = false;
+        self.command_limits.is_kept = false;
     }
 
     #[inline]
@@ -111,7 +111,7 @@ impl StateMachine for KvStore {
         is_awaited: bool,
         out: &mut Vec<u8>,
     ) -> Answer {
-        run(self, context, command, if is_awaited { Asker::InPieces } else { Asker::Nobody }, out)
+        run(self, context, command, if is_awaited { Asker::InChunks } else { Asker::Nobody }, out)
     }
 
     fn query(&self, context: Context, query: &[u8], out: &mut Vec<u8>) {
@@ -175,7 +175,7 @@ impl StateMachine for KvStore {
     }
 
     fn words(command: &[u8]) -> Vec<Bytes> {
-        if command.len() < 1 << 20 { words(command) } else { first_words(command) }
+        if command.len() < 1 << 20 { words(command) } else { first_args(command) }
     }
 
     fn view(&self) -> KvView {
@@ -209,7 +209,8 @@ impl StateMachine for KvStore {
         let mut usage = Usage::default();
         (usage.bytes, usage.is_full) = (Some(self.bytes()), self.is_full());
         (usage.hits, usage.misses, usage.expired, usage.evicted) = (hits, misses, self.expired, self.evicted);
-        (usage.other_databases, usage.scripts) = (other_databases, self.sources.counts());
+        usage.other_databases = other_databases;
+        [usage.scripts, usage.libraries, usage.functions] = self.sources.counts();
         usage
     }
 
@@ -293,7 +294,7 @@ fn likely_key(command: &[u8]) -> Option<&[u8]> {
         (&Expire::OPCODE, arguments) => whole::<Expire>(arguments).ok().map(|(.., key)| key.0),
         (&GetEx::OPCODE, arguments) => whole::<GetEx>(arguments).ok().map(|(_, key)| key.0),
         (&effects::OPCODE, all) => table::first_key(Unpacker::new(all).field()?),
-        _ => scripted::each_word(command).nth(3),
+        _ => scripted::each_arg(command).nth(3),
     })
 }
 
@@ -326,7 +327,7 @@ fn run(store: &mut KvStore, at: Context, command: &[u8], asker: Asker, out: &mut
 
 /// Answers GET without a copy of a long value. `None` for any other query.
 #[inline(always)]
-fn answer_get(store: &KvStore, query: &[u8], in_pieces: bool, out: &mut Vec<u8>) -> Option<Answer> {
+fn answer_get(store: &KvStore, query: &[u8], in_chunks: bool, out: &mut Vec<u8>) -> Option<Answer> {
     let (db, arguments) = match query {
         [Get::OPCODE, arguments @ ..] => (store.db(DbIndex::DEFAULT), arguments),
         _ => {
@@ -337,7 +338,7 @@ fn answer_get(store: &KvStore, query: &[u8], in_pieces: bool, out: &mut Vec<u8>)
     if !store.serves(query, out) {
         return Some(Answer::Appended);
     }
-    Some(Get::answer(db, whole::<Get>(arguments).ok()?, in_pieces, out))
+    Some(Get::answer(db, whole::<Get>(arguments).ok()?, in_chunks, out))
 }
 
 /// Answers a read that is an entry by itself.
@@ -345,10 +346,10 @@ fn answer_get(store: &KvStore, query: &[u8], in_pieces: bool, out: &mut Vec<u8>)
 fn answer_entry(store: &KvStore, at: Context, query: &[u8], asker: Asker, out: &mut Vec<u8>) -> Answer {
     match asker {
         Asker::Nobody => {}
-        Asker::InPieces if store.has(level::LOGGED_READS) && pipeline::may_join(query) => {
+        Asker::InChunks if store.has(level::LOGGED_READS) && pipeline::may_join(query) => {
             return store.query_in_pieces(at, query, out);
         }
-        Asker::InPieces | Asker::Whole => store.query(at, query, out),
+        Asker::InChunks | Asker::Whole => store.query(at, query, out),
     }
     Answer::Appended
 }
@@ -363,7 +364,7 @@ fn answer_listings(store: &KvStore, at: Context, query: &[u8], out: &mut Vec<u8>
         },
         _ => {
             let (prefix, operation, arguments) = table::find_at(query, store.level)?;
-            operation.in_pieces.filter(|_| store.sharding.is_none() || store.refusal(query).is_none())?(
+            operation.in_chunks.filter(|_| store.sharding.is_none() || store.refusal(query).is_none())?(
                 prefix.db(store).at(at.now_ms),
                 arguments,
                 out,
@@ -422,7 +423,7 @@ fn work_of_long_element(store: &KvStore, command: &[u8]) -> u64 {
 }
 
 /// The name and the first key of a command, whose end may be missing.
-fn first_words(packed: &[u8]) -> Vec<Bytes> {
+fn first_args(packed: &[u8]) -> Vec<Bytes> {
     let name = match packed.first().map(|opcode| opcode & !READ_BIT) {
         Some(transaction::WRITES | scripted::TRANSACTION) => "EXEC",
         Some(pipeline::WRITES) => "PIPELINE",
@@ -439,19 +440,19 @@ fn first_words(packed: &[u8]) -> Vec<Bytes> {
 /// and INCRBY; then the most general one is returned. For joined commands, the result is only
 /// `EXEC` or `PIPELINE`. It is empty if the bytes are not a command of this build.
 pub fn words(packed: &[u8]) -> Vec<Bytes> {
-    let words = match packed.split_first() {
+    let argv = match packed.split_first() {
         Some((&(transaction::WRITES | transaction::READS), all)) => {
-            transaction::unpack(all, KvStore::LEVEL).map(|_| Words::of("EXEC"))
+            transaction::unpack(all, KvStore::LEVEL).map(|_| Argv::of("EXEC"))
         }
         Some((&(pipeline::WRITES | pipeline::READS), all)) => {
-            pipeline::unpack(all).map(|_| Words::of("PIPELINE"))
+            pipeline::unpack(all).map(|_| Argv::of("PIPELINE"))
         }
         Some((&transaction::WATCH, query)) if table::find(query).is_some() => return words(query),
-        Some((&(news::WRITE | news::READ), _)) => Some(Words::of("SHARD")),
-        Some((&NOMINATION, _)) => Some(Words::of("EVICT")),
-        Some((&effects::OPCODE, _)) => Some(Words::of("EVAL")),
+        Some((&(news::WRITE | news::READ), _)) => Some(Argv::of("SHARD")),
+        Some((&NOMINATION, _)) => Some(Argv::of("EVICT")),
+        Some((&effects::OPCODE, _)) => Some(Argv::of("EVAL")),
         _ if scripted::is_script(packed) => return scripted::shown(packed),
-        _ => table::find(packed).and_then(|(_, operation, arguments)| (operation.words)(arguments)),
+        _ => table::find(packed).and_then(|(_, operation, arguments)| (operation.argv)(arguments)),
     };
-    words.map(|words| words.0).unwrap_or_default()
+    argv.map(|argv| argv.0).unwrap_or_default()
 }

@@ -77,6 +77,7 @@ mod pipeline;
 mod prefix;
 mod reply;
 mod returns;
+pub(crate) mod script_flags;
 #[doc(hidden)]
 pub mod scripted;
 mod selection;
@@ -97,7 +98,7 @@ pub(crate) use blocking::{anchor, anchored, probe, timeout};
 pub(crate) use effects::{Draft, Effects};
 pub(crate) use keys::keyspace::TOO_MANY_TO_LIST;
 pub use limits::{
-    Ceilings, MAX_BULK_LEN, MAX_ELEMENT_BYTES, MAX_ELEMENTS, MAX_KEY, MAX_KEYS, MAX_LISTED_KEYS,
+    CommandLimits, MAX_BULK_LEN, MAX_ELEMENT_BYTES, MAX_ELEMENTS, MAX_KEY, MAX_KEYS, MAX_LISTED_KEYS,
     MAX_PIPELINE, MAX_REPLY, MAX_SCAN_KEYS, MAX_VALUE,
 };
 pub use machine::words;
@@ -111,7 +112,7 @@ pub(crate) use prefix::Prefix;
 pub(crate) use returns::{Returns, returns};
 pub use selection::parse_in;
 pub(crate) use shard::serving::{ONE_DATABASE, awaited_move};
-pub(crate) use store::Parcel;
+pub(crate) use store::KeyBatch;
 pub(crate) use store::{Classes, Libraries, Library, Sha, Shelf, Sources, sha_of};
 pub use store::{
     Item, KeyScanner, KeyType, KvRestorer, KvStore, KvView, Scanner, StoredConsumer, StoredElement,

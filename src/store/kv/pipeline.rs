@@ -136,7 +136,7 @@ pub(super) fn run(
         store.placed = places[n % AHEAD];
         // As before each entry, so that expired keys do not pile up when commands are joined.
         store.remove_expired(EXPIRED_BY_ENTRY);
-        if reads.bytes_of_writes(out) > MOST_POPPED && store.ceilings.is_old && is_pop(packed) {
+        if reads.bytes_of_writes(out) > MOST_POPPED && store.command_limits.is_old && is_pop(packed) {
             reply::error(out, POPPED_TOO_MUCH);
         } else if store.has_room_for(packed, out) {
             table::write(store, at, packed, true, out).unwrap_or_else(|refused| refused.reply(out));
@@ -179,7 +179,7 @@ pub(super) fn answer<'a>(
 /// Such a read refuses to run in a pipeline only if its reply is long.
 #[cold]
 fn is_joinable_listing(store: &KvStore, packed: &[u8]) -> bool {
-    table::find_at(packed, store.level).is_some_and(|(_, row, _)| row.in_pieces.is_some()) && may_join(packed)
+    table::find_at(packed, store.level).is_some_and(|(_, row, _)| row.in_chunks.is_some()) && may_join(packed)
 }
 
 /// About how many nanoseconds a pipeline of writes takes.

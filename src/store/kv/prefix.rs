@@ -33,8 +33,8 @@ impl Prefix {
     pub(crate) const DATABASES: usize = DATABASES;
 
     /// The prefix for the words of SELECT.
-    pub(crate) fn select(words: &[Bytes]) -> Result<Self, CommandError> {
-        Parser::new(words).take().map(|index: DbIndex| Self(index.get() as u8))
+    pub(crate) fn select(argv: &[Bytes]) -> Result<Self, CommandError> {
+        Parser::new(argv).take().map(|index: DbIndex| Self(index.get() as u8))
     }
 
     /// The same database, for a client that speaks RESP2 or not.

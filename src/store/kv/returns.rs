@@ -39,7 +39,7 @@ fn of_command(packed: &[u8]) -> Returns {
         Some(_) if scripted::is_read(packed) => Returns::Many,
         Some((_, operation, arguments)) => (operation.returns)(arguments),
         // The runner of scripts also handles PUBLISH, SCRIPT and FUNCTION, whose replies are short.
-        None => match scripted::each_word(packed).next().and_then(|name| name.get(..4)) {
+        None => match scripted::each_arg(packed).next().and_then(|name| name.get(..4)) {
             Some(name) if name.eq_ignore_ascii_case(b"eval") || name.eq_ignore_ascii_case(b"fcal") => {
                 Returns::Many
             }
@@ -57,8 +57,8 @@ mod tests {
     use crate::gateway::Commands;
 
     fn call(line: &str) -> Call {
-        let words: Vec<Bytes> = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
-        Commands::KEY_VALUE.parse_at(u64::MAX, &words, || 0).unwrap()
+        let argv: Vec<Bytes> = line.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
+        Commands::KEY_VALUE.parse_at(u64::MAX, &argv, || 0).unwrap()
     }
 
     fn of(call: Call) -> Returns {

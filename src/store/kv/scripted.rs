@@ -40,16 +40,16 @@ pub fn is_read(packed: &[u8]) -> bool {
     packed.first().is_some_and(|opcode| opcode & READ_BIT != 0)
 }
 
-pub(crate) fn pack(words: &[Bytes], writes: bool, space: &mut BytesMut) -> Call {
-    let room = words.iter().map(|word| Packer::room(word)).sum();
-    call_of(Packer::new(space, if writes { WORDS } else { WORDS | READ_BIT }, room).all(words).finish())
+pub(crate) fn pack(argv: &[Bytes], writes: bool, space: &mut BytesMut) -> Call {
+    let room = argv.iter().map(|arg| Packer::room(arg)).sum();
+    call_of(Packer::new(space, if writes { WORDS } else { WORDS | READ_BIT }, room).all(argv).finish())
 }
 
 /// The prefix and the words of [`pack`], if a store at `level` knows that prefix.
 pub(crate) fn words(packed: &Bytes, level: u64) -> Option<(Prefix, SmallVec<[Bytes; 8]>)> {
     let (prefix, command) = Prefix::strip(packed);
-    let words = behind(WORDS, command).filter(|_| prefix.level() <= level)?;
-    Some((prefix, fields(words).map(|word| packed.slice_ref(word)).collect()))
+    let argv = behind(WORDS, command).filter(|_| prefix.level() <= level)?;
+    Some((prefix, fields(argv).map(|arg| packed.slice_ref(arg)).collect()))
 }
 
 pub(crate) fn restrict(script: &[u8], rules: &[u8]) -> Bytes {
@@ -69,21 +69,21 @@ pub(crate) fn unrestrict(packed: &Bytes) -> (Option<&[u8]>, Bytes) {
 }
 
 /// Copies of the beginnings of its first words. A transaction has none.
-pub(crate) fn first_words(packed: &Bytes) -> Vec<Bytes> {
+pub(crate) fn first_args(packed: &Bytes) -> Vec<Bytes> {
     let (_, script) = unrestrict(packed);
-    let words = fields(behind(WORDS, Prefix::strip(&script).1).unwrap_or_default());
-    words.take(32).map(|word| Bytes::copy_from_slice(&word[..word.len().min(256)])).collect()
+    let argv = fields(behind(WORDS, Prefix::strip(&script).1).unwrap_or_default());
+    argv.take(32).map(|arg| Bytes::copy_from_slice(&arg[..arg.len().min(256)])).collect()
 }
 
 /// The words of [`pack`]. Any other command has none.
-pub(super) fn each_word(packed: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub(super) fn each_arg(packed: &[u8]) -> impl Iterator<Item = &[u8]> {
     fields(behind(WORDS, Prefix::strip(packed).1).unwrap_or_default())
 }
 
 /// For the slow log.
 pub(super) fn shown(packed: &[u8]) -> Vec<Bytes> {
     words(&unrestrict(&Bytes::copy_from_slice(packed)).1, u64::MAX)
-        .map_or_else(|| alloc::vec!["EXEC".into()], |(_, words)| words.into_vec())
+        .map_or_else(|| alloc::vec!["EXEC".into()], |(_, argv)| argv.into_vec())
 }
 
 pub(super) fn behind(opcode: u8, packed: &[u8]) -> Option<&[u8]> {

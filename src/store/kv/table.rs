@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::encoding::{CHEAP, Done, Family, Meter, Refused, Row, Run, Unpacker};
+use super::encoding::{CHEAP, Done, Family, Meter, OperationSpec, Refused, Run, Unpacker};
 use super::prefix::Prefix;
 use super::store::{DbIndex, KvStore};
 use super::{
@@ -105,11 +105,11 @@ const fn is_before(one: &str, other: &str) -> bool {
     one.len() < other.len()
 }
 
-static BY_OPCODE: [Option<&Row>; 256] = {
+static BY_OPCODE: [Option<&OperationSpec>; 256] = {
     let mut all = [None; 256];
     let mut family = 0;
     while let Some(of) = nth_family(family) {
-        let rows: &'static [Row] = of.operations;
+        let rows: &'static [OperationSpec] = of.operations;
         let mut row = 0;
         while row < rows.len() {
             let opcode = rows[row].opcode as usize;
@@ -123,20 +123,20 @@ static BY_OPCODE: [Option<&Row>; 256] = {
 };
 
 /// The operation of an opcode. Transactions and pipelines, which contain others, are not among them.
-pub(super) fn operation(opcode: u8) -> Option<&'static Row> {
+pub(super) fn operation(opcode: u8) -> Option<&'static OperationSpec> {
     BY_OPCODE.get(usize::from(opcode)).copied().flatten()
 }
 
 /// The operation of encoded bytes without a prefix, and its arguments.
 #[inline]
-pub(super) fn split(packed: &[u8]) -> Option<(&'static Row, &[u8])> {
+pub(super) fn split(packed: &[u8]) -> Option<(&'static OperationSpec, &[u8])> {
     let (&opcode, arguments) = packed.split_first()?;
     Some((operation(opcode)?, arguments))
 }
 
 /// The same for bytes that may have a prefix. Only a command that has one pays for it.
 #[inline]
-pub(super) fn find(packed: &[u8]) -> Option<(Prefix, &'static Row, &[u8])> {
+pub(super) fn find(packed: &[u8]) -> Option<(Prefix, &'static OperationSpec, &[u8])> {
     if let Some((operation, arguments)) = split(packed) {
         return Some((Prefix::NONE, operation, arguments));
     }
@@ -146,7 +146,7 @@ pub(super) fn find(packed: &[u8]) -> Option<(Prefix, &'static Row, &[u8])> {
 
 /// The same, if the operation and its prefix exist at `level`.
 #[inline]
-pub(super) fn find_at(packed: &[u8], level: u64) -> Option<(Prefix, &'static Row, &[u8])> {
+pub(super) fn find_at(packed: &[u8], level: u64) -> Option<(Prefix, &'static OperationSpec, &[u8])> {
     find(packed).filter(|(prefix, operation, _)| operation.level.max(prefix.level()) <= level)
 }
 
@@ -172,7 +172,7 @@ pub(super) fn write(
 ) -> Done {
     let (&opcode, arguments) = packed.split_first().ok_or(Refused::Empty)?;
     match operation(opcode) {
-        Some(Row { run: Run::Write(run), level, .. }) if *level <= store.level => {
+        Some(OperationSpec { run: Run::Write(run), level, .. }) if *level <= store.level => {
             run(&mut store.db_mut(DbIndex::DEFAULT, at.index), arguments, is_joined, out)
         }
         None => {
@@ -190,7 +190,8 @@ fn write_prefixed(
     is_joined: bool,
     out: &mut Vec<u8>,
 ) -> Option<Done> {
-    let (prefix, Row { run: Run::Write(run), .. }, arguments) = find_at(packed, store.level)? else {
+    let (prefix, OperationSpec { run: Run::Write(run), .. }, arguments) = find_at(packed, store.level)?
+    else {
         return None;
     };
     Some(run(&mut prefix.db_mut(store, version), arguments, is_joined, out))
@@ -204,7 +205,7 @@ pub(super) fn read(store: &KvStore, at: Context, packed: &[u8], is_joined: bool,
     }
     let (&opcode, arguments) = packed.split_first().ok_or(Refused::Empty)?;
     match operation(opcode) {
-        Some(Row { run: Run::Read(run), level, .. }) if *level <= store.level => {
+        Some(OperationSpec { run: Run::Read(run), level, .. }) if *level <= store.level => {
             run(store.db(DbIndex::DEFAULT).at(at.now_ms), arguments, is_joined, out)
         }
         None => {
@@ -240,7 +241,7 @@ fn read_prefixed(
     is_joined: bool,
     out: &mut Vec<u8>,
 ) -> Option<Done> {
-    let (prefix, Row { run: Run::Read(run), .. }, arguments) = find_at(packed, store.level)? else {
+    let (prefix, OperationSpec { run: Run::Read(run), .. }, arguments) = find_at(packed, store.level)? else {
         return None;
     };
     Some(run(prefix.db(store).at(now_ms), arguments, is_joined, out))
@@ -309,7 +310,7 @@ pub(crate) fn for_old_cluster(call: Call) -> Result<Call, CommandError> {
         Some((operation, _)) if operation.level >= super::level::REDIS_7_4 => {
             Err(CommandError::Limit(TOO_NEW))
         }
-        Some((operation, arguments)) => (operation.fits)(arguments, super::Ceilings::OLD).map(|()| call),
+        Some((operation, arguments)) => (operation.fits)(arguments, super::CommandLimits::OLD).map(|()| call),
         None => Ok(call),
     }
 }
@@ -318,7 +319,7 @@ pub(crate) fn for_old_cluster(call: Call) -> Result<Call, CommandError> {
 fn within_old_limits(call: Call) -> Result<Call, CommandError> {
     let (Call::Write(packed) | Call::Read(packed)) = &call;
     split(packed)
-        .map_or(Ok(()), |(operation, arguments)| (operation.fits)(arguments, super::Ceilings::OLD))
+        .map_or(Ok(()), |(operation, arguments)| (operation.fits)(arguments, super::CommandLimits::OLD))
         .map(|()| call)
 }
 
@@ -358,8 +359,8 @@ mod tests {
 
     fn examples() -> impl Iterator<Item = (&'static CommandInfo, &'static str, Call)> {
         FOLDERS.iter().copied().flatten().flat_map(|family| family.examples).map(|&line| {
-            let words: Vec<_> = line.split(' ').map(Bytes::from).collect();
-            (CommandInfo::find(&words[0]).expect(line), line, parse(&words).expect(line))
+            let argv: Vec<_> = line.split(' ').map(Bytes::from).collect();
+            (CommandInfo::find(&argv[0]).expect(line), line, parse(&argv).expect(line))
         })
     }
 
@@ -373,12 +374,12 @@ mod tests {
         store.apply(at, &bytes(crate::shard::tests::table(1000).setup(0).call()), &mut Vec::new());
         let digest = store.digest();
         for (_, line, call) in examples() {
-            let (words, packed): (Vec<_>, _) =
+            let (argv, packed): (Vec<_>, _) =
                 (line.split(' ').map(Bytes::from).collect(), bytes(call.clone()));
             let ((operation, arguments), mut found) =
                 (split(&packed).unwrap(), alloc::collections::BTreeSet::new());
             _ = (operation.keys)(arguments, &mut |key| _ = found.insert(key.to_vec()));
-            assert_eq!(found, crate::shard::keys_of(&words).map(|it| it.to_vec()).collect(), "{line}");
+            assert_eq!(found, crate::shard::keys_of(&argv).map(|it| it.to_vec()).collect(), "{line}");
             if found.is_empty() {
                 continue;
             }
@@ -391,14 +392,14 @@ mod tests {
                 ]);
             }
             for way in ways {
-                let [mut once, mut logged, mut whole, mut in_pieces] = Default::default();
+                let [mut once, mut logged, mut whole, mut in_chunks] = Default::default();
                 store.apply(at, &way, &mut once);
                 store.apply_in_pieces(at, &way, true, &mut logged);
                 assert!(once.starts_with(b"-MOVED ") && logged.starts_with(b"-MOVED "), "{line}: {way:?}");
                 if kv::scripted::is_read(&way) {
                     store.query_or_share(at, &way, &mut whole);
-                    store.query_in_pieces(at, &way, &mut in_pieces);
-                    assert_eq!([&whole, &in_pieces], [&logged; 2], "{line}");
+                    store.query_in_pieces(at, &way, &mut in_chunks);
+                    assert_eq!([&whole, &in_chunks], [&logged; 2], "{line}");
                 }
             }
             let in_script = Draft::new(&mut store, at, &mut Effects::default()).run(call, &mut Vec::new());
@@ -445,7 +446,7 @@ mod tests {
     #[test]
     fn keys_are_found_among_the_arguments() {
         let keys = |line: &'static str| {
-            let args: Vec<_> = line.split(' ').map(|word| Bytes::from_static(word.as_bytes())).collect();
+            let args: Vec<_> = line.split(' ').map(|arg| Bytes::from_static(arg.as_bytes())).collect();
             let info = CommandInfo::find(&args[0]).unwrap();
             info.keys.among(&args).map(|key| key.to_vec()).collect::<Vec<_>>().concat()
         };
@@ -535,8 +536,8 @@ mod tests {
             "copy k other",
             "rename k other",
         ] {
-            let words: Vec<_> = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
-            let packed = match parse(&words) {
+            let argv: Vec<_> = line.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
+            let packed = match parse(&argv) {
                 Ok(Call::Write(packed)) => packed,
                 Ok(Call::Read(packed)) => packed,
                 other => panic!("{line}: {other:?}"),
@@ -550,8 +551,8 @@ mod tests {
 
     /// What a command can cost at most.
     fn cost(line: &str) -> u64 {
-        let words: Vec<Bytes> = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
-        let Ok(Call::Write(packed) | Call::Read(packed)) = parse(&words) else { panic!("{line}") };
+        let argv: Vec<Bytes> = line.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
+        let Ok(Call::Write(packed) | Call::Read(packed)) = parse(&argv) else { panic!("{line}") };
         super::cost(&mut Meter::worst(), &packed)
     }
 

@@ -1,7 +1,7 @@
 //! The room as a whole: commands in, exact replies out.
 
 mod additions;
-mod ceilings;
+mod command_limits;
 mod commands;
 mod databases;
 mod dates;
@@ -59,7 +59,7 @@ impl Client {
     /// Runs one command and returns its reply. A random one draws the index of the last write.
     pub(super) fn run(&mut self, args: &[Bytes]) -> Vec<u8> {
         let mut out = b"before".to_vec();
-        match (if self.store.ceilings.is_old { parse(args) } else { parse_long(args) })
+        match (if self.store.command_limits.is_old { parse(args) } else { parse_long(args) })
             .map(|call| call.drawing(|| self.index))
         {
             Ok(Call::Write(packed)) => {
@@ -131,7 +131,7 @@ pub(super) fn packed(line: &str) -> Bytes {
 
 fn words(line: &str) -> Vec<Bytes> {
     line.split_whitespace()
-        .map(|word| Bytes::from(if word == "''" { "" } else { word }.as_bytes().to_vec()))
+        .map(|arg| Bytes::from(if arg == "''" { "" } else { arg }.as_bytes().to_vec()))
         .collect()
 }
 

@@ -19,7 +19,7 @@ use super::encoding::{
     Done, Fields, Meter, Operation, Packer, Parser, READ_BIT, Refused, Unpacker, fields, whole,
 };
 use super::keys::presence::Versions;
-use super::limits::{Ceilings, MAX_REPLY, TOO_MUCH_WORK, old};
+use super::limits::{CommandLimits, MAX_REPLY, TOO_MUCH_WORK, old};
 use super::reply::{self, OOM};
 use super::store::{DbIndex, KvStore};
 use super::{Prefix, level, scripted, table};
@@ -33,11 +33,17 @@ pub(super) const READS: u8 = WRITES | READ_BIT;
 /// The opcode before a query for [`versions`] that makes it one of [`watch`].
 pub(super) const WATCH: u8 = 0xc9;
 
-/// A [bounded](Operation::IS_BOUNDED) command has fewer bytes than the first, and its reply than the second.
-const BOUNDED: (usize, usize) = (256 << 10, 512);
+/// A [bounded](Operation::IS_BOUNDED) command is shorter than this, in bytes.
+const BOUNDED_COMMAND_BYTES: usize = 256 << 10;
 
-/// For each of its bytes, a bounded command counts at most so many bytes of growth, and so many nanoseconds.
-const PER_BYTE: (u64, u64) = (64, 1_000);
+/// The reply to a bounded command is shorter than this, in bytes.
+const BOUNDED_REPLY_BYTES: usize = 512;
+
+/// For each of its bytes, a bounded command grows the data by at most this many bytes.
+const GROWTH_PER_BYTE: u64 = 64;
+
+/// For each of its bytes, a bounded command counts at most this many nanoseconds of work.
+const NANOS_PER_BYTE: u64 = 1_000;
 
 /// From so many nanoseconds on, a step does not estimate a transaction any further.
 const CERTAINLY_HEAVY: u64 = 8_000_000;
@@ -165,7 +171,7 @@ fn unpack_with(packed: &[u8], level: u64, is_script: impl Fn(&[u8]) -> bool) -> 
     let is_command = |packed| {
         table::find_at(packed, level).is_some_and(|(_, operation, arguments)| {
             (operation.admits)(arguments, false)
-                && (level >= level::CEILINGS || (operation.fits)(arguments, Ceilings::OLD).is_ok())
+                && (level >= level::COMMAND_LIMITS || (operation.fits)(arguments, CommandLimits::OLD).is_ok())
         }) || is_script(packed)
     };
     commands.clone().all(is_command).then_some(Transaction { watched, commands })
@@ -188,7 +194,7 @@ pub(super) fn run(store: &mut KvStore, at: Context, packed: &[u8], out: &mut Vec
     if !transaction.may_run(store, out) {
         return Ok(());
     }
-    if !store.ceilings.is_old && !planted!("limit-strikes-midway") {
+    if !store.command_limits.is_old && !planted!("limit-strikes-midway") {
         transaction.run_all_or_nothing(store, at, packed.len() as u64, out);
     } else {
         transaction.each(out, |packed, out| match packed.first() {
@@ -204,11 +210,11 @@ pub(super) fn run(store: &mut KvStore, at: Context, packed: &[u8], out: &mut Vec
 pub(super) fn answer(store: &KvStore, at: Context, packed: &[u8], out: &mut Vec<u8>) -> Done {
     let transaction = unpack(packed, store.level).ok_or(Refused::Arguments(READS))?;
     match transaction.may_run(store, out) {
-        true if store.ceilings.is_old => {
+        true if store.command_limits.is_old => {
             transaction.each(out, |packed, out| table::read(store, at, packed, false, out))
         }
         true => {
-            _ = transaction.run_within_ceilings(&mut &*store, true, out, |store, packed, out| {
+            _ = transaction.run_within_limits(&mut &*store, true, out, |store, packed, out| {
                 table::read(store, at, packed, false, out)
             })
         }
@@ -227,7 +233,7 @@ impl Transaction<'_> {
             return false;
         }
         // Most transactions are cheap even in the worst case, and need no lookups.
-        let is_too_much = store.ceilings.is_old
+        let is_too_much = store.command_limits.is_old
             && cost(Meter::worst(), self.commands, old::WORK) > old::WORK
             && cost(Meter::of_transaction(db), self.commands, old::WORK) > old::WORK;
         if is_too_much {
@@ -240,15 +246,16 @@ impl Transaction<'_> {
     /// Runs all commands, which have `len` bytes, or takes them back at a limit.
     fn run_all_or_nothing(self, store: &mut KvStore, at: Context, len: u64, out: &mut Vec<u8>) {
         let is_bounded = |packed: &[u8]| {
-            packed.len() < BOUNDED.0 && table::find(packed).is_some_and(|(_, row, it)| (row.is_bounded)(it))
+            packed.len() < BOUNDED_COMMAND_BYTES
+                && table::find(packed).is_some_and(|(_, row, it)| (row.is_bounded)(it))
         };
-        let (ceilings, mut rest) = (store.ceilings, self.commands);
-        let is_short = len * PER_BYTE.0 <= ceilings.growth
-            && len * PER_BYTE.1 <= ceilings.work
-            && rest.len() < ceilings.reply() / BOUNDED.1;
+        let (command_limits, mut rest) = (store.command_limits, self.commands);
+        let is_short = len * GROWTH_PER_BYTE <= command_limits.growth
+            && len * NANOS_PER_BYTE <= command_limits.work
+            && rest.len() < command_limits.reply() / BOUNDED_REPLY_BYTES;
         // A checkpoint makes the writes copy what they change, and most transactions need none.
         let checkpoint = (!(is_short && rest.all(is_bounded))).then(|| store.checkpoint());
-        let has_run = self.run_within_ceilings(store, checkpoint.is_some(), out, |store, packed, out| {
+        let has_run = self.run_within_limits(store, checkpoint.is_some(), out, |store, packed, out| {
             if scripted::is_read(packed) {
                 table::read_whole(store, at, packed, out)
             } else {
@@ -260,15 +267,15 @@ impl Transaction<'_> {
     }
 
     /// Appends an array of the replies, or the error of the first limit. Returns whether all commands have run.
-    fn run_within_ceilings<S: Borrow<KvStore>>(
+    fn run_within_limits<S: Borrow<KvStore>>(
         self,
         store: &mut S,
         is_metered: bool,
         out: &mut Vec<u8>,
         mut run: impl FnMut(&mut S, &[u8], &mut Vec<u8>) -> Done,
     ) -> bool {
-        let (ceilings, size) = (S::borrow(store).ceilings, S::borrow(store).bytes());
-        let (start, mut rest, mut work_left) = (out.len(), self.commands, ceilings.work);
+        let (command_limits, size) = (S::borrow(store).command_limits, S::borrow(store).bytes());
+        let (start, mut rest, mut work_left) = (out.len(), self.commands, command_limits.work);
         reply::array(out, rest.len());
         let mut run_next = |packed: &[u8], rest: Fields<'_>| {
             if rest.len().is_multiple_of(AHEAD) {
@@ -288,9 +295,9 @@ impl Transaction<'_> {
                 Ok(()) => {}
             }
             if is_metered && !planted!("transaction-grows-without-a-ceiling") {
-                ceilings.check_growth(S::borrow(store).bytes().saturating_sub(size))?;
+                command_limits.check_growth(S::borrow(store).bytes().saturating_sub(size))?;
             }
-            ceilings.check_reply(out.len() - start)
+            command_limits.check_reply(out.len() - start)
         };
         while let Some(packed) = rest.next() {
             if let Err(limit) = run_next(packed, rest) {

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::place::{Apart, MOST_WORK_IN_STEP, Place};
+use super::runs_on::{Apart, MOST_WORK_IN_STEP, RunsOn};
 use super::{Abort, Host, MAX_EFFECTS, messages};
 use crate::codec::resp::write;
 use crate::command::{Call, CommandError, CommandInfo, Flag, Needs};
@@ -23,7 +23,7 @@ pub(super) struct Calls<'a> {
     pub(super) report: Report,
     /// Whether the request gets an entry of the log.
     pub(super) is_logged: bool,
-    place: &'a Place,
+    place: &'a RunsOn,
     /// The work of the writes of a long script.
     work: u64,
     /// The most bytes of the effects and the reply.
@@ -42,19 +42,19 @@ impl<'a> Calls<'a> {
     pub(super) fn new(
         mut draft: Draft<'a>,
         caller: &'a Caller,
-        place: &'a Place,
+        place: &'a RunsOn,
         audience: &'a Audience,
         at: Context,
     ) -> Self {
-        let ceilings = draft.ceilings();
+        let command_limits = draft.command_limits();
         match place {
-            Place::Apart(_) => draft.mark_long(),
-            Place::Step => draft.stay_brief(),
-            Place::OnlyStep => {}
+            RunsOn::Apart(_) => draft.mark_long(),
+            RunsOn::Step => draft.stay_brief(),
+            RunsOn::OnlyStep => {}
         }
         Self {
-            most_bytes: if matches!(place, Place::Apart(_)) && !ceilings.is_old {
-                ceilings.message
+            most_bytes: if matches!(place, RunsOn::Apart(_)) && !command_limits.is_old {
+                command_limits.message
             } else {
                 MAX_EFFECTS
             },
@@ -73,15 +73,15 @@ impl<'a> Calls<'a> {
         }
     }
 
-    fn run(&mut self, words: &[Bytes], is_resp2: bool, out: &mut Vec<u8>) -> Result<(), Abort> {
-        match self.caller.admit(words, (&self.draft, self.database.number()), &mut self.report, out) {
-            Some(info) if info.has(Flag::Pubsub) => self.message(info, words, out)?,
-            Some(info) if info.needs == Needs::Selection => match self.select(words) {
+    fn run(&mut self, argv: &[Bytes], is_resp2: bool, out: &mut Vec<u8>) -> Result<(), Abort> {
+        match self.caller.admit(argv, (&self.draft, self.database.number()), &mut self.report, out) {
+            Some(info) if info.has(Flag::Pubsub) => self.message(info, argv, out)?,
+            Some(info) if info.needs == Needs::Selection => match self.select(argv) {
                 Ok(()) => write::simple(out, "OK"),
                 Err(error) => error.reply(out),
             },
             Some(info) => {
-                self.data(info, words, self.database.with_resp2(is_resp2 && info.is_by_protocol), out)?;
+                self.data(info, argv, self.database.with_resp2(is_resp2 && info.is_by_protocol), out)?;
             }
             None => {}
         }
@@ -95,8 +95,8 @@ impl<'a> Calls<'a> {
         self.draft.has_room().then_some(()).ok_or(OOM)
     }
 
-    fn select(&mut self, words: &[Bytes]) -> Result<(), CommandError> {
-        let database = Prefix::select(words)?;
+    fn select(&mut self, argv: &[Bytes]) -> Result<(), CommandError> {
+        let database = Prefix::select(argv)?;
         if database.level() > self.draft.level() {
             return Err(CommandError::NEW_DATABASE);
         }
@@ -107,14 +107,14 @@ impl<'a> Calls<'a> {
     fn data(
         &mut self,
         info: &CommandInfo,
-        words: &[Bytes],
+        argv: &[Bytes],
         prefix: Prefix,
         out: &mut Vec<u8>,
     ) -> Result<(), Abort> {
-        let checked = self.caller.check_lengths(info, words, self.draft.ceilings());
-        let call = checked.and_then(|()| info.encode(words, self.draft.level(), self.draft.effects.space()));
+        let checked = self.caller.check_lengths(info, argv, self.draft.command_limits());
+        let call = checked.and_then(|()| info.encode(argv, self.draft.level(), self.draft.effects.space()));
         let call =
-            if self.draft.ceilings().is_old { call.and_then(crate::kv::for_old_cluster) } else { call };
+            if self.draft.command_limits().is_old { call.and_then(crate::kv::for_old_cluster) } else { call };
         if info.has(Flag::Write) || matches!(call, Ok(Call::Write(_))) {
             if !self.may_write {
                 write::error(out, READ_ONLY);
@@ -136,7 +136,7 @@ impl<'a> Calls<'a> {
         match call {
             Ok(call) => {
                 let call = prefix.wrap(call.drawing(|| self.rng.next_u64()), self.draft.effects.space());
-                let pattern = words.get(1).filter(|_| info.name == "keys");
+                let pattern = argv.get(1).filter(|_| info.name == "keys");
                 self.perform(call, pattern.map(|pattern| (prefix, &pattern[..])), out)?;
             }
             Err(error) => self.fail(&error, out)?,
@@ -162,22 +162,22 @@ impl<'a> Calls<'a> {
         out: &mut Vec<u8>,
     ) -> Result<(), Abort> {
         let done = match (self.place, keys) {
-            (Place::OnlyStep, _) => self.draft.run(call, out),
-            (Place::Step, _) if self.draft.work(&call) > MOST_WORK_IN_STEP => return Err(Abort::Time),
+            (RunsOn::OnlyStep, _) => self.draft.run(call, out),
+            (RunsOn::Step, _) if self.draft.work(&call) > MOST_WORK_IN_STEP => return Err(Abort::Time),
             // The thread of long scripts lists any number of keys, and takes longer replies.
-            (Place::Step, _) if matches!(call, Call::Read(_)) => {
+            (RunsOn::Step, _) if matches!(call, Call::Read(_)) => {
                 return self.draft.run(call, out).or(Err(Abort::Time));
             }
-            (Place::Step, _) => self.draft.run(call, out),
-            (Place::Apart(Apart { stop, .. }), Some((prefix, pattern))) => {
+            (RunsOn::Step, _) => self.draft.run(call, out),
+            (RunsOn::Apart(Apart { stop, .. }), Some((prefix, pattern))) => {
                 self.draft.list_keys(prefix, pattern, || stop.is_set(), out)
             }
-            (Place::Apart(Apart { most_work, .. }), None)
+            (RunsOn::Apart(Apart { most_work, .. }), None)
                 if *most_work == u64::MAX || matches!(call, Call::Read(_)) =>
             {
                 self.draft.run(call, out)
             }
-            (Place::Apart(Apart { most_work, clock, .. }), None) => {
+            (RunsOn::Apart(Apart { most_work, clock, .. }), None) => {
                 // The estimate is far too high where a search ends early, and the time where the thread was paused.
                 let (estimate, begun) = (self.draft.work(&call), clock());
                 let done = self.draft.run(call, out);
@@ -192,11 +192,11 @@ impl<'a> Calls<'a> {
     }
 
     /// PUBLISH, SPUBLISH or a subcommand of PUBSUB.
-    fn message(&mut self, info: &CommandInfo, words: &[Bytes], out: &mut Vec<u8>) -> Result<(), Abort> {
+    fn message(&mut self, info: &CommandInfo, argv: &[Bytes], out: &mut Vec<u8>) -> Result<(), Abort> {
         self.caller
-            .check_lengths(info, words, self.draft.ceilings())
+            .check_lengths(info, argv, self.draft.command_limits())
             .or_else(|error| self.fail(&error, out))?;
-        match words {
+        match argv {
             [_, subcommand, rest @ ..] if info.channels.is_none() => self.inspect(subcommand, rest, out)?,
             _ if !self.may_write => write::error(out, READ_ONLY),
             [_, channel, _] if channel.len() > MAX_NAME => {
@@ -205,31 +205,31 @@ impl<'a> Calls<'a> {
             [_, channel, _] if info.name == "spublish" && !self.draft.has_channel(channel) => {
                 self.fail(&CommandError::Limit(Draft::NOT_LOCAL), out)?
             }
-            _ => _ = messages::publish(words, self.audience, self.draft.effects, out),
+            _ => _ = messages::publish(argv, self.audience, self.draft.effects, out),
         }
         Ok(())
     }
 
     /// Answers PUBSUB, or leaves a long list to the thread of long scripts.
     pub(super) fn inspect(&self, subcommand: &[u8], rest: &[Bytes], out: &mut Vec<u8>) -> Result<(), Abort> {
-        if matches!(self.place, Place::Step) && messages::takes_long(subcommand, rest, self.audience) {
+        if matches!(self.place, RunsOn::Step) && messages::takes_long(subcommand, rest, self.audience) {
             return Err(Abort::Time);
         }
-        messages::inspect(subcommand, rest, self.audience, out);
+        crate::gateway::pubsub_reply(subcommand, rest, self.audience, out);
         Ok(())
     }
 }
 
 impl Host for Calls<'_> {
-    fn call(&mut self, words: &[Bytes], out: &mut Vec<u8>) -> Result<(), Abort> {
-        self.run(words, false, out)
+    fn call(&mut self, argv: &[Bytes], out: &mut Vec<u8>) -> Result<(), Abort> {
+        self.run(argv, false, out)
     }
 
-    fn call_for_resp2(&mut self, words: &[Bytes], out: &mut Vec<u8>) -> Result<(), Abort> {
-        self.run(words, true, out)
+    fn call_for_resp2(&mut self, argv: &[Bytes], out: &mut Vec<u8>) -> Result<(), Abort> {
+        self.run(argv, true, out)
     }
 
-    fn may_call(&self, words: &[Bytes]) -> Option<bool> {
-        self.caller.may(words)
+    fn may_call(&self, argv: &[Bytes]) -> Option<bool> {
+        self.caller.may(argv)
     }
 }

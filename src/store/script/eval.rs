@@ -7,10 +7,11 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::calls::Calls;
-use super::{Abort, Interpreter, MAX_TEXT, Script, flags, functions, messages};
+use super::{Abort, Interpreter, MAX_TEXT, Script, functions, messages};
 use crate::codec::resp::{parse_integer, write};
 use crate::command::CommandError;
-use crate::kv::{Draft, Prefix, Sha, Shelf, Sources, level, sha_of};
+use crate::kv::script_flags::{self as flags, unhex};
+use crate::kv::{Draft, Prefix, Sha, Shelf, level, sha_of};
 use crate::pubsub::MAX_NAME;
 
 /// The replica answers SCRIPT KILL itself while a long script runs.
@@ -36,13 +37,13 @@ pub(super) fn command(
     interpreter: &mut dyn Interpreter,
     calls: &mut Calls<'_>,
     database: Prefix,
-    words: &[Bytes],
+    argv: &[Bytes],
     out: &mut Vec<u8>,
 ) -> Result<(), Abort> {
     calls.database = database;
-    let is = |name: &str| words.first().is_some_and(|first| first.eq_ignore_ascii_case(name.as_bytes()));
+    let is = |name: &str| argv.first().is_some_and(|first| first.eq_ignore_ascii_case(name.as_bytes()));
     let (by_sha, only_reads) = (is("evalsha") || is("evalsha_ro"), is("eval_ro") || is("evalsha_ro"));
-    let done = match words {
+    let done = match argv {
         [_, script, count, rest @ ..] if by_sha || only_reads || is("eval") => split_keys(count, rest)
             .and_then(|(keys, arguments)| {
                 Eval { script, by_sha, only_reads, keys, arguments }.run(interpreter, calls, out)
@@ -60,9 +61,9 @@ pub(super) fn command(
             calls.inspect(subcommand, rest, out).map_err(Failure::Aborted)
         }
         [_, channel, _] if channel.len() > MAX_NAME => Err(Failure::Limit(messages::NAME_TOO_LONG)),
-        _ => messages::publish(words, calls.audience, calls.draft.effects, out)
+        _ => messages::publish(argv, calls.audience, calls.draft.effects, out)
             .map(drop)
-            .ok_or_else(|| CommandError::unknown(words).into()),
+            .ok_or_else(|| CommandError::unknown(argv).into()),
     };
     match done {
         Ok(()) => {}
@@ -131,20 +132,6 @@ pub(super) fn permit(calls: &mut Calls<'_>, flags: flags::Flags, only_reads: boo
     }
     (calls.may_write, calls.may_grow) = (!only_reads && !flags.no_writes, flags.are_declared);
     Ok(())
-}
-
-/// Whether the code of an EVAL, EVALSHA or FCALL is known to have the flag `no-writes`.
-pub(crate) fn only_reads(sources: Option<&Sources>, command: &str, words: &[Bytes]) -> bool {
-    let of_text = |text: &Bytes| flags::split(text).ok().map(|(flags, _)| flags.no_writes);
-    let declared = words.get(1).and_then(|code| match command {
-        "eval" => of_text(code),
-        "evalsha" => of_text(sources?.get(&unhex(code)?)?),
-        _ => sources?
-            .libraries
-            .function(code)
-            .map(|(library, at)| functions::flags_in(&library.functions[*at][1]).any(|it| it == "no-writes")),
-    });
-    declared == Some(true)
 }
 
 pub(super) fn is_flush_mode(mode: &Bytes) -> bool {
@@ -231,12 +218,4 @@ pub(super) fn hex(sha: &Sha) -> String {
         .flat_map(|byte| [byte >> 4, byte & 15])
         .filter_map(|digit| char::from_digit(digit.into(), 16))
         .collect()
-}
-
-fn unhex(digits: &[u8]) -> Option<Sha> {
-    let (digits, mut sha) = (<&[u8; 40]>::try_from(digits).ok()?, [0; 20]);
-    for (byte, &[high, low]) in sha.iter_mut().zip(digits.as_chunks().0) {
-        *byte = (char::from(high).to_digit(16)? << 4 | char::from(low).to_digit(16)?) as u8;
-    }
-    Some(sha)
 }

@@ -12,11 +12,12 @@ use bytes::Bytes;
 
 use super::calls::Calls;
 use super::eval::{Failure, NOT_BUSY, is_flush_mode, permit, split_keys};
-use super::flags::Flags;
 use super::{Function, Interpreter, MAX_TEXT, Script};
 use crate::codec::resp::{parse_integer, split_inline, write};
+use crate::gateway::function_stats;
 use crate::kv::dump::Value;
 use crate::kv::dump::rdb::{Payload, write_payload};
+use crate::kv::script_flags::{Flags, flags_in};
 use crate::kv::{Draft, Libraries, Library, OOM, sha_of};
 use crate::pubsub::{MAX_NAME, matches};
 
@@ -42,11 +43,6 @@ pub(super) fn call(
     )?;
     let script = Script { sha: &library.sha, body: split(&library.text)?.1 };
     interpreter.call(script, name, keys, arguments, calls, out).map_err(Failure::Aborted)
-}
-
-pub(super) fn flags_in(facts: &[u8]) -> impl Iterator<Item = &'static str> {
-    let bits = facts.first().copied().unwrap_or_default();
-    (0..).zip(Function::FLAGS).filter(move |(at, _)| bits >> at & 1 == 1).map(|(_, name)| name)
 }
 
 /// FUNCTION.
@@ -94,7 +90,7 @@ pub(super) fn command(
             );
         }
         (b"list", _) => list(interpreter, &libraries, rest, out)?,
-        (b"stats", []) => stats(&libraries, None, out),
+        (b"stats", []) => function_stats(&libraries, None, out),
         (b"kill", []) => return Err(NOT_BUSY.into()),
         _ => {
             let name = shown(subcommand);
@@ -107,8 +103,8 @@ pub(super) fn command(
     Ok(())
 }
 
-fn shown(word: &[u8]) -> String {
-    String::from_utf8_lossy(word.get(..256).unwrap_or(word)).into()
+fn shown(arg: &[u8]) -> String {
+    String::from_utf8_lossy(arg.get(..256).unwrap_or(arg)).into()
 }
 
 /// The first line of a library, and the rest.
@@ -123,10 +119,10 @@ fn split(text: &[u8]) -> Result<(&[u8], &[u8]), Failure> {
 ///
 /// The line is wrong. The text is the error of Redis.
 pub fn library_name(text: &[u8]) -> Result<Bytes, String> {
-    let (mut words, mut name) = (Vec::new(), None);
+    let (mut argv, mut name) = (Vec::new(), None);
     let line = text.split(|byte| *byte == b'\n').next().unwrap_or_default();
-    split_inline(&Bytes::copy_from_slice(line), &mut words);
-    let (engine, options) = words.split_first().ok_or("ERR Invalid library metadata")?;
+    split_inline(&Bytes::copy_from_slice(line), &mut argv);
+    let (engine, options) = argv.split_first().ok_or("ERR Invalid library metadata")?;
     for option in options {
         if !option.get(..5).is_some_and(|start| start.eq_ignore_ascii_case(b"name=")) {
             return Err(format!("ERR Invalid metadata value given: {}", shown(option)));
@@ -278,29 +274,6 @@ fn list(
         }
     }
     Ok(())
-}
-
-/// `running` has the words of an FCALL, and its milliseconds so far.
-pub(crate) fn stats(all: &Libraries, running: Option<(&[Bytes], u64)>, out: &mut Vec<u8>) {
-    write::map(out, 2);
-    write::bulk(out, b"running_script");
-    if let Some((words @ [_, name, ..], millis)) = running {
-        write::map(out, 3);
-        strings(out, &[b"name", name, b"command"]);
-        write::request(out, words);
-        write::bulk(out, b"duration_ms");
-        write::integer(out, millis.cast_signed());
-    } else {
-        write::null(out);
-    }
-    for (name, pairs) in [("engines", 1), ("LUA", 2)] {
-        write::bulk(out, name.as_bytes());
-        write::map(out, pairs);
-    }
-    for (name, count) in [b"libraries_count", b"functions_count"].into_iter().zip(all.counts()) {
-        write::bulk(out, name);
-        write::integer(out, count as i64);
-    }
 }
 
 fn strings(out: &mut Vec<u8>, all: &[&[u8]]) {

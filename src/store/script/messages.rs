@@ -1,6 +1,5 @@
 //! PUBLISH, SPUBLISH and PUBSUB. Their numbers are sums over all nodes.
 
-use alloc::format;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
@@ -8,18 +7,18 @@ use bytes::Bytes;
 use crate::codec::resp::write;
 use crate::gateway::is_sentinel_channel;
 use crate::kv::Effects;
-use crate::pubsub::{Audience, MAX_NAME, Scope, Topic, matches};
+use crate::pubsub::{Audience, MAX_NAME, Scope, Topic};
 
 pub(super) const NAME_TOO_LONG: &str = "ERR the name of a channel has at most 66560 bytes";
 
 /// Publishes a message, and appends the number of its receivers. Returns the work, or `None` for any other command.
 pub(super) fn publish(
-    words: &[Bytes],
+    argv: &[Bytes],
     audience: &Audience,
     effects: &mut Effects,
     out: &mut Vec<u8>,
 ) -> Option<u64> {
-    let [name, channel, payload] = words else { return None };
+    let [name, channel, payload] = argv else { return None };
     let is = |known: &str| name.eq_ignore_ascii_case(known.as_bytes());
     let scope = if is("publish") { Scope::Channel } else { is("spublish").then_some(Scope::Shard)? };
     if channel.len() > MAX_NAME {
@@ -41,34 +40,4 @@ pub(super) fn takes_long(subcommand: &[u8], rest: &[Bytes], audience: &Audience)
     let names = audience.topics(Scope::Channel) + audience.topics(Scope::Shard);
     let each = 64 + rest.first().map_or(0, Bytes::len);
     subcommand.to_ascii_lowercase().ends_with(b"channels") && names.saturating_mul(each) > 1 << 20
-}
-
-/// Appends the reply to PUBSUB.
-pub(crate) fn inspect(subcommand: &[u8], rest: &[Bytes], audience: &Audience, out: &mut Vec<u8>) {
-    let name = subcommand.to_ascii_lowercase();
-    let scope = if name.starts_with(b"shard") { Scope::Shard } else { Scope::Channel };
-    match (&name[..], rest) {
-        (b"channels" | b"shardchannels", [] | [_]) => {
-            let fits = |name: &&Bytes| {
-                rest.iter().all(|pattern| pattern.len() <= MAX_NAME && matches(pattern, name, &mut 0))
-            };
-            write::request(out, &audience.names(scope).filter(fits).collect::<Vec<_>>());
-        }
-        (b"numsub" | b"shardnumsub", names) => {
-            write::array(out, 2 * names.len());
-            for name in names {
-                write::bulk(out, name);
-                write::integer(out, audience.subscribers(scope, name) as i64);
-            }
-        }
-        (b"numpat", []) => write::integer(out, audience.topics(Scope::Pattern) as i64),
-        (b"numpat", _) => write::error(out, "ERR wrong number of arguments for 'pubsub|numpat' command"),
-        _ => {
-            let shown = subcommand.get(..128).unwrap_or(subcommand).escape_ascii();
-            let text = format!(
-                "ERR unknown subcommand or wrong number of arguments for '{shown}'. Try PUBSUB HELP."
-            );
-            write::error(out, &text);
-        }
-    }
 }

@@ -12,10 +12,9 @@
 
 mod calls;
 mod eval;
-mod flags;
 mod functions;
 mod messages;
-mod place;
+mod runs_on;
 #[cfg(test)]
 mod tests;
 
@@ -24,19 +23,15 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use crate::codec::resp::write;
+use crate::command::{NO_MEMORY, NO_REPLICAS};
 use crate::gateway::{Caller, Commands, Settings};
+pub use crate::kv::script_flags::MAX_TEXT;
 use crate::kv::{self, Draft, Effects, KvStore, scripted};
 use crate::pubsub::Audience;
 use crate::replica::{Context, Kill, Ran, Runner, StopFlag};
 use calls::Calls;
-pub(crate) use eval::only_reads;
-pub(crate) use functions::stats;
 pub use functions::{check_library, library_name};
-pub(crate) use messages::inspect;
-use place::{Apart, MOST_BYTES_IN_STEP, Place};
-
-/// The longest text of a script, in bytes.
-pub const MAX_TEXT: usize = 1 << 20;
+use runs_on::{Apart, MOST_BYTES_IN_STEP, RunsOn};
 
 /// The most bytes of the writes, the messages and the reply of a script together. From level 2 on, a long
 /// script has twice `proto-max-bulk-len`.
@@ -44,10 +39,6 @@ pub const MAX_EFFECTS: usize = 15 << 20;
 
 /// What any script takes besides its interpreter, in nanoseconds.
 const LEAST_WORK: u64 = 1_000;
-
-pub(crate) const NO_MEMORY: &str =
-    "OOM command not allowed when a node is at its limit of memory: see 'quorate status'";
-pub(crate) const NO_REPLICAS: &str = "NOREPLICAS Not enough good replicas to write.";
 
 const KILLED: &[u8] = b"-ERR Script killed by user with SCRIPT KILL, and nothing of it was done\r\n";
 
@@ -94,8 +85,7 @@ pub struct Function {
 
 impl Function {
     /// What a function may declare. Only the first two have an effect.
-    pub const FLAGS: [&str; 5] =
-        ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
+    pub const FLAGS: [&str; 5] = kv::script_flags::FUNCTION_FLAGS;
 }
 
 const NO_FUNCTIONS: &str = "ERR the interpreter of this server has no functions";
@@ -192,7 +182,7 @@ pub trait Host {
     /// # Errors
     ///
     /// The script must end.
-    fn call(&mut self, words: &[Bytes], out: &mut Vec<u8>) -> Result<(), Abort>;
+    fn call(&mut self, argv: &[Bytes], out: &mut Vec<u8>) -> Result<(), Abort>;
 
     /// Like [`call`](Self::call), for a script that reads replies as RESP2. The reply is still RESP3, but has
     /// the shape of RESP2 where no conversion could give it: pairs are flat, and a null array is `*-1`.
@@ -200,12 +190,12 @@ pub trait Host {
     /// # Errors
     ///
     /// The script must end.
-    fn call_for_resp2(&mut self, words: &[Bytes], out: &mut Vec<u8>) -> Result<(), Abort> {
-        self.call(words, out)
+    fn call_for_resp2(&mut self, argv: &[Bytes], out: &mut Vec<u8>) -> Result<(), Abort> {
+        self.call(argv, out)
     }
 
     /// Whether the user has the rights for a command. `None` if there is no such command.
-    fn may_call(&self, words: &[Bytes]) -> Option<bool>;
+    fn may_call(&self, argv: &[Bytes]) -> Option<bool>;
 }
 
 /// The [`Runner`] of the key-value store, for [`Node::run_scripts`](crate::node::Node::run_scripts).
@@ -214,7 +204,7 @@ pub struct Engine<I> {
     interpreter: I,
     caller: Caller,
     effects: Effects,
-    place: Place,
+    place: RunsOn,
     needs_more_time: bool,
 }
 
@@ -226,7 +216,7 @@ impl<I: Interpreter> Engine<I> {
             interpreter,
             caller,
             effects: Effects::default(),
-            place: Place::OnlyStep,
+            place: RunsOn::OnlyStep,
             needs_more_time: false,
         }
     }
@@ -235,7 +225,7 @@ impl<I: Interpreter> Engine<I> {
     /// interpreter's limit of time or memory, or calls a slow command, then [goes there](Runner::needs_more_time).
     #[must_use]
     pub fn deferring(self) -> Self {
-        Self { place: Place::Step, ..self }
+        Self { place: RunsOn::Step, ..self }
     }
 
     /// Lets INFO in a script name the `redis-mode` of these options.
@@ -252,7 +242,7 @@ impl<I: Interpreter> Engine<I> {
     /// if all nodes [defer heavy work](crate::node::Node::defer_heavy_work).
     #[must_use]
     pub fn for_long_script(self, stop: StopFlag, most_work: u64, clock: fn() -> u64) -> Self {
-        Self { place: Place::Apart(Apart { stop, most_work, clock }), ..self }
+        Self { place: RunsOn::Apart(Apart { stop, most_work, clock }), ..self }
     }
 }
 
@@ -274,16 +264,14 @@ impl<I: Interpreter> Runner<KvStore> for Engine<I> {
         if calls.is_logged && !planted!("script-evicts-at-its-first-write") {
             calls.draft.make_room();
         }
-        let is_long = matches!(self.place, Place::Step) && script.len() > MOST_BYTES_IN_STEP;
+        let is_long = matches!(self.place, RunsOn::Step) && script.len() > MOST_BYTES_IN_STEP;
         let ended = match Some(&script)
             .filter(|_| !is_long)
             .and_then(|it| scripted::words(it, calls.draft.level()))
         {
             None if is_long => Err(Abort::Time),
             _ if !calls.draft.serves(&script, out) => Ok(()),
-            Some((database, words)) => {
-                eval::command(&mut self.interpreter, &mut calls, database, &words, out)
-            }
+            Some((database, argv)) => eval::command(&mut self.interpreter, &mut calls, database, &argv, out),
             None => transaction(&mut self.interpreter, &mut calls, &script, out),
         };
         let (limit, most_bytes) = (calls.limit, calls.most_bytes);
@@ -291,7 +279,7 @@ impl<I: Interpreter> Runner<KvStore> for Engine<I> {
         let abort =
             ended.err().or((self.effects.len() + out.len() - start > most_bytes).then_some(Abort::Size));
         self.needs_more_time =
-            matches!((&self.place, abort), (Place::Step, Some(Abort::Time | Abort::Memory | Abort::Size)));
+            matches!((&self.place, abort), (RunsOn::Step, Some(Abort::Time | Abort::Memory | Abort::Size)));
         if let Some(abort) = abort {
             let what = match abort {
                 Abort::Time => "takes too long (script-timeout-ms)",
@@ -331,9 +319,9 @@ impl<I: Interpreter> Runner<KvStore> for Engine<I> {
             return None;
         }
         // A message belongs to no database, and its effect exists at every level.
-        let ((_, words), mut reply) =
+        let ((_, argv), mut reply) =
             (scripted::words(&scripted::unrestrict(script).1, u64::MAX)?, Vec::new());
-        let matching = messages::publish(&words, audience, &mut self.effects, &mut reply)?;
+        let matching = messages::publish(&argv, audience, &mut self.effects, &mut reply)?;
         Some(Ran { effects: self.effects.finish(&reply), is_aborted: false, work: LEAST_WORK + matching })
     }
 
@@ -342,11 +330,11 @@ impl<I: Interpreter> Runner<KvStore> for Engine<I> {
     }
 
     fn kill(&self, query: &Bytes) -> Option<Kill> {
-        let (_, words) = scripted::words(&scripted::unrestrict(query).1, u64::MAX)?;
-        let [name, subcommand] = &words[..] else { return None };
+        let (_, argv) = scripted::words(&scripted::unrestrict(query).1, u64::MAX)?;
+        let [name, subcommand] = &argv[..] else { return None };
         let is_kill = (name.eq_ignore_ascii_case(b"script") || name.eq_ignore_ascii_case(b"function"))
             && subcommand.eq_ignore_ascii_case(b"kill");
-        (is_kill && matches!(self.place, Place::Step)).then(|| Kill {
+        (is_kill && matches!(self.place, RunsOn::Step)).then(|| Kill {
             reply: Bytes::from_static(b"+OK\r\n"),
             error: Bytes::from_static(KILLED),
             effects: Effects::default().finish(KILLED),
@@ -366,7 +354,7 @@ fn transaction(
     write::array(out, commands.len());
     for command in commands {
         match scripted::words(&command, calls.draft.level()) {
-            Some((database, words)) => eval::command(interpreter, calls, database, &words, out)?,
+            Some((database, argv)) => eval::command(interpreter, calls, database, &argv, out)?,
             None => calls.perform(scripted::call_of(command), None, out)?,
         }
         if calls.limit.is_some() {

@@ -29,7 +29,7 @@ impl Interpreter for CallsItsArguments {
         out: &mut Vec<u8>,
     ) -> Result<(), Abort> {
         let start = out.len();
-        arguments.split(|word| word == "/").try_for_each(|command| {
+        arguments.split(|arg| arg == "/").try_for_each(|command| {
             out.truncate(start);
             host.call_for_resp2(command, out)
         })
@@ -44,8 +44,8 @@ fn a_script_cannot_call_a_command_above_the_level_of_its_cluster() {
     .from_level(1)]);
     let mut engine = Engine::new(CallsItsArguments, Settings::default());
     engine.caller = Caller::new(&NEWER, Settings::default());
-    let words = ["EVAL", "any text", "0", "NEWSET"].map(Bytes::from);
-    let (Call::Write(script) | Call::Read(script)) = scripted::pack(&words, true, &mut BytesMut::new());
+    let argv = ["EVAL", "any text", "0", "NEWSET"].map(Bytes::from);
+    let (Call::Write(script) | Call::Read(script)) = scripted::pack(&argv, true, &mut BytesMut::new());
 
     let mut run_at = |level| {
         let (mut store, at, mut reply) = (KvStore::empty(1), Context::at(9, 1_000), Vec::new());
@@ -62,7 +62,7 @@ fn a_script_cannot_call_a_command_above_the_level_of_its_cluster() {
 }
 
 fn words(line: &str) -> Vec<Bytes> {
-    line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect()
+    line.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect()
 }
 
 /// A script of these commands, sent in a database.
@@ -143,9 +143,9 @@ fn loading_never_fails_and_keeps_the_first_texts_and_those_in_use() {
 
     // A node that starts from a snapshot evicts the same texts.
     (33..49).for_each(|number| _ = ask(store, &format!("EVAL {} 0 PING", large(number))));
-    let (mut view, mut restorer, mut piece) = (store.view(), KvStore::restorer(), Vec::new());
-    while view.read(1 << 20, &mut piece) {
-        restorer.push(&core::mem::take(&mut piece)).unwrap();
+    let (mut view, mut restorer, mut chunk) = (store.view(), KvStore::restorer(), Vec::new());
+    while view.read(1 << 20, &mut chunk) {
+        restorer.push(&core::mem::take(&mut chunk)).unwrap();
     }
     let restored = &mut restorer.finish().unwrap();
     [&mut *store, restored].into_iter().for_each(|store| load(store, &large(49)));
@@ -257,7 +257,7 @@ fn a_consumer_in_a_script_gets_all_entries_or_the_script_is_aborted() {
     // A reply may have 16 MiB here. Alone, XREADGROUP stops at half of that.
     for (level, entries, delivered) in [(3, 12, 12), (3, 20, 0), (2, 12, 9)] {
         let (store, mut limit) = (&mut store_at(level), crate::replica::MemoryLimit::default());
-        limit.ceilings[0] = 1 << 20;
+        limit.command_limits[0] = 1 << 20;
         store.limit_memory(limit);
         run(store, script(0, "XGROUP CREATE s g 0 MKSTREAM"));
         let add = format!("XADD s * job {}", "x".repeat((1 << 20) - 100));

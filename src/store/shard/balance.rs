@@ -1,18 +1,17 @@
 //! Plans that give all groups about the same number of bytes.
 
 use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::{GroupId, Plan, Slots, Survey};
+use super::{Capacity, GroupId, Plan, Sizes, Slots, Survey};
 
 /// What a slot weighs besides its keys, so that empty ones are shared too.
 const EMPTY: u64 = 64;
 
 /// Groups count as even while none differs from its share by more than this part of it.
 const TOLERANCE: u64 = 50;
-
-/// The bytes of the keys of each slot that has any, as `maxmemory` counts them.
-pub type Sizes = BTreeMap<u16, u64>;
 
 impl Survey {
     /// The plan of each group that has too much. Slots above `largest` bytes stay.
@@ -63,7 +62,10 @@ impl Survey {
                 plans.entry(from).or_default().push((Slots(slot, slot), to));
             }
         }
-        plans.into_iter().map(|(from, plan)| (from, super::slots::joined(plan.into_iter().rev()))).collect()
+        plans
+            .into_iter()
+            .map(|(from, plan)| (from, crate::shard_table::slots::joined(plan.into_iter().rev())))
+            .collect()
     }
 }
 
@@ -76,5 +78,53 @@ fn share(mut total: u64, mut fixed: Vec<u64>) -> u64 {
             Some(most) => total -= most,
             None => return share,
         }
+    }
+}
+
+impl Survey {
+    /// Checks that plans can end. A group that `capacities` lacks counts as unlimited. Returns the caches that
+    /// will evict keys to make room, each with about so many bytes.
+    ///
+    /// # Errors
+    ///
+    /// A target would exceed 90 % of its `maxmemory`, or [keeps](super::Table::kept) keys of the slots.
+    pub fn check_plans(
+        &self,
+        plans: &BTreeMap<GroupId, Plan>,
+        sizes: &Sizes,
+        capacities: &BTreeMap<GroupId, Capacity>,
+    ) -> Result<BTreeMap<GroupId, u64>, String> {
+        let mut evictions = BTreeMap::new();
+        let moves =
+            || plans.iter().flat_map(|(from, plan)| plan.iter().map(move |&(slots, to)| (*from, slots, to)));
+        let bytes_of = |slots: super::Slots| sizes.range(slots.iter()).map(|(_, bytes)| bytes).sum::<u64>();
+        for target in self.tables().filter(|table| moves().any(|(.., to)| to == table.own)) {
+            let (id, arrivals) = (target.own, || moves().filter(|(.., to)| *to == target.own));
+            if let Some(warning) =
+                target.kept_warning().filter(|_| arrivals().any(|it| target.keeps_any_of(it.1)))
+            {
+                return Err(format!("{warning}. Those slots cannot move there until the keys are dropped"));
+            }
+            let Some(capacity) = capacities.get(&id) else { continue };
+            let lasting = |(from, slots, _)| {
+                capacities.get(&from).map_or(bytes_of(slots), |it| capacity.lasting(bytes_of(slots), it))
+            };
+            let arriving = arrivals().map(lasting).sum();
+            let leaving = moves().filter(|(from, ..)| *from == id).map(|it| bytes_of(it.1)).sum();
+            if !capacity.takes(leaving, arriving) {
+                return Err(format!(
+                    "group {id} would exceed 90 % of its maxmemory, {} bytes, with keys that it cannot evict: raise \
+                     that limit, or add a group",
+                    capacity.limit.bytes
+                ));
+            }
+            let all =
+                (capacity.bytes + arrivals().map(|it| bytes_of(it.1)).sum::<u64>()).saturating_sub(leaving);
+            evictions.extend(
+                (capacity.limit.bytes > 0 && all > capacity.limit.bytes)
+                    .then(|| (id, all - capacity.limit.bytes)),
+            );
+        }
+        Ok(evictions)
     }
 }

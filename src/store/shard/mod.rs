@@ -14,61 +14,52 @@
 //! | files | job |
 //! | --- | --- |
 //! | `slots`, `table`, `order`, `news` | the table, its changes, and their form in the log |
-//! | `courier`, `letter`, `callers` | what groups tell each other, and what a node notes of that |
-//! | `moves`, `mover`, `balance`, `room` | moves of slots, and plans for them |
+//! | `gossip`, `gossip_message`, `callers` | what groups tell each other, and what a node notes of that |
+//! | `moves`, `mover`, `balance`, `capacity` | moves of slots, and plans for them |
 //! | `survey` | adds and removes groups |
 //! | `search`, `selection`, `repair`, `refusal` | the three steps of a repair after a disaster, and its advice |
 //! | `kept` | keys that a repair has taken away from a group |
 
 mod balance;
-mod callers;
-mod courier;
-mod kept;
-mod letter;
+mod gossip;
+mod gossip_message;
 mod mover;
-mod moves;
-pub(crate) mod news;
-mod order;
 mod refusal;
 mod repair;
-mod room;
 mod search;
 mod selection;
-mod slots;
 mod survey;
-mod table;
 #[cfg(test)]
 pub(crate) mod tests;
 
 use bytes::Bytes;
 
-pub use self::balance::Sizes;
-pub use self::callers::{Caller, Callers};
-pub use self::courier::Courier;
-pub use self::letter::Letter;
-pub use self::mover::{Errand, Mover};
-pub(crate) use self::moves::Cursor;
-pub use self::moves::{Move, Moves, Plan};
-pub(crate) use self::order::Change;
-pub use self::order::Order;
+/// The earlier name of [`Gossip`].
+pub use self::gossip::Gossip as Courier;
+pub use self::gossip::Gossip;
+/// The earlier name of [`GossipMessage`].
+pub use self::gossip_message::GossipMessage as Letter;
+pub use self::gossip_message::GossipMessage;
+/// The earlier name of [`MigrationStep`].
+pub use self::mover::MigrationStep as Errand;
+pub use self::mover::{MigrationStep, Mover};
 pub use self::refusal::{Advice, Refusal};
 pub use self::repair::{Consent, Repair};
-pub use self::room::Room;
 pub use self::search::{Findings, Leads, Question, Search, Sighting};
-pub(crate) use self::slots::{Claim, contains, slot_at};
-pub use self::slots::{Epoch, Slots};
 pub use self::survey::Survey;
-pub use self::table::{Group, GroupId, MAX_GROUPS, Member, Table};
+/// The earlier name of [`AdminCommand`].
+pub use crate::shard_table::AdminCommand as Order;
+pub use crate::shard_table::{
+    AdminCommand, Caller, Callers, Capacity, Epoch, Group, GroupId, MAX_GROUPS, Member, Move, Moves, Plan,
+    Sizes, Slots, Table,
+};
 pub use crate::slot::of_key as slot_of;
 
-pub(crate) const MALFORMED: &str =
-    "ERR the argument of SHARD is malformed: use the 'quorate shard' of this build";
-
 /// The keys among the words of a command of the store.
-pub fn keys_of(words: &[Bytes]) -> impl Iterator<Item = &Bytes> {
+pub fn keys_of(argv: &[Bytes]) -> impl Iterator<Item = &Bytes> {
     crate::gateway::Commands::KEY_VALUE
-        .info_of(words)
+        .info_of(argv)
         .into_iter()
-        .flat_map(|it| it.keys_in(words))
+        .flat_map(|it| it.keys_in(argv))
         .map(|(key, _)| key)
 }

@@ -9,16 +9,16 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::letter::{Failures, Letter, Stopwatch};
-use super::moves::Cursor;
-use super::news::{self, Kind, Offer, Piece, Scripts, Text};
-use super::order::Change;
-use super::slots::slot_at;
-use super::{Epoch, GroupId, Move, Order, Slots, Table};
+use super::gossip_message::{Failures, GossipMessage, Stopwatch};
+use super::{AdminCommand, Epoch, GroupId, Move, Slots, Table};
 use crate::codec::resp::Value;
 use crate::command::Call;
-use crate::kv::{KvStore, Parcel, Sha, level};
+use crate::kv::{KeyBatch, KvStore, Sha, level};
 use crate::replica::{Replica, StateMachine};
+use crate::shard_table::moves::Cursor;
+use crate::shard_table::news::{self, Kind, Offer, Piece, Scripts, Text};
+use crate::shard_table::order::Change;
+use crate::shard_table::slots::slot_at;
 use crate::time::Micros;
 
 /// An order that the table does not show is repeated after this time.
@@ -39,11 +39,11 @@ const UNREADABLE: &str = "it cannot read the keys that it gets";
 
 /// What a [`Mover`] asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Errand {
+pub enum MigrationStep {
     /// A command for its own group. The reply does not matter.
     Call(Call),
     /// A request to the target.
-    Letter(Letter),
+    Letter(GossipMessage),
 }
 
 #[derive(Debug, Default)]
@@ -68,15 +68,15 @@ enum Stage {
 struct Sending {
     of: Move,
     cursor: Cursor,
-    parcel: Parcel,
+    key_batch: KeyBatch,
     /// The piece at the cursor, and the next one, which is empty behind the last.
-    pieces: [Vec<u8>; 2],
+    chunks: [Vec<u8>; 2],
 }
 
 /// The state machine that moves the slots of a group. Make a new one for each term.
 #[derive(Debug)]
 pub struct Mover {
-    piece_bytes: usize,
+    chunk_bytes: usize,
     most_slots: u16,
     stage: Stage,
     /// The era of the table when the stage was reached.
@@ -86,7 +86,7 @@ pub struct Mover {
     sharing: Vec<Sha>,
     /// The table with which nothing was left to do.
     settled: Option<Arc<Table>>,
-    last_order: Option<(Order, Micros)>,
+    last_order: Option<(AdminCommand, Micros)>,
     awaits_answer: bool,
     paused_until: Micros,
     wake_at: Option<Micros>,
@@ -109,11 +109,11 @@ impl Default for Mover {
 }
 
 impl Mover {
-    /// A move has about `piece_bytes`, or one larger slot, and so has each of its entries.
-    pub fn new(piece_bytes: usize) -> Self {
+    /// A move has about `chunk_bytes`, or one larger slot, and so has each of its entries.
+    pub fn new(chunk_bytes: usize) -> Self {
         let (stage, settled, last_order, wake_at, failures, began) = Default::default();
         Self {
-            piece_bytes,
+            chunk_bytes,
             most_slots: u16::MAX,
             stage,
             era: 0,
@@ -160,14 +160,14 @@ impl Mover {
     }
 
     /// Call it whenever the store has changed, after each answer, and at [`wake_at`](Self::wake_at).
-    pub fn step(&mut self, now: Micros, store: &KvStore) -> Option<Errand> {
+    pub fn step(&mut self, now: Micros, store: &KvStore) -> Option<MigrationStep> {
         let has_stood_still = self.stepped_at.replace(now).is_some_and(|last| now >= last + STANDSTILL);
         if has_stood_still && store.shard_table().is_some_and(|it| it.moves.outgoing.is_some()) {
             (self.paused_until, self.lacks_time) = (self.paused_until.max(now + CLOCK_READ), true);
         }
         self.wake_at = Some(self.paused_until).filter(|until| now < *until);
         if core::mem::take(&mut self.lacks_time) {
-            return Some(Errand::Call(Kind::Table.call(&[], false)));
+            return Some(MigrationStep::Call(Kind::Table.call(&[], false)));
         }
         let table = store
             .shard_table()
@@ -217,17 +217,24 @@ impl Mover {
         }
     }
 
-    fn order(&mut self, now: Micros, order: Order) -> Option<Errand> {
+    fn order(&mut self, now: Micros, order: AdminCommand) -> Option<MigrationStep> {
         self.last_order.take_if(|(last, due)| *last != order || *due <= now);
-        let errand = self.last_order.is_none().then(|| Errand::Call(order.call()));
+        let migration_step = self.last_order.is_none().then(|| MigrationStep::Call(order.call()));
         self.wake_at = Some(self.last_order.get_or_insert((order, now + REPEAT)).1);
-        errand
+        migration_step
     }
 
-    fn post(&mut self, now: Micros, table: &Table, to: GroupId, kind: Kind, body: Vec<u8>) -> Option<Errand> {
+    fn post(
+        &mut self,
+        now: Micros,
+        table: &Table,
+        to: GroupId,
+        kind: Kind,
+        body: Vec<u8>,
+    ) -> Option<MigrationStep> {
         let address = self.failures.address_in(table.groups.get(&to)?);
         self.awaits_answer = true;
-        Some(Errand::Letter(Letter {
+        Some(MigrationStep::Letter(GossipMessage {
             to,
             address,
             kind,
@@ -248,7 +255,7 @@ impl Mover {
         table: &Table,
         to: GroupId,
         after: Option<Sha>,
-    ) -> Option<Errand> {
+    ) -> Option<MigrationStep> {
         let (shared, mut texts, mut bytes) = (self.shared.entry(to).or_default(), Vec::new(), 0);
         shared.retain(|sha| store.sources.get(sha).is_some());
         self.sharing.clear();
@@ -257,7 +264,7 @@ impl Mover {
             self.sharing.push(*sha);
             texts.push(Text(shelf as u8, text.to_vec()));
             bytes += text.len();
-            if bytes >= self.piece_bytes {
+            if bytes >= self.chunk_bytes {
                 break;
             }
         }
@@ -273,8 +280,8 @@ impl Mover {
         table: &Table,
         head: (Slots, GroupId),
         (place, mut bytes): (u64, u64),
-    ) -> Option<Errand> {
-        let ((mut slots, to), most) = (head, self.piece_bytes as u64);
+    ) -> Option<MigrationStep> {
+        let ((mut slots, to), most) = (head, self.chunk_bytes as u64);
         slots.1 = slots.1.min(slots.0.saturating_add(self.most_slots - 1));
         // Only the first slot with keys takes several pages.
         slots.1 = if bytes > 0 { slot_at(place) } else { slots.1 };
@@ -305,22 +312,22 @@ impl Mover {
         self.post(now, table, to, Kind::Offer, news::encode(&offer))
     }
 
-    fn send(&mut self, now: Micros, store: &KvStore, table: &Table, of: Move) -> Option<Errand> {
+    fn send(&mut self, now: Micros, store: &KvStore, table: &Table, of: Move) -> Option<MigrationStep> {
         let mut sending = match core::mem::take(&mut self.stage) {
             Stage::Delivered(it) if it == of => {
                 self.stage = Stage::Delivered(of);
                 return self.order(now, table.order(Change::Handover(of)));
             }
-            Stage::Sending(it) if it.of == of && it.cursor.pieces > 0 => it,
+            Stage::Sending(it) if it.of == of && it.cursor.chunks > 0 => it,
             Stage::Sending(it) if it.of == of => self.pack(store, of, it.cursor.place),
             _ => self.pack(store, of, *of.slots.places().start()),
         };
-        let Sending { cursor, parcel, pieces: [bytes, next], .. } = &mut *sending;
+        let Sending { cursor, key_batch, chunks: [bytes, next], .. } = &mut *sending;
         if next.is_empty() {
-            *next = parcel.read(self.piece_bytes);
+            *next = key_batch.read(self.chunk_bytes);
         }
-        let last = next.is_empty().then_some(parcel.last);
-        let piece = Piece {
+        let last = next.is_empty().then_some(key_batch.last);
+        let chunk = Piece {
             to: table.address_of(of.to),
             from: table.own,
             of,
@@ -328,24 +335,25 @@ impl Mover {
             last,
             time: store.clock(),
         };
-        let body = [&news::encode(&piece)[..], bytes].concat();
+        let body = [&news::encode(&chunk)[..], bytes].concat();
         self.stage = Stage::Sending(sending);
         self.post(now, table, of.to, Kind::Piece, body)
     }
 
     fn pack(&self, store: &KvStore, of: Move, place: u64) -> Box<Sending> {
-        let mut parcel = store.pack(place..=*of.slots.places().end(), self.piece_bytes as u64);
+        let mut key_batch = store.pack(place..=*of.slots.places().end(), self.chunk_bytes as u64);
         // The last key of a parcel exceeds the size, and is mostly not worth another round trip.
-        let pieces = [parcel.read(self.piece_bytes + self.piece_bytes / 2), Vec::new()];
-        Box::new(Sending { of, cursor: Cursor::at(place), parcel, pieces })
+        let chunks = [key_batch.read(self.chunk_bytes + self.chunk_bytes / 2), Vec::new()];
+        Box::new(Sending { of, cursor: Cursor::at(place), key_batch, chunks })
     }
 
     /// Takes the reply to its letter, or the text of the failure.
     pub fn answered(&mut self, now: Micros, answer: Result<Value, String>) {
         self.awaits_answer = false;
         self.stopwatch.stop(now, answer.is_ok());
-        let receipt = answer
-            .and_then(|it| it.text().and_then(|it| news::decode(it)).ok_or(super::letter::UNLIKE.into()));
+        let receipt = answer.and_then(|it| {
+            it.text().and_then(|it| news::decode(it)).ok_or(super::gossip_message::UNLIKE.into())
+        });
         let receipt: Option<Cursor> = match receipt {
             Ok(receipt) => receipt,
             Err(why) => {
@@ -361,17 +369,17 @@ impl Mover {
                 self.shared.entry(*to).or_default().extend(self.sharing.drain(..));
             }
             Stage::Sending(it) => {
-                self.sent_bytes = self.sent_bytes.saturating_add(it.pieces[0].len() as u64);
-                let next = Cursor { pieces: it.cursor.pieces + 1, ..it.cursor };
+                self.sent_bytes = self.sent_bytes.saturating_add(it.chunks[0].len() as u64);
+                let next = Cursor { chunks: it.cursor.chunks + 1, ..it.cursor };
                 match receipt {
                     None => self.stage = Stage::Delivered(it.of),
                     Some(cursor) if cursor == next => {
-                        (it.cursor, it.pieces[0]) = (next, core::mem::take(&mut it.pieces[1]))
+                        (it.cursor, it.chunks[0]) = (next, core::mem::take(&mut it.chunks[1]))
                     }
                     Some(cursor) => {
                         if cursor.place != it.cursor.place {
                             self.restarts.end();
-                        } else if it.pieces[1].is_empty() {
+                        } else if it.chunks[1].is_empty() {
                             // Once, that is the work of a deposed leader. If it repeats, the operator must see it.
                             self.paused_until = self.restarts.add(now, UNREADABLE, LONG_PAUSE);
                         }

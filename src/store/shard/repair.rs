@@ -14,9 +14,9 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use super::slots::{Claim, contains, listed, ranges_where};
-use super::{Advice, Epoch, GroupId, Order, Refusal, Slots, Survey, Table};
+use super::{AdminCommand, Advice, Epoch, GroupId, Refusal, Slots, Survey, Table};
 use crate::kv::level;
+use crate::shard_table::slots::{Claim, contains, listed, ranges_where};
 
 /// The cluster that a repair has chosen for a group.
 #[derive(Debug, Clone)]
@@ -89,7 +89,7 @@ impl Repair {
             holder.is_none_or(|it| it.0 != last && it.1 < epoch).then_some((Slots(slot, slot), last))
         };
         let each = Slots::ALL.iter().zip(self.survey.holders()).filter_map(lost_by);
-        for (slots, id) in super::slots::joined(each) {
+        for (slots, id) in crate::shard_table::slots::joined(each) {
             if !(is_moving && self.survey.tables().any(|it| it.own == id && !self.is_copy(it))) {
                 let effect = if given_up.contains(&id) { Effect::GivenUp } else { Effect::Lacking };
                 all.entry((id, effect)).or_default().push(slots);
@@ -203,7 +203,7 @@ impl Repair {
     }
 
     /// The era of this repair, and the orders that stop all moves. `random` tells two operators apart.
-    pub fn freeze(&self, random: u32) -> (Epoch, Vec<Order>) {
+    pub fn freeze(&self, random: u32) -> (Epoch, Vec<AdminCommand>) {
         let (era, orders) = self.survey.freeze(random);
         (era, self.addressed(orders))
     }
@@ -220,7 +220,7 @@ impl Repair {
         era: Epoch,
         exact: &Self,
         accepted: &BTreeSet<GroupId>,
-    ) -> Result<Vec<Order>, Refusal> {
+    ) -> Result<Vec<AdminCommand>, Refusal> {
         let clusters = |it: &Self| it.participants.values().map(|it| it.cluster).collect::<Vec<_>>();
         if clusters(self) != clusters(exact) {
             return Err(Advice::Repeat.because("a group has come or gone during the repair"));
@@ -230,8 +230,8 @@ impl Repair {
         orders.map(|it| exact.addressed(it)).map_err(|_| Advice::Repeat.because("another repair has begun"))
     }
 
-    fn addressed(&self, orders: Vec<Order>) -> Vec<Order> {
-        let address = |order: Order| {
+    fn addressed(&self, orders: Vec<AdminCommand>) -> Vec<AdminCommand> {
+        let address = |order: AdminCommand| {
             let id = self.participants[&order.to()].table_id;
             order.for_table(id)
         };

@@ -17,11 +17,11 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::callers::LIVELY;
 use super::repair::Participant;
 use super::search::{Findings, Sighting};
 use super::{Advice, Group, GroupId, Refusal, Repair, Search, Survey, Table};
 use crate::checksum;
+use crate::shard_table::callers::LIVELY;
 
 /// A cluster with a table.
 #[derive(Clone, Copy)]

@@ -8,9 +8,9 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use alloc::{format, vec};
 
-use super::order::Change;
-use super::slots::{Claim, Claims};
-use super::{Epoch, Group, GroupId, Order, Slots, Table};
+use super::{AdminCommand, Epoch, Group, GroupId, Slots, Table};
+use crate::shard_table::order::Change;
+use crate::shard_table::slots::{Claim, Claims};
 
 /// The groups that an operator has reached. An error of its functions is a sentence for that operator.
 #[derive(Debug, Clone, Default)]
@@ -77,7 +77,7 @@ impl Survey {
     }
 
     /// The next orders that make an empty cluster a group without slots. The last one is for that cluster.
-    pub fn add(&self, row: &Group) -> Result<Vec<Order>, String> {
+    pub fn add(&self, row: &Group) -> Result<Vec<AdminCommand>, String> {
         let begun = self.rows().into_iter().find(|(_, it)| it.cluster == row.cluster).map(|(id, _)| id);
         let first = self.check_without(begun)?;
         let id = begun.unwrap_or(first.next);
@@ -87,7 +87,7 @@ impl Survey {
     }
 
     /// The next orders that remove a group. `None` while it has slots or gets some, which then need a plan.
-    pub fn remove(&self, id: GroupId) -> Result<Option<Vec<Order>>, String> {
+    pub fn remove(&self, id: GroupId) -> Result<Option<Vec<AdminCommand>>, String> {
         let next = self.check()?.next;
         if id >= next {
             return Err(format!("there has never been a group {id}; see 'quorate shard status'"));
@@ -111,7 +111,7 @@ impl Survey {
     }
 
     /// The first half of a repair: its era, and the orders that stop all moves. `random` tells two operators apart.
-    pub fn freeze(&self, random: u32) -> (Epoch, Vec<Order>) {
+    pub fn freeze(&self, random: u32) -> (Epoch, Vec<AdminCommand>) {
         let last = self.tables().map(|it| it.promised).max().unwrap_or(0);
         // No slot moves four billion times within an era.
         let era = last.saturating_add(1 << 32 | u64::from(random));
@@ -121,7 +121,7 @@ impl Survey {
     /// The slots that no group holds by its own word. It is exact only after a freeze.
     pub fn orphans(&self) -> Vec<Slots> {
         let holders = self.holders();
-        super::slots::ranges_where(|slot| holders[usize::from(slot)].is_none())
+        crate::shard_table::slots::ranges_where(|slot| holders[usize::from(slot)].is_none())
     }
 
     /// The claims that a group makes for itself. If a repair has been killed after its first orders, a group that
@@ -166,7 +166,7 @@ impl Survey {
     /// forgotten. [Orphans](Self::orphans) are shared among all groups.
     ///
     /// This trusts the caller's choice of tables. A [`Search`](super::Search) makes that choice safely.
-    pub fn repair(&self, era: Epoch, lost: &BTreeSet<GroupId>) -> Result<Vec<Order>, String> {
+    pub fn repair(&self, era: Epoch, lost: &BTreeSet<GroupId>) -> Result<Vec<AdminCommand>, String> {
         let mut new = self.check_presence(lost)?.clone();
         if self.tables().any(|it| it.promised != era || !it.is_frozen()) {
             return Err("another repair has begun, or a group was added: repeat the command".into());

@@ -28,7 +28,7 @@ pub(crate) fn table(groups: usize) -> Table {
 
 struct Site {
     store: KvStore,
-    courier: Courier,
+    gossip: Gossip,
     mover: Mover,
     row: Group,
     entries: u64,
@@ -55,9 +55,9 @@ impl Site {
     }
 
     fn say(&mut self, line: &str) -> String {
-        let words: Vec<_> = line.split(' ').map(|it| Bytes::from(it.to_owned())).collect();
+        let argv: Vec<_> = line.split(' ').map(|it| Bytes::from(it.to_owned())).collect();
         self.run(
-            crate::kv::CommandInfo::find(&words[0]).unwrap().encode(&words, 2, &mut BytesMut::new()).unwrap(),
+            crate::kv::CommandInfo::find(&argv[0]).unwrap().encode(&argv, 2, &mut BytesMut::new()).unwrap(),
         )
     }
 
@@ -80,7 +80,7 @@ fn site(group: usize) -> Site {
     store.keep_published(Some(b""));
     Site {
         store,
-        courier: Courier::default(),
+        gossip: Gossip::default(),
         mover: Mover::new(4096),
         row: row(group, 1),
         entries: 0,
@@ -112,42 +112,43 @@ impl World {
             self.now += STEP;
             for from in 0..self.sites.len() {
                 let Some(it) = self.sites.get_mut(from).filter(|it| !it.is_down) else { continue };
-                let report = it.courier.report(
+                let report = it.gossip.report(
                     self.now,
                     it.store.shard_table().unwrap(),
                     it.row.clone(),
                     it.mover.stall(),
                 );
-                let letters = it.courier.letters(self.now, &it.store);
+                let letters = it.gossip.letters(self.now, &it.store);
                 if let Some(report) = report {
                     it.run(report);
                 }
                 match it.mover.step(self.now, &it.store) {
-                    Some(Errand::Call(call)) => drop(it.run(call)),
-                    Some(Errand::Letter(letter)) => {
-                        let answer = self.carry(&letter);
+                    Some(MigrationStep::Call(call)) => drop(it.run(call)),
+                    Some(MigrationStep::Letter(gossip_message)) => {
+                        let answer = self.carry(&gossip_message);
                         self.sites[from].mover.answered(self.now, answer);
                     }
                     None => {}
                 }
-                for letter in letters {
-                    let answer = self.carry(&letter);
-                    self.sites[from].courier.answered(self.now, letter.to, answer);
+                for gossip_message in letters {
+                    let answer = self.carry(&gossip_message);
+                    self.sites[from].gossip.answered(self.now, gossip_message.to, answer);
                 }
             }
         }
         self.sites.iter().map(|it| it.entries).sum::<u64>() - before
     }
 
-    fn carry(&mut self, letter: &Letter) -> Result<Value, String> {
-        let to = &mut self.sites[usize::from(letter.to)];
-        if to.row.addresses().all(|it| it != letter.address) {
+    fn carry(&mut self, gossip_message: &GossipMessage) -> Result<Value, String> {
+        let to = &mut self.sites[usize::from(gossip_message.to)];
+        if to.row.addresses().all(|it| it != gossip_message.address) {
             return Err("nobody is there".into());
         }
-        if letter.kind == news::Kind::Learn && !to.is_down {
-            to.callers.note(self.now, &letter.body);
+        if gossip_message.kind == crate::shard_table::news::Kind::Learn && !to.is_down {
+            to.callers.note(self.now, &gossip_message.body);
         }
-        let reply = (!to.is_down && !self.rng.chance(self.loss, 100)).then(|| to.reply(letter.call()));
+        let reply =
+            (!to.is_down && !self.rng.chance(self.loss, 100)).then(|| to.reply(gossip_message.call()));
         match Value::parse(&reply.filter(|_| !self.rng.chance(self.loss, 100)).ok_or("lost")?).unwrap() {
             Value::Error(text) => Err(String::from_utf8_lossy(&text).into()),
             reply => Ok(reply),
@@ -163,7 +164,7 @@ impl World {
         survey
     }
 
-    fn send(&mut self, orders: Vec<Order>) {
+    fn send(&mut self, orders: Vec<AdminCommand>) {
         orders.iter().for_each(|it| assert_eq!(self.sites[usize::from(it.to())].run(it.call()), ":1"));
     }
 
@@ -183,7 +184,7 @@ impl World {
 fn a_new_leader_is_known_to_100_groups_after_two_steps_and_one_entry_in_each() {
     let mut world = World::new(100);
     assert_eq!((world.run_for(2 * STEP), world.agrees(), world.run_for(1_500_000)), (100 * 100, true, 0));
-    (world.sites[42].row, world.sites[42].courier) = (row(42, 2), Courier::default());
+    (world.sites[42].row, world.sites[42].gossip) = (row(42, 2), Gossip::default());
     assert_eq!((world.run_for(2 * STEP), world.agrees()), (100, true));
     assert_eq!(world.sites[0].table().redirect(6900).unwrap(), "MOVED 6900 g42:2");
 }
@@ -200,7 +201,7 @@ fn messages_arrive_once_and_in_order_through_losses_failovers_and_snapshots() {
         world.run_for(if n == 199 { 5_000_000 } else { STEP });
         received.extend(world.sites[1].store.take_published().iter().map(|it| it.payload.to_vec()));
         if n % 30 == 0 {
-            world.sites[0].courier = Courier::default();
+            world.sites[0].gossip = Gossip::default();
             world.sites[1].restart();
         }
     }
@@ -229,7 +230,7 @@ fn two_groups_that_get_new_addresses_together_find_each_other_through_a_third() 
     world.run_for(2 * STEP);
     for site in &mut world.sites[1..] {
         site.row.members.values_mut().for_each(|it| it.address.insert_str(0, "new-"));
-        site.courier = Courier::default();
+        site.gossip = Gossip::default();
     }
     world.run_for(8_000_000);
     assert!(world.agrees() && world.sites[1].table().warnings().is_empty());
@@ -246,7 +247,7 @@ fn messages_that_are_published_faster_than_they_are_sent_are_reported() {
             world.sites[0].run(Call::Write(effects.finish(b":0\r\n")));
         }
         world.run_for(20 * STEP);
-        world.sites[0].courier.take_overrun().len()
+        world.sites[0].gossip.take_overrun().len()
     };
     assert_eq!([10, 10, 20, 1].map(&mut publish), [0, 0, 1, 0]);
 }
@@ -274,16 +275,16 @@ fn a_wrong_setup_changes_nothing() {
 fn no_changed_byte_of_a_table_or_a_letter_panics() {
     let mut world = World::new(2);
     world.run_for(STEP);
-    let letter = Courier::default().letters(0, &world.sites[1].store).remove(0);
+    let gossip_message = Gossip::default().letters(0, &world.sites[1].store).remove(0);
     for (is_new, Call::Write(whole) | Call::Read(whole)) in
-        [(true, table(2).setup(0).call()), (false, letter.call())]
+        [(true, table(2).setup(0).call()), (false, gossip_message.call())]
     {
         for bit in 8..8 * whole.len() {
             let (mut bytes, mut it) =
                 (whole.to_vec(), if is_new { site(0) } else { World::new(2).sites.remove(0) });
             bytes[bit / 8] ^= 1 << (bit % 8);
             it.run(Call::Write(bytes.into()));
-            it.courier.letters(0, &it.store);
+            it.gossip.letters(0, &it.store);
             assert!(
                 it.store.shard_table().is_none_or(|table| table.is_valid()) && !it.say("get a").is_empty()
             );

@@ -11,8 +11,8 @@ fn disk() -> (TempDir, Files) {
     (dir, disk)
 }
 
-fn write(offset: u64, pieces: &[&'static [u8]]) -> DiskOp {
-    DiskOp::WriteAt { file: FILE, offset, data: pieces.iter().map(|p| Bytes::from_static(p)).collect() }
+fn write(offset: u64, chunks: &[&'static [u8]]) -> DiskOp {
+    DiskOp::WriteAt { file: FILE, offset, data: chunks.iter().map(|p| Bytes::from_static(p)).collect() }
 }
 
 fn read(disk: &Files, file: FileName, offset: u64, len: u64) -> DiskResult {
@@ -75,7 +75,7 @@ fn zeros_cover_exactly_their_range() {
     let (_dir, disk) = disk();
     disk.perform(&DiskOp::Create { file: FILE }).unwrap();
     disk.perform(&write(0, &[b"abcd"])).unwrap();
-    let len = ZERO_SYNC + ZERO_PIECE as u64 + 7;
+    let len = ZERO_SYNC + ZERO_CHUNK as u64 + 7;
     disk.perform(&DiskOp::Zero { file: FILE, offset: 2, len }).unwrap();
     let Ok(DiskReply::Bytes(all)) = read(&disk, FILE, 0, u64::MAX) else { panic!() };
     assert_eq!(all.len() as u64, 2 + len);
@@ -100,7 +100,7 @@ fn a_missing_file_is_named() {
 #[test]
 fn a_removed_file_is_emptied_unless_it_lives_on_under_another_name() {
     let (dir, disk) = disk();
-    let len = 2 * space::PIECE + 7;
+    let len = 2 * space::CHUNK + 7;
     for linked in [false, true] {
         disk.perform(&DiskOp::Create { file: FILE }).unwrap();
         disk.perform(&DiskOp::Zero { file: FILE, offset: 0, len }).unwrap();
@@ -122,7 +122,7 @@ fn a_removed_or_replaced_file_goes_to_the_reclaimer() {
     let (dir, disk) = disk();
     let (files, taken) = std::sync::mpsc::sync_channel(2);
     let disk = disk.reclaimed_by(Reclaimer { files, min_free: 0 });
-    let len = space::PIECE + 1;
+    let len = space::CHUNK + 1;
     disk.perform(&DiskOp::Create { file: FileName::Vote }).unwrap();
     for op in [DiskOp::Remove { file: FILE }, DiskOp::Rename { from: FileName::Vote, to: FILE }] {
         File::create(dir.path().join(FILE.to_string())).unwrap().set_len(len).unwrap();

@@ -219,7 +219,7 @@ impl<S: StateMachine> JobLane<S> {
 }
 
 /// How long to wait for room on a full disk before the next try.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// A lane's thread.
 struct Lane<S: StateMachine> {
@@ -346,7 +346,7 @@ fn run_waiting_for_space(
         let mut result = perform(&op);
         while overwritten(&op) && result.as_ref().is_err_and(DiskError::is_full) {
             waits.store(true, Relaxed);
-            thread::sleep(RETRY_PAUSE);
+            thread::sleep(RETRY_DELAY);
             result =
                 unsynced.iter().try_fold(DiskReply::Done, |_, op| perform(op)).and_then(|_| perform(&op));
         }
@@ -362,10 +362,7 @@ fn run_waiting_for_space(
 
 /// Performs all operations of a job.
 pub fn run_job(disk: &Files, job: &mut impl DiskJob) {
-    let mut last = None;
-    while let Some(op) = job.next(last) {
-        last = Some(disk.perform(&op));
-    }
+    disk.run(job);
 }
 
 #[cfg(test)]
@@ -421,7 +418,7 @@ mod tests {
     #[test]
     fn zeros_that_nobody_waits_for_are_synced_piece_by_piece() {
         let file = FileName::Temporary(1);
-        let pieces = |hurry_from: usize| {
+        let chunks = |hurry_from: usize| {
             let ops = std::cell::RefCell::new(Vec::new());
             let hurry = || ops.borrow().len() >= 2 * hurry_from;
             let mut reserved = None;
@@ -436,13 +433,13 @@ mod tests {
             assert_eq!(zero(file, 5, 2 * ZEROS + 1, hurry, perform, reserve), Ok(DiskReply::Done));
             (ops.into_inner(), reserved)
         };
-        let expected = |pieces: &[(u64, u64)]| -> Vec<DiskOp> {
+        let expected = |chunks: &[(u64, u64)]| -> Vec<DiskOp> {
             let ops = |&(offset, len)| [DiskOp::Zero { file, offset, len }, DiskOp::Sync { file }];
-            pieces.iter().flat_map(ops).collect()
+            chunks.iter().flat_map(ops).collect()
         };
-        assert_eq!(pieces(9), (expected(&[(5, ZEROS), (5 + ZEROS, ZEROS), (5 + 2 * ZEROS, 1)]), None));
+        assert_eq!(chunks(9), (expected(&[(5, ZEROS), (5 + ZEROS, ZEROS), (5 + 2 * ZEROS, 1)]), None));
         let reserved = Some((5 + ZEROS, ZEROS + 1));
-        assert_eq!(pieces(1), (expected(&[(5, ZEROS)]), reserved), "when it is waited for");
+        assert_eq!(chunks(1), (expected(&[(5, ZEROS)]), reserved), "when it is waited for");
         let full = Err(DiskError::NoSpace(file));
         assert_eq!(zero(file, 0, 2 * ZEROS, || false, |_| full.clone(), |_, _| panic!()), full);
     }

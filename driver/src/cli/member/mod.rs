@@ -176,7 +176,7 @@ fn parse(verb: Verb, mut parser: Parser) -> Result<Option<Options>, Usage> {
     let refused = |error: lexopt::Error| Usage::refused(verb.name(), &error);
     let mut target = ConnectFlags::new(&LOCAL_NODES, Duration::from_secs(30), 3_600_000);
     let (mut force, mut yes, mut json, mut is_dry_run) = (false, false, false, false);
-    let mut words = Vec::<String>::new();
+    let mut argv = Vec::<String>::new();
     while let Some(argument) = parser.next().map_err(refused)? {
         match argument {
             Arg::Long("help") | Arg::Short('h') => return Ok(None),
@@ -189,9 +189,9 @@ fn parse(verb: Verb, mut parser: Parser) -> Result<Option<Options>, Usage> {
             Arg::Long("dry-run") if verb == Verb::Member => is_dry_run = true,
             Arg::Long("yes") if verb == Verb::Upgrade => yes = true,
             Arg::Value(word)
-                if words.len() < 2 + usize::from(words.first().is_some_and(|it| it == "priority")) =>
+                if argv.len() < 2 + usize::from(argv.first().is_some_and(|it| it == "priority")) =>
             {
-                words.push(flags::text(verb.name(), word)?)
+                argv.push(flags::text(verb.name(), word)?)
             }
             other => return Err(refused(other.unexpected())),
         }
@@ -201,7 +201,7 @@ fn parse(verb: Verb, mut parser: Parser) -> Result<Option<Options>, Usage> {
             "upgrade: earlier builds then refuse this cluster, and this cannot be undone; to confirm, add --yes".into(),
         ));
     }
-    let mut command = command(verb, &words)?;
+    let mut command = command(verb, &argv)?;
     if is_dry_run && command[1] != "replace" {
         return Err(Usage::flag("dry-run", "is only for 'member replace'; nothing was done"));
     }
@@ -220,8 +220,8 @@ fn parse(verb: Verb, mut parser: Parser) -> Result<Option<Options>, Usage> {
 }
 
 /// What a node is to be told.
-fn command(verb: Verb, words: &[String]) -> Result<Vec<String>, Usage> {
-    let words: Vec<&str> = words.iter().map(String::as_str).collect();
+fn command(verb: Verb, argv: &[String]) -> Result<Vec<String>, Usage> {
+    let argv: Vec<&str> = argv.iter().map(String::as_str).collect();
     let id = |text: &str| {
         let id = text.parse::<u64>().ok().filter(|id| *id != 0);
         id.map(|id| id.to_string())
@@ -236,7 +236,7 @@ fn command(verb: Verb, words: &[String]) -> Result<Vec<String>, Usage> {
             _ => Err(Usage(format!("member: '{text}' lists several nodes; change one at a time"))),
         }
     };
-    match (verb, &words[..]) {
+    match (verb, &argv[..]) {
         (Verb::Transfer, []) => Ok(vec!["TRANSFER".into()]),
         (Verb::Transfer, [to]) => Ok(vec!["TRANSFER".into(), id(to)?]),
         (Verb::Member, ["list"]) => Ok(vec!["MEMBER".into(), "LIST".into()]),
@@ -275,7 +275,7 @@ pub(super) fn relocate(
 ) -> Result<(), Failure> {
     let nodes: Vec<&str> = nodes.iter().map(String::as_str).collect();
     let target = ConnectFlags::new(&nodes, Duration::from_secs(30), 0);
-    let words = |words: &[&str]| words.iter().map(|&word| word.to_owned()).collect();
+    let words = |argv: &[&str]| argv.iter().map(|&word| word.to_owned()).collect();
     let mut options = Options {
         command: words(&["MEMBER", "LIST"]),
         target,
@@ -517,8 +517,8 @@ mod tests {
     use super::*;
 
     fn told(verb: Verb, line: &str) -> Result<String, String> {
-        let words = line.split(' ').filter(|word| !word.is_empty());
-        match parse(verb, Parser::from_args(words)) {
+        let argv = line.split(' ').filter(|word| !word.is_empty());
+        match parse(verb, Parser::from_args(argv)) {
             Ok(options) => Ok(options.map(|options| options.command.join(" ")).unwrap_or_default()),
             Err(Usage(text)) => Err(text),
         }

@@ -100,8 +100,8 @@ impl Changes {
 }
 
 pub(super) fn run(options: &mut Options) -> Result<(), Failure> {
-    let words = options.command.clone();
-    let (id, addresses, force) = (&words[2], &words[3..5], &words[5..]);
+    let argv = options.command.clone();
+    let (id, addresses, force) = (&argv[2], &argv[3..5], &argv[5..]);
     let sight = look(options, id)?;
     check_addresses(&sight, id, addresses).map_err(Failure::not_done)?;
     say(what_is_lost(id, &info(options, "keyspace")?, sight.group));

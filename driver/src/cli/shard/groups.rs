@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use quorate::codec::resp::Value;
 use quorate::replica::MemoryLimit;
-use quorate::shard::{GroupId, Order, Room, Sizes, Survey, Table};
+use quorate::shard::{AdminCommand, Capacity, GroupId, Sizes, Survey, Table};
 
 use super::site::{GREETING, Site, refusal_in};
 use crate::cli::connect_flags::ConnectFlags;
@@ -92,7 +92,7 @@ impl Groups {
     }
 
     /// Sends orders one after the other, and looks again.
-    pub(super) fn send(&mut self, orders: &[Order]) -> Result<(), Failure> {
+    pub(super) fn send(&mut self, orders: &[AdminCommand]) -> Result<(), Failure> {
         for order in orders {
             self.sites.get_mut(&order.to()).into_iter().try_for_each(|site| site.obey(order))?;
         }
@@ -120,8 +120,8 @@ impl Groups {
     }
 
     /// The memory of each group.
-    pub(super) fn rooms(&mut self) -> Result<BTreeMap<GroupId, Room>, Failure> {
-        let room = |site: &mut Site| {
+    pub(super) fn capacities(&mut self) -> Result<BTreeMap<GroupId, Capacity>, Failure> {
+        let capacity = |site: &mut Site| {
             let reply = site.ask(&[b"INFO", b"memory", b"quorate"])?;
             let info = NodeInfo::parse(&String::from_utf8_lossy(reply.text().map_or(&[], |it| it)));
             // Older builds refuse the word, and take no slots for keys that they could evict.
@@ -131,9 +131,9 @@ impl Groups {
             };
             let policy = info.text("maxmemory_policy").unwrap_or_default();
             let limit = MemoryLimit::named(info.number("data_limit").unwrap_or(0), policy.as_bytes());
-            Ok::<_, Failure>(Room::new(limit, info.number("data_bytes").unwrap_or(0), lasting))
+            Ok::<_, Failure>(Capacity::new(limit, info.number("data_bytes").unwrap_or(0), lasting))
         };
-        self.sites.iter_mut().map(|(id, site)| Ok((*id, room(site)?))).collect()
+        self.sites.iter_mut().map(|(id, site)| Ok((*id, capacity(site)?))).collect()
     }
 
     /// Waits until all groups have heard of each other, and shows them.

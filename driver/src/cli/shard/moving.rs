@@ -14,8 +14,11 @@ use crate::cli::{Failure, printable, say};
 /// A slot above so many bytes moves only with `--long-pause`.
 const LARGE: u64 = 8 << 20;
 
-/// A pause takes about so many milliseconds, and so many more for each MiB: see `benches/shards.py moves`.
-const PAUSE_MS: (u64, u64) = (10, 40);
+/// The estimated time for which a migration blocks a slot's commands: see `benches/shards.py moves`.
+const BLOCKED_MS: u64 = 10;
+
+/// What each MiB in the slot adds to that time.
+const BLOCKED_MS_PER_MIB: u64 = 40;
 
 type Plans = BTreeMap<GroupId, Plan>;
 
@@ -122,7 +125,7 @@ pub(super) fn propose(
     let largest =
         plans.values().flatten().flat_map(|it| sizes.range(it.0.iter())).max_by_key(|(_, bytes)| **bytes);
     if let Some((slot, &bytes)) = largest {
-        let pause = PAUSE_MS.0 + ((bytes.max(256 << 10) * PAUSE_MS.1) >> 20);
+        let pause = BLOCKED_MS + ((bytes.max(256 << 10) * BLOCKED_MS_PER_MIB) >> 20);
         say(format_args!(
             "longest expected pause: about {pause} ms, for slot {slot} with {}",
             HumanBytes(bytes)
@@ -136,8 +139,8 @@ pub(super) fn propose(
     if routes.is_empty() {
         say("no slot has to move");
     }
-    let rooms = groups.rooms()?;
-    let evictions = groups.survey.check_plans(plans, sizes, &rooms).map_err(refused)?;
+    let capacities = groups.capacities()?;
+    let evictions = groups.survey.check_plans(plans, sizes, &capacities).map_err(refused)?;
     for (id, bytes) in &evictions {
         say(format_args!(
             "group {id} is a cache, and evicts about {} of keys to make room",

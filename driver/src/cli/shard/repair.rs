@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate::shard::{Consent, GroupId, Leads, Order, Repair};
+use quorate::shard::{AdminCommand, Consent, GroupId, Leads, Repair};
 
 use super::create::check_logins;
 use super::groups::{Groups, refused};
@@ -71,7 +71,7 @@ fn describe(plan: &Repair, sites: &mut Sites) -> Result<Vec<String>, Failure> {
 }
 
 /// The error names the first group that has not confirmed its order.
-fn send(sites: &mut Sites, orders: &[Order]) -> Result<(), (GroupId, String)> {
+fn send(sites: &mut Sites, orders: &[AdminCommand]) -> Result<(), (GroupId, String)> {
     for order in orders {
         let sent = sites.get_mut(&order.to()).into_iter().try_for_each(|site| site.obey(order));
         sent.map_err(|failure| (order.to(), reason_of(failure)))?;

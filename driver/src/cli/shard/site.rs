@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use quorate::client::ClerkError;
 use quorate::codec::resp::{Value, write};
 use quorate::raft::NodeId;
-use quorate::shard::{Caller, Group, Order, Slots, Table};
+use quorate::shard::{AdminCommand, Caller, Group, Slots, Table};
 
 use crate::cli::connect_flags::ConnectFlags;
 use crate::cli::{Failure, call, printable};
@@ -128,8 +128,8 @@ impl Site {
     }
 
     /// Sends a command that may run twice.
-    pub(super) fn ask(&mut self, words: &[&[u8]]) -> Result<Value, Failure> {
-        self.client.read(words).map_err(|error| {
+    pub(super) fn ask(&mut self, argv: &[&[u8]]) -> Result<Value, Failure> {
+        self.client.read(argv).map_err(|error| {
             let why = call::failure(&error, &self.client, &self.target).into_parts().1;
             Failure::not_done(printable(&format!(
                 "{}: {why}; repeat the command",
@@ -154,12 +154,12 @@ impl Site {
     }
 
     /// Why it would refuse an order.
-    pub(super) fn objection(&mut self, order: &Order) -> Option<String> {
+    pub(super) fn objection(&mut self, order: &AdminCommand) -> Option<String> {
         let checked = self.client.read(&[&b"SHARD"[..], b"ORDER", &order.encode(), b"CHECK"]);
         checked.err().map(|error| error.to_string().trim_start_matches("ERR ").into())
     }
 
-    pub(super) fn obey(&mut self, order: &Order) -> Result<(), Failure> {
+    pub(super) fn obey(&mut self, order: &AdminCommand) -> Result<(), Failure> {
         self.ask(&[b"SHARD", b"ORDER", &order.encode()]).map(drop)
     }
 }

@@ -59,22 +59,21 @@ impl Trial {
     /// Takes `TIME [DATABASE CLIENT] "WORD"…`.
     fn take(&mut self, line: &Bytes) -> Option<()> {
         let (origin, rest) = str::from_utf8(line).ok()?.split_once('[')?.1.split_once("] ")?;
-        let ((database, client), mut words) = (origin.split_once(' ')?, Vec::new());
-        split_inline(&line.slice_ref(rest.as_bytes()), &mut words).then_some(())?;
-        words.pop_if(|it| it.ends_with(b" more arguments)"));
-        let words =
-            &words[if words.first()?.eq_ignore_ascii_case(b"once") { 4.min(words.len()) } else { 0 }..];
-        let name = String::from_utf8_lossy(words.first()?).to_uppercase();
+        let ((database, client), mut argv) = (origin.split_once(' ')?, Vec::new());
+        split_inline(&line.slice_ref(rest.as_bytes()), &mut argv).then_some(())?;
+        argv.pop_if(|it| it.ends_with(b" more arguments)"));
+        let argv = &argv[if argv.first()?.eq_ignore_ascii_case(b"once") { 4.min(argv.len()) } else { 0 }..];
+        let name = String::from_utf8_lossy(argv.first()?).to_uppercase();
         self.commands += 1;
         let what = self
-            .judge(&name, words, client)
+            .judge(&name, argv, client)
             .or((database != "0").then_some("runs in another database than 0"))?;
         self.note(format!("{name} {what}"), client);
         Some(())
     }
 
-    fn judge(&mut self, name: &str, words: &[Bytes], client: &str) -> Option<&'static str> {
-        let slots: BTreeSet<_> = keys_of(words).map(|it| slot_of(it)).collect();
+    fn judge(&mut self, name: &str, argv: &[Bytes], client: &str) -> Option<&'static str> {
+        let slots: BTreeSet<_> = keys_of(argv).map(|it| slot_of(it)).collect();
         if matches!(name, "WATCH" | "MULTI") {
             self.transactions.entry(client.into()).or_default().1 |= name == "MULTI";
         }
@@ -85,8 +84,7 @@ impl Trial {
             self.declared.extend(&slots);
         }
         let after = |option: &'static str| {
-            words
-                .windows(2)
+            argv.windows(2)
                 .skip(2)
                 .filter(move |it| it[0].eq_ignore_ascii_case(option.as_bytes()))
                 .map(|it| &it[1])
@@ -102,7 +100,7 @@ impl Trial {
                 "ends a transaction with keys of several slots: give them one {hash tag}",
             ),
             "SELECT" | "MOVE" | "SWAPDB" => {
-                (name != "SELECT" || words.get(1)? != "0", "needs another database than 0")
+                (name != "SELECT" || argv.get(1)? != "0", "needs another database than 0")
             }
             "COPY" => (after("db").any(|it| it != "0"), "needs another database than 0"),
             "SORT" | "SORT_RO" => {

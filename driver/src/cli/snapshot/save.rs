@@ -8,7 +8,7 @@ use quorate::codec::resp::Value;
 use super::{Contents, Inspect, Output};
 use crate::cli::Failure;
 use crate::cli::nodes::{Nodes, accepted};
-use crate::event_loop::backups::PIECE;
+use crate::event_loop::backups::CHUNK;
 use crate::tools::blocking_client::BlockingConnection;
 
 const NO_LEADER: &str = "no leader is known, and nothing was saved. Without a majority, --stale saves what a \
@@ -45,7 +45,7 @@ pub(super) fn save(
             connection,
             id: id.to_string(),
             offset: 0,
-            piece: Bytes::new(), unwritten: Bytes::new(),
+            chunk: Bytes::new(), unwritten: Bytes::new(),
             output,
         };
         let read = inspect(&mut download).and_then(|contents| {
@@ -97,15 +97,15 @@ struct Download<'a> {
     connection: BlockingConnection,
     id: String,
     offset: usize,
-    piece: Bytes,
+    chunk: Bytes,
     /// The last piece is written only after all checks, so that a failed copy in a pipe is no backup.
     unwritten: Bytes,
     output: &'a mut Output,
 }
 
 impl Download<'_> {
-    fn next_piece(&mut self) -> io::Result<Bytes> {
-        let command = ["SNAPSHOT", "READ", &self.id, &self.offset.to_string(), &PIECE.to_string()];
+    fn next_chunk(&mut self) -> io::Result<Bytes> {
+        let command = ["SNAPSHOT", "READ", &self.id, &self.offset.to_string(), &CHUNK.to_string()];
         let reply = self.connection.ask(&command, self.nodes.until()).or_else(|_| {
             self.connection = self.nodes.connect(self.address)?;
             self.connection.ask(&command, self.nodes.until())
@@ -116,13 +116,13 @@ impl Download<'_> {
 
 impl Read for Download<'_> {
     fn read(&mut self, to: &mut [u8]) -> io::Result<usize> {
-        if self.piece.is_empty() && self.output.check().is_ok() {
-            self.piece = self.next_piece()?;
-            self.offset += self.piece.len();
-            if !self.piece.is_empty() {
-                self.output.write(&std::mem::replace(&mut self.unwritten, self.piece.clone()));
+        if self.chunk.is_empty() && self.output.check().is_ok() {
+            self.chunk = self.next_chunk()?;
+            self.offset += self.chunk.len();
+            if !self.chunk.is_empty() {
+                self.output.write(&std::mem::replace(&mut self.unwritten, self.chunk.clone()));
             }
         }
-        (&mut self.piece).reader().read(to)
+        (&mut self.chunk).reader().read(to)
     }
 }

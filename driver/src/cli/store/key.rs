@@ -70,7 +70,7 @@ was done.
 }
 
 struct Options {
-    words: Vec<OsString>,
+    argv: Vec<OsString>,
     target: ConnectFlags,
 }
 
@@ -80,7 +80,7 @@ pub(crate) fn run(verb: Verb, parser: Parser) -> Result<(), Failure> {
         return Ok(());
     };
     let mut command = vec![verb.redis().as_bytes().to_vec()];
-    command.extend(options.words.into_iter().map(OsStringExt::into_vec));
+    command.extend(options.argv.into_iter().map(OsStringExt::into_vec));
     let mut client = options.target.client()?;
     let reply = match verb {
         Verb::Get => client.read(&command),
@@ -94,7 +94,7 @@ pub(crate) fn run(verb: Verb, parser: Parser) -> Result<(), Failure> {
 
 fn parse(verb: Verb, mut parser: Parser) -> Result<Option<Options>, Usage> {
     let refused = |error: lexopt::Error| Usage::refused(verb.name(), &error);
-    let (mut words, mut target) =
+    let (mut argv, mut target) =
         (Vec::new(), ConnectFlags::new(&LOCAL_NODES, Duration::from_secs(10), 3_600_000));
     let wanted = 1 + usize::from(verb.takes_value());
     while let Some(argument) = parser.next().map_err(refused)? {
@@ -104,15 +104,15 @@ fn parse(verb: Verb, mut parser: Parser) -> Result<Option<Options>, Usage> {
                 let flag = flag.to_owned();
                 target.take(verb.name(), &flag, &mut parser)?;
             }
-            Arg::Value(word) if words.len() < wanted => words.push(word),
+            Arg::Value(word) if argv.len() < wanted => argv.push(word),
             other => return Err(refused(other.unexpected())),
         }
     }
     target.complete()?;
-    let missing = match words.len() {
+    let missing = match argv.len() {
         0 => "KEY",
         n if n < wanted => "VALUE",
-        _ => return Ok(Some(Options { words, target })),
+        _ => return Ok(Some(Options { argv, target })),
     };
     let name = verb.name();
     Err(Usage(format!("{name}: {missing} is missing; see 'quorate {name} --help'")))

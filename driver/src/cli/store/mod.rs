@@ -22,27 +22,38 @@ Quorate: a replicated key-value store that speaks RESP.
 
 usage: quorate COMMAND [FLAGS]
 
+Try it on this machine:
   demo      run three nodes, kill the leader, and show that nothing is lost
   dev       run a local cluster until Ctrl-C
-  serve     run one node of a cluster
   get       read a key             quorate get KEY
   put       write a key            quorate put KEY VALUE
   append    append to a value      quorate append KEY VALUE
   del       delete a key           quorate del KEY
+
+Run and watch a cluster:
+  serve     run one node of a cluster
   status    show the state of each node
   health    test whether the cluster accepts writes
-  member    add, promote or remove a node
-  transfer  transfer leadership
+
+Change a cluster:
+  member    add, promote, replace or remove a node
+  transfer  make another node the leader
   upgrade   enable the features of a new build after all nodes have it
-  config    show or set the limit of memory
+  config    show or set maxmemory and the eviction policy
   shard     make several clusters one Redis Cluster; grow, shrink or repair it
+
+Back up, recover and move data:
   snapshot  save, check or restore a backup
+  recover   rebuild a cluster from one node's directory, or undo recent writes
   import    copy a running Redis, its RDB or AOF, or JSON into the cluster
   verify    compare the cluster with a running Redis or a dump
   export    convert a backup to RDB or JSON
-  recover   go on from one disk after a lost majority, or from an earlier moment
+
+Test and measure:
   sim       test whole clusters with faults, in simulated time
   bench     measure throughput and latency of any server that speaks RESP
+
+About this program:
   help      show this text
   version   show the version
 

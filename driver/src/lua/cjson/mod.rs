@@ -99,9 +99,9 @@ fn encode_table(table: &Table, depth: usize, out: &mut Vec<u8>) -> Result<()> {
 
 fn quote(text: &[u8], out: &mut Vec<u8>) -> Result<()> {
     out.push(b'"');
-    for piece in text.chunks(4096) {
+    for chunk in text.chunks(4096) {
         budget::check_value(out.len())?;
-        for &byte in piece {
+        for &byte in chunk {
             match byte {
                 b'"' | b'\\' | b'/' => out.extend([b'\\', byte]),
                 8..=10 | 12 | 13 => out.extend([b'\\', b"btn-fr"[usize::from(byte - 8)]]),

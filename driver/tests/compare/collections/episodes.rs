@@ -120,7 +120,7 @@ impl Episode<'_> {
             for key in family.keys {
                 self.values.keys = vec![key];
                 let fills = [(); 4].map(|()| self.command(family.fill, false));
-                let longest = fills.into_iter().max_by_key(|fill| fill.words.len());
+                let longest = fills.into_iter().max_by_key(|fill| fill.argv.len());
                 self.out.extend(longest.filter(|_| self.values.rng.chance(3, 4)));
             }
         }
@@ -129,10 +129,10 @@ impl Episode<'_> {
     /// Adds a command, now and then within a script or on the second connection.
     fn push(&mut self, mut command: Command) {
         command.connection = usize::from(self.rng().chance(1, 20));
-        let fits = is_for_one_step(&command) && command.words.len() < 1000;
+        let fits = is_for_one_step(&command) && command.argv.len() < 1000;
         if fits && self.rng().chance(1, 10) {
             let head = ["EVAL", pick(self.rng(), SCRIPTS), "0"];
-            command.words.splice(..0, head.map(|word| word.as_bytes().to_vec()));
+            command.argv.splice(..0, head.map(|word| word.as_bytes().to_vec()));
             command.counts.clear();
         }
         self.out.push(command);
@@ -158,14 +158,14 @@ impl Episode<'_> {
 
     fn command(&mut self, form: &'static str, is_spoiled: bool) -> Command {
         loop {
-            let Drawn { mut words, options } = self.values.draw(form);
+            let Drawn { mut argv, options } = self.values.draw(form);
             let mut counts = labels(form, options.into_iter());
             if is_spoiled {
-                (0..1 + self.rng().below(2)).for_each(|_| self.spoil(form, &mut words));
+                (0..1 + self.rng().below(2)).for_each(|_| self.spoil(form, &mut argv));
                 counts.clear();
             }
-            words[0] = recased(&words[0], self.rng());
-            let mut command = Command { words, counts, ..Command::plain(&[]) };
+            argv[0] = recased(&argv[0], self.rng());
+            let mut command = Command { argv, counts, ..Command::plain(&[]) };
             command.compare = way_to_compare(&command);
             if is_decided(&command) && !is_run_by_one(&command) {
                 return command;
@@ -174,24 +174,24 @@ impl Episode<'_> {
     }
 
     /// Makes something odd about the arguments: one of them, their number, their order, or an option.
-    fn spoil(&mut self, form: &'static str, words: &mut Vec<Vec<u8>>) {
-        let another = self.values.draw(form).words;
+    fn spoil(&mut self, form: &'static str, argv: &mut Vec<Vec<u8>>) {
+        let another = self.values.draw(form).argv;
         let options: Vec<_> = form.split(' ').filter(|token| is_option(token)).collect();
         let rng = self.rng();
-        let [at, other] = [0, 1].map(|_| 1 + usize::try_from(rng.below(words.len() as u64 - 1)).unwrap());
+        let [at, other] = [0, 1].map(|_| 1 + usize::try_from(rng.below(argv.len() as u64 - 1)).unwrap());
         match rng.below(10) {
-            _ if at >= words.len() => words.push(stray(rng)),
-            0 => drop(words.remove(at)),
-            1 => words.truncate(at),
-            2 => words.swap(at, other),
-            3 => words.push(stray(rng)),
-            4 => words.extend_from_slice(&another[another.len().saturating_sub(at).max(1)..]),
-            5 if !options.is_empty() => words.insert(at + 1, pick(rng, &options).into()),
+            _ if at >= argv.len() => argv.push(stray(rng)),
+            0 => drop(argv.remove(at)),
+            1 => argv.truncate(at),
+            2 => argv.swap(at, other),
+            3 => argv.push(stray(rng)),
+            4 => argv.extend_from_slice(&another[another.len().saturating_sub(at).max(1)..]),
+            5 if !options.is_empty() => argv.insert(at + 1, pick(rng, &options).into()),
             6 => {
-                words[at] =
+                argv[at] =
                     pick(rng, &["0", "-1", "16", "(", "[", "(nan", "(1", "[a", "WITHSCORES", "LIMIT"]).into()
             }
-            _ => words[at] = Arg::Integer.odd(rng),
+            _ => argv[at] = Arg::Integer.odd(rng),
         }
     }
 
@@ -199,7 +199,7 @@ impl Episode<'_> {
     fn on_a_string(&mut self) {
         let mut command = self.strings.one(DATA);
         self.values.keys = self.families[0].keys.to_vec();
-        for word in command.words.iter_mut().filter(|word| matches!(&word[..], b"a" | b"b")) {
+        for word in command.argv.iter_mut().filter(|word| matches!(&word[..], b"a" | b"b")) {
             *word = self.values.one("key");
         }
         self.out.push(Command { counts: Vec::new(), ..command });
@@ -212,10 +212,10 @@ impl Episode<'_> {
             true => ("hpexpire <key> 2 FIELDS #( <member> )", "hmget", 5),
             false => ("pexpire <key> 2", "exists", 3),
         };
-        let words = self.values.draw(form).words;
-        let read = [&[read.into(), words[1].clone()], &words[fields..]].concat();
-        self.out.push(Command { words, compare: Compare::Mortal, ..Command::plain(&[]) });
-        self.out.push(Command { words: read, ..Command::plain(&[]) });
+        let argv = self.values.draw(form).argv;
+        let read = [&[read.into(), argv[1].clone()], &argv[fields..]].concat();
+        self.out.push(Command { argv, compare: Compare::Mortal, ..Command::plain(&[]) });
+        self.out.push(Command { argv: read, ..Command::plain(&[]) });
     }
 
     fn transaction(&mut self) -> u64 {
@@ -241,9 +241,9 @@ impl Episode<'_> {
             return 0;
         }
         let watch = vec![b"WATCH".to_vec(), self.values.one("key")];
-        self.out.push(Command { words: watch, ..Command::plain(&[]) });
+        self.out.push(Command { argv: watch, ..Command::plain(&[]) });
         let connection = usize::from(self.rng().chance(1, 2));
-        let name = String::from_utf8_lossy(&command.words[0]).to_lowercase();
+        let name = String::from_utf8_lossy(&command.argv[0]).to_lowercase();
         self.out.push(Command { connection, ..command });
         // The reply names the command, for the exceptions.
         self.out.extend([&["MULTI"][..], &["ECHO", &name], &["EXEC"]].map(Command::plain));

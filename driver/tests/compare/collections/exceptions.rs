@@ -32,14 +32,14 @@ fn score_digits(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
         };
         alike && redis[0] == ours[0]
     }
-    inner(command).words[0].first().is_some_and(|letter| b"zZ".contains(letter)) && same(redis, ours)
+    inner(command).argv[0].first().is_some_and(|letter| b"zZ".contains(letter)) && same(redis, ours)
 }
 
 /// The same elements came in another order, or in other pages, from a key that Redis has packed in `encoding`.
 /// Redis 8 orders a packed hash by the deadlines of its fields.
 fn order_of_elements(command: &Command, encoding: &[u8], _: &[u8]) -> bool {
     let is_unsorted_set =
-        command.words.get(1).is_some_and(|name| name.starts_with(b"sort")) && text(encoding) == b"intset";
+        command.argv.get(1).is_some_and(|name| name.starts_with(b"sort")) && text(encoding) == b"intset";
     command.is("(order)")
         && (command.meets_large || is_unsorted_set || matches!(text(encoding), b"listpackex" | b"set"))
 }

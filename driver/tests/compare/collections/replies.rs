@@ -19,9 +19,9 @@ pub(super) const SCRIPTS: &[&str] = &[
 
 /// The command that a script of [`SCRIPTS`] runs, or the command itself.
 pub(crate) fn inner(command: &Command) -> Command {
-    let is_wrapped = command.is("eval") && command.words.len() > 3;
-    let is_wrapped = is_wrapped && SCRIPTS.iter().any(|script| script.as_bytes() == command.words[1]);
-    Command { words: command.words[if is_wrapped { 3 } else { 0 }..].to_vec(), ..command.clone() }
+    let is_wrapped = command.is("eval") && command.argv.len() > 3;
+    let is_wrapped = is_wrapped && SCRIPTS.iter().any(|script| script.as_bytes() == command.argv[1]);
+    Command { argv: command.argv[if is_wrapped { 3 } else { 0 }..].to_vec(), ..command.clone() }
 }
 
 /// What a server is free to choose in a reply.
@@ -44,12 +44,12 @@ fn is_any(command: &Command, names: &str) -> bool {
 }
 
 fn has(command: &Command, option: &str) -> bool {
-    command.words.iter().skip(2).any(|word| word.eq_ignore_ascii_case(option.as_bytes()))
+    command.argv.iter().skip(2).any(|word| word.eq_ignore_ascii_case(option.as_bytes()))
 }
 
 /// The words that follow each `option`.
 fn behind<'c>(command: &'c Command, option: &str) -> Vec<&'c [u8]> {
-    let pairs = command.words.windows(2).filter(|pair| pair[0].eq_ignore_ascii_case(option.as_bytes()));
+    let pairs = command.argv.windows(2).filter(|pair| pair[0].eq_ignore_ascii_case(option.as_bytes()));
     pairs.map(|pair| &pair[1][..]).collect()
 }
 
@@ -58,7 +58,7 @@ fn is_unsorted(command: &Command) -> bool {
 }
 
 pub(super) fn way_to_compare(command: &Command) -> Compare {
-    let name = String::from_utf8_lossy(&command.words[0]).to_lowercase();
+    let name = String::from_utf8_lossy(&command.argv[0]).to_lowercase();
     match &name[..] {
         "hgetall" | "hkeys" | "hvals" | "smembers" => Compare::Free(Freedom::Order),
         _ if is_unsorted(command) => Compare::Free(Freedom::Order),
@@ -88,8 +88,8 @@ pub(super) fn is_decided(command: &Command) -> bool {
             it > 0 && (it % (1000 * unit) != 0 || it > 1_000_010_000 * unit) && it < 1 << 48
         })
     };
-    let third = |names| command.words.get(2).filter(|_| is_any(command, names)).map(|word| &word[..]);
-    let has_close_lifetime =
+    let third = |names| command.argv.get(2).filter(|_| is_any(command, names)).map(|word| &word[..]);
+    let has_close_ttl =
         [("ex", "expire hexpire", 1), ("px", "hpexpire", 1000)].into_iter().any(|(option, names, unit)| {
             behind(command, option).into_iter().chain(third(names)).any(|it| is_close(it, unit))
         });
@@ -100,21 +100,21 @@ pub(super) fn is_decided(command: &Command) -> bool {
     let goes_by_name =
         is_any(command, "zlexcount zrangebylex zremrangebylex zrevrangebylex") || has(command, "bylex");
     let at = 1 + usize::from(command.is("zrangestore"));
-    let is_at = |at: usize| command.words.get(at).is_some_and(|key| key == BY_NAME.as_bytes());
+    let is_at = |at: usize| command.argv.get(at).is_some_and(|key| key == BY_NAME.as_bytes());
     let has_other_scores = match command.is("zadd") && is_at(1) {
         true => {
-            command.words.len().is_multiple_of(2)
-                && command.words[2..].iter().step_by(2).any(|score| score != b"0")
+            command.argv.len().is_multiple_of(2)
+                && command.argv[2..].iter().step_by(2).any(|score| score != b"0")
         }
         false => goes_by_name && !is_at(at) || command.is("zrangestore") && is_at(1),
     };
-    !(has_close_lifetime || has_ties || has_other_scores)
+    !(has_close_ttl || has_ties || has_other_scores)
 }
 
 /// Whether only one of the servers is meant to run the command. No exception can cover that, because their data
 /// differ afterwards. `scenes.txt` and the store's own tests have these commands.
 pub(super) fn is_run_by_one(command: &Command) -> bool {
-    let index = command.words.get(2).and_then(|word| str::from_utf8(word).ok()?.parse::<i64>().ok());
+    let index = command.argv.get(2).and_then(|word| str::from_utf8(word).ok()?.parse::<i64>().ok());
     let wraps_in_redis = command.is("lset") && index.is_some_and(|index| i32::try_from(index).is_err());
     let is_of_valkey = command.is("hsetex") && (has(command, "nx") || has(command, "xx"));
     let is_of_redis_8 = behind(command, "aggregate").iter().any(|word| word.eq_ignore_ascii_case(b"count"));
@@ -184,36 +184,34 @@ pub(crate) fn judge(
         Freedom::Result => Ok(true),
         Freedom::Order => has_no_order(pair, command, tally),
         Freedom::Sample => is_a_sample(pair, command, ours),
-        Freedom::Pop => pop_the_same(pair, &command.words[1], redis, ours),
+        Freedom::Pop => pop_the_same(pair, &command.argv[1], redis, ours),
     }
 }
 
 /// Whether Redis keeps the key in a hash table, or an exception covers the other order.
 fn has_no_order(pair: &mut Pair, command: &Command, tally: &mut Tally) -> io::Result<bool> {
-    let redis = pair.redis.ask(&[&b"OBJECT"[..], b"ENCODING", &command.words[1]])?;
+    let redis = pair.redis.ask(&[&b"OBJECT"[..], b"ENCODING", &command.argv[1]])?;
     // The order of a packed set is an accident of the commands that have made it.
     let is_packed_set =
-        text(&redis) == b"listpack" && pair.redis.ask(&[&b"TYPE"[..], &command.words[1]])? == b"+set\r\n";
+        text(&redis) == b"listpack" && pair.redis.ask(&[&b"TYPE"[..], &command.argv[1]])? == b"+set\r\n";
     let is_hashed = text(&redis) == b"hashtable" || text(&redis) == b"skiplist" && command.is("zscan");
-    let order = Command {
-        words: vec![b"(order)".to_vec(), command.words[0].to_ascii_lowercase()],
-        ..command.clone()
-    };
+    let order =
+        Command { argv: vec![b"(order)".to_vec(), command.argv[0].to_ascii_lowercase()], ..command.clone() };
     let encoding = if is_packed_set { &b"+set\r\n"[..] } else { &redis };
     Ok(is_hashed || is_covered(Kind::Collections, &order, encoding, encoding, tally))
 }
 
 /// All that an iteration gives whose first reply is `first`.
 fn iterate(wire: &mut Wire, command: &Command, first: &[u8]) -> io::Result<BTreeSet<Vec<Vec<u8>>>> {
-    let (mut words, mut reply, mut found) = (command.words.clone(), first.to_vec(), BTreeSet::new());
+    let (mut argv, mut reply, mut found) = (command.argv.clone(), first.to_vec(), BTreeSet::new());
     loop {
         let [cursor, page] = elements(&reply)[..] else { return Err(io::Error::other("a scan has no page")) };
         found.extend(rows(command, page));
         if text(cursor) == b"0" {
             return Ok(found);
         }
-        words[2] = text(cursor).to_vec();
-        reply = wire.ask(&words)?;
+        argv[2] = text(cursor).to_vec();
+        reply = wire.ask(&argv)?;
     }
 }
 
@@ -224,13 +222,13 @@ fn is_a_sample(pair: &mut Pair, command: &Command, ours: &[u8]) -> io::Result<bo
         () if command.is("srandmember") => &["smembers"],
         () => &["zrange", "0", "-1", "withscores"],
     });
-    read.words.insert(1, command.words[1].clone());
-    let all = sorted(rows(&read, &pair.redis.ask(&read.words)?));
+    read.argv.insert(1, command.argv[1].clone());
+    let all = sorted(rows(&read, &pair.redis.ask(&read.argv)?));
     let is_there = |row: &Vec<Vec<u8>>| {
         all.get(all.partition_point(|it| it < row)).is_some_and(|it| it.starts_with(row))
     };
     let drawn = rows(command, ours);
-    let may_repeat = command.words.get(2).is_some_and(|count| count.starts_with(b"-"));
+    let may_repeat = command.argv.get(2).is_some_and(|count| count.starts_with(b"-"));
     Ok(drawn.iter().all(is_there)
         && (may_repeat || drawn.iter().collect::<BTreeSet<_>>().len() == drawn.len()))
 }

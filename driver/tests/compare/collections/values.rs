@@ -58,7 +58,7 @@ pub(super) struct Values {
 /// The words of a command so far, and the options among them.
 #[derive(Debug, Default)]
 pub(super) struct Drawn {
-    pub(super) words: Vec<Word>,
+    pub(super) argv: Vec<Word>,
     pub(super) options: Vec<&'static str>,
 }
 
@@ -114,12 +114,12 @@ impl Values {
                 (alternatives, tokens) = bracket(rest);
                 self.choose(token, alternatives, out).into_iter().for_each(|chosen| self.expand(chosen, out));
             } else if let Some((prefix, name)) = token.strip_suffix('>').and_then(|it| it.split_once('<')) {
-                out.words.extend(self.argument(name).iter().map(|word| [prefix.as_bytes(), word].concat()));
+                out.argv.extend(self.argument(name).iter().map(|word| [prefix.as_bytes(), word].concat()));
             } else if is_option(token) {
                 out.options.push(token);
-                out.words.push(recased(token.as_bytes(), &mut self.rng));
+                out.argv.push(recased(token.as_bytes(), &mut self.rng));
             } else {
-                out.words.push(word(token));
+                out.argv.push(word(token));
             }
         }
     }
@@ -138,7 +138,7 @@ impl Values {
             "*(" | "+(" => 1 + self.rng.below(4),
             "#(" => {
                 self.count = 1 + self.rng.below(3);
-                out.words.push(word(self.count));
+                out.argv.push(word(self.count));
                 self.count
             }
             "=(" => self.count,

@@ -172,7 +172,7 @@ mod tests {
 
     /// Cuts `bytes`, which come in pieces of `step` bytes.
     fn cut(mut cutter: Cutter, bytes: &[u8], step: usize) -> Vec<Message> {
-        bytes.chunks(step).flat_map(|piece| cutter.cut(piece).unwrap()).collect()
+        bytes.chunks(step).flat_map(|chunk| cutter.cut(chunk).unwrap()).collect()
     }
 
     #[test]
@@ -232,7 +232,7 @@ mod tests {
             ] {
                 let cut = cut(cutter, &messages.concat(), step);
                 let cut: Vec<_> = cut.iter().map(|message| message.bytes.to_vec()).collect();
-                assert_eq!(cut, messages, "in pieces of {step}");
+                assert_eq!(cut, messages, "in chunks of {step}");
             }
         }
     }

@@ -4,13 +4,13 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-/// Splits a line (without its line break) into words and appends them to `words`. Returns `false`
+/// Splits a line (without its line break) into words and appends them to `argv`. Returns `false`
 /// if a quote is not closed.
 ///
 /// Double quotes support `\n \r \t \b \a \xHH` and escaped characters, single quotes only `\'`. A
 /// closing quote must be followed by white space or the end of the line. Words without quotes share
 /// the memory of the line.
-pub fn split_inline(line: &Bytes, words: &mut Vec<Bytes>) -> bool {
+pub fn split_inline(line: &Bytes, argv: &mut Vec<Bytes>) -> bool {
     let mut at = 0;
     loop {
         while line.get(at).is_some_and(is_space) {
@@ -20,8 +20,8 @@ pub fn split_inline(line: &Bytes, words: &mut Vec<Bytes>) -> bool {
             return true;
         }
         match word(line, at) {
-            Some((word, next)) => {
-                words.push(word);
+            Some((arg, next)) => {
+                argv.push(arg);
                 at = next;
             }
             None => return false,
@@ -122,8 +122,8 @@ mod tests {
     use super::*;
 
     fn split(line: &'static [u8]) -> Option<Vec<Bytes>> {
-        let mut words = Vec::new();
-        split_inline(&Bytes::from_static(line), &mut words).then_some(words)
+        let mut argv = Vec::new();
+        split_inline(&Bytes::from_static(line), &mut argv).then_some(argv)
     }
 
     #[test]
@@ -142,8 +142,8 @@ mod tests {
             (b"\x0b\x0ca\x0bb\x0c 'c'\x0cd", &[b"a\x0bb\x0c", b"c", b"d"]),
         ];
         for (line, expected) in cases {
-            let words = split(line).unwrap();
-            assert_eq!(words, expected, "{:?}", Bytes::from_static(line));
+            let argv = split(line).unwrap();
+            assert_eq!(argv, expected, "{:?}", Bytes::from_static(line));
         }
     }
 

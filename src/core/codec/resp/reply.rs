@@ -310,7 +310,7 @@ mod tests {
             Value::Array(vec![]),
         ];
         for step in [1, 2, 3, 5, 8, 13, 1000] {
-            assert_eq!(parse(stream, || step), (expected.clone(), None), "in pieces of {step}");
+            assert_eq!(parse(stream, || step), (expected.clone(), None), "in chunks of {step}");
         }
         assert_eq!(expected[1].error_code(), Some(&b"ERR"[..]));
     }

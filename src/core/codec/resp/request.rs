@@ -438,7 +438,7 @@ mod tests {
     fn shown(bytes: &[u8]) -> String {
         let (requests, error) = parse(bytes, || usize::MAX);
         for step in 1..bytes.len().min(40) {
-            assert_eq!(parse(bytes, || step), (requests.clone(), error), "in pieces of {step}");
+            assert_eq!(parse(bytes, || step), (requests.clone(), error), "in chunks of {step}");
         }
         let mut text: Vec<String> = requests.iter().map(|r| format!("{r:?}")).collect();
         text.extend(error.map(|e| e.to_string()));

@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn piecewise_downgrade_equals_whole_downgrade() {
+    fn chunkwise_downgrade_equals_whole_downgrade() {
         let elements = ["%3\r\n", "$1\r\na\r\n", "$0\r\n\r\n", "$1\r\nb\r\n", ",1.5\r\n", "_\r\n", "~0\r\n"];
         let mut whole = Vec::new();
         assert_eq!(downgrade(elements.concat().as_bytes(), &mut whole), Ok(()));

@@ -19,10 +19,10 @@ pub fn error(out: &mut Vec<u8>, text: &str) {
 }
 
 /// `-…` from pieces that may not be UTF-8. Line breaks become spaces.
-pub fn error_bytes(out: &mut Vec<u8>, pieces: &[&[u8]]) {
+pub fn error_bytes(out: &mut Vec<u8>, chunks: &[&[u8]]) {
     out.push(b'-');
-    for piece in pieces {
-        out.extend(piece.iter().map(|&b| flat(b)));
+    for chunk in chunks {
+        out.extend(chunk.iter().map(|&b| flat(b)));
     }
     out.extend_from_slice(b"\r\n");
 }

@@ -90,7 +90,7 @@ impl<S: StateMachine> Node<S> {
             let deadline = now.saturating_add(budget);
             self.inbox.push(replica::Event::Request { tag, client: connection, deadline, request });
         }
-        self.requests.writes.open_blocked(tag, Asked { deadline: NEVER, ..asked });
+        self.requests.writes.enter(super::writes::State::Open(tag), Asked { deadline: NEVER, ..asked });
     }
 
     /// Gives a blocked request that was refused the time to find the next leader.

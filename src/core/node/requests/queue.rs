@@ -105,7 +105,7 @@ impl<S: StateMachine> Node<S> {
     /// Whether so many bytes of requests wait for their turn that the driver should leave long commands in their
     /// sockets. They would only use up their time here, and a full queue refuses them.
     pub fn is_congested(&self) -> bool {
-        self.queued_bytes() > self.allowance.soft(budget::CONGESTED)
+        self.queued_bytes() > self.memory_budget.soft(budget::CONGESTED)
     }
 
     pub(in crate::node) fn queued_bytes(&self) -> usize {
@@ -126,7 +126,7 @@ impl<S: StateMachine> Node<S> {
         let soonest = self.queues().map(|queue| queue.soonest.take().filter(|_| !queue.is_empty()));
         if let Some(deadline) = soonest.into_iter().flatten().min() {
             self.requests.wake_by(deadline.min(self.now.mono.saturating_add(self.patience())));
-            let most = self.allowance.hard(budget::QUEUED);
+            let most = self.memory_budget.hard(budget::QUEUED);
             while let Some(asked) = self.take_queued(|it| it.pop_excess(most)) {
                 self.refuse(&asked, Refused::Busy, out);
             }

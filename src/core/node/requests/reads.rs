@@ -23,8 +23,11 @@ use crate::time::Micros;
 /// leader for this many timeouts: its disk is full or hangs, or it is being caught up.
 const SLOW_TIMEOUTS: u64 = 8;
 
-/// In a cache, a follower reports what was read once it has so many keys, or after so long.
-const REPORT: (usize, Micros) = (1024, 10_000);
+/// In a cache, a follower tells the leader which keys were read once it has collected this many.
+const REPORT_KEYS: usize = 1024;
+
+/// The longest time for which a follower collects such keys.
+const REPORT_INTERVAL: Micros = 10_000;
 
 /// The reads that have no answer yet, and the requests of administrators.
 #[derive(Debug, Default)]
@@ -102,7 +105,8 @@ impl<S: StateMachine> Node<S> {
             return;
         };
         if !reads.is_empty()
-            && (reads.len() >= REPORT.0 || self.now.mono - self.requests.reads.reported_at >= REPORT.1)
+            && (reads.len() >= REPORT_KEYS
+                || self.now.mono - self.requests.reads.reported_at >= REPORT_INTERVAL)
             && let Some(leader) = self.leader.filter(|_| !planted!("reads-are-not-reported"))
         {
             let report = PeerMessage::Reads(mem::take(reads));
@@ -206,7 +210,7 @@ impl<S: StateMachine> Node<S> {
         out: &mut Actions<S>,
     ) {
         if matches!(outcome, Outcome::Piece(_)) || self.requests.long.is_any_at_peers() {
-            self.follow_pieces(link, tag, &mut outcome, out);
+            self.follow_chunks(link, tag, &mut outcome, out);
         }
         let reads = &self.requests.reads;
         let Some(sent) = reads.sent.get(&tag).filter(|sent| sent.link == link) else { return };
@@ -259,9 +263,9 @@ impl<S: StateMachine> Node<S> {
     /// Stops waiting for the answers to what `which` selects by link and term.
     pub(super) fn give_up_reads(&mut self, which: impl Fn(LinkId, Term) -> bool, out: &mut Actions<S>) {
         let lost = self.requests.reads.take_sent(|sent| which(sent.link, sent.term));
-        let (queries, pieces): (Vec<_>, Vec<_>) = lost.into_iter().partition(is_query);
+        let (queries, chunks): (Vec<_>, Vec<_>) = lost.into_iter().partition(is_query);
         self.requests.reads.queue.put_back(queries);
-        pieces.iter().for_each(|asked| self.answer(asked, Outcome::Undetermined, out));
+        chunks.iter().for_each(|asked| self.answer(asked, Outcome::Undetermined, out));
     }
 
     /// Ends the forwarded requests that the leader has not answered in time.

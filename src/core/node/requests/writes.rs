@@ -1,11 +1,7 @@
 //! The writes of this node's clients. Each runs exactly once and gets its real reply, whatever happens to the
 //! leader.
 //!
-//! ```text
-//!  queue ──► open ──► answered by the leader, or by this node's own state machine
-//!    ▲         │
-//!    └─ undone ┘  refused for now, or certain never to run
-//! ```
+//! [`State`] lists the states of a write, and what moves it from one to the next.
 //!
 //! The entry of a forwarded write names its origin. This node applies every entry, so it finds the reply even if
 //! the leader is gone. Six rules make it safe to send a write again, and each is a planted bug:
@@ -21,6 +17,7 @@
 //!
 //! Before cluster version 6 entries name no origin, and a forwarded write that loses its leader is undetermined.
 
+mod state;
 mod strays;
 
 use alloc::collections::BTreeMap;
@@ -28,6 +25,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::mem;
 
+pub(super) use self::state::State;
 use self::strays::Stray;
 use super::queue::{Asked, Queue};
 use super::refusals::Refusals;
@@ -42,13 +40,15 @@ use crate::time::Micros;
 /// The most open writes. Those of several nodes must fit into the leader's replica.
 const MAX_OPEN: usize = 8 << 10;
 
-/// The open writes of a leader may take the first of these fractions of its uncommitted bytes, and those of each
-/// follower the second.
-const SHARES: (usize, usize) = (2, 8);
+/// The open writes of a leader's own clients may take half of its limit of uncommitted bytes.
+const LEADER_SHARE: usize = 2;
+
+/// The open writes of each follower may take an eighth of that limit.
+const FOLLOWER_SHARE: usize = 8;
 
 /// The way of a write into the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Route {
+pub(super) struct Route {
     term: Term,
     to: Destination,
     /// Whether the entry names this node as its origin.
@@ -114,11 +114,6 @@ impl Writes {
     pub(super) fn all(&mut self) -> impl Iterator<Item = &mut Asked> {
         let aside = self.undone.values_mut().chain(self.strays.values_mut().map(|it| &mut it.asked));
         self.queue.iter_mut().chain(self.open.values_mut()).chain(aside)
-    }
-
-    pub(super) fn open_blocked(&mut self, tag: Tag, write: Asked) {
-        self.blocked += 1;
-        self.open.insert(tag, write);
     }
 
     /// The epoch under which a write is forwarded.
@@ -215,8 +210,8 @@ impl<S: StateMachine> Node<S> {
         if to == Destination::Here && self.is_gathering() {
             return;
         }
-        let share = self.allowance.soft(self.config.raft.max_uncommitted_bytes)
-            / if to == Destination::Here { SHARES.0 } else { SHARES.1 };
+        let share = self.memory_budget.soft(self.config.raft.max_uncommitted_bytes)
+            / if to == Destination::Here { LEADER_SHARE } else { FOLLOWER_SHARE };
         let mut forwards = Vec::new();
         while let writes = &mut self.requests.writes
             && let Some(bytes) = writes.queue.front().map(|write| write_len(&write.request))
@@ -258,8 +253,7 @@ impl<S: StateMachine> Node<S> {
                     continue;
                 }
             }
-            self.requests.writes.open_bytes += bytes;
-            self.requests.writes.open.insert(tag, write);
+            self.requests.writes.enter(State::Open(tag), write);
         }
         if let Destination::Link(link) = to {
             self.send_forwards(link, is_traced, forwards, out);
@@ -378,23 +372,26 @@ impl<S: StateMachine> Node<S> {
             self.rest();
             return None;
         }
-        // What the leader does not know, the log will show.
-        if writes.strays.get(&tag).is_some_and(|it| it.route.to == Destination::Link(link))
-            && outcome != Outcome::Undetermined
-        {
-            self.end_stray(tag, outcome, out);
-            return None;
+        match writes.state_of(tag) {
+            Some(State::Open(_)) if writes.forwarded().is_some_and(|(other, _)| other == link) => {
+                // If the leader does not know the outcome of a traced write, this node's own log will show it.
+                if outcome == Outcome::Undetermined && writes.traced().is_some() && self.await_own_log(tag) {
+                    return None;
+                }
+                let write = self.requests.writes.close(tag)?;
+                self.end_write(tag, write, outcome, out);
+                None
+            }
+            Some(State::Stray { route, .. })
+                if route.to == Destination::Link(link) && outcome != Outcome::Undetermined =>
+            {
+                self.end_stray(tag, outcome, out);
+                None
+            }
+            Some(State::Open(_) | State::Stray { .. } | State::Undone(_) | State::Queued) | None => {
+                Some(outcome)
+            }
         }
-        let is_traced = writes.traced().is_some();
-        let is_ours = writes.forwarded().is_some_and(|(other, _)| other == link);
-        if is_ours && is_traced && outcome == Outcome::Undetermined && self.await_own_log(tag) {
-            return None;
-        }
-        let Some(write) = is_ours.then(|| self.requests.writes.close(tag)).flatten() else {
-            return Some(outcome);
-        };
-        self.end_write(tag, write, outcome, out);
-        None
     }
 
     /// The leader cannot tell the outcome of `tag`, for example because the reply fits into no frame. Returns
@@ -421,7 +418,7 @@ impl<S: StateMachine> Node<S> {
             Outcome::Refused(refused) if self.may_send_again(&write, refused) => {
                 self.renew_deadline(&mut write);
                 self.requests.wake_by(write.deadline);
-                self.requests.writes.undone.insert(tag, write);
+                self.requests.writes.enter(State::Undone(tag), write);
                 self.rest();
             }
             outcome => self.answer(&write, outcome, out),

@@ -183,7 +183,7 @@ impl<S: StateMachine> Node<S> {
                     self.finish(tag, Outcome::Applied(index), out);
                 }
                 Some(_) if undelivered.work.spent() < most => self.subscriptions.deliver_next(out),
-                Some(_) if undelivered.counted() > self.allowance.hard(budget::MESSAGES) => {
+                Some(_) if undelivered.counted() > self.memory_budget.hard(budget::MESSAGES) => {
                     self.drop_messages(out)
                 }
                 Some(_) => {

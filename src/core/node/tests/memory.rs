@@ -1,7 +1,7 @@
 //! What a node keeps of its log, at a restart and at rest, and what it does near its limit of memory.
 
 use super::*;
-use crate::budget::{Allowance, Pressure};
+use crate::budget::{MemoryBudget, Pressure};
 
 fn log_bytes(world: &World, id: u64) -> usize {
     world.node(id).status().raft.unwrap().log_bytes
@@ -70,9 +70,9 @@ fn at_the_limit_writes_wait_for_the_snapshot() {
     let leader = world.leader();
     world.machine(leader).jobs_stall = true;
     world.write_through(leader, &[b'a'; 5000]);
-    let mut allowance = Allowance::default();
-    allowance.pressure = Pressure::Critical;
-    world.machine(leader).node.as_mut().unwrap().set_allowance(allowance);
+    let mut memory_budget = MemoryBudget::default();
+    memory_budget.pressure = Pressure::Critical;
+    world.machine(leader).node.as_mut().unwrap().set_allowance(memory_budget);
     let write = world.write(leader, b"b");
     world.run_for(500_000);
     assert!(world.node(leader).is_snapshot_pressing() && !world.machine(leader).replies.contains_key(&write));

@@ -3,11 +3,11 @@
 mod blocked;
 mod budgets;
 mod chaos;
+mod chunks;
 mod disks;
 mod failovers;
 mod membership;
 mod memory;
-mod pieces;
 mod priorities;
 mod promises;
 mod reads;
@@ -328,7 +328,7 @@ fn the_last_of_a_snapshot_is_loaded_by_its_installation() {
     let (mut world, _, away) = catching_up();
     world.run_until(20_000_000, |world| world.machines[&away].jobs_done.contains(&"load on"));
     let node = world.machine(away).node.as_mut().expect("it runs");
-    let receiving = node.transfers.receiving.as_ref().expect("pieces come");
+    let receiving = node.transfers.receiving.as_ref().expect("chunks come");
     let (number, len) = (receiving.number, receiving.snapshot.len);
     let mut out = Actions::new();
     node.chunk_written(number, len, &mut out);
@@ -340,7 +340,7 @@ fn restarted_transfer_discards_the_partial_load() {
     let (mut world, leader, away) = catching_up();
     world.run_until(20_000_000, |world| world.machines[&away].jobs_done.contains(&"load on"));
     let node = world.machine(away).node.as_mut().expect("it runs");
-    let snapshot = node.transfers.receiving.as_ref().expect("pieces come").snapshot.clone();
+    let snapshot = node.transfers.receiving.as_ref().expect("chunks come").snapshot.clone();
     let mut out = Actions::new();
     node.write_chunk(snapshot, 0, Bytes::from_static(b"the first piece, once more"), &mut out);
     assert!(matches!(out.iter().next(), Some(Action::Discard(Garbage::Leftovers(_)))));

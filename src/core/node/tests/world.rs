@@ -74,7 +74,7 @@ pub(super) struct Machine {
     pub(super) dismissed: Vec<u64>,
     pub(super) invalidated: Vec<(u64, Option<Vec<Bytes>>)>,
     /// Whether its driver asks for replies in pieces when it starts.
-    pub(super) takes_pieces: bool,
+    pub(super) takes_chunks: bool,
     /// The views of long replies that it was given to drop.
     pub(super) discarded_views: usize,
     /// The log lane does not move while this is set.
@@ -184,7 +184,7 @@ impl World {
         let mut node = Node::new(machine.config.clone(), now, &mut out).expect("the settings work");
         // As in a server.
         node.set_thrifty(true);
-        if machine.takes_pieces {
+        if machine.takes_chunks {
             node.reply_in_pieces();
         }
         machine.node = Some(node);
@@ -358,9 +358,9 @@ impl World {
         if self.cut.contains(&(from, end.owner)) {
             return;
         }
-        for piece in &frame.0 {
-            end.decoder.space(piece.len())[..piece.len()].copy_from_slice(piece);
-            end.decoder.advance(piece.len());
+        for chunk in &frame.0 {
+            end.decoder.space(chunk.len())[..chunk.len()].copy_from_slice(chunk);
+            end.decoder.advance(chunk.len());
         }
         let owner = end.owner;
         while let Some(frame) = end.decoder.next_frame().expect("our own frames are whole") {
@@ -505,7 +505,7 @@ impl Machine {
             notes: Vec::new(),
             dismissed: Vec::new(),
             invalidated: Vec::new(),
-            takes_pieces: true,
+            takes_chunks: true,
             discarded_views: 0,
             disk_stalls: false,
             log_waits: false,

@@ -20,7 +20,7 @@ type Rank = (i64, Tag);
 type Topic = Arc<[u8]>;
 
 #[derive(Debug)]
-struct Place<T> {
+struct LineEntry<T> {
     command: T,
     since: i64,
     /// Its topics, each with its line there.
@@ -40,7 +40,7 @@ pub(super) struct Turn {
 /// nothing for the others. So a change costs one try for each line, however many commands wait.
 #[derive(Debug)]
 pub(super) struct Lines<T> {
-    places: BTreeMap<Tag, Place<T>>,
+    places: BTreeMap<Tag, LineEntry<T>>,
     topics: BTreeMap<Topic, BTreeSet<(u64, Rank)>>,
     /// The topics that have changed, each with its first line that was not tried since.
     changed: BTreeMap<Topic, u64>,
@@ -105,13 +105,13 @@ impl<T> Lines<T> {
             (topic, *line)
         };
         let topics = topics.iter().map(join).collect();
-        self.places.insert(tag, Place { command, since, topics, bytes });
+        self.places.insert(tag, LineEntry { command, since, topics, bytes });
         self.untried.push_back(tag);
         true
     }
 
     pub(super) fn remove(&mut self, tag: Tag) -> Option<T> {
-        let Place { command, since, topics, bytes } = self.places.remove(&tag)?;
+        let LineEntry { command, since, topics, bytes } = self.places.remove(&tag)?;
         self.bytes -= bytes;
         for (topic, line) in topics {
             if let Some(lines) = self.topics.get_mut(&topic)

@@ -22,7 +22,7 @@ pub struct Task<S> {
 #[derive(Debug)]
 pub(super) enum Input {
     Entry { entry: Entry, is_awaited: bool },
-    Query { query: Bytes, wall: Millis, in_pieces: bool },
+    Query { query: Bytes, wall: Millis, in_chunks: bool },
 }
 
 /// The result of a [`Task`].
@@ -38,8 +38,8 @@ impl<S: StateMachine> Task<S> {
         let mut reply = Vec::new();
         let effect = match &self.input {
             Input::Entry { entry, is_awaited } => self.machine.apply_for(entry, *is_awaited, &mut reply),
-            Input::Query { query, wall, in_pieces } => {
-                Ok(self.machine.query(query, *wall, *in_pieces, &mut reply).into())
+            Input::Query { query, wall, in_chunks } => {
+                Ok(self.machine.query(query, *wall, *in_chunks, &mut reply).into())
             }
         };
         let effect = effect.map(|effect| match effect {

@@ -194,7 +194,7 @@ impl Cluster {
             Action::InstallSnapshot { snapshot, mut restorer } => {
                 let file = node.incoming.remove(&snapshot.id).expect("received");
                 assert_eq!((xxh3_64(&file), file.len() as u64), (snapshot.id.checksum, snapshot.len));
-                file.chunks(33).for_each(|piece| restorer.push(piece).expect("a leader's snapshot"));
+                file.chunks(33).for_each(|chunk| restorer.push(chunk).expect("a leader's snapshot"));
                 let restored = restorer.finish().expect("a leader's snapshot");
                 node.files.insert(snapshot.id, file.into());
                 node.inbox
@@ -214,7 +214,7 @@ impl Cluster {
             | Action::CheckSnapshot { .. } => {}
             Action::RunTask(task) => node.tasks.push(*task),
             Action::RunScript(_) => panic!("node {id} has no runner"),
-            Action::LongReply { .. } => panic!("node {id} was not asked for pieces"),
+            Action::LongReply { .. } => panic!("node {id} was not asked for chunks"),
             Action::Halt(fault) => panic!("node {id} halted: {fault}"),
         }
     }

@@ -153,7 +153,7 @@ fn a_switch_replaces_all_and_leaves_the_writes_that_it_passes_unknown() {
     assert!(matches!(&actions[0], Action::Discard(Garbage::State(old)) if old.state.items().len() == 2));
     // The second one would follow an entry of a later term.
     assert_eq!(ends(actions), [(1, Outcome::Undetermined), (2, Outcome::Refused(Refused::NoLeader))]);
-    assert!(!replica.policy.is_due(), "the log starts anew");
+    assert!(!replica.policy.is_due(), "the log starts again");
     assert_eq!((replica.state().items(), replica.context().index), (&[b"s".to_vec()][..], 7));
     assert!(replica.aside.is_empty());
 }

@@ -62,7 +62,7 @@ fn next_leader_expires_overdue_items() {
 }
 
 #[test]
-fn simultaneous_deadlines_expire_in_pieces() {
+fn simultaneous_deadlines_expire_in_chunks() {
     let mut cluster = Cluster::new(1, config);
     let leader = cluster.elect();
     let at = clock(&cluster) + 10;

@@ -108,7 +108,7 @@ fn restored<const LOG: bool>(machine: &Machine<Watch<LOG>>) -> Machine<Watch<LOG
     let (mut view, mut bytes) = (machine.view(), Vec::new());
     while view.read(1, &mut bytes) {}
     let mut restorer = ReplicaRestorer::new();
-    bytes.chunks(7).for_each(|piece| restorer.push(piece).unwrap());
+    bytes.chunks(7).for_each(|chunk| restorer.push(chunk).unwrap());
     Machine::restored(restorer.finish().unwrap())
 }
 

@@ -83,7 +83,7 @@ fn machine_is_raised_at_the_entry_of_the_raise() {
     // Behind a snapshot it goes on at the level that it had.
     let (mut view, mut bytes, mut restorer) = (machine.view(), Vec::new(), ReplicaRestorer::<Learner>::new());
     while view.read(1, &mut bytes) {}
-    bytes.chunks(5).for_each(|piece| restorer.push(piece).unwrap());
+    bytes.chunks(5).for_each(|chunk| restorer.push(chunk).unwrap());
     let mut machine = Machine::restored(restorer.finish().unwrap());
     let newest = Version::new(CLUSTER_VERSION, 2);
     assert_eq!((machine.version, write(&mut machine)), (newest, b"2".to_vec()));

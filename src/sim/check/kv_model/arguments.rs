@@ -33,8 +33,8 @@ impl Word<'_> {
 }
 
 /// Whether a word is this option, in letters of any case.
-pub(super) fn is(word: &Bytes, option: &str) -> bool {
-    word.eq_ignore_ascii_case(option.as_bytes())
+pub(super) fn is(arg: &Bytes, option: &str) -> bool {
+    arg.eq_ignore_ascii_case(option.as_bytes())
 }
 
 /// A value that is a number by Redis's rule: written as the number is.
@@ -74,24 +74,24 @@ pub(super) fn wrong_number(name: &[u8]) -> Refusal {
 }
 
 /// Redis shows 128 bytes of the name and, quoted, about as many of the arguments.
-pub(super) fn unknown(words: &[Bytes]) -> Refusal {
+pub(super) fn unknown(argv: &[Bytes]) -> Refusal {
     let mut arguments = Vec::new();
-    for word in words.iter().skip(1) {
+    for arg in argv.iter().skip(1) {
         let Some(left) = 128_usize.checked_sub(arguments.len()).filter(|&left| left > 0) else { break };
-        arguments.extend([b"'", shown(word, left), b"' "].concat());
+        arguments.extend([b"'", shown(arg, left), b"' "].concat());
     }
-    let name = words.first().map(|name| shown(name, 128)).unwrap_or_default();
+    let name = argv.first().map(|name| shown(name, 128)).unwrap_or_default();
     one_line(&[b"ERR unknown command '", name, b"', with args beginning with: ", &arguments])
 }
 
 /// An error that says a word.
-pub(super) fn about(text: &str, word: &[u8]) -> Refusal {
-    one_line(&[text.as_bytes(), shown(word, usize::MAX)])
+pub(super) fn about(text: &str, arg: &[u8]) -> Refusal {
+    one_line(&[text.as_bytes(), shown(arg, usize::MAX)])
 }
 
 /// As much of a word as C prints: nothing from a zero on.
-fn shown(word: &[u8], most: usize) -> &[u8] {
-    let text = word.split(|&byte| byte == 0).next().unwrap_or_default();
+fn shown(arg: &[u8], most: usize) -> &[u8] {
+    let text = arg.split(|&byte| byte == 0).next().unwrap_or_default();
     &text[..text.len().min(most)]
 }
 

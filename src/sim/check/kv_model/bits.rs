@@ -43,8 +43,8 @@ pub(super) fn parse<'a>(name: &[u8], arguments: &'a [Bytes]) -> Parsed<'a> {
 }
 
 /// A bit of a value that is not too long.
-fn offset_of(word: &Bytes, longest: usize) -> Result<u64, Refusal> {
-    let offset = number(word).and_then(|offset| u64::try_from(offset).ok());
+fn offset_of(arg: &Bytes, longest: usize) -> Result<u64, Refusal> {
+    let offset = number(arg).and_then(|offset| u64::try_from(offset).ok());
     offset.filter(|&offset| offset / 8 < longest as u64).ok_or_else(|| NO_OFFSET.into())
 }
 
@@ -70,8 +70,8 @@ fn bits(value: &[u8], start: i64, end: i64, is_bits: bool) -> core::ops::Range<u
 
 /// The words are looked at when the command is parsed, too: unlike Redis 7.0 the store refuses those that make no range whether
 /// the key is there or not.
-fn counted(value: &[u8], words: &[Bytes]) -> Result<usize, Refusal> {
-    let bits = match words {
+fn counted(value: &[u8], argv: &[Bytes]) -> Result<usize, Refusal> {
+    let bits = match argv {
         [] => bits(value, 0, -1, false),
         [start, end, unit @ ..] if unit.len() < 2 => {
             let (start, end) = (integer(start)?, integer(end)?);
@@ -85,8 +85,8 @@ fn counted(value: &[u8], words: &[Bytes]) -> Result<usize, Refusal> {
 }
 
 /// The place of the first such bit. Without an end there are zeros behind the value.
-fn found(value: &[u8], wanted: bool, words: &[Bytes]) -> Result<i64, Refusal> {
-    let (bits, is_open) = match words {
+fn found(value: &[u8], wanted: bool, argv: &[Bytes]) -> Result<i64, Refusal> {
+    let (bits, is_open) = match argv {
         [] => (bits(value, 0, -1, false), true),
         [start] => (bits(value, integer(start)?, -1, false), true),
         [start, end, unit @ ..] if unit.len() < 2 => {

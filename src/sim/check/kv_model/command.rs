@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::arguments::{Refusal, Word, unknown, wrong_number};
-use super::expiry::{Expire, GetEx, Lifetime, Ttl};
+use super::expiry::{Expire, GetEx, Ttl, TtlChange};
 use super::keyspace::Scan;
 use super::lcs::Lcs;
 use super::strings::{Condition, MSetEx, Set};
@@ -173,11 +173,11 @@ pub(super) const KNOWN: [(&str, i32); 51] = [
 ];
 
 impl<'a> Command<'a> {
-    /// The command that `words` are, or the error that they are answered.
-    pub(super) fn of(words: &'a [Bytes]) -> Result<Self, Refusal> {
-        let (name, arguments) = words.split_first().ok_or("ERR empty command")?;
+    /// The command that `argv` are, or the error that they are answered.
+    pub(super) fn of(argv: &'a [Bytes]) -> Result<Self, Refusal> {
+        let (name, arguments) = argv.split_first().ok_or("ERR empty command")?;
         let name = &name.to_ascii_lowercase()[..];
-        unfit(words).map_or(Ok(()), Err)?;
+        unfit(argv).map_or(Ok(()), Err)?;
         for parse in [strings::parse, expiry::parse, keyspace::parse, bits::parse, lcs::parse] {
             if let Some(command) = parse(name, arguments)? {
                 command.words().into_iter().try_for_each(Word::check_length)?;
@@ -191,7 +191,7 @@ impl<'a> Command<'a> {
     /// Whether it leaves the store as it is.
     pub(super) fn is_read(&self) -> bool {
         match self {
-            Self::GetEx(GetEx { lifetime, .. }) => matches!(lifetime, Lifetime::Kept),
+            Self::GetEx(GetEx { ttl_change, .. }) => matches!(ttl_change, TtlChange::Kept),
             Self::BitCount { .. }
             | Self::BitPos { .. }
             | Self::DbSize
@@ -228,11 +228,13 @@ impl<'a> Command<'a> {
 
     /// Whether it may give a key a deadline.
     pub(super) fn sets_deadline(&self) -> bool {
-        let is_until = |lifetime: &Lifetime| matches!(lifetime, Lifetime::Until(_));
+        let is_until = |ttl_change: &TtlChange| matches!(ttl_change, TtlChange::Until(_));
         match self {
             Self::Expire(_) => true,
-            Self::GetEx(GetEx { lifetime, .. }) => is_until(lifetime),
-            Self::MSetEx(MSetEx { lifetime, .. }) | Self::Set(Set { lifetime, .. }) => is_until(lifetime),
+            Self::GetEx(GetEx { ttl_change, .. }) => is_until(ttl_change),
+            Self::MSetEx(MSetEx { ttl_change, .. }) | Self::Set(Set { ttl_change, .. }) => {
+                is_until(ttl_change)
+            }
             _ => false,
         }
     }
@@ -286,18 +288,18 @@ impl<'a> Command<'a> {
 
     /// Its keys, in their order.
     pub(super) fn keys(&self) -> Vec<&'a Bytes> {
-        let key = |word| if let Word::Key(key) = word { Some(key) } else { None };
+        let key = |arg| if let Word::Key(key) = arg { Some(key) } else { None };
         self.words().into_iter().filter_map(key).collect()
     }
 }
 
 /// What a command is answered that cannot even be queued: its name is unknown, or not for so many words.
-pub(super) fn unfit(words: &[Bytes]) -> Option<Refusal> {
-    let name = words.first().map(|name| name.to_ascii_lowercase()).unwrap_or_default();
+pub(super) fn unfit(argv: &[Bytes]) -> Option<Refusal> {
+    let name = argv.first().map(|name| name.to_ascii_lowercase()).unwrap_or_default();
     let Some((_, arity)) = KNOWN.iter().find(|(known, _)| known.as_bytes() == name) else {
-        return Some(unknown(words));
+        return Some(unknown(argv));
     };
     let least = arity.unsigned_abs() as usize;
-    let is_fit = if *arity < 0 { words.len() >= least } else { words.len() == least };
+    let is_fit = if *arity < 0 { argv.len() >= least } else { argv.len() == least };
     (!is_fit).then(|| wrong_number(&name))
 }

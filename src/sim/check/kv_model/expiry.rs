@@ -22,14 +22,14 @@ pub(super) struct Until {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Deadline {
     /// At this log time.
-    Lifetime(i64),
+    TtlChange(i64),
     /// At this Unix time, which is log time plus an offset.
     Date(i64),
 }
 
 /// How long a key lives that a command writes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Lifetime {
+pub(super) enum TtlChange {
     /// Until somebody deletes it.
     Endless,
     /// The key keeps its deadline.
@@ -63,7 +63,7 @@ struct Only {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct GetEx<'a> {
     pub(super) key: &'a Bytes,
-    pub(super) lifetime: Lifetime,
+    pub(super) ttl_change: TtlChange,
 }
 
 /// What is asked of a deadline by TTL and its like.
@@ -102,7 +102,9 @@ pub(super) fn parse<'a>(name: &[u8], arguments: &'a [Bytes]) -> Parsed<'a> {
         (b"expiretime", _) => ttl(true, true),
         (b"pexpiretime", _) => ttl(true, false),
         (b"persist", [key]) => Ok(Some(Command::Persist { key })),
-        (b"getex", [key, options @ ..]) => Ok(Some(Command::GetEx(GetEx { key, lifetime: getex(options)? }))),
+        (b"getex", [key, options @ ..]) => {
+            Ok(Some(Command::GetEx(GetEx { key, ttl_change: getex(options)? })))
+        }
         _ => Ok(None),
     }
 }
@@ -129,7 +131,7 @@ fn only_if(options: &[Bytes]) -> Result<Only, Refusal> {
 }
 
 /// Unlike Redis 7.0 the store looks at the number whether the key is there or not.
-fn getex(options: &[Bytes]) -> Result<Lifetime, Refusal> {
+fn getex(options: &[Bytes]) -> Result<TtlChange, Refusal> {
     let (mut rest, mut deadline, mut persists) = (options, None, false);
     while let Some(option) = rest.split_off_first() {
         if is(option, "persist") && deadline.is_none() {
@@ -141,9 +143,9 @@ fn getex(options: &[Bytes]) -> Result<Lifetime, Refusal> {
         }
     }
     Ok(match deadline {
-        Some(deadline) => Lifetime::Until(deadline.until("getex")?),
-        None if persists => Lifetime::Endless,
-        None => Lifetime::Kept,
+        Some(deadline) => TtlChange::Until(deadline.until("getex")?),
+        None if persists => TtlChange::Endless,
+        None => TtlChange::Kept,
     })
 }
 
@@ -190,17 +192,21 @@ impl Until {
             return Ok(Deadline::Date(self.ms));
         }
         let base = if self.is_relative { keys.now() } else { 0 };
-        self.ms.checked_add(base).map(Deadline::Lifetime).ok_or_else(|| self.error())
+        self.ms.checked_add(base).map(Deadline::TtlChange).ok_or_else(|| self.error())
     }
 }
 
 impl Keys<'_> {
     /// The deadline of a key that is written.
-    pub(super) fn lifetime(&self, key: &Bytes, lifetime: &Lifetime) -> Result<Option<Deadline>, Refusal> {
-        match lifetime {
-            Lifetime::Endless => Ok(None),
-            Lifetime::Kept => Ok(self.deadline(key)),
-            Lifetime::Until(until) => until.deadline(self).map(Some),
+    pub(super) fn ttl_change(
+        &self,
+        key: &Bytes,
+        ttl_change: &TtlChange,
+    ) -> Result<Option<Deadline>, Refusal> {
+        match ttl_change {
+            TtlChange::Endless => Ok(None),
+            TtlChange::Kept => Ok(self.deadline(key)),
+            TtlChange::Until(until) => until.deadline(self).map(Some),
         }
     }
 
@@ -242,13 +248,13 @@ impl Keys<'_> {
         if value == Value::Null {
             return value;
         }
-        let deadline = match &getex.lifetime {
-            Lifetime::Kept => return value,
-            Lifetime::Endless => {
+        let deadline = match &getex.ttl_change {
+            TtlChange::Kept => return value,
+            TtlChange::Endless => {
                 self.persist(getex.key);
                 return value;
             }
-            Lifetime::Until(until) => until.deadline(self),
+            TtlChange::Until(until) => until.deadline(self),
         };
         match deadline {
             Ok(deadline) => {

@@ -48,7 +48,7 @@ impl Keys<'_> {
     /// The log time of a deadline.
     pub(super) fn ends_at(&self, deadline: Deadline) -> i64 {
         match deadline {
-            Deadline::Lifetime(ms) => ms,
+            Deadline::TtlChange(ms) => ms,
             Deadline::Date(ms) => ms.saturating_sub(self.offset.unwrap_or(0)),
         }
     }

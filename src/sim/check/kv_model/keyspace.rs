@@ -52,8 +52,8 @@ pub(super) fn parse<'a>(name: &[u8], arguments: &'a [Bytes]) -> Parsed<'a> {
     }))
 }
 
-fn scan<'a>(word: &Bytes, options: &'a [Bytes]) -> Result<Scan<'a>, Refusal> {
-    let (cursor, mut pattern, mut only_type) = (cursor(word)?, None, None);
+fn scan<'a>(arg: &Bytes, options: &'a [Bytes]) -> Result<Scan<'a>, Refusal> {
+    let (cursor, mut pattern, mut only_type) = (cursor(arg)?, None, None);
     for option in options.chunks(2) {
         let [name, value] = option else { return Err(SYNTAX.into()) };
         match &name.to_ascii_lowercase()[..] {

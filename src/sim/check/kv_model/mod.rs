@@ -73,7 +73,7 @@ impl Model for KvModel {
     fn step(&mut self, at: Context, op: &KvOp) -> Value {
         let mut keys = self.at(at);
         match op {
-            KvOp::Command(words) => keys.say(words),
+            KvOp::Command(argv) => keys.say(argv),
             KvOp::Versions(of) => keys.versions(of, 0),
             KvOp::Watch(of) => keys.versions(of, Versions::missing_at(at.index)),
             KvOp::Transaction { watched, commands } => keys.exec(watched, commands),
@@ -119,15 +119,13 @@ impl Model for KvModel {
 
     fn admits(op: &KvOp, expected: &Value, seen: &Value) -> bool {
         match (op, expected, seen) {
-            (KvOp::Command(words), ..) => admits(words, true, expected, seen),
+            (KvOp::Command(argv), ..) => admits(argv, true, expected, seen),
             (KvOp::Watch(_), ..) => [expected, &transaction::before_level_2(expected), &ok()].contains(&seen),
             (KvOp::Transaction { commands, .. }, Value::Array(expected), Value::Array(seen)) => {
                 let is_query = op.is_read();
                 let each = commands.iter().zip(expected).zip(seen);
                 seen.len() == commands.len()
-                    && each
-                        .into_iter()
-                        .all(|((words, expected), seen)| admits(words, is_query, expected, seen))
+                    && each.into_iter().all(|((argv, expected), seen)| admits(argv, is_query, expected, seen))
             }
             _ => expected == seen,
         }
@@ -138,9 +136,9 @@ impl Model for KvModel {
     }
 
     fn overwrites(op: &KvOp) -> bool {
-        let KvOp::Command(words) = op else { return false };
+        let KvOp::Command(argv) = op else { return false };
         let is_plain = |set: &Set<'_>| set.condition.is_none() && !set.get;
-        match Command::of(words) {
+        match Command::of(argv) {
             Ok(Command::Set(ref set)) => is_plain(set),
             Ok(Command::FlushAll) => true,
             _ => false,
@@ -171,8 +169,8 @@ impl KvModel {
 }
 
 /// Whether a command may be answered so. A query is answered by a node whose clock may be ahead of the log's.
-fn admits(words: &[Bytes], is_query: bool, expected: &Value, seen: &Value) -> bool {
-    let Ok(command) = Command::of(words) else { return expected == seen };
+fn admits(argv: &[Bytes], is_query: bool, expected: &Value, seen: &Value) -> bool {
+    let Ok(command) = Command::of(argv) else { return expected == seen };
     match (command, expected, seen) {
         (Command::Scan(scan), Value::Array(_), _) => keyspace::admits_scan(&scan, expected, seen),
         (Command::Keys { .. }, ..) => keyspace::admits_keys(expected, seen),

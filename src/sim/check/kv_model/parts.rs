@@ -19,7 +19,7 @@ type KvPart = Part<KvOp, Value>;
 /// The parts of an operation.
 pub(super) fn of(op: &KvOp, reply: Option<&Value>) -> Vec<KvPart> {
     match op {
-        KvOp::Command(words) => of_command(words, reply),
+        KvOp::Command(argv) => of_command(argv, reply),
         // A version is an index of the log.
         KvOp::Versions(_) | KvOp::Watch(_) => Vec::new(),
         KvOp::Transaction { watched, commands } => {
@@ -30,13 +30,13 @@ pub(super) fn of(op: &KvOp, reply: Option<&Value>) -> Vec<KvPart> {
     }
 }
 
-fn of_command(words: &[Bytes], reply: Option<&Value>) -> Vec<KvPart> {
-    let Ok(command) = Command::of(words) else { return Vec::new() };
+fn of_command(argv: &[Bytes], reply: Option<&Value>) -> Vec<KvPart> {
+    let Ok(command) = Command::of(argv) else { return Vec::new() };
     let present = |key: &Bytes| part(b"EXISTS", key, &[], Some(Value::Integer(1)));
     match command {
         // DEL counts a key that is named twice once, EXISTS twice.
-        Command::Del { keys } => counted(&words[0], keys, distinct(keys).len(), reply),
-        Command::Exists { keys } => counted(&words[0], keys, keys.len(), reply),
+        Command::Del { keys } => counted(&argv[0], keys, distinct(keys).len(), reply),
+        Command::Exists { keys } => counted(&argv[0], keys, keys.len(), reply),
         Command::MGet { keys } => {
             let answers = if let Some(Value::Array(values)) = reply { &values[..] } else { &[] };
             let part = |(at, key): (usize, &Bytes)| part(b"GET", key, &[], answers.get(at).cloned());
@@ -56,20 +56,20 @@ fn of_command(words: &[Bytes], reply: Option<&Value>) -> Vec<KvPart> {
         }
         Command::RandomKey => match reply {
             Some(Value::Bulk(key)) => vec![present(key)],
-            _ => vec![whole(words, Vec::new(), reply, false)],
+            _ => vec![whole(argv, Vec::new(), reply, false)],
         },
         // A number says nothing about any one key.
         Command::DbSize => Vec::new(),
         ref single => {
             let keys = distinct(single.keys()).into_iter().cloned().collect();
-            vec![whole(words, keys, reply, single.sets_deadline())]
+            vec![whole(argv, keys, reply, single.sets_deadline())]
         }
     }
 }
 
 /// The commands that have keys, behind each other. Whether they run at all depended on versions: it did, if there is a reply.
 fn of_transaction(commands: &[Vec<Bytes>], reply: Option<&Value>) -> Vec<KvPart> {
-    let all: Vec<Option<Command<'_>>> = commands.iter().map(|words| Command::of(words).ok()).collect();
+    let all: Vec<Option<Command<'_>>> = commands.iter().map(|argv| Command::of(argv).ok()).collect();
     let keys: Vec<Vec<&Bytes>> =
         all.iter().map(|command| command.as_ref().map(Command::keys).unwrap_or_default()).collect();
     let has_keys: Vec<bool> = keys.iter().map(|keys| !keys.is_empty()).collect();
@@ -90,7 +90,7 @@ fn of_transaction(commands: &[Vec<Bytes>], reply: Option<&Value>) -> Vec<KvPart>
         other => other.cloned(),
     };
     let commands = commands.iter().zip(&has_keys).filter(|&(_, &has_keys)| has_keys);
-    let commands = commands.map(|(words, _)| words.clone()).collect();
+    let commands = commands.map(|(argv, _)| argv.clone()).collect();
     let sets_deadline = all.iter().flatten().any(Command::sets_deadline);
     // What empties the store between commands cannot be said key by key.
     let keys = if flushes { Vec::new() } else { keys };
@@ -111,11 +111,11 @@ fn counted(name: &Bytes, keys: &[Bytes], all: usize, reply: Option<&Value>) -> V
 }
 
 fn part(name: &[u8], key: &Bytes, rest: &[Bytes], reply: Option<Value>) -> KvPart {
-    let words = [Bytes::copy_from_slice(name), key.clone()].into_iter().chain(rest.iter().cloned());
-    Part { keys: vec![key.clone()], op: KvOp::Command(words.collect()), reply, needs_log: false }
+    let argv = [Bytes::copy_from_slice(name), key.clone()].into_iter().chain(rest.iter().cloned());
+    Part { keys: vec![key.clone()], op: KvOp::Command(argv.collect()), reply, needs_log: false }
 }
 
 /// All of a command.
-fn whole(words: &[Bytes], keys: Vec<Bytes>, reply: Option<&Value>, needs_log: bool) -> KvPart {
-    Part { keys, op: KvOp::Command(words.to_vec()), reply: reply.cloned(), needs_log }
+fn whole(argv: &[Bytes], keys: Vec<Bytes>, reply: Option<&Value>, needs_log: bool) -> KvPart {
+    Part { keys, op: KvOp::Command(argv.to_vec()), reply: reply.cloned(), needs_log }
 }

@@ -117,8 +117,8 @@ fn ended(history: &HistoryOf<KvModel>) -> Vec<Iteration> {
     let (mut open, mut ended) = (BTreeMap::new(), Vec::new());
     for (id, operation) in history.operations().iter().enumerate() {
         let Some((_, reply)) = operation.reply() else { continue };
-        let words = operation.op.words().unwrap_or_default();
-        let Ok(Command::Scan(Scan { cursor, pattern, only_type })) = Command::of(words) else { continue };
+        let argv = operation.op.words().unwrap_or_default();
+        let Ok(Command::Scan(Scan { cursor, pattern, only_type })) = Command::of(argv) else { continue };
         let Some((next, keys)) = scanned(reply) else { continue };
         let Some(next) = core::str::from_utf8(next).ok().and_then(|text| text.parse().ok()) else { continue };
         let who = (operation.client, pattern, only_type);

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::arguments::{NOT_A_NUMBER, Refusal, SYNTAX, TOO_LONG, integer, is, number, range, wrong_number};
 use super::command::{Command, Parsed};
-use super::expiry::{DeadlineOption, Lifetime, Until, deadline_option};
+use super::expiry::{DeadlineOption, TtlChange, Until, deadline_option};
 use super::float;
 use super::keys::Keys;
 use super::replies::{REPLY_TOO_LONG, bulk, count, encoded_len, error, ok};
@@ -50,7 +50,7 @@ pub(super) struct Set<'a> {
     pub(super) condition: Option<Condition<'a>>,
     /// Answer the old value.
     pub(super) get: bool,
-    pub(super) lifetime: Lifetime,
+    pub(super) ttl_change: TtlChange,
 }
 
 /// MSETEX, MSETNX and SETNX.
@@ -59,12 +59,12 @@ pub(super) struct MSetEx<'a> {
     pub(super) pairs: &'a [Bytes],
     /// Of all keys.
     pub(super) condition: Option<Condition<'a>>,
-    pub(super) lifetime: Lifetime,
+    pub(super) ttl_change: TtlChange,
 }
 
 pub(super) fn parse<'a>(name: &[u8], arguments: &'a [Bytes]) -> Parsed<'a> {
-    let plain = |key, value, get| Set { key, value, condition: None, get, lifetime: Lifetime::Endless };
-    let until = |key, value, until| Set { lifetime: Lifetime::Until(until), ..plain(key, value, false) };
+    let plain = |key, value, get| Set { key, value, condition: None, get, ttl_change: TtlChange::Endless };
+    let until = |key, value, until| Set { ttl_change: TtlChange::Until(until), ..plain(key, value, false) };
     Ok(Some(match (name, arguments) {
         (b"append", [key, tail]) => Command::Append { key, tail },
         (b"decr", [key]) => Command::IncrBy { key, by: -1 },
@@ -86,7 +86,7 @@ pub(super) fn parse<'a>(name: &[u8], arguments: &'a [Bytes]) -> Parsed<'a> {
         (b"msetex", [count, rest @ ..]) if rest.len() >= 2 => Command::MSetEx(msetex(count, rest)?),
         (b"msetnx" | b"setnx", pairs @ [_, ..]) if pairs.len().is_multiple_of(2) => {
             let condition = Some(Condition::Absent);
-            Command::MSetEx(MSetEx { pairs, condition, lifetime: Lifetime::Endless })
+            Command::MSetEx(MSetEx { pairs, condition, ttl_change: TtlChange::Endless })
         }
         (b"psetex", [key, ms, value]) => {
             Command::Set(until(key, value, Until::after("psetex", 1, integer(ms)?)?))
@@ -94,7 +94,7 @@ pub(super) fn parse<'a>(name: &[u8], arguments: &'a [Bytes]) -> Parsed<'a> {
         (b"set", [key, value, options @ ..]) => {
             let options = Options::of(options)?;
             let (condition, get) = (options.condition, options.get);
-            Command::Set(Set { key, value, condition, get, lifetime: options.lifetime("set")? })
+            Command::Set(Set { key, value, condition, get, ttl_change: options.ttl_change("set")? })
         }
         (b"setex", [key, seconds, value]) => {
             Command::Set(until(key, value, Until::after("setex", 1000, integer(seconds)?)?))
@@ -138,24 +138,24 @@ impl<'a> Options<'a> {
         Ok(options)
     }
 
-    fn lifetime(&self, command: &'static str) -> Result<Lifetime, Refusal> {
+    fn ttl_change(&self, command: &'static str) -> Result<TtlChange, Refusal> {
         match &self.deadline {
-            Some(deadline) => deadline.until(command).map(Lifetime::Until),
-            None if self.keeps_ttl => Ok(Lifetime::Kept),
-            None => Ok(Lifetime::Endless),
+            Some(deadline) => deadline.until(command).map(TtlChange::Until),
+            None if self.keeps_ttl => Ok(TtlChange::Kept),
+            None => Ok(TtlChange::Endless),
         }
     }
 }
 
 fn msetex<'a>(number_of_keys: &Bytes, rest: &'a [Bytes]) -> Result<MSetEx<'a>, Refusal> {
     let keys = number(number_of_keys).filter(|keys| (1..=i64::from(i32::MAX)).contains(keys));
-    let words = 2 * keys.ok_or("ERR invalid numkeys value")? as usize;
-    let (pairs, options) = rest.split_at_checked(words).ok_or("ERR wrong number of key-value pairs")?;
+    let argv = 2 * keys.ok_or("ERR invalid numkeys value")? as usize;
+    let (pairs, options) = rest.split_at_checked(argv).ok_or("ERR wrong number of key-value pairs")?;
     let options = Options::of(options)?;
     if options.get || options.condition.is_some_and(|condition| condition.operand().is_some()) {
         return Err(SYNTAX.into());
     }
-    Ok(MSetEx { pairs, condition: options.condition, lifetime: options.lifetime("msetex")? })
+    Ok(MSetEx { pairs, condition: options.condition, ttl_change: options.ttl_change("msetex")? })
 }
 
 /// NX, XX, IFEQ or IFNE; what it is compared with is taken off the `rest`.
@@ -193,14 +193,14 @@ impl Keys<'_> {
     }
 
     pub(super) fn set(&mut self, set: &Set<'_>) -> Value {
-        let lifetime = match self.lifetime(set.key, &set.lifetime) {
+        let ttl_change = match self.ttl_change(set.key, &set.ttl_change) {
             Ok(deadline) => deadline,
             Err(text) => return Value::Error(text),
         };
         let old = bulk(self.get(set.key));
         let is_done = set.condition.is_none_or(|condition| condition.holds(self.get(set.key)));
         if is_done {
-            self.put(set.key, set.value.clone(), lifetime);
+            self.put(set.key, set.value.clone(), ttl_change);
         }
         match (set.get, is_done) {
             (true, _) => old,
@@ -210,14 +210,14 @@ impl Keys<'_> {
     }
 
     pub(super) fn msetex(&mut self, msetex: &MSetEx<'_>) -> Value {
-        let MSetEx { pairs, condition, lifetime } = msetex;
-        if let Err(text) = self.lifetime(&pairs[0], lifetime) {
+        let MSetEx { pairs, condition, ttl_change } = msetex;
+        if let Err(text) = self.ttl_change(&pairs[0], ttl_change) {
             return Value::Error(text);
         }
         let may = |pair: &[Bytes]| condition.is_none_or(|condition| condition.holds(self.get(&pair[0])));
         let is_done = pairs.chunks(2).all(may);
         for pair in pairs.chunks(2).filter(|_| is_done) {
-            let deadline = self.lifetime(&pair[0], lifetime).unwrap_or(None);
+            let deadline = self.ttl_change(&pair[0], ttl_change).unwrap_or(None);
             self.put(&pair[0], pair[1].clone(), deadline);
         }
         count(is_done.into())

@@ -43,7 +43,7 @@ pub enum KvOp {
 impl Debug for KvOp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Command(words) => words.fmt(f),
+            Self::Command(argv) => argv.fmt(f),
             Self::Versions(keys) => write!(f, "versions of {keys:?}"),
             Self::Watch(keys) => write!(f, "WATCH {keys:?}"),
             Self::Transaction { watched, commands } => write!(f, "EXEC {commands:?}, watching {watched:?}"),
@@ -52,41 +52,41 @@ impl Debug for KvOp {
 }
 
 impl From<Vec<Bytes>> for KvOp {
-    fn from(words: Vec<Bytes>) -> Self {
-        Self::Command(words)
+    fn from(argv: Vec<Bytes>) -> Self {
+        Self::Command(argv)
     }
 }
 
 impl KvOp {
     /// The words, if this is a single command.
     pub fn words(&self) -> Option<&[Bytes]> {
-        if let Self::Command(words) = self { Some(words) } else { None }
+        if let Self::Command(argv) = self { Some(argv) } else { None }
     }
 
     /// Whether it leaves every state as it is. Words that mean nothing do.
     pub(super) fn is_read(&self) -> bool {
         match self {
-            Self::Command(words) => is_read(words),
+            Self::Command(argv) => is_read(argv),
             Self::Versions(_) | Self::Watch(_) => true,
             Self::Transaction { commands, .. } => {
-                refusal(commands).is_some() || commands.iter().all(|words| is_read(words))
+                refusal(commands).is_some() || commands.iter().all(|argv| is_read(argv))
             }
         }
     }
 }
 
-fn is_read(words: &[Bytes]) -> bool {
-    Command::of(words).map_or(true, |command| command.is_read())
+fn is_read(argv: &[Bytes]) -> bool {
+    Command::of(argv).map_or(true, |command| command.is_read())
 }
 
 /// What is asked of the cluster.
 pub(super) fn request(op: &KvOp) -> Option<Request> {
     let call = match op {
-        KvOp::Command(words) => parse(words),
+        KvOp::Command(argv) => parse(argv),
         KvOp::Versions(keys) | KvOp::Watch(keys) => versions(keys),
         KvOp::Transaction { commands, .. } if refusal(commands).is_some() => return None,
         KvOp::Transaction { watched, commands } => {
-            let calls: Result<Vec<Call>, _> = commands.iter().map(|words| parse(words)).collect();
+            let calls: Result<Vec<Call>, _> = commands.iter().map(|argv| parse(argv)).collect();
             calls.map(|calls| transaction(watched, &calls))
         }
     };
@@ -99,7 +99,7 @@ pub(super) fn request(op: &KvOp) -> Option<Request> {
 
 /// EXEC's error where a command could not be queued: its name or the number of its arguments is wrong.
 pub(super) fn refusal(commands: &[Vec<Bytes>]) -> Option<Value> {
-    let is_unfit = commands.iter().any(|words| unfit(words).is_some());
+    let is_unfit = commands.iter().any(|argv| unfit(argv).is_some());
     is_unfit.then(|| error("EXECABORT Transaction discarded because of previous errors."))
 }
 
@@ -132,8 +132,8 @@ impl Keys<'_> {
             return Value::Null;
         }
         let mut len = array_head_len(commands.len());
-        let reply = |words: &Vec<Bytes>| {
-            let said = self.say(words);
+        let reply = |argv: &Vec<Bytes>| {
+            let said = self.say(argv);
             let is_too_long = len + encoded_len(&said) > MAX_REPLY;
             let reply = if is_too_long { error(DONE_AND_TOO_LONG) } else { said };
             len += encoded_len(&reply);
@@ -143,8 +143,8 @@ impl Keys<'_> {
     }
 
     /// Does a command and answers it, or says what is wrong with its words.
-    pub(super) fn say(&mut self, words: &[Bytes]) -> Value {
-        match Command::of(words) {
+    pub(super) fn say(&mut self, argv: &[Bytes]) -> Value {
+        match Command::of(argv) {
             Ok(command) => self.run(&command),
             Err(text) => Value::Error(text),
         }

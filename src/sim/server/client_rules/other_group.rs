@@ -67,7 +67,7 @@ impl OtherGroup {
 
     /// Gives an order to one of the two groups.
     fn give(&mut self, run: &mut Run, order: &Order) -> Checked<()> {
-        let words = [&b"SHARD"[..], b"ORDER", &order.encode()];
+        let argv = [&b"SHARD"[..], b"ORDER", &order.encode()];
         if order.to() == 1 {
             return self
                 .apply(order.call())
@@ -76,7 +76,7 @@ impl OtherGroup {
         }
         run.until("an order", |run| {
             let socket = run.dial(run.cluster.leader().unwrap_or(crate::raft::NodeId(1)), None);
-            run.clients.ask_more(&mut run.cluster, socket, vec![words.map(Bytes::copy_from_slice).into()]);
+            run.clients.ask_more(&mut run.cluster, socket, vec![argv.map(Bytes::copy_from_slice).into()]);
             let reply =
                 run.until("its reply", |run| Ok(run.clients.take_result(&mut run.cluster, socket)))?;
             Ok(reply.filter(|it| it.error_code().is_none()).map(drop))

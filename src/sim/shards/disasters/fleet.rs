@@ -7,7 +7,9 @@ use crate::kv::{self, Call, KvStore};
 use crate::raft::NodeId;
 use crate::replica::{Context, StateMachine};
 use crate::rng::Rng;
-use crate::shard::{Callers, Courier, Errand, Group, Letter, Mover, Order, Table, slot_of};
+use crate::shard::{
+    AdminCommand, Callers, Gossip, GossipMessage, Group, MigrationStep, Mover, Table, slot_of,
+};
 use crate::sim::Tally;
 use crate::time::Micros;
 
@@ -50,7 +52,7 @@ pub(super) struct Site {
     pub(super) callers: Callers,
     /// When each other site has last called it.
     pub(super) called_at: BTreeMap<usize, Micros>,
-    courier: Courier,
+    gossip: Gossip,
     mover: Mover,
     entries: u64,
 }
@@ -105,7 +107,7 @@ impl Site {
     }
 
     /// Applies an order. The outer error is a broken promise, and the inner one is the store's refusal.
-    pub(super) fn obey(&mut self, order: &Order) -> Result<Result<Value, String>, String> {
+    pub(super) fn obey(&mut self, order: &AdminCommand) -> Result<Result<Value, String>, String> {
         self.guarded(|site| site.run(order.call()))
     }
 
@@ -163,7 +165,7 @@ impl Fleet {
             trouble: Trouble::None,
             callers: Callers::default(),
             called_at: BTreeMap::new(),
-            courier: Courier::default(),
+            gossip: Gossip::default(),
             mover: Mover::default(),
             // The log of a restored cluster goes on after its backup.
             entries: self.sites.iter().map(|it| it.entries).max().unwrap_or(0),
@@ -180,17 +182,17 @@ impl Fleet {
         let site = &mut self.sites[at];
         (site.state, site.trouble) = (State::Running, Trouble::None);
         (site.callers, site.called_at) = Default::default();
-        (site.courier, site.mover) = (Courier::default().asking_every(3 * TICK), Mover::new(512));
+        (site.gossip, site.mover) = (Gossip::default().asking_every(3 * TICK), Mover::new(512));
     }
 
     /// Writes a key at any cluster that serves it.
     fn write(&mut self, key: u64) {
         self.writes += 1;
-        let words: [bytes::Bytes; 3] =
+        let argv: [bytes::Bytes; 3] =
             ["SET".into(), format!("key{key}").into(), self.writes.to_string().into()];
         let serves =
-            |site: &Site| site.works() && site.serving().is_some_and(|it| it.serves(slot_of(&words[1])));
-        if let Some((at, call)) = self.any(serves).zip(kv::parse(&words).ok()) {
+            |site: &Site| site.works() && site.serving().is_some_and(|it| it.serves(slot_of(&argv[1])));
+        if let Some((at, call)) = self.any(serves).zip(kv::parse(&argv).ok()) {
             _ = self.sites[at].run(call);
         }
     }
@@ -214,18 +216,18 @@ impl Fleet {
             return Ok(());
         };
         let row = site.row();
-        if let Some(report) = site.courier.report(now, &table, row, site.mover.stall()) {
+        if let Some(report) = site.gossip.report(now, &table, row, site.mover.stall()) {
             _ = site.run(report);
         }
-        for letter in site.courier.letters(now, &site.store) {
-            let answer = self.carry(from, &letter)?;
-            self.sites[from].courier.answered(now, letter.to, answer);
+        for gossip_message in site.gossip.letters(now, &site.store) {
+            let answer = self.carry(from, &gossip_message)?;
+            self.sites[from].gossip.answered(now, gossip_message.to, answer);
         }
         let site = &mut self.sites[from];
         match site.mover.step(now, &site.store) {
-            Some(Errand::Call(call)) => _ = site.guarded(|site| site.run(call))?,
-            Some(Errand::Letter(letter)) => {
-                let answer = self.carry(from, &letter)?;
+            Some(MigrationStep::Call(call)) => _ = site.guarded(|site| site.run(call))?,
+            Some(MigrationStep::Letter(gossip_message)) => {
+                let answer = self.carry(from, &gossip_message)?;
                 self.sites[from].mover.answered(now, answer);
             }
             None => {}
@@ -234,19 +236,23 @@ impl Fleet {
     }
 
     /// Does what the network and the gateway of the receiver do.
-    fn carry(&mut self, from: usize, letter: &Letter) -> Result<Result<Value, String>, String> {
+    fn carry(
+        &mut self,
+        from: usize,
+        gossip_message: &GossipMessage,
+    ) -> Result<Result<Value, String>, String> {
         let is_connected =
             |at: &usize| [from, *at].iter().all(|it| self.sites[*it].trouble != Trouble::CutOff);
-        let Some(to) = self.at(&letter.address).filter(is_connected) else {
+        let Some(to) = self.at(&gossip_message.address).filter(is_connected) else {
             return Ok(Err("no answer".into()));
         };
-        let (site, words) = (&mut self.sites[to], letter.words());
-        if let [_, b"LEARN", news, ..] = words[..] {
+        let (site, argv) = (&mut self.sites[to], gossip_message.words());
+        if let [_, b"LEARN", news, ..] = argv[..] {
             site.callers.note(self.now, news);
             site.called_at.insert(from, self.now);
         }
         let is_copy = site.table().is_some_and(|it| !it.is_of(site.cluster));
-        match (site.works() && (!is_copy || words[1] == b"TABLE"), letter.call()) {
+        match (site.works() && (!is_copy || argv[1] == b"TABLE"), gossip_message.call()) {
             (false, _) => Ok(Err("CLUSTERDOWN".into())),
             (true, query @ Call::Read(_)) => Ok(site.run(query)),
             (true, command) => site.guarded(|site| site.run(command)),

@@ -7,8 +7,8 @@ use super::judge::Before;
 use crate::kv::KvStore;
 use crate::replica::StateMachine;
 use crate::shard::{
-    Advice, Consent, Findings, GroupId, Leads, Order, Question, Refusal, Repair, Search, Sighting, Sizes,
-    Slots, Survey,
+    AdminCommand, Advice, Consent, Findings, GroupId, Leads, Question, Refusal, Repair, Search, Sighting,
+    Sizes, Slots, Survey,
 };
 
 /// The sites that are the groups of one cluster.
@@ -299,7 +299,12 @@ fn survey_of(fleet: &Fleet, members: &Members) -> Survey {
 }
 
 /// Returns whether all orders were obeyed. A command that `may_die` is sometimes killed between two of them.
-fn send(fleet: &mut Fleet, members: &Members, orders: &[Order], may_die: bool) -> Result<bool, String> {
+fn send(
+    fleet: &mut Fleet,
+    members: &Members,
+    orders: &[AdminCommand],
+    may_die: bool,
+) -> Result<bool, String> {
     for order in orders {
         let is_killed = may_die && fleet.rng.chance(1, 16);
         let site = members.get(&order.to()).map(|at| &mut fleet.sites[*at]).filter(|it| it.obeys_operator());

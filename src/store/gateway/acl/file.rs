@@ -53,13 +53,13 @@ impl UserFile {
 }
 
 fn user(line: &str, commands: &Commands) -> Result<User, String> {
-    let mut words = words(line.as_bytes());
-    let keyword = words.next().filter(|word| word.eq_ignore_ascii_case(b"user"));
+    let mut argv = words(line.as_bytes());
+    let keyword = argv.next().filter(|arg| arg.eq_ignore_ascii_case(b"user"));
     let name = keyword
-        .and(words.next())
+        .and(argv.next())
         .filter(|name| is_word(name))
         .ok_or("a line has the form: user NAME RULES…")?;
-    let user = Rule::parse_all(words, Some(commands)).and_then(|rules| User::new(name).with(&rules));
+    let user = Rule::parse_all(argv, Some(commands)).and_then(|rules| User::new(name).with(&rules));
     user.map_err(|RuleError { shown, why }| match (shown.first(), why) {
         (_, None) => "a selector has no closing parenthesis".into(),
         (_, Some(BY_DATABASE)) => format!("'db=' and 'resetdbs': {BY_DATABASE}"),

@@ -18,7 +18,7 @@ use alloc::vec::Vec;
 use core::cell::{Cell, RefCell};
 
 pub use file::{UserFile, UserFileError};
-pub(super) use redact::{MAX_WORD, REDACTED, before_password, escaped};
+pub(super) use redact::{MAX_ARG_BYTES, REDACTED, before_password, escaped};
 pub(super) use refusals::{Reason, Refusal};
 pub(super) use rule::{Hash, Rule, is_of_redis, is_password, is_word, words};
 pub(super) use user::{Denial, User};

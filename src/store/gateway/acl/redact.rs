@@ -4,21 +4,23 @@ use alloc::format;
 use alloc::string::String;
 
 /// The most bytes that are shown of a word.
-pub(crate) const MAX_WORD: usize = 128;
+pub(crate) const MAX_ARG_BYTES: usize = 128;
 
 pub(crate) const REDACTED: &str = "(redacted)";
 
-pub(crate) fn escaped(word: &[u8]) -> String {
-    let rest = if word.len() > MAX_WORD { "..." } else { "" };
-    format!("{}{rest}", word.get(..MAX_WORD).unwrap_or(word).escape_ascii())
+pub(crate) fn escaped(arg: &[u8]) -> String {
+    let rest = if arg.len() > MAX_ARG_BYTES { "..." } else { "" };
+    format!("{}{rest}", arg.get(..MAX_ARG_BYTES).unwrap_or(arg).escape_ascii())
 }
 
 /// A name or another single word, up to where a password may begin: at the sign of a password's rule, or
 /// after a space, if several arguments were quoted as one.
-pub(crate) fn before_password(word: &[u8]) -> String {
-    let end = match word {
+pub(crate) fn before_password(arg: &[u8]) -> String {
+    let end = match arg {
         [b'#' | b'!', ..] => Some(0),
-        _ => word.iter().take(MAX_WORD).position(|byte| b"><".contains(byte) || byte.is_ascii_whitespace()),
+        _ => {
+            arg.iter().take(MAX_ARG_BYTES).position(|byte| b"><".contains(byte) || byte.is_ascii_whitespace())
+        }
     };
-    end.and_then(|at| word.get(..=at)).map_or_else(|| escaped(word), |kept| escaped(kept) + REDACTED)
+    end.and_then(|at| arg.get(..=at)).map_or_else(|| escaped(arg), |kept| escaped(kept) + REDACTED)
 }

@@ -6,12 +6,12 @@ use core::fmt;
 
 use sha2::{Digest, Sha256};
 
-use crate::command::{Categories, CommandInfo, Rights};
+use crate::command::{Categories, CommandInfo, Permissions};
 use crate::gateway::table::Commands;
 
 const SYNTAX: &str = "Syntax error";
 const UNKNOWN: &str = "Unknown command or category name in ACL";
-pub(super) const BY_DATABASE: &str = "Rights cannot be limited to databases";
+pub(super) const BY_DATABASE: &str = "Permissions cannot be limited to databases";
 
 /// Commands of Redis and Valkey that rules may name even if this server lacks them, as in `+@all -debug`.
 const OF_REDIS: &str = include_str!("redis_commands.txt");
@@ -83,7 +83,7 @@ pub(super) enum Change {
 pub(super) enum Grant {
     /// All keys, or none.
     AllKeys(bool),
-    Keys(Rights, Vec<u8>),
+    Keys(Permissions, Vec<u8>),
     AllChannels(bool),
     Channels(Vec<u8>),
     AllCommands(bool),
@@ -126,15 +126,15 @@ impl Rule {
     /// Parses rules. The words of a selector are one rule. Names are checked against `commands`, which stored
     /// rules go without: a newer build may have written them.
     pub(crate) fn parse_all<'a>(
-        mut words: impl Iterator<Item = &'a [u8]>,
+        mut argv: impl Iterator<Item = &'a [u8]>,
         commands: Option<&Commands>,
     ) -> Result<Vec<Self>, RuleError> {
         let mut rules = Vec::new();
-        while let Some(first) = words.next() {
+        while let Some(first) = argv.next() {
             let mut text = first.to_vec();
             while text.starts_with(b"(") && !text.ends_with(b")") {
                 text.push(b' ');
-                text.extend(words.next().ok_or_else(|| RuleError { shown: redacted(first), why: None })?);
+                text.extend(argv.next().ok_or_else(|| RuleError { shown: redacted(first), why: None })?);
             }
             let shown = redacted(&text);
             match Change::parse(&text, commands) {
@@ -179,13 +179,13 @@ pub(crate) fn is_word(text: &[u8]) -> bool {
     !text.iter().any(|byte| matches!(byte, 0 | b'\t'..=b'\r' | b' '))
 }
 
-/// Whether `word` is a rule that adds or removes a password.
-pub(crate) fn is_password(word: &[u8]) -> bool {
-    matches!(Change::parse(word, None), Ok(Change::AddPassword(_) | Change::RemovePassword(_)))
+/// Whether `arg` is a rule that adds or removes a password.
+pub(crate) fn is_password(arg: &[u8]) -> bool {
+    matches!(Change::parse(arg, None), Ok(Change::AddPassword(_) | Change::RemovePassword(_)))
 }
 
 pub(crate) fn words(text: &[u8]) -> impl Iterator<Item = &[u8]> {
-    text.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty())
+    text.split(u8::is_ascii_whitespace).filter(|arg| !arg.is_empty())
 }
 
 /// Whether a rule of a later Redis or Valkey changes nothing here: every user has all databases, and there are
@@ -211,11 +211,11 @@ impl Change {
             (_, [b'!', hex @ ..]) => Self::RemovePassword(Hash::parse(hex)?),
             (_, [b'(', inner @ .., b')']) => {
                 // Such a word would end the selector when its stored rules are read.
-                let grant = |word: &[u8]| {
-                    if word.ends_with(b")") { Err(SYNTAX) } else { Grant::parse(word, commands) }
+                let grant = |arg: &[u8]| {
+                    if arg.ends_with(b")") { Err(SYNTAX) } else { Grant::parse(arg, commands) }
                 };
                 Self::AddSelector(
-                    words(inner).filter(|word| !is_always_so(word)).map(grant).collect::<Result<_, _>>()?,
+                    words(inner).filter(|arg| !is_always_so(arg)).map(grant).collect::<Result<_, _>>()?,
                 )
             }
             _ => Self::Grant(Grant::parse(text, commands)?),
@@ -235,7 +235,7 @@ impl Grant {
             (b"nocommands" | b"-@all", _) => Self::AllCommands(false),
             (b"resetdbs" | [b'd', b'b', b'=', ..], _) => return Err(BY_DATABASE),
             (_, [b'&', pattern @ ..]) => Self::Channels(pattern.into()),
-            (_, [b'~', pattern @ ..]) => Self::Keys(Rights::ALL, pattern.into()),
+            (_, [b'~', pattern @ ..]) => Self::Keys(Permissions::ALL, pattern.into()),
             (_, [b'%', rest @ ..]) => {
                 let (letters, pattern) = split(rest, b'~').unwrap_or((rest, b""));
                 let letters = letters.to_ascii_lowercase();
@@ -243,7 +243,7 @@ impl Grant {
                     return Err(SYNTAX);
                 }
                 Self::Keys(
-                    Rights { read: letters.contains(&b'r'), write: letters.contains(&b'w') },
+                    Permissions { read: letters.contains(&b'r'), write: letters.contains(&b'w') },
                     pattern.into(),
                 )
             }
@@ -266,7 +266,7 @@ impl Target {
             (None, None) => Ok(Self::Command(name.into())),
             (None, Some((_, []))) => Err(SYNTAX),
             (None, Some((name, first))) if first.contains(&b'|') => {
-                let is_container = Commands::KEY_VALUE.row_of(name).is_some_and(|row| row.is_container());
+                let is_container = Commands::KEY_VALUE.spec_of(name).is_some_and(|spec| spec.is_container());
                 Err(if is_container {
                     "Allowing first-arg of a subcommand is not supported"
                 } else {
@@ -281,10 +281,10 @@ impl Target {
     fn exists(&self, allows: bool, commands: &Commands) -> bool {
         match self {
             Self::Category(_) => true,
-            Self::Command(name) => commands.row_of(name).is_some() || is_of_redis(name),
-            Self::Subcommand(name, first) => match commands.row_of(name) {
-                Some(row) if row.is_container() => {
-                    row.subcommand(first).is_some() || is_of_redis(&self.text())
+            Self::Command(name) => commands.spec_of(name).is_some() || is_of_redis(name),
+            Self::Subcommand(name, first) => match commands.spec_of(name) {
+                Some(spec) if spec.is_container() => {
+                    spec.subcommand(first).is_some() || is_of_redis(&self.text())
                 }
                 Some(_) => allows,
                 None => is_of_redis(name),

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::DEFAULT;
 use super::rule::{Change, Grant, Hash, Rule, RuleError, Target, words};
 use crate::codec::resp::write;
-use crate::command::{Categories, CommandInfo, Flag, KeyAccess, Rights};
+use crate::command::{Categories, CommandInfo, Flag, KeyAccess, Permissions};
 use crate::gateway::process::{SWITCH_MASTER, is_sentinel_channel};
 use crate::gateway::table::Commands;
 use crate::glob;
@@ -36,7 +36,7 @@ struct Selector {
     /// Exceptions. The last one that covers a command decides.
     commands: Vec<(bool, Target)>,
     all_keys: bool,
-    keys: Vec<(Rights, Vec<u8>)>,
+    keys: Vec<(Permissions, Vec<u8>)>,
     all_channels: bool,
     channels: Vec<Vec<u8>>,
 }
@@ -159,7 +159,8 @@ impl User {
 
     pub(crate) fn may_read(&self, key: &[u8]) -> bool {
         let mut steps = MATCHING_STEPS;
-        self.all_selectors().any(|selector| selector.allows_key(key, KeyAccess::RO_ACCESS.rights, &mut steps))
+        self.all_selectors()
+            .any(|selector| selector.allows_key(key, KeyAccess::RO_ACCESS.permissions, &mut steps))
     }
 
     /// Whether it may run any command of `@admin`.
@@ -211,7 +212,7 @@ impl User {
                     .keys_in(arguments)
                     .filter(|(_, access)| *access != KeyAccess::NOT_KEY)
                     .enumerate()
-                    .find(|(_, (key, access))| !selector.allows_key(key, access.rights, &mut steps))
+                    .find(|(_, (key, access))| !selector.allows_key(key, access.permissions, &mut steps))
                     .map(|(nth, (key, _))| (nth, key))
                     .or_else(|| Some((usize::MAX, selector.refused_pattern(command, arguments)?))),
             };
@@ -278,12 +279,17 @@ impl Selector {
                      any effect. Try 'resetkeys' to start with an empty list of patterns",
                 );
             }
-            Grant::Keys(rights, pattern) => match self.keys.iter_mut().find(|(_, known)| known == pattern) {
-                Some((had, _)) => {
-                    *had = Rights { read: had.read || rights.read, write: had.write || rights.write }
+            Grant::Keys(permissions, pattern) => {
+                match self.keys.iter_mut().find(|(_, known)| known == pattern) {
+                    Some((had, _)) => {
+                        *had = Permissions {
+                            read: had.read || permissions.read,
+                            write: had.write || permissions.write,
+                        }
+                    }
+                    None => self.keys.push((*permissions, pattern.clone())),
                 }
-                None => self.keys.push((*rights, pattern.clone())),
-            },
+            }
             Grant::Channels(_) if self.all_channels => {
                 return Err(
                     "Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid and does not \
@@ -300,9 +306,9 @@ impl Selector {
         last.map_or(self.all_commands, |(allows, _)| *allows)
     }
 
-    fn allows_key(&self, key: &[u8], needed: Rights, steps: &mut u64) -> bool {
-        let grants = |(rights, pattern): &(Rights, Vec<u8>)| {
-            rights.cover(needed) && glob::matches(pattern, key, steps) == Some(true)
+    fn allows_key(&self, key: &[u8], needed: Permissions, steps: &mut u64) -> bool {
+        let grants = |(permissions, pattern): &(Permissions, Vec<u8>)| {
+            permissions.cover(needed) && glob::matches(pattern, key, steps) == Some(true)
         };
         self.all_keys || self.keys.iter().any(grants)
     }
@@ -311,8 +317,9 @@ impl Selector {
     fn refused_pattern<'a>(&self, command: &CommandInfo, arguments: &'a [Bytes]) -> Option<&'a Bytes> {
         command.key_specs().find_map(|spec| {
             let (pattern, _) = spec.pattern_among(arguments)?;
-            let grants =
-                |(rights, keys): &(Rights, Vec<u8>)| rights.cover(spec.access.rights) && keys == b"*";
+            let grants = |(permissions, keys): &(Permissions, Vec<u8>)| {
+                permissions.cover(spec.access.permissions) && keys == b"*"
+            };
             (!self.all_keys && !self.keys.iter().any(grants)).then_some(pattern)
         })
     }
@@ -342,13 +349,14 @@ impl Selector {
         let rule = |start: &str, rest: &[u8]| [start.as_bytes(), rest].concat();
         let sign = |allows| if allows { "+" } else { "-" };
         let commands = self.commands.iter().map(|(allows, target)| rule(sign(*allows), &target.text()));
-        let keys = self.keys.iter().map(|(rights, pattern)| match (rights.read, rights.write) {
-            // `~*` would be read back as `allkeys`, which no pattern may follow.
-            (true, true) if pattern == b"*" => rule("%RW~", pattern),
-            (true, true) => rule("~", pattern),
-            (true, false) => rule("%R~", pattern),
-            (false, _) => rule("%W~", pattern),
-        });
+        let keys =
+            self.keys.iter().map(|(permissions, pattern)| match (permissions.read, permissions.write) {
+                // `~*` would be read back as `allkeys`, which no pattern may follow.
+                (true, true) if pattern == b"*" => rule("%RW~", pattern),
+                (true, true) => rule("~", pattern),
+                (true, false) => rule("%R~", pattern),
+                (false, _) => rule("%W~", pattern),
+            });
         let channels = self.channels.iter().map(|pattern| rule("&", pattern));
         [
             joined([rule(sign(self.all_commands), b"@all")].into_iter().chain(commands)),
@@ -377,8 +385,8 @@ fn add<T: PartialEq + Clone>(set: &mut Vec<T>, new: &T) {
     }
 }
 
-fn joined(words: impl Iterator<Item = Vec<u8>>) -> Vec<u8> {
-    words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join(&b' ')
+fn joined(argv: impl Iterator<Item = Vec<u8>>) -> Vec<u8> {
+    argv.filter(|arg| !arg.is_empty()).collect::<Vec<_>>().join(&b' ')
 }
 
 #[cfg(test)]
@@ -388,16 +396,16 @@ mod tests {
 
     #[test]
     fn every_user_comes_back_from_its_stored_rules() {
-        let pieces: Vec<_> =
+        let chunks: Vec<_> =
             "on,nopass,>p,~,%R~,%W~,&,*,*,a,(,),+get,-@slow,+@all,|,+config|get, ,\n".split(',').collect();
         let (mut rng, mut applied) = (Rng::new(1), 0);
         for _ in 0..300 {
             let mut user = User::new(b"u");
             for _ in 0..100 {
                 let len = 1 + rng.below(5);
-                let word: Vec<u8> =
-                    (0..len).flat_map(|_| pieces[rng.below(pieces.len() as u64) as usize].bytes()).collect();
-                let rules = Rule::parse_all([&word[..]].into_iter(), Some(&Commands::KEY_VALUE));
+                let arg: Vec<u8> =
+                    (0..len).flat_map(|_| chunks[rng.below(chunks.len() as u64) as usize].bytes()).collect();
+                let rules = Rule::parse_all([&arg[..]].into_iter(), Some(&Commands::KEY_VALUE));
                 let Ok(changed) = rules.and_then(|rules| user.clone().with(&rules)) else { continue };
                 (user, applied) = (changed, applied + 1);
                 assert_eq!(User::stored(b"u", &user.rules()).as_ref(), Some(&user));

@@ -7,8 +7,8 @@ use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
-use super::filter::Filter;
-use super::pipeline::Batch;
+use super::batching::pipeline::Batch;
+use super::inspection::filter::Filter;
 use super::{Connection, Continuation, Kind, Step};
 use crate::codec::resp::write;
 use crate::gateway::reply::{NO_DRIVER, Reply, number};
@@ -42,7 +42,7 @@ pub enum Action {
         /// The connection, and the number for the reply.
         id: RequestId,
         /// What to do.
-        order: Box<Order>,
+        order: Box<DriverRequest>,
     },
     /// Step `node::Event::Listen` for this connection. Only if [`Process::delivers`](crate::gateway::Process::delivers)
     /// is set.
@@ -76,7 +76,7 @@ pub enum Action {
 /// What [`Action::Order`] asks for, and the reply that the client expects.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Order {
+pub enum DriverRequest {
     /// CLIENT KILL: step `Event::Kill` on the victims. The reply is [`Victims::reply`].
     Kill(Victims),
     /// CLIENT UNBLOCK: step `Event::Unblock` on a connection if it [waits](Connection::is_waiting). `:1` if it
@@ -158,7 +158,7 @@ impl Victims {
 
 impl Connection {
     /// Gives an order to the driver. No later command runs before its reply.
-    pub(super) fn order(&mut self, order: Order, then: Continuation, step: &mut Step<'_>) {
+    pub(super) fn order(&mut self, order: DriverRequest, then: Continuation, step: &mut Step<'_>) {
         if !step.context.process.takes_orders {
             return self.answer_now(Reply::error(NO_DRIVER));
         }
@@ -169,7 +169,7 @@ impl Connection {
         self.send_order(number, order, step);
     }
 
-    pub(super) fn send_order(&self, number: u64, order: Order, step: &mut Step<'_>) {
+    pub(super) fn send_order(&self, number: u64, order: DriverRequest, step: &mut Step<'_>) {
         step.out
             .push(Action::Order { id: RequestId { connection: self.id, number }, order: Box::new(order) });
     }

@@ -9,13 +9,13 @@ use bytes::{Bytes, BytesMut};
 use super::blocking::Blocking;
 use super::continuation::CatchUp;
 use super::listing::Listing;
-use super::queue::Stamp;
+use super::replies::queue::Stamp;
 use super::step::Held;
 use super::{Connection, Continuation, Kind, NodeRequest, Response, Step};
 use crate::command::{Call, CommandError, CommandInfo, Flag, Group, Needs, TimeoutAt};
 use crate::gateway::reply::{Protocol, Reply};
 use crate::gateway::server::{InMulti, help, is_of_sentinel, running_function, without_subscribers};
-use crate::gateway::table::Row;
+use crate::gateway::table::CommandSpec;
 use crate::gateway::topology;
 use crate::gateway::trace::Terms;
 use crate::kv::{self, Prefix, scripted};
@@ -28,20 +28,20 @@ impl Connection {
     /// the cluster's level.
     #[inline]
     pub(super) fn run(&mut self, arguments: &[Bytes], is_caught_up: bool, step: &mut Step<'_>) {
-        match self.current.command.and_then(|id| self.commands.row(id)) {
-            Some(Row::Data(info)) if self.is_plain(info, step) => {
+        match self.current.command.and_then(|id| self.commands.spec(id)) {
+            Some(CommandSpec::Data(info)) if self.is_plain(info, step) => {
                 match self.request_of(info, arguments, step) {
                     Ok(request) => self.submit(request, step),
                     Err(error)
-                        if error.limit().is_some() && !is_caught_up && self.may_miss_ceilings(step) =>
+                        if error.limit().is_some() && !is_caught_up && self.may_miss_command_limits(step) =>
                     {
                         self.catch_up(arguments, step)
                     }
                     Err(error) => self.reject(error.into()),
                 }
             }
-            Some(row) if !self.modes.is_sentinel || is_of_sentinel(row.name) => {
-                self.admit_and_run(row, arguments, is_caught_up, step)
+            Some(spec) if !self.modes.is_sentinel || is_of_sentinel(spec.name) => {
+                self.admit_and_run(spec, arguments, is_caught_up, step)
             }
             None if is_http(arguments) => self.close_after_replies(),
             _ => self.reject_invalid(CommandError::unknown(arguments).into()),
@@ -59,53 +59,62 @@ impl Connection {
             && self.subscriber.is_none()
             && self.tracking.is_none()
             && self.current.marks == 0
-            && (step.context.process.shards.is_none() || info.has_one_key())
+            && (step.context.process.sharding.table.is_none() || info.has_one_key())
             && !step.context.process.is_watched(step.now.mono)
     }
 
     #[inline(never)]
-    fn admit_and_run(&mut self, mut row: Row, arguments: &[Bytes], is_caught_up: bool, step: &mut Step<'_>) {
-        if row.is_container() {
+    fn admit_and_run(
+        &mut self,
+        mut spec: CommandSpec,
+        arguments: &[Bytes],
+        is_caught_up: bool,
+        step: &mut Step<'_>,
+    ) {
+        if spec.is_container() {
             self.client.subcommand = None;
             if let Some(name) = arguments.get(1) {
                 let Some(subcommand) =
-                    row.subcommand(name).filter(|it| !self.modes.is_sentinel || is_of_sentinel(it.name))
+                    spec.subcommand(name).filter(|it| !self.modes.is_sentinel || is_of_sentinel(it.name))
                 else {
-                    return self.reject_invalid(unknown_subcommand(&row, name));
+                    return self.reject_invalid(unknown_subcommand(&spec, name));
                 };
                 self.current.part =
-                    row.subcommands().position(|it| it.name == subcommand.name).map(|at| at as u8);
-                (row, self.client.subcommand) = (subcommand, Some(subcommand.name));
+                    spec.subcommands().position(|it| it.name == subcommand.name).map(|at| at as u8);
+                (spec, self.client.subcommand) = (subcommand, Some(subcommand.name));
             }
         }
-        let (innermost, its_arguments) = self.commands.carried(row, arguments).unwrap_or((row, arguments));
-        let in_multi = |row: Row| row.server().map_or(InMulti::Queued, |command| command.in_multi);
+        let (innermost, its_arguments) = self.commands.carried(spec, arguments).unwrap_or((spec, arguments));
+        let in_multi = |spec: CommandSpec| spec.server().map_or(InMulti::Queued, |command| command.in_multi);
         let is_watched = step.context.process.is_watched(step.now.mono);
-        if is_watched && self.await_start(row, arguments, step) {
+        if is_watched && self.await_start(spec, arguments, step) {
             return;
         }
-        if is_watched && self.is_logged_in() && row.takes(arguments.len()) && self.pause(row, arguments, step)
+        if is_watched
+            && self.is_logged_in()
+            && spec.takes(arguments.len())
+            && self.pause(spec, arguments, step)
         {
             return;
         }
         let executes = in_multi(innermost) == InMulti::Executes;
-        if let Err(error) = self.admit(row, arguments, is_caught_up, step) {
-            return self.refuse(row, arguments, executes, &error, step);
+        if let Err(error) = self.admit(spec, arguments, is_caught_up, step) {
+            return self.refuse(spec, arguments, executes, &error, step);
         }
         match self.check_level(innermost, its_arguments, step) {
             Ok(()) if is_caught_up || !takes_old_form(&innermost, its_arguments, step) => {}
             // The level never falls, so no earlier attempt has run either.
             Err(error) if is_caught_up => {
                 self.mark_invalid();
-                return self.refuse(row, arguments, executes, &error.to_string(), step);
+                return self.refuse(spec, arguments, executes, &error.to_string(), step);
             }
             Ok(()) | Err(_) => return self.catch_up(arguments, step),
         }
         if executes && !is_caught_up && self.transaction.as_ref().is_some_and(|it| it.subscribes()) {
             return self.catch_up(arguments, step);
         }
-        let is_queued = self.transaction.is_some() && in_multi(row) != InMulti::Runs && !executes;
-        let lacks_room = is_queued && step.context.process.usage.is_full && row.has(Flag::DenyOom);
+        let is_queued = self.transaction.is_some() && in_multi(spec) != InMulti::Runs && !executes;
+        let lacks_room = is_queued && step.context.process.usage.is_full && spec.has(Flag::DenyOom);
         // This node may not have applied the removals that its client has seen.
         if lacks_room
             && !is_caught_up
@@ -114,44 +123,52 @@ impl Connection {
             return self.catch_up(arguments, step);
         }
         if is_watched {
-            self.show_command(row, arguments, step);
+            self.show_command(spec, arguments, step);
         }
         self.track_reads(
             innermost,
             its_arguments,
-            self.transaction.is_some() && !executes && row.name != "discard",
+            self.transaction.is_some() && !executes && spec.name != "discard",
             step,
         );
         if is_queued {
-            return self.enqueue(row, arguments, lacks_room, step);
+            return self.enqueue(spec, arguments, lacks_room, step);
         }
-        let response = match self.respond(row, arguments, step) {
-            Err(error) if row.name == "once" => self.refuse_once(arguments, error, step),
+        let response = match self.respond(spec, arguments, step) {
+            Err(error) if spec.name == "once" => self.refuse_once(arguments, error, step),
             response => response,
         };
-        self.act_on(response, row, step);
+        self.act_on(response, spec, step);
     }
 
     /// Answers a command that was not admitted. If it `executes` a transaction, that ends.
     #[cold]
-    fn refuse(&mut self, row: Row, arguments: &[Bytes], executes: bool, error: &str, step: &mut Step<'_>) {
+    fn refuse(
+        &mut self,
+        spec: CommandSpec,
+        arguments: &[Bytes],
+        executes: bool,
+        error: &str,
+        step: &mut Step<'_>,
+    ) {
         let executes = executes && self.commands.transactions.is_some();
-        if row.name != "once" {
+        if spec.name != "once" {
             let reply = if executes { self.abort_transaction(error) } else { Reply::error(error) };
             return self.reject(reply);
         }
-        let error = if executes { super::transaction::error_of_once(error) } else { Reply::error(error) };
+        let error =
+            if executes { super::batching::transaction::error_of_once(error) } else { Reply::error(error) };
         match self.refuse_once(arguments, error, step) {
             Err(error) => self.reject(error),
-            response => self.act_on(response, row, step),
+            response => self.act_on(response, spec, step),
         }
     }
 
     #[inline(always)]
-    fn act_on(&mut self, response: Result<Response, Reply>, row: Row, step: &mut Step<'_>) {
-        match (response, row) {
-            (Ok(Response::Reply(reply)), _) | (Err(reply), Row::Server(_)) => self.answer_now(reply),
-            (Err(error), Row::Data(_)) => self.reject(error),
+    fn act_on(&mut self, response: Result<Response, Reply>, spec: CommandSpec, step: &mut Step<'_>) {
+        match (response, spec) {
+            (Ok(Response::Reply(reply)), _) | (Err(reply), CommandSpec::Server(_)) => self.answer_now(reply),
+            (Err(error), CommandSpec::Data(_)) => self.reject(error),
             // Joined with the next command, its reply might be part of one long reply.
             (Ok(Response::Request(request @ NodeRequest { continuation: Continuation::Pass, .. })), _)
                 if self.is_skipped() =>
@@ -164,7 +181,7 @@ impl Connection {
             }
             (Ok(Response::Order(order)), _) => self.order(order, Continuation::Resume, step),
             (Ok(Response::Redirect(to, tracking)), _) => {
-                self.order(super::Order::Find(to), Continuation::Redirect(tracking), step)
+                self.order(super::DriverRequest::Find(to), Continuation::Redirect(tracking), step)
             }
             (Ok(Response::ListClients(filter)), _) => self.list_clients(filter, step),
             (Ok(Response::Wait(reply)), _) => self.held = Some(Held::Wait(reply)),
@@ -172,13 +189,13 @@ impl Connection {
     }
 
     /// Holds back a command of an application that would fail because the node has just started.
-    fn await_start(&mut self, row: Row, arguments: &[Bytes], step: &Step<'_>) -> bool {
+    fn await_start(&mut self, spec: CommandSpec, arguments: &[Bytes], step: &Step<'_>) -> bool {
         let process = step.context.process;
-        let would_fail = || match row.name {
+        let would_fail = || match spec.name {
             "hello" if arguments.len() <= 2 => false,
             "auth" | "hello" => !arguments.iter().any(|name| process.access.is_in_file(name)),
             "cluster|slots" | "cluster|shards" | "cluster|nodes" => true,
-            _ => row.server().is_none() || matches!(row.group, Group::Transactions | Group::Pubsub),
+            _ => spec.server().is_none() || matches!(spec.group, Group::Transactions | Group::Pubsub),
         };
         let waits = process.loading && step.now.mono < process.starting_until && would_fail();
         self.held = waits.then(|| Held::Paused(process.starting_until, self.current, arguments.into()));
@@ -188,54 +205,59 @@ impl Connection {
     /// Checks a command in Redis's order: arity, login, rights, the state of the connection.
     fn admit(
         &mut self,
-        row: Row,
+        spec: CommandSpec,
         arguments: &[Bytes],
         is_caught_up: bool,
         step: &mut Step<'_>,
     ) -> Result<(), String> {
-        if row.server().is_some_and(|command| !self.commands.supports(command)) {
-            let name = row.name.to_ascii_uppercase();
+        if spec.server().is_some_and(|command| !self.commands.supports(command)) {
+            let name = spec.name.to_ascii_uppercase();
             self.mark_invalid();
             return Err(format!("ERR this server has no {name}: each command runs by itself"));
         }
-        if !row.takes(arguments.len()) {
+        if !spec.takes(arguments.len()) {
             self.mark_invalid();
-            return Err(CommandError::Arity(row.name).to_string());
+            return Err(CommandError::Arity(spec.name).to_string());
         }
-        if row.server().is_some() || !self.login.passes(&row) {
-            self.authorize(row, arguments, is_caught_up, step)?;
+        if spec.server().is_some() || !self.login.passes(&spec) {
+            self.authorize(spec, arguments, is_caught_up, step)?;
         }
-        if self.is_in_subscriber_mode() && !row.server().is_some_and(|command| command.is_for_subscribers) {
+        if self.is_in_subscriber_mode() && !spec.server().is_some_and(|command| command.is_for_subscribers) {
             return Err(format!(
                 "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in \
                  this context",
-                row.name
+                spec.name
             ));
         }
-        if step.context.process.options.is_standalone
-            && row.server().is_some()
-            && matches!(row.names().0, "cluster" | "asking")
+        if step.context.process.guards.options.is_standalone
+            && spec.server().is_some()
+            && matches!(spec.names().0, "cluster" | "asking")
         {
             return Err("ERR This instance has cluster support disabled".into());
         }
-        if let ("shard|learn", Some(news)) = (row.name, arguments.get(2)) {
+        if let ("shard|learn", Some(news)) = (spec.name, arguments.get(2)) {
             step.context.process.note_caller(step.now.mono, news);
         }
-        if let Some(table) = &step.context.process.shards {
-            self.check_slots(table, row, arguments, step)?;
+        if let Some(table) = &step.context.process.sharding.table {
+            self.check_slots(table, spec, arguments, step)?;
         }
         if !step.context.process.is_watched(step.now.mono) {
             return Ok(());
         }
-        self.check_missing_table(row, arguments, step)?;
-        self.check_guards(self.commands.carried(row, arguments).map_or(row, |(inner, _)| inner), step)
+        self.check_missing_table(spec, arguments, step)?;
+        self.check_guards(self.commands.carried(spec, arguments).map_or(spec, |(inner, _)| inner), step)
     }
 
     /// Checks that the cluster has the level for a command, as far as this node knows it.
-    fn check_level(&mut self, row: Row, arguments: &[Bytes], step: &Step<'_>) -> Result<(), CommandError> {
+    fn check_level(
+        &mut self,
+        spec: CommandSpec,
+        arguments: &[Bytes],
+        step: &Step<'_>,
+    ) -> Result<(), CommandError> {
         let level = step.context.process.version.machine;
-        row.check_level(level)?;
-        if row.needs == Needs::Selection {
+        spec.check_level(level)?;
+        if spec.needs == Needs::Selection {
             // Clients send SELECT once, as they connect, and some go on after its error. A node that cannot
             // learn the level yet accepts it, because each command for that database is checked again.
             let can_learn = || !step.context.process.loading && topology::leader(step.context.node).is_some();
@@ -245,7 +267,7 @@ impl Connection {
                 self.refusals.has_missing_database |= self.transaction.is_none();
                 return Err(CommandError::NEW_DATABASE);
             }
-        } else if self.database().level() > level && (row.server().is_none() || row.keys.first != 0) {
+        } else if self.database().level() > level && (spec.server().is_none() || spec.keys.first != 0) {
             return Err(CommandError::NEW_DATABASE);
         }
         Ok(())
@@ -288,24 +310,24 @@ impl Connection {
     /// Calls the handler of an admitted command, or encodes it.
     pub(super) fn respond(
         &mut self,
-        row: Row,
+        spec: CommandSpec,
         arguments: &[Bytes],
         step: &mut Step<'_>,
     ) -> Result<Response, Reply> {
-        match row {
-            Row::Server(command) => (command.handler)(self, arguments, step),
-            Row::Data(info) if info.needs == Needs::Help => help(self, arguments, step),
-            Row::Data(info) if info.name == "function|stats" => running_function(step).map_or_else(
+        match spec {
+            CommandSpec::Server(command) => (command.handler)(self, arguments, step),
+            CommandSpec::Data(info) if info.needs == Needs::Help => help(self, arguments, step),
+            CommandSpec::Data(info) if info.name == "function|stats" => running_function(step).map_or_else(
                 || Ok(Response::Request(self.request_of(info, arguments, step)?)),
                 |reply| Ok(Response::Reply(reply)),
             ),
-            Row::Data(info) if info.name.starts_with("pubsub|") => {
+            CommandSpec::Data(info) if info.name.starts_with("pubsub|") => {
                 match without_subscribers(self, arguments, step) {
                     Some(reply) => Ok(Response::Reply(reply)),
                     None => Ok(Response::Request(self.request_of(info, arguments, step)?)),
                 }
             }
-            Row::Data(info) => Ok(Response::Request(self.request_of(info, arguments, step)?)),
+            CommandSpec::Data(info) => Ok(Response::Request(self.request_of(info, arguments, step)?)),
         }
     }
 
@@ -360,7 +382,7 @@ impl Connection {
         let mut own = BytesMut::new();
         let space = shared.unwrap_or(&mut own);
         let mut call = info.encode(arguments, level, space)?;
-        if level < kv::level::CEILINGS && self.commands.has_scripts() {
+        if level < kv::level::COMMAND_LIMITS && self.commands.has_scripts() {
             call = kv::for_old_cluster(call)?;
         }
         Ok((self.prefix(info).wrap(call, space), slot))
@@ -384,7 +406,7 @@ impl Connection {
         let process = step.context.process;
         let is_new = |known: &kv::Sources| {
             arguments.get(1).is_some_and(|text| {
-                text.len() <= crate::script::MAX_TEXT && known.get(&kv::sha_of(text)).is_none()
+                text.len() <= kv::script_flags::MAX_TEXT && known.get(&kv::sha_of(text)).is_none()
             })
         };
         let may_log = process.version.machine >= kv::level::REDIS_7_4
@@ -413,7 +435,7 @@ impl Connection {
                     reports_denials: reports,
                     reports_calls: reports
                         && (self.tracking.is_some() || !process.watchers.monitors().is_empty()),
-                    lacks_memory: process.lacks_memory.is_some(),
+                    lacks_memory: process.guards.lacks_memory.is_some(),
                     lacks_replicas: process.lacks_replicas(step.context.node, step.now.mono),
                 };
                 rules = terms.encode(self.login.name(), &rules);

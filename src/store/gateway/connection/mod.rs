@@ -6,7 +6,7 @@
 //! * `dispatch` admits one command. It asks `login` who may run it, `guards` what the node's options refuse, and
 //!   `slots` what a sharded cluster refuses. `audit` records denials.
 //! * `pipeline` joins short commands, and `mixed` lets reads travel with the writes beside them.
-//! * `continuation` has the commands that take several requests, and `pieces` the replies that do.
+//! * `continuation` has the commands that take several requests, and `chunks` the replies that do.
 //! * `transaction`, `watch` and `assembly` implement `MULTI`, `WATCH` and the reply to `EXEC`.
 //!
 //! Rules that hold for every command:
@@ -26,35 +26,14 @@
 //! `queue`, `output` and `client_info` are the connection's state. `action` is what it asks of the driver.
 
 mod action;
-mod assembly;
-mod audit;
-mod budget;
-mod client_info;
-mod closing;
+mod admission;
+mod batching;
 mod continuation;
 mod dispatch;
-mod drain;
-mod filter;
-mod guards;
-mod login;
-mod memory;
-mod mixed;
-mod monitor;
-mod notice;
-mod once;
-mod output;
-mod pieces;
-mod pipeline;
-mod queue;
-mod readonly;
-mod refusal;
-mod reservation;
-mod slots;
+mod inspection;
+mod lifecycle;
+mod replies;
 mod step;
-mod timer;
-mod tracking;
-mod transaction;
-mod watch;
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -62,17 +41,17 @@ use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
-pub use action::{Action, Actions, Order, Victims};
-pub use budget::ClientMemory;
+pub use action::{Action, Actions, DriverRequest, Victims};
+pub(super) use admission::login::Login;
+pub(super) use batching::transaction::OnceNumbers;
 pub(super) use edit::{Edit, too_many_rules};
 pub use encoding::Encoding;
-pub(super) use filter::Filter;
-pub(super) use login::Login;
-pub(super) use notice::Content;
-pub use notice::Notice;
+pub(super) use inspection::filter::Filter;
+pub use lifecycle::budget::ClientMemory;
+pub(super) use replies::notice::Content;
+pub use replies::notice::Notice;
+pub(super) use replies::tracking::Tracking;
 pub use subscriber::Push;
-pub(super) use tracking::Tracking;
-pub(super) use transaction::OnceNumbers;
 
 use super::process::Process;
 use super::reply::{Protocol, Reply};
@@ -86,8 +65,8 @@ use crate::kv::Prefix;
 use crate::replica::{Outcome, Request};
 use crate::time::{Micros, Now};
 use continuation::{blocking, edit, encoding, listing, subscriber};
-use output::Output;
-use queue::{Queue, Stamp};
+use replies::output::Output;
+use replies::queue::{Queue, Stamp};
 
 /// An input of a connection.
 #[derive(Debug)]
@@ -172,7 +151,7 @@ pub(super) enum Response {
     /// The node answers.
     Request(NodeRequest),
     /// The driver answers, and no later command runs meanwhile.
-    Order(Order),
+    Order(DriverRequest),
     /// The node answers, once the driver has encoded the transaction.
     Encode(Box<(Encoding, NodeRequest)>),
     /// CLIENT LIST, for which the driver describes all connections.
@@ -230,15 +209,15 @@ pub(super) enum Continuation {
     /// The same, and later commands wait for it.
     Resume,
     /// It contains the versions of watched keys.
-    Watch(Box<watch::Watch>),
+    Watch(Box<batching::watch::Watch>),
     /// It belongs to EXEC.
-    Exec(assembly::Assembly),
+    Exec(batching::assembly::Assembly),
     /// It belongs to KEYS, and may be only a part of the list.
     List(Box<listing::Listing>),
     /// It belongs to a change of the catalog.
     Edit(Box<edit::Editing>),
     /// It belongs to the barrier before the driver opens a backup or a dump.
-    Open(Box<Order>),
+    Open(Box<DriverRequest>),
     /// It says whether the connection exists that is to get the invalidations.
     Redirect(Box<Tracking>),
     /// It belongs to a barrier of SUBSCRIBE or UNSUBSCRIBE.
@@ -278,15 +257,15 @@ impl Continuation {
 pub struct Connection {
     // The client.
     pub(super) id: u64,
-    pub(super) client: client_info::ClientInfo,
-    pub(super) login: login::Login,
+    pub(super) client: inspection::client_info::ClientInfo,
+    pub(super) login: admission::login::Login,
     pub(super) settings: Settings,
     pub(super) commands: &'static Commands,
     /// The longest value, by the settings or by `proto-max-bulk-len`.
     pub(super) max_value: usize,
     /// The longest request by that, or 0 if only the settings count.
     pub(super) max_long_request: usize,
-    limits: guards::Limits,
+    limits: admission::guards::Limits,
     deadlines: Deadlines,
     pub(super) protocol: Protocol,
     pub(super) modes: Modes,
@@ -305,12 +284,12 @@ pub struct Connection {
     /// What to do with replies that are not passed on unchanged, by request number.
     continuations: BTreeMap<u64, Continuation>,
     /// Pending requests that consist of several commands.
-    pipelines: pipeline::Pipelines,
+    pipelines: batching::pipeline::Pipelines,
     /// How many reads have passed the log since a write was last pending.
     lone_reads: u16,
-    pub(super) refusals: refusal::Refusals,
+    pub(super) refusals: admission::refusal::Refusals,
     /// The replies in pieces that are not complete. No more commands are parsed meanwhile.
-    long: Option<Box<pieces::LongReplies>>,
+    long: Option<Box<replies::chunks::LongReplies>>,
     /// While the next reply waits for a slot to move: when to look again.
     redirect_due: Option<Micros>,
     output: Output,
@@ -323,7 +302,7 @@ pub struct Connection {
 
     // What single commands begin.
     /// The transaction since MULTI.
-    transaction: Option<transaction::Transaction>,
+    transaction: Option<batching::transaction::Transaction>,
     /// The watched keys of all databases, with their versions at the time of WATCH.
     watched: BTreeMap<(Prefix, Bytes), u64>,
     watched_bytes: usize,
@@ -331,23 +310,23 @@ pub struct Connection {
     watching: Option<alloc::sync::Arc<()>>,
     subscriber: Option<Box<subscriber::Subscriber>>,
     pub(super) tracking: Option<Box<Tracking>>,
-    reads: Option<Box<tracking::Reads>>,
+    reads: Option<Box<replies::tracking::Reads>>,
     /// The filter of a pending CLIENT LIST. Its reply may be long, so later commands wait for it.
     filter: Filter,
 
     // Its accounts, and its end.
     answered: u64,
     /// Its share of the [`ClientMemory`].
-    counted: budget::Share,
+    counted: lifecycle::budget::Share,
     /// `None` unless a [`ClientMemory`] manages the connection.
-    reservations: Option<Box<reservation::Reservations>>,
+    reservations: Option<Box<admission::reservation::Reservations>>,
     /// Whether it has ever sent a write to the node.
     has_sent_writes: bool,
-    timing: monitor::Timing,
+    timing: inspection::monitor::Timing,
     /// Whether it has asked the node for more than a barrier, which handshakes and tools may need.
     uses_data: bool,
     phase: step::Phase,
-    drain: Option<Box<drain::Drain>>,
+    drain: Option<Box<lifecycle::drain::Drain>>,
 }
 
 /// The input, and how far it is parsed.
@@ -370,7 +349,7 @@ struct Inbound {
 /// What the client has switched on.
 #[derive(Debug, Default)]
 pub(super) struct Modes {
-    readonly: readonly::ReadOnly,
+    readonly: admission::readonly::ReadOnly,
     /// After SHARD LOCAL.
     pub(super) crosses_slots: bool,
     /// Set by CLIENT NO-EVICT: it has no share of the [`ClientMemory`].
@@ -417,7 +396,7 @@ impl Connection {
     /// Lets [`output`](Self::output) return only the first part of what waits, so that long replies are not copied.
     /// The driver must then write until it is empty.
     pub fn write_in_pieces(&mut self) {
-        self.output.allow_pieces();
+        self.output.allow_chunks();
     }
 
     /// Whether it closes because the client does not speak RESP. Unlike a command that is too long, the rest of such
@@ -482,7 +461,7 @@ impl Connection {
             self.select_after_exec(&event);
         }
         let step = &mut Step { now, context, out };
-        if context.process.draining | context.process.cut_off | context.process.is_retired {
+        if context.process.draining | context.process.cut_off | context.process.sharding.is_retired {
             self.on_event_while_leaving(event, step);
         } else {
             self.on_event(event, step);

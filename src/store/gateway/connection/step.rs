@@ -7,15 +7,15 @@ use core::mem;
 use bytes::Bytes;
 
 use super::action::Action;
+use super::admission::login::Login;
+use super::admission::reservation::Admission;
+use super::batching::pipeline::{self, Pipelines};
 use super::blocking::End;
-use super::client_info::ClientInfo;
 use super::encoding::MAY_BE_LONG;
-use super::filter::Filter;
-use super::login::Login;
-use super::output::Output;
-use super::pipeline::{self, Pipelines};
-use super::queue::{Queue, Stamp};
-use super::reservation::Admission;
+use super::inspection::client_info::ClientInfo;
+use super::inspection::filter::Filter;
+use super::replies::output::Output;
+use super::replies::queue::{Queue, Stamp};
 use super::{Connection, Continuation, Event, Kind, NodeRequest, Replies, Step};
 use crate::codec::input::Input;
 use crate::codec::resp::{ProtocolError, RequestParser, write};
@@ -156,13 +156,16 @@ impl Connection {
             self.renew_login(step);
             self.review_subscriptions();
             self.review_wait(step);
-            if self.modes.is_monitor && self.check_rights_again(b"*1\r\n$7\r\nMONITOR\r\n", step).is_some() {
+            if self.modes.is_monitor
+                && self.check_permissions_again(b"*1\r\n$7\r\nMONITOR\r\n", step).is_some()
+            {
                 self.close_after_replies();
             }
         }
-        if let Some(ceilings) = step.context.process.ceilings.as_ref().filter(|it| it.value != self.max_value)
+        if let Some(command_limits) =
+            step.context.process.command_limits.as_ref().filter(|it| it.value != self.max_value)
         {
-            self.follow_ceilings(ceilings);
+            self.follow_command_limits(command_limits);
         }
         self.pump(step);
         if self.is_blocked {
@@ -201,7 +204,7 @@ impl Connection {
                 return;
             }
             if self.long.is_some() {
-                return self.ask_for_piece(step);
+                return self.ask_for_chunk(step);
             }
             if self.held.is_some() {
                 if self.release(step) {

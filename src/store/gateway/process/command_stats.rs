@@ -113,9 +113,9 @@ impl CommandStats {
     /// For these commands, and those of the gateway.
     pub fn new(commands: &'static Commands) -> Self {
         let all = commands
-            .rows()
-            .map(|row| Stats {
-                parts: row.subcommands().map(|_| Stats::default()).collect(),
+            .specs()
+            .map(|spec| Stats {
+                parts: spec.subcommands().map(|_| Stats::default()).collect(),
                 ..Stats::default()
             })
             .collect();
@@ -210,9 +210,9 @@ impl CommandStats {
 
     /// Since the start: all answered calls, those of commands that never block, and the microseconds of the latter.
     pub fn sums(&self) -> [u64; 3] {
-        self.commands.rows().zip(&self.all).fold([0; 3], |[all, prompt, micros], (row, stats)| {
+        self.commands.specs().zip(&self.all).fold([0; 3], |[all, prompt, micros], (spec, stats)| {
             let calls = stats.before.get().calls + stats.calls.get();
-            match calls == 0 || row.info().flags.contains(&"blocking") {
+            match calls == 0 || spec.info().flags.contains(&"blocking") {
                 true => [all + calls, prompt, micros],
                 false => [all + calls, prompt + calls, micros.saturating_add(stats.totals().micros)],
             }
@@ -241,14 +241,14 @@ impl CommandStats {
     }
 
     fn each(&self) -> impl Iterator<Item = (&'static str, &Stats)> {
-        self.commands.rows().map(|row| row.info().name).zip(&self.all)
+        self.commands.specs().map(|spec| spec.info().name).zip(&self.all)
     }
 
     /// The same with subcommands in place of their containers.
     fn leaves(&self) -> impl Iterator<Item = (&'static str, &Stats)> {
-        self.commands.rows().zip(&self.all).flat_map(|(row, stats)| {
-            let own = (!row.is_container() || row.takes(1)).then_some((row.info().name, stats));
-            own.into_iter().chain(row.subcommands().map(|it| it.info().name).zip(&stats.parts))
+        self.commands.specs().zip(&self.all).flat_map(|(spec, stats)| {
+            let own = (!spec.is_container() || spec.takes(1)).then_some((spec.info().name, stats));
+            own.into_iter().chain(spec.subcommands().map(|it| it.info().name).zip(&stats.parts))
         })
     }
 

@@ -170,7 +170,7 @@ impl Options {
         match name {
             "redis-mode" => self.is_standalone = choice(MODES)?,
             "sharded" => {
-                let known = SHARDED.into_iter().find(|(word, _)| *word == value);
+                let known = SHARDED.into_iter().find(|(arg, _)| *arg == value);
                 self.sharded = known.ok_or("argument must be auto, yes, first or no")?.1;
             }
             "acl-pubsub-default" => self.opens_channels = choice(CHANNELS)?,
@@ -206,8 +206,8 @@ fn size(text: &str) -> Option<usize> {
 
 /// Applies `class hard soft seconds …`.
 fn with_limits(mut all: [OutputLimit; 3], text: &str) -> Result<[OutputLimit; 3], &'static str> {
-    let words: Vec<_> = text.split_whitespace().collect();
-    let (groups, []) = words.as_chunks() else {
+    let argv: Vec<_> = text.split_whitespace().collect();
+    let (groups, []) = argv.as_chunks() else {
         return Err("Wrong number of arguments in buffer limit configuration.");
     };
     for &[class, hard, soft, seconds] in groups {

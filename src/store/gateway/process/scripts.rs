@@ -36,7 +36,7 @@ impl Process {
     /// Takes over what only the key-value store knows. Call it after [`follow`](Self::follow), unless the state is lent.
     #[inline]
     pub fn follow_store(&mut self, store: &KvStore) {
-        self.expired_fields = store.expired_fields;
+        self.counters.expired_fields = store.expired_fields;
         if self.scripts.sources.as_ref().is_none_or(|known| known.digest() != store.sources.digest()) {
             self.scripts.sources = Some(store.sources.clone());
         }
@@ -44,10 +44,10 @@ impl Process {
 
     /// Notes the start of a long script, for `busy-reply-threshold` and FUNCTION STATS.
     pub fn note_long_script<S>(&self, script: &LongScript<S>, now: Micros) {
-        let is_function = |words: &Vec<Bytes>| {
-            words.first().is_some_and(|name| name.to_ascii_lowercase().starts_with(b"fcall"))
+        let is_function = |argv: &Vec<Bytes>| {
+            argv.first().is_some_and(|name| name.to_ascii_lowercase().starts_with(b"fcall"))
         };
-        let function = Some(scripted::first_words(script.command())).filter(is_function);
+        let function = Some(scripted::first_args(script.command())).filter(is_function);
         let mut running = self.scripts.running.borrow_mut();
         running.retain(|it| !it.stop.is_set());
         running.push(Running { since: now, function, stop: script.stop_flag() });

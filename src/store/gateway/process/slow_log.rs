@@ -16,18 +16,18 @@ use crate::time::{Micros, Millis, Now};
 const SPACING: Micros = 1_000;
 
 /// Decodes a command of the state machine.
-type Words = fn(&[u8]) -> Vec<Bytes>;
+type DecodeArgs = fn(&[u8]) -> Vec<Bytes>;
 
 /// The most arguments of a command that are kept, and the most bytes of each. These are Redis's
 /// limits.
-const MAX_WORDS: usize = 32;
-const MAX_WORD: usize = 128;
+const MAX_ARGS: usize = 32;
+const MAX_ARG_BYTES: usize = 128;
 
 /// A slow command, shortened.
 #[derive(Debug, Clone)]
 pub struct SlowCommand {
     spent: Micros,
-    words: Vec<Vec<u8>>,
+    argv: Vec<Vec<u8>>,
     /// The address and the name of its client.
     client: [Vec<u8>; 2],
 }
@@ -39,8 +39,8 @@ impl SlowCommand {
     }
 
     /// Creates an entry for a command with these words that took `spent` microseconds.
-    pub fn of(words: &[Bytes], spent: Micros) -> Self {
-        Self { spent, words: cut(words), client: Default::default() }
+    pub fn of(argv: &[Bytes], spent: Micros) -> Self {
+        Self { spent, argv: cut(argv), client: Default::default() }
     }
 
     pub(in crate::gateway) fn waited(self, spent: Micros, address: &str, name: &[u8]) -> Self {
@@ -53,19 +53,19 @@ fn is_script(name: &[u8]) -> bool {
 }
 
 /// Shortens a command, and marks what was left out as Redis does.
-fn cut(words: &[Bytes]) -> Vec<Vec<u8>> {
-    let kept = if words.len() > MAX_WORDS { MAX_WORDS - 1 } else { words.len() };
-    let mut all: Vec<_> = words.iter().take(kept).map(|word| cut_word(word)).collect();
-    if kept < words.len() {
-        all.push(alloc::format!("... ({} more arguments)", words.len() - kept).into_bytes());
+fn cut(argv: &[Bytes]) -> Vec<Vec<u8>> {
+    let kept = if argv.len() > MAX_ARGS { MAX_ARGS - 1 } else { argv.len() };
+    let mut all: Vec<_> = argv.iter().take(kept).map(|arg| cut_arg(arg)).collect();
+    if kept < argv.len() {
+        all.push(alloc::format!("... ({} more arguments)", argv.len() - kept).into_bytes());
     }
     all
 }
 
-fn cut_word(word: &[u8]) -> Vec<u8> {
-    let mut kept = word.get(..MAX_WORD).unwrap_or(word).to_vec();
-    if word.len() > MAX_WORD {
-        write::text(&mut kept, format_args!("... ({} more bytes)", word.len() - MAX_WORD));
+fn cut_arg(arg: &[u8]) -> Vec<u8> {
+    let mut kept = arg.get(..MAX_ARG_BYTES).unwrap_or(arg).to_vec();
+    if arg.len() > MAX_ARG_BYTES {
+        write::text(&mut kept, format_args!("... ({} more bytes)", arg.len() - MAX_ARG_BYTES));
     }
     kept
 }
@@ -86,7 +86,7 @@ pub struct SlowLog {
     next: Cell<u64>,
     max_len: Option<usize>,
     threshold: Option<Micros>,
-    words: Option<Words>,
+    decode: Option<DecodeArgs>,
     /// When the last wait was entered, and its length.
     last: Cell<(Micros, Micros)>,
     /// The last commands that have kept the state machine busy, each with its end.
@@ -114,9 +114,9 @@ impl SlowLog {
     }
 
     /// Lets connections enter each command whose client has waited for `threshold` microseconds. By default they enter
-    /// none. `words` is [that of the state machine](crate::replica::StateMachine::words).
-    pub fn time_clients(&mut self, threshold: Option<Micros>, words: fn(&[u8]) -> Vec<Bytes>) {
-        (self.threshold, self.words) = (threshold, Some(words));
+    /// none. `decode` is [that of the state machine](crate::replica::StateMachine::words).
+    pub fn time_clients(&mut self, threshold: Option<Micros>, decode: fn(&[u8]) -> Vec<Bytes>) {
+        (self.threshold, self.decode) = (threshold, Some(decode));
     }
 
     /// Notes that a command has kept the state machine busy until `now`, which explains its client's wait.
@@ -148,23 +148,23 @@ impl SlowLog {
     }
 
     pub(in crate::gateway) fn words(&self, packed: &[u8]) -> Vec<Bytes> {
-        self.words.map_or_else(Vec::new, |words| words(packed))
+        self.decode.map_or_else(Vec::new, |decode| decode(packed))
     }
 
     pub(in crate::gateway) fn cause(
         &self,
-        words: &[Bytes],
+        argv: &[Bytes],
         may_write: bool,
         waited: Micros,
         [start, end]: [Clocks; 2],
     ) -> Cause {
         let meanwhile = self.work.iter().filter(|(at, it)| *at > start.at && it.spent >= waited / 3);
-        match meanwhile.map(|(_, it)| it.words == cut(words)).max() {
+        match meanwhile.map(|(_, it)| it.argv == cut(argv)).max() {
             Some(true) => Cause::Command,
             Some(false) => Cause::Queue,
             // Only the leader runs a script that may write, so this node has not measured it. The leader does not
             // say which script it runs: one that has waited behind another is taken for the long one.
-            None if start.was_leader_busy(end, waited) => match words.first() {
+            None if start.was_leader_busy(end, waited) => match argv.first() {
                 Some(name) if is_script(name) => Cause::Command,
                 _ => Cause::Queue,
             },
@@ -207,8 +207,8 @@ impl SlowLog {
             for field in [*id, wall / 1000, command.spent] {
                 number(out, field);
             }
-            write::array(out, command.words.len());
-            command.words.iter().for_each(|word| write::bulk(out, word));
+            write::array(out, command.argv.len());
+            command.argv.iter().for_each(|arg| write::bulk(out, arg));
             command.client.iter().for_each(|field| write::bulk(out, field));
         }
     }
@@ -220,8 +220,8 @@ mod tests {
     use crate::command::Call;
 
     fn packed(line: &str) -> Bytes {
-        let words: Vec<Bytes> = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
-        let (Call::Write(packed) | Call::Read(packed)) = kv::parse(&words).expect("a command");
+        let argv: Vec<Bytes> = line.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
+        let (Call::Write(packed) | Call::Read(packed)) = kv::parse(&argv).expect("a command");
         packed
     }
 
@@ -242,13 +242,13 @@ mod tests {
     fn long_commands_are_cut_as_redis_cuts_them() {
         let keys: Vec<_> = (0..40).map(|n| format!("k{n}")).collect();
         let command = SlowCommand::new(&packed(&format!("mget {}", keys.join(" "))), 1);
-        assert_eq!(command.words.len(), 32);
-        assert_eq!(command.words[30], b"k29");
-        assert_eq!(command.words[31], b"... (10 more arguments)");
+        assert_eq!(command.argv.len(), 32);
+        assert_eq!(command.argv[30], b"k29");
+        assert_eq!(command.argv[31], b"... (10 more arguments)");
         let exact = SlowCommand::new(&packed(&format!("mget {}", keys[..31].join(" "))), 1);
-        assert_eq!(exact.words[31], b"k30");
+        assert_eq!(exact.argv[31], b"k30");
         let long = SlowCommand::new(&packed(&format!("set k {}", "v".repeat(130))), 1);
-        assert_eq!(long.words[2], format!("{}... (2 more bytes)", "v".repeat(128)).into_bytes());
+        assert_eq!(long.argv[2], format!("{}... (2 more bytes)", "v".repeat(128)).into_bytes());
     }
 
     #[test]

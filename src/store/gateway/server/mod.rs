@@ -2,39 +2,27 @@
 //! and the row names its handler. A handler is called after the command was admitted, so the number of its
 //! arguments is right.
 
-mod acl;
-mod client;
-mod cluster;
-mod command;
-mod config;
-mod connection;
-mod counting;
-mod info;
-mod maps;
-mod member;
-mod memory;
-mod pubsub;
+mod admin;
+mod clients;
+mod diagnostics;
+mod discovery;
+mod messages;
 mod scripts;
-mod sentinel;
-mod session;
-mod shard;
-mod slowlog;
-mod snapshot;
-mod tracking;
-mod transaction;
 
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-pub(crate) use cluster::serves;
-pub(super) use command::help;
-pub(super) use counting::{Signs, without_subscribers};
-pub(super) use memory::OF_MEMORY;
+pub(super) use clients::session::{GROUP_SHIFT, kills_sessions_of_others, once_numbers};
+pub(super) use diagnostics::command::help;
+pub(super) use diagnostics::memory::OF_MEMORY;
+pub(crate) use discovery::cluster::serves;
+pub(super) use discovery::sentinel::is_of_sentinel;
+pub(crate) use messages::counting::pubsub_reply;
+pub(super) use messages::counting::{Signs, without_subscribers};
+pub(crate) use scripts::function_stats;
 pub(super) use scripts::running_function;
-pub(super) use sentinel::is_of_sentinel;
-pub(super) use session::{GROUP_SHIFT, kills_sessions_of_others, once_numbers};
 
 use super::connection::{Connection, Response, Step};
 use super::reply::Reply;
@@ -44,57 +32,57 @@ use crate::time::Millis;
 
 /// All server commands, sorted by name.
 pub(super) const SERVER_COMMANDS: &[ServerCommand] = &[
-    acl::ACL,
-    cluster::ASKING,
-    connection::AUTH,
-    snapshot::BGREWRITEAOF,
-    snapshot::BGSAVE,
-    client::CLIENT,
-    cluster::CLUSTER,
-    command::COMMAND,
-    config::CONFIG,
-    transaction::DISCARD,
-    connection::ECHO,
-    transaction::EXEC,
-    connection::HELLO,
-    info::INFO,
-    snapshot::LASTSAVE,
-    slowlog::LATENCY,
-    info::LOLWUT,
-    member::MEMBER,
-    memory::MODULE,
-    client::MONITOR,
-    transaction::MULTI,
-    session::ONCE,
-    connection::PING,
-    pubsub::PSUBSCRIBE,
-    pubsub::PUNSUBSCRIBE,
-    connection::QUIT,
-    cluster::READONLY,
-    cluster::READWRITE,
-    snapshot::REPLCONF,
-    connection::RESET,
-    sentinel::ROLE,
-    snapshot::SAVE,
-    connection::SELECT,
-    sentinel::SENTINEL,
-    session::SESSION,
-    shard::SHARD,
-    snapshot::SHUTDOWN,
-    slowlog::SLOWLOG,
-    snapshot::SNAPSHOT,
-    pubsub::SSUBSCRIBE,
-    pubsub::SUBSCRIBE,
-    pubsub::SUNSUBSCRIBE,
-    snapshot::SYNC,
-    connection::TIME,
-    member::TRANSFER,
-    pubsub::UNSUBSCRIBE,
-    transaction::UNWATCH,
-    member::UPGRADE,
-    cluster::WAIT,
-    cluster::WAITAOF,
-    transaction::WATCH,
+    admin::acl::ACL,
+    discovery::cluster::ASKING,
+    clients::connection::AUTH,
+    admin::snapshot::BGREWRITEAOF,
+    admin::snapshot::BGSAVE,
+    clients::client::CLIENT,
+    discovery::cluster::CLUSTER,
+    diagnostics::command::COMMAND,
+    admin::config::CONFIG,
+    clients::transaction::DISCARD,
+    clients::connection::ECHO,
+    clients::transaction::EXEC,
+    clients::connection::HELLO,
+    diagnostics::info::INFO,
+    admin::snapshot::LASTSAVE,
+    diagnostics::slowlog::LATENCY,
+    diagnostics::info::LOLWUT,
+    admin::member::MEMBER,
+    diagnostics::memory::MODULE,
+    clients::client::MONITOR,
+    clients::transaction::MULTI,
+    clients::session::ONCE,
+    clients::connection::PING,
+    messages::pubsub::PSUBSCRIBE,
+    messages::pubsub::PUNSUBSCRIBE,
+    clients::connection::QUIT,
+    discovery::cluster::READONLY,
+    discovery::cluster::READWRITE,
+    admin::snapshot::REPLCONF,
+    clients::connection::RESET,
+    discovery::sentinel::ROLE,
+    admin::snapshot::SAVE,
+    clients::connection::SELECT,
+    discovery::sentinel::SENTINEL,
+    clients::session::SESSION,
+    admin::shard::SHARD,
+    admin::snapshot::SHUTDOWN,
+    diagnostics::slowlog::SLOWLOG,
+    admin::snapshot::SNAPSHOT,
+    messages::pubsub::SSUBSCRIBE,
+    messages::pubsub::SUBSCRIBE,
+    messages::pubsub::SUNSUBSCRIBE,
+    admin::snapshot::SYNC,
+    clients::connection::TIME,
+    admin::member::TRANSFER,
+    messages::pubsub::UNSUBSCRIBE,
+    clients::transaction::UNWATCH,
+    admin::member::UPGRADE,
+    discovery::cluster::WAIT,
+    discovery::cluster::WAITAOF,
+    clients::transaction::WATCH,
 ];
 
 /// The commands that are encoded for the runner of scripts, sorted by name.
@@ -106,10 +94,10 @@ pub(super) const RUNNER_COMMANDS: &[CommandInfo] = &[
     scripts::FCALL,
     scripts::FCALL_RO,
     scripts::FUNCTION,
-    pubsub::PUBLISH,
-    pubsub::PUBSUB,
+    messages::pubsub::PUBLISH,
+    messages::pubsub::PUBSUB,
     scripts::SCRIPT,
-    pubsub::SPUBLISH,
+    messages::pubsub::SPUBLISH,
 ];
 
 /// The row of a server command, or of a subcommand.

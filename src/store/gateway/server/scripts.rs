@@ -1,14 +1,18 @@
 //! EVAL, SCRIPT, FCALL and FUNCTION. The gateway only encodes their words: the runner in [`script`](crate::script)
 //! answers them.
 
+use alloc::vec::Vec;
+
 use bytes::{Bytes, BytesMut};
 
+use crate::codec::resp::write;
 use crate::command::{
     Call, Categories, CommandError, CommandInfo, Group, KeyAccess, KeyPositions, KeySpec, Needs, Pause,
     describe, help,
 };
 use crate::gateway::connection::Step;
 use crate::gateway::reply::Reply;
+use crate::kv::Libraries;
 use crate::kv::scripted;
 
 const COUNTED: KeyPositions = KeyPositions { first: 3, are_counted: true, ..KeyPositions::ALL };
@@ -25,15 +29,15 @@ pub(super) const EVALSHA_RO: CommandInfo =
 #[rustfmt::skip]
 pub(super) const SCRIPT: CommandInfo = describe("script", -2, &[], "", "The texts of scripts.")
     .since(Group::Scripting, "2.6.0").containing(&[
-        row("script|exists", -3, &["noscript"], "sha1...", "Return whether the cluster has each script.")
+        spec("script|exists", -3, &["noscript"], "sha1...", "Return whether the cluster has each script.")
             .packed_by(reads),
-        row("script|flush", -2, &["noscript"], "[ASYNC|SYNC]", "Forget all scripts, on all nodes.")
+        spec("script|flush", -2, &["noscript"], "[ASYNC|SYNC]", "Forget all scripts, on all nodes.")
             .packed_by(writes),
-        row("script|kill", 2, &["noscript", "allow_busy"], "", "End the long script that is running.")
+        spec("script|kill", 2, &["noscript", "allow_busy"], "", "End the long script that is running.")
             .packed_by(reads),
-        row("script|load", 3, &["noscript", "stale"], "script", "Keep a script, and return its SHA-1.")
+        spec("script|load", 3, &["noscript", "stale"], "script", "Keep a script, and return its SHA-1.")
             .packed_by(writes),
-        row("script|show", 3, &["noscript", "stale"], "sha1", "Return the text of a script.")
+        spec("script|show", 3, &["noscript", "stale"], "sha1", "Return the text of a script.")
             .packed_by(reads).from_level(2),
         help("script|help").also_in(Categories::SCRIPTING),
     ]);
@@ -49,27 +53,27 @@ pub(super) const FCALL_RO: CommandInfo =
 #[rustfmt::skip]
 pub(super) const FUNCTION: CommandInfo = describe("function", -2, &[], "", "Libraries of functions.")
     .since(Group::Scripting, "7.0.0").from_level(1).containing(&[
-    changes(row("function|delete", 3, &["write", "noscript"], "library-name", "Remove a library.")),
-    shows(row("function|dump", 2, &["noscript"], "", "Return all libraries, for FUNCTION RESTORE.")),
-    changes(row("function|flush", -2, &["write", "noscript"], "[ASYNC|SYNC]", "Remove all libraries.")),
-    shows(row("function|kill", 2, &["noscript", "allow_busy"], "", "End the long script that is running.")),
-    shows(row("function|list", -2, &["noscript"], "[LIBRARYNAME pattern] [WITHCODE]", "Describe the libraries.")),
-    changes(row("function|load", -3, &["write", "denyoom", "noscript"], "[REPLACE] function-code", "Add a library.")),
-    changes(row("function|restore", -3, &["write", "denyoom", "noscript"], "payload [FLUSH|APPEND|REPLACE]",
+    changes(spec("function|delete", 3, &["write", "noscript"], "library-name", "Remove a library.")),
+    shows(spec("function|dump", 2, &["noscript"], "", "Return all libraries, for FUNCTION RESTORE.")),
+    changes(spec("function|flush", -2, &["write", "noscript"], "[ASYNC|SYNC]", "Remove all libraries.")),
+    shows(spec("function|kill", 2, &["noscript", "allow_busy"], "", "End the long script that is running.")),
+    shows(spec("function|list", -2, &["noscript"], "[LIBRARYNAME pattern] [WITHCODE]", "Describe the libraries.")),
+    changes(spec("function|load", -3, &["write", "denyoom", "noscript"], "[REPLACE] function-code", "Add a library.")),
+    changes(spec("function|restore", -3, &["write", "denyoom", "noscript"], "payload [FLUSH|APPEND|REPLACE]",
         "Add the libraries of a FUNCTION DUMP.")),
-    shows(row("function|stats", 2, &["noscript", "allow_busy"], "", "Count libraries and functions.")),
+    shows(spec("function|stats", 2, &["noscript", "allow_busy"], "", "Count libraries and functions.")),
     help("function|help").also_in(Categories::SCRIPTING),
 ]);
 
-const fn changes(row: CommandInfo) -> CommandInfo {
-    row.also_in(Categories::of("write")).packed_by(writes).from_level(1)
+const fn changes(spec: CommandInfo) -> CommandInfo {
+    spec.also_in(Categories::of("write")).packed_by(writes).from_level(1)
 }
 
-const fn shows(row: CommandInfo) -> CommandInfo {
-    row.packed_by(reads).from_level(1)
+const fn shows(spec: CommandInfo) -> CommandInfo {
+    spec.packed_by(reads).from_level(1)
 }
 
-const fn row(
+const fn spec(
     name: &'static str,
     arity: i32,
     flags: &'static [&'static str],
@@ -81,7 +85,7 @@ const fn row(
 
 const fn eval(name: &'static str, syntax: &'static str, summary: &'static str) -> CommandInfo {
     let flags = &["noscript", "stale", "skip_monitor", "no_mandatory_keys", "movablekeys"];
-    row(name, -3, flags, syntax, summary)
+    spec(name, -3, flags, syntax, summary)
         .since(Group::Scripting, "2.6.0")
         .with_key_specs(const { &[KeySpec::new(COUNTED, KeyAccess::RW_ACCESS_UPDATE)] })
         .paused(Pause::AsWrite)
@@ -90,20 +94,20 @@ const fn eval(name: &'static str, syntax: &'static str, summary: &'static str) -
 
 const fn eval_ro(name: &'static str, syntax: &'static str, summary: &'static str) -> CommandInfo {
     let flags = &["readonly", "noscript", "stale", "skip_monitor", "no_mandatory_keys", "movablekeys"];
-    row(name, -3, flags, syntax, summary)
+    spec(name, -3, flags, syntax, summary)
         .since(Group::Scripting, "7.0.0")
         .with_key_specs(const { &[KeySpec::new(COUNTED, KeyAccess::RO_ACCESS)] })
         .packed_by(reads)
 }
 
 /// Encodes a command for the runner that needs an entry of the log.
-pub(super) fn writes(words: &[Bytes], space: &mut BytesMut) -> Result<Call, CommandError> {
-    Ok(scripted::pack(words, true, space))
+pub(super) fn writes(argv: &[Bytes], space: &mut BytesMut) -> Result<Call, CommandError> {
+    Ok(scripted::pack(argv, true, space))
 }
 
 /// Encodes a command for the runner that changes nothing.
-pub(super) fn reads(words: &[Bytes], space: &mut BytesMut) -> Result<Call, CommandError> {
-    Ok(scripted::pack(words, false, space))
+pub(super) fn reads(argv: &[Bytes], space: &mut BytesMut) -> Result<Call, CommandError> {
+    Ok(scripted::pack(argv, false, space))
 }
 
 /// FUNCTION STATS while this node runs a long function, of which the runner within steps knows nothing.
@@ -111,5 +115,28 @@ pub(in crate::gateway) fn running_function(step: &Step<'_>) -> Option<Reply> {
     let scripts = &step.context.process.scripts;
     let (running, libraries) = (scripts.running()?, &scripts.sources.as_ref()?.libraries);
     let running = (running.function.as_deref()?, step.now.mono.saturating_sub(running.since) / 1000);
-    Some(Reply::of(|out| crate::script::stats(libraries, Some(running), out)))
+    Some(Reply::of(|out| function_stats(libraries, Some(running), out)))
+}
+
+/// `running` has the words of an FCALL, and its milliseconds so far.
+pub(crate) fn function_stats(all: &Libraries, running: Option<(&[Bytes], u64)>, out: &mut Vec<u8>) {
+    write::map(out, 2);
+    write::bulk(out, b"running_script");
+    if let Some((argv @ [_, name, ..], millis)) = running {
+        write::map(out, 3);
+        [b"name", &name[..], b"command"].iter().for_each(|text| write::bulk(out, text));
+        write::request(out, argv);
+        write::bulk(out, b"duration_ms");
+        write::integer(out, millis.cast_signed());
+    } else {
+        write::null(out);
+    }
+    for (name, pairs) in [("engines", 1), ("LUA", 2)] {
+        write::bulk(out, name.as_bytes());
+        write::map(out, pairs);
+    }
+    for (name, count) in [b"libraries_count", b"functions_count"].into_iter().zip(all.counts()) {
+        write::bulk(out, name);
+        write::integer(out, count as i64);
+    }
 }

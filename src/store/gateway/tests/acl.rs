@@ -35,7 +35,7 @@ impl Harness {
 #[test]
 fn without_a_login_no_command_reaches_the_node_or_the_driver() {
     let mut h = Harness::raised("user default on >p ~* +@all");
-    let names = Commands::KEY_VALUE.offered_with_subcommands().map(|row| row.name.replace('|', " "));
+    let names = Commands::KEY_VALUE.offered_with_subcommands().map(|spec| spec.name.replace('|', " "));
     for name in names.filter(|name| name != "quit" && name != "reset") {
         for count in 0..6 {
             h.feed(format!("{name}{}\r\n", " 2".repeat(count)).as_bytes());
@@ -128,7 +128,7 @@ fn a_login_ends_with_its_user_although_a_namesake_follows_in_the_same_step() {
 #[test]
 fn a_node_that_waits_to_be_added_takes_orders_only_from_users_of_its_file() {
     let mut h = Harness::raised("user admin on >p +@all");
-    h.process.lacks_users = true;
+    h.process.node.lacks_users = true;
     for command in ["config set maxclients 5", "client kill type normal", "auth app p"] {
         assert!(h.run(command).starts_with("-LOADING"), "{command}");
     }
@@ -246,7 +246,7 @@ fn files_of_later_servers_are_read_unless_they_limit_databases() {
     assert_eq!(h.run("get a;get b;set b 1"), format!("$-1|$-1|-{NO_KEY}"));
     for rule in ["db=1,2", "resetdbs", "(+get db=0)"] {
         let said = UserFile::parse(&format!("user u {rule}"), &Commands::KEY_VALUE).unwrap_err().to_string();
-        assert_eq!(said, "line 1: 'db=' and 'resetdbs': Rights cannot be limited to databases");
+        assert_eq!(said, "line 1: 'db=' and 'resetdbs': Permissions cannot be limited to databases");
     }
 }
 

@@ -49,13 +49,13 @@ fn a_long_reply_is_converted_for_resp2_as_it_is_written() {
     let part = format!("_\r\n,1.5\r\n$300000\r\n{}\r\n", "_\r\n".repeat(100_000));
     h.feed(b"GETDEL a\r\nPING\r\n");
     h.answer(Outcome::Reply(format!("~100015\r\n{}{}", part.repeat(5), "_\r\n".repeat(100_000)).into()));
-    let pieces: Vec<_> = core::iter::repeat_with(|| h.output()).take_while(|it| !it.is_empty()).collect();
+    let chunks: Vec<_> = core::iter::repeat_with(|| h.output()).take_while(|it| !it.is_empty()).collect();
     let part = part.replacen("_\r\n,", "$-1\r\n$3\r\n", 1);
     assert!(
-        pieces.concat()
+        chunks.concat()
             == format!("*100015\r\n{}{}+PONG\r\n", part.repeat(5), "$-1\r\n".repeat(100_000)).as_bytes()
     );
-    assert!(pieces.iter().all(|it| it.len() < MIB / 2) && h.connection.memory() < MIB / 8);
+    assert!(chunks.iter().all(|it| it.len() < MIB / 2) && h.connection.memory() < MIB / 8);
 }
 
 #[test]
@@ -63,7 +63,8 @@ fn one_long_request_may_exceed_the_budget_and_two_may_not() {
     let mut memory = ClientMemory::new(8 * MIB);
     let all = [1, 2].map(|id| {
         let mut h = Harness::new();
-        (h.connection.id, h.process.ceilings) = (id, Some(crate::kv::Ceilings::of(&Default::default())));
+        (h.connection.id, h.process.command_limits) =
+            (id, Some(crate::kv::CommandLimits::of(&Default::default())));
         h.feed(format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$99999999\r\n{}", "x".repeat(17 * MIB)).as_bytes());
         memory.count(&mut h.connection);
         h.connection
@@ -85,13 +86,13 @@ fn short_replies_open_the_window() {
 
 #[test]
 fn all_that_a_connection_holds_is_counted() {
-    let word = "x".repeat(50_000);
+    let arg = "x".repeat(50_000);
     for input in [
-        format!("*3\r\n$3\r\nSET\r\n$50000\r\n{word}\r\n"),
-        format!("*2\r\n$3\r\nGET\r\n$60000\r\n{word}"),
-        format!("MULTI\r\nSET k {word}\r\n"),
-        format!("WATCH {word}\r\n"),
-        format!("SUBSCRIBE {word}\r\n"),
+        format!("*3\r\n$3\r\nSET\r\n$50000\r\n{arg}\r\n"),
+        format!("*2\r\n$3\r\nGET\r\n$60000\r\n{arg}"),
+        format!("MULTI\r\nSET k {arg}\r\n"),
+        format!("WATCH {arg}\r\n"),
+        format!("SUBSCRIBE {arg}\r\n"),
     ] {
         let mut h = Harness::new();
         h.process.delivers = true;
@@ -169,11 +170,11 @@ fn an_exempt_connection_is_no_victim() {
 
 #[test]
 fn at_the_limit_of_memory_only_commands_that_add_data_are_refused() {
-    let (mut h, mut allowance) = (Harness::new(), crate::budget::Allowance::default());
-    allowance.limit = Some(1 << 30);
+    let (mut h, mut memory_budget) = (Harness::new(), crate::budget::MemoryBudget::default());
+    memory_budget.limit = Some(1 << 30);
     for (used, reply) in [(1 << 30, "-OOM"), (0, "+OK")] {
-        allowance.measure(used, 0);
-        h.process.set_allowance(crate::raft::NodeId(1), allowance);
+        memory_budget.measure(used, 0);
+        h.process.set_allowance(crate::raft::NodeId(1), memory_budget);
         assert_eq!(h.say("DEL k\r\nEXISTS k\r\n"), ":0\r\n:0\r\n");
         assert!(h.say("SET k v\r\n").starts_with(reply));
     }

@@ -102,7 +102,7 @@ fn words_are_those_of_redis() {
         ("dbsize", ":0\r\n"),
     ]
     .into_iter()
-    .map(|(command, words)| (command, String::from(words)))
+    .map(|(command, argv)| (command, String::from(argv)))
     .chain(
         [
             ("get", "get"),
@@ -122,8 +122,8 @@ fn words_are_those_of_redis() {
     )
     .collect();
     let mut h = Harness::new();
-    for (command, words) in cases {
-        assert_eq!(h.say(format!("{command}\r\n")), words, "{command}");
+    for (command, argv) in cases {
+        assert_eq!(h.say(format!("{command}\r\n")), argv, "{command}");
         assert!(!h.closed);
     }
 }
@@ -359,8 +359,8 @@ fn slow_commands_are_listed_until_the_log_is_reset() {
         h.process.slow_log.add(h.now.wall, SlowCommand::new(&packed, spent));
     }
     let entry = |id: u64, spent: u64| {
-        let words = "*2\r\n$3\r\nGET\r\n$3\r\nkey\r\n$0\r\n\r\n$0\r\n\r\n";
-        format!("*6\r\n:{id}\r\n:1700000000\r\n:{spent}\r\n{words}")
+        let argv = "*2\r\n$3\r\nGET\r\n$3\r\nkey\r\n$0\r\n\r\n$0\r\n\r\n";
+        format!("*6\r\n:{id}\r\n:1700000000\r\n:{spent}\r\n{argv}")
     };
     assert_eq!(h.say("SLOWLOG GET 1\r\n"), format!("*1\r\n{}", entry(1, 25_000)));
     let both = format!("*2\r\n{}{}", entry(1, 25_000), entry(0, 10_000));
@@ -489,10 +489,10 @@ fn bgsave_asks_for_a_snapshot() {
 
 #[test]
 fn the_epoch_grows_with_each_move_repair_and_term() {
-    use crate::shard::{Claim, Slots};
+    use crate::shard_table::{Claim, Slots};
     let mut h = Harness::new();
-    let mut epoch = |term, table: &crate::shard::Table| {
-        (h.status.raft.as_mut().unwrap().term, h.process.shards) = (term, Some(table.clone().into()));
+    let mut epoch = |term, table: &crate::shard_table::Table| {
+        (h.status.raft.as_mut().unwrap().term, h.process.sharding.table) = (term, Some(table.clone().into()));
         let info = h.say("CLUSTER INFO\r\n");
         let epoch = info.lines().find_map(|line| line.strip_prefix("cluster_my_epoch:")).unwrap();
         assert!(h.say("CLUSTER NODES\r\n").contains(&format!("myself,master - 0 0 {epoch} connected")));

@@ -117,10 +117,10 @@ fn a_map_of_slots_waits_for_the_end_of_the_replay() {
     for (name, is_done) in ["SLOTS", "SHARDS", "NODES"].into_iter().flat_map(|it| [(it, true), (it, false)]) {
         let (mut h, line) = (raised(), format!("CLUSTER {name}\r\n"));
         let map = h.say(&line);
-        (h.process.loading, h.process.has_old_table) = (true, true);
+        (h.process.loading, h.process.sharding.has_old_table) = (true, true);
         h.process.starting_until = h.now.mono + 5_000_000;
         assert_eq!(h.say(&line), "");
-        (h.process.loading, h.process.has_old_table) = (!is_done, !is_done);
+        (h.process.loading, h.process.sharding.has_old_table) = (!is_done, !is_done);
         h.now.mono = if is_done { h.now.mono } else { h.process.starting_until };
         h.step(Event::Wake);
         assert!(h.say("").starts_with(if is_done { &map } else { "-LOADING" }), "{name}");

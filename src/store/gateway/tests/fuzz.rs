@@ -57,8 +57,8 @@ fn any_division_and_any_timing_give_the_same_output() {
     let expected = mask(whole);
     for at in 1..SCRIPT.len() {
         let mut first = Some(at);
-        let pieces = || first.take().unwrap_or(usize::MAX);
-        assert_eq!(mask(run(SCRIPT, &settings, pieces, &mut Rng::new(at as u64))), expected, "cut at {at}");
+        let chunks = || first.take().unwrap_or(usize::MAX);
+        assert_eq!(mask(run(SCRIPT, &settings, chunks, &mut Rng::new(at as u64))), expected, "cut at {at}");
     }
     for seed in 0..100 {
         let (mut cuts, mut rng) = (Rng::new(seed), Rng::new(!seed));

@@ -30,10 +30,10 @@ fn run(rules: &str, commands: &str) -> String {
 fn admitted(rules: &str, line: &'static str) -> Option<&'static str> {
     let mut caller = Caller::new(&Commands::KEY_VALUE, Settings::default());
     caller.assume(Some(rules.as_bytes()));
-    let words: Vec<_> = line.split(' ').map(Bytes::from).collect();
+    let argv: Vec<_> = line.split(' ').map(Bytes::from).collect();
     let (store, effects) = (&mut crate::replica::StateMachine::empty(0), &mut Default::default());
     let draft = crate::kv::Draft::new(store, crate::replica::Context::at(1, 0), effects);
-    caller.admit(&words, (&draft, 0), &mut Default::default(), &mut Vec::new()).map(|row| row.name)
+    caller.admit(&argv, (&draft, 0), &mut Default::default(), &mut Vec::new()).map(|spec| spec.name)
 }
 
 #[test]

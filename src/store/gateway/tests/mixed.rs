@@ -140,8 +140,8 @@ fn nobody_can_tell_whether_reads_were_logged() {
             .collect();
         let [waited, logged] = [at(Version::new(5, 0)), newest()].map(|mut h| {
             let mut text = String::new();
-            for piece in script.as_bytes().chunks(1 + rng.below(900) as usize) {
-                h.feed(piece);
+            for chunk in script.as_bytes().chunks(1 + rng.below(900) as usize) {
+                h.feed(chunk);
                 if rng.chance(1, 2) {
                     h.settle();
                 }

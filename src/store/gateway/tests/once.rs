@@ -1,7 +1,7 @@
 //! No guard of the gateway gives a final answer to a `ONCE`.
 
 use super::*;
-use crate::budget::Allowance;
+use crate::budget::MemoryBudget;
 use crate::gateway::Options;
 use crate::replica::Refused;
 
@@ -21,10 +21,10 @@ fn set(h: &mut Harness, name: &str, value: &str) {
 }
 
 fn short_of_memory(h: &mut Harness) {
-    let mut allowance = Allowance::default();
-    allowance.limit = Some(1 << 30);
-    allowance.measure(1 << 30, 0);
-    h.process.set_allowance(NodeId(1), allowance);
+    let mut memory_budget = MemoryBudget::default();
+    memory_budget.limit = Some(1 << 30);
+    memory_budget.measure(1 << 30, 0);
+    h.process.set_allowance(NodeId(1), memory_budget);
 }
 
 fn last_line(text: &str) -> &str {

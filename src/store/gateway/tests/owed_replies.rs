@@ -182,7 +182,7 @@ fn a_killed_connection_completes_the_long_reply_before_its_write() {
 fn a_write_waits_until_the_long_output_before_it_is_read() {
     let mut memory = ClientMemory::new(usize::MAX);
     let mut h = consumer(&mut memory, 1);
-    h.process.keeps_old_data = true;
+    h.process.node.keeps_old_data = true;
     send(&mut memory, &mut h, "GET job\r\nDEL job\r\n");
     assert_eq!((h.store.len(), h.connection.owes_reply()), (1, false));
     h.connection.take_output();
@@ -290,7 +290,7 @@ fn a_long_first_reply_is_forgotten_after_a_minute() {
 fn a_connection_that_has_had_a_reply_in_pieces_waits_for_its_reservation() {
     let (mut memory, _holders) = full_room();
     let mut h = consumer(&mut memory, 3);
-    h.connection.note_reply_in_pieces();
+    h.connection.note_reply_in_chunks();
     send(&mut memory, &mut h, "LPOP nothing\r\n");
     while h.connection.output().is_empty() {
         h.now.mono = h.connection.wake_at().unwrap();
@@ -325,7 +325,7 @@ fn the_refusal_of_a_long_once_follows_the_output_before_it() {
     let mut h = consumer(&mut memory, 1);
     options.set("client-query-buffer-limit", "1mb").unwrap();
     h.process.set_options(options);
-    h.process.keeps_old_data = true;
+    h.process.node.keeps_old_data = true;
     let once = "*6\r\n$4\r\nONCE\r\n$1\r\n7\r\n$1\r\n1\r\n$1\r\n0\r\n$3\r\nDEL\r\n$9000000\r\n";
     send(&mut memory, &mut h, &format!("GET job\r\n{once}"));
     assert_eq!((h.closed, h.connection.wake_at()), (false, None));

@@ -245,8 +245,8 @@ fn nobody_can_tell_whether_commands_were_joined() {
         let replies = [0, 300, 16 << 10].map(|max_joined| {
             let mut h = Harness::with(&Settings { max_joined, ..Settings::default() });
             let mut text = String::new();
-            for piece in script.as_bytes().chunks(1 + rng.below(900) as usize) {
-                h.feed(piece);
+            for chunk in script.as_bytes().chunks(1 + rng.below(900) as usize) {
+                h.feed(chunk);
                 if rng.chance(1, 2) {
                     h.settle();
                 }

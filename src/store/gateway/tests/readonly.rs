@@ -4,7 +4,7 @@ use super::*;
 
 /// `L` if the next read is answered from the node's own state, and `R` if it is linearizable.
 fn read(h: &mut Harness, leads: bool) -> String {
-    h.process.leads = leads;
+    h.process.node.leads = leads;
     h.feed(b"GET k\r\n");
     let kind = h.waiting();
     h.say("");
@@ -16,7 +16,7 @@ fn readonly_ends_when_the_node_leads() {
     let mut h = Harness::new();
     h.say("READONLY\r\n");
     assert_eq!([false, true, false].map(|leads| read(&mut h, leads)), ["L", "R", "R"]);
-    h.process.leads = true;
+    h.process.node.leads = true;
     h.say("READONLY\r\n");
     assert_eq!(read(&mut h, false), "R");
     h.say("READONLY\r\n");

@@ -3,7 +3,7 @@
 use super::*;
 use crate::codec::resp::write;
 use crate::gateway::{Options, UserFile};
-use crate::shard::{Caller, Courier, Errand, Group, Mover, Slots, Table, tests::table};
+use crate::shard::{Caller, Gossip, Group, MigrationStep, Mover, Slots, Table, tests::table};
 
 fn node(sharded: &str) -> Harness {
     let (mut h, mut options) = (Harness::new(), Options::default());
@@ -26,15 +26,15 @@ fn first_group() -> KvStore {
     store
 }
 
-fn request(words: &[&[u8]]) -> Vec<u8> {
+fn request(argv: &[&[u8]]) -> Vec<u8> {
     let mut bytes = Vec::new();
-    write::request(&mut bytes, words);
+    write::request(&mut bytes, argv);
     bytes
 }
 
 /// Group 0 calls the node as its group 1.
 fn call(h: &mut Harness) {
-    h.say(request(&Courier::default().letters(0, &first_group())[0].words()));
+    h.say(request(&Gossip::default().letters(0, &first_group())[0].words()));
 }
 
 fn serves_keys(h: &mut Harness) -> bool {
@@ -63,8 +63,8 @@ fn a_cluster_that_should_be_a_group_serves_no_slot_without_a_table() {
 fn a_node_names_its_callers_and_warns_of_one_that_its_table_lacks() {
     let (mut h, mut other) = (node("auto"), KvStore::newest(1));
     apply(&mut other, table(2).setup(1).call());
-    h.process.shards = Some(table(1).into());
-    h.say(request(&Courier::default().letters(0, &other)[0].words()));
+    h.process.sharding.table = Some(table(1).into());
+    h.say(request(&Gossip::default().letters(0, &other)[0].words()));
     h.now.mono += 7;
     h.feed(b"SHARD CALLERS\r\n");
     let reply = crate::codec::resp::Value::parse(&h.connection.take_output().into()).unwrap();
@@ -78,7 +78,7 @@ fn a_group_that_was_given_up_does_not_ask_for_a_repair() {
     let advice = |cluster| {
         let (mut h, mut table) = (node("auto"), table(2));
         table.groups.get_mut(&0).unwrap().cluster = cluster;
-        (h.process.shards, h.process.is_stray) = (Some(table.into()), true);
+        (h.process.sharding.table, h.process.sharding.is_stray) = (Some(table.into()), true);
         h.process.set_options(Options::default());
         h.say("GET b\r\n")
     };
@@ -100,13 +100,17 @@ fn replies_for_healthy_slots_do_not_wait_behind_a_stuck_move() {
         let plan = h.store.shard_table().unwrap().replan(vec![(Slots(3300, 3300), 1)]);
         apply(&mut h.store, plan.call());
         mover.step(0, &h.store);
-        mover
-            .answered(0, Ok(crate::codec::resp::Value::Bulk(crate::shard::news::encode(&None::<u8>).into())));
-        let Some(Errand::Call(release)) = mover.step(0, &h.store) else { panic!("the slot is not released") };
+        mover.answered(
+            0,
+            Ok(crate::codec::resp::Value::Bulk(crate::shard_table::news::encode(&None::<u8>).into())),
+        );
+        let Some(MigrationStep::Call(release)) = mover.step(0, &h.store) else {
+            panic!("the slot is not released")
+        };
         apply(&mut h.store, release);
         let mut table = Table::clone(h.store.shard_table().unwrap());
         table.moves.stall = stall;
-        h.process.shards = has_table.then(|| table.into());
+        h.process.sharding.table = has_table.then(|| table.into());
         h.feed(b"GET b\r\nGET f\r\n");
         h.settle();
         assert_eq!(h.text().lines().count(), replies);
@@ -139,9 +143,9 @@ fn a_target_refuses_slots_that_its_process_cannot_hold_twice() {
     apply(&mut source, crate::kv::parse(&["SETRANGE", "b", "1000000", "x"].map(Bytes::from)).unwrap());
     let plan = source.shard_table().unwrap().replan(vec![(Slots(3300, 3300), 1)]);
     apply(&mut source, plan.call());
-    let Some(Errand::Letter(offer)) = Mover::default().step(0, &source) else { panic!("no offer") };
+    let Some(MigrationStep::Letter(offer)) = Mover::default().step(0, &source) else { panic!("no offer") };
     for (limit, is_refused) in [(11_500_000, true), (12_500_000, false)] {
-        (h.process.memory, h.process.allowance.limit) = (10_000_000, Some(limit));
+        (h.process.memory, h.process.guards.memory_budget.limit) = (10_000_000, Some(limit));
         h.feed(&request(&offer.words()));
         h.settle();
         assert_eq!(h.connection.take_output().starts_with(b"-ERR it needs memory"), is_refused);

@@ -74,7 +74,7 @@ fn each_name_of_a_master_that_is_answered_is_announced_by_all_nodes() {
     let (mut vitals, mut reports) = (Vitals::default(), Reports::default());
     vitals.master_names = h.process.asked_master_names();
     reports.vitals.insert(NodeId(1), vitals.into());
-    peer.process.asked_names.learn(&reports);
+    peer.process.node.asked_names.learn(&reports);
     for node in [h, peer] {
         let all = node.process.switch_master(&node.status, NodeId(1), NodeId(2));
         assert_eq!((all.len(), &all[64].payload[..]), (65, &b"prod 10.0.0.1 7101 10.0.0.2 7102"[..]));
@@ -103,7 +103,7 @@ fn one_connection_of_a_client_that_adds_up_all_nodes_reports_the_subscribers() {
     ] {
         let reports = |role, is_standalone| {
             let mut h = Harness::new();
-            (h.process.version.cluster, h.process.options.is_standalone) = (5, is_standalone);
+            (h.process.version.cluster, h.process.guards.options.is_standalone) = (5, is_standalone);
             h.status.raft.as_mut().unwrap().role = role;
             handshake.iter().for_each(|line| drop(h.say(format!("{line}\r\n"))));
             h.feed(b"pubsub numsub a\r\npubsub numpat\r\npubsub shardnumsub a\r\npubsub channels\r\n");

@@ -18,12 +18,12 @@ const ALL: Commands = Commands::KEY_VALUE;
 fn every_row_is_found_by_its_name_in_any_case() {
     assert!(SERVER_COMMANDS.is_sorted_by_key(|command| command.info.name));
     assert!(RUNNER_COMMANDS.is_sorted_by_key(|info| info.name));
-    let names: Vec<_> = ALL.offered_with_subcommands().map(|row| row.info().name).collect();
+    let names: Vec<_> = ALL.offered_with_subcommands().map(|spec| spec.info().name).collect();
     assert_eq!(names.iter().collect::<BTreeSet<_>>().len(), names.len(), "two rows have the same name");
-    assert_eq!(ALL.offered().count(), ALL.rows().count(), "a command of the store hides another");
+    assert_eq!(ALL.offered().count(), ALL.specs().count(), "a command of the store hides another");
     for name in names {
-        let words: Vec<Bytes> = name.split('|').map(|word| word.to_uppercase().into()).collect();
-        assert_eq!(ALL.resolve(&words).map(|row| row.name), Some(name));
+        let argv: Vec<Bytes> = name.split('|').map(|arg| arg.to_uppercase().into()).collect();
+        assert_eq!(ALL.resolve(&argv).map(|spec| spec.name), Some(name));
     }
 }
 
@@ -40,10 +40,10 @@ fn fewest(argument: &Argument) -> usize {
 
 #[test]
 fn the_arguments_of_every_row_agree_with_its_arity() {
-    for row in ALL.offered_with_subcommands().filter(|row| !row.is_container()) {
-        let words = row.name.split('|').count() + row.arguments().iter().map(fewest).sum::<usize>();
-        assert_eq!(words, row.arity.unsigned_abs() as usize, "{}", row.name);
-        assert!(!row.summary.is_empty(), "{}", row.name);
+    for spec in ALL.offered_with_subcommands().filter(|spec| !spec.is_container()) {
+        let argv = spec.name.split('|').count() + spec.arguments().iter().map(fewest).sum::<usize>();
+        assert_eq!(argv, spec.arity.unsigned_abs() as usize, "{}", spec.name);
+        assert!(!spec.summary.is_empty(), "{}", spec.name);
     }
 }
 
@@ -51,8 +51,8 @@ fn the_arguments_of_every_row_agree_with_its_arity() {
 fn the_manual_lists_the_commands_of_the_table() {
     let mut table = BTreeMap::<_, BTreeSet<String>>::new();
     for command in ALL.offered() {
-        let rows = [command].into_iter().filter(|row| !row.is_container() || row.takes(1));
-        let names = rows.chain(command.subcommands()).map(|row| row.name.replace('|', " ").to_uppercase());
+        let specs = [command].into_iter().filter(|spec| !spec.is_container() || spec.takes(1));
+        let names = specs.chain(command.subcommands()).map(|spec| spec.name.replace('|', " ").to_uppercase());
         table.entry(command.group.name()).or_default().extend(names.filter(|name| !name.ends_with(" HELP")));
     }
     let page = std::fs::read_to_string("../docs/using/redis_compatibility.md").unwrap();

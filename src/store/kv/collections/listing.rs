@@ -10,8 +10,8 @@ use core::ops::Range;
 
 use super::write_entry;
 use crate::command::CommandError;
-use crate::kv::encoding::{Done, Operation, Refused, Replied, Row, Run, admitted, fail, whole};
-use crate::kv::limits::{Ceilings, MAX_REPLY};
+use crate::kv::encoding::{Done, Operation, OperationSpec, Refused, Replied, Run, admitted, fail, whole};
+use crate::kv::limits::{CommandLimits, MAX_REPLY};
 use crate::kv::reply::{self, Protocol};
 use crate::kv::store::{Collection, Db, Element, Shared, StreamEntry};
 use crate::replica::{Answer, View};
@@ -35,12 +35,12 @@ pub(crate) trait Lists: Operation {
     fn list<'d>(db: Db<'d>, arguments: Self::Arguments<'_>) -> Result<Listing<'d>, CommandError>;
 }
 
-impl Row {
+impl OperationSpec {
     /// The row of a read whose reply is a listing.
     pub(crate) const fn listing<T: Lists>() -> Self {
         // A step writes only a short one.
         Self {
-            in_pieces: Some(in_pieces::<T>),
+            in_chunks: Some(in_chunks::<T>),
             work: |db, packed| T::work(db, packed).min(1_000_000),
             ..Self::reading::<T>(Run::Read(at_once::<T>))
         }
@@ -53,13 +53,14 @@ fn at_once<T: Lists>(db: Db<'_>, packed: &[u8], is_joined: bool, out: &mut Vec<u
     match T::list(db, admitted::<T>(packed, is_joined)?) {
         Ok(listing) if is_joined => listing.write_within(SHORT, out).ok_or(Refused::Opcode(T::OPCODE)),
         listing => {
-            listing.and_then(|it| it.write(db.ceilings(), out)).or_else(|error| fail(error, start, out))
+            listing.and_then(|it| it.write(db.command_limits(), out)).or_else(|error| fail(error, start, out))
         }
     }
 }
 
-fn in_pieces<T: Lists>(db: Db<'_>, packed: &[u8], out: &mut Vec<u8>) -> Result<Answer, Refused> {
-    let answer = T::list(db, whole::<T>(packed)?).and_then(|listing| listing.answer(db.ceilings(), out));
+fn in_chunks<T: Lists>(db: Db<'_>, packed: &[u8], out: &mut Vec<u8>) -> Result<Answer, Refused> {
+    let answer =
+        T::list(db, whole::<T>(packed)?).and_then(|listing| listing.answer(db.command_limits(), out));
     Ok(answer.unwrap_or_else(|error| {
         error.reply(out);
         Answer::Appended
@@ -160,8 +161,9 @@ impl<'a> Listing<'a> {
     }
 
     /// Appends the whole reply, or nothing if it is too long.
-    pub(crate) fn write(&self, ceilings: Ceilings, out: &mut Vec<u8>) -> Replied {
-        let (most, too_long) = (ceilings.reply(), CommandError::Limit(ceilings.too_long(TOO_LONG)));
+    pub(crate) fn write(&self, command_limits: CommandLimits, out: &mut Vec<u8>) -> Replied {
+        let (most, too_long) =
+            (command_limits.reply(), CommandError::Limit(command_limits.too_long(TOO_LONG)));
         // Adding up lengths is much quicker than writing in vain.
         let least = self.ranks.len().saturating_mul(FRAME);
         let add = |sum: usize, element| Some(sum + self.form.bytes(element)).filter(|sum| *sum <= most);
@@ -172,14 +174,15 @@ impl<'a> Listing<'a> {
     }
 
     /// Appends the reply if it is short. Otherwise returns a view of it.
-    fn answer(self, ceilings: Ceilings, out: &mut Vec<u8>) -> Result<Answer, CommandError> {
+    fn answer(self, command_limits: CommandLimits, out: &mut Vec<u8>) -> Result<Answer, CommandError> {
         // A piece has whole elements, and a step could not copy such long ones. Their read is a heavy one.
         let are_long = || self.collection.long_element() > 0;
-        if self.write_within(SHORT, out).is_some() || (are_long() && self.write(ceilings, out).is_ok()) {
+        if self.write_within(SHORT, out).is_some() || (are_long() && self.write(command_limits, out).is_ok())
+        {
             return Ok(Answer::Appended);
         }
         let Some(shared) = self.collection.to_owned() else {
-            return self.write(ceilings, out).map(|()| Answer::Appended);
+            return self.write(command_limits, out).map(|()| Answer::Appended);
         };
         let mut head = Vec::new();
         self.write_head(&mut head);

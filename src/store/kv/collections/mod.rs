@@ -14,15 +14,19 @@ pub(super) use listing::{Form, Listing, Lists};
 pub(super) use sample::Draw;
 pub(super) use score::Score;
 
-use super::encoding::{Byte, Family, Row, Words};
-use super::limits::Ceilings;
+use super::encoding::{Argv, Byte, Family, OperationSpec};
+use super::limits::CommandLimits;
 use super::store::Kind;
 use crate::command::CommandError;
 
 /// The operations that commands of several types are encoded as. Their rows are with the types.
 pub(super) const FAMILY: Family = Family {
     commands: &[],
-    operations: &[Row::read::<refusal::Refusal>(), Row::read::<sample::Sample>(), Row::read::<scan::Scan>()],
+    operations: &[
+        OperationSpec::read::<refusal::Refusal>(),
+        OperationSpec::read::<sample::Sample>(),
+        OperationSpec::read::<scan::Scan>(),
+    ],
     #[cfg(test)]
     examples: &[],
 };
@@ -37,8 +41,8 @@ impl Byte for Kind {
         [Self::Set, Self::SortedSet, Self::Hash].into_iter().find(|kind| *kind as u8 == byte)
     }
 
-    fn show(self, words: Words) -> Words {
-        words
+    fn show(self, argv: Argv) -> Argv {
+        argv
     }
 }
 
@@ -56,8 +60,14 @@ pub(super) const POPS_TOO_MUCH: &str =
 
 /// Refuses a pop whose reply, from `start` on, is too long. That of a write cannot travel in pieces, so call
 /// this before the elements are removed.
-pub(super) fn check_popped(ceilings: Ceilings, out: &[u8], start: usize) -> Result<(), CommandError> {
-    ceilings.check_reply(out.len() - start).map_err(|_| CommandError::Limit(ceilings.too_long(POPS_TOO_MUCH)))
+pub(super) fn check_popped(
+    command_limits: CommandLimits,
+    out: &[u8],
+    start: usize,
+) -> Result<(), CommandError> {
+    command_limits
+        .check_reply(out.len() - start)
+        .map_err(|_| CommandError::Limit(command_limits.too_long(POPS_TOO_MUCH)))
 }
 
 /// The ranks from `start` to `stop`, both included, among `len` elements. A negative one counts from the end.

@@ -40,8 +40,8 @@ impl Operation for Refusal {
     }
 
     /// The command that checks the type in the same way.
-    fn words((kind, key, ..): Self::Arguments<'_>) -> Words {
-        key.words(Words::of(by_kind(kind, ["SCARD", "ZCARD", Self::NAME])))
+    fn words((kind, key, ..): Self::Arguments<'_>) -> Argv {
+        key.words(Argv::of(by_kind(kind, ["SCARD", "ZCARD", Self::NAME])))
     }
 }
 

@@ -10,7 +10,7 @@ use super::{Form, by_kind};
 use crate::command::CommandError;
 use crate::kv::encoding::meter::touching;
 use crate::kv::encoding::*;
-use crate::kv::limits::Ceilings;
+use crate::kv::limits::CommandLimits;
 use crate::kv::reply;
 use crate::kv::store::{Collection, Db, Element, Kind};
 use crate::rng::Rng;
@@ -36,8 +36,8 @@ impl Argument<'_> for Draw {
         from.array().map(u64::from_le_bytes).map(Self)
     }
 
-    fn words(self, words: Words) -> Words {
-        words
+    fn words(self, argv: Argv) -> Argv {
+        argv
     }
 }
 
@@ -49,17 +49,17 @@ pub(crate) fn wanted(count: i64, len: usize) -> usize {
 
 /// Draws the elements that `count` asks for, unless that is too much work.
 pub(crate) fn choose(
-    ceilings: Ceilings,
+    command_limits: CommandLimits,
     from: Collection<'_>,
     Draw(draw): Draw,
     count: i64,
 ) -> Result<Vec<Element<'_>>, CommandError> {
     let (mut rng, len, slots) = (Rng::new(draw), from.len(), from.slots());
     let (wanted, may_repeat) = (wanted(count, len), count < 0);
-    ceilings.check_held(wanted, 0)?;
+    command_limits.check_held(wanted, 0)?;
     let chosen: Vec<_> = if wanted == len && !may_repeat {
         // Redis returns a whole sorted set from its highest score down.
-        ceilings.check_work(slots - len, 0)?;
+        command_limits.check_work(slots - len, 0)?;
         from.walk(0..slots, from.kind() == Kind::SortedSet).collect()
     } else if 2 * len >= slots && 2 * wanted <= len {
         // At least one draw in four finds an element that lives and was not drawn before.
@@ -69,7 +69,7 @@ pub(crate) fn choose(
     } else {
         // Fields are ordered by a keyed hash, so the expired ones are spread evenly among the others.
         let size = POOL.max(2 * wanted).min(len);
-        ceilings.check_work(((slots - len) as u64 * size as u64 / len.max(1) as u64) as usize, 0)?;
+        command_limits.check_work(((slots - len) as u64 * size as u64 / len.max(1) as u64) as usize, 0)?;
         let mut pool: Vec<_> = from.iter().take(size).collect();
         let size = pool.len();
         let pick = |at: usize| {
@@ -81,7 +81,7 @@ pub(crate) fn choose(
         };
         (0..wanted).map_while(pick).collect()
     };
-    ceilings.check_held(
+    command_limits.check_held(
         wanted,
         chosen.iter().fold(0, |sum, it| (it.name.len() + it.value.len()).saturating_add(sum)),
     )?;
@@ -105,8 +105,8 @@ impl Byte for Shape {
         [Self::Name, Self::Names, Self::Pairs].get(usize::from(byte)).copied()
     }
 
-    fn show(self, words: Words) -> Words {
-        words
+    fn show(self, argv: Argv) -> Argv {
+        argv
     }
 }
 
@@ -152,9 +152,9 @@ impl Operation for Sample {
         shape != Shape::Name || count == 1
     }
 
-    fn words((_, kind, key, count, shape): Self::Arguments<'_>) -> Words {
-        let words = key.words(Words::of(by_kind(kind, ["SRANDMEMBER", "ZRANDMEMBER", Self::NAME])));
-        if shape == Shape::Name { words } else { words.signed(count).flag(shape == Shape::Pairs, with(kind)) }
+    fn words((_, kind, key, count, shape): Self::Arguments<'_>) -> Argv {
+        let argv = key.words(Argv::of(by_kind(kind, ["SRANDMEMBER", "ZRANDMEMBER", Self::NAME])));
+        if shape == Shape::Name { argv } else { argv.signed(count).flag(shape == Shape::Pairs, with(kind)) }
     }
 }
 
@@ -164,7 +164,7 @@ impl Read for Sample {
         (draw, kind, Key(key), count, shape): Self::Arguments<'_>,
         out: &mut Vec<u8>,
     ) -> Replied {
-        let chosen = choose(db.ceilings(), db.collection(key, kind)?, draw, count)?;
+        let chosen = choose(db.command_limits(), db.collection(key, kind)?, draw, count)?;
         match shape {
             Shape::Name => reply::bulk_or_null(out, chosen.first().map(|it| it.name)),
             Shape::Names => Form::Names.write_all(&chosen, out),
@@ -190,7 +190,7 @@ mod tests {
         for count in [1_i64, 100, 101, 200, 500, -7, -500] {
             let mut seen = BTreeSet::new();
             for draw in 0..4_000 / count.unsigned_abs() {
-                let chosen = choose(crate::kv::Ceilings::OLD, set, Draw(draw), count).unwrap();
+                let chosen = choose(crate::kv::CommandLimits::OLD, set, Draw(draw), count).unwrap();
                 let names: BTreeSet<_> = chosen.iter().map(|it| it.name).collect();
                 assert_eq!(if count < 0 { chosen.len() } else { names.len() }, wanted(count, 200));
                 seen.extend(names);

@@ -60,9 +60,9 @@ impl Operation for Scan {
         FIND + matching(page.count() + 64, page.pattern)
     }
 
-    fn words((kind, key, page, omits_values): Self::Arguments<'_>) -> Words {
+    fn words((kind, key, page, omits_values): Self::Arguments<'_>) -> Argv {
         (key, page)
-            .words(Words::of(by_kind(kind, ["SSCAN", "ZSCAN", Self::NAME])))
+            .words(Argv::of(by_kind(kind, ["SSCAN", "ZSCAN", Self::NAME])))
             .flag(omits_values, if kind == Kind::Hash { "NOVALUES" } else { "NOSCORES" })
     }
 }
@@ -138,9 +138,8 @@ impl<'a> Argument<'a> for Page<'a> {
         Some(Self { cursor, count, pattern })
     }
 
-    fn words(self, words: Words) -> Words {
-        words
-            .unsigned(self.cursor)
+    fn words(self, argv: Argv) -> Argv {
+        argv.unsigned(self.cursor)
             .and(b"COUNT")
             .unsigned(self.count)
             .option("MATCH", self.pattern.map(|it| it.0))

@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 
 use crate::command::CommandError;
-use crate::kv::encoding::{Argument, Packer, Parse, Parser, Unpacker, Words};
+use crate::kv::encoding::{Argument, Argv, Packer, Parse, Parser, Unpacker};
 use crate::kv::number::{parse_double, write_double};
 
 /// A float that is not NaN.
@@ -48,8 +48,8 @@ impl Argument<'_> for Score {
         from.array().map(f64::from_le_bytes).filter(|score| !score.is_nan()).map(Self)
     }
 
-    fn words(self, words: Words) -> Words {
-        words.and(&self.to_text())
+    fn words(self, argv: Argv) -> Argv {
+        argv.and(&self.to_text())
     }
 }
 

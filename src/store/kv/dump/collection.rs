@@ -12,8 +12,8 @@ use crate::kv::MAX_VALUE;
 use crate::time::Millis;
 
 /// The most elements of one piece, and its most bytes unless it has only one element.
-const PIECE_ELEMENTS: usize = 4096;
-pub(super) const PIECE_BYTES: usize = 512 << 10;
+const CHUNK_ELEMENTS: usize = 4096;
+pub(super) const CHUNK_BYTES: usize = 512 << 10;
 
 /// Before level 2: the most bytes of a field with its value.
 const MAX_ELEMENT: usize = 15 << 20;
@@ -119,7 +119,7 @@ impl Collection {
     }
 
     /// The same elements, in pieces that each fit one transaction.
-    pub fn pieces(&self, now: Millis) -> impl Iterator<Item = Piece<'_>> {
+    pub fn chunks(&self, now: Millis) -> impl Iterator<Item = Piece<'_>> {
         let mut rest = self.alive(now).peekable();
         iter::from_fn(move || {
             let size = |element: &Element<'_>| element.name.len() + element.value.len();
@@ -128,10 +128,10 @@ impl Collection {
             let more = iter::from_fn(|| {
                 rest.next_if(|next| {
                     bytes += size(next);
-                    bytes <= PIECE_BYTES
+                    bytes <= CHUNK_BYTES
                 })
             });
-            Some(Piece::Elements(self.kind, iter::once(first).chain(more).take(PIECE_ELEMENTS).collect()))
+            Some(Piece::Elements(self.kind, iter::once(first).chain(more).take(CHUNK_ELEMENTS).collect()))
         })
     }
 }
@@ -160,29 +160,29 @@ impl Piece<'_> {
         };
         let scores: Vec<_>;
         let all = elements.iter();
-        let mut words = vec![&[][..], key];
-        words[0] = match kind {
+        let mut argv = vec![&[][..], key];
+        argv[0] = match kind {
             Kind::List | Kind::Set => {
-                words.extend(all.map(|it| it.name));
+                argv.extend(all.map(|it| it.name));
                 if kind == Kind::List { b"RPUSH" } else { b"SADD" }
             }
             Kind::SortedSet => {
                 scores = all.clone().map(|it| format!("{:?}", it.score)).collect();
-                words.extend(all.zip(&scores).flat_map(|(it, score)| [score.as_bytes(), it.name]));
+                argv.extend(all.zip(&scores).flat_map(|(it, score)| [score.as_bytes(), it.name]));
                 b"ZADD"
             }
             Kind::Hash => {
-                words.extend(all.flat_map(|it| [it.name, it.value]));
+                argv.extend(all.flat_map(|it| [it.name, it.value]));
                 b"HSET"
             }
         };
-        run(&words);
+        run(&argv);
         for alike in elements.chunk_by(|a, b| a.expires_at == b.expires_at) {
             if let Some(at) = alike[0].expires_at {
                 let (at, count) = (at.to_string(), alike.len().to_string());
-                let mut words = vec![b"HPEXPIREAT", key, at.as_bytes(), b"FIELDS", count.as_bytes()];
-                words.extend(alike.iter().map(|it| it.name));
-                run(&words);
+                let mut argv = vec![b"HPEXPIREAT", key, at.as_bytes(), b"FIELDS", count.as_bytes()];
+                argv.extend(alike.iter().map(|it| it.name));
+                run(&argv);
             }
         }
     }
@@ -195,13 +195,13 @@ mod tests {
 
     #[test]
     fn pieces_are_bounded_and_keep_the_order() {
-        let (mut list, long) = (Collection::new(Kind::List), vec![0; PIECE_BYTES]);
-        (0..=PIECE_ELEMENTS).for_each(|n| list.push(Element::named(&n.to_le_bytes())));
+        let (mut list, long) = (Collection::new(Kind::List), vec![0; CHUNK_BYTES]);
+        (0..=CHUNK_ELEMENTS).for_each(|n| list.push(Element::named(&n.to_le_bytes())));
         [&long[..], b"a", b"b"].into_iter().for_each(|name| list.push(Element::named(name)));
-        let elements = |piece| if let Piece::Elements(_, all) = piece { all } else { Vec::new() };
-        let lens: Vec<_> = list.pieces(0).map(|piece| elements(piece).len()).collect();
-        assert_eq!(lens, [PIECE_ELEMENTS, 1, 1, 2]);
-        assert!(list.pieces(0).flat_map(elements).eq(list.iter()));
+        let elements = |chunk| if let Piece::Elements(_, all) = chunk { all } else { Vec::new() };
+        let lens: Vec<_> = list.chunks(0).map(|chunk| elements(chunk).len()).collect();
+        assert_eq!(lens, [CHUNK_ELEMENTS, 1, 1, 2]);
+        assert!(list.chunks(0).flat_map(elements).eq(list.iter()));
     }
 
     #[test]
@@ -211,8 +211,8 @@ mod tests {
             hash.push(Element { value: b"v", expires_at, ..Element::named(name) });
         }
         let mut lines = Vec::new();
-        let mut note = |words: &[&[u8]]| lines.push(String::from_utf8(words.join(&b' ')).unwrap());
-        hash.pieces(5).for_each(|piece| piece.commands(b"k", &mut note));
+        let mut note = |argv: &[&[u8]]| lines.push(String::from_utf8(argv.join(&b' ')).unwrap());
+        hash.chunks(5).for_each(|chunk| chunk.commands(b"k", &mut note));
         assert_eq!(lines, ["HSET k a v c v d v", "HPEXPIREAT k 9 FIELDS 2 a c"]);
         assert_eq!(hash.flaw, None);
         hash.push(Element { expires_at: Some(LAST_DEADLINE + 1), ..Element::default() });

@@ -42,10 +42,10 @@ pub enum Value<'a> {
 
 impl<'a> Value<'a> {
     /// What builds a collection or a stream, without the fields that have expired at `now`.
-    pub fn pieces(self, now: Millis) -> Box<dyn Iterator<Item = Piece<'a>> + 'a> {
+    pub fn chunks(self, now: Millis) -> Box<dyn Iterator<Item = Piece<'a>> + 'a> {
         match self {
-            Self::Collection(all) => Box::new(all.pieces(now)),
-            Self::Stream(all) => Box::new(all.pieces()),
+            Self::Collection(all) => Box::new(all.chunks(now)),
+            Self::Stream(all) => Box::new(all.chunks()),
             Self::String(_) | Self::Library(_) | Self::Other(_) => Box::new(core::iter::empty()),
         }
     }

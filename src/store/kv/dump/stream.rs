@@ -12,20 +12,20 @@ use core::iter;
 use crate::kv::{MAX_KEY, MAX_VALUE, StoredConsumer, StoredGroup, StoredStream, StreamId};
 use crate::time::Millis;
 
-use super::collection::{Command, PIECE_BYTES};
+use super::collection::{CHUNK_BYTES, Command};
 use super::{Collection, Element, Kind, Piece};
 
 /// The most commands of one piece.
-const PIECE_COMMANDS: usize = 1024;
+const CHUNK_COMMANDS: usize = 1024;
 
 /// What XADD counts for each field and each value, besides its bytes.
-const PER_WORD: usize = 16;
+const PER_ARG: usize = 16;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stream {
     /// Each entry with the number of its words: fields and values, in turns.
     ids: Vec<(StreamId, usize)>,
-    words: Collection,
+    argv: Collection,
     pub last: StreamId,
     pub max_deleted: StreamId,
     pub added: u64,
@@ -71,10 +71,10 @@ impl Default for Stream {
 
 impl Stream {
     pub fn new() -> Self {
-        let (words, last) = (Collection::new(Kind::List), StreamId::default());
+        let (argv, last) = (Collection::new(Kind::List), StreamId::default());
         Self {
             ids: Vec::new(),
-            words,
+            argv,
             last,
             max_deleted: last,
             added: 0,
@@ -104,18 +104,18 @@ impl Stream {
         all
     }
 
-    pub fn push<'w>(&mut self, id: StreamId, words: impl Iterator<Item = &'w [u8]>) {
-        let (before, mut size) = (self.words.len(), 0);
-        for word in words {
-            size += word.len() + PER_WORD;
+    pub fn push<'w>(&mut self, id: StreamId, argv: impl Iterator<Item = &'w [u8]>) {
+        let (before, mut size) = (self.argv.len(), 0);
+        for word in argv {
+            size += word.len() + PER_ARG;
             self.has_long |= size > MAX_VALUE;
             if size > crate::kv::MAX_BULK_LEN {
                 self.flaw = Some("streams with an entry longer than 512 MiB");
                 break;
             }
-            self.words.push(Element::named(word));
+            self.argv.push(Element::named(word));
         }
-        self.ids.push((id, self.words.len() - before));
+        self.ids.push((id, self.argv.len() - before));
     }
 
     /// Works out how many entries each group has read, where its last id lies at an end of the stream.
@@ -137,7 +137,7 @@ impl Stream {
         let ids = iter::once(StreamId::default()).chain(self.ids.iter().map(|it| it.0));
         let fits = |number: u64| i64::try_from(number).is_ok();
         let is_sound = ids.is_sorted_by(|one, other| one < other)
-            && self.ids.iter().all(|&(id, words)| id <= self.last && words > 0 && words % 2 == 0)
+            && self.ids.iter().all(|&(id, argv)| id <= self.last && argv > 0 && argv % 2 == 0)
             && (self.len() as u64..1 << 63).contains(&self.added)
             && self.groups.iter().map(|it| &it.name).collect::<BTreeSet<_>>().len() == self.groups.len()
             && self.groups.iter().all(|it| it.read.is_none_or(fits))
@@ -157,13 +157,13 @@ impl Stream {
     }
 
     pub fn entries(&self) -> impl Iterator<Item = (StreamId, Vec<&[u8]>)> {
-        let mut words = self.words.iter().map(|it| it.name);
-        self.ids.iter().map(move |&(id, len)| (id, words.by_ref().take(len).collect()))
+        let mut argv = self.argv.iter().map(|it| it.name);
+        self.ids.iter().map(move |&(id, len)| (id, argv.by_ref().take(len).collect()))
     }
 
     /// What it counts for `maxmemory`, at least.
     pub fn counted(&self) -> u64 {
-        self.words.iter().map(|it| it.name.len() as u64).sum()
+        self.argv.iter().map(|it| it.name.len() as u64).sum()
     }
 
     fn pending(&self) -> impl Iterator<Item = &(StreamId, Millis, u64)> {
@@ -171,19 +171,19 @@ impl Stream {
     }
 
     /// The commands that build it, in pieces that each fit one transaction.
-    pub fn pieces(&self) -> impl Iterator<Item = Piece<'_>> {
+    pub fn chunks(&self) -> impl Iterator<Item = Piece<'_>> {
         let mut rest = self.commands().peekable();
         iter::from_fn(move || {
-            let size = |(_, words): &Command<'_>| words.iter().map(|it| it.len() + PER_WORD).sum::<usize>();
+            let size = |(_, argv): &Command<'_>| argv.iter().map(|it| it.len() + PER_ARG).sum::<usize>();
             let first = rest.next()?;
             let mut bytes = size(&first);
             let more = iter::from_fn(|| {
                 rest.next_if(|next| {
                     bytes += size(next);
-                    bytes <= PIECE_BYTES
+                    bytes <= CHUNK_BYTES
                 })
             });
-            Some(Piece::Commands(iter::once(first).chain(more).take(PIECE_COMMANDS).collect()))
+            Some(Piece::Commands(iter::once(first).chain(more).take(CHUNK_COMMANDS).collect()))
         })
     }
 
@@ -197,7 +197,7 @@ impl Stream {
             stand_in.map(|id| (id, vec![&b""[..]; 2])).or_else(|| entries.next())
         });
         let adds =
-            merged.map(|(id, words)| ("XADD", text(id).chain(words.into_iter().map(Cow::from)).collect()));
+            merged.map(|(id, argv)| ("XADD", text(id).chain(argv.into_iter().map(Cow::from)).collect()));
 
         let first = self.ids.first().map(|it| it.0);
         let create = [("XGROUP CREATE", "new 0 MKSTREAM"), ("XGROUP DESTROY", "new")];
@@ -213,7 +213,7 @@ impl Stream {
             .chain(adds)
             .chain(self.groups.iter().flat_map(Group::commands))
             .chain(deleted.map(|id| ("XDEL", text(id).collect())))
-            .chain(end.map(|(name, words)| (name, text(words).collect())))
+            .chain(end.map(|(name, argv)| (name, text(argv).collect())))
     }
 }
 

@@ -1,8 +1,8 @@
 //! The types of arguments. Each has one packed form, and a tuple packs its members in order.
 
+use super::argv::Argv;
 use super::float::Extended;
 use super::packing::{Packer, Unpacker};
-use super::words::Words;
 use crate::command::CommandError;
 use crate::kv::limits::{MAX_BULK_LEN, MAX_KEY};
 
@@ -32,7 +32,7 @@ pub(crate) trait Argument<'a>: Copy {
     fn unpack(from: &mut Unpacker<'a>) -> Option<Self>;
 
     /// Appends the words that a client would send for it.
-    fn words(self, words: Words) -> Words;
+    fn words(self, argv: Argv) -> Argv;
 }
 
 /// A key of at most [`MAX_KEY`] bytes.
@@ -62,8 +62,8 @@ impl<'a> Argument<'a> for Key<'a> {
         from.key().map(Self)
     }
 
-    fn words(self, words: Words) -> Words {
-        words.and(self.0)
+    fn words(self, argv: Argv) -> Argv {
+        argv.and(self.0)
     }
 }
 
@@ -95,8 +95,8 @@ impl<'a> Argument<'a> for Blob<'a> {
         from.value().map(Self)
     }
 
-    fn words(self, words: Words) -> Words {
-        words.and(self.0)
+    fn words(self, argv: Argv) -> Argv {
+        argv.and(self.0)
     }
 }
 
@@ -109,8 +109,8 @@ impl Argument<'_> for i64 {
         from.signed()
     }
 
-    fn words(self, words: Words) -> Words {
-        words.signed(self)
+    fn words(self, argv: Argv) -> Argv {
+        argv.signed(self)
     }
 }
 
@@ -123,8 +123,8 @@ impl Argument<'_> for u64 {
         from.varint()
     }
 
-    fn words(self, words: Words) -> Words {
-        words.unsigned(self)
+    fn words(self, argv: Argv) -> Argv {
+        argv.unsigned(self)
     }
 }
 
@@ -137,8 +137,8 @@ impl Argument<'_> for Extended {
         Self::from_bytes(from.array()?)
     }
 
-    fn words(self, words: Words) -> Words {
-        words.and(&self.to_text())
+    fn words(self, argv: Argv) -> Argv {
+        argv.and(&self.to_text())
     }
 }
 
@@ -150,7 +150,7 @@ pub(crate) trait Byte: Copy {
     fn from_byte(byte: u8) -> Option<Self>;
 
     /// Appends the words that a client would send for it.
-    fn show(self, words: Words) -> Words;
+    fn show(self, argv: Argv) -> Argv;
 }
 
 impl<T: Byte> Argument<'_> for T {
@@ -164,8 +164,8 @@ impl<T: Byte> Argument<'_> for T {
         Self::from_byte(from.byte()?)
     }
 
-    fn words(self, words: Words) -> Words {
-        self.show(words)
+    fn words(self, argv: Argv) -> Argv {
+        self.show(argv)
     }
 }
 
@@ -178,8 +178,8 @@ impl Byte for bool {
         (byte <= 1).then_some(byte == 1)
     }
 
-    fn show(self, words: Words) -> Words {
-        words.unsigned(self.into())
+    fn show(self, argv: Argv) -> Argv {
+        argv.unsigned(self.into())
     }
 }
 
@@ -194,8 +194,8 @@ impl Argument<'_> for () {
         Some(())
     }
 
-    fn words(self, words: Words) -> Words {
-        words
+    fn words(self, argv: Argv) -> Argv {
+        argv
     }
 }
 
@@ -242,9 +242,9 @@ macro_rules! tuple {
                 $(self.$at.visit_keys(visit);)+
             }
 
-            fn words(self, words: Words) -> Words {
-                $(let words = self.$at.words(words);)+
-                words
+            fn words(self, argv: Argv) -> Argv {
+                $(let argv = self.$at.words(argv);)+
+                argv
             }
         }
     };
@@ -267,7 +267,7 @@ mod tests {
         let packed = arguments.pack(Packer::new(&mut BytesMut::new(), 9, arguments.room())).finish();
         assert_eq!(&packed[..], b"\x09\x01\x01k\x03\xac\x02\x01v");
         assert_eq!(Argument::unpack(&mut Unpacker::new(&packed[1..])), Some(arguments));
-        assert_eq!(arguments.words(Words::of("X")).0, ["X", "1", "k", "-2", "300", "v"]);
+        assert_eq!(arguments.words(Argv::of("X")).0, ["X", "1", "k", "-2", "300", "v"]);
     }
 
     #[test]

@@ -3,9 +3,9 @@
 use core::marker::PhantomData;
 
 use super::argument::Argument;
+use super::argv::Argv;
 use super::packing::{Packer, Unpacker};
 use super::parser::{Parse, Parser};
-use super::words::Words;
 use crate::command::CommandError;
 
 /// At least `MIN` items, packed one after the other without a count. So a list is the last
@@ -19,7 +19,7 @@ pub(crate) struct List<'a, T, const MIN: usize = 1> {
 
 #[derive(Clone, Copy)]
 enum Source<'a> {
-    Words(Parser<'a>),
+    Argv(Parser<'a>),
     Packed(Unpacker<'a>),
 }
 
@@ -29,7 +29,7 @@ impl<'a, T: Argument<'a> + Parse<'a>, const MIN: usize> Iterator for List<'a, T,
     fn next(&mut self) -> Option<T> {
         self.len = self.len.checked_sub(1)?;
         match &mut self.source {
-            Source::Words(args) => args.take().ok(),
+            Source::Argv(args) => args.take().ok(),
             Source::Packed(from) => T::unpack(from),
         }
     }
@@ -44,7 +44,7 @@ impl<'a, T: Argument<'a> + Parse<'a>, const MIN: usize> ExactSizeIterator for Li
 impl<'a, T: Parse<'a>, const MIN: usize> Parse<'a> for List<'a, T, MIN> {
     /// Takes all remaining words. The command's arity guarantees `MIN`.
     fn parse(args: &mut Parser<'a>) -> Result<Self, CommandError> {
-        let mut list = Self { source: Source::Words(*args), len: 0, item: PhantomData };
+        let mut list = Self { source: Source::Argv(*args), len: 0, item: PhantomData };
         while !args.is_empty() {
             T::parse(args)?;
             list.len += 1;
@@ -69,7 +69,7 @@ impl<'a, T: Argument<'a> + Parse<'a>, const MIN: usize> Argument<'a> for List<'a
     /// Exact for a list that was unpacked: frozen costs depend on that.
     fn room(self) -> usize {
         match self.source {
-            Source::Words(_) => self.map(T::room).sum(),
+            Source::Argv(_) => self.map(T::room).sum(),
             Source::Packed(from) => from.rest().len(),
         }
     }
@@ -87,7 +87,7 @@ impl<'a, T: Argument<'a> + Parse<'a>, const MIN: usize> Argument<'a> for List<'a
         (list.len >= MIN).then_some(list)
     }
 
-    fn words(self, words: Words) -> Words {
-        self.fold(words, |words, item| item.words(words))
+    fn words(self, argv: Argv) -> Argv {
+        self.fold(argv, |argv, item| item.words(argv))
     }
 }

@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 
 use super::Pairs;
 use super::argument::{Argument, Blob, Key};
-use crate::kv::limits::{Ceilings, MAX_LISTED_KEYS, MAX_VALUE};
+use crate::kv::limits::{CommandLimits, MAX_LISTED_KEYS, MAX_VALUE};
 use crate::kv::store::{Collection, Db, DbIndex, Entry, ListRef, PAGED_FROM, SortedSetRef, StreamRef};
 
 /// So many elements of a list are searched for an estimate.
@@ -97,8 +97,8 @@ impl<'a> Meter<'a> {
         Self { db: Some(db), written: Some(BTreeMap::new()), origins: None, depth: 0 }
     }
 
-    pub(crate) fn ceilings(&self) -> Ceilings {
-        self.db.map_or(Ceilings::OLD, Db::ceilings)
+    pub(crate) fn command_limits(&self) -> CommandLimits {
+        self.db.map_or(CommandLimits::OLD, Db::command_limits)
     }
 
     /// The list at `key`, and how many of its elements an estimate may read.
@@ -110,7 +110,7 @@ impl<'a> Meter<'a> {
     pub(crate) fn part(&self, key: &[u8], part: impl Fn(usize) -> usize) -> usize {
         let len = self.len(key);
         // Earlier commands of a transaction may have shortened it.
-        if self.ceilings().is_old || self.written.is_some() { len } else { part(len) }
+        if self.command_limits().is_old || self.written.is_some() { len } else { part(len) }
     }
 
     /// The cost of giving `key` another deadline.
@@ -206,7 +206,7 @@ impl<'a> Meter<'a> {
 
     /// The cost of overwriting `part` bytes of a value. Before level 2 it counts a copy of the whole.
     pub(crate) fn patching(&mut self, key: &'a [u8], at: u64, part: usize) -> u64 {
-        let (Ceilings { value: longest, is_old, .. }, old) = (self.ceilings(), self.len(key));
+        let (CommandLimits { value: longest, is_old, .. }, old) = (self.command_limits(), self.len(key));
         let len = usize::try_from(at).unwrap_or(longest).saturating_add(part).min(longest).max(old);
         self.writes(key, len);
         // Earlier commands of a transaction may have removed it.

@@ -1,32 +1,32 @@
 //! How a command gets from a client's words to bytes in the log, and back.
 //!
 //! A [`Parser`] reads the words. An [`Operation`] declares its arguments as a tuple of
-//! [`Argument`] types, which pack themselves, unpack themselves, and show themselves as [`Words`].
+//! [`Argument`] types, which pack themselves, unpack themselves, and show themselves as [`Argv`].
 //! A [`Meter`] adds up what operations cost.
 
 mod argument;
+mod argv;
 mod float;
-mod lifetime;
 mod list;
 pub(super) mod meter;
 mod operation;
 mod packing;
 mod parser;
 pub(super) mod rest;
-mod words;
+mod ttl_change;
 
 pub(super) use argument::{Argument, Blob, Byte, Key};
+pub(super) use argv::Argv;
 pub(super) use float::Extended;
-pub(super) use lifetime::{Lifetime, LifetimeOption, TimeUnit};
 pub(super) use list::List;
 pub(super) use meter::Meter;
 pub(super) use operation::{
-    Awaited, Blocks, CHEAP, Done, Family, Operation, Parsed, Read, Replied, Row, Run, Write, admitted, fail,
-    metered, positional, read, whole,
+    Awaited, Blocks, CHEAP, Done, Family, Operation, OperationSpec, Parsed, Read, Replied, Run, Write,
+    admitted, fail, metered, positional, read, whole,
 };
 pub(super) use packing::{Fields, Packer, READ_BIT, Refused, Unpacker, fields};
 pub(super) use parser::{Parse, Parser};
-pub(super) use words::Words;
+pub(super) use ttl_change::{TimeUnit, TtlChange, TtlOption};
 
 /// One or more keys.
 pub(super) type Keys<'a> = List<'a, Key<'a>>;

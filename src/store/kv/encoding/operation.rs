@@ -1,20 +1,20 @@
 //! Encoded commands, as the log and queries contain them.
 //!
 //! Each encoding is described by a type that implements [`Operation`], and [`Read`] or [`Write`].
-//! The table has a [`Row`] for each, and finds it by the opcode.
+//! The table has a [`OperationSpec`] for each, and finds it by the opcode.
 
 use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
 use super::argument::Argument;
+use super::argv::Argv;
 use super::meter::Meter;
 use super::packing::{Packer, READ_BIT, Refused, Unpacker};
 use super::parser::{Parse, Parser};
-use super::words::Words;
 use crate::command::{Call, CommandError, CommandInfo};
 use crate::kv::Returns;
-use crate::kv::limits::Ceilings;
+use crate::kv::limits::CommandLimits;
 use crate::kv::store::{Db, DbMut};
 use crate::replica::Answer;
 
@@ -86,13 +86,13 @@ pub(crate) trait Operation: 'static {
     }
 
     /// Checks the arguments against the ceilings of the store.
-    fn fits(arguments: Self::Arguments<'_>, ceilings: Ceilings) -> Replied {
-        arguments.check(ceilings.value)
+    fn fits(arguments: Self::Arguments<'_>, command_limits: CommandLimits) -> Replied {
+        arguments.check(command_limits.value)
     }
 
     /// The command as a client would send it. Override it if clients use another order.
-    fn words(arguments: Self::Arguments<'_>) -> Words {
-        arguments.words(Words::of(Self::NAME))
+    fn words(arguments: Self::Arguments<'_>) -> Argv {
+        arguments.words(Argv::of(Self::NAME))
     }
 
     /// Override it if [`MAY_JOIN`](Self::MAY_JOIN) depends on the arguments.
@@ -202,7 +202,7 @@ pub(crate) fn admitted<T: Operation>(packed: &[u8], is_joined: bool) -> Result<T
 /// The commands of one file, and the operations that they are encoded as.
 pub(crate) struct Family {
     pub(crate) commands: &'static [CommandInfo],
-    pub(crate) operations: &'static [Row],
+    pub(crate) operations: &'static [OperationSpec],
     /// Valid command lines, at least one for each command. The tests of the table check them.
     #[cfg(test)]
     pub(crate) examples: &'static [&'static str],
@@ -215,10 +215,10 @@ pub(crate) enum Run {
 }
 
 /// Answers a read, with a view if the reply is long.
-pub(crate) type InPieces = fn(Db<'_>, &[u8], &mut Vec<u8>) -> Result<Answer, Refused>;
+pub(crate) type InChunks = fn(Db<'_>, &[u8], &mut Vec<u8>) -> Result<Answer, Refused>;
 
 /// An operation in the table.
-pub(crate) struct Row {
+pub(crate) struct OperationSpec {
     pub(crate) opcode: u8,
     pub(crate) name: &'static str,
     pub(crate) level: u64,
@@ -229,7 +229,7 @@ pub(crate) struct Row {
     pub(crate) returns: fn(&[u8]) -> Returns,
     pub(crate) run: Run,
     /// Only a listing has it.
-    pub(crate) in_pieces: Option<InPieces>,
+    pub(crate) in_chunks: Option<InChunks>,
     pub(crate) blocking: Option<Blocking>,
     /// Whether `maxmemory` refuses it.
     pub(crate) grows: bool,
@@ -237,14 +237,14 @@ pub(crate) struct Row {
     /// Whether it would run. The flag is that of [`Run`].
     pub(crate) admits: fn(&[u8], bool) -> bool,
     /// See [`Operation::fits`].
-    pub(crate) fits: fn(&[u8], Ceilings) -> Replied,
-    pub(crate) words: fn(&[u8]) -> Option<Words>,
+    pub(crate) fits: fn(&[u8], CommandLimits) -> Replied,
+    pub(crate) argv: fn(&[u8]) -> Option<Argv>,
     /// 0 for malformed arguments, which are rejected at once.
     pub(crate) cost: for<'a> fn(&mut Meter<'a>, &'a [u8]) -> u64,
     pub(crate) work: fn(Db<'_>, &[u8]) -> u64,
 }
 
-impl Row {
+impl OperationSpec {
     /// The row of a write.
     pub(crate) const fn write<T: Write>() -> Self {
         assert!(T::OPCODE & READ_BIT == 0, "the opcode of a write is below 0x80");
@@ -291,13 +291,13 @@ impl Row {
             is_bounded: T::is_bounded,
             returns: T::returns,
             run,
-            in_pieces: None,
+            in_chunks: None,
             blocking: None,
             grows: false,
             prolongs: |_| false,
             admits: |packed, is_joined| admitted::<T>(packed, is_joined).is_ok(),
             fits: fitting::<T>,
-            words: |packed| whole::<T>(packed).ok().map(T::words),
+            argv: |packed| whole::<T>(packed).ok().map(T::words),
             cost: |meter, packed| whole::<T>(packed).map_or(0, |arguments| T::cost(meter, arguments)),
             work: T::work,
         }
@@ -305,26 +305,27 @@ impl Row {
 }
 
 #[inline(always)]
-fn fitting<T: Operation>(packed: &[u8], ceilings: Ceilings) -> Replied {
-    if T::IS_ALWAYS_CHECKED || packed.len() > ceilings.value {
-        check_fit::<T>(packed, ceilings)
+fn fitting<T: Operation>(packed: &[u8], command_limits: CommandLimits) -> Replied {
+    if T::IS_ALWAYS_CHECKED || packed.len() > command_limits.value {
+        check_fit::<T>(packed, command_limits)
     } else {
         Ok(())
     }
 }
 
 #[cold]
-fn check_fit<T: Operation>(packed: &[u8], ceilings: Ceilings) -> Replied {
-    whole::<T>(packed).map_or(Ok(()), |arguments| T::fits(arguments, ceilings))
+fn check_fit<T: Operation>(packed: &[u8], command_limits: CommandLimits) -> Replied {
+    whole::<T>(packed).map_or(Ok(()), |arguments| T::fits(arguments, command_limits))
 }
 
 /// Builds without level 2 cannot unpack such arguments.
-fn unfit(error: &CommandError, opcode: u8, ceilings: Ceilings) -> Refused {
-    error.limit().filter(|_| !ceilings.is_old).map_or(Refused::Arguments(opcode), Refused::Limit)
+fn unfit(error: &CommandError, opcode: u8, command_limits: CommandLimits) -> Refused {
+    error.limit().filter(|_| !command_limits.is_old).map_or(Refused::Arguments(opcode), Refused::Limit)
 }
 
 fn write<T: Write>(db: &mut DbMut<'_>, packed: &[u8], is_joined: bool, out: &mut Vec<u8>) -> Done {
-    fitting::<T>(packed, db.ceilings()).map_err(|error| unfit(&error, T::OPCODE, db.ceilings()))?;
+    fitting::<T>(packed, db.command_limits())
+        .map_err(|error| unfit(&error, T::OPCODE, db.command_limits()))?;
     let start = out.len();
     T::run(db, admitted::<T>(packed, is_joined)?, out).or_else(|error| fail(error, start, out))
 }
@@ -332,7 +333,8 @@ fn write<T: Write>(db: &mut DbMut<'_>, packed: &[u8], is_joined: bool, out: &mut
 #[inline(always)]
 pub(crate) fn read<T: Read>(db: Db<'_>, packed: &[u8], is_joined: bool, out: &mut Vec<u8>) -> Done {
     if T::IS_ALWAYS_CHECKED {
-        check_fit::<T>(packed, db.ceilings()).map_err(|error| unfit(&error, T::OPCODE, db.ceilings()))?;
+        check_fit::<T>(packed, db.command_limits())
+            .map_err(|error| unfit(&error, T::OPCODE, db.command_limits()))?;
     }
     let start = out.len();
     T::run(db, admitted::<T>(packed, is_joined)?, out).or_else(|error| fail(error, start, out))

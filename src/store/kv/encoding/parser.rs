@@ -17,9 +17,9 @@ impl<'a> Parser<'a> {
         Self(args.get(1..).unwrap_or_default())
     }
 
-    /// Starts at the first of `words`.
-    pub(crate) const fn over(words: &'a [Bytes]) -> Self {
-        Self(words)
+    /// Starts at the first of `argv`.
+    pub(crate) const fn over(argv: &'a [Bytes]) -> Self {
+        Self(argv)
     }
 
     /// The number of remaining words.
@@ -33,8 +33,8 @@ impl<'a> Parser<'a> {
 
     /// Takes the next word.
     pub(crate) fn word(&mut self) -> Result<&'a [u8], CommandError> {
-        let Some(word) = self.0.split_off_first() else { return Err(CommandError::Syntax) };
-        Ok(word)
+        let Some(arg) = self.0.split_off_first() else { return Err(CommandError::Syntax) };
+        Ok(arg)
     }
 
     /// Takes the next argument, or a tuple of them.
@@ -50,7 +50,7 @@ impl<'a> Parser<'a> {
     /// Takes the next word if it is `name`.
     #[inline]
     pub(crate) fn flag(&mut self, name: &str) -> bool {
-        let is_next = self.0.first().is_some_and(|word| word.eq_ignore_ascii_case(name.as_bytes()));
+        let is_next = self.0.first().is_some_and(|arg| arg.eq_ignore_ascii_case(name.as_bytes()));
         is_next && self.0.split_off_first().is_some()
     }
 

@@ -9,14 +9,14 @@ pub(crate) type Rest<'a> = List<'a, Blob<'a>, 0>;
 
 impl<'a> Rest<'a> {
     pub(crate) fn word(&mut self) -> Result<&'a [u8], CommandError> {
-        self.next().map(|Blob(word)| word).ok_or(CommandError::Syntax)
+        self.next().map(|Blob(arg)| arg).ok_or(CommandError::Syntax)
     }
 
     /// Takes the next word if it is `name`, and at least `values` words follow.
     #[inline]
     pub(crate) fn option(&mut self, name: &str, values: usize) -> bool {
         let mut ahead = *self;
-        let is_next = ahead.next().is_some_and(|Blob(word)| is(word, name)) && ahead.len() >= values;
+        let is_next = ahead.next().is_some_and(|Blob(arg)| is(arg, name)) && ahead.len() >= values;
         if is_next {
             *self = ahead;
         }
@@ -39,14 +39,14 @@ impl<'a> Rest<'a> {
 }
 
 /// Redis reads options, ids and the names in its errors as C strings, which end at a NUL.
-pub(crate) fn until_nul(word: &[u8]) -> &[u8] {
-    word.split(|byte| *byte == 0).next().unwrap_or_default()
+pub(crate) fn until_nul(arg: &[u8]) -> &[u8] {
+    arg.split(|byte| *byte == 0).next().unwrap_or_default()
 }
 
-/// Whether `word` is the option `name`, in any case.
+/// Whether `arg` is the option `name`, in any case.
 #[inline]
-pub(crate) fn is(word: &[u8], name: &str) -> bool {
-    word.split_at_checked(name.len()).is_some_and(|(front, rest)| {
+pub(crate) fn is(arg: &[u8], name: &str) -> bool {
+    arg.split_at_checked(name.len()).is_some_and(|(front, rest)| {
         front.eq_ignore_ascii_case(name.as_bytes()) && matches!(rest, [] | [0, ..])
     })
 }

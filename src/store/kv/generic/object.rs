@@ -55,9 +55,9 @@ const fn row(name: &'static str, arity: i32, pack: Pack, summary: &'static str) 
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
     operations: &[
-        Row::read::<Inspect>(),
-        Row { in_pieces: Some(IdleTime::at_this_node), ..Row::read::<IdleTime>() },
-        Row { in_pieces: Some(Frequency::at_this_node), ..Row::read::<Frequency>() },
+        OperationSpec::read::<Inspect>(),
+        OperationSpec { in_chunks: Some(IdleTime::at_this_node), ..OperationSpec::read::<IdleTime>() },
+        OperationSpec { in_chunks: Some(Frequency::at_this_node), ..OperationSpec::read::<Frequency>() },
     ],
     #[cfg(test)]
     examples: &[
@@ -102,8 +102,8 @@ impl Byte for Fact {
         Self::NAMES.get(usize::from(byte)).map(|&(_, fact)| fact)
     }
 
-    fn show(self, words: Words) -> Words {
-        words.and(Self::NAMES[self as usize].0.as_bytes())
+    fn show(self, argv: Argv) -> Argv {
+        argv.and(Self::NAMES[self as usize].0.as_bytes())
     }
 }
 
@@ -120,8 +120,8 @@ impl Operation for Inspect {
         FIND + if fact == Fact::Encoding { walking(meter.elements(key).min(LIST_BYTES / 2)) } else { 0 }
     }
 
-    fn words(arguments @ (fact, _): Self::Arguments<'_>) -> Words {
-        arguments.words(Words::of(if fact == Fact::Usage { "MEMORY" } else { Self::NAME }))
+    fn words(arguments @ (fact, _): Self::Arguments<'_>) -> Argv {
+        arguments.words(Argv::of(if fact == Fact::Usage { "MEMORY" } else { Self::NAME }))
     }
 }
 
@@ -155,8 +155,8 @@ impl Operation for Frequency {
         FIND
     }
 
-    fn words(key: Key<'_>) -> Words {
-        key.words(Words::of(Self::NAME).and(b"FREQ"))
+    fn words(key: Key<'_>) -> Argv {
+        key.words(Argv::of(Self::NAME).and(b"FREQ"))
     }
 }
 
@@ -195,8 +195,8 @@ impl Operation for IdleTime {
         FIND
     }
 
-    fn words(key: Key<'_>) -> Words {
-        key.words(Words::of(Self::NAME).and(b"IDLETIME"))
+    fn words(key: Key<'_>) -> Argv {
+        key.words(Argv::of(Self::NAME).and(b"IDLETIME"))
     }
 }
 

@@ -7,12 +7,12 @@ use bytes::{Bytes, BytesMut};
 
 use crate::command::CommandError::{self, Text};
 use crate::command::{Categories, CommandInfo, GROW, Group, KeyAccess, KeyPositions, READ, command};
-use crate::kv::dump::rdb::{Payload, Room, write_payload};
+use crate::kv::dump::rdb::{Payload, SizeBudget, write_payload};
 use crate::kv::dump::{self, stream};
 use crate::kv::encoding::meter::{STORE, combining};
 use crate::kv::encoding::rest::Rest;
 use crate::kv::encoding::*;
-use crate::kv::limits::{Ceilings, MAX_ELEMENTS};
+use crate::kv::limits::{CommandLimits, MAX_ELEMENTS};
 use crate::kv::number::parse_i64;
 use crate::kv::reply;
 use crate::kv::store::{Classes, Db, DbMut, Element, Kind, Pending, StreamMut, Value};
@@ -31,12 +31,12 @@ const DUMP: CommandInfo = command("dump", 2, READ, KeyPositions::ONE, positional
 
 pub(super) const FAMILY: Family = Family {
     commands: &[DUMP, RESTORE],
-    operations: &[Row::read::<Dump>(), Row::growing::<Restore>()],
+    operations: &[OperationSpec::read::<Dump>(), OperationSpec::growing::<Restore>()],
     #[cfg(test)]
     examples: &["dump k", "restore k 0 payload replace absttl freq 3"],
 };
 
-/// The most [`Room`] that a payload may take.
+/// The most [`SizeBudget`] that a payload may take.
 const MAX_WEIGHT: u64 = 1 << 30;
 const TOO_LARGE: CommandError =
     CommandError::Limit("ERR the payload has more than one command may unpack: use 'quorate import'");
@@ -57,25 +57,25 @@ impl Operation for Dump {
 
 impl Read for Dump {
     fn run(db: Db<'_>, Key(key): Key<'_>, out: &mut Vec<u8>) -> Replied {
-        let ceilings = db.ceilings();
+        let command_limits = db.command_limits();
         let (start, Some(entry)) = (out.len(), db.get(key)) else {
             reply::null(out);
             return Ok(());
         };
-        ceilings.check_work(entry.value().as_collection().map_or(0, |all| all.slots()), 0)?;
+        command_limits.check_work(entry.value().as_collection().map_or(0, |all| all.slots()), 0)?;
         // Its index is not dumped, and may be half of it.
-        ceilings.check_reply(entry.value().size().div_ceil(3))?;
+        command_limits.check_reply(entry.value().size().div_ceil(3))?;
         dump::show(db.stored(entry), &mut |it| reply::bulk(out, &write_payload(&[it.value])));
-        ceilings.check_reply(out.len() - start)
+        command_limits.check_reply(out.len() - start)
     }
 }
 
 /// The length of a compressed payload says little about its work. So the client's node weighs it for the log.
 fn restore(args: &[Bytes], space: &mut BytesMut) -> Parsed {
-    let ((key, words), mut room) = (Parser::new(args).take()?, Room(Some(MAX_WEIGHT)));
+    let ((key, argv), mut room) = (Parser::new(args).take()?, SizeBudget(Some(MAX_WEIGHT)));
     // Errors are reported when it runs, because BUSYKEY comes first.
     _ = args.get(3).and_then(|bytes| Payload::open(bytes)).map(|it| it.value(&mut room, &mut |_| {}));
-    Restore::encode((key, MAX_WEIGHT - room.0.ok_or(TOO_LARGE)?, words), space)
+    Restore::encode((key, MAX_WEIGHT - room.0.ok_or(TOO_LARGE)?, argv), space)
 }
 
 struct Restore;
@@ -88,10 +88,10 @@ impl Operation for Restore {
     /// The key, the weight of the payload, and the client's other words.
     type Arguments<'a> = (Key<'a>, u64, Rest<'a>);
 
-    fn cost<'a>(meter: &mut Meter<'a>, (Key(key), weight, words): Self::Arguments<'a>) -> u64 {
-        let bytes = weight as usize + words.room();
-        meter.writes(key, bytes.min(meter.ceilings().value));
-        meter.adds(key, (weight / Room::ELEMENT) as usize, bytes);
+    fn cost<'a>(meter: &mut Meter<'a>, (Key(key), weight, argv): Self::Arguments<'a>) -> u64 {
+        let bytes = weight as usize + argv.room();
+        meter.writes(key, bytes.min(meter.command_limits().value));
+        meter.adds(key, (weight / SizeBudget::ELEMENT) as usize, bytes);
         STORE + 4 * bytes as u64
     }
 
@@ -99,15 +99,15 @@ impl Operation for Restore {
         weight <= MAX_WEIGHT
     }
 
-    fn fits((_, weight, words): Self::Arguments<'_>, ceilings: Ceilings) -> Replied {
-        if ceilings.is_old && weight > MAX_ELEMENTS as u64 * Room::ELEMENT {
+    fn fits((_, weight, argv): Self::Arguments<'_>, command_limits: CommandLimits) -> Replied {
+        if command_limits.is_old && weight > MAX_ELEMENTS as u64 * SizeBudget::ELEMENT {
             return Err(TOO_LARGE);
         }
-        ceilings.check_growth(weight).and(words.check(ceilings.value))
+        command_limits.check_growth(weight).and(argv.check(command_limits.value))
     }
 
-    fn words((key, _, words): Self::Arguments<'_>) -> Words {
-        (key, words).words(Words::of(Self::NAME))
+    fn words((key, _, argv): Self::Arguments<'_>) -> Argv {
+        (key, argv).words(Argv::of(Self::NAME))
     }
 }
 
@@ -116,11 +116,11 @@ impl Write for Restore {
 
     fn run(
         db: &mut DbMut<'_>,
-        (Key(key), weight, mut words): Self::Arguments<'_>,
+        (Key(key), weight, mut argv): Self::Arguments<'_>,
         out: &mut Vec<u8>,
     ) -> Replied {
-        let (ttl, payload) = (words.word()?, words.word()?);
-        let ((replaces, unit, idle_time, frequency), existed) = (options(words)?, db.get(key).is_some());
+        let (ttl, payload) = (argv.word()?, argv.word()?);
+        let ((replaces, unit, idle_time, frequency), existed) = (options(argv)?, db.get(key).is_some());
         if existed && !replaces {
             return Err(Text("BUSYKEY Target key name already exists."));
         }
@@ -132,7 +132,7 @@ impl Write for Restore {
         let payload = Payload::open(payload).ok_or(Text("ERR DUMP payload version or checksum are wrong"))?;
         let mut done = Err(BAD_FORMAT);
         db.without_events(|db| {
-            _ = payload.value(&mut Room(Some(weight)), &mut |value| done = put(db, key, value));
+            _ = payload.value(&mut SizeBudget(Some(weight)), &mut |value| done = put(db, key, value));
             if done.is_ok() && deadline != 0 {
                 db.set_deadline(key, deadline);
             }
@@ -151,18 +151,18 @@ impl Write for Restore {
 }
 
 /// Whether a key is replaced, the unit of its time, IDLETIME and FREQ.
-fn options(mut words: Rest<'_>) -> Result<(bool, TimeUnit, Option<u64>, Option<u8>), CommandError> {
+fn options(mut argv: Rest<'_>) -> Result<(bool, TimeUnit, Option<u64>, Option<u8>), CommandError> {
     let (mut replaces, mut unit, mut idle_time, mut frequency) = (false, TimeUnit::Millis, None, None);
-    while words.len() > 0 {
-        if words.option("REPLACE", 0) {
+    while argv.len() > 0 {
+        if argv.option("REPLACE", 0) {
             replaces = true;
-        } else if words.option("ABSTTL", 0) {
+        } else if argv.option("ABSTTL", 0) {
             unit = TimeUnit::UnixMillis;
-        } else if frequency.is_none() && words.option("IDLETIME", 1) {
-            idle_time = Some(words.natural("ERR Invalid IDLETIME value, must be >= 0")?);
-        } else if idle_time.is_none() && words.option("FREQ", 1) {
+        } else if frequency.is_none() && argv.option("IDLETIME", 1) {
+            idle_time = Some(argv.natural("ERR Invalid IDLETIME value, must be >= 0")?);
+        } else if idle_time.is_none() && argv.option("FREQ", 1) {
             frequency = Some(
-                u8::try_from(words.integer()?)
+                u8::try_from(argv.integer()?)
                     .or(Err(Text("ERR Invalid FREQ value, must be >= 0 and <= 255")))?,
             );
         } else {
@@ -174,7 +174,7 @@ fn options(mut words: Rest<'_>) -> Result<(bool, TimeUnit, Option<u64>, Option<u
 
 /// Replaces a key, or fails without a change.
 fn put(db: &mut DbMut<'_>, key: &[u8], value: dump::Value<'_>) -> Replied {
-    if let Some(kind) = value.flaw().or_else(|| value.old_flaw().filter(|_| db.ceilings().is_old)) {
+    if let Some(kind) = value.flaw().or_else(|| value.old_flaw().filter(|_| db.command_limits().is_old)) {
         return Err(CommandError::Quoting(format!("ERR this server cannot keep {kind}").into()));
     }
     match value {
@@ -182,7 +182,7 @@ fn put(db: &mut DbMut<'_>, key: &[u8], value: dump::Value<'_>) -> Replied {
         dump::Value::Collection(all) => put_collection(db, key, all)?,
         dump::Value::Stream(all) => {
             db.delete(key);
-            let is_old = db.ceilings().is_old;
+            let is_old = db.command_limits().is_old;
             db.edit_stream(key, |stream| fill(stream, all, is_old))?;
         }
         dump::Value::Library(_) | dump::Value::Other(_) => return Err(BAD_FORMAT),
@@ -217,8 +217,8 @@ fn put_collection(db: &mut DbMut<'_>, key: &[u8], all: &dump::Collection) -> Rep
 }
 
 fn fill(stream: &mut StreamMut<'_, '_>, all: &dump::Stream, is_old: bool) {
-    for (id, words) in all.entries() {
-        stream.append(id, words.as_chunks().0.iter().map(|&[name, value]| (name, value)));
+    for (id, argv) in all.entries() {
+        stream.append(id, argv.as_chunks().0.iter().map(|&[name, value]| (name, value)));
     }
     let mut head = stream.view().head();
     (head.last, head.max_deleted, head.added) = (all.last, all.max_deleted, all.added);

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 
 use super::pattern::Pattern;
-use super::sorting::{BY_ELEMENT, Order, Query, limited, values};
+use super::sorting::{BY_ELEMENT, Query, SortOptions, limited, values};
 use crate::command::{
     Categories, CommandError, CommandInfo, Group, KeyAccess, KeyPositions, KeySpec, Pack, Search, command,
 };
@@ -42,7 +42,7 @@ const fn row(name: &'static str, flags: &'static [&'static str], pack: Pack) -> 
 
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::read::<Sort>(), Row::growing::<SortStore>()],
+    operations: &[OperationSpec::read::<Sort>(), OperationSpec::growing::<SortStore>()],
     #[cfg(test)]
     examples: &[
         "sort k store d",
@@ -98,10 +98,10 @@ impl Operation for Sort {
         found + lookups as u64 * FIND + combining(elements) + walking(len) + copying(meter.size(key))
     }
 
-    fn words((key, order, (offset, count), Blob(by), gets): Query<'_>) -> Words {
-        let words = (key, order).words(Words::of(Self::NAME)).option("BY", (by != BY_ELEMENT).then_some(by));
-        let words = if (offset, count) == ALL { words } else { (offset, count).words(words.and(b"LIMIT")) };
-        gets.fold(words, |words, Blob(get)| words.option("GET", Some(get)))
+    fn words((key, order, (offset, count), Blob(by), gets): Query<'_>) -> Argv {
+        let argv = (key, order).words(Argv::of(Self::NAME)).option("BY", (by != BY_ELEMENT).then_some(by));
+        let argv = if (offset, count) == ALL { argv } else { (offset, count).words(argv.and(b"LIMIT")) };
+        gets.fold(argv, |argv, Blob(get)| argv.option("GET", Some(get)))
     }
 }
 
@@ -134,7 +134,7 @@ impl Operation for SortStore {
         cost
     }
 
-    fn words((Key(to), query): Self::Arguments<'_>) -> Words {
+    fn words((Key(to), query): Self::Arguments<'_>) -> Argv {
         Sort::words(query).option("STORE", Some(to))
     }
 }
@@ -211,7 +211,7 @@ fn first_pattern(args: &[Bytes]) -> Option<(&Bytes, &'static str)> {
 fn sort(may_store: bool, args: &[Bytes], space: &mut BytesMut) -> Parsed {
     const NO_SORT: &[u8] = b"nosort";
     let (mut order, mut limit, mut by, mut gets, mut to) =
-        (Order::default(), ALL, BY_ELEMENT, Vec::new(), None);
+        (SortOptions::default(), ALL, BY_ELEMENT, Vec::new(), None);
     for clause in clauses(args) {
         match clause? {
             Clause::Descending(is_descending) => order.is_descending = is_descending,

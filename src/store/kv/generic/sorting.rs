@@ -7,19 +7,19 @@ use core::ops::Range;
 use super::pattern::Pattern;
 use crate::command::CommandError;
 use crate::kv::collections::Score;
-use crate::kv::encoding::{Blob, Byte, Key, List, Words};
+use crate::kv::encoding::{Argv, Blob, Byte, Key, List};
 use crate::kv::store::{Collection, Db, Kind};
 
 const NOT_A_NUMBER: &str = "ERR One or more scores can't be converted into double";
 
 /// The options of SORT that have no value.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Order {
+pub(super) struct SortOptions {
     pub(super) is_descending: bool,
     pub(super) is_alpha: bool,
 }
 
-impl Byte for Order {
+impl Byte for SortOptions {
     fn to_byte(self) -> u8 {
         u8::from(self.is_descending) | u8::from(self.is_alpha) << 1
     }
@@ -28,14 +28,14 @@ impl Byte for Order {
         (byte < 4).then_some(Self { is_descending: byte & 1 != 0, is_alpha: byte & 2 != 0 })
     }
 
-    fn show(self, words: Words) -> Words {
-        words.flag(self.is_descending, "DESC").flag(self.is_alpha, "ALPHA")
+    fn show(self, argv: Argv) -> Argv {
+        argv.flag(self.is_descending, "DESC").flag(self.is_alpha, "ALPHA")
     }
 }
 
 /// The key, the order, the offset and count of LIMIT, the pattern of the weights, and those of the values. The
 /// weights are [`BY_ELEMENT`] without BY, and a pattern that names nothing keeps the stored order.
-pub(super) type Query<'a> = (Key<'a>, Order, (i64, i64), Blob<'a>, List<'a, Blob<'a>, 0>);
+pub(super) type Query<'a> = (Key<'a>, SortOptions, (i64, i64), Blob<'a>, List<'a, Blob<'a>, 0>);
 
 pub(super) const BY_ELEMENT: &[u8] = b"#";
 
@@ -59,7 +59,7 @@ pub(super) fn values<'d>(
     let elements = match Pattern::new(by) {
         // A set has no order of its own. Redis sorts it for scripts and for STORE, and promises no order otherwise.
         Pattern::Nothing if source.kind() == Kind::Set => {
-            sorting.sorted(source, Pattern::Element, Order { is_alpha: true, ..order }, ranks)?
+            sorting.sorted(source, Pattern::Element, SortOptions { is_alpha: true, ..order }, ranks)?
         }
         Pattern::Nothing => {
             sorting.spend(ranks.len(), 0)?;
@@ -98,7 +98,7 @@ impl<'d> Sorting<'d> {
     fn spend(&mut self, elements: usize, bytes: usize) -> Result<(), CommandError> {
         (self.elements, self.bytes) =
             (self.elements.saturating_add(elements), self.bytes.saturating_add(bytes));
-        self.db.ceilings().check_held(self.elements, self.bytes)
+        self.db.command_limits().check_held(self.elements, self.bytes)
     }
 
     /// Many elements can name the same long value, so each one that is found counts.
@@ -113,7 +113,7 @@ impl<'d> Sorting<'d> {
         &mut self,
         source: Collection<'d>,
         by: Pattern<'_>,
-        order: Order,
+        order: SortOptions,
         ranks: Range<usize>,
     ) -> Result<Vec<&'d [u8]>, CommandError> {
         self.spend(source.len().saturating_mul(if by == Pattern::Element { 1 } else { 2 }), 0)?;

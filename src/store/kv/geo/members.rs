@@ -29,19 +29,23 @@ const COMMANDS: &[CommandInfo] = &[
 
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::read::<Distance>(), Row::read::<Locate<true>>(), Row::read::<Locate<false>>()],
+    operations: &[
+        OperationSpec::read::<Distance>(),
+        OperationSpec::read::<Locate<true>>(),
+        OperationSpec::read::<Locate<false>>(),
+    ],
     #[cfg(test)]
     examples: &["geoadd k xx ch 13.4 52.5 a", "geodist k a b km", "geohash k a", "geopos k a b"],
 };
 
 /// GEOADD is a ZADD with computed scores.
 fn add(args: &[Bytes], space: &mut BytesMut) -> Parsed {
-    let (mut words, mut conditions) = (Parser::new(args), 0);
-    words.word()?;
-    while let Some(condition) = words.one_of(&[("CH", 0), ("NX", 1), ("XX", 2)]) {
+    let (mut argv, mut conditions) = (Parser::new(args), 0);
+    argv.word()?;
+    while let Some(condition) = argv.one_of(&[("CH", 0), ("NX", 1), ("XX", 2)]) {
         conditions |= condition;
     }
-    let (head, places) = args.split_at(args.len() - words.len());
+    let (head, places) = args.split_at(args.len() - argv.len());
     let ((places, []), 0..3) = (places.as_chunks::<3>(), conditions) else {
         return Err(CommandError::Syntax);
     };
@@ -70,11 +74,11 @@ impl Operation for Distance {
 }
 
 impl Read for Distance {
-    fn run(db: Db<'_>, (Key(key), mut words): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
-        let members = [words.word()?, words.word()?];
-        let unit = match words.len() {
+    fn run(db: Db<'_>, (Key(key), mut argv): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        let members = [argv.word()?, argv.word()?];
+        let unit = match argv.len() {
             0 => 1.0,
-            1 => take_unit(&mut words)?,
+            1 => take_unit(&mut argv)?,
             _ => return Err(CommandError::Syntax),
         };
         let set = db.sorted_set(key)?;
@@ -105,7 +109,7 @@ impl<const AS_HASH: bool> Operation for Locate<AS_HASH> {
 
 impl<const AS_HASH: bool> Read for Locate<AS_HASH> {
     fn run(db: Db<'_>, (Key(key), members): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
-        let ceilings = db.ceilings();
+        let command_limits = db.command_limits();
         let (set, start) = (db.sorted_set(key)?, out.len());
         reply::array(out, members.len());
         for Blob(member) in members {
@@ -115,7 +119,7 @@ impl<const AS_HASH: bool> Read for Locate<AS_HASH> {
                 None if AS_HASH => reply::null(out),
                 None => reply::null_array(out, db.protocol()),
             }
-            ceilings.check_reply(out.len() - start)?;
+            command_limits.check_reply(out.len() - start)?;
         }
         Ok(())
     }

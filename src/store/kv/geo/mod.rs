@@ -34,21 +34,21 @@ const fn row(
         .from_level(1)
 }
 
-fn take_number(words: &mut Rest<'_>, error: CommandError) -> Result<f64, CommandError> {
-    Score::from_text(words.word()?).map(|Score(number)| number).ok_or(error)
+fn take_number(argv: &mut Rest<'_>, error: CommandError) -> Result<f64, CommandError> {
+    Score::from_text(argv.word()?).map(|Score(number)| number).ok_or(error)
 }
 
-fn take_point(words: &mut Rest<'_>) -> Result<Point, CommandError> {
-    let (x, y) = (take_number(words, CommandError::NotFloat)?, take_number(words, CommandError::NotFloat)?);
+fn take_point(argv: &mut Rest<'_>) -> Result<Point, CommandError> {
+    let (x, y) = (take_number(argv, CommandError::NotFloat)?, take_number(argv, CommandError::NotFloat)?);
     let invalid =
         || CommandError::Quoting(format!("ERR invalid longitude,latitude pair {x:.6},{y:.6}").into());
     Some(Point([x, y])).filter(|point| point.is_valid()).ok_or_else(invalid)
 }
 
 /// The metres of a unit.
-fn take_unit(words: &mut Rest<'_>) -> Result<f64, CommandError> {
-    let (word, units) = (words.word()?, [("m", 1.0), ("km", 1000.0), ("ft", 0.3048), ("mi", 1609.34)]);
-    let unit = units.into_iter().find_map(|(name, metres)| is(word, name).then_some(metres));
+fn take_unit(argv: &mut Rest<'_>) -> Result<f64, CommandError> {
+    let (arg, units) = (argv.word()?, [("m", 1.0), ("km", 1000.0), ("ft", 0.3048), ("mi", 1609.34)]);
+    let unit = units.into_iter().find_map(|(name, metres)| is(arg, name).then_some(metres));
     unit.ok_or(CommandError::Text("ERR unsupported unit provided. please use M, KM, FT, MI"))
 }
 

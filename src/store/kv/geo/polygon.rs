@@ -14,12 +14,12 @@ use crate::kv::encoding::rest::Rest;
 pub(super) struct Polygon(pub(super) Vec<Point>);
 
 impl Polygon {
-    pub(super) fn parse(words: &mut Rest<'_>) -> Result<Self, CommandError> {
-        let count = words.integer_or("ERR invalid number of vertices")?;
-        if !(3..=words.len() as i64 / 2).contains(&count) {
+    pub(super) fn parse(argv: &mut Rest<'_>) -> Result<Self, CommandError> {
+        let count = argv.integer_or("ERR invalid number of vertices")?;
+        if !(3..=argv.len() as i64 / 2).contains(&count) {
             return Err(CommandError::Text("ERR GEOSEARCH BYPOLYGON must have at least 3 vertices"));
         }
-        (0..count).map(|_| take_point(words)).collect::<Result<_, _>>().map(Self)
+        (0..count).map(|_| take_point(argv)).collect::<Result<_, _>>().map(Self)
     }
 
     /// The mean of its vertices on the sphere, and a circle around that which contains it.

@@ -30,7 +30,7 @@ impl<'a> Query<'a> {
     /// Reads the words behind the keys of the command `name`. Without a `set`, members are not looked up.
     pub(super) fn parse(
         name: &[u8],
-        mut words: Rest<'a>,
+        mut argv: Rest<'a>,
         set: Option<SortedSetRef<'_>>,
         has_polygons: bool,
     ) -> Result<Self, CommandError> {
@@ -40,41 +40,41 @@ impl<'a> Query<'a> {
         let (may_store, mut is_from_member) = (!is_search && !lower.ends_with(b"_ro"), None);
         match (is_search, lower.starts_with(b"georadiusbymember")) {
             (true, _) => {}
-            (_, true) if set.is_none() => _ = words.nth(2),
+            (_, true) if set.is_none() => _ = argv.nth(2),
             (_, true) => {
-                (query.centre, query.shape) = (take_member(&mut words, set)?, Some(take_circle(&mut words)?))
+                (query.centre, query.shape) = (take_member(&mut argv, set)?, Some(take_circle(&mut argv)?))
             }
             (_, false) => {
-                (query.centre, query.shape) = (take_point(&mut words)?, Some(take_circle(&mut words)?))
+                (query.centre, query.shape) = (take_point(&mut argv)?, Some(take_circle(&mut argv)?))
             }
         }
-        while words.len() > 0 {
+        while argv.len() > 0 {
             let is_circle = query.shape.map(|(shape, _)| matches!(shape, Shape::Circle(_)));
             let is_search = is_search && query.polygon.0.is_empty();
             if is_search
                 && has_polygons
                 && is_from_member.or(is_circle).is_none()
-                && words.option("BYPOLYGON", 1)
+                && argv.option("BYPOLYGON", 1)
             {
-                query.polygon = Polygon::parse(&mut words)?;
+                query.polygon = Polygon::parse(&mut argv)?;
                 let (centre, circle) = query.polygon.circle();
                 (query.centre, query.shape, is_from_member) = (centre, Some((circle, 1.0)), Some(false));
-            } else if is_search && is_from_member != Some(false) && words.option("FROMMEMBER", 1) {
-                (query.centre, is_from_member) = (take_member(&mut words, set)?, Some(true));
-            } else if is_search && is_from_member != Some(true) && words.option("FROMLONLAT", 2) {
-                (query.centre, is_from_member) = (take_point(&mut words)?, Some(false));
-            } else if is_search && is_circle != Some(false) && words.option("BYRADIUS", 2) {
-                query.shape = Some(take_circle(&mut words)?);
-            } else if is_search && is_circle != Some(true) && words.option("BYBOX", 3) {
-                query.shape = Some(take_box(&mut words)?);
-            } else if is_store && words.option("STOREDIST", 0) {
+            } else if is_search && is_from_member != Some(false) && argv.option("FROMMEMBER", 1) {
+                (query.centre, is_from_member) = (take_member(&mut argv, set)?, Some(true));
+            } else if is_search && is_from_member != Some(true) && argv.option("FROMLONLAT", 2) {
+                (query.centre, is_from_member) = (take_point(&mut argv)?, Some(false));
+            } else if is_search && is_circle != Some(false) && argv.option("BYRADIUS", 2) {
+                query.shape = Some(take_circle(&mut argv)?);
+            } else if is_search && is_circle != Some(true) && argv.option("BYBOX", 3) {
+                query.shape = Some(take_box(&mut argv)?);
+            } else if is_store && argv.option("STOREDIST", 0) {
                 query.stores_distances = true;
             } else if let Some(at) =
-                ["STORE", "STOREDIST"].iter().position(|it| may_store && words.option(it, 1))
+                ["STORE", "STOREDIST"].iter().position(|it| may_store && argv.option(it, 1))
             {
-                (query.destination, query.stores_distances) = (Some(words.word()?), at == 1);
+                (query.destination, query.stores_distances) = (Some(argv.word()?), at == 1);
             } else {
-                query.take_option(&mut words)?;
+                query.take_option(&mut argv)?;
             }
         }
         let lacks = |what| format!("ERR exactly one of {what} can be specified for {}", name.escape_ascii());
@@ -94,16 +94,16 @@ impl<'a> Query<'a> {
     }
 
     /// Takes an option that all forms have.
-    fn take_option(&mut self, words: &mut Rest<'_>) -> Result<(), CommandError> {
-        if let Some(at) = ["WITHDIST", "WITHHASH", "WITHCOORD"].iter().position(|it| words.option(it, 0)) {
+    fn take_option(&mut self, argv: &mut Rest<'_>) -> Result<(), CommandError> {
+        if let Some(at) = ["WITHDIST", "WITHHASH", "WITHCOORD"].iter().position(|it| argv.option(it, 0)) {
             self.with[at] = true;
-        } else if let Some(at) = ["ASC", "DESC"].iter().position(|it| words.option(it, 0)) {
+        } else if let Some(at) = ["ASC", "DESC"].iter().position(|it| argv.option(it, 0)) {
             self.is_descending = Some(at == 1);
-        } else if words.option("ANY", 0) {
+        } else if argv.option("ANY", 0) {
             self.takes_any = true;
-        } else if words.option("COUNT", 1) {
+        } else if argv.option("COUNT", 1) {
             let count =
-                Some(words.integer()?).filter(|count| *count > 0).ok_or(Text("ERR COUNT must be > 0"))?;
+                Some(argv.integer()?).filter(|count| *count > 0).ok_or(Text("ERR COUNT must be > 0"))?;
             self.count = Some(count.try_into().unwrap_or(usize::MAX));
         } else {
             return Err(CommandError::Syntax);
@@ -112,24 +112,24 @@ impl<'a> Query<'a> {
     }
 }
 
-fn take_member(words: &mut Rest<'_>, set: Option<SortedSetRef<'_>>) -> Result<Point, CommandError> {
-    let (member, missing) = (words.word()?, Text("ERR could not decode requested zset member"));
+fn take_member(argv: &mut Rest<'_>, set: Option<SortedSetRef<'_>>) -> Result<Point, CommandError> {
+    let (member, missing) = (argv.word()?, Text("ERR could not decode requested zset member"));
     set.map_or(Ok(Point::default()), |set| set.score(member).map(Point::of_score).ok_or(missing))
 }
 
-fn take_circle(words: &mut Rest<'_>) -> Result<(Shape, f64), CommandError> {
-    match take_number(words, Text("ERR need numeric radius"))? {
+fn take_circle(argv: &mut Rest<'_>) -> Result<(Shape, f64), CommandError> {
+    match take_number(argv, Text("ERR need numeric radius"))? {
         ..0.0 => Err(Text("ERR radius cannot be negative")),
-        radius => take_unit(words).map(|unit| (Shape::Circle(radius * unit), unit)),
+        radius => take_unit(argv).map(|unit| (Shape::Circle(radius * unit), unit)),
     }
 }
 
-fn take_box(words: &mut Rest<'_>) -> Result<(Shape, f64), CommandError> {
+fn take_box(argv: &mut Rest<'_>) -> Result<(Shape, f64), CommandError> {
     match [
-        take_number(words, Text("ERR need numeric width"))?,
-        take_number(words, Text("ERR need numeric height"))?,
+        take_number(argv, Text("ERR need numeric width"))?,
+        take_number(argv, Text("ERR need numeric height"))?,
     ] {
         [..0.0, _] | [_, ..0.0] => Err(Text("ERR height or width cannot be negative")),
-        sides => take_unit(words).map(|unit| (Shape::Box(sides.map(|side| side * unit / 2.0)), unit)),
+        sides => take_unit(argv).map(|unit| (Shape::Box(sides.map(|side| side * unit / 2.0)), unit)),
     }
 }

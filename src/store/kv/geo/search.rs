@@ -14,7 +14,7 @@ use crate::command::{
 use crate::kv::encoding::meter::{combining, touching};
 use crate::kv::encoding::rest::{Rest, is};
 use crate::kv::encoding::*;
-use crate::kv::limits::Ceilings;
+use crate::kv::limits::CommandLimits;
 use crate::kv::reply;
 use crate::kv::store::{Db, DbMut, Element, Kind, SortedSetRef};
 
@@ -59,7 +59,7 @@ const COMMANDS: &[CommandInfo] = &[
 
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::read::<Search>(), Row::growing::<Store>()],
+    operations: &[OperationSpec::read::<Search>(), OperationSpec::growing::<Store>()],
     #[cfg(test)]
     examples: &[
         "georadius k 13 52 5 km store d",
@@ -85,14 +85,14 @@ fn search(args: &[Bytes], space: &mut BytesMut) -> Parsed {
 }
 
 fn search_and_store(args: &[Bytes], space: &mut BytesMut) -> Parsed {
-    let (name, (destination, source, words)) = Parser::over(args).take()?;
-    Store::encode((destination, (name, source, words)), space)
+    let (name, (destination, source, argv)) = Parser::over(args).take()?;
+    Store::encode((destination, (name, source, argv)), space)
 }
 
 /// Without STORE it is a read.
 fn radius(options_from: u16, args: &[Bytes], space: &mut BytesMut) -> Parsed {
-    let asked @ (Blob(name), _, words) = Parser::over(args).take()?;
-    let Ok(Query { destination: Some(key), .. }) = Query::parse(name, words, None, false) else {
+    let asked @ (Blob(name), _, argv) = Parser::over(args).take()?;
+    let Ok(Query { destination: Some(key), .. }) = Query::parse(name, argv, None, false) else {
         return search(args, space);
     };
     // Rights are checked for the first STORE, and the last one counts.
@@ -114,7 +114,7 @@ impl Query<'_> {
     /// The places of the result, each with its distance in the query's unit.
     fn find<'s>(
         &self,
-        ceilings: Ceilings,
+        command_limits: CommandLimits,
         set: SortedSetRef<'s>,
     ) -> Result<Vec<(Element<'s>, f64)>, CommandError> {
         let (mut found, mut bytes) = (Vec::new(), 0);
@@ -123,7 +123,7 @@ impl Query<'_> {
             (1..).zip(self.candidates(set).into_iter().flat_map(|ranks| set.walk(ranks, false)))
         {
             bytes += member.name.len();
-            ceilings.check_work(self.polygon.weight().saturating_mul(seen), bytes)?;
+            command_limits.check_work(self.polygon.weight().saturating_mul(seen), bytes)?;
             let point = Point::of_score(member.score);
             found.extend(
                 shape
@@ -146,9 +146,9 @@ impl Query<'_> {
 }
 
 /// How many members a search looks at.
-fn reach(meter: &Meter<'_>, (Blob(name), Key(key), words): Asked<'_>) -> usize {
+fn reach(meter: &Meter<'_>, (Blob(name), Key(key), argv): Asked<'_>) -> usize {
     meter.members(key, |set| {
-        Query::parse(name, words, Some(set), !meter.ceilings().is_old).map_or(set.len(), |it| {
+        Query::parse(name, argv, Some(set), !meter.command_limits().is_old).map_or(set.len(), |it| {
             it.candidates(set).iter().map(Range::len).sum::<usize>().saturating_mul(it.polygon.weight())
         })
     })
@@ -166,18 +166,18 @@ impl Operation for Search {
         touching(9) + combining(reach(meter, asked))
     }
 
-    fn words(asked: Asked<'_>) -> Words {
-        asked.words(Words(Vec::new()))
+    fn words(asked: Asked<'_>) -> Argv {
+        asked.words(Argv(Vec::new()))
     }
 }
 
 impl Read for Search {
-    fn run(db: Db<'_>, (Blob(name), Key(key), words): Asked<'_>, out: &mut Vec<u8>) -> Replied {
-        let ceilings = db.ceilings();
+    fn run(db: Db<'_>, (Blob(name), Key(key), argv): Asked<'_>, out: &mut Vec<u8>) -> Replied {
+        let command_limits = db.command_limits();
         let set = db.sorted_set(key)?;
-        let query = Query::parse(name, words, Some(set), !db.ceilings().is_old)?;
+        let query = Query::parse(name, argv, Some(set), !db.command_limits().is_old)?;
         let (found, start, [with_distance, with_score, with_point]) =
-            (query.find(ceilings, set)?, out.len(), query.with);
+            (query.find(command_limits, set)?, out.len(), query.with);
         reply::array(out, found.len());
         for (member, distance) in found {
             if let extras @ 1.. = query.with.iter().filter(|it| **it).count() {
@@ -193,7 +193,7 @@ impl Read for Search {
             if with_point {
                 write_point(out, Point::of_score(member.score));
             }
-            ceilings.check_reply(out.len() - start)?;
+            command_limits.check_reply(out.len() - start)?;
         }
         Ok(())
     }
@@ -214,10 +214,10 @@ impl Operation for Store {
         touching(9) + 2 * combining(members)
     }
 
-    fn words((destination, (name, source, words)): Self::Arguments<'_>) -> Words {
+    fn words((destination, (name, source, argv)): Self::Arguments<'_>) -> Argv {
         match is(name.0, Self::NAME) {
-            true => (name, destination, source, words).words(Words(Vec::new())),
-            false => Search::words((name, source, words)),
+            true => (name, destination, source, argv).words(Argv(Vec::new())),
+            false => Search::words((name, source, argv)),
         }
     }
 }
@@ -225,15 +225,15 @@ impl Operation for Store {
 impl Write for Store {
     fn run(
         db: &mut DbMut<'_>,
-        (Key(key), (Blob(name), Key(source), words)): Self::Arguments<'_>,
+        (Key(key), (Blob(name), Key(source), argv)): Self::Arguments<'_>,
         out: &mut Vec<u8>,
     ) -> Replied {
         let set = db.sorted_set(source)?;
-        let query = Query::parse(name, words, Some(set), !db.ceilings().is_old)?;
+        let query = Query::parse(name, argv, Some(set), !db.command_limits().is_old)?;
         let stored =
             |(member, score)| if query.stores_distances { Element { score, ..member } } else { member };
-        let built =
-            db.build(Kind::SortedSet, query.find(db.ceilings(), set)?.into_iter().map(stored).collect());
+        let built = db
+            .build(Kind::SortedSet, query.find(db.command_limits(), set)?.into_iter().map(stored).collect());
         reply::count(out, built.len());
         db.store(key, built, if is(name, Self::NAME) { "geosearchstore" } else { "georadiusstore" });
         Ok(())

@@ -26,7 +26,7 @@ const COMMANDS: &[CommandInfo] = &[
         .with_arguments("key [NX|XX] [FNX|FXX] [EX seconds:int|PX milliseconds:int|EXAT unix-time-seconds:time|\
             PXAT unix-time-milliseconds:time|KEEPTTL] FIELDS (numfields:int (field value)...)")
         .using(KeyAccess::RW_UPDATE)
-        .docs(Group::Hash, "8.0.0", "Write fields of a hash with a lifetime")
+        .docs(Group::Hash, "8.0.0", "Write fields of a hash with a TTL")
         .complexity(super::BY_FIELDS).from_level(1),
     command("hsetnx", 4, GROW_FAST, KeyPositions::ONE, hsetnx)
         .with_arguments("key field value").using(KeyAccess::RW_INSERT)
@@ -36,7 +36,7 @@ const COMMANDS: &[CommandInfo] = &[
 #[rustfmt::skip]
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::growing::<HSet>(), Row::growing::<HSetEx>(), Row::growing::<HSetIf>()],
+    operations: &[OperationSpec::growing::<HSet>(), OperationSpec::growing::<HSetEx>(), OperationSpec::growing::<HSetIf>()],
     #[cfg(test)]
     examples: &[
         "hmset k a 1 b 2", "hset k a 1", "hsetex k fields 1 a 1", "hsetex k fxx keepttl fields 2 a 1 b 2",
@@ -64,8 +64,8 @@ impl Operation for HSet {
         cost(meter, key, entries)
     }
 
-    fn words((key, replies_ok, entries): Self::Arguments<'_>) -> Words {
-        (key, entries).words(Words::of(if replies_ok { "HMSET" } else { Self::NAME }))
+    fn words((key, replies_ok, entries): Self::Arguments<'_>) -> Argv {
+        (key, entries).words(Argv::of(if replies_ok { "HMSET" } else { Self::NAME }))
     }
 
     fn may_join((.., entries): Self::Arguments<'_>) -> bool {
@@ -80,7 +80,7 @@ impl Write for HSet {
         (Key(key), replies_ok, entries): Self::Arguments<'_>,
         out: &mut Vec<u8>,
     ) -> Replied {
-        db.ceilings().check_work(entries.len(), entries.room())?;
+        db.command_limits().check_work(entries.len(), entries.room())?;
         let new = db.edit_hash(key, |hash| {
             hash.notify("hset");
             entries.map(|(Blob(name), Blob(value))| usize::from(hash.insert(name, value, 0))).sum()
@@ -101,19 +101,20 @@ impl Operation for HSetEx {
     const OPCODE: u8 = 0x21;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "HSETEX";
-    type Arguments<'a> = (Key<'a>, Condition, Lifetime, Entries<'a>);
+    type Arguments<'a> = (Key<'a>, Condition, TtlChange, Entries<'a>);
 
     /// A field may be looked up, written, and removed again.
-    fn cost<'a>(meter: &mut Meter<'a>, (Key(key), _, lifetime, entries): Self::Arguments<'a>) -> u64 {
-        cost(meter, key, entries) + touching(entries.len()) * (1 + u64::from(lifetime != Lifetime::Forever))
+    fn cost<'a>(meter: &mut Meter<'a>, (Key(key), _, ttl_change, entries): Self::Arguments<'a>) -> u64 {
+        cost(meter, key, entries)
+            + touching(entries.len()) * (1 + u64::from(ttl_change != TtlChange::Forever))
     }
 
     fn is_valid((_, condition, ..): Self::Arguments<'_>) -> bool {
         condition == Condition::Always || condition.is_on_fields()
     }
 
-    fn words((key, condition, lifetime, entries): Self::Arguments<'_>) -> Words {
-        show_fields((key, condition, lifetime).words(Words::of(Self::NAME)), entries)
+    fn words((key, condition, ttl_change, entries): Self::Arguments<'_>) -> Argv {
+        show_fields((key, condition, ttl_change).words(Argv::of(Self::NAME)), entries)
     }
 
     fn may_join((.., entries): Self::Arguments<'_>) -> bool {
@@ -124,9 +125,9 @@ impl Operation for HSetEx {
 impl Write for HSetEx {
     /// Writes all fields or none.
     fn run(db: &mut DbMut<'_>, arguments: Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
-        let (Key(key), condition, lifetime, entries) = arguments;
-        db.ceilings().check_work(entries.len(), entries.room())?;
-        let deadline = options::deadline(db, lifetime, "hsetex")?;
+        let (Key(key), condition, ttl_change, entries) = arguments;
+        db.command_limits().check_work(entries.len(), entries.room())?;
+        let deadline = options::deadline(db, ttl_change, "hsetex")?;
         let is_over = deadline != 0 && db.time().is_over(deadline);
         let names = || entries.map(|(Blob(name), _)| name);
         let is_set = db.edit_hash(key, |hash| {
@@ -135,8 +136,8 @@ impl Write for HSetEx {
                 return false;
             }
             for (Blob(name), Blob(value)) in entries {
-                let deadline = match lifetime {
-                    Lifetime::Kept => hash.view().get(name).map_or(0, |old| old.deadline),
+                let deadline = match ttl_change {
+                    TtlChange::Kept => hash.view().get(name).map_or(0, |old| old.deadline),
                     _ if is_over => 0,
                     _ => deadline,
                 };
@@ -171,7 +172,7 @@ impl Operation for HSetIf {
         HSetEx::cost(meter, arguments)
     }
 
-    fn words((exists, arguments): Self::Arguments<'_>) -> Words {
+    fn words((exists, arguments): Self::Arguments<'_>) -> Argv {
         HSetEx::words(arguments).and(if exists { b"XX" } else { b"NX" })
     }
 }
@@ -199,16 +200,18 @@ fn hsetex(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let mut args = Parser::new(args);
     let key = args.take()?;
     match options::of_hsetex(args)? {
-        (None, condition, lifetime, entries) => HSetEx::encode((key, condition, lifetime, entries), space),
-        (Some(exists), condition, lifetime, entries) => {
-            HSetIf::encode((exists, (key, condition, lifetime, entries)), space)
+        (None, condition, ttl_change, entries) => {
+            HSetEx::encode((key, condition, ttl_change, entries), space)
+        }
+        (Some(exists), condition, ttl_change, entries) => {
+            HSetIf::encode((exists, (key, condition, ttl_change, entries)), space)
         }
     }
 }
 
 fn hsetnx(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let (key, entries) = Parser::new(args).take()?;
-    HSetEx::encode((key, Condition::Fnx, Lifetime::Forever, entries), space)
+    HSetEx::encode((key, Condition::Fnx, TtlChange::Forever, entries), space)
 }
 
 #[cfg(test)]

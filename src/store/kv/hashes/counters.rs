@@ -24,7 +24,7 @@ const COMMANDS: &[CommandInfo] = &[
 
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::growing::<HIncrBy>(), Row::growing::<HIncrByFloat>()],
+    operations: &[OperationSpec::growing::<HIncrBy>(), OperationSpec::growing::<HIncrByFloat>()],
     #[cfg(test)]
     examples: &["hincrby k a -5", "hincrbyfloat k a 1.50"],
 };

@@ -17,11 +17,11 @@ use crate::time::Millis;
 
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[
-    writing("hexpire", -6, |args, space| hexpire(TimeUnit::Seconds, args, space), "Give fields of a hash a lifetime in seconds")
+    writing("hexpire", -6, |args, space| hexpire(TimeUnit::Seconds, args, space), "Give fields of a hash a TTL in seconds")
         .with_arguments("key seconds:int [NX|XX|GT|LT] FIELDS (numfields:int field...)"),
     writing("hexpireat", -6, |args, space| hexpire(TimeUnit::UnixSeconds, args, space), "Let fields of a hash expire at a Unix time in seconds")
         .with_arguments("key unix-time-seconds:time [NX|XX|GT|LT] FIELDS (numfields:int field...)"),
-    writing("hpexpire", -6, |args, space| hexpire(TimeUnit::Millis, args, space), "Give fields of a hash a lifetime in milliseconds")
+    writing("hpexpire", -6, |args, space| hexpire(TimeUnit::Millis, args, space), "Give fields of a hash a TTL in milliseconds")
         .with_arguments("key milliseconds:int [NX|XX|GT|LT] FIELDS (numfields:int field...)"),
     writing("hpexpireat", -6, |args, space| hexpire(TimeUnit::UnixMillis, args, space), "Let fields of a hash expire at a Unix time in milliseconds")
         .with_arguments("key unix-time-milliseconds:time [NX|XX|GT|LT] FIELDS (numfields:int field...)"),
@@ -48,7 +48,7 @@ const fn reading(name: &'static str, pack: Pack, summary: &'static str) -> Comma
 #[rustfmt::skip]
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::write::<HExpire>(), Row::write::<HPersist>(), Row::read::<HTtl>()],
+    operations: &[OperationSpec::write::<HExpire>(), OperationSpec::write::<HPersist>(), OperationSpec::read::<HTtl>()],
     #[cfg(test)]
     examples: &[
         "hexpire k 10 fields 2 a b", "hexpireat k 10 nx fields 1 a", "hpexpire k 0 gt fields 1 a",
@@ -77,12 +77,12 @@ pub(super) fn set_deadlines(
     deadline: Millis,
     mut report: impl FnMut(Outcome),
 ) -> Replied {
-    let ceilings = db.ceilings();
-    ceilings.check_work(names.len(), 0)?;
+    let command_limits = db.command_limits();
+    command_limits.check_work(names.len(), 0)?;
     // A field is written again with its value, as often as it is named.
     let (hash, time) = (db.hash(key)?, db.time());
     let lengths = names.filter_map(|Blob(name)| hash.get(name)).map(|field| field.value.len());
-    ceilings.check_work(0, lengths.fold(0, usize::saturating_add))?;
+    command_limits.check_work(0, lengths.fold(0, usize::saturating_add))?;
     let (success, event) = match deadline {
         0 => (Outcome::Changed, "hpersist"),
         _ if time.is_over(deadline) => (Outcome::Deleted, "hdel"),
@@ -142,9 +142,9 @@ impl Operation for HExpire {
         !condition.is_on_fields()
     }
 
-    fn words((key, expiry, condition, names): Self::Arguments<'_>) -> Words {
+    fn words((key, expiry, condition, names): Self::Arguments<'_>) -> Argv {
         let name = Self::command(expiry.unit).to_ascii_uppercase();
-        show_fields((key, expiry, condition).words(Words(alloc::vec![name.into()])), names)
+        show_fields((key, expiry, condition).words(Argv(alloc::vec![name.into()])), names)
     }
 }
 
@@ -153,7 +153,7 @@ impl Write for HExpire {
         let (Key(key), expiry, condition, names) = arguments;
         // Redis checks the type before the time.
         db.hash(key)?;
-        let deadline = options::deadline(db, expiry.lifetime(), Self::command(expiry.unit))?;
+        let deadline = options::deadline(db, expiry.ttl_change(), Self::command(expiry.unit))?;
         reply::array(out, names.len());
         set_deadlines(db, key, names, condition, deadline, |outcome| reply::integer(out, outcome as i64))
     }
@@ -171,8 +171,8 @@ impl Operation for HPersist {
         cost(meter, key, names)
     }
 
-    fn words((key, names): Self::Arguments<'_>) -> Words {
-        show_fields(key.words(Words::of(Self::NAME)), names)
+    fn words((key, names): Self::Arguments<'_>) -> Argv {
+        show_fields(key.words(Argv::of(Self::NAME)), names)
     }
 }
 
@@ -196,14 +196,14 @@ impl Operation for HTtl {
         touching(names.len())
     }
 
-    fn words((key, unit, names): Self::Arguments<'_>) -> Words {
+    fn words((key, unit, names): Self::Arguments<'_>) -> Argv {
         let name = match unit {
             TimeUnit::Seconds => Self::NAME,
             TimeUnit::Millis => "HPTTL",
             TimeUnit::UnixSeconds => "HEXPIRETIME",
             TimeUnit::UnixMillis => "HPEXPIRETIME",
         };
-        show_fields(key.words(Words::of(name)), names)
+        show_fields(key.words(Argv::of(name)), names)
     }
 
     fn may_join((.., names): Self::Arguments<'_>) -> bool {
@@ -215,7 +215,7 @@ impl Read for HTtl {
     /// Seconds are rounded up, unlike those of TTL.
     fn run(db: Db<'_>, (Key(key), unit, names): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         let hash = db.hash(key)?;
-        db.ceilings().check_work(names.len(), 0)?;
+        db.command_limits().check_work(names.len(), 0)?;
         reply::array(out, names.len());
         for Blob(name) in names {
             let time = match hash.get(name).map(|field| field.deadline) {

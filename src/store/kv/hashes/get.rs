@@ -8,7 +8,7 @@ use super::Names;
 use crate::command::{CommandInfo, Group, KeyAccess, KeyPositions, READ_FAST, command};
 use crate::kv::encoding::meter::{FIND, copying, touching};
 use crate::kv::encoding::*;
-use crate::kv::limits::{Ceilings, MAX_ELEMENT_BYTES};
+use crate::kv::limits::{CommandLimits, MAX_ELEMENT_BYTES};
 use crate::kv::reply;
 use crate::kv::store::Db;
 
@@ -34,7 +34,12 @@ const COMMANDS: &[CommandInfo] = &[
 
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::read::<HGet>(), Row::read::<HMGet>(), Row::read::<Probe>(), Row::read::<HLen>()],
+    operations: &[
+        OperationSpec::read::<HGet>(),
+        OperationSpec::read::<HMGet>(),
+        OperationSpec::read::<Probe>(),
+        OperationSpec::read::<HLen>(),
+    ],
     #[cfg(test)]
     examples: &["hexists k a", "hget k a", "hlen k", "hmget k a b", "hstrlen k a"],
 };
@@ -98,24 +103,24 @@ impl Operation for HMGet {
 impl Read for HMGet {
     fn run(db: Db<'_>, (Key(key), names): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         let hash = db.hash(key)?;
-        write_values(db.ceilings(), out, names, |name| hash.get(name).map(|field| field.value))
+        write_values(db.command_limits(), out, names, |name| hash.get(name).map(|field| field.value))
     }
 }
 
 /// Writes an array with the value that `find` returns for each name.
 pub(super) fn write_values<'n, 'v>(
-    ceilings: Ceilings,
+    command_limits: CommandLimits,
     out: &mut Vec<u8>,
     names: Names<'n>,
     mut find: impl FnMut(&'n [u8]) -> Option<&'v [u8]>,
 ) -> Replied {
-    ceilings.check_work(names.len(), 0)?;
+    command_limits.check_work(names.len(), 0)?;
     let start = out.len();
     reply::array(out, names.len());
     for Blob(name) in names {
         reply::bulk_or_null(out, find(name));
         // One long value named a thousand times would be a reply of gigabytes.
-        ceilings.check_reply(out.len() - start)?;
+        command_limits.check_reply(out.len() - start)?;
     }
     Ok(())
 }
@@ -135,8 +140,8 @@ impl Operation for Probe {
         touching(1)
     }
 
-    fn words((key, name, is_length): Self::Arguments<'_>) -> Words {
-        (key, name).words(Words::of(if is_length { "HSTRLEN" } else { Self::NAME }))
+    fn words((key, name, is_length): Self::Arguments<'_>) -> Argv {
+        (key, name).words(Argv::of(if is_length { "HSTRLEN" } else { Self::NAME }))
     }
 }
 

@@ -38,7 +38,7 @@ const COMMANDS: &[CommandInfo] = &[
 
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::listing::<All>()],
+    operations: &[OperationSpec::listing::<All>()],
     #[cfg(test)]
     examples: &[
         "hgetall k",
@@ -69,8 +69,8 @@ impl Byte for Part {
         [Self::Both, Self::Names, Self::Values].get(usize::from(byte)).copied()
     }
 
-    fn show(self, words: Words) -> Words {
-        words
+    fn show(self, argv: Argv) -> Argv {
+        argv
     }
 }
 
@@ -88,8 +88,8 @@ impl Operation for All {
         walking(meter.elements(key)) + copying(meter.size(key))
     }
 
-    fn words((key, part): Self::Arguments<'_>) -> Words {
-        key.words(Words::of(match part {
+    fn words((key, part): Self::Arguments<'_>) -> Argv {
+        key.words(Argv::of(match part {
             Part::Both => Self::NAME,
             Part::Names => "HKEYS",
             Part::Values => "HVALS",
@@ -180,7 +180,7 @@ mod tests {
     #[test]
     fn a_huge_sample_is_refused() {
         let mut client = client();
-        let refusal = format!("-{}|", crate::kv::Ceilings::OLD.check_work(usize::MAX, 0).unwrap_err());
+        let refusal = format!("-{}|", crate::kv::CommandLimits::OLD.check_work(usize::MAX, 0).unwrap_err());
         client.say(&format!("hset long a {}", "x".repeat(1 << 20)));
         client.check(&[
             ("hrandfield h -9223372036854775807", &refusal),
@@ -203,7 +203,7 @@ mod tests {
                 let mut times = [0; 10];
                 for draw in 0..1_000 / count {
                     let fields = sample::choose(
-                        crate::kv::Ceilings::OLD,
+                        crate::kv::CommandLimits::OLD,
                         hash,
                         Draw(draw as u64),
                         if may_repeat { -(count as i64) } else { count as i64 },

@@ -34,9 +34,9 @@ impl Expiry {
         (self.millis() <= LATEST).then_some(self)
     }
 
-    pub(super) fn lifetime(self) -> Lifetime {
+    pub(super) fn ttl_change(self) -> TtlChange {
         let millis = self.millis() as i64;
-        if self.unit.is_relative() { Lifetime::For(millis) } else { Lifetime::Until(millis) }
+        if self.unit.is_relative() { TtlChange::For(millis) } else { TtlChange::Until(millis) }
     }
 }
 
@@ -49,19 +49,19 @@ impl Argument<'_> for Expiry {
         Argument::unpack(from).and_then(|(unit, number)| Self { unit, number }.checked())
     }
 
-    fn words(self, words: Words) -> Words {
-        words.unsigned(self.number)
+    fn words(self, argv: Argv) -> Argv {
+        argv.unsigned(self.number)
     }
 }
 
-/// The deadline that `lifetime` gives to a new field. Only the time of the entry tells whether a
+/// The deadline that `ttl_change` gives to a new field. Only the time of the entry tells whether a
 /// relative time ends too late. The error names the `command`.
 pub(super) fn deadline(
     db: &DbMut<'_>,
-    lifetime: Lifetime,
+    ttl_change: TtlChange,
     command: &'static str,
 ) -> Result<Millis, CommandError> {
-    let deadline = lifetime.deadline(db, 0);
+    let deadline = ttl_change.deadline(db, 0);
     let is_too_late = deadline != 0 && db.time().unix_end(deadline) > LATEST;
     if is_too_late { Err(CommandError::ExpireTime(command)) } else { Ok(deadline) }
 }
@@ -119,14 +119,14 @@ impl Byte for Condition {
         Self::named().map(|(_, it)| it).chain([Self::Always]).find(|it| it.to_byte() == byte)
     }
 
-    fn show(self, words: Words) -> Words {
-        Self::named().fold(words, |words, (name, it)| words.flag(it == self, name))
+    fn show(self, argv: Argv) -> Argv {
+        Self::named().fold(argv, |argv, (name, it)| argv.flag(it == self, name))
     }
 }
 
 /// Appends `FIELDS numfields …`.
-pub(super) fn show_fields<'a>(words: Words, fields: impl Argument<'a> + ExactSizeIterator) -> Words {
-    fields.words(words.and(b"FIELDS").unsigned(fields.len() as u64))
+pub(super) fn show_fields<'a>(argv: Argv, fields: impl Argument<'a> + ExactSizeIterator) -> Argv {
+    fields.words(argv.and(b"FIELDS").unsigned(fields.len() as u64))
 }
 
 /// `FIELDS numfields field …`, without options.
@@ -162,11 +162,11 @@ pub(super) fn of_hexpire(args: Parser<'_>) -> Result<(Condition, Names<'_>), Com
 }
 
 /// `[EX seconds | PX … | EXAT … | PXAT … | PERSIST] FIELDS numfields field …`
-pub(super) fn of_hgetex(args: Parser<'_>) -> Result<(Option<Lifetime>, Names<'_>), CommandError> {
-    let mut lifetime = None;
+pub(super) fn of_hgetex(args: Parser<'_>) -> Result<(Option<TtlChange>, Names<'_>), CommandError> {
+    let mut ttl_change = None;
     let mut fields =
-        split(args, |args| HGETEX.take_count(args), |args| HGETEX.take_lifetime(args, &mut lifetime))?;
-    Ok((lifetime, fields.take()?))
+        split(args, |args| HGETEX.take_count(args), |args| HGETEX.take_ttl(args, &mut ttl_change))?;
+    Ok((ttl_change, fields.take()?))
 }
 
 /// The flag says whether the key must exist.
@@ -174,8 +174,8 @@ pub(super) fn of_hgetex(args: Parser<'_>) -> Result<(Option<Lifetime>, Names<'_>
 /// `[NX | XX] [FNX | FXX] [EX seconds | PX … | EXAT … | PXAT … | KEEPTTL] FIELDS numfields field value …`
 pub(super) fn of_hsetex(
     args: Parser<'_>,
-) -> Result<(Option<bool>, Condition, Lifetime, Entries<'_>), CommandError> {
-    let (mut exists, mut condition, mut lifetime) = (None, Condition::Always, None);
+) -> Result<(Option<bool>, Condition, TtlChange, Entries<'_>), CommandError> {
+    let (mut exists, mut condition, mut ttl_change) = (None, Condition::Always, None);
     let option = |args: &mut Parser<'_>| match args.one_of(&Condition::ON_FIELDS) {
         Some(_) if condition != Condition::Always => {
             Err(CommandError::Text("ERR Only one of FXX or FNX arguments can be specified"))
@@ -186,33 +186,33 @@ pub(super) fn of_hsetex(
         }
         None => match args.one_of(&[("NX", false), ("XX", true)]) {
             Some(new) => exists.replace(new).map_or(Ok(true), |_| Err(CommandError::Syntax)),
-            None => HSETEX.take_lifetime(args, &mut lifetime),
+            None => HSETEX.take_ttl(args, &mut ttl_change),
         },
     };
     let mut fields = split(args, |args| HSETEX.take_count(args), option)?;
-    Ok((exists, condition, lifetime.unwrap_or_default(), fields.take()?))
+    Ok((exists, condition, ttl_change.unwrap_or_default(), fields.take()?))
 }
 
 /// What the parsers of HGETEX and HSETEX differ in.
 struct Grammar {
     command: &'static str,
-    words_a_field: usize,
-    untimed: (&'static str, Lifetime),
-    two_lifetimes: &'static str,
+    args_per_field: usize,
+    untimed: (&'static str, TtlChange),
+    two_ttls: &'static str,
 }
 
 const HGETEX: Grammar = Grammar {
     command: "hgetex",
-    words_a_field: 1,
-    untimed: LifetimeOption::PERSIST,
-    two_lifetimes: "ERR Only one of EX, PX, EXAT, PXAT or PERSIST arguments can be specified",
+    args_per_field: 1,
+    untimed: TtlOption::PERSIST,
+    two_ttls: "ERR Only one of EX, PX, EXAT, PXAT or PERSIST arguments can be specified",
 };
 
 const HSETEX: Grammar = Grammar {
     command: "hsetex",
-    words_a_field: 2,
-    untimed: LifetimeOption::KEEPTTL,
-    two_lifetimes: "ERR Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments can be specified",
+    args_per_field: 2,
+    untimed: TtlOption::KEEPTTL,
+    two_ttls: "ERR Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments can be specified",
 };
 
 impl Grammar {
@@ -221,27 +221,27 @@ impl Grammar {
         if args.is_empty() {
             return Err(CommandError::Arity(self.command));
         }
-        Ok(take_count(args, "ERR invalid number of fields")?.saturating_mul(self.words_a_field))
+        Ok(take_count(args, "ERR invalid number of fields")?.saturating_mul(self.args_per_field))
     }
 
     /// Takes the next option if it gives a lifetime.
-    fn take_lifetime(
+    fn take_ttl(
         &self,
         args: &mut Parser<'_>,
-        lifetime: &mut Option<Lifetime>,
+        ttl_change: &mut Option<TtlChange>,
     ) -> Result<bool, CommandError> {
-        let mut option = LifetimeOption::Absent;
+        let mut option = TtlOption::Absent;
         let is_taken = option.take(args, self.untimed);
         if is_taken == Ok(false) {
             return is_taken;
         }
-        if lifetime.is_some() {
-            return Err(CommandError::Text(self.two_lifetimes));
+        if ttl_change.is_some() {
+            return Err(CommandError::Text(self.two_ttls));
         }
-        *lifetime = Some(match option {
-            LifetimeOption::Absent => return Err(CommandError::Text("ERR missing expire time")),
-            LifetimeOption::Untimed(untimed) => untimed,
-            LifetimeOption::Timed(unit, text) => Expiry::parse(unit, text, self.command)?.lifetime(),
+        *ttl_change = Some(match option {
+            TtlOption::Absent => return Err(CommandError::Text("ERR missing expire time")),
+            TtlOption::Untimed(untimed) => untimed,
+            TtlOption::Timed(unit, text) => Expiry::parse(unit, text, self.command)?.ttl_change(),
         });
         Ok(true)
     }
@@ -265,8 +265,8 @@ fn split<'a>(
             if fields.is_some() {
                 return Err(CommandError::Text("ERR FIELDS keyword specified multiple times"));
             }
-            let words = count(&mut args)?;
-            fields = Some(args.split_off(words).ok_or(CommandError::Text("ERR wrong number of arguments"))?);
+            let argv = count(&mut args)?;
+            fields = Some(args.split_off(argv).ok_or(CommandError::Text("ERR wrong number of arguments"))?);
         } else if !option(&mut args)? {
             // Redis shows the word as a C string, which ends at a NUL, and drops line ends behind it.
             let mut shown = args.word()?.split(|&byte| byte == 0).next().unwrap_or_default();
@@ -323,8 +323,8 @@ mod tests {
         ] {
             assert_eq!(client.say(line), format!("-ERR {error}|"), "{line}");
         }
-        let words = ["hgetex", "h", "a\nb\r\n", "1", "a"].map(bytes::Bytes::from);
-        assert_eq!(client.run(&words), b"-ERR unknown argument: a b\r\n");
+        let argv = ["hgetex", "h", "a\nb\r\n", "1", "a"].map(bytes::Bytes::from);
+        assert_eq!(client.run(&argv), b"-ERR unknown argument: a b\r\n");
         assert_eq!(client.store.digest(), digest);
     }
 

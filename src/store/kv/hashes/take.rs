@@ -31,14 +31,14 @@ const COMMANDS: &[CommandInfo] = &[
     command("hgetex", -5, WRITE_FAST, KeyPositions::ONE, hgetex)
         .with_arguments("key [EX seconds:int|PX milliseconds:int|EXAT unix-time-seconds:time|\
             PXAT unix-time-milliseconds:time|PERSIST] FIELDS (numfields:int field...)")
-        .docs(Group::Hash, "8.0.0", "Read fields of a hash, and change their lifetime")
+        .docs(Group::Hash, "8.0.0", "Read fields of a hash, and change their TTL")
         .complexity(super::BY_FIELDS).from_level(1),
 ];
 
 #[rustfmt::skip]
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::write::<HDel>(), Row::write::<HGetEx>()],
+    operations: &[OperationSpec::write::<HDel>(), OperationSpec::write::<HGetEx>()],
     #[cfg(test)]
     examples: &[
         "hdel k a b", "hgetdel k fields 2 a b", "hgetex k fields 1 a", "hgetex k persist fields 1 a",
@@ -81,7 +81,7 @@ impl Operation for HDel {
 
 impl Write for HDel {
     fn run(db: &mut DbMut<'_>, (Key(key), names): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
-        db.ceilings().check_work(names.len(), 0)?;
+        db.command_limits().check_work(names.len(), 0)?;
         reply::count(out, remove(db, key, names.map(|Blob(name)| name))?);
         Ok(())
     }
@@ -91,28 +91,30 @@ impl Write for HDel {
 struct HGetEx;
 
 /// The lifetime that makes HGETDEL of HGETEX. No correction of Unix time moves it into the future.
-const ENDED: Lifetime = Lifetime::For(0);
+const ENDED: TtlChange = TtlChange::For(0);
 
 impl Operation for HGetEx {
     const OPCODE: u8 = 0x25;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "HGETEX";
-    type Arguments<'a> = (Key<'a>, Lifetime, Names<'a>);
+    type Arguments<'a> = (Key<'a>, TtlChange, Names<'a>);
 
     fn cost<'a>(meter: &mut Meter<'a>, (Key(key), _, names): Self::Arguments<'a>) -> u64 {
         returning(meter, key, names.len()) + expiry::cost(meter, key, names)
     }
 
-    fn is_valid((_, lifetime, _): Self::Arguments<'_>) -> bool {
-        lifetime != Lifetime::Kept
+    fn is_valid((_, ttl_change, _): Self::Arguments<'_>) -> bool {
+        ttl_change != TtlChange::Kept
     }
 
-    fn words((key, lifetime, names): Self::Arguments<'_>) -> Words {
-        let words = match lifetime {
-            ENDED => key.words(Words::of("HGETDEL")),
-            _ => (key, lifetime).words(Words::of(Self::NAME)).flag(lifetime == Lifetime::Forever, "PERSIST"),
+    fn words((key, ttl_change, names): Self::Arguments<'_>) -> Argv {
+        let argv = match ttl_change {
+            ENDED => key.words(Argv::of("HGETDEL")),
+            _ => (key, ttl_change)
+                .words(Argv::of(Self::NAME))
+                .flag(ttl_change == TtlChange::Forever, "PERSIST"),
         };
-        show_fields(words, names)
+        show_fields(argv, names)
     }
 
     fn returns(_: &[u8]) -> Returns {
@@ -124,16 +126,16 @@ impl Write for HGetEx {
     /// The reply is written first, because it may be too long.
     fn run(
         db: &mut DbMut<'_>,
-        (Key(key), lifetime, names): Self::Arguments<'_>,
+        (Key(key), ttl_change, names): Self::Arguments<'_>,
         out: &mut Vec<u8>,
     ) -> Replied {
         let hash = db.hash(key)?;
-        let deadline = options::deadline(db, lifetime, "hgetex")?;
-        let is_over = lifetime == ENDED || (deadline != 0 && db.time().is_over(deadline));
+        let deadline = options::deadline(db, ttl_change, "hgetex")?;
+        let is_over = ttl_change == ENDED || (deadline != 0 && db.time().is_over(deadline));
 
         // A field that is named twice is gone the second time.
         let mut gone = BTreeSet::new();
-        write_values(db.ceilings(), out, names, |name| {
+        write_values(db.command_limits(), out, names, |name| {
             hash.get(name).filter(|_| !is_over || gone.insert(name)).map(|field| field.value)
         })?;
         if is_over {
@@ -152,7 +154,7 @@ fn hgetex(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let mut args = Parser::new(args);
     let key = args.take()?;
     match options::of_hgetex(args) {
-        Ok((Some(lifetime), names)) => HGetEx::encode((key, lifetime, names), space),
+        Ok((Some(ttl_change), names)) => HGetEx::encode((key, ttl_change, names), space),
         Ok((None, names)) => HMGet::encode((key, names), space),
         Err(error) => refuse(Kind::Hash, key, &error, false, space),
     }

@@ -12,7 +12,7 @@ use super::store::{Classes, Db, DbMut, Entry, Value};
 use crate::command::{
     CommandError, CommandInfo, GROW, GROW_FAST, Group, KeyAccess, KeyPositions, KeySpec, Pause, READ, command,
 };
-use crate::kv::limits::{Ceilings, old};
+use crate::kv::limits::{CommandLimits, old};
 
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[
@@ -36,7 +36,11 @@ const COMMANDS: &[CommandInfo] = &[
 
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::growing::<Add>(), Row::read::<Count>(), Row::growing::<Merge>()],
+    operations: &[
+        OperationSpec::growing::<Add>(),
+        OperationSpec::read::<Count>(),
+        OperationSpec::growing::<Merge>(),
+    ],
     #[cfg(test)]
     examples: &["pfadd k", "pfadd k a b", "pfcount a b", "pfmerge a b c"],
 };
@@ -48,14 +52,14 @@ const SEEKING: u64 = 3_000;
 const FEW: usize = 16;
 /// The highest registers of these keys, and whether one of them is dense.
 fn union<'a>(
-    ceilings: Ceilings,
+    command_limits: CommandLimits,
     keys: Keys<'_>,
     string: impl Fn(&[u8]) -> Result<Option<&'a [u8]>, CommandError>,
 ) -> Result<(Registers, bool), CommandError> {
-    if keys.len() > ceilings.if_old(old::SKETCHES) {
+    if keys.len() > command_limits.if_old(old::SKETCHES) {
         return Err(CommandError::Limit("ERR at most 4096 HyperLogLogs in one command: merge them in parts"));
     }
-    ceilings.check_work(keys.len(), keys.len().saturating_mul(2 * DENSE))?;
+    command_limits.check_work(keys.len(), keys.len().saturating_mul(2 * DENSE))?;
     let (mut all, mut is_dense) = (Registers::ZERO, false);
     for Key(key) in keys {
         let sketch = Sketch::of(string(key)?)?;
@@ -138,7 +142,7 @@ impl Read for Count {
                 }
                 None => 0,
             },
-            _ => union(db.ceilings(), keys, |key| db.string(key))?.0.estimate(),
+            _ => union(db.command_limits(), keys, |key| db.string(key))?.0.estimate(),
         };
         reply::integer(out, count);
         Ok(())
@@ -163,7 +167,7 @@ impl Operation for Merge {
 
 impl Write for Merge {
     fn run(db: &mut DbMut<'_>, mut keys: Keys<'_>, out: &mut Vec<u8>) -> Replied {
-        let (all, is_dense) = union(db.ceilings(), keys, |key| db.string(key))?;
+        let (all, is_dense) = union(db.command_limits(), keys, |key| db.string(key))?;
         let Key(key) = keys.next().ok_or(CommandError::Syntax)?;
         let mut sketch = Sketch::of(db.string(key)?)?;
         if is_dense {

@@ -47,14 +47,14 @@ const HALVES: [(u64, u32); 3] = [(0xff_ffff, 24), (0xfff_0000_0fff, 12), (0x3f_0
 fn merge_dense(all: &mut Registers, packed: &[u8]) {
     // Short loops of a fixed length become vector instructions.
     for (to, from) in all.0.as_chunks_mut::<128>().0.iter_mut().zip(packed.as_chunks::<96>().0) {
-        let mut words = [[0; 8]; 16];
-        words.iter_mut().zip(from.as_chunks::<6>().0).for_each(|(word, six)| word[..6].copy_from_slice(six));
-        for word in &mut words {
+        let mut argv = [[0; 8]; 16];
+        argv.iter_mut().zip(from.as_chunks::<6>().0).for_each(|(word, six)| word[..6].copy_from_slice(six));
+        for word in &mut argv {
             let spread =
                 |bits: u64, &(low, width): &(u64, u32)| bits & low | (bits & low << width) << (width / 3);
             *word = HALVES.iter().fold(u64::from_le_bytes(*word), spread).to_le_bytes();
         }
-        to.iter_mut().zip(words.as_flattened()).for_each(|(old, own)| *old = (*old).max(*own));
+        to.iter_mut().zip(argv.as_flattened()).for_each(|(old, own)| *old = (*old).max(*own));
     }
 }
 
@@ -117,11 +117,11 @@ pub(super) fn observe(element: &[u8]) -> (usize, u8) {
 /// MurmurHash64A, with the seed of Redis.
 fn murmur(bytes: &[u8]) -> u64 {
     let (times, fold) = (|it: u64| it.wrapping_mul(0xc6a4_a793_5bd1_e995), |it: u64| it ^ it >> 47);
-    let (words, tail) = bytes.as_chunks();
-    let words = words.iter().map(|word| times(fold(times(u64::from_le_bytes(*word)))));
+    let (argv, tail) = bytes.as_chunks();
+    let argv = argv.iter().map(|word| times(fold(times(u64::from_le_bytes(*word)))));
     let tail = tail.iter().rev().map(|byte| u64::from(*byte)).reduce(|word, byte| word << 8 | byte);
     fold(times(fold(
-        words.chain(tail).fold(0xadc8_3b19 ^ times(bytes.len() as u64), |hash, it| times(hash ^ it)),
+        argv.chain(tail).fold(0xadc8_3b19 ^ times(bytes.len() as u64), |hash, it| times(hash ^ it)),
     )))
 }
 

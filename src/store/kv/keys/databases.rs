@@ -28,7 +28,11 @@ const COMMANDS: &[CommandInfo] = &[
 
 pub(crate) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::write::<FlushDb>(), Row::write::<Move>(), Row::write::<SwapDb>()],
+    operations: &[
+        OperationSpec::write::<FlushDb>(),
+        OperationSpec::write::<Move>(),
+        OperationSpec::write::<SwapDb>(),
+    ],
     #[cfg(test)]
     examples: &["flushdb async", "move k 15", "swapdb 0 1"],
 };
@@ -42,8 +46,8 @@ impl Byte for DbIndex {
         Self::new(byte)
     }
 
-    fn show(self, words: Words) -> Words {
-        words.unsigned(self.get() as u64)
+    fn show(self, argv: Argv) -> Argv {
+        argv.unsigned(self.get() as u64)
     }
 }
 

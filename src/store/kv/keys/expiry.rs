@@ -46,7 +46,7 @@ const COMMANDS: &[CommandInfo] = &[
 #[rustfmt::skip]
 pub(crate) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::write::<Expire>(), Row::write::<Persist>(), Row::read::<Ttl>()],
+    operations: &[OperationSpec::write::<Expire>(), OperationSpec::write::<Persist>(), OperationSpec::read::<Ttl>()],
     #[cfg(test)]
     examples: &[
         "expire k 10 xx gt", "expireat k 10 nx", "expiretime k", "persist k", "pexpire k -10 lt",
@@ -105,8 +105,8 @@ impl Byte for Condition {
         (flags < Self::LT << 1 && !is_contradiction).then_some(Self(flags))
     }
 
-    fn show(self, words: Words) -> Words {
-        words.flags(self.0, &Self::NAMES)
+    fn show(self, argv: Argv) -> Argv {
+        argv.flags(self.0, &Self::NAMES)
     }
 }
 
@@ -116,31 +116,31 @@ impl Operation for Expire {
     const OPCODE: u8 = 0x0a;
     const NAME: &'static str = "PEXPIRE";
     const IS_BOUNDED: bool = true;
-    type Arguments<'a> = (Condition, Lifetime, Key<'a>);
+    type Arguments<'a> = (Condition, TtlChange, Key<'a>);
 
     /// A value that a view shares is copied when its deadline changes.
     fn cost<'a>(meter: &mut Meter<'a>, (_, _, Key(key)): Self::Arguments<'a>) -> u64 {
         meter.retiming(key)
     }
 
-    fn is_valid((_, lifetime, _): Self::Arguments<'_>) -> bool {
-        lifetime.is_limited()
+    fn is_valid((_, ttl_change, _): Self::Arguments<'_>) -> bool {
+        ttl_change.is_limited()
     }
 
-    fn words((condition, lifetime, key): Self::Arguments<'_>) -> Words {
-        let (name, number) = match lifetime {
-            Lifetime::Until(at) => ("PEXPIREAT", at),
-            Lifetime::For(millis) => (Self::NAME, millis),
-            Lifetime::Forever | Lifetime::Kept => (Self::NAME, 0),
+    fn words((condition, ttl_change, key): Self::Arguments<'_>) -> Argv {
+        let (name, number) = match ttl_change {
+            TtlChange::Until(at) => ("PEXPIREAT", at),
+            TtlChange::For(millis) => (Self::NAME, millis),
+            TtlChange::Forever | TtlChange::Kept => (Self::NAME, 0),
         };
-        (key, number, condition).words(Words::of(name))
+        (key, number, condition).words(Argv::of(name))
     }
 }
 
 impl Write for Expire {
     fn run(db: &mut DbMut<'_>, arguments: Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
-        let (condition, lifetime, Key(key)) = arguments;
-        let (new, time) = (lifetime.deadline(db, 0), db.time());
+        let (condition, ttl_change, Key(key)) = arguments;
+        let (new, time) = (ttl_change.deadline(db, 0), db.time());
         let is_set = db.get(key).is_some_and(|old| condition.admits(time.end(old.deadline()), time.end(new)));
         if is_set {
             db.set_deadline(key, new);
@@ -188,8 +188,8 @@ impl Operation for Ttl {
         FIND
     }
 
-    fn words((unit, key): Self::Arguments<'_>) -> Words {
-        key.words(Words::of(match unit {
+    fn words((unit, key): Self::Arguments<'_>) -> Argv {
+        key.words(Argv::of(match unit {
             TimeUnit::Seconds => Self::NAME,
             TimeUnit::Millis => "PTTL",
             TimeUnit::UnixSeconds => "EXPIRETIME",

@@ -38,10 +38,10 @@ const COMMANDS: &[CommandInfo] = &[
 pub(crate) const FAMILY: Family = Family {
     commands: COMMANDS,
     operations: &[
-        Row::read::<ListKeys>(),
-        Row::read::<RandomKey>(),
-        Row::read::<DbSize>(),
-        Row::write::<FlushAll>(),
+        OperationSpec::read::<ListKeys>(),
+        OperationSpec::read::<RandomKey>(),
+        OperationSpec::read::<DbSize>(),
+        OperationSpec::write::<FlushAll>(),
     ],
     #[cfg(test)]
     examples: &["dbsize", "flushall", "keys a*", "randomkey"],
@@ -68,15 +68,15 @@ impl Operation for ListKeys {
     type Arguments<'a> = Blob<'a>;
 
     fn cost<'a>(meter: &mut Meter<'a>, pattern: Blob<'a>) -> u64 {
-        matching(meter.keys().min(meter.ceilings().if_old(MAX_LISTED_KEYS)), Some(pattern))
+        matching(meter.keys().min(meter.command_limits().if_old(MAX_LISTED_KEYS)), Some(pattern))
     }
 }
 
 impl Read for ListKeys {
     /// Reads all keys in one step, so their number is limited.
     fn run(db: Db<'_>, Blob(pattern): Blob<'_>, out: &mut Vec<u8>) -> Replied {
-        let ceilings = db.ceilings();
-        if db.len() > ceilings.if_old(MAX_LISTED_KEYS) {
+        let command_limits = db.command_limits();
+        if db.len() > command_limits.if_old(MAX_LISTED_KEYS) {
             if db.is_all_or_nothing() {
                 return Err(CommandError::Limit("ERR KEYS looks at no more than 30000 keys: use SCAN"));
             }
@@ -86,7 +86,8 @@ impl Read for ListKeys {
             return Ok(());
         }
         let start = out.len();
-        let (mut found, mut steps) = (0, MAX_STEPS + if ceilings.is_old { 0 } else { 256 * db.len() as u64 });
+        let (mut found, mut steps) =
+            (0, MAX_STEPS + if command_limits.is_old { 0 } else { 256 * db.len() as u64 });
         let mut live =
             db.entries_from(0).filter(|(_, entry)| db.is_live(*entry)).map(|(_, entry)| entry.key());
         loop {
@@ -99,7 +100,7 @@ impl Read for ListKeys {
                 let matches = glob::matches(pattern, key, &mut steps);
                 if matches.ok_or(CommandError::Limit("ERR KEYS pattern is too expensive: use SCAN"))? {
                     reply::bulk(out, key);
-                    ceilings.check_reply(out.len() - start)?;
+                    command_limits.check_reply(out.len() - start)?;
                     found += 1;
                 }
             }
@@ -124,8 +125,8 @@ impl Operation for RandomKey {
         if meter.may_be_mostly_expired() { MAX_SCAN_KEYS as u64 * NEXT / 8 } else { 10 * FIND }
     }
 
-    fn words(_: u64) -> Words {
-        Words::of(Self::NAME)
+    fn words(_: u64) -> Argv {
+        Argv::of(Self::NAME)
     }
 }
 

@@ -35,7 +35,12 @@ const COMMANDS: &[CommandInfo] = &[
 
 pub(crate) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::write::<Del>(), Row::read::<Exists>(), Row::read::<Type>(), Row::read::<Versions>()],
+    operations: &[
+        OperationSpec::write::<Del>(),
+        OperationSpec::read::<Exists>(),
+        OperationSpec::read::<Type>(),
+        OperationSpec::read::<Versions>(),
+    ],
     #[cfg(test)]
     examples: &["del a b", "exists a b", "touch a b", "type k", "unlink a b"],
 };

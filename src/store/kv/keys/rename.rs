@@ -32,7 +32,11 @@ const COMMANDS: &[CommandInfo] = &[
 
 pub(crate) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::write::<Rename>(), Row::growing::<CopyKey>(), Row::growing::<CopyAcross>()],
+    operations: &[
+        OperationSpec::write::<Rename>(),
+        OperationSpec::growing::<CopyKey>(),
+        OperationSpec::growing::<CopyAcross>(),
+    ],
     #[cfg(test)]
     examples: &["copy a b", "copy a b replace db 0", "rename a b", "renamenx a b"],
 };
@@ -49,8 +53,8 @@ impl Operation for Rename {
         cost_of_copy(meter, from, to)
     }
 
-    fn words((only_new, from, to): Self::Arguments<'_>) -> Words {
-        (from, to).words(Words::of(if only_new { "RENAMENX" } else { Self::NAME }))
+    fn words((only_new, from, to): Self::Arguments<'_>) -> Argv {
+        (from, to).words(Argv::of(if only_new { "RENAMENX" } else { Self::NAME }))
     }
 }
 
@@ -88,8 +92,8 @@ impl Operation for CopyKey {
         Rename::cost(meter, arguments)
     }
 
-    fn words((replace, from, to): Self::Arguments<'_>) -> Words {
-        (from, to).words(Words::of(Self::NAME)).flag(replace, "REPLACE")
+    fn words((replace, from, to): Self::Arguments<'_>) -> Argv {
+        (from, to).words(Argv::of(Self::NAME)).flag(replace, "REPLACE")
     }
 }
 
@@ -121,8 +125,8 @@ impl Operation for CopyAcross {
         cost_of_copy(meter, from, to)
     }
 
-    fn words((replace, from, to, index): Self::Arguments<'_>) -> Words {
-        index.words((from, to).words(Words::of(Self::NAME)).and(b"DB")).flag(replace, "REPLACE")
+    fn words((replace, from, to, index): Self::Arguments<'_>) -> Argv {
+        index.words((from, to).words(Argv::of(Self::NAME)).and(b"DB")).flag(replace, "REPLACE")
     }
 }
 

@@ -31,7 +31,7 @@ const COMMANDS: &[CommandInfo] = &[
 
 pub(crate) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::read::<Scan>()],
+    operations: &[OperationSpec::read::<Scan>()],
     #[cfg(test)]
     examples: &["scan 0", "scan 17 match a* count 3 type string"],
 };
@@ -84,8 +84,8 @@ impl<'a> Argument<'a> for Filter<'a> {
         Some(Self { pattern, type_name })
     }
 
-    fn words(self, words: Words) -> Words {
-        words.option("MATCH", self.pattern.map(|it| it.0)).option("TYPE", self.type_name.map(|it| it.0))
+    fn words(self, argv: Argv) -> Argv {
+        argv.option("MATCH", self.pattern.map(|it| it.0)).option("TYPE", self.type_name.map(|it| it.0))
     }
 }
 
@@ -101,8 +101,8 @@ impl Operation for Scan {
         matching(usize::try_from(count).unwrap_or(MAX_SCAN_KEYS).min(MAX_SCAN_KEYS), filter.pattern)
     }
 
-    fn words((cursor, count, filter): Self::Arguments<'_>) -> Words {
-        (count, filter).words(Words::of(Self::NAME).unsigned(cursor).and(b"COUNT"))
+    fn words((cursor, count, filter): Self::Arguments<'_>) -> Argv {
+        (count, filter).words(Argv::of(Self::NAME).unsigned(cursor).and(b"COUNT"))
     }
 }
 

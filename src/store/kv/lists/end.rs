@@ -3,7 +3,7 @@
 use core::ops::Range;
 
 use crate::command::CommandError;
-use crate::kv::encoding::{Byte, Meter, Parse, Parser, Words};
+use crate::kv::encoding::{Argv, Byte, Meter, Parse, Parser};
 use crate::kv::number::parse_i64;
 use crate::kv::store::{ListMut, ListRef};
 
@@ -74,8 +74,8 @@ impl Byte for End {
         Self::NAMES.get(usize::from(byte)).map(|&(_, end)| end)
     }
 
-    fn show(self, words: Words) -> Words {
-        words.and(Self::NAMES[self as usize].0.as_bytes())
+    fn show(self, argv: Argv) -> Argv {
+        argv.and(Self::NAMES[self as usize].0.as_bytes())
     }
 }
 

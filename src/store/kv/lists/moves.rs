@@ -43,7 +43,7 @@ const KEY_SPECS: &[KeySpec] =
 
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::growing::<Move>().blocking::<Move>()],
+    operations: &[OperationSpec::growing::<Move>().blocking::<Move>()],
     #[cfg(test)]
     examples: &["lmove a b left right", "rpoplpush a b", "blmove a b right left 0", "brpoplpush a b 0.5"],
 };

@@ -13,7 +13,7 @@ use crate::kv::Returns;
 use crate::kv::collections::check_popped;
 use crate::kv::encoding::meter::{FIND, copying, touching, walking};
 use crate::kv::encoding::*;
-use crate::kv::limits::Ceilings;
+use crate::kv::limits::CommandLimits;
 use crate::kv::store::{Db, DbMut, Kind, ListMut};
 use crate::kv::{blocking, reply};
 
@@ -60,9 +60,9 @@ const fn row(name: &'static str, pack: Pack) -> CommandInfo {
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
     operations: &[
-        Row::write::<Pop>(),
-        Row::write::<PopMany>(),
-        Row::write::<PopFirst>().blocking::<PopFirst>(),
+        OperationSpec::write::<Pop>(),
+        OperationSpec::write::<PopMany>(),
+        OperationSpec::write::<PopFirst>().blocking::<PopFirst>(),
     ],
     #[cfg(test)]
     examples: &[
@@ -101,8 +101,8 @@ impl Operation for Pop {
         touching(1)
     }
 
-    fn words((end, key): Self::Arguments<'_>) -> Words {
-        key.words(Words::of(end.choose("LPOP", "RPOP")))
+    fn words((end, key): Self::Arguments<'_>) -> Argv {
+        key.words(Argv::of(end.choose("LPOP", "RPOP")))
     }
 
     fn returns(_: &[u8]) -> Returns {
@@ -123,19 +123,19 @@ impl Write for Pop {
 
 /// Pops up to `count` elements, and appends them as an array.
 fn pop_many(
-    ceilings: Ceilings,
+    command_limits: CommandLimits,
     list: &mut ListMut<'_, '_>,
     end: End,
     count: u64,
     out: &mut Vec<u8>,
 ) -> Replied {
     let count = saturated(count).min(list.len());
-    ceilings.check_work(count, 0)?;
+    command_limits.check_work(count, 0)?;
     let start = out.len();
     reply::array(out, count);
     for element in end.walk(list.view(), count) {
         reply::bulk(out, element);
-        check_popped(ceilings, out, start)?;
+        check_popped(command_limits, out, start)?;
     }
     end.remove(list, count);
     Ok(())
@@ -159,7 +159,7 @@ impl Operation for PopMany {
         cost_of_many(meter, key, count)
     }
 
-    fn words((end, key, count): Self::Arguments<'_>) -> Words {
+    fn words((end, key, count): Self::Arguments<'_>) -> Argv {
         Pop::words((end, key)).unsigned(count)
     }
 
@@ -172,14 +172,14 @@ impl Write for PopMany {
     const PROLONGS: bool = false;
 
     fn run(db: &mut DbMut<'_>, (end, Key(key), count): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
-        let ceilings = db.ceilings();
+        let command_limits = db.command_limits();
         let protocol = db.protocol();
         db.edit_list(key, |list| {
             if list.len() == 0 {
                 reply::null_array(out, protocol);
                 return Ok(());
             }
-            pop_many(ceilings, list, end, count, out)
+            pop_many(command_limits, list, end, count, out)
         })?
     }
 }
@@ -197,11 +197,11 @@ impl Operation for PopFirst {
         keys.len() as u64 * FIND + keys.map(|key| cost_of_many(meter, key, count.max(1))).max().unwrap_or(0)
     }
 
-    fn words((end, count, keys): Self::Arguments<'_>) -> Words {
+    fn words((end, count, keys): Self::Arguments<'_>) -> Argv {
         if count == 0 {
-            return keys.words(Words::of(end.choose("BLPOP", "BRPOP"))).unsigned(0);
+            return keys.words(Argv::of(end.choose("BLPOP", "BRPOP"))).unsigned(0);
         }
-        (keys.len() as u64, keys, end).words(Words::of(Self::NAME)).and(b"COUNT").unsigned(count)
+        (keys.len() as u64, keys, end).words(Argv::of(Self::NAME)).and(b"COUNT").unsigned(count)
     }
 
     fn returns(packed: &[u8]) -> Returns {
@@ -212,7 +212,7 @@ impl Operation for PopFirst {
 impl Write for PopFirst {
     /// A key of another type is an error only if no list precedes it.
     fn run(db: &mut DbMut<'_>, (end, count, mut keys): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
-        let ceilings = db.ceilings();
+        let command_limits = db.command_limits();
         let Some(Key(key)) = keys.find(|Key(key)| db.get(key).is_some()) else {
             reply::null_array(out, db.protocol());
             return Ok(());
@@ -222,7 +222,7 @@ impl Write for PopFirst {
         if count == 0 {
             return Pop::run(db, (end, Key(key)), out);
         }
-        db.edit_list(key, |list| pop_many(ceilings, list, end, count, out))?
+        db.edit_list(key, |list| pop_many(command_limits, list, end, count, out))?
     }
 }
 

@@ -44,11 +44,11 @@ const COMMANDS: &[CommandInfo] = &[
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
     operations: &[
-        Row::read::<Len>(),
-        Row::read::<Get>(),
-        Row::listing::<Range>(),
-        Row::growing::<Set>(),
-        Row::write::<Trim>(),
+        OperationSpec::read::<Len>(),
+        OperationSpec::read::<Get>(),
+        OperationSpec::listing::<Range>(),
+        OperationSpec::growing::<Set>(),
+        OperationSpec::write::<Trim>(),
     ],
     #[cfg(test)]
     examples: &["lindex k -1", "lindex k x", "llen k", "lrange k 0 -1", "lset k 2 v", "ltrim k 1 -2"],
@@ -82,10 +82,10 @@ impl Argument<'_> for Index {
         Some(Self(if bool::unpack(from)? { Some(from.signed()?) } else { None }))
     }
 
-    fn words(self, words: Words) -> Words {
+    fn words(self, argv: Argv) -> Argv {
         match self.0 {
-            Some(index) => words.signed(index),
-            None => words.and(b"?"),
+            Some(index) => argv.signed(index),
+            None => argv.and(b"?"),
         }
     }
 }

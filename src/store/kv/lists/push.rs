@@ -33,7 +33,7 @@ const fn row(name: &'static str, pack: Pack) -> CommandInfo {
 
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::growing::<Push>()],
+    operations: &[OperationSpec::growing::<Push>()],
     #[cfg(test)]
     examples: &["lpush k a b", "lpushx k a", "rpush k a", "rpushx k a b"],
 };
@@ -54,9 +54,9 @@ impl Operation for Push {
         touching(elements.len()) + copying(elements.room())
     }
 
-    fn words((end, creates, key, elements): Self::Arguments<'_>) -> Words {
+    fn words((end, creates, key, elements): Self::Arguments<'_>) -> Argv {
         let name = if creates { end.choose("LPUSH", "RPUSH") } else { end.choose("LPUSHX", "RPUSHX") };
-        (key, elements).words(Words::of(name))
+        (key, elements).words(Argv::of(name))
     }
 }
 
@@ -68,7 +68,7 @@ impl Write for Push {
         (end, creates, Key(key), elements): Self::Arguments<'_>,
         out: &mut Vec<u8>,
     ) -> Replied {
-        db.ceilings().check_work(elements.len(), 0)?;
+        db.command_limits().check_work(elements.len(), 0)?;
         db.edit_list(key, |list| {
             if creates || list.len() > 0 {
                 end.push(list, elements.map(|Blob(element)| element));

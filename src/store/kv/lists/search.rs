@@ -11,7 +11,7 @@ use super::end::{End, at_least, saturated};
 use crate::command::{CommandError, CommandInfo, GROW, Group, KeyAccess, KeyPositions, READ, WRITE, command};
 use crate::kv::encoding::meter::{copying, reading, touching, walking};
 use crate::kv::encoding::*;
-use crate::kv::limits::{Ceilings, MAX_ELEMENTS, old};
+use crate::kv::limits::{CommandLimits, MAX_ELEMENTS, old};
 use crate::kv::reply;
 use crate::kv::store::{Db, DbMut, ListRef};
 
@@ -38,7 +38,11 @@ const SEARCHING: &str = "O(M) for M elements up to the last match.";
 
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::read::<Position>(), Row::growing::<Insert>(), Row::write::<Remove>()],
+    operations: &[
+        OperationSpec::read::<Position>(),
+        OperationSpec::growing::<Insert>(),
+        OperationSpec::write::<Remove>(),
+    ],
     #[cfg(test)]
     examples: &[
         "linsert k before p v",
@@ -93,15 +97,16 @@ impl<'a> Search<'a> {
     }
 
     /// The index of the last match.
-    fn last(self, ceilings: Ceilings, list: ListRef<'_>) -> Result<Option<usize>, CommandError> {
+    fn last(self, command_limits: CommandLimits, list: ListRef<'_>) -> Result<Option<usize>, CommandError> {
         let mut last = None;
-        self.run(list, ceilings.if_old(old::SEARCHED), |index| last = Some(index))?;
+        self.run(list, command_limits.if_old(old::SEARCHED), |index| last = Some(index))?;
         Ok(last)
     }
 
     /// Only an element of the same length is compared byte by byte.
     fn cost(self, meter: &Meter<'_>, key: &[u8]) -> u64 {
-        let mut elements = self.elements.min(meter.elements(key)).min(meter.ceilings().if_old(old::SEARCHED));
+        let mut elements =
+            self.elements.min(meter.elements(key)).min(meter.command_limits().if_old(old::SEARCHED));
         // Most searches in a long list end near its head.
         if let Some((list, depth)) = meter.list_to_probe(key).filter(|_| elements > WORTH_A_PROBE) {
             let mut matches =
@@ -123,12 +128,12 @@ struct Position;
 impl Position {
     /// The search, and how many of its first matches are skipped.
     fn search<'a>(
-        ceilings: Ceilings,
+        command_limits: CommandLimits,
         (_, Blob(element), rank, (_, count), maxlen): <Self as Operation>::Arguments<'a>,
     ) -> (Search<'a>, usize) {
         let skipped = saturated(rank.unsigned_abs() - 1);
         // One more than the limit is enough to refuse the command.
-        let matches = skipped.saturating_add(or_all(count).min(ceilings.if_old(MAX_ELEMENTS + 1)));
+        let matches = skipped.saturating_add(or_all(count).min(command_limits.if_old(MAX_ELEMENTS + 1)));
         let search = Search::new(element, End::of_sign(rank), matches);
         (Search { elements: or_all(maxlen), ..search }, skipped)
     }
@@ -142,7 +147,7 @@ impl Operation for Position {
     type Arguments<'a> = (Key<'a>, Blob<'a>, i64, (bool, u64), u64);
 
     fn cost<'a>(meter: &mut Meter<'a>, arguments @ (Key(key), ..): Self::Arguments<'a>) -> u64 {
-        let (search, skipped) = Self::search(meter.ceilings(), arguments);
+        let (search, skipped) = Self::search(meter.command_limits(), arguments);
         let returned = (search.matches - skipped).min(search.elements).min(meter.elements(key));
         search.cost(meter, key) + walking(returned)
     }
@@ -151,23 +156,23 @@ impl Operation for Position {
         rank != 0 && (has_count || count == 1)
     }
 
-    fn words((key, element, rank, (has_count, count), maxlen): Self::Arguments<'_>) -> Words {
-        let words = (key, element).words(Words::of(Self::NAME)).and(b"RANK").signed(rank);
-        let words = if has_count { words.and(b"COUNT").unsigned(count) } else { words };
-        words.and(b"MAXLEN").unsigned(maxlen)
+    fn words((key, element, rank, (has_count, count), maxlen): Self::Arguments<'_>) -> Argv {
+        let argv = (key, element).words(Argv::of(Self::NAME)).and(b"RANK").signed(rank);
+        let argv = if has_count { argv.and(b"COUNT").unsigned(count) } else { argv };
+        argv.and(b"MAXLEN").unsigned(maxlen)
     }
 }
 
 impl Read for Position {
     fn run(db: Db<'_>, arguments: Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
-        let ceilings = db.ceilings();
+        let command_limits = db.command_limits();
         let (Key(key), _, _, (has_count, _), _) = arguments;
-        let ((search, mut skipped), mut indexes) = (Self::search(ceilings, arguments), Vec::new());
-        search.run(db.list(key)?, ceilings.if_old(old::SEARCHED), |index| match skipped {
+        let ((search, mut skipped), mut indexes) = (Self::search(command_limits, arguments), Vec::new());
+        search.run(db.list(key)?, command_limits.if_old(old::SEARCHED), |index| match skipped {
             0 => indexes.push(index),
             _ => skipped -= 1,
         })?;
-        ceilings.check_work(indexes.len(), 0)?;
+        command_limits.check_work(indexes.len(), 0)?;
         if has_count {
             reply::array(out, indexes.len());
         } else if indexes.is_empty() {
@@ -192,8 +197,8 @@ impl Operation for Insert {
         Search::new(pivot, End::Left, 1).cost(meter, key) + copying(new.len())
     }
 
-    fn words((Key(key), side, pivot, new): Self::Arguments<'_>) -> Words {
-        (pivot, new).words(Words::of(Self::NAME).and(key).and(side.choose("BEFORE", "AFTER").as_bytes()))
+    fn words((Key(key), side, pivot, new): Self::Arguments<'_>) -> Argv {
+        (pivot, new).words(Argv::of(Self::NAME).and(key).and(side.choose("BEFORE", "AFTER").as_bytes()))
     }
 }
 
@@ -205,9 +210,9 @@ impl Write for Insert {
         (Key(key), side, Blob(pivot), Blob(new)): Self::Arguments<'_>,
         out: &mut Vec<u8>,
     ) -> Replied {
-        let ceilings = db.ceilings();
+        let command_limits = db.command_limits();
         db.edit_list(key, |list| {
-            match Search::new(pivot, End::Left, 1).last(ceilings, list.view())? {
+            match Search::new(pivot, End::Left, 1).last(command_limits, list.view())? {
                 Some(index) => {
                     list.insert(side.choose(index, index + 1), new);
                     list.notify("linsert");
@@ -249,10 +254,10 @@ impl Write for Remove {
         (Key(key), count, Blob(element)): Self::Arguments<'_>,
         out: &mut Vec<u8>,
     ) -> Replied {
-        let ceilings = db.ceilings();
+        let command_limits = db.command_limits();
         db.edit_list(key, |list| {
             let (mut start, mut end) = (usize::MAX, 0);
-            Self::search(count, element).run(list.view(), ceilings.if_old(old::SEARCHED), |index| {
+            Self::search(count, element).run(list.view(), command_limits.if_old(old::SEARCHED), |index| {
                 (start, end) = (start.min(index), end.max(index + 1))
             })?;
             let mut removed = 0;

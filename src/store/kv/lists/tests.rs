@@ -140,11 +140,11 @@ impl Model {
     }
 
     fn by_index(&mut self, key: usize) -> (String, String) {
-        let ((index, word), new, form) = (self.index(key), self.element(), self.below(5));
-        let (len, lset) = (self.lists[key].len(), format!("lset {key} {word} {new}"));
+        let ((index, arg), new, form) = (self.index(key), self.element(), self.below(5));
+        let (len, lset) = (self.lists[key].len(), format!("lset {key} {arg} {new}"));
         match (form, usize::try_from(index).ok().and_then(|index| self.lists[key].get_mut(index))) {
             (0, _) => (format!("llen {key}"), format!(":{len}|")),
-            (1 | 2, element) => (format!("lindex {key} {word}"), bulk(element.as_deref())),
+            (1 | 2, element) => (format!("lindex {key} {arg}"), bulk(element.as_deref())),
             (_, Some(element)) => {
                 *element = new;
                 (lset, "+OK|".into())
@@ -162,14 +162,14 @@ impl Model {
             let start = self.index(key).0;
             (start, if trims { self.index(key).0 } else { start + self.below(150) as i64 - 2 })
         };
-        let words = format!("{key} {} {}", self.spelled(key, start).1, self.spelled(key, stop).1);
+        let argv = format!("{key} {} {}", self.spelled(key, start).1, self.spelled(key, stop).1);
         let [start, end] = [start, stop + 1].map(|index| index.clamp(0, len as i64) as usize);
         let (range, list) = (start.min(end)..end, &mut self.lists[key]);
         if !trims {
-            return (format!("lrange {words}"), array(list.range(range)));
+            return (format!("lrange {argv}"), array(list.range(range)));
         }
         *list = list.drain(range).collect();
-        (format!("ltrim {words}"), "+OK|".into())
+        (format!("ltrim {argv}"), "+OK|".into())
     }
 
     fn search(&mut self, key: usize, is_left: bool) -> (String, String) {

@@ -27,7 +27,7 @@ pub(in crate::kv) enum Asker {
     Nobody,
     /// Somebody who needs all of it at once.
     Whole,
-    InPieces,
+    InChunks,
 }
 
 /// The reads of a pipeline that is running.
@@ -76,12 +76,12 @@ impl Reads {
         match self.asker {
             Asker::Nobody => {}
             Asker::Whole if self.bytes > MAX_REPLY => reply::error(out, TOO_LONG),
-            Asker::InPieces
+            Asker::InChunks
                 if (self.bytes >= ENOUGH || !self.postponed.is_empty()) && super::may_join(query) =>
             {
                 self.postpone(store, query, number, before);
             }
-            Asker::Whole | Asker::InPieces => match table::read(store, at, query, true, out) {
+            Asker::Whole | Asker::InChunks => match table::read(store, at, query, true, out) {
                 Ok(()) => {}
                 Err(refused) if !is_joinable_listing(store, query) => refused.reply(out),
                 Err(_) if self.asker == Asker::Whole => store.query(at, query, out),
@@ -112,7 +112,7 @@ impl Reads {
     #[inline]
     pub(super) fn finish(self, at: Context, out: &mut Vec<u8>) -> Answer {
         // A follower could not relay more.
-        let is_long = self.asker == Asker::InPieces && out.len() - self.start > MAX_REPLY;
+        let is_long = self.asker == Asker::InChunks && out.len() - self.start > MAX_REPLY;
         if self.postponed.is_empty() && !is_long {
             return Answer::Appended;
         }

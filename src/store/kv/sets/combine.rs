@@ -10,7 +10,7 @@ use crate::command::{
 };
 use crate::kv::encoding::meter::{FIND, combining, copying};
 use crate::kv::encoding::*;
-use crate::kv::limits::Ceilings;
+use crate::kv::limits::CommandLimits;
 use crate::kv::number::parse_i64;
 use crate::kv::reply;
 use crate::kv::store::{Db, DbMut, Element, Kind, SetRef};
@@ -68,7 +68,11 @@ const COMMANDS: &[CommandInfo] = &[
 
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::read::<Combine>(), Row::growing::<Store>(), Row::read::<SInterCard>()],
+    operations: &[
+        OperationSpec::read::<Combine>(),
+        OperationSpec::growing::<Store>(),
+        OperationSpec::read::<SInterCard>(),
+    ],
     #[cfg(test)]
     examples: &[
         "sdiff a b",
@@ -106,8 +110,8 @@ impl Byte for Operator {
     }
 
     /// The name of the command shows it.
-    fn show(self, words: Words) -> Words {
-        words
+    fn show(self, argv: Argv) -> Argv {
+        argv
     }
 }
 
@@ -150,29 +154,32 @@ impl Operator {
     }
 
     /// The distinct members of the result.
-    fn apply(self, ceilings: Ceilings, sets: Vec<SetRef<'_>>) -> Result<Vec<&[u8]>, CommandError> {
+    fn apply(self, command_limits: CommandLimits, sets: Vec<SetRef<'_>>) -> Result<Vec<&[u8]>, CommandError> {
         match self {
-            Self::Intersection => intersection(ceilings, sets, usize::MAX),
+            Self::Intersection => intersection(command_limits, sets, usize::MAX),
             Self::Union => {
-                check_passes(ceilings, sets.iter().copied())?;
+                check_passes(command_limits, sets.iter().copied())?;
                 Ok(union(&sets).into_iter().map(|(_, member)| member).collect())
             }
-            Self::Difference => difference(ceilings, &sets),
+            Self::Difference => difference(command_limits, &sets),
         }
     }
 }
 
 /// Refuses a command for which one pass over each of these sets is too much work.
-fn check_passes<'d>(ceilings: Ceilings, sets: impl Iterator<Item = SetRef<'d>>) -> Result<(), CommandError> {
+fn check_passes<'d>(
+    command_limits: CommandLimits,
+    sets: impl Iterator<Item = SetRef<'d>>,
+) -> Result<(), CommandError> {
     let (members, bytes) = sets.fold((0, 0), |(members, bytes), set| {
         (set.len().saturating_add(members), set.collection().size().saturating_add(bytes))
     });
-    ceilings.check_held(members, bytes)
+    command_limits.check_held(members, bytes)
 }
 
 /// Looks up the members of the smallest set in the others, until it has found `limit` of them.
 fn intersection(
-    ceilings: Ceilings,
+    command_limits: CommandLimits,
     mut sets: Vec<SetRef<'_>>,
     limit: usize,
 ) -> Result<Vec<&[u8]>, CommandError> {
@@ -180,13 +187,13 @@ fn intersection(
     let Some((&smallest, others)) = sets.split_first() else { return Ok(Vec::new()) };
     let passes = others.len().max(1);
     if limit >= smallest.len() {
-        check_passes(ceilings, core::iter::repeat_n(smallest, passes))?;
+        check_passes(command_limits, core::iter::repeat_n(smallest, passes))?;
     }
     let (mut found, mut lookups, mut bytes) = (Vec::new(), 0, 0);
     for member in smallest.iter() {
         // A limit may end the search early, so only the work so far can refuse it.
         (lookups, bytes) = (lookups + passes, member.len().saturating_mul(passes).saturating_add(bytes));
-        ceilings.check_work(lookups, bytes)?;
+        command_limits.check_work(lookups, bytes)?;
         if others.iter().all(|set| set.contains(member)) {
             found.push(member);
             if found.len() == limit {
@@ -198,10 +205,13 @@ fn intersection(
 }
 
 /// Each further set costs its own size or that of the first, whichever is less.
-fn difference<'d>(ceilings: Ceilings, sets: &[SetRef<'d>]) -> Result<Vec<&'d [u8]>, CommandError> {
+fn difference<'d>(command_limits: CommandLimits, sets: &[SetRef<'d>]) -> Result<Vec<&'d [u8]>, CommandError> {
     let Some((&first, others)) = sets.split_first() else { return Ok(Vec::new()) };
     let (smaller, larger): (Vec<_>, Vec<_>) = others.iter().copied().partition(|set| set.len() < first.len());
-    check_passes(ceilings, core::iter::repeat_n(first, larger.len().max(1)).chain(smaller.iter().copied()))?;
+    check_passes(
+        command_limits,
+        core::iter::repeat_n(first, larger.len().max(1)).chain(smaller.iter().copied()),
+    )?;
     let removed = union(&smaller);
     let is_kept = |member: &&[u8]| {
         removed.binary_search(&hashed(member)).is_err() && !larger.iter().any(|set| set.contains(member))
@@ -235,15 +245,15 @@ impl Operation for Combine {
         operator.cost(meter, keys)
     }
 
-    fn words(arguments: Self::Arguments<'_>) -> Words {
-        arguments.words(Words::of(arguments.0.names().0))
+    fn words(arguments: Self::Arguments<'_>) -> Argv {
+        arguments.words(Argv::of(arguments.0.names().0))
     }
 }
 
 impl Read for Combine {
     fn run(db: Db<'_>, (operator, keys): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
-        let mut members =
-            operator.apply(db.ceilings(), keys.map(|Key(key)| db.set(key)).collect::<Result<_, _>>()?)?;
+        let mut members = operator
+            .apply(db.command_limits(), keys.map(|Key(key)| db.set(key)).collect::<Result<_, _>>()?)?;
         if members.len() <= MAX_SORTED && members.iter().all(|member| parse_i64(member).is_some()) {
             members.sort_by_cached_key(|member| parse_i64(member));
         }
@@ -270,15 +280,15 @@ impl Operation for Store {
         cost
     }
 
-    fn words(arguments: Self::Arguments<'_>) -> Words {
-        arguments.words(Words::of(arguments.0.names().1))
+    fn words(arguments: Self::Arguments<'_>) -> Argv {
+        arguments.words(Argv::of(arguments.0.names().1))
     }
 }
 
 impl Write for Store {
     fn run(db: &mut DbMut<'_>, (operator, Key(to), keys): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
-        let members =
-            operator.apply(db.ceilings(), keys.map(|Key(key)| db.set(key)).collect::<Result<_, _>>()?)?;
+        let members = operator
+            .apply(db.command_limits(), keys.map(|Key(key)| db.set(key)).collect::<Result<_, _>>()?)?;
         reply::count(out, members.len());
         let elements = members.into_iter().map(Element::named);
         let built = db.build(Kind::Set, elements.collect());
@@ -300,8 +310,8 @@ impl Operation for SInterCard {
         Operator::Intersection.cost(meter, keys)
     }
 
-    fn words((limit, keys): Self::Arguments<'_>) -> Words {
-        keys.words(Words::of(Self::NAME).unsigned(keys.len() as u64)).and(b"LIMIT").unsigned(limit)
+    fn words((limit, keys): Self::Arguments<'_>) -> Argv {
+        keys.words(Argv::of(Self::NAME).unsigned(keys.len() as u64)).and(b"LIMIT").unsigned(limit)
     }
 }
 
@@ -309,7 +319,7 @@ impl Read for SInterCard {
     fn run(db: Db<'_>, (limit, keys): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         let sets = keys.map(|Key(key)| db.set(key)).collect::<Result<_, _>>()?;
         let limit = usize::try_from(limit).ok().filter(|&limit| limit > 0).unwrap_or(usize::MAX);
-        reply::count(out, intersection(db.ceilings(), sets, limit)?.len());
+        reply::count(out, intersection(db.command_limits(), sets, limit)?.len());
         Ok(())
     }
 }
@@ -325,7 +335,7 @@ fn store(operator: Operator, args: &[Bytes], space: &mut BytesMut) -> Parsed {
 
 /// `SINTERCARD numkeys key [key …] [LIMIT limit]`
 fn sintercard(args: &[Bytes], space: &mut BytesMut) -> Parsed {
-    let natural = |word| parse_i64(word).and_then(|number| u64::try_from(number).ok());
+    let natural = |arg| parse_i64(arg).and_then(|number| u64::try_from(number).ok());
     let mut args = Parser::new(args);
     let count = natural(args.word()?).filter(|&count| count > 0).ok_or(CommandError::Text(NO_KEYS))?;
     let keys = usize::try_from(count).ok().and_then(|count| args.split_off(count));
@@ -413,7 +423,7 @@ mod tests {
         let mut client = client();
         add_all(&mut client, "large", 0..2_000);
         let (digest, many) = (client.store.digest(), " large".repeat(502));
-        let refusal = format!("-{}|", crate::kv::Ceilings::OLD.check_work(usize::MAX, 0).unwrap_err());
+        let refusal = format!("-{}|", crate::kv::CommandLimits::OLD.check_work(usize::MAX, 0).unwrap_err());
         for name in
             ["sinter", "sunion", "sdiff", "sinterstore a", "sunionstore a", "sdiffstore a", "sintercard 502"]
         {

@@ -24,7 +24,7 @@ const COMMANDS: &[CommandInfo] = &[
 
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::listing::<SMembers>()],
+    operations: &[OperationSpec::listing::<SMembers>()],
     #[cfg(test)]
     examples: &["smembers k", "sscan k 0", "sscan k 17 match a* count 3"],
 };

@@ -47,12 +47,12 @@ const COMMANDS: &[CommandInfo] = &[
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
     operations: &[
-        Row::growing::<SAdd>(),
-        Row::write::<SRem>(),
-        Row::write::<SMove>(),
-        Row::read::<SCard>(),
-        Row::read::<SIsMember>(),
-        Row::read::<SMIsMember>(),
+        OperationSpec::growing::<SAdd>(),
+        OperationSpec::write::<SRem>(),
+        OperationSpec::write::<SMove>(),
+        OperationSpec::read::<SCard>(),
+        OperationSpec::read::<SIsMember>(),
+        OperationSpec::read::<SMIsMember>(),
     ],
     #[cfg(test)]
     examples: &["sadd k a b", "scard k", "sismember k a", "smismember k a b", "smove k d a", "srem k a b"],

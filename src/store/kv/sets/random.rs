@@ -32,7 +32,7 @@ const COMMANDS: &[CommandInfo] = &[
 
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::write::<SPop>()],
+    operations: &[OperationSpec::write::<SPop>()],
     #[cfg(test)]
     examples: &["spop k", "spop k 3", "srandmember k", "srandmember k 0", "srandmember k -3"],
 };
@@ -73,14 +73,14 @@ impl Write for SPop {
         (draw, Key(key), mut count): Self::Arguments<'_>,
         out: &mut Vec<u8>,
     ) -> Replied {
-        let ceilings = db.ceilings();
+        let command_limits = db.command_limits();
         let (set, count, start) = (db.collection(key, Kind::Set)?, count.next(), out.len());
-        let members = sample::choose(ceilings, set, draw, count.unwrap_or(1))?;
+        let members = sample::choose(command_limits, set, draw, count.unwrap_or(1))?;
         match count {
             Some(_) => Form::Set.write_all(&members, out),
             None => reply::bulk_or_null(out, members.first().map(|it| it.name)),
         }
-        check_popped(ceilings, out, start)?;
+        check_popped(command_limits, out, start)?;
         if members.is_empty() {
             return Ok(());
         }
@@ -183,7 +183,7 @@ mod tests {
         let mut client = Client::at_level(1);
         client.say(&format!("sadd k {}", "x".repeat(100_000)));
         let digest = client.store.digest();
-        let refusal = format!("-{}|", crate::kv::Ceilings::OLD.check_work(usize::MAX, 0).unwrap_err());
+        let refusal = format!("-{}|", crate::kv::CommandLimits::OLD.check_work(usize::MAX, 0).unwrap_err());
         client.check(&[("srandmember k -9223372036854775807", &refusal), ("srandmember k -20000", &refusal)]);
         assert_eq!(client.store.digest(), digest);
     }

@@ -81,13 +81,13 @@ impl Model {
     }
 
     /// Runs a command, and returns whether `reply` is right. The reply says which members were drawn.
-    fn admits(&mut self, words: &[&str], reply: &str) -> bool {
+    fn admits(&mut self, argv: &[&str], reply: &str) -> bool {
         let is_count = |count: usize| reply == format!(":{count}|");
         let members = strings(reply);
         let distinct: Set = members.iter().cloned().collect();
         let has =
             |head: char, len: usize| reply.starts_with(&format!("{head}{len}|")) && members.len() == len;
-        match *words {
+        match *argv {
             ["sadd", key, ref all @ ..] => {
                 is_count(all.iter().filter(|it| self.set(key).insert((**it).into())).count())
             }
@@ -144,13 +144,13 @@ fn random_commands_follow_the_model_also_after_a_snapshot() {
             assert!(sizes[3] > 2_000 && sizes[1] < 100, "{sizes:?}");
             clients.push(clients[0].restored());
         }
-        let words = if step % 2_500 == 2_490 { draw_refill(&mut rng) } else { draw_command(&mut rng) };
-        let line = words.join(" ");
+        let argv = if step % 2_500 == 2_490 { draw_refill(&mut rng) } else { draw_command(&mut rng) };
+        let line = argv.join(" ");
         let run = |client: &mut Client| (client.say(&line), client.store.digest());
         let results: Vec<_> = clients.iter_mut().map(run).collect();
         assert_eq!(results.first(), results.last(), "step {step}: {line}");
-        let words: Vec<_> = words.iter().map(String::as_str).collect();
-        assert!(model.admits(&words, &results[0].0), "step {step}: {line} got {}", results[0].0);
+        let argv: Vec<_> = argv.iter().map(String::as_str).collect();
+        assert!(model.admits(&argv, &results[0].0), "step {step}: {line} got {}", results[0].0);
     }
     for (key, set) in &model.0 {
         assert_eq!(strings(&clients[1].say(&format!("smembers {key}"))).into_iter().collect::<Set>(), *set);

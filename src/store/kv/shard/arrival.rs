@@ -3,8 +3,8 @@
 use crate::kv::store::Assembled;
 use crate::kv::{KvStore, level};
 use crate::raft::LogIndex;
-use crate::shard::news::{Offer, Piece, Scripts};
-use crate::shard::{Claim, Cursor, MALFORMED, Room, Table};
+use crate::shard_table::news::{Offer, Piece, Scripts};
+use crate::shard_table::{Capacity, Claim, Cursor, MALFORMED, Table};
 
 pub(super) type Receipt = Result<Option<Cursor>, &'static str>;
 
@@ -18,9 +18,10 @@ pub(super) fn judge(store: &KvStore, table: &Table, offer: &Offer) -> Receipt {
     let [users, functions, _] = table.groups[&table.own].digests;
     let details = offer.details.filter(|_| store.has(level::SAFE_REPAIRS));
     // Without the details, no key counts as one that a `volatile-` policy can evict.
-    let room = Room::new(store.limit, store.bytes(), details.map_or(u64::MAX, |_| store.lasting_bytes()));
+    let capacity =
+        Capacity::new(store.limit, store.bytes(), details.map_or(u64::MAX, |_| store.lasting_bytes()));
     let [all, lasting] = details.map_or([0, 0], |it| it.1);
-    let offered = Room::new(store.limit, all, lasting);
+    let offered = Capacity::new(store.limit, all, lasting);
     let [other_users, other_functions] = match details {
         Some(_) => [
             "ERR it has other users: see 'quorate shard sync'",
@@ -37,7 +38,7 @@ pub(super) fn judge(store: &KvStore, table: &Table, offer: &Offer) -> Receipt {
         (offer.digests[1] != functions, other_functions),
         (details.is_some_and(|(slots, _)| table.keeps_any_of(slots)), KEPT),
         (
-            !room.takes(0, room.lasting(offer.bytes, &offered)),
+            !capacity.takes(0, capacity.lasting(offer.bytes, &offered)),
             "ERR it would exceed 90 % of its maxmemory: raise that, or add a group",
         ),
     ];
@@ -55,13 +56,13 @@ pub(super) fn take(
     store: &mut KvStore,
     table: &mut Table,
     index: LogIndex,
-    piece: &Piece,
+    chunk: &Piece,
     bytes: &[u8],
 ) -> Receipt {
-    let &Piece { from, of, .. } = piece;
-    table.check_era(&piece.to)?;
+    let &Piece { from, of, .. } = chunk;
+    table.check_era(&chunk.to)?;
     if !of.slots.is_valid()
-        || piece.last.is_some_and(|last| last < piece.cursor.place || last > *of.slots.places().end())
+        || chunk.last.is_some_and(|last| last < chunk.cursor.place || last > *of.slots.places().end())
     {
         return Err(MALFORMED);
     }
@@ -76,15 +77,15 @@ pub(super) fn take(
         None if table.groups.contains_key(&from) => Cursor::at(*of.slots.places().start()),
         _ => return Err("ERR it does not expect this move: run 'quorate shard repair'"),
     };
-    planted!("piece-ignores-the-cursor" => cursor = piece.cursor);
+    planted!("piece-ignores-the-cursor" => cursor = chunk.cursor);
     // A new mover begins the parcel anew.
-    if piece.cursor == Cursor::at(cursor.place) {
-        store.discard_pieces(from, core::mem::take(&mut cursor.pieces));
+    if chunk.cursor == Cursor::at(cursor.place) {
+        store.discard_chunks(from, core::mem::take(&mut cursor.chunks));
     }
-    if piece.cursor != cursor {
+    if chunk.cursor != cursor {
         return Ok(Some(cursor));
     }
-    let next = advance(store, index, piece, bytes);
+    let next = advance(store, index, chunk, bytes);
     match next {
         Some(cursor) => drop(table.moves.incoming.insert(from, (of, cursor))),
         None => {
@@ -98,17 +99,17 @@ pub(super) fn take(
 }
 
 /// Takes the piece at the cursor, and returns the next cursor.
-fn advance(store: &mut KvStore, index: LogIndex, piece: &Piece, bytes: &[u8]) -> Option<Cursor> {
-    let Cursor { place, pieces } = piece.cursor;
-    let Some(last) = piece.last else {
-        store.keep_piece(index, piece.from, pieces, bytes);
-        return Some(Cursor { place, pieces: pieces.saturating_add(1) });
+fn advance(store: &mut KvStore, index: LogIndex, chunk: &Piece, bytes: &[u8]) -> Option<Cursor> {
+    let Cursor { place, chunks } = chunk.cursor;
+    let Some(last) = chunk.last else {
+        store.keep_chunk(index, chunk.from, chunks, bytes);
+        return Some(Cursor { place, chunks: chunks.saturating_add(1) });
     };
-    match store.assemble(piece.from, pieces, bytes) {
-        Assembled::Keys(keys) => store.unpack(index, *keys, place..=last, piece.time),
+    match store.assemble(chunk.from, chunks, bytes) {
+        Assembled::Keys(keys) => store.unpack(index, *keys, place..=last, chunk.time),
         Assembled::Torn if !planted!("torn-parcel-counts") => return Some(Cursor::at(place)),
         Assembled::Torn | Assembled::Evicted => {}
     }
-    (last < *piece.of.slots.places().end() && !planted!("target-serves-before-the-last-piece"))
+    (last < *chunk.of.slots.places().end() && !planted!("target-serves-before-the-last-piece"))
         .then(|| Cursor::at(last + 1))
 }

@@ -11,8 +11,8 @@ use crate::kv::store::{DbIndex, KeyHasher};
 use crate::kv::{KvStore, level, reply};
 use crate::pubsub::{MAX_NAME, Scope};
 use crate::raft::LogIndex;
-use crate::shard::news::{self, Kind, News, Piece, REPLACED, Report};
-use crate::shard::{Change, Claim, MALFORMED, Order, Slots, Table};
+use crate::shard_table::news::{self, Kind, News, Piece, REPLACED, Report};
+use crate::shard_table::{AdminCommand, Change, Claim, MALFORMED, Slots, Table};
 use crate::time::Millis;
 
 pub(super) const NO_GROUP: &str =
@@ -61,8 +61,8 @@ fn receive(store: &mut KvStore, index: LogIndex, kind: Kind, mut body: &[u8]) ->
     if kind == Kind::Offer {
         return arrival::judge(store, old, &news::decode(body).ok_or(MALFORMED)?);
     }
-    let (mut table, piece) = (Table::clone(old), ciborium::from_reader(&mut body).or(Err(MALFORMED))?);
-    arrival::take(store, &mut table, index, &piece, body).inspect(|_| {
+    let (mut table, chunk) = (Table::clone(old), ciborium::from_reader(&mut body).or(Err(MALFORMED))?);
+    arrival::take(store, &mut table, index, &chunk, body).inspect(|_| {
         derive(store, index, &mut table);
         install(store, index, table);
     })
@@ -98,7 +98,7 @@ fn install(store: &mut KvStore, index: LogIndex, new: Table) {
         return store.sharding = Some(Sharding::new(new, Arc::default()));
     };
     if old.era != new.era {
-        old.moves.incoming.iter().for_each(|(from, (_, cursor))| store.discard_pieces(*from, cursor.pieces));
+        old.moves.incoming.iter().for_each(|(from, (_, cursor))| store.discard_chunks(*from, cursor.chunks));
     }
     // Waiters and caches of keys that are not served any more must learn that.
     let is_release = new.moves.outgoing.is_some() && old.moves.outgoing.is_none();
@@ -165,9 +165,9 @@ pub(in crate::kv) fn work(store: &KvStore, packed: &[u8]) -> u64 {
     let keys = match Kind::split(packed) {
         Some((Kind::Piece, body))
             if ciborium::from_reader(body)
-                .is_ok_and(|it: Piece| it.last.is_some() && it.cursor.pieces > 0) =>
+                .is_ok_and(|it: Piece| it.last.is_some() && it.cursor.chunks > 0) =>
         {
-            2 * store.bytes_of_pieces()
+            2 * store.bytes_of_chunks()
         }
         Some((Kind::Order | Kind::Sizes, _)) => SWEPT as u64 * STORE / 4,
         _ => 0,
@@ -190,7 +190,7 @@ fn judge(store: &KvStore, index: LogIndex, packed: &[u8]) -> Result<(Option<Tabl
     let (old, now) = (store.shard_table().map(Arc::as_ref), store.time.log_ms);
     let (new, effect) = match Kind::split(packed).ok_or(MALFORMED)? {
         (Kind::Order, body) => {
-            let is_known = |it: &Order| it.1 != Change::DropKept || store.has(level::SAFE_REPAIRS);
+            let is_known = |it: &AdminCommand| it.1 != Change::DropKept || store.has(level::SAFE_REPAIRS);
             let order = news::decode(body).filter(is_known).ok_or(MALFORMED)?;
             let new = match (old.cloned(), &order.1) {
                 (_, Change::Setup(it)) if it.moves.are_open() => return Err(MALFORMED.into()),

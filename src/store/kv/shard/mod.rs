@@ -11,12 +11,15 @@ use alloc::vec::Vec;
 use super::KvStore;
 use crate::checksum;
 use crate::replica::Context;
-use crate::shard::news::{self, Position, Relayed};
-use crate::shard::{GroupId, Table};
+use crate::shard_table::news::{self, Position, Relayed};
+use crate::shard_table::{GroupId, Table};
 use crate::time::Millis;
 
-/// Messages wait for the courier up to so many bytes, and so many milliseconds.
-const OUTBOX: (usize, Millis) = (16 << 20, 10_000);
+/// The most bytes of published messages that wait to be relayed to other groups.
+const OUTBOX_BYTES: usize = 16 << 20;
+
+/// The longest time for which such a message waits.
+const OUTBOX_MS: Millis = 10_000;
 
 /// What a sharded store has in its state.
 #[derive(Clone)]
@@ -43,7 +46,7 @@ impl Sharding {
 
     /// Whether a key is among those that a repair has taken away from this group.
     pub(super) fn keeps(&self, key: &[u8]) -> bool {
-        crate::shard::contains(self.table.kept(), crate::slot::of_key(key))
+        crate::shard_table::contains(self.table.kept(), crate::slot::of_key(key))
     }
 
     pub(super) fn digest(&self) -> u128 {
@@ -98,9 +101,9 @@ impl KvStore {
             .filter(|last| last.0 == at.index)
             .map_or(0, |last| last.1 + 1);
         while let Some((time, first)) = messages.front()
-            && (*bytes > OUTBOX.0 + first.size() || time + OUTBOX.1 < at.unix_ms)
+            && (*bytes > OUTBOX_BYTES + first.size() || time + OUTBOX_MS < at.unix_ms)
         {
-            if time + OUTBOX.1 >= at.unix_ms {
+            if time + OUTBOX_MS >= at.unix_ms {
                 *displaced = first.0;
             }
             *bytes -= first.size();
@@ -117,7 +120,7 @@ impl KvStore {
 
     pub(crate) fn relayed_after(&self, last: Position) -> impl DoubleEndedIterator<Item = &Relayed> {
         let all = &self.outbox.messages;
-        all.range(all.partition_point(|(time, it)| it.0 <= last || time + OUTBOX.1 < self.time.log_ms)..)
+        all.range(all.partition_point(|(time, it)| it.0 <= last || time + OUTBOX_MS < self.time.log_ms)..)
             .map(|(_, it)| it)
     }
 }

@@ -10,12 +10,15 @@ use crate::slot;
 
 pub(crate) const ONE_DATABASE: &str = "ERR SELECT is not allowed in cluster mode";
 
-/// What stands before the slot and before the epoch in the refusal for a leaving slot.
-const MOVING: (&str, &str) = ("TRYAGAIN slot ", " is moving, and nothing was done; epoch ");
+/// The text before the slot in the refusal for a slot that is migrating.
+const BEFORE_SLOT: &str = "TRYAGAIN slot ";
+
+/// The text between the slot and the epoch in that refusal.
+const BEFORE_EPOCH: &str = " is moving, and nothing was done; epoch ";
 
 /// The slot and the epoch of such a refusal.
-pub(crate) fn awaited_move(error: &str) -> Option<(u16, crate::shard::Epoch)> {
-    let (slot, epoch) = error.strip_prefix(MOVING.0)?.split_once(MOVING.1)?;
+pub(crate) fn awaited_move(error: &str) -> Option<(u16, crate::shard_table::Epoch)> {
+    let (slot, epoch) = error.strip_prefix(BEFORE_SLOT)?.split_once(BEFORE_EPOCH)?;
     slot.parse().ok().zip(epoch.parse().ok())
 }
 
@@ -42,7 +45,7 @@ impl KvStore {
             if redirect.is_none() && !table.serves(slot) {
                 let leaving = table.leaving(slot).filter(|_| !planted!("leaving-slot-is-served"));
                 redirect = leaving
-                    .map(|it| alloc::format!("{}{slot}{}{}", MOVING.0, MOVING.1, it.epoch))
+                    .map(|it| alloc::format!("{}{slot}{}{}", BEFORE_SLOT, BEFORE_EPOCH, it.epoch))
                     .or_else(|| table.redirect(slot));
             }
         };
@@ -62,7 +65,7 @@ impl KvStore {
 /// Visits the keys of one command, or those that a script declares. Fails if no group can run it.
 fn keys(
     packed: &[u8],
-    shards: &crate::shard::Table,
+    shards: &crate::shard_table::Table,
     visit: &mut dyn FnMut(&[u8]),
 ) -> Result<(), &'static str> {
     if let Some((_, operation, arguments)) = table::find(packed) {
@@ -73,15 +76,15 @@ fn keys(
         }
         (operation.keys)(arguments, visit)?;
     } else {
-        let mut words = scripted::each_word(packed);
-        let name = words.next().unwrap_or_default();
+        let mut argv = scripted::each_arg(packed);
+        let name = argv.next().unwrap_or_default();
         let begins =
             |with: &str| name.get(..with.len()).is_some_and(|it| it.eq_ignore_ascii_case(with.as_bytes()));
         let count = match begins("eval") || begins("fcall") {
-            true => words.nth(1).and_then(parse_integer).and_then(|it| it.try_into().ok()).unwrap_or(0),
+            true => argv.nth(1).and_then(parse_integer).and_then(|it| it.try_into().ok()).unwrap_or(0),
             false => begins("spublish").into(),
         };
-        words.take(count).for_each(visit);
+        argv.take(count).for_each(visit);
     }
     if Prefix::strip(packed).0.number() == 0 { Ok(()) } else { Err(ONE_DATABASE) }
 }

@@ -28,7 +28,7 @@ const COMMANDS: &[CommandInfo] = &[
 
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::growing::<ZAdd>()],
+    operations: &[OperationSpec::growing::<ZAdd>()],
     #[cfg(test)]
     examples: &["zadd k 1 a -inf b", "zadd k xx gt ch 0.1 a", "zadd k nx incr 1e30 a", "zincrby k -2.5 a"],
 };
@@ -89,8 +89,8 @@ impl Byte for Flags {
         (byte < 2 * INCR).then_some(Self(byte))
     }
 
-    fn show(self, words: Words) -> Words {
-        words.flags(self.0, &NAMES)
+    fn show(self, argv: Argv) -> Argv {
+        argv.flags(self.0, &NAMES)
     }
 }
 

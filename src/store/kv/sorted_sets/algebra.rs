@@ -10,7 +10,7 @@ use core::cmp::Ordering;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::command::CommandError;
-use crate::kv::limits::Ceilings;
+use crate::kv::limits::CommandLimits;
 use crate::kv::store::{Collection, Db, Element, Kind, SetRef, SortedSetRef, Value};
 
 /// A source of up to this many times the size of the first one is merged.
@@ -139,9 +139,13 @@ fn merge<'a>(
 }
 
 /// Refuses to match the members of `first` against all `sources`, if that is too much work.
-fn check_matching(ceilings: Ceilings, first: Source<'_>, sources: &[Source<'_>]) -> Result<(), CommandError> {
+fn check_matching(
+    command_limits: CommandLimits,
+    first: Source<'_>,
+    sources: &[Source<'_>],
+) -> Result<(), CommandError> {
     check_sum(
-        ceilings,
+        command_limits,
         sources.iter().map(|source| {
             if source.is_merged_with(first) {
                 (source.len().min(first.len()), source.size().min(first.size()))
@@ -153,10 +157,13 @@ fn check_matching(ceilings: Ceilings, first: Source<'_>, sources: &[Source<'_>])
 }
 
 /// Refuses the work for these numbers of members and of bytes, if it is too much.
-fn check_sum(ceilings: Ceilings, parts: impl Iterator<Item = (usize, usize)>) -> Result<(), CommandError> {
+fn check_sum(
+    command_limits: CommandLimits,
+    parts: impl Iterator<Item = (usize, usize)>,
+) -> Result<(), CommandError> {
     let add = |sum: (usize, usize), (len, size)| (sum.0.saturating_add(len), sum.1.saturating_add(size));
     let (members, bytes) = parts.fold((0, 0), add);
-    ceilings.check_held(members, bytes)
+    command_limits.check_held(members, bytes)
 }
 
 fn elements(members: Vec<Hashed<'_>>) -> Vec<Element<'_>> {
@@ -170,11 +177,11 @@ fn smallest_first(sources: &mut [Source<'_>]) {
 
 /// The members of any source, in no particular order.
 pub(super) fn union<'a>(
-    ceilings: Ceilings,
+    command_limits: CommandLimits,
     sources: &mut [Source<'a>],
     aggregate: Aggregate,
 ) -> Result<Vec<Element<'a>>, CommandError> {
-    check_sum(ceilings, sources.iter().map(|source| (source.len(), source.size())))?;
+    check_sum(command_limits, sources.iter().map(|source| (source.len(), source.size())))?;
     smallest_first(sources);
     let mut members = hashed(sources);
     members.iter_mut().for_each(|member| member.score = zero_if_nan(member.score));
@@ -190,13 +197,13 @@ pub(super) fn union<'a>(
 
 /// The members of all sources, in no particular order.
 pub(super) fn intersection<'a>(
-    ceilings: Ceilings,
+    command_limits: CommandLimits,
     sources: &mut [Source<'a>],
     aggregate: Aggregate,
 ) -> Result<Vec<Element<'a>>, CommandError> {
     smallest_first(sources);
     let Some((&first, others)) = sources.split_first() else { return Ok(Vec::new()) };
-    check_matching(ceilings, first, sources)?;
+    check_matching(command_limits, first, sources)?;
     let mut members = hashed(&[first]);
     members.iter_mut().for_each(|member| member.score = zero_if_nan(member.score));
     let keep =
@@ -214,19 +221,19 @@ pub(super) fn intersection<'a>(
 /// The size of the intersection, or `limit` if that is less. It is refused only when the work that
 /// was really needed is too much.
 pub(super) fn count_up_to(
-    ceilings: Ceilings,
+    command_limits: CommandLimits,
     sources: &mut [Source<'_>],
     limit: usize,
 ) -> Result<usize, CommandError> {
     smallest_first(sources);
     let Some((first, others)) = sources.split_first() else { return Ok(0) };
     if limit >= first.len() {
-        return Ok(intersection(ceilings, sources, Aggregate::Sum)?.len());
+        return Ok(intersection(command_limits, sources, Aggregate::Sum)?.len());
     }
     let (mut count, mut bytes) = (0, 0);
     for (seen, Element { name, .. }) in (1_usize..).zip(first.collection().iter()) {
         bytes += name.len();
-        ceilings.check_work(seen.saturating_mul(sources.len()), bytes.saturating_mul(sources.len()))?;
+        command_limits.check_work(seen.saturating_mul(sources.len()), bytes.saturating_mul(sources.len()))?;
         count += usize::from(others.iter().all(|other| other.score(name).is_some()));
         if count == limit {
             break;
@@ -237,11 +244,11 @@ pub(super) fn count_up_to(
 
 /// The members of the first source that no other has, in no particular order.
 pub(super) fn difference<'a>(
-    ceilings: Ceilings,
+    command_limits: CommandLimits,
     sources: &[Source<'a>],
 ) -> Result<Vec<Element<'a>>, CommandError> {
     let Some((&first, others)) = sources.split_first() else { return Ok(Vec::new()) };
-    check_matching(ceilings, first, sources)?;
+    check_matching(command_limits, first, sources)?;
     let (merged, searched): (Vec<_>, Vec<_>) = others.iter().partition(|other| other.is_merged_with(first));
     let mut members = hashed(&[first]);
     merge(&mut members, &merged, |_, found| found.is_none());

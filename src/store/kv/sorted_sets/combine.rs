@@ -71,12 +71,12 @@ const COMMANDS: &[CommandInfo] = &[
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
     operations: &[
-        Row::read::<Combine>(),
-        Row::read::<Combine>().extended::<Combine>(),
-        Row::growing::<CombineAndStore>(),
-        Row::growing::<CombineAndStore>().extended::<CombineAndStore>(),
-        Row::read::<InterCard>(),
-        Row::read::<Refuse>(),
+        OperationSpec::read::<Combine>(),
+        OperationSpec::read::<Combine>().extended::<Combine>(),
+        OperationSpec::growing::<CombineAndStore>(),
+        OperationSpec::growing::<CombineAndStore>().extended::<CombineAndStore>(),
+        OperationSpec::read::<InterCard>(),
+        OperationSpec::read::<Refuse>(),
     ],
     #[cfg(test)]
     examples: &[
@@ -130,13 +130,13 @@ impl Formula<'_> {
     }
 
     fn evaluate(self, db: Db<'_>) -> Result<Vec<Element<'_>>, CommandError> {
-        let ceilings = db.ceilings();
+        let command_limits = db.command_limits();
         let mut sources = open(db, self.keys, self.weights())?;
         sources.iter_mut().for_each(|it| it.ignores_scores = self.aggregate == Aggregate::Count);
         match self.operator {
-            Operator::Union => union(ceilings, &mut sources, self.aggregate),
-            Operator::Intersection => intersection(ceilings, &mut sources, self.aggregate),
-            Operator::Difference => difference(ceilings, &sources),
+            Operator::Union => union(command_limits, &mut sources, self.aggregate),
+            Operator::Intersection => intersection(command_limits, &mut sources, self.aggregate),
+            Operator::Difference => difference(command_limits, &sources),
         }
     }
 
@@ -195,12 +195,11 @@ impl<'a> Argument<'a> for Formula<'a> {
         (has_weights || formula.weights.is_empty()).then_some(formula)
     }
 
-    fn words(self, words: Words) -> Words {
-        let words =
-            (self.keys.len() as u64, self.keys).words(words).flag(!self.weights.is_empty(), "WEIGHTS");
+    fn words(self, argv: Argv) -> Argv {
+        let argv = (self.keys.len() as u64, self.keys).words(argv).flag(!self.weights.is_empty(), "WEIGHTS");
         let aggregate = (self.aggregate != Aggregate::Sum).then_some(AGGREGATES[self.aggregate as usize].0);
-        let words = self.weights().fold(words, |words, weight| Score(weight).words(words));
-        words.option("AGGREGATE", aggregate.map(str::as_bytes))
+        let argv = self.weights().fold(argv, |argv, weight| Score(weight).words(argv));
+        argv.option("AGGREGATE", aggregate.map(str::as_bytes))
     }
 }
 
@@ -218,9 +217,9 @@ impl Operation for Combine {
         formula.measure(meter).2
     }
 
-    fn words((has_scores, formula): Self::Arguments<'_>) -> Words {
+    fn words((has_scores, formula): Self::Arguments<'_>) -> Argv {
         let name = [Self::NAME, "ZINTER", "ZDIFF"][formula.operator as usize];
-        formula.words(Words::of(name)).flag(has_scores, "WITHSCORES")
+        formula.words(Argv::of(name)).flag(has_scores, "WITHSCORES")
     }
 
     fn is_extended((_, formula): Self::Arguments<'_>) -> bool {
@@ -256,8 +255,8 @@ impl Operation for CombineAndStore {
         cost.saturating_add(STORE)
     }
 
-    fn words(arguments: Self::Arguments<'_>) -> Words {
-        arguments.words(Words::of([Self::NAME, "ZINTERSTORE", "ZDIFFSTORE"][arguments.1.operator as usize]))
+    fn words(arguments: Self::Arguments<'_>) -> Argv {
+        arguments.words(Argv::of([Self::NAME, "ZINTERSTORE", "ZDIFFSTORE"][arguments.1.operator as usize]))
     }
 
     fn is_extended((_, formula): Self::Arguments<'_>) -> bool {
@@ -290,15 +289,18 @@ impl Operation for InterCard {
         Formula { operator, aggregate: Aggregate::Sum, weights: &[], keys }.measure(meter).2
     }
 
-    fn words((limit, keys): Self::Arguments<'_>) -> Words {
-        (keys.len() as u64, keys).words(Words::of(Self::NAME)).and(b"LIMIT").unsigned(limit)
+    fn words((limit, keys): Self::Arguments<'_>) -> Argv {
+        (keys.len() as u64, keys).words(Argv::of(Self::NAME)).and(b"LIMIT").unsigned(limit)
     }
 }
 
 impl Read for InterCard {
     fn run(db: Db<'_>, (limit, keys): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         let limit = usize::try_from(limit).ok().filter(|&limit| limit > 0).unwrap_or(usize::MAX);
-        reply::count(out, count_up_to(db.ceilings(), &mut open(db, keys, core::iter::empty())?, limit)?);
+        reply::count(
+            out,
+            count_up_to(db.command_limits(), &mut open(db, keys, core::iter::empty())?, limit)?,
+        );
         Ok(())
     }
 }
@@ -321,8 +323,8 @@ impl Byte for Mistake {
     }
 
     /// The shortest options that have this mistake.
-    fn show(self, words: Words) -> Words {
-        words.flag(self == Self::Weight, "WEIGHTS").flag(self == Self::Limit, "LIMIT").and(b"?")
+    fn show(self, argv: Argv) -> Argv {
+        argv.flag(self == Self::Weight, "WEIGHTS").flag(self == Self::Limit, "LIMIT").and(b"?")
     }
 }
 
@@ -340,9 +342,9 @@ impl Operation for Refuse {
         keys.len() as u64 * FIND
     }
 
-    fn words((mistake, keys): Self::Arguments<'_>) -> Words {
+    fn words((mistake, keys): Self::Arguments<'_>) -> Argv {
         let name = if mistake == Mistake::Limit { InterCard::NAME } else { Self::NAME };
-        (keys.len() as u64, keys, mistake).words(Words::of(name))
+        (keys.len() as u64, keys, mistake).words(Argv::of(name))
     }
 }
 

@@ -39,8 +39,8 @@ impl Parse<'_> for ScoreBound {
     /// Redis checks less here than in a score. It accepts no digits at all, leading spaces, anything
     /// behind a NUL, and numbers that overflow or underflow.
     fn parse(args: &mut Parser<'_>) -> Result<Self, CommandError> {
-        let word = args.word()?.split(|&byte| byte == 0).next().unwrap_or_default();
-        let (text, is_excluded) = word.strip_prefix(b"(").map_or((word, false), |text| (text, true));
+        let arg = args.word()?.split(|&byte| byte == 0).next().unwrap_or_default();
+        let (text, is_excluded) = arg.strip_prefix(b"(").map_or((arg, false), |text| (text, true));
         let spaces = text.iter().take_while(|byte| matches!(byte, b' ' | b'\t'..=b'\r')).count();
         let number = if text.is_empty() { b"0" } else { &text[spaces..] };
         Ok(Self { score: parse_double(number).ok_or(NOT_A_SCORE)?, is_excluded })
@@ -57,9 +57,9 @@ impl Argument<'_> for ScoreBound {
         Some(Self { score, is_excluded })
     }
 
-    fn words(self, words: Words) -> Words {
+    fn words(self, argv: Argv) -> Argv {
         let sign: &[u8] = if self.is_excluded { b"(" } else { b"" };
-        words.and(&[sign, &Score(self.score).to_text()].concat())
+        argv.and(&[sign, &Score(self.score).to_text()].concat())
     }
 }
 
@@ -68,8 +68,8 @@ impl Argument<'_> for ScoreBound {
 pub(super) struct NameBound<'a>(&'a [u8]);
 
 impl<'a> NameBound<'a> {
-    fn new(word: &'a [u8]) -> Option<Self> {
-        matches!(word, [b'-' | b'+'] | [b'-' | b'+', 0, ..] | [b'[' | b'(', ..]).then_some(Self(word))
+    fn new(arg: &'a [u8]) -> Option<Self> {
+        matches!(arg, [b'-' | b'+'] | [b'-' | b'+', 0, ..] | [b'[' | b'(', ..]).then_some(Self(arg))
     }
 
     /// As [`ScoreBound::rank`].
@@ -115,8 +115,8 @@ impl<'a> Argument<'a> for NameBound<'a> {
         Self::new(from.value()?)
     }
 
-    fn words(self, words: Words) -> Words {
-        words.and(self.0)
+    fn words(self, argv: Argv) -> Argv {
+        argv.and(self.0)
     }
 }
 
@@ -222,11 +222,11 @@ impl<'a> Argument<'a> for Interval<'a> {
         })
     }
 
-    fn words(self, words: Words) -> Words {
+    fn words(self, argv: Argv) -> Argv {
         match self {
-            Self::Ranks(start, stop) => (start, stop).words(words),
-            Self::Scores(min, max) => (min, max).words(words),
-            Self::Names(min, max) => (min, max).words(words),
+            Self::Ranks(start, stop) => (start, stop).words(argv),
+            Self::Scores(min, max) => (min, max).words(argv),
+            Self::Names(min, max) => (min, max).words(argv),
         }
     }
 }
@@ -239,17 +239,17 @@ mod tests {
 
     #[test]
     fn the_end_of_a_range_is_read_more_leniently_than_a_score() {
-        let read = |word: &'static str| {
-            let bound: ScoreBound = Parser::over(&[Bytes::from(word)]).take().ok()?;
+        let read = |arg: &'static str| {
+            let bound: ScoreBound = Parser::over(&[Bytes::from(arg)]).take().ok()?;
             Some((bound.score, bound.is_excluded))
         };
-        for (word, score) in [("", 0.0), (" \t1", 1.0), ("2\0x", 2.0), ("0x10", 16.0), ("1e-999", 0.0)] {
-            assert_eq!(read(word), Some((score, false)), "{word:?}");
+        for (arg, score) in [("", 0.0), (" \t1", 1.0), ("2\0x", 2.0), ("0x10", 16.0), ("1e-999", 0.0)] {
+            assert_eq!(read(arg), Some((score, false)), "{arg:?}");
         }
         assert_eq!(read("("), Some((0.0, true)));
         assert_eq!(read("(-1e999"), Some((f64::NEG_INFINITY, true)));
-        for word in [" ", "1 ", "nan", "((1", "[1", " (1", "1e", "-"] {
-            assert_eq!(read(word), None, "{word:?}");
+        for arg in [" ", "1 ", "nan", "((1", "[1", " (1", "1e", "-"] {
+            assert_eq!(read(arg), None, "{arg:?}");
         }
     }
 

@@ -41,7 +41,12 @@ const COMMANDS: &[CommandInfo] = &[
 
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::read::<ZCard>(), Row::read::<ZScore>(), Row::read::<ZMScore>(), Row::read::<ZRank>()],
+    operations: &[
+        OperationSpec::read::<ZCard>(),
+        OperationSpec::read::<ZScore>(),
+        OperationSpec::read::<ZMScore>(),
+        OperationSpec::read::<ZRank>(),
+    ],
     #[cfg(test)]
     examples: &["zcard k", "zmscore k a b", "zrank k a", "zrevrank k a withscore", "zscore k a"],
 };
@@ -137,9 +142,9 @@ impl Operation for ZRank {
         touching(2) + reading(member.len())
     }
 
-    fn words((key, member, is_reversed, has_score): Self::Arguments<'_>) -> Words {
+    fn words((key, member, is_reversed, has_score): Self::Arguments<'_>) -> Argv {
         let name = if is_reversed { "ZREVRANK" } else { Self::NAME };
-        (key, member).words(Words::of(name)).flag(has_score, "WITHSCORE")
+        (key, member).words(Argv::of(name)).flag(has_score, "WITHSCORE")
     }
 }
 

@@ -22,7 +22,7 @@ pub(super) use add::zadd;
 
 use crate::command::{CommandError, KeyPositions};
 use crate::kv::encoding::Family;
-use crate::kv::limits::Ceilings;
+use crate::kv::limits::CommandLimits;
 use crate::kv::store::SortedSetRef;
 
 pub(super) const FAMILIES: &[Family] = &[
@@ -44,13 +44,17 @@ fn stored(score: f64) -> f64 {
 }
 
 /// Refuses to handle the members of these ranks in one step, if they are too many or too long.
-fn check_run(ceilings: Ceilings, set: SortedSetRef<'_>, ranks: Range<usize>) -> Result<(), CommandError> {
+fn check_run(
+    command_limits: CommandLimits,
+    set: SortedSetRef<'_>,
+    ranks: Range<usize>,
+) -> Result<(), CommandError> {
     let len = ranks.len();
-    ceilings.check_work(len, 0)?;
+    command_limits.check_work(len, 0)?;
     // The size of the whole set usually decides, and saves the walk.
-    ceilings
-        .check_work(len, set.collection().size())
-        .or_else(|_| ceilings.check_work(len, set.walk(ranks, false).map(|member| member.name.len()).sum()))
+    command_limits.check_work(len, set.collection().size()).or_else(|_| {
+        command_limits.check_work(len, set.walk(ranks, false).map(|member| member.name.len()).sum())
+    })
 }
 
 /// The positions of keys that start at `first`, behind their number.

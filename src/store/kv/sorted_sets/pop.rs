@@ -14,7 +14,7 @@ use crate::kv::blocking;
 use crate::kv::collections::{Form, check_popped};
 use crate::kv::encoding::meter::{FIND, touching};
 use crate::kv::encoding::*;
-use crate::kv::limits::Ceilings;
+use crate::kv::limits::CommandLimits;
 use crate::kv::reply::{self, Protocol};
 use crate::kv::store::{Db, DbMut, Kind, SortedSetMut};
 
@@ -50,7 +50,7 @@ const COMMANDS: &[CommandInfo] = &[
 
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::write::<ZPop>().blocking::<ZPop>()],
+    operations: &[OperationSpec::write::<ZPop>().blocking::<ZPop>()],
     #[cfg(test)]
     examples: &[
         "zmpop 2 a b min",
@@ -84,8 +84,8 @@ impl Byte for End {
         Self::NAMES.get(usize::from(byte)).map(|&(_, end)| end)
     }
 
-    fn show(self, words: Words) -> Words {
-        words.and(Self::NAMES[self as usize].0.as_bytes())
+    fn show(self, argv: Argv) -> Argv {
+        argv.and(Self::NAMES[self as usize].0.as_bytes())
     }
 }
 
@@ -111,8 +111,8 @@ impl Byte for Shape {
         [Self::Single, Self::Pairs, Self::Keyed, Self::Triple].get(usize::from(byte)).copied()
     }
 
-    fn show(self, words: Words) -> Words {
-        words
+    fn show(self, argv: Argv) -> Argv {
+        argv
     }
 }
 
@@ -140,16 +140,16 @@ impl Operation for ZPop {
         }
     }
 
-    fn words((shape, end, count, keys): Self::Arguments<'_>) -> Words {
-        let single = || keys.words(Words::of(if end == End::Max { "ZPOPMAX" } else { "ZPOPMIN" }));
+    fn words((shape, end, count, keys): Self::Arguments<'_>) -> Argv {
+        let single = || keys.words(Argv::of(if end == End::Max { "ZPOPMAX" } else { "ZPOPMIN" }));
         match shape {
             Shape::Single => single(),
             Shape::Pairs => single().unsigned(count),
             Shape::Triple => {
-                keys.words(Words::of(if end == End::Max { "BZPOPMAX" } else { "BZPOPMIN" })).unsigned(0)
+                keys.words(Argv::of(if end == End::Max { "BZPOPMAX" } else { "BZPOPMIN" })).unsigned(0)
             }
             Shape::Keyed => {
-                (keys.len() as u64, keys, end).words(Words::of(Self::NAME)).and(b"COUNT").unsigned(count)
+                (keys.len() as u64, keys, end).words(Argv::of(Self::NAME)).and(b"COUNT").unsigned(count)
             }
         }
     }
@@ -163,7 +163,7 @@ impl Write for ZPop {
     const PROLONGS: bool = false;
 
     fn run(db: &mut DbMut<'_>, (shape, end, count, keys): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
-        let ceilings = db.ceilings();
+        let command_limits = db.command_limits();
         let protocol = db.protocol();
         // Only the pairs of a count differ between the protocols.
         let layout = match shape {
@@ -183,7 +183,7 @@ impl Write for ZPop {
                 if shape != Shape::Triple {
                     Form::Scored(layout).write_head(at_most(count, set.len()), out);
                 }
-                pop(ceilings, set, end, count, layout, out)
+                pop(command_limits, set, end, count, layout, out)
             })?;
         }
         reply::null_array(out, protocol);
@@ -207,7 +207,7 @@ fn at_most(count: u64, len: usize) -> usize {
 
 /// Removes up to `count` members, and writes them with their scores in the `layout` of a protocol.
 fn pop(
-    ceilings: Ceilings,
+    command_limits: CommandLimits,
     set: &mut SortedSetMut<'_, '_>,
     end: End,
     count: u64,
@@ -219,11 +219,11 @@ fn pop(
         End::Min => (0..count, "zpopmin"),
         End::Max => (view.len() - count..view.len(), "zpopmax"),
     };
-    check_run(ceilings, view, ranks.clone())?;
+    check_run(command_limits, view, ranks.clone())?;
     let (form, start) = (Form::Scored(layout), out.len());
     for member in view.walk(ranks.clone(), end == End::Max) {
         form.write(member, out);
-        check_popped(ceilings, out, start)?;
+        check_popped(command_limits, out, start)?;
     }
     if count > 0 {
         set.remove_ranks(ranks);

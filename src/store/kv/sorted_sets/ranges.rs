@@ -62,7 +62,11 @@ const COMMANDS: &[CommandInfo] = &[
 
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::read::<ZCount>(), Row::listing::<ZRange>(), Row::growing::<ZRangeStore>()],
+    operations: &[
+        OperationSpec::read::<ZCount>(),
+        OperationSpec::listing::<ZRange>(),
+        OperationSpec::growing::<ZRangeStore>(),
+    ],
     #[cfg(test)]
     examples: &[
         "zcount k (1 +inf",
@@ -171,12 +175,12 @@ impl<'a> Argument<'a> for Selection<'a> {
         Some(Self { interval, is_reversed, limit })
     }
 
-    fn words(self, words: Words) -> Words {
+    fn words(self, argv: Argv) -> Argv {
         let by = self.interval.by();
-        let words = self.interval.swapped_if(self.is_reversed).words(words);
-        let words = words.flag(by == By::Score, "BYSCORE").flag(by == By::Name, "BYLEX");
-        let words = words.flag(self.is_reversed, "REV");
-        if self.limit == NO_LIMIT { words } else { self.limit.words(words.and(b"LIMIT")) }
+        let argv = self.interval.swapped_if(self.is_reversed).words(argv);
+        let argv = argv.flag(by == By::Score, "BYSCORE").flag(by == By::Name, "BYLEX");
+        let argv = argv.flag(self.is_reversed, "REV");
+        if self.limit == NO_LIMIT { argv } else { self.limit.words(argv.and(b"LIMIT")) }
     }
 }
 
@@ -198,8 +202,8 @@ impl Operation for ZCount {
         interval.by() != By::Rank
     }
 
-    fn words(arguments: Self::Arguments<'_>) -> Words {
-        arguments.words(Words::of(if arguments.1.by() == By::Name { "ZLEXCOUNT" } else { Self::NAME }))
+    fn words(arguments: Self::Arguments<'_>) -> Argv {
+        arguments.words(Argv::of(if arguments.1.by() == By::Name { "ZLEXCOUNT" } else { Self::NAME }))
     }
 }
 
@@ -227,8 +231,8 @@ impl Operation for ZRange {
         touching(2)
     }
 
-    fn words((key, selection, has_scores): Self::Arguments<'_>) -> Words {
-        (key, selection).words(Words::of(Self::NAME)).flag(has_scores, "WITHSCORES")
+    fn words((key, selection, has_scores): Self::Arguments<'_>) -> Argv {
+        (key, selection).words(Argv::of(Self::NAME)).flag(has_scores, "WITHSCORES")
     }
 
     fn may_join((_, selection, _): Self::Arguments<'_>) -> bool {
@@ -266,7 +270,7 @@ impl Write for ZRangeStore {
         let (Key(to), Key(from), selection) = arguments;
         let set = db.sorted_set(from)?;
         let ranks = selection.ranks(set);
-        check_run(db.ceilings(), set, ranks.clone())?;
+        check_run(db.command_limits(), set, ranks.clone())?;
         let built = db.build(Kind::SortedSet, set.walk(ranks, false).collect());
         reply::count(out, built.len());
         db.store(to, built, "zrangestore");

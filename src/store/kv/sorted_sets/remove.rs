@@ -13,7 +13,7 @@ use crate::command::{
 };
 use crate::kv::encoding::meter::{reading, touching};
 use crate::kv::encoding::*;
-use crate::kv::limits::Ceilings;
+use crate::kv::limits::CommandLimits;
 use crate::kv::reply;
 use crate::kv::store::{DbMut, SortedSetRef};
 
@@ -43,7 +43,7 @@ const COMMANDS: &[CommandInfo] = &[
 
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::write::<ZRem>(), Row::write::<ZRemRange>()],
+    operations: &[OperationSpec::write::<ZRem>(), OperationSpec::write::<ZRemRange>()],
     #[cfg(test)]
     examples: &[
         "zrem k a b",
@@ -98,8 +98,8 @@ impl Operation for ZRemRange {
         touching(interval.most_in(meter, key).min(meter.elements(key) / 2)).saturating_add(interval.cost())
     }
 
-    fn words(arguments: Self::Arguments<'_>) -> Words {
-        arguments.words(Words::of(match arguments.1.by() {
+    fn words(arguments: Self::Arguments<'_>) -> Argv {
+        arguments.words(Argv::of(match arguments.1.by() {
             By::Rank => Self::NAME,
             By::Score => "ZREMRANGEBYSCORE",
             By::Name => "ZREMRANGEBYLEX",
@@ -111,12 +111,12 @@ impl Write for ZRemRange {
     const PROLONGS: bool = false;
 
     fn run(db: &mut DbMut<'_>, (Key(key), interval): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
-        let ceilings = db.ceilings();
+        let command_limits = db.command_limits();
         db.edit_sorted_set(key, |set| {
             let ranks = interval.ranks(set.view());
             reply::count(out, ranks.len());
             if !ranks.is_empty() {
-                check_removal(ceilings, set.view(), ranks.clone())?;
+                check_removal(command_limits, set.view(), ranks.clone())?;
                 set.remove_ranks(ranks);
                 set.notify(match interval.by() {
                     By::Rank => "zremrangebyrank",
@@ -131,13 +131,17 @@ impl Write for ZRemRange {
 
 /// Refuses a removal that is too much work. The store handles the removed members or the others,
 /// whichever are fewer.
-fn check_removal(ceilings: Ceilings, set: SortedSetRef<'_>, ranks: Range<usize>) -> Result<(), CommandError> {
+fn check_removal(
+    command_limits: CommandLimits,
+    set: SortedSetRef<'_>,
+    ranks: Range<usize>,
+) -> Result<(), CommandError> {
     if ranks.len() <= set.len() / 2 {
-        return check_run(ceilings, set, ranks);
+        return check_run(command_limits, set, ranks);
     }
-    ceilings.check_work(set.len() - ranks.len(), 0)?;
-    check_run(ceilings, set, 0..ranks.start)?;
-    check_run(ceilings, set, ranks.end..set.len())
+    command_limits.check_work(set.len() - ranks.len(), 0)?;
+    check_run(command_limits, set, 0..ranks.start)?;
+    check_run(command_limits, set, ranks.end..set.len())
 }
 
 /// `ZREMRANGEBYRANK key start stop`, and the same for scores and names.

@@ -39,7 +39,7 @@ pub(super) fn in_resp2(client: &mut Client, line: &str) -> String {
 }
 
 pub(super) fn is_too_much_work(reply: &str) -> bool {
-    crate::kv::Ceilings::OLD.check_work(usize::MAX, 0).is_err_and(|error| reply == format!("-{error}|"))
+    crate::kv::CommandLimits::OLD.check_work(usize::MAX, 0).is_err_and(|error| reply == format!("-{error}|"))
 }
 
 #[test]

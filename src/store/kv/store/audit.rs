@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 
 use super::KvStore;
-use super::deadlines::Deadlines;
+use super::expiry::deadlines::Deadlines;
 use super::record::Record;
 use crate::time::Millis;
 

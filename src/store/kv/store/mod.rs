@@ -5,63 +5,55 @@
 //! keys, and keep versions, deadlines, the digest and the counted size in step. Records, the form in
 //! which keys are kept, do not leave this module.
 
+mod access;
 #[cfg(test)]
 mod audit;
-mod checkpoint;
 mod collection;
-mod database;
-mod deadlines;
-mod events;
 mod eviction;
+mod expiry;
 mod hasher;
-mod idle;
-mod libraries;
-mod memo;
-mod parcel;
+mod key_batch;
+mod local;
 mod record;
-mod removal;
+mod scripts;
 mod snapshot;
-mod sources;
-mod string;
-mod tombstones;
 mod tree;
 mod value;
-mod writing;
 
 use alloc::vec::Vec;
 use core::fmt;
 use core::sync::atomic::AtomicUsize;
 
+use access::database::Database;
+pub(super) use access::database::Db;
+pub(crate) use access::database::{DATABASES, DbIndex};
+pub(super) use access::string::{SharedString, Text};
+pub(super) use access::writing::DbMut;
 pub(super) use collection::{
     Collection, ConsumerGroup, Element, Head, Kind, ListMut, ListRef, Pending, PendingList, SetMut, SetRef,
     Shared, SortedSetMut, SortedSetRef, StreamMut, StreamRef,
 };
 pub use collection::{StreamEntry, StreamId};
-use database::Database;
-pub(super) use database::Db;
-pub(crate) use database::{DATABASES, DbIndex};
-use deadlines::Time;
-pub(crate) use events::Classes;
-use events::Events;
 pub(super) use eviction::NOMINATION;
 use eviction::{Eviction, Recency};
+use expiry::deadlines::Time;
+pub(super) use expiry::removal::Garbage;
+use expiry::tombstones::Tombstones;
 pub(super) use hasher::{KeyHasher, Placed};
-pub(crate) use libraries::{Libraries, Library};
-pub(super) use parcel::Assembled;
-pub(crate) use parcel::Parcel;
+pub(super) use key_batch::Assembled;
+pub(crate) use key_batch::KeyBatch;
+pub(crate) use local::events::Classes;
+use local::events::Events;
 pub(super) use record::PAGED_FROM;
-pub(super) use removal::Garbage;
+pub(crate) use scripts::libraries::{Libraries, Library};
+pub(crate) use scripts::sources::{Sha, Shelf, Sources, sha_of};
 pub use snapshot::{
     Item, KeyScanner, KeyType, KvRestorer, KvView, Scanner, StoredConsumer, StoredElement, StoredGroup,
     StoredKey, StoredStream,
 };
-pub(crate) use sources::{Sha, Shelf, Sources, sha_of};
-pub(super) use string::{SharedString, Text};
-use tombstones::Tombstones;
 pub(super) use value::{Entry, Value};
-pub(super) use writing::DbMut;
 
-use crate::kv::limits::Ceilings;
+use crate::kv::limits::CommandLimits;
 use crate::kv::shard::{Outbox, Sharding};
 use crate::replica::MemoryLimit;
 
@@ -83,7 +75,7 @@ pub struct KvStore {
     pub(super) outbox: Outbox,
     pub(super) events: Events,
     pub(super) limit: MemoryLimit,
-    pub(super) ceilings: Ceilings,
+    pub(super) command_limits: CommandLimits,
     /// Whether an element may be so long that a step cannot copy it. Only estimates of work depend on it.
     pub(super) has_long_elements: bool,
     eviction: Eviction,
@@ -98,8 +90,8 @@ pub struct KvStore {
     flushes: Vec<(u64, &'static str)>,
     eviction_tries: u64,
     recency: Recency,
-    memo: memo::Memo,
-    pub(super) idle: idle::IdleTimes,
+    memo: local::memo::Memo,
+    pub(super) idle: local::idle::IdleTimes,
     /// The fields that were removed after their deadline.
     pub(crate) expired_fields: u64,
     /// While a command of a pipeline runs: its first key, with the place computed for the prefetch.
@@ -125,15 +117,15 @@ impl KvStore {
             outbox: Outbox::default(),
             events: Events::default(),
             limit: MemoryLimit::default(),
-            ceilings: Ceilings::OLD,
+            command_limits: CommandLimits::OLD,
             has_long_elements: false,
             eviction: Eviction::default(),
             tombstones: Tombstones::default(),
             is_all_or_nothing: false,
             eviction_tries: 0,
             recency: Recency::default(),
-            memo: memo::Memo::default(),
-            idle: idle::IdleTimes::default(),
+            memo: local::memo::Memo::default(),
+            idle: local::idle::IdleTimes::default(),
             expired_fields: 0,
             hits: AtomicUsize::new(0),
             misses: AtomicUsize::new(0),

@@ -180,7 +180,7 @@ impl Record {
     }
 
     /// Its bytes as a snapshot has them, in two pieces, but without pages.
-    pub(super) fn pieces(&self) -> [&[u8]; 2] {
+    pub(super) fn chunks(&self) -> [&[u8]; 2] {
         match self {
             Self::Exact(bytes) => [bytes, &[]],
             Self::Long(long) => [long.head(), long.value()],
@@ -189,7 +189,7 @@ impl Record {
 
     /// Its length in a snapshot.
     pub(super) fn len(&self) -> usize {
-        let [front, back] = self.pieces();
+        let [front, back] = self.chunks();
         front.len() + self.pages().map_or(back.len(), Pages::len)
     }
 
@@ -299,7 +299,7 @@ impl Record {
         write_meta(head, meta);
     }
 
-    /// Where in its [`pieces`](Self::pieces) the value begins.
+    /// Where in its [`chunks`](Self::pieces) the value begins.
     pub(super) fn payload_start(&self) -> usize {
         HEADER + key_len(self.front())
     }
@@ -334,9 +334,9 @@ impl Record {
         (first..end).fold(hash(0), |sum, number| sum.wrapping_add(hash(number)))
     }
 
-    /// These bytes of its [`pieces`](Self::pieces), as far as they exist. Of pages it returns at most two.
+    /// These bytes of its [`chunks`](Self::pieces), as far as they exist. Of pages it returns at most two.
     pub(super) fn range(&self, Range { start, end }: Range<usize>) -> [&[u8]; 2] {
-        let [front, back] = self.pieces();
+        let [front, back] = self.chunks();
         if let Some(pages) = self.pages() {
             let chunk = |at: usize| match at.checked_sub(front.len()) {
                 Some(at) => pages.chunk(at..end.saturating_sub(front.len())),
@@ -432,20 +432,20 @@ mod tests {
             let (key, value) = (vec![b'k'; key], vec![b'v'; value]);
             let record = Record::new(meta(7), 0, &key, &value, &mut Vec::new());
             assert_eq!((record.key(), record.payload(), record.meta()), (&key[..], &value[..], meta(7)));
-            let again = Record::from_bytes(&record.pieces().concat()).unwrap();
-            assert_eq!(again.pieces().concat(), record.pieces().concat());
+            let again = Record::from_bytes(&record.chunks().concat()).unwrap();
+            assert_eq!(again.chunks().concat(), record.chunks().concat());
         }
     }
 
     #[test]
     fn bytes_that_are_no_record_are_refused() {
-        let good = Record::new(meta(1), 0, b"key", b"", &mut Vec::new()).pieces().concat();
+        let good = Record::new(meta(1), 0, b"key", b"", &mut Vec::new()).chunks().concat();
         assert!(Record::from_bytes(&good).is_some());
         assert!(Record::from_bytes(&good[..good.len() - 1]).is_none());
         assert!(Record::from_bytes(&good[..HEADER - 1]).is_none());
         assert!(Record::from_bytes(&[]).is_none());
         let long_key = Record::new(meta(1), 0, &vec![0; MAX_KEY + 1], b"", &mut Vec::new());
-        assert!(Record::from_bytes(&long_key.pieces().concat()).is_none());
+        assert!(Record::from_bytes(&long_key.chunks().concat()).is_none());
     }
 
     #[test]
@@ -528,7 +528,7 @@ mod tests {
             for value in [0, 1, 1_024, 5_000] {
                 let bytes = |len| (0..len).map(|i| (i % 251) as u8).collect::<Vec<_>>();
                 let whole =
-                    Record::new(meta(1), 0, &bytes(key), &bytes(value), &mut Vec::new()).pieces().concat();
+                    Record::new(meta(1), 0, &bytes(key), &bytes(value), &mut Vec::new()).chunks().concat();
                 let long = Record::long(&whole[..HEADER + key], &whole[HEADER + key..], 0);
                 assert_eq!(
                     long.block_digest(5, 6, ALL),

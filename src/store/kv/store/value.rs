@@ -9,10 +9,10 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::collection::{Collection, Kind, Stored, is_small_payload};
-use super::deadlines::Time;
+use super::expiry::deadlines::Time;
 use super::record::{ALL, HEADER, Meta, Pages, Record, TREE};
 
-use super::string::Text;
+use super::access::string::Text;
 use crate::command::CommandError;
 use crate::time::Millis;
 
@@ -248,7 +248,7 @@ mod tests {
 
     #[test]
     fn a_snapshot_form_of_an_unknown_type_is_rejected() {
-        let mut form = record().pieces().concat();
+        let mut form = record().chunks().concat();
         assert_eq!(Record::from_snapshot(&form).unwrap().value().as_string(), Some(&b"v"[..]));
         form[19] = 0xff;
         assert!(Record::from_snapshot(&form).is_none());

@@ -30,7 +30,11 @@ const COMMANDS: &[CommandInfo] = &[
 
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::growing::<Add>(), Row::growing::<Referring<Add, 0x6a>>(), Row::growing::<SetId>()],
+    operations: &[
+        OperationSpec::growing::<Add>(),
+        OperationSpec::growing::<Referring<Add, 0x6a>>(),
+        OperationSpec::growing::<SetId>(),
+    ],
     #[cfg(test)]
     examples: &[
         "xadd k * f v",
@@ -60,7 +64,7 @@ pub(in crate::kv) fn may_remove_newest(packed: &[u8], count: usize) -> bool {
 
 #[inline(never)]
 fn trims_newest(arguments: &[u8], count: usize) -> bool {
-    let addition = whole::<Add>(arguments).ok().and_then(|(_, words)| Addition::parse(words).ok());
+    let addition = whole::<Add>(arguments).ok().and_then(|(_, argv)| Addition::parse(argv).ok());
     addition.is_some_and(|it| it.trim.may_keep_at_most(count))
 }
 
@@ -73,23 +77,23 @@ struct Addition<'a> {
 }
 
 impl<'a> Addition<'a> {
-    fn parse(mut words: Rest<'a>) -> Result<Self, CommandError> {
+    fn parse(mut argv: Rest<'a>) -> Result<Self, CommandError> {
         let (mut creates, mut trim, mut id) = (true, Trim::default(), None);
-        while words.len() > 0 && id.is_none() && !words.option("*", 0) {
-            if words.option("NOMKSTREAM", 0) {
+        while argv.len() > 0 && id.is_none() && !argv.option("*", 0) {
+            if argv.option("NOMKSTREAM", 0) {
                 creates = false;
-            } else if !trim.take_option(&mut words)? {
-                id = Some(parts(words.word()?, 0)?);
+            } else if !trim.take_option(&mut argv)? {
+                id = Some(parts(argv.word()?, 0)?);
             }
         }
         trim.check(false)?;
-        if words.len() == 0 || words.len() % 2 == 1 {
+        if argv.len() == 0 || argv.len() % 2 == 1 {
             return Err(CommandError::Arity("xadd"));
         }
         if id == Some((0, Some(0))) {
             return Err(CommandError::Text("ERR The ID specified in XADD must be greater than 0-0"));
         }
-        Ok(Self { creates, trim, id, fields: words })
+        Ok(Self { creates, trim, id, fields: argv })
     }
 
     /// The id behind `last`. It does not go back when the clock does.
@@ -114,8 +118,8 @@ fn xadd(args: &[Bytes], space: &mut BytesMut) -> Parsed {
 struct Add;
 
 impl Trims for Add {
-    fn trim(words: Rest<'_>) -> Result<Trim, CommandError> {
-        Addition::parse(words).map(|it| it.trim)
+    fn trim(argv: Rest<'_>) -> Result<Trim, CommandError> {
+        Addition::parse(argv).map(|it| it.trim)
     }
 }
 
@@ -127,9 +131,9 @@ impl Operation for Add {
     const MAY_JOIN: bool = true;
     type Arguments<'a> = (Key<'a>, Rest<'a>);
 
-    fn cost<'a>(meter: &mut Meter<'a>, (Key(key), words): Self::Arguments<'a>) -> u64 {
-        meter.adds(key, 1, words.bytes());
-        touching(2) + 2 * copying(words.bytes())
+    fn cost<'a>(meter: &mut Meter<'a>, (Key(key), argv): Self::Arguments<'a>) -> u64 {
+        meter.adds(key, 1, argv.bytes());
+        touching(2) + 2 * copying(argv.bytes())
     }
 
     fn work(_: Db<'_>, packed: &[u8]) -> u64 {
@@ -140,13 +144,14 @@ impl Operation for Add {
 impl Write for Add {
     const PROLONGS: bool = false;
 
-    fn run(db: &mut DbMut<'_>, (Key(key), words): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
-        let (addition, now) = (Addition::parse(words)?, db.as_read().unix_ms());
-        if addition.fields.map(|Blob(word)| word.len() + PER_STRING).sum::<usize>() > db.ceilings().value {
+    fn run(db: &mut DbMut<'_>, (Key(key), argv): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        let (addition, now) = (Addition::parse(argv)?, db.as_read().unix_ms());
+        if addition.fields.map(|Blob(arg)| arg.len() + PER_STRING).sum::<usize>() > db.command_limits().value
+        {
             const OLD: CommandError = CommandError::Limit("ERR Elements are too large to be stored");
-            return Err(if db.ceilings().is_old { OLD } else { CommandError::ValueTooLong });
+            return Err(if db.command_limits().is_old { OLD } else { CommandError::ValueTooLong });
         }
-        let ceilings = db.ceilings();
+        let command_limits = db.command_limits();
         db.edit_stream(key, |stream| {
             if !addition.creates && !stream.view().exists() {
                 reply::null(out);
@@ -154,14 +159,14 @@ impl Write for Add {
             }
             let mut head = stream.view().head();
             let (id, mut fields) = (addition.id_after(head.last, now)?, addition.fields);
-            addition.trim.check_work(stream.view(), &ceilings)?;
-            if stream.view().len() == 0 && head.added > 0 && !ceilings.is_old {
+            addition.trim.check_work(stream.view(), &command_limits)?;
+            if stream.view().len() == 0 && head.added > 0 && !command_limits.is_old {
                 head.origin = head.added;
                 stream.set_head(head);
             }
             stream.append(id, core::iter::from_fn(|| Some((fields.next()?.0, fields.next()?.0))));
             stream.notify("xadd");
-            addition.trim.apply(stream, &ceilings);
+            addition.trim.apply(stream, &command_limits);
             write_id(out, id);
             Ok(())
         })?
@@ -176,15 +181,15 @@ struct NewHead {
 }
 
 impl NewHead {
-    fn parse(mut words: Rest<'_>) -> Result<Self, CommandError> {
+    fn parse(mut argv: Rest<'_>) -> Result<Self, CommandError> {
         const BELOW_DELETED: &str =
             "ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id";
-        let mut new = Self { last: words.id()?, added: None, max_deleted: StreamId::ZERO };
-        while words.len() > 0 {
-            if words.option("ENTRIESADDED", 1) {
-                new.added = Some(words.natural("ERR entries_added must be positive")?);
-            } else if words.option("MAXDELETEDID", 1) {
-                new.max_deleted = words.id()?;
+        let mut new = Self { last: argv.id()?, added: None, max_deleted: StreamId::ZERO };
+        while argv.len() > 0 {
+            if argv.option("ENTRIESADDED", 1) {
+                new.added = Some(argv.natural("ERR entries_added must be positive")?);
+            } else if argv.option("MAXDELETEDID", 1) {
+                new.max_deleted = argv.id()?;
                 if new.last < new.max_deleted {
                     return Err(CommandError::Text(BELOW_DELETED));
                 }
@@ -205,20 +210,20 @@ impl Operation for SetId {
     const MAY_JOIN: bool = true;
     type Arguments<'a> = (Key<'a>, Rest<'a>);
 
-    fn cost<'a>(_: &mut Meter<'a>, (_, words): Self::Arguments<'a>) -> u64 {
-        touching(1) + copying(words.bytes())
+    fn cost<'a>(_: &mut Meter<'a>, (_, argv): Self::Arguments<'a>) -> u64 {
+        touching(1) + copying(argv.bytes())
     }
 }
 
 impl Write for SetId {
     const PROLONGS: bool = false;
 
-    fn run(db: &mut DbMut<'_>, (Key(key), words): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+    fn run(db: &mut DbMut<'_>, (Key(key), argv): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         const BELOW_TOP: &str = "ERR The ID specified in XSETID is smaller than the target stream top item";
         const BELOW_LENGTH: &str =
             "ERR The entries_added specified in XSETID is smaller than the target stream length";
         const REUSES: &str = "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id";
-        let (new, is_old) = (NewHead::parse(words)?, db.ceilings().is_old);
+        let (new, is_old) = (NewHead::parse(argv)?, db.command_limits().is_old);
         db.edit_stream(key, |stream| {
             let old = existing(stream.view())?;
             if !is_old && new.last < old.head().max_deleted {

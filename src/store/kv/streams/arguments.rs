@@ -46,9 +46,9 @@ fn part(text: &[u8]) -> Option<u64> {
 }
 
 /// Reads `ms`, `ms-seq` or `ms-*`. The second number is `missing` in the first form, and `None` in the last.
-pub(super) fn parts(word: &[u8], missing: u64) -> Result<(u64, Option<u64>), CommandError> {
-    let mut halves = until_nul(word).splitn(2, |byte| *byte == b'-');
-    let ms = halves.next().filter(|_| word.len() < 128).and_then(part).ok_or(INVALID_ID)?;
+pub(super) fn parts(arg: &[u8], missing: u64) -> Result<(u64, Option<u64>), CommandError> {
+    let mut halves = until_nul(arg).splitn(2, |byte| *byte == b'-');
+    let ms = halves.next().filter(|_| arg.len() < 128).and_then(part).ok_or(INVALID_ID)?;
     match halves.next() {
         None => Ok((ms, Some(missing))),
         Some(b"*") => Ok((ms, None)),
@@ -56,33 +56,33 @@ pub(super) fn parts(word: &[u8], missing: u64) -> Result<(u64, Option<u64>), Com
     }
 }
 
-fn id_or(word: &[u8], missing: u64) -> Result<StreamId, CommandError> {
-    let (ms, seq) = parts(word, missing)?;
+fn id_or(arg: &[u8], missing: u64) -> Result<StreamId, CommandError> {
+    let (ms, seq) = parts(arg, missing)?;
     Ok(StreamId { ms, seq: seq.ok_or(INVALID_ID)? })
 }
 
-pub(super) fn id(word: &[u8]) -> Result<StreamId, CommandError> {
-    id_or(word, 0)
+pub(super) fn id(arg: &[u8]) -> Result<StreamId, CommandError> {
+    id_or(arg, 0)
 }
 
 /// An id, `-` for the lowest or `+` for the highest.
-pub(super) fn bound(word: &[u8], missing: u64) -> Result<StreamId, CommandError> {
-    match until_nul(word) {
+pub(super) fn bound(arg: &[u8], missing: u64) -> Result<StreamId, CommandError> {
+    match until_nul(arg) {
         b"-" => Ok(StreamId::ZERO),
         b"+" => Ok(StreamId::MAX),
-        _ => id_or(word, missing),
+        _ => id_or(arg, missing),
     }
 }
 
 /// The first id of an interval. `(` excludes the given one.
-pub(super) fn start(word: &[u8]) -> Result<StreamId, CommandError> {
-    let Some(excluded) = word.strip_prefix(b"(") else { return bound(word, 0) };
+pub(super) fn start(arg: &[u8]) -> Result<StreamId, CommandError> {
+    let Some(excluded) = arg.strip_prefix(b"(") else { return bound(arg, 0) };
     id(excluded)?.next().ok_or(CommandError::Text("ERR invalid start ID for the interval"))
 }
 
 /// The last id of an interval.
-pub(super) fn end(word: &[u8]) -> Result<StreamId, CommandError> {
-    let Some(excluded) = word.strip_prefix(b"(") else { return bound(word, u64::MAX) };
+pub(super) fn end(arg: &[u8]) -> Result<StreamId, CommandError> {
+    let Some(excluded) = arg.strip_prefix(b"(") else { return bound(arg, u64::MAX) };
     id_or(excluded, u64::MAX)?.previous().ok_or(CommandError::Text("ERR invalid end ID for the interval"))
 }
 

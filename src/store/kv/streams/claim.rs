@@ -11,7 +11,7 @@ use crate::kv::Returns;
 use crate::kv::collections::{write_entry, write_id};
 use crate::kv::encoding::meter::{FIND, touching};
 use crate::kv::encoding::*;
-use crate::kv::limits::Ceilings;
+use crate::kv::limits::CommandLimits;
 use crate::kv::reply;
 use crate::kv::store::{DbMut, Pending, StreamEntry, StreamId, StreamMut};
 use crate::time::Millis;
@@ -31,7 +31,7 @@ const COMMANDS: &[CommandInfo] = &[
 
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::write::<Claim>(), Row::write::<AutoClaim>()],
+    operations: &[OperationSpec::write::<Claim>(), OperationSpec::write::<AutoClaim>()],
     #[cfg(test)]
     examples: &["xautoclaim k g c 10 - count 5 justid", "xclaim k g c 0 1-1 2 idle 5 force"],
 };
@@ -57,30 +57,30 @@ struct Request<'a> {
 }
 
 impl<'a> Request<'a> {
-    fn parse(mut words: Rest<'a>, now: Millis) -> Result<Self, CommandError> {
-        let consumer = words.name()?;
-        let least_idle = words.integer_or("ERR Invalid min-idle-time argument for XCLAIM")?.max(0);
-        let ids: Vec<_> = words.map_while(|Blob(word)| id(word).ok()).collect();
-        words.by_ref().take(ids.len()).for_each(drop);
+    fn parse(mut argv: Rest<'a>, now: Millis) -> Result<Self, CommandError> {
+        let consumer = argv.name()?;
+        let least_idle = argv.integer_or("ERR Invalid min-idle-time argument for XCLAIM")?.max(0);
+        let ids: Vec<_> = argv.map_while(|Blob(arg)| id(arg).ok()).collect();
+        argv.by_ref().take(ids.len()).for_each(drop);
         let (mut time, mut deliveries) = (None, None);
         let (mut is_forced, mut is_just_id, mut last) = (false, false, StreamId::ZERO);
-        while words.len() > 0 {
-            if words.option("FORCE", 0) {
+        while argv.len() > 0 {
+            if argv.option("FORCE", 0) {
                 is_forced = true;
-            } else if words.option("JUSTID", 0) {
+            } else if argv.option("JUSTID", 0) {
                 is_just_id = true;
-            } else if words.option("IDLE", 1) {
-                let idle = words.integer_or("ERR Invalid IDLE option argument for XCLAIM")?;
+            } else if argv.option("IDLE", 1) {
+                let idle = argv.integer_or("ERR Invalid IDLE option argument for XCLAIM")?;
                 time = idle.try_into().ok().and_then(|idle| now.checked_sub(idle));
-            } else if words.option("TIME", 1) {
-                time = words.integer_or("ERR Invalid TIME option argument for XCLAIM")?.try_into().ok();
-            } else if words.option("RETRYCOUNT", 1) {
+            } else if argv.option("TIME", 1) {
+                time = argv.integer_or("ERR Invalid TIME option argument for XCLAIM")?.try_into().ok();
+            } else if argv.option("RETRYCOUNT", 1) {
                 deliveries =
-                    words.integer_or("ERR Invalid RETRYCOUNT option argument for XCLAIM")?.try_into().ok();
-            } else if words.option("LASTID", 1) {
-                last = words.id()?;
+                    argv.integer_or("ERR Invalid RETRYCOUNT option argument for XCLAIM")?.try_into().ok();
+            } else if argv.option("LASTID", 1) {
+                last = argv.id()?;
             } else {
-                return Err(quoting(&["ERR Unrecognized XCLAIM option '", "'"], &[words.word()?]));
+                return Err(quoting(&["ERR Unrecognized XCLAIM option '", "'"], &[argv.word()?]));
             }
         }
         let delivered = time.unwrap_or(now).min(now);
@@ -88,13 +88,18 @@ impl<'a> Request<'a> {
     }
 
     /// Fails if the reply would be too long with every entry that exists. Leaves `out` as it is.
-    fn check_length(&self, ceilings: Ceilings, stream: &StreamMut<'_, '_>, out: &mut Vec<u8>) -> Replied {
+    fn check_length(
+        &self,
+        command_limits: CommandLimits,
+        stream: &StreamMut<'_, '_>,
+        out: &mut Vec<u8>,
+    ) -> Replied {
         let start = out.len();
         for entry in self.ids.iter().filter_map(|id| stream.view().get(*id)) {
             show(out, entry, self.is_just_id);
-            ceilings
+            command_limits
                 .check_reply(out.len() - start)
-                .map_err(|_| CommandError::Limit(ceilings.too_long(TOO_LONG)))?;
+                .map_err(|_| CommandError::Limit(command_limits.too_long(TOO_LONG)))?;
         }
         out.truncate(start);
         Ok(())
@@ -109,13 +114,12 @@ impl Operation for Claim {
     const NAME: &'static str = "XCLAIM";
     type Arguments<'a> = (Key<'a>, Blob<'a>, Rest<'a>);
 
-    fn cost<'a>(meter: &mut Meter<'a>, (Key(key), _, words): Self::Arguments<'a>) -> u64 {
-        let Ok(Request { ids, is_just_id, .. }) = Request::parse(words, 0) else {
-            return touching(words.len());
+    fn cost<'a>(meter: &mut Meter<'a>, (Key(key), _, argv): Self::Arguments<'a>) -> u64 {
+        let Ok(Request { ids, is_just_id, .. }) = Request::parse(argv, 0) else {
+            return touching(argv.len());
         };
         meter.adds(key, ids.len(), 0);
-        touching(words.len() + 4 * ids.len())
-            + if is_just_id { 0 } else { 2 * showing(meter, key, ids.len()) }
+        touching(argv.len() + 4 * ids.len()) + if is_just_id { 0 } else { 2 * showing(meter, key, ids.len()) }
     }
 
     fn returns(_: &[u8]) -> Returns {
@@ -128,22 +132,22 @@ impl Write for Claim {
 
     fn run(
         db: &mut DbMut<'_>,
-        (Key(key), Blob(name), words): Self::Arguments<'_>,
+        (Key(key), Blob(name), argv): Self::Arguments<'_>,
         out: &mut Vec<u8>,
     ) -> Replied {
-        let ceilings = db.ceilings();
+        let command_limits = db.command_limits();
         let now = db.as_read().unix_ms();
         db.edit_stream(key, |stream| {
             let mut group = group_of(stream.view(), key, name, "")?;
-            let request = Request::parse(words, now)?;
+            let request = Request::parse(argv, now)?;
             // Each takes four searches.
-            ceilings.check_work(4 * request.ids.len(), 0)?;
-            request.check_length(ceilings, stream, out)?;
+            command_limits.check_work(4 * request.ids.len(), 0)?;
+            request.check_length(command_limits, stream, out)?;
             if request.last > group.last {
                 group.last = request.last;
                 stream.update_group(name, group);
             }
-            if !ceilings.is_old {
+            if !command_limits.is_old {
                 stream.hear(group, request.consumer, now);
             }
             let (start, mut count) = (out.len(), 0);
@@ -180,18 +184,18 @@ struct Search<'a> {
 }
 
 impl<'a> Search<'a> {
-    fn parse(mut words: Rest<'a>) -> Result<Self, CommandError> {
+    fn parse(mut argv: Rest<'a>) -> Result<Self, CommandError> {
         const BAD_COUNT: &str = "ERR COUNT must be > 0";
-        let (group, consumer) = (words.word()?, words.name()?);
-        let least_idle = words.integer_or("ERR Invalid min-idle-time argument for XAUTOCLAIM")?.max(0);
-        let (first, mut count, mut is_just_id) = (start(words.word()?)?, 100, false);
-        while words.len() > 0 {
-            if words.option("COUNT", 1) {
-                count = words.integer_or(BAD_COUNT)?;
+        let (group, consumer) = (argv.word()?, argv.name()?);
+        let least_idle = argv.integer_or("ERR Invalid min-idle-time argument for XAUTOCLAIM")?.max(0);
+        let (first, mut count, mut is_just_id) = (start(argv.word()?)?, 100, false);
+        while argv.len() > 0 {
+            if argv.option("COUNT", 1) {
+                count = argv.integer_or(BAD_COUNT)?;
                 if !(1..=i64::MAX / 16).contains(&count) {
                     return Err(CommandError::Text(BAD_COUNT));
                 }
-            } else if words.option("JUSTID", 0) {
+            } else if argv.option("JUSTID", 0) {
                 is_just_id = true;
             } else {
                 return Err(CommandError::Syntax);
@@ -210,9 +214,9 @@ impl Operation for AutoClaim {
     const NAME: &'static str = "XAUTOCLAIM";
     type Arguments<'a> = (Key<'a>, Rest<'a>);
 
-    fn cost<'a>(meter: &mut Meter<'a>, (Key(key), words): Self::Arguments<'a>) -> u64 {
-        let Ok(Search { group, count, .. }) = Search::parse(words) else { return FIND };
-        let count = count.min(meter.ceilings().stream_read().0 / ATTEMPTS);
+    fn cost<'a>(meter: &mut Meter<'a>, (Key(key), argv): Self::Arguments<'a>) -> u64 {
+        let Ok(Search { group, count, .. }) = Search::parse(argv) else { return FIND };
+        let count = count.min(meter.command_limits().stream_read().0 / ATTEMPTS);
         let pending =
             meter.in_stream(key, |it| it.group(group).map_or(0, |group| it.all_pending(group, None).len()));
         let (seen, count) = (pending.min(ATTEMPTS * count), pending.min(count));
@@ -228,9 +232,9 @@ impl Operation for AutoClaim {
 impl Write for AutoClaim {
     const PROLONGS: bool = false;
 
-    fn run(db: &mut DbMut<'_>, (Key(key), words): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
-        let ceilings = db.ceilings();
-        let (mut search, now) = (Search::parse(words)?, db.as_read().unix_ms());
+    fn run(db: &mut DbMut<'_>, (Key(key), argv): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        let command_limits = db.command_limits();
+        let (mut search, now) = (Search::parse(argv)?, db.as_read().unix_ms());
         let portion = Portion::of(db.as_read());
         search.count = search.count.min(portion.most().0 / ATTEMPTS);
         db.edit_stream(key, |stream| {
@@ -260,7 +264,7 @@ impl Write for AutoClaim {
                 write_id(out, cursor);
                 reply::array(out, claimed.len());
             });
-            if !ceilings.is_old {
+            if !command_limits.is_old {
                 stream.hear(group, search.consumer, now);
             }
             reply::array(out, gone.len());

@@ -12,7 +12,7 @@ use crate::command::{
 use crate::kv::encoding::meter::{copying, touching};
 use crate::kv::encoding::*;
 use crate::kv::generic::subcommand;
-use crate::kv::limits::Ceilings;
+use crate::kv::limits::CommandLimits;
 use crate::kv::reply;
 use crate::kv::store::{DbMut, StreamMut};
 use crate::time::Millis;
@@ -46,7 +46,7 @@ const XGROUP: &[CommandInfo] = &[
 
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::growing::<Manage<true>>(), Row::write::<Manage<false>>()],
+    operations: &[OperationSpec::growing::<Manage<true>>(), OperationSpec::write::<Manage<false>>()],
     #[cfg(test)]
     examples: &[
         "xgroup create k g $ mkstream entriesread 3",
@@ -84,7 +84,7 @@ struct Request<'a> {
 }
 
 impl<'a> Request<'a> {
-    fn parse(spelling: &'a [u8], mut words: Rest<'a>) -> Result<Self, CommandError> {
+    fn parse(spelling: &'a [u8], mut argv: Rest<'a>) -> Result<Self, CommandError> {
         const ACTIONS: [(&str, Action); 5] = [
             ("CREATE", Action::Create),
             ("CREATECONSUMER", Action::CreateConsumer),
@@ -94,14 +94,14 @@ impl<'a> Request<'a> {
         ];
         let (_, action) =
             ACTIONS.into_iter().find(|(name, _)| is(spelling, name)).ok_or(CommandError::Syntax)?;
-        let group = words.name()?;
-        let argument = if action == Action::Destroy { &[] } else { words.name()? };
-        let (options, mut creates_key, mut read) = (words.len(), false, None);
-        while words.len() > 0 {
-            if action == Action::Create && words.option("MKSTREAM", 0) {
+        let group = argv.name()?;
+        let argument = if action == Action::Destroy { &[] } else { argv.name()? };
+        let (options, mut creates_key, mut read) = (argv.len(), false, None);
+        while argv.len() > 0 {
+            if action == Action::Create && argv.option("MKSTREAM", 0) {
                 creates_key = true;
-            } else if words.option("ENTRIESREAD", 1) {
-                read = match words.integer()? {
+            } else if argv.option("ENTRIESREAD", 1) {
+                read = match argv.integer()? {
                     ..-1 => {
                         return Err(CommandError::Text("ERR value for ENTRIESREAD must be positive or -1"));
                     }
@@ -121,7 +121,7 @@ impl<'a> Request<'a> {
 
     fn run(
         &self,
-        ceilings: Ceilings,
+        command_limits: CommandLimits,
         stream: &mut StreamMut<'_, '_>,
         key: &[u8],
         now: Millis,
@@ -163,7 +163,7 @@ impl<'a> Request<'a> {
                 let group = found?;
                 let is_new = old.consumer(group, argument).is_none();
                 if is_new {
-                    stream.set_consumer(group, argument, now, |_| ceilings.is_old.then_some(now));
+                    stream.set_consumer(group, argument, now, |_| command_limits.is_old.then_some(now));
                 }
                 reply::count(out, is_new.into());
             }
@@ -171,7 +171,7 @@ impl<'a> Request<'a> {
                 let group = found?;
                 let owner = old.consumer(group, argument).map(|consumer| consumer.number);
                 let pending = owner.map_or(0, |_| old.all_pending(group, owner).len());
-                ceilings.check_work(pending, 0)?;
+                command_limits.check_work(pending, 0)?;
                 if let Some(owner) = owner {
                     stream.remove_consumer(group, argument, owner);
                     stream.notify("xgroup-delconsumer");
@@ -193,9 +193,9 @@ impl<const GROWS: bool> Operation for Manage<GROWS> {
     const MAY_JOIN: bool = GROWS;
     type Arguments<'a> = (Blob<'a>, Key<'a>, Rest<'a>);
 
-    fn cost<'a>(meter: &mut Meter<'a>, (Blob(action), Key(key), words): Self::Arguments<'a>) -> u64 {
+    fn cost<'a>(meter: &mut Meter<'a>, (Blob(action), Key(key), argv): Self::Arguments<'a>) -> u64 {
         let mut rows = 4;
-        match Request::parse(action, words) {
+        match Request::parse(action, argv) {
             Ok(Request { action: Action::DeleteConsumer, group, argument, .. }) => {
                 rows += meter.in_stream(key, |stream| {
                     let group = stream.group(group);
@@ -210,11 +210,11 @@ impl<const GROWS: bool> Operation for Manage<GROWS> {
             }
             Ok(_) | Err(_) => {}
         }
-        touching(rows).saturating_add(copying(words.bytes()))
+        touching(rows).saturating_add(copying(argv.bytes()))
     }
 
-    fn is_valid((Blob(action), _, words): Self::Arguments<'_>) -> bool {
-        Request::parse(action, words).is_ok_and(|request| request.grows() == GROWS)
+    fn is_valid((Blob(action), _, argv): Self::Arguments<'_>) -> bool {
+        Request::parse(action, argv).is_ok_and(|request| request.grows() == GROWS)
     }
 }
 
@@ -223,18 +223,18 @@ impl<const GROWS: bool> Write for Manage<GROWS> {
 
     fn run(
         db: &mut DbMut<'_>,
-        (Blob(action), Key(key), words): Self::Arguments<'_>,
+        (Blob(action), Key(key), argv): Self::Arguments<'_>,
         out: &mut Vec<u8>,
     ) -> Replied {
-        let ceilings = db.ceilings();
-        let (request, now) = (Request::parse(action, words)?, db.as_read().unix_ms());
-        db.edit_stream(key, |stream| request.run(ceilings, stream, key, now, out))?
+        let command_limits = db.command_limits();
+        let (request, now) = (Request::parse(action, argv)?, db.as_read().unix_ms());
+        db.edit_stream(key, |stream| request.run(command_limits, stream, key, now, out))?
     }
 }
 
 fn xgroup(args: &[Bytes], space: &mut BytesMut) -> Parsed {
-    let arguments @ (Blob(action), _, words) = Parser::new(args).take()?;
-    match Request::parse(action, words)?.grows() {
+    let arguments @ (Blob(action), _, argv) = Parser::new(args).take()?;
+    match Request::parse(action, argv)?.grows() {
         true => Manage::<true>::encode(arguments, space),
         false => Manage::<false>::encode(arguments, space),
     }

@@ -11,7 +11,7 @@ use crate::kv::collections::{write_entry, write_id};
 use crate::kv::encoding::meter::touching;
 use crate::kv::encoding::*;
 use crate::kv::generic::subcommand;
-use crate::kv::limits::Ceilings;
+use crate::kv::limits::CommandLimits;
 use crate::kv::reply;
 use crate::kv::store::{ConsumerGroup, Db, StreamId, StreamRef};
 use crate::time::Millis;
@@ -36,7 +36,7 @@ const XINFO: &[CommandInfo] = &[
 
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::read::<Describe>()],
+    operations: &[OperationSpec::read::<Describe>()],
     #[cfg(test)]
     examples: &["xinfo consumers k g", "xinfo groups k", "xinfo stream k", "xinfo stream k full count 2"],
 };
@@ -54,19 +54,17 @@ enum Subject<'a> {
 }
 
 impl<'a> Subject<'a> {
-    fn parse(name: &[u8], mut words: Rest<'a>) -> Result<Self, CommandError> {
-        Ok(match words.len() {
-            1 if is(name, "CONSUMERS") => Self::Consumers(words.word()?),
+    fn parse(name: &[u8], mut argv: Rest<'a>) -> Result<Self, CommandError> {
+        Ok(match argv.len() {
+            1 if is(name, "CONSUMERS") => Self::Consumers(argv.word()?),
             0 if is(name, "GROUPS") => Self::Groups,
             0 => Self::Stream,
-            1 if words.option("FULL", 0) => Self::Full(SHOWN),
-            3 if words.option("FULL", 0) && words.option("COUNT", 1) => {
-                Self::Full(match words.integer()? {
-                    ..0 => SHOWN,
-                    0 => usize::MAX,
-                    count => saturated(count as u64),
-                })
-            }
+            1 if argv.option("FULL", 0) => Self::Full(SHOWN),
+            3 if argv.option("FULL", 0) && argv.option("COUNT", 1) => Self::Full(match argv.integer()? {
+                ..0 => SHOWN,
+                0 => usize::MAX,
+                count => saturated(count as u64),
+            }),
             _ => return Err(misused("XINFO", name)),
         })
     }
@@ -78,7 +76,7 @@ struct Report<'a> {
     counters: Counters,
     out: &'a mut Vec<u8>,
     start: usize,
-    ceilings: Ceilings,
+    command_limits: CommandLimits,
 }
 
 impl Report<'_> {
@@ -118,16 +116,16 @@ impl Report<'_> {
     ) -> Replied {
         reply::array(self.out, len);
         items.take(len).try_for_each(|item| {
-            write(self, item).and_then(|()| self.ceilings.check_reply(self.out.len() - self.start))
+            write(self, item).and_then(|()| self.command_limits.check_reply(self.out.len() - self.start))
         })
     }
 
     fn consumers(&mut self, group: ConsumerGroup, now: Millis) -> Replied {
         self.list(self.stream.consumers(group), |it, (name, consumer)| {
-            it.named(4 - usize::from(it.ceilings.is_old), name);
+            it.named(4 - usize::from(it.command_limits.is_old), name);
             it.count("pending", it.stream.all_pending(group, Some(consumer.number)).len());
             it.number("idle", Some(now.saturating_sub(consumer.seen) as i64));
-            if !it.ceilings.is_old {
+            if !it.command_limits.is_old {
                 it.number("inactive", Some(consumer.active.map_or(-1, |at| now.saturating_sub(at) as i64)));
             }
             Ok(())
@@ -153,7 +151,7 @@ impl Report<'_> {
     /// Begins a map of `fields` fields with the seven that both forms of STREAM have.
     fn head(&mut self, fields: usize) {
         let (len, Counters { head, first, .. }) = (self.stream.len(), self.counters);
-        let nodes = len.div_ceil(per_node(self.stream, self.ceilings));
+        let nodes = len.div_ceil(per_node(self.stream, self.command_limits));
         reply::map(self.out, fields);
         self.count("length", len);
         self.count("radix-tree-keys", nodes);
@@ -174,7 +172,7 @@ impl Report<'_> {
                 None => reply::null(out),
             }
         }
-        self.ceilings.check_reply(self.out.len() - self.start)
+        self.command_limits.check_reply(self.out.len() - self.start)
     }
 
     fn full(&mut self, most: usize) -> Replied {
@@ -191,9 +189,9 @@ impl Report<'_> {
             it.pending(group, None, most)?;
             it.field("consumers");
             it.list(it.stream.consumers(group), |it, (name, consumer)| {
-                it.named(5 - usize::from(it.ceilings.is_old), name);
+                it.named(5 - usize::from(it.command_limits.is_old), name);
                 it.number("seen-time", Some(consumer.seen as i64));
-                if !it.ceilings.is_old {
+                if !it.command_limits.is_old {
                     it.number("active-time", Some(consumer.active.map_or(-1, u64::cast_signed)));
                 }
                 it.pending(group, Some(consumer.number), most)
@@ -227,8 +225,8 @@ impl Operation for Describe {
     const NAME: &'static str = "XINFO";
     type Arguments<'a> = (Blob<'a>, Key<'a>, Rest<'a>);
 
-    fn cost<'a>(meter: &mut Meter<'a>, (Blob(name), Key(key), words): Self::Arguments<'a>) -> u64 {
-        let subject = Subject::parse(name, words).unwrap_or(Subject::Stream);
+    fn cost<'a>(meter: &mut Meter<'a>, (Blob(name), Key(key), argv): Self::Arguments<'a>) -> u64 {
+        let subject = Subject::parse(name, argv).unwrap_or(Subject::Stream);
         let rows = meter.in_stream(key, |stream| match subject {
             Subject::Consumers(name) => stream.group(name).map_or(0, |group| stream.consumers(group).0),
             Subject::Groups => 2 * stream.groups().0,
@@ -246,16 +244,16 @@ impl Operation for Describe {
 }
 
 impl Read for Describe {
-    fn run(db: Db<'_>, (Blob(name), Key(key), words): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+    fn run(db: Db<'_>, (Blob(name), Key(key), argv): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         let stream = existing(db.stream(key)?)?;
         let mut report = Report {
-            ceilings: db.ceilings(),
+            command_limits: db.command_limits(),
             stream,
-            counters: Counters::of(stream, db.ceilings().is_old),
+            counters: Counters::of(stream, db.command_limits().is_old),
             start: out.len(),
             out,
         };
-        match Subject::parse(name, words)? {
+        match Subject::parse(name, argv)? {
             Subject::Consumers(name) => report.consumers(group_in(stream, key, name)?, db.unix_ms()),
             Subject::Groups => report.groups(),
             Subject::Stream => report.stream(),

@@ -9,7 +9,7 @@ use crate::command::{CommandError, CommandInfo, KeyAccess, READ, WRITE_FAST};
 use crate::kv::collections::write_id;
 use crate::kv::encoding::meter::{FIND, touching, walking};
 use crate::kv::encoding::*;
-use crate::kv::limits::{Ceilings, MAX_ELEMENTS};
+use crate::kv::limits::{CommandLimits, MAX_ELEMENTS};
 use crate::kv::number::Decimal;
 use crate::kv::reply::{self, Protocol};
 use crate::kv::store::{ConsumerGroup, Db, DbMut, Pending, PendingList, StreamId, StreamRef};
@@ -28,7 +28,7 @@ const COMMANDS: &[CommandInfo] = &[
 
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::write::<Acknowledge>(), Row::read::<Inspect>()],
+    operations: &[OperationSpec::write::<Acknowledge>(), OperationSpec::read::<Inspect>()],
     #[cfg(test)]
     examples: &["xack k g 1-1 2", "xpending k g", "xpending k g idle 5 - + 10 c"],
 };
@@ -58,13 +58,13 @@ impl Write for Acknowledge {
 
     fn run(
         db: &mut DbMut<'_>,
-        (Key(key), Blob(group), words): Self::Arguments<'_>,
+        (Key(key), Blob(group), argv): Self::Arguments<'_>,
         out: &mut Vec<u8>,
     ) -> Replied {
-        let ceilings = db.ceilings();
+        let command_limits = db.command_limits();
         db.edit_stream(key, |stream| {
             let count = match stream.view().group(group) {
-                Some(group) => ids(ceilings, words)?.filter(|id| stream.acknowledge(group, *id)).count(),
+                Some(group) => ids(command_limits, argv)?.filter(|id| stream.acknowledge(group, *id)).count(),
                 None => 0,
             };
             reply::count(out, count);
@@ -88,18 +88,18 @@ struct Filter<'a> {
 }
 
 impl<'a> Query<'a> {
-    fn parse(mut words: Rest<'a>) -> Result<Self, CommandError> {
-        let group = words.word()?;
-        match words.len() {
+    fn parse(mut argv: Rest<'a>) -> Result<Self, CommandError> {
+        let group = argv.word()?;
+        match argv.len() {
             0 => return Ok(Self { group, filter: None }),
             3..=6 => {}
             _ => return Err(CommandError::Syntax),
         }
-        let least_idle = if words.option("IDLE", 1) { words.integer()? } else { 0 };
-        let (first, last, count) = (words.word()?, words.word()?, words.amount()?);
+        let least_idle = if argv.option("IDLE", 1) { argv.integer()? } else { 0 };
+        let (first, last, count) = (argv.word()?, argv.word()?, argv.amount()?);
         // Redis ignores further words.
         let filter =
-            Filter { least_idle, ids: [start(first)?, end(last)?], count, consumer: words.word().ok() };
+            Filter { least_idle, ids: [start(first)?, end(last)?], count, consumer: argv.word().ok() };
         Ok(Self { group, filter: Some(filter) })
     }
 }
@@ -114,7 +114,7 @@ impl Filter<'_> {
 
     fn write(
         self,
-        ceilings: Ceilings,
+        command_limits: CommandLimits,
         stream: StreamRef<'_>,
         group: ConsumerGroup,
         now: Millis,
@@ -126,14 +126,14 @@ impl Filter<'_> {
             if count == self.count {
                 break;
             }
-            ceilings.check_work(seen, 0)?;
+            command_limits.check_work(seen, 0)?;
             if is_idle(pending, self.least_idle, now) {
                 reply::array(out, 4);
                 write_id(out, pending.id);
                 reply::bulk(out, stream.name_of(group, pending.owner));
                 reply::integer(out, now.saturating_sub(pending.delivered) as i64);
                 reply::integer(out, pending.deliveries as i64);
-                ceilings.check_reply(out.len() - start)?;
+                command_limits.check_reply(out.len() - start)?;
                 count += 1;
             }
         }
@@ -144,7 +144,7 @@ impl Filter<'_> {
 
 /// The number of pending entries, the first and the last id, and how many each consumer has.
 fn summarize(
-    ceilings: Ceilings,
+    command_limits: CommandLimits,
     stream: StreamRef<'_>,
     group: ConsumerGroup,
     protocol: Protocol,
@@ -164,7 +164,7 @@ fn summarize(
     for (owner, count) in stream.owners(group) {
         owners.push((stream.name_of(group, owner), count));
         // Each takes three searches.
-        ceilings.check_work(3 * owners.len(), 0)?;
+        command_limits.check_work(3 * owners.len(), 0)?;
     }
     owners.sort_unstable();
     reply::array(out, owners.len());
@@ -172,7 +172,7 @@ fn summarize(
         reply::array(out, 2);
         reply::bulk(out, name);
         reply::bulk(out, Decimal::unsigned(count as u64).as_bytes());
-        ceilings.check_reply(out.len() - start)
+        command_limits.check_reply(out.len() - start)
     })
 }
 
@@ -184,8 +184,8 @@ impl Operation for Inspect {
     const NAME: &'static str = "XPENDING";
     type Arguments<'a> = (Key<'a>, Rest<'a>);
 
-    fn cost<'a>(meter: &mut Meter<'a>, (Key(key), words): Self::Arguments<'a>) -> u64 {
-        let Ok(Query { group, filter }) = Query::parse(words) else { return FIND };
+    fn cost<'a>(meter: &mut Meter<'a>, (Key(key), argv): Self::Arguments<'a>) -> u64 {
+        let Ok(Query { group, filter }) = Query::parse(argv) else { return FIND };
         let rows = meter.in_stream(key, |stream| match (stream.group(group), filter) {
             (Some(group), Some(filter)) => filter.list(stream, group).map_or(0, |list| list.len()),
             (Some(group), None) => stream.consumers(group).0.min(stream.all_pending(group, None).len()),
@@ -202,13 +202,13 @@ impl Operation for Inspect {
 }
 
 impl Read for Inspect {
-    fn run(db: Db<'_>, (Key(key), words): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
-        let ceilings = db.ceilings();
-        let (Query { group, filter }, stream) = (Query::parse(words)?, db.stream(key)?);
+    fn run(db: Db<'_>, (Key(key), argv): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        let command_limits = db.command_limits();
+        let (Query { group, filter }, stream) = (Query::parse(argv)?, db.stream(key)?);
         let group = group_of(stream, key, group, "")?;
         match filter {
-            Some(filter) => filter.write(ceilings, stream, group, db.unix_ms(), out),
-            None => summarize(ceilings, stream, group, db.protocol(), out),
+            Some(filter) => filter.write(command_limits, stream, group, db.unix_ms(), out),
+            None => summarize(command_limits, stream, group, db.protocol(), out),
         }
     }
 }

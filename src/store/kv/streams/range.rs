@@ -36,7 +36,11 @@ const WALKING: &str = "O(log N + M) for M returned entries.";
 
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::read::<Length>(), Row::listing::<Between>(), Row::read::<Nothing>()],
+    operations: &[
+        OperationSpec::read::<Length>(),
+        OperationSpec::listing::<Between>(),
+        OperationSpec::read::<Nothing>(),
+    ],
     #[cfg(test)]
     examples: &["xlen k", "xrange k - +", "xrange k 1 2 count 0", "xrevrange k (5 1-1 count 3"],
 };
@@ -70,14 +74,14 @@ struct Interval {
 }
 
 impl Interval {
-    fn parse(is_reversed: bool, mut words: Rest<'_>) -> Result<Self, CommandError> {
-        let mut ends = [words.word()?, words.word()?];
+    fn parse(is_reversed: bool, mut argv: Rest<'_>) -> Result<Self, CommandError> {
+        let mut ends = [argv.word()?, argv.word()?];
         ends.rotate_left(is_reversed.into());
         let (first, last, mut count) = (start(ends[0])?, end(ends[1])?, usize::MAX);
-        while words.option("COUNT", 1) {
-            count = words.amount()?;
+        while argv.option("COUNT", 1) {
+            count = argv.amount()?;
         }
-        if words.len() > 0 { Err(CommandError::Syntax) } else { Ok(Self { first, last, count, is_reversed }) }
+        if argv.len() > 0 { Err(CommandError::Syntax) } else { Ok(Self { first, last, count, is_reversed }) }
     }
 
     fn ranks(&self, stream: StreamRef<'_>) -> Range<usize> {
@@ -97,8 +101,8 @@ impl Operation for Between {
     /// The flag says whether the newest entry comes first.
     type Arguments<'a> = (bool, Key<'a>, Rest<'a>);
 
-    fn cost<'a>(meter: &mut Meter<'a>, (is_reversed, Key(key), words): Self::Arguments<'a>) -> u64 {
-        let Ok(interval) = Interval::parse(is_reversed, words) else { return FIND };
+    fn cost<'a>(meter: &mut Meter<'a>, (is_reversed, Key(key), argv): Self::Arguments<'a>) -> u64 {
+        let Ok(interval) = Interval::parse(is_reversed, argv) else { return FIND };
         let count = meter.in_stream(key, |stream| interval.ranks(stream).len());
         FIND + showing(meter, key, count.min(interval.count))
     }
@@ -108,17 +112,17 @@ impl Operation for Between {
         3 * FIND
     }
 
-    fn words((is_reversed, key, words): Self::Arguments<'_>) -> Words {
-        (key, words).words(Words::of(if is_reversed { "XREVRANGE" } else { Self::NAME }))
+    fn words((is_reversed, key, argv): Self::Arguments<'_>) -> Argv {
+        (key, argv).words(Argv::of(if is_reversed { "XREVRANGE" } else { Self::NAME }))
     }
 }
 
 impl Lists for Between {
     fn list<'d>(
         db: Db<'d>,
-        (is_reversed, Key(key), words): Self::Arguments<'_>,
+        (is_reversed, Key(key), argv): Self::Arguments<'_>,
     ) -> Result<Listing<'d>, CommandError> {
-        let (interval, stream) = (Interval::parse(is_reversed, words)?, db.stream(key)?);
+        let (interval, stream) = (Interval::parse(is_reversed, argv)?, db.stream(key)?);
         Ok(Listing::new(stream.collection(), Form::Entries)
             .ranks(interval.ranks(stream))
             .reversed(is_reversed))
@@ -139,8 +143,8 @@ impl Operation for Nothing {
         FIND
     }
 
-    fn words(key: Self::Arguments<'_>) -> Words {
-        key.words(Words::of(Self::NAME)).and(b"-").and(b"+").and(b"COUNT").unsigned(0)
+    fn words(key: Self::Arguments<'_>) -> Argv {
+        key.words(Argv::of(Self::NAME)).and(b"-").and(b"+").and(b"COUNT").unsigned(0)
     }
 }
 
@@ -155,9 +159,9 @@ impl Read for Nothing {
 }
 
 fn range(is_reversed: bool, args: &[Bytes], space: &mut BytesMut) -> Parsed {
-    let (key, words) = Parser::new(args).take()?;
-    match Interval::parse(is_reversed, words)?.count {
+    let (key, argv) = Parser::new(args).take()?;
+    match Interval::parse(is_reversed, argv)?.count {
         0 => Nothing::encode(key, space),
-        _ => Between::encode((is_reversed, key, words), space),
+        _ => Between::encode((is_reversed, key, argv), space),
     }
 }

@@ -18,21 +18,21 @@ use crate::kv::Returns;
 use crate::kv::collections::{write_entry, write_id};
 use crate::kv::encoding::meter::{FIND, combining, touching, walking};
 use crate::kv::encoding::*;
-use crate::kv::limits::{Ceilings, MAX_BULK_LEN};
+use crate::kv::limits::{CommandLimits, MAX_BULK_LEN};
 use crate::kv::reply::{self, Protocol};
 use crate::kv::store::{ConsumerGroup, Db, DbMut, Pending, StreamEntry, StreamId, StreamMut, StreamRef};
 use crate::time::Millis;
 
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[
-    row("xread", -4, &["readonly", "blocking", "movablekeys"], |args, space| ReadStreams::encode(words_of(args, false)?, space),
+    row("xread", -4, &["readonly", "blocking", "movablekeys"], |args, space| ReadStreams::encode(args_of(args, false)?, space),
         "Return the entries of streams behind an id for each, or wait for some")
         .with_arguments("[COUNT count:int] [BLOCK milliseconds:int] STREAMS key... id...")
         .with_keys(KeyPositions::NONE)
         .with_key_specs(&[KEYS.after("STREAMS", 1, 2)])
         .blocking(TimeoutAt::Block)
         .by_protocol(),
-    row("xreadgroup", -7, &["write", "blocking", "movablekeys"], |args, space| ReadGroup::encode(words_of(args, true)?, space),
+    row("xreadgroup", -7, &["write", "blocking", "movablekeys"], |args, space| ReadGroup::encode(args_of(args, true)?, space),
         "Deliver new entries of streams to a consumer, or its pending ones again, or wait for some")
         .with_arguments("GROUP (group consumer) [COUNT count:int] [BLOCK milliseconds:int] [CLAIM min-idle-time:int] \
             [NOACK] STREAMS key... id...")
@@ -47,10 +47,10 @@ const KEYS: KeySpec = KeySpec::new(KeyPositions::ALL, KeyAccess::RO_ACCESS);
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
     operations: &[
-        Row::read::<ReadStreams>().blocking::<ReadStreams>(),
-        Row::write::<ReadGroup>().blocking::<ReadGroup>(),
-        Row::write::<ReadGroup>().blocking::<ReadGroup>().extended::<ReadGroup>(),
-        Row::read::<LastIds>(),
+        OperationSpec::read::<ReadStreams>().blocking::<ReadStreams>(),
+        OperationSpec::write::<ReadGroup>().blocking::<ReadGroup>(),
+        OperationSpec::write::<ReadGroup>().blocking::<ReadGroup>().extended::<ReadGroup>(),
+        OperationSpec::read::<LastIds>(),
     ],
     #[cfg(test)]
     examples: &[
@@ -89,27 +89,27 @@ pub(in crate::kv) struct Request<'a> {
 }
 
 impl<'a> Request<'a> {
-    pub(in crate::kv) fn parse(mut words: Rest<'a>, has_group: bool) -> Result<Self, CommandError> {
+    pub(in crate::kv) fn parse(mut argv: Rest<'a>, has_group: bool) -> Result<Self, CommandError> {
         let (mut reader, mut count, mut block_ms, mut needs_ack) = (None, 0, None, true);
         let mut claim_ms = None;
         let only_with_group = |error| if has_group { Ok(()) } else { Err(CommandError::Text(error)) };
-        while !words.option("STREAMS", 1) {
-            if words.option("GROUP", 2) {
+        while !argv.option("STREAMS", 1) {
+            if argv.option("GROUP", 2) {
                 only_with_group(ONLY_GROUP)?;
-                reader = Some([words.word()?, words.name()?]);
-            } else if words.option("COUNT", 1) {
-                count = words.amount()?;
-            } else if words.option("BLOCK", 1) {
-                let ms = words.integer_or("ERR timeout is not an integer or out of range")?;
+                reader = Some([argv.word()?, argv.name()?]);
+            } else if argv.option("COUNT", 1) {
+                count = argv.amount()?;
+            } else if argv.option("BLOCK", 1) {
+                let ms = argv.integer_or("ERR timeout is not an integer or out of range")?;
                 block_ms = Some(ms.try_into().map_err(|_| CommandError::Text("ERR timeout is negative"))?);
-            } else if words.option("CLAIM", 1) {
+            } else if argv.option("CLAIM", 1) {
                 only_with_group(ONLY_CLAIM)?;
-                let ms = words.integer_or("ERR min-idle-time is not an integer or out of range")?;
+                let ms = argv.integer_or("ERR min-idle-time is not an integer or out of range")?;
                 claim_ms = Some(
                     ms.try_into()
                         .map_err(|_| CommandError::Text("ERR min-idle-time must be a positive integer"))?,
                 );
-            } else if words.option("NOACK", 0) {
+            } else if argv.option("NOACK", 0) {
                 only_with_group(ONLY_NOACK)?;
                 needs_ack = false;
             } else {
@@ -117,7 +117,7 @@ impl<'a> Request<'a> {
             }
         }
         let count = if count == 0 { usize::MAX } else { count };
-        match words.len() {
+        match argv.len() {
             len if len % 2 == 1 => {
                 Err(quoting(&UNBALANCED, if has_group { &[b"xreadgroup", b">"] } else { &[b"xread", b"$"] }))
             }
@@ -125,12 +125,12 @@ impl<'a> Request<'a> {
                 Err(CommandError::Text("ERR Missing GROUP option for XREADGROUP"))
             }
 
-            _ => Ok(Self { reader, count, block_ms, claim_ms, needs_ack, is_old: false, streams: words }),
+            _ => Ok(Self { reader, count, block_ms, claim_ms, needs_ack, is_old: false, streams: argv }),
         }
     }
 
-    fn within(self, ceilings: Ceilings) -> Self {
-        Self { is_old: ceilings.is_old, ..self }
+    fn within(self, command_limits: CommandLimits) -> Self {
+        Self { is_old: command_limits.is_old, ..self }
     }
 
     /// Each key with the word for its id.
@@ -139,16 +139,16 @@ impl<'a> Request<'a> {
     }
 
     /// What it reads of the stream at `key`, or the error of Redis.
-    fn source(self, stream: StreamRef<'_>, key: &[u8], word: &[u8]) -> Result<Source, CommandError> {
+    fn source(self, stream: StreamRef<'_>, key: &[u8], arg: &[u8]) -> Result<Source, CommandError> {
         let find = |[group, _]: [&[u8]; 2]| group_of(stream, key, group, " in XREADGROUP with GROUP option");
-        Ok(match (self.reader.map(find).transpose()?, word) {
+        Ok(match (self.reader.map(find).transpose()?, arg) {
             (None, b">") => return Err(CommandError::Text(NO_ARROW)),
             (_, b"+") if self.is_old => return Err(INVALID_ID),
-            (Some(_), b"$" | b"+") => return Err(quoting(&MEANINGLESS, &[word, word])),
+            (Some(_), b"$" | b"+") => return Err(quoting(&MEANINGLESS, &[arg, arg])),
             (None, b"+") => Source::Entries(stream.len().saturating_sub(1)..stream.len()),
             (None, b"$") => Source::Entries(0..0),
-            (None, _) => Source::Entries(stream.after(id(word)?)),
-            (Some(group), _) => match if word == b">" { None } else { id(word)?.next() } {
+            (None, _) => Source::Entries(stream.after(id(arg)?)),
+            (Some(group), _) => match if arg == b">" { None } else { id(arg)?.next() } {
                 Some(first) => Source::History(group, first),
                 // Redis takes the highest id for `>`.
                 None => Source::New(group, stream.after(group.last)),
@@ -158,8 +158,8 @@ impl<'a> Request<'a> {
 
     /// Whether any stream has something to return. Fails as the command does.
     fn has_reply(self, db: Db<'_>) -> Result<bool, CommandError> {
-        self.streams().try_fold(false, |any, (key, word)| {
-            Ok(any | !self.source(db.peek_stream(key)?, key, word)?.is_empty())
+        self.streams().try_fold(false, |any, (key, arg)| {
+            Ok(any | !self.source(db.peek_stream(key)?, key, arg)?.is_empty())
         })
     }
 
@@ -170,15 +170,15 @@ impl<'a> Request<'a> {
         most: (usize, usize),
         protocol: Protocol,
         out: &mut Vec<u8>,
-        mut serve: impl FnMut(&[u8], &[u8], Room, &mut Vec<u8>) -> Result<Option<usize>, CommandError>,
+        mut serve: impl FnMut(&[u8], &[u8], ReplyBudget, &mut Vec<u8>) -> Result<Option<usize>, CommandError>,
     ) -> Replied {
         let (start, mut left, mut served) = (out.len(), most.0, 0);
-        for (key, word) in self.streams() {
-            let (at, room) = (out.len(), Room { entries: self.count.min(left), end: start + most.1 });
+        for (key, arg) in self.streams() {
+            let (at, room) = (out.len(), ReplyBudget { entries: self.count.min(left), end: start + most.1 });
             if left == 0 || at >= room.end {
                 break;
             }
-            let Some(count) = serve(key, word, room, out)? else { continue };
+            let Some(count) = serve(key, arg, room, out)? else { continue };
             prepend(out, at, |out| {
                 if protocol == Protocol::Resp2 {
                     reply::array(out, 2);
@@ -197,15 +197,15 @@ impl<'a> Request<'a> {
     }
 
     fn cost(self, meter: &mut Meter<'a>) -> u64 {
-        let mut left = meter.ceilings().stream_read().0;
-        let each = self.streams().map(|(key, word)| {
-            let stored = |stream: StreamRef<'_>| match self.within(meter.ceilings()).source(stream, key, word)
-            {
-                Ok(Source::New(_, ranks)) if self.claim_ms.is_some() => ranks.len() + stream.rows() / 2,
-                Ok(Source::Entries(ranks) | Source::New(_, ranks)) => ranks.len(),
-                Ok(Source::History(group, _)) => stream.all_pending(group, None).len(),
-                Err(_) => 0,
-            };
+        let mut left = meter.command_limits().stream_read().0;
+        let each = self.streams().map(|(key, arg)| {
+            let stored =
+                |stream: StreamRef<'_>| match self.within(meter.command_limits()).source(stream, key, arg) {
+                    Ok(Source::New(_, ranks)) if self.claim_ms.is_some() => ranks.len() + stream.rows() / 2,
+                    Ok(Source::Entries(ranks) | Source::New(_, ranks)) => ranks.len(),
+                    Ok(Source::History(group, _)) => stream.all_pending(group, None).len(),
+                    Err(_) => 0,
+                };
             let count = meter.in_stream(key, stored).min(self.count).min(left);
             left -= count;
             let pending = match self.reader {
@@ -213,7 +213,7 @@ impl<'a> Request<'a> {
                 Some(_) if self.claim_ms.is_some() => {
                     touching(4 + 3 * count) + walking(meter.in_stream(key, |it| it.rows()))
                 }
-                Some(_) if word == b">" => touching(4) + combining(count),
+                Some(_) if arg == b">" => touching(4) + combining(count),
                 Some(_) => touching(2 + 2 * count),
             };
             // A later command of a transaction may find them pending.
@@ -246,35 +246,39 @@ impl Source {
 /// the stream, and the rest would be lost. So there the command goes on to the limit of a reply, and fails at it.
 #[derive(Clone, Copy)]
 pub(super) struct Portion {
-    ceilings: Ceilings,
+    command_limits: CommandLimits,
     is_all_or_nothing: bool,
 }
 
 impl Portion {
     pub(super) fn of(db: Db<'_>) -> Self {
-        Self { ceilings: db.ceilings(), is_all_or_nothing: db.is_all_or_nothing() }
+        Self { command_limits: db.command_limits(), is_all_or_nothing: db.is_all_or_nothing() }
     }
 
     /// The entries and the bytes behind which the command takes no further entry.
     pub(super) fn most(self) -> (usize, usize) {
-        if self.is_all_or_nothing { (usize::MAX, self.ceilings.reply()) } else { self.ceilings.stream_read() }
+        if self.is_all_or_nothing {
+            (usize::MAX, self.command_limits.reply())
+        } else {
+            self.command_limits.stream_read()
+        }
     }
 
     /// Refuses a finished reply of `len` bytes if it lacks entries that it must have.
     pub(super) fn check(self, len: usize) -> Replied {
-        if self.is_all_or_nothing { self.ceilings.check_reply(len) } else { Ok(()) }
+        if self.is_all_or_nothing { self.command_limits.check_reply(len) } else { Ok(()) }
     }
 }
 
 /// What a reply may still take of one stream.
 #[derive(Clone, Copy)]
-struct Room {
+struct ReplyBudget {
     entries: usize,
     /// The length of the buffer from which no entry is added.
     end: usize,
 }
 
-impl Room {
+impl ReplyBudget {
     /// Appends the first of `all` by `write`, and returns how many.
     fn fill<T>(
         self,
@@ -287,10 +291,10 @@ impl Room {
 }
 
 /// The words of a client behind the name, if they need no data to be refused.
-fn words_of(args: &[Bytes], has_group: bool) -> Result<Rest<'_>, CommandError> {
-    let words = Parser::new(args).take()?;
-    Request::parse(words, has_group)?.streams().try_for_each(|(key, _)| Key(key).check(MAX_BULK_LEN))?;
-    Ok(words)
+fn args_of(args: &[Bytes], has_group: bool) -> Result<Rest<'_>, CommandError> {
+    let argv = Parser::new(args).take()?;
+    Request::parse(argv, has_group)?.streams().try_for_each(|(key, _)| Key(key).check(MAX_BULK_LEN))?;
+    Ok(argv)
 }
 
 /// The position of STREAMS in a client's XREADGROUP, whose group or consumer may have that name too.
@@ -311,27 +315,27 @@ pub(crate) fn claim_ms(args: &[Bytes]) -> Option<Millis> {
 
 /// The words of an encoded XREAD that has a `$`, and the number of its streams.
 fn with_dollar(packed: &[u8]) -> Option<(Vec<Bytes>, usize)> {
-    let words = whole::<ReadStreams>(packed.strip_prefix(&[ReadStreams::OPCODE])?).ok()?;
-    let request = Request::parse(words, false).ok().filter(|it| it.streams().any(|(_, id)| id == b"$"))?;
-    Some((words.map(|Blob(word)| Bytes::copy_from_slice(word)).collect(), request.streams.len() / 2))
+    let argv = whole::<ReadStreams>(packed.strip_prefix(&[ReadStreams::OPCODE])?).ok()?;
+    let request = Request::parse(argv, false).ok().filter(|it| it.streams().any(|(_, id)| id == b"$"))?;
+    Some((argv.map(|Blob(arg)| Bytes::copy_from_slice(arg)).collect(), request.streams.len() / 2))
 }
 
 /// The query for the ids that `$` stands for in an encoded XREAD, if it has one.
 pub(in crate::kv) fn last_ids(packed: &[u8]) -> Option<Call> {
-    let (words, streams) = with_dollar(packed)?;
-    let keys = &words[words.len() - 2 * streams..][..streams];
+    let (argv, streams) = with_dollar(packed)?;
+    let keys = &argv[argv.len() - 2 * streams..][..streams];
     LastIds::encode(Parser::over(keys).take().ok()?, &mut BytesMut::new()).ok()
 }
 
 /// The same XREAD with these ids in place of each `$`.
 pub(in crate::kv) fn with_ids(packed: &[u8], ids: &[Value]) -> Option<Call> {
-    let (mut words, _) = with_dollar(packed).filter(|(_, streams)| *streams == ids.len())?;
-    for (word, id) in words.iter_mut().rev().zip(ids.iter().rev()) {
-        if let (b"$", Value::Bulk(id)) = (&word[..], id) {
-            *word = id.clone();
+    let (mut argv, _) = with_dollar(packed).filter(|(_, streams)| *streams == ids.len())?;
+    for (arg, id) in argv.iter_mut().rev().zip(ids.iter().rev()) {
+        if let (b"$", Value::Bulk(id)) = (&arg[..], id) {
+            *arg = id.clone();
         }
     }
-    ReadStreams::encode(Parser::over(&words).take().ok()?, &mut BytesMut::new()).ok()
+    ReadStreams::encode(Parser::over(&argv).take().ok()?, &mut BytesMut::new()).ok()
 }
 
 /// XREAD.
@@ -339,15 +343,15 @@ pub(in crate::kv) struct ReadStreams;
 
 impl Blocks for ReadStreams {
     /// A reader that waits does not mind a key of another type.
-    fn is_ready(db: Db<'_>, words: Self::Arguments<'_>, is_new: bool) -> bool {
-        let Ok(request) = Request::parse(words, false) else { return true };
-        let source = |key, word| request.source(db.peek_stream(key)?, key, word);
-        request.streams().any(|(key, word)| source(key, word).map_or(is_new, |it| !it.is_empty()))
+    fn is_ready(db: Db<'_>, argv: Self::Arguments<'_>, is_new: bool) -> bool {
+        let Ok(request) = Request::parse(argv, false) else { return true };
+        let source = |key, arg| request.source(db.peek_stream(key)?, key, arg);
+        request.streams().any(|(key, arg)| source(key, arg).map_or(is_new, |it| !it.is_empty()))
     }
 
     /// Those that wait behind the same id form a line.
-    fn awaits(words: Self::Arguments<'_>, visit: Awaited<'_>) {
-        let streams = Request::parse(words, false).into_iter().flat_map(Request::streams);
+    fn awaits(argv: Self::Arguments<'_>, visit: Awaited<'_>) {
+        let streams = Request::parse(argv, false).into_iter().flat_map(Request::streams);
         streams.for_each(|(key, id)| visit(key, xxh3_64(id)));
     }
 }
@@ -358,24 +362,24 @@ impl Operation for ReadStreams {
     const NAME: &'static str = "XREAD";
     type Arguments<'a> = Rest<'a>;
 
-    fn keys(words: Self::Arguments<'_>, visit: &mut dyn FnMut(&[u8])) -> Result<(), &'static str> {
-        Request::parse(words, false).into_iter().flat_map(Request::streams).for_each(|(key, _)| visit(key));
+    fn keys(argv: Self::Arguments<'_>, visit: &mut dyn FnMut(&[u8])) -> Result<(), &'static str> {
+        Request::parse(argv, false).into_iter().flat_map(Request::streams).for_each(|(key, _)| visit(key));
         Ok(())
     }
 
-    fn cost<'a>(meter: &mut Meter<'a>, words: Self::Arguments<'a>) -> u64 {
-        Request::parse(words, false).map_or(FIND, |request| request.cost(meter))
+    fn cost<'a>(meter: &mut Meter<'a>, argv: Self::Arguments<'a>) -> u64 {
+        Request::parse(argv, false).map_or(FIND, |request| request.cost(meter))
     }
 }
 
 impl Read for ReadStreams {
-    fn run(db: Db<'_>, words: Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
-        let request = Request::parse(words, false)?.within(db.ceilings());
+    fn run(db: Db<'_>, argv: Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        let request = Request::parse(argv, false)?.within(db.command_limits());
         request.has_reply(db)?;
         let (portion, start) = (Portion::of(db), out.len());
-        request.reply(portion.most(), db.protocol(), out, |key, word, room, out| {
+        request.reply(portion.most(), db.protocol(), out, |key, arg, room, out| {
             let stream = db.stream(key)?;
-            Ok(match request.source(stream, key, word)? {
+            Ok(match request.source(stream, key, arg)? {
                 Source::Entries(ranks) if !ranks.is_empty() => {
                     Some(room.fill(stream.walk(ranks), out, write_entry))
                 }
@@ -391,13 +395,13 @@ pub(in crate::kv) struct ReadGroup;
 
 impl Blocks for ReadGroup {
     /// A consumer whose stream or group is gone gets its error.
-    fn is_ready(db: Db<'_>, words: Self::Arguments<'_>, _: bool) -> bool {
-        Request::parse(words, true).and_then(|request| request.has_reply(db)).unwrap_or(true)
+    fn is_ready(db: Db<'_>, argv: Self::Arguments<'_>, _: bool) -> bool {
+        Request::parse(argv, true).and_then(|request| request.has_reply(db)).unwrap_or(true)
     }
 
     /// The consumers of a group form a line.
-    fn awaits(words: Self::Arguments<'_>, visit: Awaited<'_>) {
-        if let Ok(request @ Request { reader: Some([group, _]), .. }) = Request::parse(words, true) {
+    fn awaits(argv: Self::Arguments<'_>, visit: Awaited<'_>) {
+        if let Ok(request @ Request { reader: Some([group, _]), .. }) = Request::parse(argv, true) {
             request.streams().for_each(|(key, _)| visit(key, !xxh3_64(group)));
         }
     }
@@ -410,17 +414,17 @@ impl Operation for ReadGroup {
     const NAME: &'static str = "XREADGROUP";
     type Arguments<'a> = Rest<'a>;
 
-    fn keys(words: Self::Arguments<'_>, visit: &mut dyn FnMut(&[u8])) -> Result<(), &'static str> {
-        Request::parse(words, true).into_iter().flat_map(Request::streams).for_each(|(key, _)| visit(key));
+    fn keys(argv: Self::Arguments<'_>, visit: &mut dyn FnMut(&[u8])) -> Result<(), &'static str> {
+        Request::parse(argv, true).into_iter().flat_map(Request::streams).for_each(|(key, _)| visit(key));
         Ok(())
     }
 
-    fn cost<'a>(meter: &mut Meter<'a>, words: Self::Arguments<'a>) -> u64 {
-        Request::parse(words, true).map_or(FIND, |request| request.cost(meter))
+    fn cost<'a>(meter: &mut Meter<'a>, argv: Self::Arguments<'a>) -> u64 {
+        Request::parse(argv, true).map_or(FIND, |request| request.cost(meter))
     }
 
-    fn is_extended(words: Self::Arguments<'_>) -> bool {
-        Request::parse(words, true).is_ok_and(|it| it.claim_ms.is_some())
+    fn is_extended(argv: Self::Arguments<'_>) -> bool {
+        Request::parse(argv, true).is_ok_and(|it| it.claim_ms.is_some())
     }
 
     fn returns(_: &[u8]) -> Returns {
@@ -431,8 +435,8 @@ impl Operation for ReadGroup {
 impl Write for ReadGroup {
     const PROLONGS: bool = false;
 
-    fn run(db: &mut DbMut<'_>, words: Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
-        let request = Request::parse(words, true)?.within(db.ceilings());
+    fn run(db: &mut DbMut<'_>, argv: Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        let request = Request::parse(argv, true)?.within(db.command_limits());
         // An error of a later stream must come before the first one changes.
         if request.streams.len() > 2 {
             request.has_reply(db.as_read())?;
@@ -443,14 +447,14 @@ impl Write for ReadGroup {
             if request.is_old { stream.see(group, consumer, now) } else { stream.hear(group, consumer, now) }
         };
         let (portion, start) = (Portion::of(db.as_read()), out.len());
-        request.reply(portion.most(), protocol, out, |key, word, room, out| {
-            db.edit_stream(key, |stream| match request.source(stream.view(), key, word)? {
+        request.reply(portion.most(), protocol, out, |key, arg, room, out| {
+            db.edit_stream(key, |stream| match request.source(stream.view(), key, arg)? {
                 Source::New(mut group, ranks) => {
                     let claimed = request
                         .claim_ms
                         .map_or(0, |idle| reclaim(stream, (group, consumer), idle, now, room, out));
                     let (counters, mut ids) = (Counters::of(stream.view(), request.is_old), Vec::new());
-                    Room { entries: room.entries - claimed, ..room }.fill(
+                    ReplyBudget { entries: room.entries - claimed, ..room }.fill(
                         stream.view().walk(ranks),
                         out,
                         |out, entry| {
@@ -497,7 +501,7 @@ fn reclaim(
     (group, consumer): (ConsumerGroup, &[u8]),
     idle: Millis,
     now: Millis,
-    room: Room,
+    room: ReplyBudget,
     out: &mut Vec<u8>,
 ) -> usize {
     let (view, mut claimed) = (stream.view(), Vec::new());
@@ -520,7 +524,7 @@ fn deliver_again(
     stream: &mut StreamMut<'_, '_>,
     (group, owner, first): (ConsumerGroup, u64, StreamId),
     now: Millis,
-    room: Room,
+    room: ReplyBudget,
     protocol: Protocol,
     out: &mut Vec<u8>,
 ) -> usize {
@@ -552,8 +556,8 @@ impl Operation for LastIds {
         keys.len() as u64 * FIND
     }
 
-    fn words(keys: Self::Arguments<'_>) -> Words {
-        keys.fold(keys.words(Words::of(Self::NAME).and(b"STREAMS")), |words, _| words.and(b"$"))
+    fn words(keys: Self::Arguments<'_>) -> Argv {
+        keys.fold(keys.words(Argv::of(Self::NAME).and(b"STREAMS")), |argv, _| argv.and(b"$"))
     }
 }
 

@@ -26,7 +26,7 @@ const COMMANDS: &[CommandInfo] = &[
 
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::write::<Remove<true>>(), Row::write::<Remove<false>>()],
+    operations: &[OperationSpec::write::<Remove<true>>(), OperationSpec::write::<Remove<false>>()],
     #[cfg(test)]
     examples: &["xackdel k g acked ids 1 1-1", "xdelex k ids 2 1 2 delref"],
 };
@@ -44,11 +44,11 @@ pub(super) enum References {
 
 impl References {
     /// Takes the next word if it is the first such option.
-    pub(super) fn take(words: &mut Rest<'_>, into: &mut Option<Self>) -> bool {
+    pub(super) fn take(argv: &mut Rest<'_>, into: &mut Option<Self>) -> bool {
         let names = [("KEEPREF", Self::Keep), ("DELREF", Self::Delete), ("ACKED", Self::Acked)];
         names
             .iter()
-            .find(|(name, _)| into.is_none() && words.option(name, 0))
+            .find(|(name, _)| into.is_none() && argv.option(name, 0))
             .inspect(|(_, it)| *into = Some(*it))
             .is_some()
     }
@@ -104,7 +104,7 @@ fn release(stream: &mut StreamMut<'_, '_>, groups: &[ConsumerGroup], id: StreamI
 
 /// XADD or XTRIM.
 pub(super) trait Trims: Write + for<'a> Operation<Arguments<'a> = (Key<'a>, Rest<'a>)> {
-    fn trim(words: Rest<'_>) -> Result<Trim, CommandError>;
+    fn trim(argv: Rest<'_>) -> Result<Trim, CommandError>;
 }
 
 /// The same with an option for references, which takes time for each removed entry.
@@ -113,10 +113,10 @@ pub(super) struct Referring<T, const OPCODE: u8>(PhantomData<T>);
 impl<T: Trims, const OPCODE: u8> Referring<T, OPCODE> {
     /// Encodes the command as this operation, or as the plain one.
     pub(super) fn choose(args: &[Bytes], space: &mut BytesMut) -> Parsed {
-        let (key, words) = Parser::new(args).take()?;
-        match T::trim(words)?.references {
-            Some(_) => Self::encode((key, words), space),
-            None => T::encode((key, words), space),
+        let (key, argv) = Parser::new(args).take()?;
+        match T::trim(argv)?.references {
+            Some(_) => Self::encode((key, argv), space),
+            None => T::encode((key, argv), space),
         }
     }
 }
@@ -127,10 +127,10 @@ impl<T: Trims, const OPCODE: u8> Operation for Referring<T, OPCODE> {
     const NAME: &'static str = T::NAME;
     type Arguments<'a> = (Key<'a>, Rest<'a>);
 
-    fn cost<'a>(meter: &mut Meter<'a>, (key, words): Self::Arguments<'a>) -> u64 {
-        let trim = T::trim(words).unwrap_or_default();
-        touching(meter.in_stream(key.0, |it| trim.lookups(it, &meter.ceilings())))
-            .saturating_add(T::cost(meter, (key, words)))
+    fn cost<'a>(meter: &mut Meter<'a>, (key, argv): Self::Arguments<'a>) -> u64 {
+        let trim = T::trim(argv).unwrap_or_default();
+        touching(meter.in_stream(key.0, |it| trim.lookups(it, &meter.command_limits())))
+            .saturating_add(T::cost(meter, (key, argv)))
     }
 }
 
@@ -143,21 +143,21 @@ impl<T: Trims, const OPCODE: u8> Write for Referring<T, OPCODE> {
 }
 
 /// The option of XDELEX or XACKDEL, and the words of its ids.
-fn parse(mut words: Rest<'_>) -> Result<(References, Vec<Blob<'_>>), CommandError> {
+fn parse(mut argv: Rest<'_>) -> Result<(References, Vec<Blob<'_>>), CommandError> {
     const NO_COUNT: &str = "ERR Number of IDs must be a positive integer";
     let (mut references, mut ids) = (None, None);
-    while words.len() > 0 {
-        if words.option("IDS", 1) {
-            ids = Some(match words.integer_or(NO_COUNT)? {
+    while argv.len() > 0 {
+        if argv.option("IDS", 1) {
+            ids = Some(match argv.integer_or(NO_COUNT)? {
                 ..1 => return Err(CommandError::Text(NO_COUNT)),
-                count if count <= words.len() as i64 => words.by_ref().take(count as usize).collect(),
+                count if count <= argv.len() as i64 => argv.by_ref().take(count as usize).collect(),
                 _ => {
                     return Err(CommandError::Text(
                         "ERR The `numids` parameter must match the number of arguments",
                     ));
                 }
             });
-        } else if !References::take(&mut words, &mut references) {
+        } else if !References::take(&mut argv, &mut references) {
             return Err(CommandError::Syntax);
         }
     }
@@ -173,8 +173,8 @@ impl<const ACKS: bool> Operation for Remove<ACKS> {
     const NAME: &'static str = if ACKS { "XACKDEL" } else { "XDELEX" };
     type Arguments<'a> = (Key<'a>, Rest<'a>);
 
-    fn cost<'a>(meter: &mut Meter<'a>, (Key(key), words): Self::Arguments<'a>) -> u64 {
-        touching(words.len().saturating_mul(3 + meter.in_stream(key, |it| it.groups().0)))
+    fn cost<'a>(meter: &mut Meter<'a>, (Key(key), argv): Self::Arguments<'a>) -> u64 {
+        touching(argv.len().saturating_mul(3 + meter.in_stream(key, |it| it.groups().0)))
     }
 }
 
@@ -182,19 +182,19 @@ impl<const ACKS: bool> Write for Remove<ACKS> {
     const PROLONGS: bool = false;
 
     /// Replies for each id: 1 if it is removed, 2 if a group still needs it, and -1 if there is none.
-    fn run(db: &mut DbMut<'_>, (Key(key), mut words): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
-        let ceilings = db.ceilings();
+    fn run(db: &mut DbMut<'_>, (Key(key), mut argv): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        let command_limits = db.command_limits();
         db.edit_stream(key, |stream| {
-            let own = if ACKS { stream.view().group(words.word()?) } else { None };
-            let (references, ids) = parse(words)?;
+            let own = if ACKS { stream.view().group(argv.word()?) } else { None };
+            let (references, ids) = parse(argv)?;
             reply::array(out, ids.len());
             if !stream.view().exists() || (ACKS && own.is_none()) {
                 ids.iter().for_each(|_| reply::integer(out, -1));
                 return Ok(());
             }
             let (groups, mut highest) = (references.groups(stream.view()), None);
-            ceilings.check_work(ids.len().saturating_mul(1 + groups.len()), 0)?;
-            for id in ids.into_iter().map(|Blob(word)| id(word)).collect::<Result<Vec<_>, _>>()? {
+            command_limits.check_work(ids.len().saturating_mul(1 + groups.len()), 0)?;
+            for id in ids.into_iter().map(|Blob(arg)| id(arg)).collect::<Result<Vec<_>, _>>()? {
                 let code = if own.is_some_and(|group| !stream.acknowledge(group, id)) {
                     -1
                 } else if references == References::Acked && is_needed(stream.view(), &groups, id) {

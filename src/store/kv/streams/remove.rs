@@ -8,7 +8,7 @@ use super::shared::row;
 use crate::command::{CommandError, CommandInfo, KeyAccess, WRITE, WRITE_FAST};
 use crate::kv::encoding::meter::{copying, touching};
 use crate::kv::encoding::*;
-use crate::kv::limits::Ceilings;
+use crate::kv::limits::CommandLimits;
 use crate::kv::reply;
 use crate::kv::store::{DbMut, StreamId, StreamMut, StreamRef};
 
@@ -26,7 +26,11 @@ const COMMANDS: &[CommandInfo] = &[
 
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::write::<Shorten>(), Row::write::<Referring<Shorten, 0x6b>>(), Row::write::<Delete>()],
+    operations: &[
+        OperationSpec::write::<Shorten>(),
+        OperationSpec::write::<Referring<Shorten, 0x6b>>(),
+        OperationSpec::write::<Delete>(),
+    ],
     #[cfg(test)]
     examples: &[
         "xdel k 1-1 2",
@@ -43,9 +47,9 @@ const NODE_BYTES: usize = 4096;
 const DEFAULT_LIMIT: usize = 100;
 
 /// About how many entries of this stream Redis would have in a node. `~` removes multiples of that.
-pub(super) fn per_node(stream: StreamRef<'_>, ceilings: Ceilings) -> usize {
+pub(super) fn per_node(stream: StreamRef<'_>, command_limits: CommandLimits) -> usize {
     let each = stream.bytes().checked_div(stream.len()).unwrap_or(0);
-    (NODE_BYTES / each.max(1)).clamp(1, ceilings.stream_node.into())
+    (NODE_BYTES / each.max(1)).clamp(1, command_limits.stream_node.into())
 }
 
 #[derive(Clone, Copy)]
@@ -64,10 +68,10 @@ pub(super) struct Trim {
 }
 
 impl Trim {
-    fn parse(mut words: Rest<'_>) -> Result<Self, CommandError> {
+    fn parse(mut argv: Rest<'_>) -> Result<Self, CommandError> {
         let mut trim = Self::default();
-        while words.len() > 0 {
-            if !trim.take_option(&mut words)? {
+        while argv.len() > 0 {
+            if !trim.take_option(&mut argv)? {
                 return Err(CommandError::Syntax);
             }
         }
@@ -75,23 +79,23 @@ impl Trim {
     }
 
     /// Takes an option with its values. Returns whether one was next.
-    pub(super) fn take_option(&mut self, words: &mut Rest<'_>) -> Result<bool, CommandError> {
+    pub(super) fn take_option(&mut self, argv: &mut Rest<'_>) -> Result<bool, CommandError> {
         const BOTH: &str = "ERR syntax error, MAXLEN and MINID options at the same time are not compatible";
-        if words.option("LIMIT", 1) {
-            self.limit = Some(words.natural("ERR The LIMIT argument must be >= 0.")?);
+        if argv.option("LIMIT", 1) {
+            self.limit = Some(argv.natural("ERR The LIMIT argument must be >= 0.")?);
             return Ok(true);
         }
-        let is_length = words.option("MAXLEN", 1);
-        if !is_length && !words.option("MINID", 1) {
-            return Ok(References::take(words, &mut self.references));
+        let is_length = argv.option("MAXLEN", 1);
+        if !is_length && !argv.option("MINID", 1) {
+            return Ok(References::take(argv, &mut self.references));
         }
         if self.threshold.is_some() {
             return Err(CommandError::Text(BOTH));
         }
-        self.is_approximate = !words.option("=", 1) && words.option("~", 1);
+        self.is_approximate = !argv.option("=", 1) && argv.option("~", 1);
         self.threshold = Some(match is_length {
-            true => Threshold::Length(saturated(words.natural("ERR The MAXLEN argument must be >= 0.")?)),
-            false => Threshold::Id(words.id()?),
+            true => Threshold::Length(saturated(argv.natural("ERR The MAXLEN argument must be >= 0.")?)),
+            false => Threshold::Id(argv.id()?),
         });
         Ok(true)
     }
@@ -119,7 +123,7 @@ impl Trim {
     }
 
     /// How many entries are too many.
-    fn surplus(self, stream: StreamRef<'_>, ceilings: &Ceilings) -> usize {
+    fn surplus(self, stream: StreamRef<'_>, command_limits: &CommandLimits) -> usize {
         let count = match self.threshold {
             None => return 0,
             Some(Threshold::Length(len)) => stream.len().saturating_sub(len),
@@ -128,14 +132,14 @@ impl Trim {
         if !self.is_approximate {
             return count;
         }
-        let limit = self.limit.map_or(DEFAULT_LIMIT * usize::from(ceilings.stream_node), saturated);
+        let limit = self.limit.map_or(DEFAULT_LIMIT * usize::from(command_limits.stream_node), saturated);
         let count = if limit == 0 { count } else { count.min(limit) };
         // The last node need not be full, and from level 2 on neither need the first.
         if count == 0 || count == stream.len() {
             return count;
         }
-        let (head, each) = (stream.head(), per_node(stream, *ceilings) as u64);
-        let gone = if ceilings.is_old {
+        let (head, each) = (stream.head(), per_node(stream, *command_limits) as u64);
+        let gone = if command_limits.is_old {
             0
         } else {
             head.added.saturating_sub(head.origin).saturating_sub(stream.len() as u64)
@@ -144,18 +148,18 @@ impl Trim {
     }
 
     /// How many lookups its option for references takes.
-    pub(super) fn lookups(self, stream: StreamRef<'_>, ceilings: &Ceilings) -> usize {
-        self.references.map_or(0, |it| it.lookups(stream, 1 + self.surplus(stream, ceilings)))
+    pub(super) fn lookups(self, stream: StreamRef<'_>, command_limits: &CommandLimits) -> usize {
+        self.references.map_or(0, |it| it.lookups(stream, 1 + self.surplus(stream, command_limits)))
     }
 
     #[inline]
-    pub(super) fn check_work(self, stream: StreamRef<'_>, ceilings: &Ceilings) -> Replied {
-        self.references.map_or(Ok(()), |_| ceilings.check_work(self.lookups(stream, ceilings), 0))
+    pub(super) fn check_work(self, stream: StreamRef<'_>, command_limits: &CommandLimits) -> Replied {
+        self.references.map_or(Ok(()), |_| command_limits.check_work(self.lookups(stream, command_limits), 0))
     }
 
     /// Returns how many entries it has removed.
-    pub(super) fn apply(self, stream: &mut StreamMut<'_, '_>, ceilings: &Ceilings) -> usize {
-        let surplus @ 1.. = self.surplus(stream.view(), ceilings) else { return 0 };
+    pub(super) fn apply(self, stream: &mut StreamMut<'_, '_>, command_limits: &CommandLimits) -> usize {
+        let surplus @ 1.. = self.surplus(stream.view(), command_limits) else { return 0 };
         let end = if let Some(Threshold::Id(_)) = self.threshold { surplus } else { usize::MAX };
         let count = self.references.unwrap_or_default().trim(stream, surplus, end);
         if count > 0 {
@@ -168,8 +172,8 @@ impl Trim {
 pub(super) struct Shorten;
 
 impl Trims for Shorten {
-    fn trim(words: Rest<'_>) -> Result<Trim, CommandError> {
-        Trim::parse(words)
+    fn trim(argv: Rest<'_>) -> Result<Trim, CommandError> {
+        Trim::parse(argv)
     }
 }
 
@@ -180,31 +184,31 @@ impl Operation for Shorten {
     const MAY_JOIN: bool = true;
     type Arguments<'a> = (Key<'a>, Rest<'a>);
 
-    fn cost<'a>(_: &mut Meter<'a>, (_, words): Self::Arguments<'a>) -> u64 {
-        touching(4) + copying(words.bytes())
+    fn cost<'a>(_: &mut Meter<'a>, (_, argv): Self::Arguments<'a>) -> u64 {
+        touching(4) + copying(argv.bytes())
     }
 }
 
 impl Write for Shorten {
     const PROLONGS: bool = false;
 
-    fn run(db: &mut DbMut<'_>, (Key(key), words): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
-        let (trim, ceilings) = (Trim::parse(words)?, db.ceilings());
+    fn run(db: &mut DbMut<'_>, (Key(key), argv): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        let (trim, command_limits) = (Trim::parse(argv)?, db.command_limits());
         db.edit_stream(key, |stream| {
-            trim.check_work(stream.view(), &ceilings)
-                .map(|()| reply::count(out, trim.apply(stream, &ceilings)))
+            trim.check_work(stream.view(), &command_limits)
+                .map(|()| reply::count(out, trim.apply(stream, &command_limits)))
         })?
     }
 }
 
 /// Fails unless all words are ids, and few enough for one step.
 pub(super) fn ids(
-    ceilings: Ceilings,
-    words: Rest<'_>,
+    command_limits: CommandLimits,
+    argv: Rest<'_>,
 ) -> Result<impl Iterator<Item = StreamId>, CommandError> {
-    { words }.try_for_each(|Blob(word)| id(word).map(drop))?;
-    ceilings.check_work(words.len(), 0)?;
-    Ok(words.filter_map(|Blob(word)| id(word).ok()))
+    { argv }.try_for_each(|Blob(arg)| id(arg).map(drop))?;
+    command_limits.check_work(argv.len(), 0)?;
+    Ok(argv.filter_map(|Blob(arg)| id(arg).ok()))
 }
 
 pub(super) struct Delete;
@@ -225,12 +229,12 @@ impl Operation for Delete {
 impl Write for Delete {
     const PROLONGS: bool = false;
 
-    fn run(db: &mut DbMut<'_>, (Key(key), words): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
-        let ceilings = db.ceilings();
+    fn run(db: &mut DbMut<'_>, (Key(key), argv): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        let command_limits = db.command_limits();
         db.edit_stream(key, |stream| {
             let (mut head, mut count) = (stream.view().head(), 0);
             if stream.view().exists() {
-                for id in ids(ceilings, words)?.filter(|id| stream.remove(*id)) {
+                for id in ids(command_limits, argv)?.filter(|id| stream.remove(*id)) {
                     (head.max_deleted, count) = (head.max_deleted.max(id), count + 1);
                 }
             }

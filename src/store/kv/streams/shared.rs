@@ -45,9 +45,9 @@ pub(super) fn checked<'a, T, R>(
 where
     T: Operation<Arguments<'a> = (Key<'a>, Rest<'a>)>,
 {
-    let (key, words) = Parser::new(args).take()?;
-    check(words)?;
-    T::encode((key, words), space)
+    let (key, argv) = Parser::new(args).take()?;
+    check(argv)?;
+    T::encode((key, argv), space)
 }
 
 /// An error whose text has arguments between its `parts`.

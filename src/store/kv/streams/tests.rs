@@ -12,7 +12,7 @@ use crate::kv::tests::{Client, packed};
 use crate::kv::{Call, MAX_REPLY, MAX_VALUE, Prefix, transaction};
 use crate::replica::{Answer, Context, MemoryLimit, StateMachine};
 
-const MOST_ENTRIES: usize = crate::kv::limits::old::STREAM_READ.0;
+const MOST_ENTRIES: usize = crate::kv::limits::old::STREAM_READ_ENTRIES;
 
 /// A store with the stream `s` of the entries 1-0 to `len`-0, and its group `g`, which has read none.
 fn client(len: usize) -> Client {
@@ -23,7 +23,7 @@ fn client(len: usize) -> Client {
 }
 
 fn words(line: &str) -> Vec<Bytes> {
-    line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect()
+    line.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect()
 }
 
 /// Runs an encoded command as an entry.

@@ -50,9 +50,9 @@ const COMMANDS: &[CommandInfo] = &[
 pub(crate) const FAMILY: Family = Family {
     commands: COMMANDS,
     operations: &[
-        Row::growing::<Set>(), Row::growing::<SetWith>(), Row::growing::<SetWith>().extended::<SetWith>(),
-        Row::growing::<SetNx>(), Row::write::<DelEx>(), Row::write::<DelEx>().extended::<DelEx>(),
-        Row::read::<Digest>(),
+        OperationSpec::growing::<Set>(), OperationSpec::growing::<SetWith>(), OperationSpec::growing::<SetWith>().extended::<SetWith>(),
+        OperationSpec::growing::<SetNx>(), OperationSpec::write::<DelEx>(), OperationSpec::write::<DelEx>().extended::<DelEx>(),
+        OperationSpec::read::<Digest>(),
     ],
     #[cfg(test)]
     examples: &[
@@ -89,7 +89,7 @@ impl Flags {
     pub(super) const XX: u8 = 1 << 1;
     /// Returns the old value.
     pub(super) const GET: u8 = 1 << 2;
-    /// Only in [`Set`], which has no [`Lifetime`].
+    /// Only in [`Set`], which has no [`TtlChange`].
     pub(super) const KEEPTTL: u8 = 1 << 3;
     const NAMES: [(&str, u8); 4] =
         [("NX", Self::NX), ("XX", Self::XX), ("GET", Self::GET), ("KEEPTTL", Self::KEEPTTL)];
@@ -128,8 +128,8 @@ impl Byte for Flags {
         (byte < Self::KEEPTTL << 1 && byte & both != both).then_some(Self(byte))
     }
 
-    fn show(self, words: Words) -> Words {
-        words.flags(self.0, &Self::NAMES)
+    fn show(self, argv: Argv) -> Argv {
+        argv.flags(self.0, &Self::NAMES)
     }
 }
 
@@ -212,13 +212,13 @@ impl<'a> Argument<'a> for Compare<'a> {
         }
     }
 
-    fn words(self, words: Words) -> Words {
+    fn words(self, argv: Argv) -> Argv {
         match self {
-            Self::Any => words,
-            Self::Equal(text) => text.words(words.and(b"IFEQ")),
-            Self::Unequal(text) => text.words(words.and(b"IFNE")),
+            Self::Any => argv,
+            Self::Equal(text) => text.words(argv.and(b"IFEQ")),
+            Self::Unequal(text) => text.words(argv.and(b"IFNE")),
             Self::Digest { digits, is_equal } => {
-                digits.words(words.and(if is_equal { b"IFDEQ" } else { b"IFDNE" }))
+                digits.words(argv.and(if is_equal { b"IFDEQ" } else { b"IFDNE" }))
             }
         }
     }
@@ -226,10 +226,10 @@ impl<'a> Argument<'a> for Compare<'a> {
 
 /// Replaces the value of `key`, whatever its type, with the events of SET.
 #[inline]
-pub(super) fn assign(db: &mut DbMut<'_>, key: &[u8], value: &[u8], lifetime: Lifetime, old_deadline: u64) {
-    db.put(key, Value::String(value), lifetime.deadline(db, old_deadline));
+pub(super) fn assign(db: &mut DbMut<'_>, key: &[u8], value: &[u8], ttl_change: TtlChange, old_deadline: u64) {
+    db.put(key, Value::String(value), ttl_change.deadline(db, old_deadline));
     db.notify(Classes::STRING, "set", key);
-    if lifetime.is_limited() {
+    if ttl_change.is_limited() {
         db.notify(Classes::GENERIC, "expire", key);
     }
 }
@@ -237,7 +237,7 @@ pub(super) fn assign(db: &mut DbMut<'_>, key: &[u8], value: &[u8], lifetime: Lif
 /// SET with any options.
 struct SetWith;
 
-type SetArguments<'a> = (Flags, Compare<'a>, Lifetime, Key<'a>, Blob<'a>);
+type SetArguments<'a> = (Flags, Compare<'a>, TtlChange, Key<'a>, Blob<'a>);
 
 impl Operation for SetWith {
     const OPCODE: u8 = 0x08;
@@ -259,8 +259,8 @@ impl Operation for SetWith {
         !flags.has(Flags::KEEPTTL)
     }
 
-    fn words((flags, compare, lifetime, key, value): SetArguments<'_>) -> Words {
-        (key, value, flags, compare, lifetime).words(Words::of(Self::NAME))
+    fn words((flags, compare, ttl_change, key, value): SetArguments<'_>) -> Argv {
+        (key, value, flags, compare, ttl_change).words(Argv::of(Self::NAME))
     }
 
     fn is_bounded(packed: &[u8]) -> bool {
@@ -287,9 +287,9 @@ impl Operation for SetWith {
 
 impl Write for SetWith {
     fn run(db: &mut DbMut<'_>, arguments: SetArguments<'_>, out: &mut Vec<u8>) -> Replied {
-        let (flags, compare, lifetime, Key(key), Blob(value)) = arguments;
+        let (flags, compare, ttl_change, Key(key), Blob(value)) = arguments;
         // A SET that does not depend on the old value saves the lookup.
-        let is_blind = flags == Flags::default() && compare == Compare::Any && lifetime != Lifetime::Kept;
+        let is_blind = flags == Flags::default() && compare == Compare::Any && ttl_change != TtlChange::Kept;
         let old = if is_blind { None } else { db.get(key) };
         let is_refused =
             flags.has(if old.is_some() { Flags::NX } else { Flags::XX }) || !compare.holds_for(old)?;
@@ -301,7 +301,7 @@ impl Write for SetWith {
             reply::ok(out);
         }
         if !is_refused || flags.has(Flags::NX) && flags.has(Flags::GET) && planted!("set-nx-get-overwrites") {
-            assign(db, key, value, lifetime, old.map_or(0, Entry::deadline));
+            assign(db, key, value, ttl_change, old.map_or(0, Entry::deadline));
         }
         Ok(())
     }
@@ -317,8 +317,8 @@ struct Set;
 
 impl Set {
     fn long_form((flags, key, value): <Self as Operation>::Arguments<'_>) -> SetArguments<'_> {
-        let lifetime = if flags.has(Flags::KEEPTTL) { Lifetime::Kept } else { Lifetime::Forever };
-        (Flags(flags.0 & !Flags::KEEPTTL), Compare::Any, lifetime, key, value)
+        let ttl_change = if flags.has(Flags::KEEPTTL) { TtlChange::Kept } else { TtlChange::Forever };
+        (Flags(flags.0 & !Flags::KEEPTTL), Compare::Any, ttl_change, key, value)
     }
 }
 
@@ -331,7 +331,7 @@ impl Operation for Set {
         SetWith::cost(meter, Self::long_form(arguments))
     }
 
-    fn words(arguments: Self::Arguments<'_>) -> Words {
+    fn words(arguments: Self::Arguments<'_>) -> Argv {
         SetWith::words(Self::long_form(arguments))
     }
 
@@ -389,7 +389,7 @@ impl Write for SetNx {
     fn run(db: &mut DbMut<'_>, (Key(key), Blob(value)): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         let is_new = db.get(key).is_none();
         if is_new {
-            assign(db, key, value, Lifetime::Forever, 0);
+            assign(db, key, value, TtlChange::Forever, 0);
         }
         reply::count(out, usize::from(is_new));
         Ok(())
@@ -408,8 +408,8 @@ impl Operation for DelEx {
         STORE + reading(meter.len(key))
     }
 
-    fn words((compare, key): Self::Arguments<'_>) -> Words {
-        (key, compare).words(Words::of(Self::NAME))
+    fn words((compare, key): Self::Arguments<'_>) -> Argv {
+        (key, compare).words(Argv::of(Self::NAME))
     }
 
     fn is_extended((compare, _): Self::Arguments<'_>) -> bool {
@@ -457,9 +457,9 @@ impl Read for Digest {
 fn set(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let mut args = Parser::new(args);
     let (key, value) = args.take()?;
-    let (mut flags, mut time, mut compare) = (Flags::default(), LifetimeOption::default(), Compare::Any);
+    let (mut flags, mut time, mut compare) = (Flags::default(), TtlOption::default(), Compare::Any);
     while !args.is_empty() {
-        if time.take(&mut args, LifetimeOption::KEEPTTL)?
+        if time.take(&mut args, TtlOption::KEEPTTL)?
             || compare == Compare::Any && flags.take_condition(&mut args)
         {
             continue;
@@ -472,10 +472,10 @@ fn set(args: &[Bytes], space: &mut BytesMut) -> Parsed {
             return Err(CommandError::Syntax);
         }
     }
-    match (compare, time.lifetime("set")?.unwrap_or_default()) {
-        (Compare::Any, Lifetime::Forever) => Set::encode((flags, key, value), space),
-        (Compare::Any, Lifetime::Kept) => Set::encode((Flags(flags.0 | Flags::KEEPTTL), key, value), space),
-        (compare, lifetime) => SetWith::encode((flags, compare, lifetime, key, value), space),
+    match (compare, time.ttl_change("set")?.unwrap_or_default()) {
+        (Compare::Any, TtlChange::Forever) => Set::encode((flags, key, value), space),
+        (Compare::Any, TtlChange::Kept) => Set::encode((Flags(flags.0 | Flags::KEEPTTL), key, value), space),
+        (compare, ttl_change) => SetWith::encode((flags, compare, ttl_change, key, value), space),
     }
 }
 

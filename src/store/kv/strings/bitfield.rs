@@ -11,7 +11,7 @@ use crate::command::{
 };
 use crate::kv::encoding::meter::{FIND, STORE, copying};
 use crate::kv::encoding::*;
-use crate::kv::limits::{Ceilings, MAX_VALUE};
+use crate::kv::limits::{CommandLimits, MAX_VALUE};
 use crate::kv::number::parse_i64;
 use crate::kv::reply;
 use crate::kv::store::{Classes, Db, DbMut, Text};
@@ -35,7 +35,7 @@ const COMMANDS: &[CommandInfo] = &[
 #[rustfmt::skip]
 pub(crate) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::growing::<BitField>(), Row::read::<BitFieldRo>()],
+    operations: &[OperationSpec::growing::<BitField>(), OperationSpec::read::<BitFieldRo>()],
     #[cfg(test)]
     examples: &[
         "bitfield k", "bitfield k get u8 #2 overflow sat set i64 3 -1 overflow fail incrby u63 0 5",
@@ -159,9 +159,9 @@ impl Argument<'_> for Field {
         Some(Self { offset, ..Self::of_type(kind >> 7 == 1, kind & 0x7f)? })
     }
 
-    fn words(self, words: Words) -> Words {
+    fn words(self, argv: Argv) -> Argv {
         let kind = alloc::format!("{}{}", if self.is_signed { 'i' } else { 'u' }, self.bits);
-        words.and(kind.as_bytes()).unsigned(self.offset)
+        argv.and(kind.as_bytes()).unsigned(self.offset)
     }
 }
 
@@ -232,13 +232,13 @@ impl Argument<'_> for Step {
         Some(step)
     }
 
-    fn words(self, words: Words) -> Words {
+    fn words(self, argv: Argv) -> Argv {
         match self {
-            Self::Get(field) => field.words(words.and(b"GET")),
-            Self::Set(field, value) => (field, value).words(words.and(b"SET")),
-            Self::IncrBy(field, by) => (field, by).words(words.and(b"INCRBY")),
+            Self::Get(field) => field.words(argv.and(b"GET")),
+            Self::Set(field, value) => (field, value).words(argv.and(b"SET")),
+            Self::IncrBy(field, by) => (field, by).words(argv.and(b"INCRBY")),
             Self::Overflow(overflow) => {
-                words.and(b"OVERFLOW").and(Overflow::NAMES[overflow as usize].0.as_bytes())
+                argv.and(b"OVERFLOW").and(Overflow::NAMES[overflow as usize].0.as_bytes())
             }
         }
     }
@@ -270,9 +270,9 @@ impl Operation for BitField {
     }
 
     /// A string may have to be copied into pages first.
-    fn fits(arguments: Self::Arguments<'_>, ceilings: Ceilings) -> Replied {
-        arguments.check(ceilings.value)?;
-        ceilings.check_cost(cost_of(arguments) + STORE + copying(MAX_VALUE), TOO_MUCH_WORK)
+    fn fits(arguments: Self::Arguments<'_>, command_limits: CommandLimits) -> Replied {
+        arguments.check(command_limits.value)?;
+        command_limits.check_cost(cost_of(arguments) + STORE + copying(MAX_VALUE), TOO_MUCH_WORK)
     }
 }
 
@@ -334,8 +334,8 @@ impl Operation for BitFieldRo {
         BitField::cost(meter, arguments)
     }
 
-    fn fits(arguments: Self::Arguments<'_>, ceilings: Ceilings) -> Replied {
-        BitField::fits(arguments, ceilings)
+    fn fits(arguments: Self::Arguments<'_>, command_limits: CommandLimits) -> Replied {
+        BitField::fits(arguments, command_limits)
     }
 
     fn is_valid((_, steps): Self::Arguments<'_>) -> bool {

@@ -25,7 +25,7 @@ const COMMANDS: &[CommandInfo] = &[
 
 pub(crate) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::growing::<BitOp>(), Row::growing::<BitOp>().extended::<BitOp>()],
+    operations: &[OperationSpec::growing::<BitOp>(), OperationSpec::growing::<BitOp>().extended::<BitOp>()],
     #[cfg(test)]
     examples: &[
         "bitop diff d a b",
@@ -127,8 +127,8 @@ impl Byte for Operator {
         Self::NAMES.get(usize::from(byte)).map(|&(_, operator)| operator)
     }
 
-    fn show(self, words: Words) -> Words {
-        words.and(Self::NAMES[self as usize].0.as_bytes())
+    fn show(self, argv: Argv) -> Argv {
+        argv.and(Self::NAMES[self as usize].0.as_bytes())
     }
 }
 
@@ -178,7 +178,8 @@ impl Write for BitOp {
     ) -> Replied {
         let sources = sources.map(|Key(key)| db.text(key).map(Option::unwrap_or_default));
         let sources = sources.collect::<Result<Vec<_>, _>>()?;
-        db.ceilings().check_cost(measure(sources.iter().map(|source| source.len())).1, TOO_MUCH_WORK)?;
+        db.command_limits()
+            .check_cost(measure(sources.iter().map(|source| source.len())).1, TOO_MUCH_WORK)?;
         let result = operator.combine(&sources);
         if result.is_empty() {
             db.delete(to);

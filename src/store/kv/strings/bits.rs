@@ -32,7 +32,7 @@ const COMMANDS: &[CommandInfo] = &[
 #[rustfmt::skip]
 pub(crate) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::growing::<SetBit>(), Row::read::<GetBit>(), Row::read::<BitCount>(), Row::read::<BitPos>()],
+    operations: &[OperationSpec::growing::<SetBit>(), OperationSpec::read::<GetBit>(), OperationSpec::read::<BitCount>(), OperationSpec::read::<BitPos>()],
     #[cfg(test)]
     examples: &[
         "bitcount k", "bitcount k 1 -2", "bitcount k 1 -2 bit", "bitpos k 1", "bitpos k 0 3",
@@ -80,8 +80,8 @@ impl Argument<'_> for BitOffset {
         Self::new(from.varint()?)
     }
 
-    fn words(self, words: Words) -> Words {
-        words.unsigned(self.0)
+    fn words(self, argv: Argv) -> Argv {
+        argv.unsigned(self.0)
     }
 }
 
@@ -145,10 +145,10 @@ impl Argument<'_> for Option<BitRange> {
         Some(Some(BitRange { start, end, unit }))
     }
 
-    fn words(self, words: Words) -> Words {
-        let Some(BitRange { start, end, unit }) = self else { return words };
-        let Some(end) = end else { return words.signed(start) };
-        words.signed(start).signed(end).and(match unit {
+    fn words(self, argv: Argv) -> Argv {
+        let Some(BitRange { start, end, unit }) = self else { return argv };
+        let Some(end) = end else { return argv.signed(start) };
+        argv.signed(start).signed(end).and(match unit {
             Unit::Byte => b"BYTE",
             Unit::Bit => b"BIT",
         })
@@ -333,8 +333,8 @@ fn bytes_in(meter: &Meter<'_>, key: &[u8], range: Option<BitRange>) -> usize {
 
 #[cfg_attr(feature = "simd", multiversion::multiversion(targets("x86_64+avx2+popcnt")))]
 fn count_ones(bytes: &[u8]) -> u64 {
-    let (words, rest) = bytes.as_chunks();
-    words.iter().map(|word| u64::from(u64::from_le_bytes(*word).count_ones())).sum::<u64>()
+    let (argv, rest) = bytes.as_chunks();
+    argv.iter().map(|word| u64::from(u64::from_le_bytes(*word).count_ones())).sum::<u64>()
         + rest.iter().map(|byte| u64::from(byte.count_ones())).sum::<u64>()
 }
 

@@ -32,7 +32,7 @@ const COMMANDS: &[CommandInfo] = &[
 
 pub(crate) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::growing::<IncrBy>(), Row::growing::<IncrByFloat>()],
+    operations: &[OperationSpec::growing::<IncrBy>(), OperationSpec::growing::<IncrByFloat>()],
     #[cfg(test)]
     examples: &["decr k", "decrby k 5", "incr k", "incrby k -5", "incrbyfloat k -1.50"],
 };

@@ -30,7 +30,11 @@ const COMMANDS: &[CommandInfo] = &[
 
 pub(crate) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::returning_strings::<Get>(), Row::write::<GetDel>(), Row::write::<GetEx>()],
+    operations: &[
+        OperationSpec::returning_strings::<Get>(),
+        OperationSpec::write::<GetDel>(),
+        OperationSpec::write::<GetEx>(),
+    ],
     #[cfg(test)]
     examples: &["get k", "getdel k", "getex k", "getex k persist", "getex k exat 5"],
 };
@@ -67,13 +71,13 @@ impl ReturnsStrings for Get {
 
 impl Get {
     /// Shares a long value, and appends another one.
-    pub(crate) fn answer(db: Db<'_>, key: Key<'_>, in_pieces: bool, out: &mut Vec<u8>) -> Answer {
+    pub(crate) fn answer(db: Db<'_>, key: Key<'_>, in_chunks: bool, out: &mut Vec<u8>) -> Answer {
         let entry = db.get(key.0);
         if let Some(shared) = entry.and_then(Entry::shared_reply) {
             return Answer::Shared(shared);
         }
         match entry.map(Entry::text).transpose() {
-            Ok(Some(Text::Paged(_))) if in_pieces && !db.ceilings().is_old => {
+            Ok(Some(Text::Paged(_))) if in_chunks && !db.command_limits().is_old => {
                 return Answer::Pieces(Box::new(Self::view(db, key)));
             }
             Ok(text) => reply::text_or_null(out, text),
@@ -87,7 +91,7 @@ impl Get {
 #[inline(always)]
 pub(super) fn reply_with(db: Db<'_>, text: Option<Text<'_>>, out: &mut Vec<u8>) -> Replied {
     if let Some(Text::Paged(pages)) = text {
-        db.ceilings().check_reply(pages.len())?;
+        db.command_limits().check_reply(pages.len())?;
     }
     reply::text_or_null(out, text);
     Ok(())
@@ -125,18 +129,18 @@ pub(in crate::kv) struct GetEx;
 impl Operation for GetEx {
     const OPCODE: u8 = 0x09;
     const NAME: &'static str = "GETEX";
-    type Arguments<'a> = (Lifetime, Key<'a>);
+    type Arguments<'a> = (TtlChange, Key<'a>);
 
     fn cost<'a>(meter: &mut Meter<'a>, (_, Key(key)): Self::Arguments<'a>) -> u64 {
         STORE + copying(meter.len(key))
     }
 
-    fn is_valid((lifetime, _): Self::Arguments<'_>) -> bool {
-        lifetime != Lifetime::Kept
+    fn is_valid((ttl_change, _): Self::Arguments<'_>) -> bool {
+        ttl_change != TtlChange::Kept
     }
 
-    fn words((lifetime, key): Self::Arguments<'_>) -> Words {
-        (key, lifetime).words(Words::of(Self::NAME)).flag(lifetime == Lifetime::Forever, "PERSIST")
+    fn words((ttl_change, key): Self::Arguments<'_>) -> Argv {
+        (key, ttl_change).words(Argv::of(Self::NAME)).flag(ttl_change == TtlChange::Forever, "PERSIST")
     }
 
     fn returns(_: &[u8]) -> Returns {
@@ -145,11 +149,11 @@ impl Operation for GetEx {
 }
 
 impl Write for GetEx {
-    fn run(db: &mut DbMut<'_>, (lifetime, Key(key)): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+    fn run(db: &mut DbMut<'_>, (ttl_change, Key(key)): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         let entry = db.get(key);
         reply_with(db.as_read(), entry.map(Entry::text).transpose()?, out)?;
-        if entry.is_some_and(|entry| entry.deadline() != 0 || lifetime.is_limited()) {
-            db.set_deadline(key, lifetime.deadline(db, 0));
+        if entry.is_some_and(|entry| entry.deadline() != 0 || ttl_change.is_limited()) {
+            db.set_deadline(key, ttl_change.deadline(db, 0));
         }
         Ok(())
     }
@@ -157,12 +161,12 @@ impl Write for GetEx {
 
 /// `GETEX key [EX seconds | PX … | EXAT … | PXAT … | PERSIST]`. Without an option it is GET.
 fn getex(args: &[Bytes], space: &mut BytesMut) -> Parsed {
-    let (mut args, mut time) = (Parser::new(args), LifetimeOption::default());
+    let (mut args, mut time) = (Parser::new(args), TtlOption::default());
     let key = args.take()?;
-    while time.take(&mut args, LifetimeOption::PERSIST)? {}
+    while time.take(&mut args, TtlOption::PERSIST)? {}
     args.end()?;
-    match time.lifetime("getex")? {
-        Some(lifetime) => GetEx::encode((lifetime, key), space),
+    match time.ttl_change("getex")? {
+        Some(ttl_change) => GetEx::encode((ttl_change, key), space),
         None => Get::encode(key, space),
     }
 }

@@ -17,11 +17,11 @@ use crate::kv::store::{Classes, DbMut, Entry, Value};
 const INCREX: CommandInfo = command("increx", -2, GROW_FAST, KeyPositions::ONE, positional::<IncrEx>)
     .with_arguments("key [BYFLOAT increment:float|BYINT increment:int] [SATURATE] [LBOUND lowest] [UBOUND highest] \
         [EX seconds:int|PX milliseconds:int|EXAT unix-time-seconds:time|PXAT unix-time-milliseconds:time|PERSIST] [ENX]")
-    .docs(Group::String, "8.8.0", "Add to a number within bounds, and set its lifetime").from_level(2);
+    .docs(Group::String, "8.8.0", "Add to a number within bounds, and set its TTL").from_level(2);
 
 pub(crate) const FAMILY: Family = Family {
     commands: &[INCREX],
-    operations: &[Row::growing::<IncrEx>()],
+    operations: &[OperationSpec::growing::<IncrEx>()],
     #[cfg(test)]
     examples: &["increx k", "increx k byfloat 0.5 ubound 3 saturate ex 10 enx"],
 };
@@ -106,40 +106,40 @@ struct Options<'a> {
     lowest: Option<&'a [u8]>,
     highest: Option<&'a [u8]>,
     saturates: bool,
-    lifetime: Option<Lifetime>,
+    ttl_change: Option<TtlChange>,
     /// ENX.
     keeps_deadline: bool,
 }
 
 impl<'a> Options<'a> {
-    fn parse(mut words: Rest<'a>) -> Result<Self, CommandError> {
+    fn parse(mut argv: Rest<'a>) -> Result<Self, CommandError> {
         let mut it = Self::default();
-        while words.len() > 0 {
+        while argv.len() > 0 {
             if it.increment.is_none()
-                && let Some(at) = ["BYINT", "BYFLOAT"].iter().position(|name| words.option(name, 1))
+                && let Some(at) = ["BYINT", "BYFLOAT"].iter().position(|name| argv.option(name, 1))
             {
-                (it.increment, it.is_float) = (Some(words.word()?), at == 1);
-            } else if it.lowest.is_none() && words.option("LBOUND", 1) {
-                it.lowest = Some(words.word()?);
-            } else if it.highest.is_none() && words.option("UBOUND", 1) {
-                it.highest = Some(words.word()?);
-            } else if !it.saturates && words.option("SATURATE", 0) {
+                (it.increment, it.is_float) = (Some(argv.word()?), at == 1);
+            } else if it.lowest.is_none() && argv.option("LBOUND", 1) {
+                it.lowest = Some(argv.word()?);
+            } else if it.highest.is_none() && argv.option("UBOUND", 1) {
+                it.highest = Some(argv.word()?);
+            } else if !it.saturates && argv.option("SATURATE", 0) {
                 it.saturates = true;
-            } else if !it.keeps_deadline && words.option("ENX", 0) {
+            } else if !it.keeps_deadline && argv.option("ENX", 0) {
                 it.keeps_deadline = true;
-            } else if it.lifetime.is_none() && words.option("PERSIST", 0) {
-                it.lifetime = Some(Lifetime::Forever);
-            } else if it.lifetime.is_none()
-                && let Some((_, unit)) = TimeUnit::OPTIONS.iter().find(|(name, _)| words.option(name, 1))
+            } else if it.ttl_change.is_none() && argv.option("PERSIST", 0) {
+                it.ttl_change = Some(TtlChange::Forever);
+            } else if it.ttl_change.is_none()
+                && let Some((_, unit)) = TimeUnit::OPTIONS.iter().find(|(name, _)| argv.option(name, 1))
             {
-                it.lifetime = Some(unit.parse(words.word()?, "increx", false)?);
+                it.ttl_change = Some(unit.parse(argv.word()?, "increx", false)?);
             } else {
                 return Err(CommandError::Syntax);
             }
         }
-        match it.lifetime {
+        match it.ttl_change {
             None if it.keeps_deadline => Err(Text("ERR ENX flag requires an expiration")),
-            Some(Lifetime::Forever) if it.keeps_deadline => Err(CommandError::Syntax),
+            Some(TtlChange::Forever) if it.keeps_deadline => Err(CommandError::Syntax),
             _ => Ok(it),
         }
     }
@@ -176,9 +176,9 @@ impl<'a> Options<'a> {
         if let Some(new) = new {
             db.put(key, Value::String(&new.text()), deadline);
             db.notify(Classes::STRING, N::EVENT, key);
-            let changes = |it: &Lifetime| if deadline == 0 { it.is_limited() } else { !self.keeps_deadline };
-            if let Some(lifetime) = self.lifetime.filter(changes) {
-                db.set_deadline(key, lifetime.deadline(db, 0));
+            let changes = |it: &TtlChange| if deadline == 0 { it.is_limited() } else { !self.keeps_deadline };
+            if let Some(ttl_change) = self.ttl_change.filter(changes) {
+                db.set_deadline(key, ttl_change.deadline(db, 0));
             }
         }
         Ok(())
@@ -193,19 +193,19 @@ impl Operation for IncrEx {
     const NAME: &'static str = "INCREX";
     type Arguments<'a> = (Key<'a>, Rest<'a>);
 
-    fn cost<'a>(meter: &mut Meter<'a>, (Key(key), words): Self::Arguments<'a>) -> u64 {
+    fn cost<'a>(meter: &mut Meter<'a>, (Key(key), argv): Self::Arguments<'a>) -> u64 {
         meter.writes(key, MAX_FLOAT);
-        3 * STORE + copying(words.room())
+        3 * STORE + copying(argv.room())
     }
 
-    fn may_join((_, words): Self::Arguments<'_>) -> bool {
-        Options::parse(words).is_ok_and(|it| !it.is_float)
+    fn may_join((_, argv): Self::Arguments<'_>) -> bool {
+        Options::parse(argv).is_ok_and(|it| !it.is_float)
     }
 }
 
 impl Write for IncrEx {
-    fn run(db: &mut DbMut<'_>, (Key(key), words): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
-        let options = Options::parse(words)?;
+    fn run(db: &mut DbMut<'_>, (Key(key), argv): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        let options = Options::parse(argv)?;
         if options.is_float {
             options.run::<Extended>(db, key, out)
         } else {

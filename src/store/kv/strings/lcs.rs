@@ -10,7 +10,7 @@ use bytes::{Bytes, BytesMut};
 use crate::command::{CommandError, CommandInfo, Group, KeyPositions, READ, command};
 use crate::kv::encoding::meter::FIND;
 use crate::kv::encoding::*;
-use crate::kv::limits::Ceilings;
+use crate::kv::limits::CommandLimits;
 use crate::kv::reply;
 use crate::kv::store::Db;
 
@@ -24,7 +24,7 @@ const COMMANDS: &[CommandInfo] = &[
 
 pub(crate) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::read::<Lcs>()],
+    operations: &[OperationSpec::read::<Lcs>()],
     #[cfg(test)]
     examples: &["lcs a b", "lcs a b len", "lcs a b idx minmatchlen 3 withmatchlen"],
 };
@@ -68,12 +68,12 @@ impl Argument<'_> for Form {
         })
     }
 
-    fn words(self, words: Words) -> Words {
+    fn words(self, argv: Argv) -> Argv {
         match self {
-            Self::Text => words,
-            Self::Length => words.and(b"LEN"),
+            Self::Text => argv,
+            Self::Length => argv.and(b"LEN"),
             Self::Indexes { min_length, with_lengths } => {
-                words.and(b"IDX").and(b"MINMATCHLEN").unsigned(min_length).flag(with_lengths, "WITHMATCHLEN")
+                argv.and(b"IDX").and(b"MINMATCHLEN").unsigned(min_length).flag(with_lengths, "WITHMATCHLEN")
             }
         }
     }
@@ -88,7 +88,7 @@ impl Operation for Lcs {
 
     fn cost<'a>(meter: &mut Meter<'a>, (Key(one), Key(other), _): Self::Arguments<'a>) -> u64 {
         let cells = meter.len(one).saturating_add(1).saturating_mul(meter.len(other).saturating_add(1));
-        2 * FIND + 2 * (cells as u64).min(meter.ceilings().value as u64 / 4)
+        2 * FIND + 2 * (cells as u64).min(meter.command_limits().value as u64 / 4)
     }
 }
 
@@ -96,7 +96,7 @@ impl Read for Lcs {
     fn run(db: Db<'_>, (Key(one), Key(other), form): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         let string = |key| db.string(key).map_err(|_| CommandError::Text(NOT_STRINGS));
         let (one, other) = (string(one)?.unwrap_or_default(), string(other)?.unwrap_or_default());
-        let table = Table::new(db.ceilings(), one, other).ok_or(CommandError::Limit(TOO_LARGE))?;
+        let table = Table::new(db.command_limits(), one, other).ok_or(CommandError::Limit(TOO_LARGE))?;
         match form {
             Form::Length => reply::count(out, table.length()),
             Form::Text => {
@@ -160,11 +160,11 @@ struct Table<'a> {
 
 impl<'a> Table<'a> {
     /// `None` when the table, and with it the work, would be too large.
-    fn new(ceilings: Ceilings, one: &'a [u8], other: &'a [u8]) -> Option<Self> {
+    fn new(command_limits: CommandLimits, one: &'a [u8], other: &'a [u8]) -> Option<Self> {
         let (short, long) = if one.len() <= other.len() { (one, other) } else { (other, one) };
         let width = long.len() + 1;
         let cells = (short.len() + 1).checked_mul(width)?;
-        if cells > ceilings.value / size_of::<u32>() {
+        if cells > command_limits.value / size_of::<u32>() {
             return None;
         }
         let mut lengths = alloc::vec![0; cells];
@@ -272,7 +272,7 @@ mod tests {
             let mut draw =
                 |most: u64| (0..rng.below(most)).map(|_| b"abc"[rng.below(3) as usize]).collect::<Vec<_>>();
             let (one, other) = (draw(10), draw(10));
-            let table = Table::new(Ceilings::OLD, &one, &other).expect("small");
+            let table = Table::new(CommandLimits::OLD, &one, &other).expect("small");
             assert_eq!(table.length(), longest(&one, &other), "{one:?} {other:?}");
             let matches: Vec<_> = table.matches().collect();
             assert_eq!(matches.len(), table.length());
@@ -287,12 +287,12 @@ mod tests {
 
     #[test]
     fn a_table_takes_what_the_longest_value_takes_and_no_more() {
-        let value = vec![b'x'; Ceilings::OLD.value];
-        let cells = Ceilings::OLD.value / 4;
-        assert!(Table::new(Ceilings::OLD, &[], &value[..cells - 1]).is_some());
-        assert!(Table::new(Ceilings::OLD, &[], &value[..cells]).is_none());
-        assert!(Table::new(Ceilings::OLD, &value[..1023], &value[..cells / 1024 - 1]).is_some());
-        assert!(Table::new(Ceilings::OLD, &value[..1023], &value[..cells / 1024]).is_none());
-        assert!(Table::new(Ceilings::OLD, &value, &value).is_none());
+        let value = vec![b'x'; CommandLimits::OLD.value];
+        let cells = CommandLimits::OLD.value / 4;
+        assert!(Table::new(CommandLimits::OLD, &[], &value[..cells - 1]).is_some());
+        assert!(Table::new(CommandLimits::OLD, &[], &value[..cells]).is_none());
+        assert!(Table::new(CommandLimits::OLD, &value[..1023], &value[..cells / 1024 - 1]).is_some());
+        assert!(Table::new(CommandLimits::OLD, &value[..1023], &value[..cells / 1024]).is_none());
+        assert!(Table::new(CommandLimits::OLD, &value, &value).is_none());
     }
 }

@@ -5,7 +5,7 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use crate::kv::encoding::{Done, Read, Refused, Row, Run, read, whole};
+use crate::kv::encoding::{Done, OperationSpec, Read, Refused, Run, read, whole};
 use crate::kv::reply;
 use crate::kv::store::{Db, SharedString};
 use crate::replica::{Answer, View};
@@ -16,9 +16,9 @@ pub(crate) trait ReturnsStrings: Read {
     fn view(db: Db<'_>, arguments: Self::Arguments<'_>) -> Strings;
 }
 
-impl Row {
+impl OperationSpec {
     pub(crate) const fn returning_strings<T: ReturnsStrings>() -> Self {
-        Self { in_pieces: Some(in_pieces::<T>), ..Self::reading::<T>(Run::Read(at_once::<T>)) }
+        Self { in_chunks: Some(in_chunks::<T>), ..Self::reading::<T>(Run::Read(at_once::<T>)) }
     }
 }
 
@@ -27,13 +27,13 @@ fn at_once<T: Read>(db: Db<'_>, packed: &[u8], is_joined: bool, out: &mut Vec<u8
     read::<T>(db.briefly(is_joined), packed, is_joined, out)
 }
 
-pub(crate) fn in_pieces<T: ReturnsStrings>(
+pub(crate) fn in_chunks<T: ReturnsStrings>(
     db: Db<'_>,
     packed: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<Answer, Refused> {
     match read::<T>(db.briefly(true), packed, false, out) {
-        Err(Refused::Limit(_)) if !db.ceilings().is_old => {
+        Err(Refused::Limit(_)) if !db.command_limits().is_old => {
             Ok(Answer::Pieces(Box::new(T::view(db, whole::<T>(packed)?))))
         }
         done => done.map(|()| Answer::Appended),

@@ -40,10 +40,10 @@ const COMMANDS: &[CommandInfo] = &[
 pub(crate) const FAMILY: Family = Family {
     commands: COMMANDS,
     operations: &[
-        Row::returning_strings::<MGet>(),
-        Row::growing::<MSet>(),
-        Row::growing::<MSetNx>(),
-        Row::growing::<MSetEx>(),
+        OperationSpec::returning_strings::<MGet>(),
+        OperationSpec::growing::<MSet>(),
+        OperationSpec::growing::<MSetNx>(),
+        OperationSpec::growing::<MSetEx>(),
     ],
     #[cfg(test)]
     examples: &[
@@ -76,16 +76,16 @@ impl Operation for MGet {
 impl Read for MGet {
     /// A key of another type is null, as in Redis.
     fn run(db: Db<'_>, keys: Keys<'_>, out: &mut Vec<u8>) -> Replied {
-        let ceilings = db.ceilings();
+        let command_limits = db.command_limits();
         let start = out.len();
         reply::array(out, keys.len());
         db.prefetch(keys.map(|Key(key)| key));
         for Key(key) in keys {
             let text = db.get(key).and_then(|entry| entry.value().as_text());
-            ceilings.check_reply(text.map_or(0, Text::len))?;
+            command_limits.check_reply(text.map_or(0, Text::len))?;
             reply::text_or_null(out, text);
             // One long value named a thousand times would be a reply of gigabytes.
-            ceilings.check_reply(out.len() - start)?;
+            command_limits.check_reply(out.len() - start)?;
         }
         Ok(())
     }
@@ -153,7 +153,7 @@ fn assign_all(db: &mut DbMut<'_>, pairs: Pairs<'_>) {
         if planted!("mset-stops-half-way") && db.get(key).is_some() {
             break;
         }
-        assign(db, key, value, Lifetime::Forever, 0);
+        assign(db, key, value, TtlChange::Forever, 0);
     }
 }
 
@@ -162,7 +162,7 @@ struct MSetEx;
 impl Operation for MSetEx {
     const OPCODE: u8 = 0x0d;
     const NAME: &'static str = "MSETEX";
-    type Arguments<'a> = (Flags, Lifetime, Pairs<'a>);
+    type Arguments<'a> = (Flags, TtlChange, Pairs<'a>);
 
     fn cost<'a>(meter: &mut Meter<'a>, (_, _, pairs): Self::Arguments<'a>) -> u64 {
         meter.storing(pairs)
@@ -172,19 +172,23 @@ impl Operation for MSetEx {
         !flags.has(Flags::GET | Flags::KEEPTTL)
     }
 
-    fn words((flags, lifetime, pairs): Self::Arguments<'_>) -> Words {
-        (pairs.len() as u64, pairs, flags, lifetime).words(Words::of(Self::NAME))
+    fn words((flags, ttl_change, pairs): Self::Arguments<'_>) -> Argv {
+        (pairs.len() as u64, pairs, flags, ttl_change).words(Argv::of(Self::NAME))
     }
 }
 
 impl Write for MSetEx {
     /// Writes all keys or none.
-    fn run(db: &mut DbMut<'_>, (flags, lifetime, pairs): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+    fn run(
+        db: &mut DbMut<'_>,
+        (flags, ttl_change, pairs): Self::Arguments<'_>,
+        out: &mut Vec<u8>,
+    ) -> Replied {
         let is_refused = flags.has(Flags::NX | Flags::XX)
             && pairs.into_iter().any(|(Key(key), _)| db.get(key).is_some() == flags.has(Flags::NX));
         if !is_refused {
             for (Key(key), Blob(value)) in pairs {
-                assign(db, key, value, lifetime, db.get(key).map_or(0, Entry::deadline));
+                assign(db, key, value, ttl_change, db.get(key).map_or(0, Entry::deadline));
             }
         }
         reply::count(out, usize::from(!is_refused));
@@ -208,8 +212,8 @@ fn msetex(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let keys = keys.ok_or(CommandError::Text("ERR invalid numkeys value"))?;
     let pairs = args.split_off(2 * keys as usize);
     let pairs = pairs.ok_or(CommandError::Text("ERR wrong number of key-value pairs"))?.take()?;
-    let (mut flags, mut time) = (Flags::default(), LifetimeOption::default());
-    while time.take(&mut args, LifetimeOption::KEEPTTL)? || flags.take_condition(&mut args) {}
+    let (mut flags, mut time) = (Flags::default(), TtlOption::default());
+    while time.take(&mut args, TtlOption::KEEPTTL)? || flags.take_condition(&mut args) {}
     args.end()?;
-    MSetEx::encode((flags, time.lifetime("msetex")?.unwrap_or_default(), pairs), space)
+    MSetEx::encode((flags, time.ttl_change("msetex")?.unwrap_or_default(), pairs), space)
 }

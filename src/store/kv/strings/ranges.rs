@@ -40,10 +40,10 @@ const COMMANDS: &[CommandInfo] = &[
 pub(crate) const FAMILY: Family = Family {
     commands: COMMANDS,
     operations: &[
-        Row::read::<StrLen>(),
-        Row::returning_strings::<GetRange>(),
-        Row::growing::<Append>(),
-        Row::growing::<SetRange>(),
+        OperationSpec::read::<StrLen>(),
+        OperationSpec::returning_strings::<GetRange>(),
+        OperationSpec::growing::<Append>(),
+        OperationSpec::growing::<SetRange>(),
     ],
     #[cfg(test)]
     examples: &["append k v", "getrange k -3 7", "setrange k 5 x", "strlen k", "substr k 0 1"],
@@ -91,7 +91,7 @@ impl Read for GetRange {
     fn run(db: Db<'_>, (Key(key), start, end): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         let text = db.text(key)?.unwrap_or_default();
         let range = range(text.len(), start, end);
-        db.ceilings().check_reply(range.len())?;
+        db.command_limits().check_reply(range.len())?;
         reply::part(out, text, range);
         Ok(())
     }
@@ -123,7 +123,7 @@ impl Write for Append {
         let len = old.unwrap_or(0) + tail.len();
         match old {
             None => db.put(key, Value::String(tail), 0),
-            Some(_) if len > db.ceilings().value => return Err(CommandError::ValueTooLong),
+            Some(_) if len > db.command_limits().value => return Err(CommandError::ValueTooLong),
             Some(_) => db.append(key, tail),
         }
         db.notify(Classes::STRING, "append", key);
@@ -156,7 +156,8 @@ impl Write for SetRange {
         // An empty part neither creates nor extends the string.
         if !part.is_empty() {
             let end = usize::try_from(offset).ok().and_then(|offset| offset.checked_add(part.len()));
-            let end = end.filter(|&end| end <= db.ceilings().value).ok_or(CommandError::ValueTooLong)?;
+            let end =
+                end.filter(|&end| end <= db.command_limits().value).ok_or(CommandError::ValueTooLong)?;
             db.overwrite(key, end - part.len(), part);
             db.notify(Classes::STRING, "setrange", key);
             len = len.max(end);

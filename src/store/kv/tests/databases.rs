@@ -11,8 +11,8 @@ fn database(number: &str) -> Prefix {
 /// Encodes a line of the form `3 get k` for level 1, in the database that it begins with.
 fn call(line: &str) -> Call {
     let (number, command) = line.split_once(' ').unwrap();
-    let (words, space) = (words(command), &mut BytesMut::new());
-    database(number).wrap(CommandInfo::find(&words[0]).unwrap().encode(&words, 1, space).expect(line), space)
+    let (argv, space) = (words(command), &mut BytesMut::new());
+    database(number).wrap(CommandInfo::find(&argv[0]).unwrap().encode(&argv, 1, space).expect(line), space)
 }
 
 fn bytes(line: &str) -> Bytes {

@@ -41,13 +41,13 @@ fn ask(client: &Client, query: &[u8]) -> Result<Vec<u8>, Box<dyn View>> {
 }
 
 /// The pieces of a view. Each has about 1,000 bytes at most, and ends between elements.
-fn pieces(mut view: Box<dyn View>) -> Vec<Vec<u8>> {
-    let (mut all, mut piece) = (Vec::new(), Vec::new());
-    while view.read(1_000, &mut piece) {
-        assert!(piece.len() < 1_050 && Downgrade::default().convert(&piece, &mut Vec::new()).is_ok());
-        all.push(core::mem::take(&mut piece));
+fn chunks(mut view: Box<dyn View>) -> Vec<Vec<u8>> {
+    let (mut all, mut chunk) = (Vec::new(), Vec::new());
+    while view.read(1_000, &mut chunk) {
+        assert!(chunk.len() < 1_050 && Downgrade::default().convert(&chunk, &mut Vec::new()).is_ok());
+        all.push(core::mem::take(&mut chunk));
     }
-    assert!(piece.is_empty());
+    assert!(chunk.is_empty());
     all
 }
 
@@ -74,7 +74,7 @@ fn the_pieces_are_the_reply_as_of_the_query_whatever_is_written_meanwhile() {
         assert!(!client.say(line).starts_with('-'), "{line}");
     }
     for (n, (expected, view)) in begun.into_iter().enumerate() {
-        assert!(is_whole_reply(&expected) && pieces(view).concat() == expected, "{n}");
+        assert!(is_whole_reply(&expected) && chunks(view).concat() == expected, "{n}");
     }
 }
 
@@ -93,8 +93,8 @@ fn short_replies_and_errors_need_no_view() {
 fn a_few_long_elements_come_one_by_one() {
     let mut client = Client::at_level(1);
     client.say(&format!("rpush l {}", format!("{} ", "x".repeat(30_000)).repeat(3)));
-    let (mut view, mut piece) = (ask(&client, &packed("lrange l 0 -1")).unwrap_err(), Vec::new());
-    let lengths = core::iter::from_fn(|| view.read(1_000, &mut piece).then_some(piece.len()));
+    let (mut view, mut chunk) = (ask(&client, &packed("lrange l 0 -1")).unwrap_err(), Vec::new());
+    let lengths = core::iter::from_fn(|| view.read(1_000, &mut chunk).then_some(chunk.len()));
     assert_eq!(lengths.collect::<Vec<_>>(), [30_014, 60_024, 90_034]);
 }
 
@@ -107,9 +107,9 @@ fn a_piece_passes_a_bounded_number_of_expired_fields() {
     client.tick(20, 0);
     let (expected, view) = (at_once(&client, &packed("hgetall h")), ask(&client, &packed("hgetall h")));
     client.tick(100, usize::MAX);
-    let pieces = pieces(view.unwrap_err());
-    assert!(expected.starts_with(b"%5\r\n") && pieces.concat() == expected);
-    assert_eq!(pieces.len(), LEN.div_ceil(1024));
+    let chunks = chunks(view.unwrap_err());
+    assert!(expected.starts_with(b"%5\r\n") && chunks.concat() == expected);
+    assert_eq!(chunks.len(), LEN.div_ceil(1024));
 }
 
 #[test]
@@ -119,8 +119,8 @@ fn a_long_listing_ends_a_pipeline_and_is_the_only_reply_when_it_is_first() {
     let all = pipeline(&reads, &mut BytesMut::new());
     assert_eq!(ask(&client, &all).unwrap(), b":10000\r\n*1\r\n$2\r\ne0\r\n");
     let (rest, long) = (unanswered(&all, 2).unwrap(), at_once(&client, &reads[2]));
-    assert!(pieces(ask(&client, &rest).unwrap_err()).concat() == long);
-    assert!(at_once(&client, &rest) == long, "for a driver that takes no pieces");
+    assert!(chunks(ask(&client, &rest).unwrap_err()).concat() == long);
+    assert!(at_once(&client, &rest) == long, "for a driver that takes no chunks");
 }
 
 #[test]

@@ -28,9 +28,9 @@ fn filled(cluster: u16, secret: u128) -> KvStore {
 }
 
 fn restored(store: &KvStore) -> KvStore {
-    let (mut view, mut restorer, mut piece) = (store.view(), KvStore::restorer(), Vec::new());
-    while view.read(100, &mut piece) {
-        restorer.push(&core::mem::take(&mut piece)).unwrap();
+    let (mut view, mut restorer, mut chunk) = (store.view(), KvStore::restorer(), Vec::new());
+    while view.read(100, &mut chunk) {
+        restorer.push(&core::mem::take(&mut chunk)).unwrap();
     }
     restorer.finish().unwrap()
 }

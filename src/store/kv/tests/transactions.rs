@@ -169,7 +169,7 @@ fn with_backlog(level: u64) -> Client {
 #[test]
 fn a_transaction_that_meets_a_limit_changes_nothing() {
     let (mut client, mut limit) = (with_backlog(2), crate::replica::MemoryLimit::default());
-    limit.ceilings[0] = 8 << 20;
+    limit.command_limits[0] = 8 << 20;
     client.store.limit_memory(limit);
     client.store.keep_published(Some(b"AKE"));
     client.store.keep_invalidated(true);

@@ -92,34 +92,34 @@ fn a_repair_serves_the_slots_whose_target_is_lost() {
 }
 
 /// The first letter with keys that the mover of the first group sends.
-fn first_piece(world: &mut World) -> Letter {
+fn first_chunk(world: &mut World) -> GossipMessage {
     while world.sites[0].table().moves.outgoing.is_none() {
         world.run_for(STEP);
     }
     let source = &mut world.sites[0];
-    let Some(Errand::Letter(letter)) = source.mover.step(world.now, &source.store) else {
-        panic!("no piece")
+    let Some(MigrationStep::Letter(gossip_message)) = source.mover.step(world.now, &source.store) else {
+        panic!("no chunk")
     };
-    letter
+    gossip_message
 }
 
 /// Lets the first group's mover send letters until all slots have left. `deliver` returns the answer to each, and
 /// how long that took. Returns whether the plan has ended within a minute.
 fn move_through(
     world: &mut World,
-    deliver: impl Fn(&mut World, &Letter) -> (Result<Value, String>, Micros),
+    deliver: impl Fn(&mut World, &GossipMessage) -> (Result<Value, String>, Micros),
 ) -> bool {
-    let mut letter = Some(first_piece(world));
+    let mut gossip_message = Some(first_chunk(world));
     while world.now < 60_000_000 && world.sites[0].table().moves.are_open() {
-        if let Some(letter) = letter.take() {
-            let (answer, took) = deliver(world, &letter);
+        if let Some(gossip_message) = gossip_message.take() {
+            let (answer, took) = deliver(world, &gossip_message);
             world.now += took;
             world.sites[0].mover.answered(world.now, answer);
         }
         let source = &mut world.sites[0];
         match source.mover.step(world.now, &source.store) {
-            Some(Errand::Call(call)) => drop(source.run(call)),
-            Some(Errand::Letter(next)) => letter = Some(next),
+            Some(MigrationStep::Call(call)) => drop(source.run(call)),
+            Some(MigrationStep::Letter(next)) => gossip_message = Some(next),
             None => world.now += STEP,
         }
     }
@@ -128,7 +128,10 @@ fn move_through(
 
 #[test]
 fn a_move_ends_at_a_target_that_takes_seconds_for_each_answer() {
-    let slowly = |world: &mut World, letter: &Letter| match (world.carry(letter), letter.timeout()) {
+    let slowly = |world: &mut World, gossip_message: &GossipMessage| match (
+        world.carry(gossip_message),
+        gossip_message.timeout(),
+    ) {
         (_, timeout @ ..1_500_000) => (Err("timed out".into()), timeout),
         (answer, _) => (answer, 1_500_000),
     };
@@ -138,9 +141,9 @@ fn a_move_ends_at_a_target_that_takes_seconds_for_each_answer() {
 #[test]
 fn keys_that_the_target_cannot_read_show_as_a_stuck_move() {
     let mut world = planned(1);
-    let damaged = |world: &mut World, letter: &Letter| {
-        let body = letter.body[..letter.body.len() - 1].to_vec();
-        (world.carry(&Letter { body, ..letter.clone() }), 10 * STEP)
+    let damaged = |world: &mut World, gossip_message: &GossipMessage| {
+        let body = gossip_message.body[..gossip_message.body.len() - 1].to_vec();
+        (world.carry(&GossipMessage { body, ..gossip_message.clone() }), 10 * STEP)
     };
     assert!(!move_through(&mut world, damaged));
     assert_eq!(world.sites[0].mover.stall(), Some("it cannot read the keys that it gets"));
@@ -149,13 +152,13 @@ fn keys_that_the_target_cannot_read_show_as_a_stuck_move() {
 #[test]
 fn a_mover_that_has_stood_still_reads_the_time_before_it_sends_lifetimes() {
     let mut world = planned(20);
-    let letter = first_piece(&mut world);
-    let answer = world.carry(&letter);
+    let gossip_message = first_chunk(&mut world);
+    let answer = world.carry(&gossip_message);
     let source = &mut world.sites[0];
     source.mover.answered(world.now, answer);
     assert!(matches!(
         source.mover.step(world.now + 20_000_000, &source.store),
-        Some(Errand::Call(Call::Read(_)))
+        Some(MigrationStep::Call(Call::Read(_)))
     ));
 }
 
@@ -163,7 +166,7 @@ fn a_mover_that_has_stood_still_reads_the_time_before_it_sends_lifetimes() {
 fn one_move_pauses_few_slots() {
     let mut world = planned(1);
     world.sites[0].mover = Mover::default();
-    first_piece(&mut world);
+    first_chunk(&mut world);
     assert_eq!(world.sites[0].table().moves.outgoing.unwrap().slots, Slots(0, 511));
 }
 
@@ -193,13 +196,14 @@ fn a_full_cache_of_keys_with_expiry_times_takes_slots() {
             site.say(&format!("setrange {{{tag}}} {lasting} x"));
             limit(site, site.store.usage().bytes.unwrap(), "volatile-lru");
         }
-        let room = |it: &Site| {
+        let capacity = |it: &Site| {
             let bytes = it.store.usage().bytes.unwrap();
-            Room::new(MemoryLimit::named(bytes, b"volatile-lru"), bytes, it.store.lasting_bytes())
+            Capacity::new(MemoryLimit::named(bytes, b"volatile-lru"), bytes, it.store.lasting_bytes())
         };
-        let (rooms, plan) = ((0..).zip(world.sites.iter().map(room)).collect(), vec![(Slots(3300, 3300), 1)]);
+        let (capacities, plan) =
+            ((0..).zip(world.sites.iter().map(capacity)).collect(), vec![(Slots(3300, 3300), 1)]);
         let checked =
-            world.survey().check_plans(&[(0, plan.clone())].into(), &[(3300, 9_000)].into(), &rooms);
+            world.survey().check_plans(&[(0, plan.clone())].into(), &[(3300, 9_000)].into(), &capacities);
         world.send(vec![world.sites[0].table().replan(plan)]);
         world.run_for(1_000_000);
         assert_eq!(
@@ -216,9 +220,9 @@ fn a_large_key_travels_without_its_neighbours() {
     source.say("setrange {b}large 50000 x");
     let (mut place, mut lengths) = (Some(0), Vec::new());
     while let Some(first) = place {
-        let parcel = source.store.pack(first..=u64::MAX, 4096);
-        lengths.push(source.store.sizes(first..=parcel.last, u64::MAX).0.values().sum::<u64>());
-        place = parcel.last.checked_add(1);
+        let key_batch = source.store.pack(first..=u64::MAX, 4096);
+        lengths.push(source.store.sizes(first..=key_batch.last, u64::MAX).0.values().sum::<u64>());
+        place = key_batch.last.checked_add(1);
     }
     assert!(lengths.len() == 3 && lengths[1] > 50_000 && lengths[0].max(lengths[2]) < 4096, "{lengths:?}");
 }
@@ -231,7 +235,7 @@ fn scripts_arrive_before_the_slots_and_evict_none_of_the_target() {
     (0..100).for_each(|n| world.sites[0].store.sources.adopt(&text(n), Shelf::Pinned as u8));
     (100..110).for_each(|n| world.sites[0].store.sources.adopt(&text(n), Shelf::Sent as u8));
     (1000..1495).for_each(|n| world.sites[1].store.sources.adopt(&text(n), Shelf::Sent as u8));
-    first_piece(&mut world);
+    first_chunk(&mut world);
     let known = |numbers: core::ops::Range<usize>| {
         numbers.filter(|n| world.sites[1].store.sources.get(&sha_of(&text(*n))).is_some()).count()
     };
@@ -263,8 +267,8 @@ fn no_changed_bit_of_an_order_or_a_piece_panics_or_spoils_the_table() {
     while !world.sites[0].store.is_empty() {
         let source = &world.sites[0];
         let (to, call) = match Mover::default().step(0, &source.store).unwrap() {
-            Errand::Call(call) => (0, call),
-            Errand::Letter(it) => (1, it.call()),
+            MigrationStep::Call(call) => (0, call),
+            MigrationStep::Letter(it) => (1, it.call()),
         };
         let (Call::Write(whole) | Call::Read(whole)) = call;
         for bit in 8..8 * whole.len() {

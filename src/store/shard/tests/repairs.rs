@@ -101,7 +101,7 @@ impl World {
         let plan = self.plan(line).map_err(|it| it.advice)?;
         let accepted =
             plan.check(&Consent::Groups(accepted.iter().copied().collect())).map_err(|it| it.advice)?;
-        let send = |world: &mut Self, order: &Order| {
+        let send = |world: &mut Self, order: &AdminCommand| {
             let (_, address) = plan.addresses().find(|it| it.0 == order.to()).unwrap();
             assert_eq!(world.site_at(address).unwrap().run(order.call()), ":1");
         };

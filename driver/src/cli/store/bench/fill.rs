@@ -102,16 +102,16 @@ impl Filler<'_> {
         let (name, parts) = of.add;
         let step = (COMMAND_BYTES / (16 + self.value.len())).max(1);
         for first in (0..self.options.elements).step_by(step) {
-            let mut words = vec![name.as_bytes().to_vec(), key.to_vec()];
+            let mut argv = vec![name.as_bytes().to_vec(), key.to_vec()];
             for element in first..self.options.elements.min(first + step as u64) {
-                words.extend(parts.iter().map(|part| match part {
+                argv.extend(parts.iter().map(|part| match part {
                     Part::Element | Part::NewElement => numbered(ELEMENT_PREFIX, element),
                     Part::Score => numbered("", self.rng.below(MAX_KEYS)),
                     Part::Value => self.value.clone(),
                     Part::Word(word) => word.as_bytes().to_vec(),
                 }));
             }
-            self.queue(&words);
+            self.queue(&argv);
             if self.batch.len() >= BATCH_BYTES {
                 self.flush()?;
             }
@@ -119,8 +119,8 @@ impl Filler<'_> {
         Ok(())
     }
 
-    fn queue(&mut self, words: &[impl AsRef<[u8]>]) {
-        write::request(&mut self.batch, words);
+    fn queue(&mut self, argv: &[impl AsRef<[u8]>]) {
+        write::request(&mut self.batch, argv);
         self.queued += 1;
     }
 

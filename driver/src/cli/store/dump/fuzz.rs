@@ -99,7 +99,7 @@ pub fn rdb(data: &[u8]) {
     let (mut keys, result) = read_rdb(&mut rest);
     let bytes: usize = keys.iter().filter_map(Key::entry).map(size).sum();
     assert!(bytes <= MOST_GROWTH * file.len(), "{bytes} bytes come from {}", file.len());
-    assert_eq!(read_rdb(&mut Trickle(file, 3)), (keys.clone(), result.clone()), "pieces change the result");
+    assert_eq!(read_rdb(&mut Trickle(file, 3)), (keys.clone(), result.clone()), "chunks change the result");
     if result.is_err() {
         return;
     }
@@ -128,9 +128,9 @@ pub fn rdb(data: &[u8]) {
 /// If the store panics, changes although it refuses the payload, makes a snapshot that it cannot read, or does not
 /// restore its own DUMP of the key.
 pub fn restore(data: &[u8]) {
-    let run = |store: &mut KvStore, words: &[&[u8]]| {
+    let run = |store: &mut KvStore, argv: &[&[u8]]| {
         let mut reply = Vec::new();
-        match kv::parse(&words.iter().copied().map(Bytes::copy_from_slice).collect::<Vec<_>>()) {
+        match kv::parse(&argv.iter().copied().map(Bytes::copy_from_slice).collect::<Vec<_>>()) {
             Ok(Call::Write(it) | Call::Read(it)) => store.apply(Context::at(1, NOW), &it, &mut reply),
             Err(error) => error.reply(&mut reply),
         }
@@ -189,7 +189,7 @@ pub fn aof(data: &[u8]) {
     }
     let Some(result) = replay(&file, file.len()) else { return };
     // The first piece must show whether the file begins with an RDB.
-    assert_eq!(replay(&file, 7).as_ref(), Some(&result), "pieces change the result");
+    assert_eq!(replay(&file, 7).as_ref(), Some(&result), "chunks change the result");
     let Ok(mut keys) = result else { return };
     if rdb::begins(&file) {
         let dump = Dump::of_rdb(Box::new(Cursor::new(file.clone())), NOW);
@@ -205,9 +205,9 @@ pub fn aof(data: &[u8]) {
     assert_eq!(replay(&rewrite(&keys), 4096), Some(Ok(keys)), "a rewritten file has the same keys");
 }
 
-/// The keys of a file that is read in pieces of `piece` bytes, or `None` if they are too long.
-fn replay(file: &[u8], piece: usize) -> Option<Result<Vec<Key>, String>> {
-    match Replay::of_file(&mut BufReader::with_capacity(piece.max(1), file), NOW) {
+/// The keys of a file that is read in pieces of `chunk` bytes, or `None` if they are too long.
+fn replay(file: &[u8], chunk: usize) -> Option<Result<Vec<Key>, String>> {
+    match Replay::of_file(&mut BufReader::with_capacity(chunk.max(1), file), NOW) {
         Ok(replay) => {
             let mut bytes = 0;
             replay.each(&mut |entry| bytes += size(entry));
@@ -246,13 +246,13 @@ pub(super) fn sorted(all: &Collection) -> Collection {
 
 fn rewrite(keys: &[Key]) -> Vec<u8> {
     let mut file = Vec::new();
-    let add = &mut |words: &[&[u8]]| write::request(&mut file, words);
+    let add = &mut |argv: &[&[u8]]| write::request(&mut file, argv);
     for Entry { db, key, expires_at, value } in keys.iter().filter_map(Key::entry) {
         add(&[b"SELECT", db.to_string().as_bytes()]);
         match value {
             Value::String(value) => add(&[b"SET", key, value]),
             Value::Collection(_) | Value::Stream(_) => {
-                value.pieces(0).for_each(|piece| piece.commands(key, add))
+                value.chunks(0).for_each(|chunk| chunk.commands(key, add))
             }
             Value::Library(text) => add(&[b"FUNCTION", b"LOAD", text]),
             Value::Other(_) => {}

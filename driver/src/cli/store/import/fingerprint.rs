@@ -95,7 +95,7 @@ impl Fingerprint {
                 }
             }
             Value::Stream(all) => {
-                all.entries().for_each(|(id, words)| add_hash(&mut self.contents, (id.ms, id.seq, words)));
+                all.entries().for_each(|(id, argv)| add_hash(&mut self.contents, (id.ms, id.seq, argv)));
                 self.len += all.len() as u64;
                 for (group, consumer) in
                     all.groups.iter().flat_map(|it| it.consumers.iter().map(move |one| (it, one)))

@@ -52,11 +52,11 @@ impl Groups {
     }
 
     /// One group after the other. A cursor is `GROUP-CURSOR`.
-    fn scan(&mut self, words: &[Bytes]) -> Done<Value> {
-        let text = String::from_utf8_lossy(&words[1]);
+    fn scan(&mut self, argv: &[Bytes]) -> Done<Value> {
+        let text = String::from_utf8_lossy(&argv[1]);
         let (group, cursor) =
             text.split_once('-').map_or((0, "0"), |(group, cursor)| (group.parse().unwrap_or(0), cursor));
-        let mut reply = items(self.links[group].ask(0, &[b"SCAN", cursor.as_bytes(), &words[2], &words[3]])?);
+        let mut reply = items(self.links[group].ask(0, &[b"SCAN", cursor.as_bytes(), &argv[2], &argv[3]])?);
         let cursor = number(reply.first().and_then(Value::text)).ok_or_else(|| unlike_redis(self))?;
         let next = group + usize::from(cursor == 0);
         if next < self.links.len() {
@@ -81,9 +81,9 @@ impl Server for Groups {
         }
         let mut replies = vec![Value::Null; batch.commands];
         let mut parts = BTreeMap::<_, (Batch, Vec<_>)>::new();
-        for (at, words) in batch.words().enumerate() {
-            match (&words[0][..], db) {
-                (b"SCAN", 0) => replies[at] = self.scan(&words)?,
+        for (at, argv) in batch.words().enumerate() {
+            match (&argv[0][..], db) {
+                (b"SCAN", 0) => replies[at] = self.scan(&argv)?,
                 (b"DBSIZE", 0) => replies[at] = self.count()?,
                 (b"SCAN", _) => {
                     replies[at] = Value::Array(vec![Value::Bulk("0".into()), Value::Array(Vec::new())])
@@ -91,8 +91,8 @@ impl Server for Groups {
                 (b"DBSIZE", _) => replies[at] = Value::Integer(0),
                 (_, 0) => {
                     let (part, places) =
-                        parts.entry(keys_of(&words).next().map_or(0, |key| self.group_of(key))).or_default();
-                    part.add(&words.iter().map(|it| &it[..]).collect::<Vec<_>>());
+                        parts.entry(keys_of(&argv).next().map_or(0, |key| self.group_of(key))).or_default();
+                    part.add(&argv.iter().map(|it| &it[..]).collect::<Vec<_>>());
                     places.push(at);
                 }
                 _ => return Err(Failure::not_done(ONE_DATABASE)),

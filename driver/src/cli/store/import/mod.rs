@@ -84,20 +84,20 @@ Exit codes: 0 done; 2 a flag or the dump cannot be used, and nothing was written
 struct Line {
     arguments: Arguments,
     target: ConnectFlags,
-    words: Vec<OsString>,
+    argv: Vec<OsString>,
 }
 
 impl Line {
     /// `None` after `--help`.
     fn parse(command: &'static str, mut parser: Parser, own: &[&str], help: &str) -> Done<Option<Self>> {
-        let words = parser.try_raw_args().map(|it| it.as_slice().to_vec()).unwrap_or_default();
+        let argv = parser.try_raw_args().map(|it| it.as_slice().to_vec()).unwrap_or_default();
         let mut target = ConnectFlags::new(&LOCAL_NODES, Duration::from_secs(15), 3_600_000);
         let known = [own, &["partial", "strings-only", "db=", "kept"], source::FLAGS].concat();
         let Some(arguments) = Arguments::parse(command, parser, &known, Some(&mut target))? else {
             print_help(help);
             return Ok(None);
         };
-        Ok(Some(Self { arguments, target, words }))
+        Ok(Some(Self { arguments, target, argv }))
     }
 
     fn has(&self, flag: &str) -> bool {
@@ -105,7 +105,7 @@ impl Line {
     }
 
     fn names_cluster(&self) -> bool {
-        let mut flags = self.words.iter().filter_map(|it| it.to_str()?.split('=').next());
+        let mut flags = self.argv.iter().filter_map(|it| it.to_str()?.split('=').next());
         flags.any(|it| matches!(it, "--connect" | "--config"))
     }
 
@@ -153,21 +153,21 @@ impl Line {
                 || flag.starts_with("source-")
                 || matches!(flag, "partial" | "strings-only" | "db" | "kept")
         };
-        let mut words: Vec<String> = source.iter().map(|&it| it.into()).collect();
-        let mut rest = self.words.iter().map(|it| it.to_string_lossy().into_owned());
+        let mut argv: Vec<String> = source.iter().map(|&it| it.into()).collect();
+        let mut rest = self.argv.iter().map(|it| it.to_string_lossy().into_owned());
         while let Some(word) = rest.next() {
             if word.strip_prefix("--").and_then(|it| it.split('=').next()).is_some_and(is_passed) {
                 let has_value = !word.contains('=')
                     && !matches!(&*word, "--partial" | "--strings-only" | "--kept" | "--tls");
-                words.extend([word].into_iter().chain(rest.by_ref().take(has_value.into())));
+                argv.extend([word].into_iter().chain(rest.by_ref().take(has_value.into())));
             }
         }
         for word in
-            words.iter_mut().filter(|it| !it.chars().all(|c| c.is_alphanumeric() || "-_=,.:/@".contains(c)))
+            argv.iter_mut().filter(|it| !it.chars().all(|c| c.is_alphanumeric() || "-_=,.:/@".contains(c)))
         {
             *word = format!("'{}'", word.replace('\'', r"'\''"));
         }
-        complain(printable(&format!("to compare the contents, run: quorate verify {}", words.join(" "))));
+        complain(printable(&format!("to compare the contents, run: quorate verify {}", argv.join(" "))));
     }
 }
 

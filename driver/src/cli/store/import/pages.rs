@@ -192,9 +192,8 @@ impl Reading {
         let end = if is_by_index { self.elements + self.count - 1 } else { self.count }.to_string();
         let (from, end) = (&self.from[..], end.as_bytes());
         match (&self.stage, &self.body) {
-            (Stage::Deadlines(words), _) => {
-                let (count, names) =
-                    ((words.len() / 2).to_string(), words.iter().step_by(2).map(|it| &it[..]));
+            (Stage::Deadlines(argv), _) => {
+                let (count, names) = ((argv.len() / 2).to_string(), argv.iter().step_by(2).map(|it| &it[..]));
                 batch.add(
                     &[b"HPEXPIRETIME", key, b"FIELDS", count.as_bytes()]
                         .into_iter()
@@ -272,30 +271,28 @@ impl Reading {
         can: Abilities,
     ) -> Option<Stage> {
         let is_scanned = matches!(all.kind, Kind::Set | Kind::Hash);
-        let (words, deadlines) = match stage {
-            Stage::Deadlines(words) => (words, items(reply)),
+        let (argv, deadlines) = match stage {
+            Stage::Deadlines(argv) => (argv, items(reply)),
             _ if is_scanned => {
                 let [cursor, page] = items(reply).try_into().ok()?;
                 self.from = Bytes::copy_from_slice(cursor.text()?);
-                let words = self.words(page);
-                if all.kind == Kind::Hash && can.has_field_deadlines && !words.is_empty() {
-                    return Some(Stage::Deadlines(words));
+                let argv = self.words(page);
+                if all.kind == Kind::Hash && can.has_field_deadlines && !argv.is_empty() {
+                    return Some(Stage::Deadlines(argv));
                 }
-                (words, Vec::new())
+                (argv, Vec::new())
             }
             _ => (self.words(reply), Vec::new()),
         };
-        let elements = words.chunks_exact(if matches!(all.kind, Kind::List | Kind::Set) { 1 } else { 2 });
-        for (at, words) in elements.clone().enumerate() {
-            let it = Element::named(&words[0]);
+        let elements = argv.chunks_exact(if matches!(all.kind, Kind::List | Kind::Set) { 1 } else { 2 });
+        for (at, argv) in elements.clone().enumerate() {
+            let it = Element::named(&argv[0]);
             all.push(match (all.kind, deadlines.get(at)) {
                 (Kind::List | Kind::Set, _) => it,
-                (Kind::SortedSet, _) => {
-                    Element { score: str::from_utf8(&words[1]).ok()?.parse().ok()?, ..it }
-                }
+                (Kind::SortedSet, _) => Element { score: str::from_utf8(&argv[1]).ok()?.parse().ok()?, ..it },
                 (Kind::Hash, Some(Reply::Integer(-2))) => continue,
                 (Kind::Hash, deadline) => {
-                    Element { value: &words[1], expires_at: deadline.and_then(unsigned), ..it }
+                    Element { value: &argv[1], expires_at: deadline.and_then(unsigned), ..it }
                 }
             });
         }
@@ -360,9 +357,9 @@ impl Reading {
             }
             _ => {
                 for entry in items(reply) {
-                    let [id, words] = items(entry).try_into().ok()?;
+                    let [id, argv] = items(entry).try_into().ok()?;
                     ids.push(id_of(&id)?);
-                    all.push(*ids.last()?, self.words(words).iter().map(|it| &it[..]));
+                    all.push(*ids.last()?, self.words(argv).iter().map(|it| &it[..]));
                 }
                 return Some(if self.next_id(&ids) { Stage::Page } else { Stage::Head });
             }

@@ -39,7 +39,7 @@ pub(super) struct Sender<'a> {
     /// With `--partial`: what was left out.
     pub(super) left_out: Option<BTreeSet<String>>,
     /// In milliseconds.
-    draft_lifetime: String,
+    draft_ttl: String,
     draft_suffix: String,
     /// What waits, how many commands and bytes that is, and how many keys.
     waiting: (Vec<Write>, [usize; 2], u64),
@@ -54,7 +54,7 @@ impl<'a> Sender<'a> {
             session,
             existing: Existing::Replace,
             left_out: None,
-            draft_lifetime: (timeout + DRAFT_MARGIN).as_millis().to_string(),
+            draft_ttl: (timeout + DRAFT_MARGIN).as_millis().to_string(),
             draft_suffix: format!(":import-{nonce:032x}"),
             waiting: Default::default(),
             sent: 0,
@@ -99,20 +99,20 @@ impl<'a> Sender<'a> {
         match entry.value {
             Value::String(value) => {
                 let date = entry.expires_at.map(|at| at.to_string());
-                let mut words = vec![b"SET", key, value];
-                words.extend(date.iter().flat_map(|date| [b"PXAT", date.as_bytes()]));
-                words.extend(keeps.then_some(&b"NX"[..]));
-                batch.add(&words);
+                let mut argv = vec![b"SET", key, value];
+                argv.extend(date.iter().flat_map(|date| [b"PXAT", date.as_bytes()]));
+                argv.extend(keeps.then_some(&b"NX"[..]));
+                batch.add(&argv);
             }
             Value::Collection(_) | Value::Stream(_) => {
-                let mut pieces = entry.value.pieces(self.cluster().now());
-                let first = pieces.next();
-                if let Some(second) = pieces.next() {
-                    return self.send_large(entry, first.into_iter().chain([second]).chain(pieces));
+                let mut chunks = entry.value.chunks(self.cluster().now());
+                let first = chunks.next();
+                if let Some(second) = chunks.next() {
+                    return self.send_large(entry, first.into_iter().chain([second]).chain(chunks));
                 }
                 let draft = if keeps { self.draft_of(key) } else { key.into() };
                 batch.add(&[b"DEL", &draft]);
-                first.inspect(|only| only.commands(&draft, &mut |words| batch.add(words)));
+                first.inspect(|only| only.commands(&draft, &mut |argv| batch.add(argv)));
                 self.add_end(&mut batch, entry, &draft);
             }
             Value::Library(text) => return self.load(text),
@@ -175,18 +175,18 @@ impl<'a> Sender<'a> {
         self.run(0, Batch::of(&[b"FUNCTION", b"LOAD", b"REPLACE", library])).map(drop)
     }
 
-    fn send_large<'p>(&mut self, entry: Entry<'_>, pieces: impl Iterator<Item = Piece<'p>>) -> Done {
+    fn send_large<'p>(&mut self, entry: Entry<'_>, chunks: impl Iterator<Item = Piece<'p>>) -> Done {
         let (Entry { db, key, .. }, draft) = (entry, self.draft_of(entry.key));
         if self.existing == Existing::Keep && self.cluster().ask(db, &[b"EXISTS", key])? == Reply::Integer(1)
         {
             (self.sent, self.kept) = (self.sent + 1, self.kept + 1);
             return Ok(());
         }
-        for (n, piece) in pieces.map(Some).chain([None]).enumerate() {
+        for (n, chunk) in chunks.map(Some).chain([None]).enumerate() {
             let mut batch = Batch::of(&[b"PERSIST", &draft]);
-            if let Some(piece) = &piece {
-                piece.commands(&draft, &mut |words| batch.add(words));
-                batch.add(&[b"PEXPIRE", &draft, self.draft_lifetime.as_bytes()]);
+            if let Some(chunk) = &chunk {
+                chunk.commands(&draft, &mut |argv| batch.add(argv));
+                batch.add(&[b"PEXPIRE", &draft, self.draft_ttl.as_bytes()]);
             } else {
                 self.add_end(&mut batch, entry, &draft);
             }
@@ -197,7 +197,7 @@ impl<'a> Sender<'a> {
                     quoted(key)
                 )));
             }
-            if piece.is_none() {
+            if chunk.is_none() {
                 self.count_kept(&replies);
             }
         }

@@ -24,9 +24,9 @@ impl Batch {
         self.commands += other.commands;
     }
 
-    pub(super) fn of(words: &[&[u8]]) -> Self {
+    pub(super) fn of(argv: &[&[u8]]) -> Self {
         let mut batch = Self::default();
-        batch.add(words);
+        batch.add(argv);
         batch
     }
 
@@ -39,8 +39,8 @@ impl Batch {
         })
     }
 
-    pub(super) fn add(&mut self, words: &[&[u8]]) {
-        write::request(&mut self.bytes, words);
+    pub(super) fn add(&mut self, argv: &[&[u8]]) {
+        write::request(&mut self.bytes, argv);
         self.commands += 1;
     }
 }
@@ -131,12 +131,12 @@ pub(super) trait Server: Display {
     }
 
     /// The reply to one command, which may be an error.
-    fn try_ask(&mut self, db: u64, words: &[&[u8]]) -> Done<Value> {
-        Ok(self.exchange(db, &Batch::of(words))?.pop().unwrap_or(Value::Null))
+    fn try_ask(&mut self, db: u64, argv: &[&[u8]]) -> Done<Value> {
+        Ok(self.exchange(db, &Batch::of(argv))?.pop().unwrap_or(Value::Null))
     }
 
-    fn ask(&mut self, db: u64, words: &[&[u8]]) -> Done<Value> {
-        self.try_ask(db, words).and_then(|reply| self.accept(&reply).map(|()| reply))
+    fn ask(&mut self, db: u64, argv: &[&[u8]]) -> Done<Value> {
+        self.try_ask(db, argv).and_then(|reply| self.accept(&reply).map(|()| reply))
     }
 
     /// Database 0 and all others with keys, each with the number of those.

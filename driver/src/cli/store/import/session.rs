@@ -66,7 +66,7 @@ impl<'a> Session<'a> {
             if self.cluster.is_sharded() {
                 write
                     .words()
-                    .for_each(|words| groups.extend(keys_of(&words).map(|key| self.cluster.group_of(key))));
+                    .for_each(|argv| groups.extend(keys_of(&argv).map(|key| self.cluster.group_of(key))));
                 groups.dedup();
             }
             match groups[..] {

@@ -138,8 +138,8 @@ impl World {
         if !matches!(reply, Value::Error(_) | Value::Null | Value::Integer(0))
             || ["STORE", "HSET", "INCR"].iter().any(|it| line.contains(it))
         {
-            let words = |line: String| line.split(' ').map(|it| it.to_owned().into()).collect();
-            self.stream.extend([format!("SELECT {db}"), line].map(words));
+            let argv = |line: String| line.split(' ').map(|it| it.to_owned().into()).collect();
+            self.stream.extend([format!("SELECT {db}"), line].map(argv));
         }
     }
 

@@ -124,10 +124,10 @@ impl Options {
 
     /// The command that repeats the run of one seed.
     fn replay(&self, seed: u64) -> String {
-        let mut words = vec![format!("quorate sim --seed {seed} --seconds {}", self.seconds)];
-        words.extend(self.nodes.map(|nodes| format!("--nodes {nodes}")));
-        words.extend(self.profile.map(|profile| format!("--profile {}", profile.name())));
-        words.join(" ")
+        let mut argv = vec![format!("quorate sim --seed {seed} --seconds {}", self.seconds)];
+        argv.extend(self.nodes.map(|nodes| format!("--nodes {nodes}")));
+        argv.extend(self.profile.map(|profile| format!("--profile {}", profile.name())));
+        argv.join(" ")
     }
 }
 

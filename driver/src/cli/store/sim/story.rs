@@ -23,7 +23,7 @@ pub(super) fn failure(options: &Options, report: &Report) -> Failure {
         let seed = report.seed;
         if let Some(shrunk) = shrink(&plan, || KvWorkload::draw(seed), || Instant::now() < until) {
             say(format_args!(
-                "made smaller in {} runs: {} nodes, {} faults, {} errands, {} clients, {:.1} s",
+                "made smaller in {} runs: {} nodes, {} faults, {} operator actions, {} clients, {:.1} s",
                 shrunk.tried,
                 shrunk.plan.nodes,
                 shrunk.plan.faults.len(),

@@ -7,7 +7,7 @@ use core::mem;
 
 use bytes::Bytes;
 
-use super::{Asked, Route};
+use super::{Asked, Route, State};
 use crate::node::{Actions, Node};
 use crate::replica::{Outcome, Request, StateMachine, Tag};
 
@@ -40,7 +40,7 @@ impl<S: StateMachine> Node<S> {
         let deadline = deadline.max(now.saturating_add(patience));
         let marker = writes.marker.map(|(tag, _)| tag);
         for (tag, asked) in writes.close_all(|_, _| true) {
-            writes.strays.insert(tag, Stray { asked: Asked { deadline, ..asked }, route, marker });
+            writes.enter(State::Stray { tag, route, marker }, Asked { deadline, ..asked });
         }
         self.requests.wake_by(deadline);
         let is_query = |it: &Stray| matches!(it.asked.request, Request::Block { is_query: true, .. });

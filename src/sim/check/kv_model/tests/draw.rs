@@ -113,19 +113,19 @@ fn command(rng: &mut Rng, now: i64) -> Vec<Bytes> {
         line.push(' ');
         line += template.options[rng.below(template.options.len() as u64) as usize];
     }
-    let mut words: Vec<Bytes> = line.split(' ').map(|letter| word(letter, rng, now)).collect();
+    let mut argv: Vec<Bytes> = line.split(' ').map(|letter| word(letter, rng, now)).collect();
     if rng.chance(1, 50) {
-        words.pop();
+        argv.pop();
     } else if rng.chance(1, 50) {
-        words.push(word("V", rng, now));
+        argv.push(word("V", rng, now));
     }
-    if words.is_empty() {
-        words.push(Bytes::from_static(b"get"))
+    if argv.is_empty() {
+        argv.push(Bytes::from_static(b"get"))
     }
     if rng.chance(1, 20) {
-        words[0] = words[0].to_ascii_uppercase().into();
+        argv[0] = argv[0].to_ascii_uppercase().into();
     }
-    words
+    argv
 }
 
 fn word(letter: &str, rng: &mut Rng, now: i64) -> Bytes {

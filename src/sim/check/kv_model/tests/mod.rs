@@ -21,7 +21,7 @@ fn ask(store: &mut KvStore, at: Context, op: &KvOp) -> Value {
     match (KvModel::request(op), op) {
         (Some(Request::Write(command)), _) => store.apply(at, &command, &mut out),
         (Some(Request::Read(query)), _) => store.query(at, &query, &mut out),
-        (None, KvOp::Command(words)) => parse(words).expect_err("has no request").reply(&mut out),
+        (None, KvOp::Command(argv)) => parse(argv).expect_err("has no request").reply(&mut out),
         (request, op) => panic!("{op:?}: {request:?}"),
     }
     KvModel::reply(&out)
@@ -58,13 +58,13 @@ fn the_model_answers_what_redis_answers() {
 fn the_model_knows_every_command_of_level_0_and_whether_it_writes() {
     for template in &draw::TEMPLATES[..draw::TEMPLATES.len() - 1] {
         let line = template.line.replace("K K", "a b").replace(char::is_uppercase, "1");
-        let words = words(&line);
-        let op = KvOp::Command(words.clone());
-        let command = Command::of(&words).unwrap_or_else(|text| panic!("{line}: {text:?}"));
+        let argv = words(&line);
+        let op = KvOp::Command(argv.clone());
+        let command = Command::of(&argv).unwrap_or_else(|text| panic!("{line}: {text:?}"));
         let name = line.split(' ').next().unwrap_or_default();
         assert!(command::KNOWN.iter().any(|known| known.0 == name), "{name}");
         if name != "flushall" && name != "flushdb" {
-            assert!(KvModel::is_read(&words[..words.len() - 1].to_vec().into()), "{name}: nothing happens");
+            assert!(KvModel::is_read(&argv[..argv.len() - 1].to_vec().into()), "{name}: nothing happens");
         }
         let info = COMMANDS.iter().find(|info| info.name == name).expect("a command of the store");
         // Without an option GETEX changes nothing.
@@ -162,15 +162,15 @@ fn scan_may_answer_some_of_the_keys_and_no_other() {
 fn a_command_of_several_keys_says_to_each_what_it_surely_means() {
     let parts = |call: &str, reply: &str| {
         let of = |part: Part<KvOp, Value>| {
-            let words: Vec<_> = part
+            let argv: Vec<_> = part
                 .op
                 .words()
                 .unwrap()
                 .iter()
-                .map(|word| String::from_utf8_lossy(word).into_owned())
+                .map(|arg| String::from_utf8_lossy(arg).into_owned())
                 .collect();
             let reply = part.reply.map_or(String::from("?"), |reply| format!("{reply:?}"));
-            format!("{} = {reply}", words.join(" "))
+            format!("{} = {reply}", argv.join(" "))
         };
         let reply = value(reply);
         KvModel::parts(&words(call).into(), Some(&reply)).into_iter().map(of).collect::<Vec<_>>()

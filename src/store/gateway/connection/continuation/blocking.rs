@@ -65,7 +65,7 @@ pub(in crate::gateway) enum End {
 pub(crate) struct Blocking {
     call: Call,
     /// The command as RESP, to check it again when users change.
-    words: Vec<u8>,
+    argv: Vec<u8>,
     /// 0 is for ever.
     timeout: Micros,
     /// When the command was started.
@@ -97,12 +97,12 @@ impl Blocking {
                 (Call::Read(Bytes::copy_from_slice(query)), stage, query.len())
             }
         };
-        let mut words = Vec::new();
-        write::request(&mut words, arguments);
-        let bytes = bytes + words.len();
+        let mut argv = Vec::new();
+        write::request(&mut argv, arguments);
+        let bytes = bytes + argv.len();
         let claim_ms = tries_first.then(|| kv::claim_ms(arguments)).flatten();
         let retries = claim_ms.map(|idle| (1_000 * (idle / 10).clamp(20, 1_000), 0));
-        let blocking = Box::new(Self { call, words, timeout, since: 0, retries, stage, end: None });
+        let blocking = Box::new(Self { call, argv, timeout, since: 0, retries, stage, end: None });
         let request = NodeRequest { slot, ..NodeRequest::new(Kind::Write, blocking.request(0), bytes) };
         request.then(Continuation::Block(blocking))
     }
@@ -215,12 +215,12 @@ impl Connection {
     /// Ends the wait of a command that its user may not run any more.
     pub(in crate::gateway) fn review_wait(&mut self, step: &mut Step<'_>) {
         if let Some(Held::Request(NodeRequest { continuation: Continuation::Block(held), .. })) = &self.held
-            && let Some(error) = self.check_rights_again(&held.words, step)
+            && let Some(error) = self.check_permissions_again(&held.argv, step)
         {
             self.held = None;
             self.reject(Reply::error(&error));
         }
-        if let Some(error) = self.blocking().and_then(|it| self.check_rights_again(&it.words, step)) {
+        if let Some(error) = self.blocking().and_then(|it| self.check_permissions_again(&it.argv, step)) {
             self.end_wait(End::Denied(Bytes::copy_from_slice(Reply::error(&error).bytes())), step);
         }
     }

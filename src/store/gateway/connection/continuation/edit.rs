@@ -10,7 +10,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::gateway::acl::{Rule, User, record_of};
-use crate::gateway::connection::{Continuation, Kind, NodeRequest, Order};
+use crate::gateway::connection::{Continuation, DriverRequest, Kind, NodeRequest};
 use crate::gateway::process::Process;
 use crate::gateway::reply::Reply;
 use crate::raft::{DEFAULT_PRIORITY, NodeId, Priority, Version};
@@ -41,9 +41,9 @@ pub(crate) struct Editing {
     /// `acl-pubsub-default`.
     opens_channels: bool,
     /// The settings of this node in the same CONFIG SET. The driver checks and takes them first.
-    pub(super) own: Option<Order>,
+    pub(super) own: Option<DriverRequest>,
     /// Their old values, for the case that the cluster refuses its part.
-    pub(super) undo: Option<Order>,
+    pub(super) undo: Option<DriverRequest>,
 }
 
 pub(crate) fn too_many_rules() -> Reply {
@@ -55,7 +55,9 @@ impl Editing {
     fn missing(&self, version: Version) -> Option<u16> {
         let missing = self.edits.iter().filter_map(|edit| match edit {
             Edit::Priority(..) => (!version.has_priorities()).then_some(Catalog::PRIORITIES_SINCE),
-            Edit::Policy(_) => (!version.has_nominations()).then_some(Catalog::POLICIES_SINCE),
+            Edit::Policy(_) => {
+                (!crate::kv::level::has_nominations(version)).then_some(Catalog::POLICIES_SINCE)
+            }
             Edit::User(..) | Edit::DeleteUser(_) | Edit::Setting(..) => {
                 (!version.has_catalog()).then_some(Catalog::SINCE)
             }
@@ -156,7 +158,8 @@ impl Edit {
         let mut first =
             NodeRequest { request: Request::Barrier, ..Self::request("CONFIG SET", edits, process)? };
         if let Continuation::Edit(it) = &mut first.continuation {
-            (it.reply, it.own, it.undo) = (None, Some(Order::Configure(own)), Some(Order::Configure(old)));
+            (it.reply, it.own, it.undo) =
+                (None, Some(DriverRequest::Configure(own)), Some(DriverRequest::Configure(old)));
         }
         Ok(first)
     }
@@ -180,7 +183,7 @@ impl Edit {
             edits,
             reply: None,
             tries: 0,
-            opens_channels: process.options.opens_channels,
+            opens_channels: process.guards.options.opens_channels,
             own: None,
             undo: None,
         });

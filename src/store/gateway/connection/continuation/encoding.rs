@@ -8,11 +8,11 @@ use core::{fmt, mem};
 use bytes::{Bytes, BytesMut};
 
 use crate::command::{Call, CommandInfo, MAX_VALUE, Needs};
-use crate::gateway::connection::queue::Stamp;
+use crate::gateway::connection::replies::queue::Stamp;
 use crate::gateway::connection::step::{Held, Phase};
-use crate::gateway::connection::{Connection, Continuation, NodeRequest, Order, Step};
+use crate::gateway::connection::{Connection, Continuation, DriverRequest, NodeRequest, Step};
 use crate::gateway::reply::Reply;
-use crate::gateway::table::Row;
+use crate::gateway::table::CommandSpec;
 use crate::kv::{self, Prefix, scripted};
 use crate::replica::Outcome;
 
@@ -27,7 +27,7 @@ pub(in crate::gateway) const fn is_long(bytes: usize, count: usize) -> bool {
 const NOT_UPGRADED: &str = "ERR string exceeds maximum allowed size (proto-max-bulk-len), which is 8 MiB until the \
     cluster is upgraded: start this build on all nodes, then send UPGRADE";
 
-/// The work of [`Order::Encode`].
+/// The work of [`DriverRequest::Encode`].
 #[derive(Clone, PartialEq, Eq)]
 pub struct Encoding(Source);
 
@@ -35,7 +35,7 @@ pub struct Encoding(Source);
 enum Source {
     /// The words from `first` on.
     Command {
-        words: Arc<Vec<Bytes>>,
+        argv: Arc<Vec<Bytes>>,
         first: usize,
         level: u64,
         prefix: Prefix,
@@ -52,10 +52,10 @@ impl Encoding {
     pub fn run(self) -> Outcome {
         let call = match self.0 {
             Source::Transaction(watched, calls) => Some(kv::transaction(&watched, &calls)),
-            Source::Command { words, first, level, prefix } => {
-                let (words, space) = (&words[first..], &mut BytesMut::new());
-                let info = crate::gateway::Commands::KEY_VALUE.resolve(words).map(Row::info);
-                info.and_then(|it| it.encode(words, level, space).ok()).map(|call| prefix.wrap(call, space))
+            Source::Command { argv, first, level, prefix } => {
+                let (argv, space) = (&argv[first..], &mut BytesMut::new());
+                let info = crate::gateway::Commands::KEY_VALUE.resolve(argv).map(CommandSpec::info);
+                info.and_then(|it| it.encode(argv, level, space).ok()).map(|call| prefix.wrap(call, space))
             }
         };
         call.map_or(Outcome::Undetermined, |(Call::Write(packed) | Call::Read(packed))| {
@@ -79,45 +79,45 @@ pub(in crate::gateway) enum Awaiting {
 }
 
 impl Connection {
-    /// Whether the driver performs [`Order::Encode`] for this connection.
+    /// Whether the driver performs [`DriverRequest::Encode`] for this connection.
     pub(in crate::gateway) fn encodes_apart(&self, step: &Step<'_>) -> bool {
         self.max_long_request > 0 && step.context.process.takes_orders
     }
 
     /// Whether this node applies the old limits, perhaps only because it has yet to learn the cluster's level.
-    pub(in crate::gateway) fn may_miss_ceilings(&self, step: &Step<'_>) -> bool {
-        self.max_long_request > 0 && step.context.process.version.machine < kv::level::CEILINGS
+    pub(in crate::gateway) fn may_miss_command_limits(&self, step: &Step<'_>) -> bool {
+        self.max_long_request > 0 && step.context.process.version.machine < kv::level::COMMAND_LIMITS
     }
 
     /// Runs the current command, unless it has to be encoded first. It comes here again then.
     #[cold]
     pub(in crate::gateway) fn run_long(
         &mut self,
-        words: &mut Vec<Bytes>,
+        argv: &mut Vec<Bytes>,
         is_caught_up: bool,
         step: &mut Step<'_>,
     ) {
         let version = step.context.process.version;
-        let Some((info, first)) = self.long_command(words).filter(|_| self.max_long_request > 0) else {
-            return self.run(words, is_caught_up, step);
+        let Some((info, first)) = self.long_command(argv).filter(|_| self.max_long_request > 0) else {
+            return self.run(argv, is_caught_up, step);
         };
-        if self.may_miss_ceilings(step) && !is_caught_up {
-            self.catch_up(words, step);
-        } else if self.may_miss_ceilings(step) && words.iter().any(|word| word.len() > MAX_VALUE) {
+        if self.may_miss_command_limits(step) && !is_caught_up {
+            self.catch_up(argv, step);
+        } else if self.may_miss_command_limits(step) && argv.iter().any(|arg| arg.len() > MAX_VALUE) {
             self.reject_invalid(Reply::error(NOT_UPGRADED));
-        } else if self.encoded.is_some() || !self.encodes_apart(step) || self.may_miss_ceilings(step) {
-            self.run(words, is_caught_up, step);
+        } else if self.encoded.is_some() || !self.encodes_apart(step) || self.may_miss_command_limits(step) {
+            self.run(argv, is_caught_up, step);
         } else {
-            let (words, level, prefix) = (Arc::new(mem::take(words)), version.machine, self.prefix(info));
-            let encoding = Encoding(Source::Command { words: words.clone(), first, level, prefix });
-            self.encode_apart(encoding, Awaiting::Command(words), step);
+            let (argv, level, prefix) = (Arc::new(mem::take(argv)), version.machine, self.prefix(info));
+            let encoding = Encoding(Source::Command { argv: argv.clone(), first, level, prefix });
+            self.encode_apart(encoding, Awaiting::Command(argv), step);
         }
     }
 
-    /// The command for data among `words` and its place, if it is long.
-    fn long_command(&self, words: &[Bytes]) -> Option<(&'static CommandInfo, usize)> {
-        let row = self.commands.resolve(words)?;
-        let (Row::Data(info), own) = self.commands.carried(row, words).unwrap_or((row, words)) else {
+    /// The command for data among `argv` and its place, if it is long.
+    fn long_command(&self, argv: &[Bytes]) -> Option<(&'static CommandInfo, usize)> {
+        let spec = self.commands.resolve(argv)?;
+        let (CommandSpec::Data(info), own) = self.commands.carried(spec, argv).unwrap_or((spec, argv)) else {
             return None;
         };
         // RESTORE unpacks its payload to weigh it.
@@ -126,7 +126,7 @@ impl Connection {
         } else {
             1
         });
-        (is_long(bytes, own.len()) && info.needs != Needs::Help).then_some((info, words.len() - own.len()))
+        (is_long(bytes, own.len()) && info.needs != Needs::Help).then_some((info, argv.len() - own.len()))
     }
 
     pub(in crate::gateway) fn encode_apart(
@@ -137,16 +137,16 @@ impl Connection {
     ) {
         // The statistics count the command when it goes on.
         let then = Continuation::Encode(Box::new((mem::take(&mut self.current), awaiting)));
-        self.order(Order::Encode(encoding), then, step);
+        self.order(DriverRequest::Encode(encoding), then, step);
     }
 
     /// Lets the command go on. One that could not be encoded meets its error when it runs.
     pub(super) fn take_encoding(&mut self, (stamp, awaiting): (Stamp, Awaiting), outcome: Outcome) {
         let packed = if let Outcome::Reply(packed) = outcome { Some(packed) } else { None };
         let held = match awaiting {
-            Awaiting::Command(words) => {
+            Awaiting::Command(argv) => {
                 self.encoded = Some(Box::new(packed.map(scripted::call_of)));
-                Held::Retry(stamp, Arc::unwrap_or_clone(words))
+                Held::Retry(stamp, Arc::unwrap_or_clone(argv))
             }
             Awaiting::Transaction(mut exec) => {
                 exec.request

@@ -39,8 +39,8 @@ impl Listing {
     /// Handles a reply. `Ok` is the request for the next piece, `Err` the result.
     pub(in crate::gateway) fn next(&mut self, reply: Bytes) -> Result<Request, Outcome> {
         let (cursor, count) = (self.take(reply)?, MAX_SCAN_KEYS.to_string().into());
-        let words = ["SCAN".into(), cursor, "MATCH".into(), self.pattern.clone(), "COUNT".into(), count];
-        let scan = kv::parse(&words).map_err(|_| Outcome::Undetermined)?;
+        let argv = ["SCAN".into(), cursor, "MATCH".into(), self.pattern.clone(), "COUNT".into(), count];
+        let scan = kv::parse(&argv).map_err(|_| Outcome::Undetermined)?;
         let (Call::Read(query) | Call::Write(query)) = self.database.wrap(scan, &mut BytesMut::new());
         Ok(if self.is_local { Request::ReadLocal(query) } else { Request::Read(query) })
     }
@@ -54,7 +54,7 @@ impl Listing {
             self.found = Some((0, Vec::new()));
             return Ok(Bytes::from_static(b"0"));
         };
-        let Some((cursor, more, bytes)) = piece(&reply) else { return Err(Outcome::Reply(reply)) };
+        let Some((cursor, more, bytes)) = chunk(&reply) else { return Err(Outcome::Reply(reply)) };
         *count += more;
         keys.extend_from_slice(bytes);
         if keys.len() > MAX_REPLY {
@@ -71,7 +71,7 @@ impl Listing {
 }
 
 /// Splits a reply to SCAN into cursor, number of keys and keys. `None` if it is an error.
-fn piece(reply: &[u8]) -> Option<(&[u8], usize, &[u8])> {
+fn chunk(reply: &[u8]) -> Option<(&[u8], usize, &[u8])> {
     let rest = reply.strip_prefix(b"*2\r\n")?;
     let (cursor, keys) = rest.split_at_checked(reply_length(rest).ok()??)?;
     let cursor = cursor.split(|byte| *byte == b'\n').nth(1)?.strip_suffix(b"\r")?;

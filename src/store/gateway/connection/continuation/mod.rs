@@ -11,7 +11,7 @@ use core::mem;
 
 use bytes::Bytes;
 
-use super::queue::Stamp;
+use super::replies::queue::Stamp;
 use super::step::{Held, Phase};
 use super::{Connection, Continuation, NodeRequest, Step};
 use crate::gateway::reply::Reply;

@@ -19,7 +19,7 @@ use bytes::Bytes;
 
 use crate::codec::resp::write;
 use crate::gateway::connection::action::Action;
-use crate::gateway::connection::queue::Stamp;
+use crate::gateway::connection::replies::queue::Stamp;
 use crate::gateway::connection::step::Phase;
 use crate::gateway::connection::{Connection, Continuation, Kind, NodeRequest, Step};
 use crate::gateway::reply::{Protocol, Reply, number};

@@ -11,9 +11,9 @@ use super::{Result, Source};
 pub static CRC: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 
 /// How much a reader may still make of its bytes. Compression lets a few of them stand for many.
-pub struct Room(pub Option<u64>);
+pub struct SizeBudget(pub Option<u64>);
 
-impl Room {
+impl SizeBudget {
     pub const UNLIMITED: Self = Self(Some(u64::MAX));
     /// What an element counts besides its bytes.
     pub const ELEMENT: u64 = 64;
@@ -26,13 +26,13 @@ impl Room {
 
 pub(super) struct Reader<'a> {
     from: Source<'a>,
-    pub(super) room: &'a mut Room,
+    pub(super) room: &'a mut SizeBudget,
     crc: Digest<'static, u64, Table<16>>,
     pub(super) offset: u64,
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn new(from: Source<'a>, room: &'a mut Room) -> Self {
+    pub(super) fn new(from: Source<'a>, room: &'a mut SizeBudget) -> Self {
         Self { from, room, crc: CRC.digest(), offset: 0 }
     }
 
@@ -44,7 +44,7 @@ impl<'a> Reader<'a> {
     }
 
     pub(super) fn text(&mut self) -> Result<Vec<u8>> {
-        self.spend(Room::ELEMENT)?;
+        self.spend(SizeBudget::ELEMENT)?;
         let integer = match self.array::<1>()?[0] {
             0xc0 => i8::from_le_bytes(self.array()?).into(),
             0xc1 => i16::from_le_bytes(self.array()?).into(),

@@ -24,7 +24,7 @@ use alloc::vec::Vec;
 
 use self::foreign::Part;
 use self::input::Reader;
-pub use self::input::{CRC, Room};
+pub use self::input::{CRC, SizeBudget};
 pub use self::write::{Writer, write_payload};
 use super::{Entry, Value, Visit};
 
@@ -66,7 +66,7 @@ pub fn begins(first: &[u8]) -> bool {
 
 /// Reads a dump up to its checksum, and no further. It needs memory for one key.
 pub fn read(from: Source<'_>, visit: Visit<'_>) -> Result<()> {
-    let mut room = Room::UNLIMITED;
+    let mut room = SizeBudget::UNLIMITED;
     let mut reader = Reader::new(from, &mut room);
     let [first, .., a, b, c] = reader.array::<9>()?;
     let dialect = if first == b'V' { Dialect::Valkey } else { Dialect::Redis };
@@ -100,7 +100,7 @@ pub fn read(from: Source<'_>, visit: Visit<'_>) -> Result<()> {
 pub fn is_of_cluster(mut head: &[u8]) -> Option<bool> {
     let source =
         &mut |to: &mut [u8]| head.split_off(..to.len()).map(|bytes| to.copy_from_slice(bytes)).is_some();
-    let room = &mut Room(Some(16 << 20));
+    let room = &mut SizeBudget(Some(16 << 20));
     let mut reader = Reader::new(source, room);
     let names_slots = reader.array::<9>().ok()? >= *b"REDIS0012";
     loop {
@@ -137,7 +137,7 @@ impl<'a> Payload<'a> {
 
     /// The texts of its libraries, up to 16 MiB.
     pub fn libraries(self) -> Result<Vec<Vec<u8>>> {
-        let (source, room) = (&mut self.source(), &mut Room(Some(16 << 20)));
+        let (source, room) = (&mut self.source(), &mut SizeBudget(Some(16 << 20)));
         let (mut reader, mut all) = (Reader::new(source, room), Vec::new());
         while let Ok([code]) = reader.array() {
             if code != FUNCTION {
@@ -149,7 +149,7 @@ impl<'a> Payload<'a> {
     }
 
     /// Shows its value, unless that is an empty collection.
-    pub fn value(self, room: &mut Room, visit: &mut dyn FnMut(Value<'_>)) -> Result<()> {
+    pub fn value(self, room: &mut SizeBudget, visit: &mut dyn FnMut(Value<'_>)) -> Result<()> {
         let (source, version) = (&mut self.source(), self.version);
         let dialect = if version >= VALKEY_9 { Dialect::Valkey } else { Dialect::Redis };
         let mut reader = Reader::new(source, room);

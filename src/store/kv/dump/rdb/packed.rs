@@ -14,7 +14,7 @@ use alloc::string::ToString;
 use alloc::borrow::Cow;
 use core::str::FromStr;
 
-use super::Room;
+use super::SizeBudget;
 use crate::kv::dump::{Collection, Element, Kind};
 
 const END: u8 = 0xff;
@@ -37,10 +37,10 @@ pub(super) fn read(
     packing: Packing,
     bytes: &[u8],
     has_deadlines: bool,
-    room: &mut Room,
+    room: &mut SizeBudget,
     all: &mut Collection,
 ) -> Option<()> {
-    let mut words = Words::open(packing, bytes, room)?;
+    let mut words = Elements::open(packing, bytes, room)?;
     while !words.rest.is_empty() {
         let name = words.next()?;
         let value = if all.kind == Kind::Hash { words.next()? } else { Word::default() };
@@ -64,9 +64,9 @@ pub(super) fn parsed<T: FromStr>(text: &[u8]) -> Option<T> {
     str::from_utf8(text).ok()?.parse().ok()
 }
 
-pub(super) struct Words<'a> {
+pub(super) struct Elements<'a> {
     packing: Packing,
-    pub(super) room: &'a mut Room,
+    pub(super) room: &'a mut SizeBudget,
     /// Without the byte that ends them.
     rest: &'a [u8],
     count: usize,
@@ -76,8 +76,8 @@ pub(super) struct Words<'a> {
     width: usize,
 }
 
-impl<'a> Words<'a> {
-    pub(super) fn open(packing: Packing, bytes: &'a [u8], room: &'a mut Room) -> Option<Self> {
+impl<'a> Elements<'a> {
+    pub(super) fn open(packing: Packing, bytes: &'a [u8], room: &'a mut SizeBudget) -> Option<Self> {
         let mut words = Self { packing, room, rest: bytes, count: 0, announced: None, width: 0 };
         words.announced = match packing {
             Packing::Ziplist | Packing::Listpack => {
@@ -98,7 +98,7 @@ impl<'a> Words<'a> {
 
     pub(super) fn next(&mut self) -> Option<Word<'a>> {
         self.count += 1;
-        self.room.spend(Room::ELEMENT)?;
+        self.room.spend(SizeBudget::ELEMENT)?;
         match self.packing {
             Packing::Ziplist => self.of_ziplist(),
             Packing::Listpack => self.of_listpack(),

@@ -17,7 +17,7 @@ use crate::kv::StreamId;
 use super::Result;
 use super::foreign::Part;
 use super::input::Reader;
-use super::packed::{Packing, Words, parsed};
+use super::packed::{Elements, Packing, parsed};
 use super::write::Writer;
 use crate::kv::dump::stream::{Consumer, Group, Stream};
 
@@ -44,9 +44,10 @@ fn bytes_of(id: StreamId) -> [u8; 16] {
 }
 
 /// Adds the entries of a node. `None` if it is damaged.
-fn read_node(base: &[u8], listpack: &[u8], room: &mut super::Room, all: &mut Stream) -> Option<()> {
-    let (base, words) = (id_of(base.try_into().ok()?), &mut Words::open(Packing::Listpack, listpack, room)?);
-    let number = |words: &mut Words<'_>| parsed::<i64>(&words.next()?);
+fn read_node(base: &[u8], listpack: &[u8], room: &mut super::SizeBudget, all: &mut Stream) -> Option<()> {
+    let (base, words) =
+        (id_of(base.try_into().ok()?), &mut Elements::open(Packing::Listpack, listpack, room)?);
+    let number = |words: &mut Elements<'_>| parsed::<i64>(&words.next()?);
     let count = number(words)?.checked_add(number(words)?)?;
     let names: Vec<_> = (0..number(words)?).map(|_| words.next()).collect::<Option<_>>()?;
     let (shared, mut repeated) = (names.iter().map(|name| name.len()).sum::<usize>(), 0);

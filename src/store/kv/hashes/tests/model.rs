@@ -73,12 +73,12 @@ impl World {
     /// Writes `names` by HSET or HSETEX. Returns the command, and the reply of the model.
     fn assign(&mut self, key: &str, hash: &mut Hash, names: &[String]) -> (String, String) {
         let entries: Vec<_> = names.iter().map(|name| (name.clone(), self.value())).collect();
-        let words: String = entries.iter().map(|(name, value)| format!(" {name} {value}")).collect();
+        let argv: String = entries.iter().map(|(name, value)| format!(" {name} {value}")).collect();
         if self.rng.chance(1, 2) {
             let new = entries
                 .into_iter()
                 .filter_map(|(name, value)| hash.insert(name, (value, 0)).is_none().then_some(()));
-            return (format!("hset {key}{words}"), format!(":{}|", new.count()));
+            return (format!("hset {key}{argv}"), format!(":{}|", new.count()));
         }
         let condition = self.pick(&["", "", "fnx", "fxx"]);
         let (option, deadline) = match (self.rng.below(4), self.time()) {
@@ -93,7 +93,7 @@ impl World {
             self.put(hash, &name, value, deadline);
         }
         (
-            format!("hsetex {key} {condition} {option} fields {}{words}", names.len()),
+            format!("hsetex {key} {condition} {option} fields {}{argv}", names.len()),
             format!(":{}|", u8::from(is_set)),
         )
     }

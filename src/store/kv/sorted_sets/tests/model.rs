@@ -278,8 +278,8 @@ impl Run {
         let mut weights = [1.0; 3];
         if operator != "diff" {
             weights = weights.map(|_| self.pick(&[1.0, 2.0, -1.0, 0.5]));
-            let words: String = weights[..keys.len()].iter().map(|weight| format!(" {weight}")).collect();
-            formula += &format!(" weights{words} aggregate {aggregate}");
+            let argv: String = weights[..keys.len()].iter().map(|weight| format!(" {weight}")).collect();
+            formula += &format!(" weights{argv} aggregate {aggregate}");
         }
         let mut found: BTreeMap<&str, Vec<f64>> = BTreeMap::new();
         for (key, weight) in keys.iter().zip(weights) {

@@ -9,11 +9,11 @@ use super::editor::Editor;
 use super::*;
 use crate::command::CommandError;
 use crate::kv::store::KvStore;
-use crate::kv::store::database::Db;
-use crate::kv::store::events::Classes;
+use crate::kv::store::access::database::Db;
+use crate::kv::store::access::writing::DbMut;
+use crate::kv::store::local::events::Classes;
 use crate::kv::store::record::Record;
 use crate::kv::store::value::{Entry, Value};
-use crate::kv::store::writing::DbMut;
 
 /// A buffer that a long element has grown beyond this is freed.
 const KEPT_BUFFER: usize = 64 << 10;
@@ -38,29 +38,29 @@ fn typed(entry: Option<Entry<'_>>, kind: Kind) -> Result<Collection<'_>, Command
 
 /// The accessors of both handles, which differ in how long they lend.
 macro_rules! readers {
-    ($lifetime:lifetime) => {
+    ($ttl_change:lifetime) => {
         #[inline]
         pub(crate) fn collection(
             &self,
             key: &[u8],
             kind: Kind,
-        ) -> Result<Collection<$lifetime>, CommandError> {
+        ) -> Result<Collection<$ttl_change>, CommandError> {
             Ok(typed(self.get(key), kind)?.at(self.time()))
         }
 
-        pub(crate) fn list(&self, key: &[u8]) -> Result<ListRef<$lifetime>, CommandError> {
+        pub(crate) fn list(&self, key: &[u8]) -> Result<ListRef<$ttl_change>, CommandError> {
             self.collection(key, Kind::List).map(ListRef)
         }
 
-        pub(crate) fn set(&self, key: &[u8]) -> Result<SetRef<$lifetime>, CommandError> {
+        pub(crate) fn set(&self, key: &[u8]) -> Result<SetRef<$ttl_change>, CommandError> {
             Ok(SetRef(self.collection(key, Kind::Set)?, &self.store.hasher))
         }
 
-        pub(crate) fn sorted_set(&self, key: &[u8]) -> Result<SortedSetRef<$lifetime>, CommandError> {
+        pub(crate) fn sorted_set(&self, key: &[u8]) -> Result<SortedSetRef<$ttl_change>, CommandError> {
             Ok(SortedSetRef(self.collection(key, Kind::SortedSet)?, &self.store.hasher))
         }
 
-        pub(crate) fn hash(&self, key: &[u8]) -> Result<HashRef<$lifetime>, CommandError> {
+        pub(crate) fn hash(&self, key: &[u8]) -> Result<HashRef<$ttl_change>, CommandError> {
             Ok(HashRef(self.collection(key, Kind::Hash)?, &self.store.hasher))
         }
     };

@@ -13,7 +13,7 @@ use super::order::{LEAF, Layout, Order};
 use super::rope::{Node, Rope};
 use super::{Body, Built, Collection, EMPTY, Kind, Large, small_leaves};
 use crate::kv::number::parse_i64;
-use crate::kv::store::deadlines::Time;
+use crate::kv::store::expiry::deadlines::Time;
 use crate::kv::store::hasher::KeyHasher;
 
 /// The sequences of a collection. Only a large one has an index.

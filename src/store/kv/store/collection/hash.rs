@@ -12,7 +12,7 @@ use super::element::Element;
 use super::leaves::Leaves;
 use super::set::by_name;
 use super::{Collection, Stored};
-use crate::kv::store::deadlines::{Time, as_date, date};
+use crate::kv::store::expiry::deadlines::{Time, as_date, date};
 use crate::kv::store::hasher::KeyHasher;
 use crate::time::Millis;
 

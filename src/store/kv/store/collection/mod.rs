@@ -59,7 +59,7 @@ pub(super) use stored::{Assembly, MAX_LEAF};
 pub(crate) use stream::{Head, StreamMut, StreamRef};
 pub use stream::{StreamEntry, StreamId};
 
-use super::deadlines::Time;
+use super::expiry::deadlines::Time;
 use super::hasher::KeyHasher;
 use crate::time::Millis;
 

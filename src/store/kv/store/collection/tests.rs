@@ -4,7 +4,7 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::order::LEAF;
 use super::*;
-use crate::kv::store::deadlines::date;
+use crate::kv::store::expiry::deadlines::date;
 use crate::kv::store::{DbIndex, DbMut, KvStore};
 use crate::replica::{Context, Restorer, StateMachine, View};
 use crate::rng::Rng;

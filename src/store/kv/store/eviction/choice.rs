@@ -14,8 +14,11 @@ use crate::raft::LogIndex;
 use crate::replica::{Choice, Demand, Evictor, Rank, StateMachine};
 use crate::rng::Rng;
 
-/// Of a sample of so many keys, so many become victims.
-const SAMPLE: (usize, usize) = (96, 16);
+/// The number of keys that one round of eviction samples.
+const SAMPLED_KEYS: usize = 96;
+
+/// The number of sampled keys that are evicted.
+const VICTIMS_PER_SAMPLE: usize = 16;
 
 /// The most victims of a nomination. It may evict half of them itself.
 const MOST: usize = 2 * BY_NOMINATION;
@@ -43,7 +46,7 @@ impl KvStore {
             };
             Some((number, record?))
         };
-        let count = if choice.rank == Rank::Random { SAMPLE.1 } else { SAMPLE.0 };
+        let count = if choice.rank == Rank::Random { VICTIMS_PER_SAMPLE } else { SAMPLED_KEYS };
         let rated = (0..count).filter_map(draw).map(|(database, record)| {
             let hash = self.hash_for_recency(record.key());
             let staleness = self.recency.staleness(hash, record.meta().version, index, choice.rank);
@@ -54,7 +57,7 @@ impl KvStore {
             drawn.sort_unstable_by_key(|&(staleness, hash, database, _)| (staleness, hash, database));
             drawn.dedup_by_key(|(_, hash, database, _)| (*hash, *database));
         }
-        let victims = drawn.into_iter().take(SAMPLE.1).map(|(_, hash, database, record)| {
+        let victims = drawn.into_iter().take(VICTIMS_PER_SAMPLE).map(|(_, hash, database, record)| {
             let (place, bytes) =
                 (self.hasher.place(record.key()), self.counted(record).try_into().unwrap_or(u32::MAX));
             (Victim { database, place, version: record.meta().version, bytes }, hash)

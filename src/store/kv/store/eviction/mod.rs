@@ -22,10 +22,10 @@ use xxhash_rust::xxh3::xxh3_64;
 pub(super) use self::recency::Recency;
 use self::victims::{Victim, Victims};
 use super::KvStore;
-use super::database::{Database, DbIndex};
+use super::access::database::{Database, DbIndex};
 use crate::budget::OVERDRAFT;
 use crate::kv::level;
-use crate::kv::limits::{Ceilings, MAX_VALUE};
+use crate::kv::limits::{CommandLimits, MAX_VALUE};
 use crate::replica::{MemoryLimit, Rank};
 use crate::rng::Rng;
 
@@ -49,7 +49,7 @@ pub(super) struct Eviction {
     /// The bytes of the limit in force. A restored store is told them again, which is no change.
     limit: u64,
     /// The least size since the limit was set. If that is above the limit, writes only have to keep it.
-    ceiling: u64,
+    upper_bound: u64,
     victims: Victims,
 }
 
@@ -59,7 +59,7 @@ impl Eviction {
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         let start = out.len();
         out.put_u64_le(self.limit);
-        out.put_u64_le(self.ceiling);
+        out.put_u64_le(self.upper_bound);
         out.put_u32_le(self.victims.len() as u32);
         self.victims.iter().for_each(|victim| victim.encode(out));
         // The digest of the store does not cover these bytes.
@@ -68,11 +68,11 @@ impl Eviction {
 
     pub(super) fn decode(from: &mut &[u8]) -> Option<Self> {
         let all = *from;
-        let (limit, ceiling) = (from.try_get_u64_le().ok()?, from.try_get_u64_le().ok()?);
+        let (limit, upper_bound) = (from.try_get_u64_le().ok()?, from.try_get_u64_le().ok()?);
         let (len, mut victims) = (from.try_get_u32_le().ok()? as usize, Victims::default());
         victims.extend(from.split_off(..len.checked_mul(Victim::LEN)?)?)?;
         let checksum = xxh3_64(&all[..all.len() - from.len()]);
-        (from.try_get_u64_le().ok()? == checksum).then_some(Self { limit, ceiling, victims })
+        (from.try_get_u64_le().ok()? == checksum).then_some(Self { limit, upper_bound, victims })
     }
 }
 
@@ -118,10 +118,10 @@ impl KvStore {
 
     pub(in crate::kv) fn set_limit(&mut self, limit: MemoryLimit) {
         self.limit = limit;
-        self.ceilings = Ceilings::at(self.level, &limit);
+        self.command_limits = CommandLimits::at(self.level, &limit);
         if self.has(level::NOMINATIONS) && self.eviction.limit != limit.bytes {
             self.eviction =
-                Eviction { limit: limit.bytes, ceiling: self.bytes(), victims: Victims::default() };
+                Eviction { limit: limit.bytes, upper_bound: self.bytes(), victims: Victims::default() };
         }
         self.recency.keep(limit.choice.is_some_and(|choice| choice.rank != Rank::Random));
     }
@@ -133,17 +133,17 @@ impl KvStore {
             self.shrink(self.limit.bytes, BY_SHORT_COMMAND, |store| store.remove_next(evicts));
             return self.is_within_limit();
         }
-        let takes_large_writes = self.has(level::CEILINGS);
+        let takes_large_writes = self.has(level::COMMAND_LIMITS);
         // One write can pass the overdraft. The next ones then only have to keep the size, as after a lowered limit.
         if takes_large_writes
-            && self.eviction.ceiling <= self.limit.bytes
+            && self.eviction.upper_bound <= self.limit.bytes
             && self.bytes() > self.limit.bytes.saturating_add(OVERDRAFT)
         {
-            self.eviction.ceiling = self.bytes();
+            self.eviction.upper_bound = self.bytes();
         }
-        let ceiling = self.eviction.ceiling.max(self.limit.bytes);
+        let upper_bound = self.eviction.upper_bound.max(self.limit.bytes);
         // The leader nominates only as much as the writes add.
-        let target = if self.limit.evicts { self.limit.bytes } else { ceiling };
+        let target = if self.limit.evicts { self.limit.bytes } else { upper_bound };
         let most = (BY_SHORT_COMMAND + len / SMALLEST_KEY).min(BY_LONG_COMMAND);
         // A task applies such a command, and has the time to catch up.
         let (target, most) = match takes_large_writes && len > MAX_VALUE {
@@ -151,7 +151,8 @@ impl KvStore {
             false => (target, most),
         };
         self.shrink(target, most, |store| store.evict_by_policy() || store.evict_unnominated());
-        self.is_within_limit() || (self.has_evictable() && self.bytes() <= ceiling.saturating_add(OVERDRAFT))
+        self.is_within_limit()
+            || (self.has_evictable() && self.bytes() <= upper_bound.saturating_add(OVERDRAFT))
     }
 
     /// Whether the data is above its limit, and the policy allows no key to go.
@@ -172,7 +173,7 @@ impl KvStore {
     fn shrink(&mut self, target: u64, most: usize, remove: impl Fn(&mut Self) -> bool) {
         let tries = (0..most).take_while(|_| self.bytes() > target && remove(self)).count();
         self.eviction_tries += tries as u64;
-        self.eviction.ceiling = self.eviction.ceiling.min(self.bytes());
+        self.eviction.upper_bound = self.eviction.upper_bound.min(self.bytes());
     }
 
     /// How many keys of a database the policy allows to evict.

@@ -5,13 +5,13 @@ use core::hint::black_box;
 use core::{fmt, mem};
 
 use super::{HEAD, PLAIN, SHARDED, WITH_LEVEL};
-use crate::kv::limits::{Ceilings, MAX_VALUE};
+use crate::kv::limits::{CommandLimits, MAX_VALUE};
+use crate::kv::store::access::database::{DATABASES, Database, DbIndex};
 use crate::kv::store::collection::{Assembly, MAX_LEAF};
-use crate::kv::store::database::{DATABASES, Database, DbIndex};
-use crate::kv::store::deadlines::Deadlines;
+use crate::kv::store::expiry::deadlines::Deadlines;
 use crate::kv::store::hasher::KeyHasher;
 use crate::kv::store::record::{HEADER, MAX_RECORD, Record, TREE};
-use crate::kv::store::sources::{self, Sources};
+use crate::kv::store::scripts::sources::{self, Sources};
 use crate::kv::store::tree::Builder;
 use crate::kv::store::{Eviction, KvStore, Sharding, Tombstones};
 use crate::replica::{RestoreError, Restorer, StateMachine};
@@ -21,8 +21,10 @@ use crate::time::Millis;
 /// allocator and a slot in the tree.
 const MEMORY: usize = 2;
 
-const MAX_EXTRAS: usize =
-    sources::MAX_ENCODED + Eviction::MAX_ENCODED + Tombstones::MAX_ENCODED + crate::shard::Table::MAX_ENCODED;
+const MAX_EXTRAS: usize = sources::MAX_ENCODED
+    + Eviction::MAX_ENCODED
+    + Tombstones::MAX_ENCODED
+    + crate::shard_table::Table::MAX_ENCODED;
 
 /// A database that is being restored.
 struct Growing {
@@ -329,8 +331,8 @@ impl Restorer for KvRestorer {
         let mut store = KvStore::new(self.hasher.seed);
         (store.hasher, store.level, store.eviction) = (self.hasher, self.level, self.eviction);
         (store.has_scripts, store.sources) = (self.sources.is_some(), self.sources.unwrap_or_default());
-        (store.ceilings, store.has_long_elements) =
-            (Ceilings::at(store.level, &store.limit), self.has_long_elements);
+        (store.command_limits, store.has_long_elements) =
+            (CommandLimits::at(store.level, &store.limit), self.has_long_elements);
         (store.tombstones, store.sharding) = (self.tombstones, self.sharding);
         store.databases = self.databases.into_iter().map(Growing::finish).collect();
         Ok(store)

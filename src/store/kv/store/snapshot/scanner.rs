@@ -4,9 +4,9 @@ use core::fmt;
 
 use super::{KvRestorer, StoredStream};
 use crate::kv::store::KvStore;
+use crate::kv::store::access::database::{Db, DbIndex};
 use crate::kv::store::collection::{Collection, Kind, StreamRef};
-use crate::kv::store::database::{Db, DbIndex};
-use crate::kv::store::deadlines::Time;
+use crate::kv::store::expiry::deadlines::Time;
 use crate::kv::store::record::Record;
 use crate::kv::store::value::{Entry, Value};
 use crate::replica::{ReplicaRestorer, RestoreError, Restorer, Summary};
@@ -344,8 +344,8 @@ mod tests {
             (1, 4, "SET flushed v"),
             (10, 4, "FLUSHDB"),
         ] {
-            let words: Vec<_> = line.split(' ').map(Bytes::from).collect();
-            let (Call::Write(packed) | Call::Read(packed)) = parse_in(database, &words).unwrap();
+            let argv: Vec<_> = line.split(' ').map(Bytes::from).collect();
+            let (Call::Write(packed) | Call::Read(packed)) = parse_in(database, &argv).unwrap();
             store.apply(Context::at(1, log_ms), &packed, &mut Vec::new());
         }
         assert!(store.items().eq([Item { key: b"a", value: b"b", expires_at: Some(1_051) }]));

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::{HEAD, PLAIN, SHARDED, WITH_LEVEL, WITH_SCRIPTS};
 use crate::kv::store::collection::IntoLeaves;
-use crate::kv::store::sources::Sources;
+use crate::kv::store::scripts::sources::Sources;
 use crate::kv::store::tree::Remaining;
 use crate::kv::store::{Eviction, KvStore, Sharding, Tombstones};
 use crate::replica::{StateMachine, View};
@@ -110,7 +110,7 @@ impl KvView {
         if let Some(large) = record.large() {
             let payload = large.payload();
             let len = (record.len() + payload.len()) as u32;
-            self.rest = Some([&len.to_le_bytes(), record.pieces()[0], &payload].concat().into());
+            self.rest = Some([&len.to_le_bytes(), record.chunks()[0], &payload].concat().into());
             self.leaves = left.take_large().map(|large| large.into_leaves()).unwrap_or_default();
             left.pass();
             return true;
@@ -120,13 +120,13 @@ impl KvView {
             0
         });
         let mut to = from;
-        for piece in record
+        for chunk in record
             .range(from..from.saturating_add(end.saturating_sub(out.len())))
             .into_iter()
-            .filter(|piece| !piece.is_empty())
+            .filter(|chunk| !chunk.is_empty())
         {
-            out.extend_from_slice(piece);
-            to += piece.len();
+            out.extend_from_slice(chunk);
+            to += chunk.len();
         }
         if to < record.len() {
             self.written = Some(to);

@@ -253,11 +253,11 @@ fn a_prefetch_takes_any_hashes_of_any_tree_and_changes_nothing() {
             let hash = rng.next_u64();
             put(&mut tree, hash, &hash.to_le_bytes(), b"value");
         }
-        let before: Vec<_> = tree.range(0).map(|(hash, record)| (hash, record.pieces().concat())).collect();
+        let before: Vec<_> = tree.range(0).map(|(hash, record)| (hash, record.chunks().concat())).collect();
         for hashes in [0, 1, 2, 32, 100] {
             tree.prefetch((0..hashes).map(|_| rng.next_u64()).chain([0, u64::MAX]));
         }
-        let after: Vec<_> = tree.range(0).map(|(hash, record)| (hash, record.pieces().concat())).collect();
+        let after: Vec<_> = tree.range(0).map(|(hash, record)| (hash, record.chunks().concat())).collect();
         assert_eq!(before, after);
     }
 }

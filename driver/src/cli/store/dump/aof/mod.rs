@@ -57,11 +57,10 @@ impl Replay {
             return Err(io::Error::other("its manifest is empty"));
         }
         for line in text.lines().filter(|line| !line.trim().is_empty() && !line.starts_with('#')) {
-            let mut words = Vec::new();
-            split_inline(&Bytes::copy_from_slice(line.as_bytes()), &mut words);
+            let mut argv = Vec::new();
+            split_inline(&Bytes::copy_from_slice(line.as_bytes()), &mut argv);
             let field = |name| {
-                words
-                    .as_chunks()
+                argv.as_chunks()
                     .0
                     .iter()
                     .find(|[key, _]| key == name)
@@ -88,11 +87,11 @@ impl Replay {
         }
         self.selected = 0;
         for n in 1_u64.. {
-            let words =
+            let argv =
                 command(file).map_err(|why| io::Error::other(format!("{why} in command {n}; {REPAIR}")))?;
-            let Some(name) = words.first() else { break };
+            let Some(name) = argv.first() else { break };
             let name = name[..name.len().min(32)].escape_ascii().to_string().to_ascii_lowercase();
-            self.run(&name, &words).map_err(|why| {
+            self.run(&name, &argv).map_err(|why| {
                 io::Error::other(format!(
                     "command {n}, {}, cannot be replayed ({why}); {TAKE_AN_RDB}",
                     name.to_uppercase()

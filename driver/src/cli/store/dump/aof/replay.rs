@@ -79,8 +79,8 @@ impl Replay {
             Value::Other(kind) => self.mark(key, kind, false)?,
             Value::Collection(_) | Value::Stream(_) => {
                 let mut is_whole = value.flaw().is_none() && self.call(&[b"DEL", key]).is_ok();
-                for piece in value.pieces(0) {
-                    piece.commands(key, &mut |words| is_whole = is_whole && self.call(words).is_ok());
+                for chunk in value.chunks(0) {
+                    chunk.commands(key, &mut |argv| is_whole = is_whole && self.call(argv).is_ok());
                 }
                 if !is_whole {
                     self.mark(key, value.flaw().unwrap_or(UNKNOWN), false)?;
@@ -91,40 +91,40 @@ impl Replay {
     }
 
     /// Runs a command. `name` is its first word in lower case.
-    pub(super) fn run(&mut self, name: &str, words: &[Bytes]) -> Done {
+    pub(super) fn run(&mut self, name: &str, argv: &[Bytes]) -> Done {
         let is_among = |names: &str| names.split(' ').any(|known| known == name);
         match (name, CommandInfo::find(name.as_bytes())) {
-            ("select", _) => self.selected = number(argument(words, 1)?).ok_or("it names no database")?,
+            ("select", _) => self.selected = number(argument(argv, 1)?).ok_or("it names no database")?,
             ("multi" | "exec", _) => self.in_transaction = name == "multi",
             ("flushall", _) => self.stores.clear(),
-            ("function", _) => self.function(words)?,
-            ("restore" | "restore-asking", _) => self.restore(words)?,
+            ("function", _) => self.function(argv)?,
+            ("restore" | "restore-asking", _) => self.restore(argv)?,
             ("swapdb", _) => {
                 let selected = std::mem::take(&mut self.selected);
-                self.apply(words)?;
+                self.apply(argv)?;
                 self.selected = selected;
             }
             _ if is_among(HARMLESS) => {}
-            _ if is_among(UNREPEATABLE) => self.give_up(name, words)?,
+            _ if is_among(UNREPEATABLE) => self.give_up(name, argv)?,
             (_, Some(info)) if is_for_collections(info) => {
                 // SORT takes a marker that one of its patterns names for a value.
                 let is_misled =
-                    name == "sort" && self.has_markers && words.iter().any(|it| it.contains(&b'*'));
-                if is_misled || self.apply(without_limit(name, words).as_deref().unwrap_or(words)).is_err() {
-                    self.give_up(name, words)?;
+                    name == "sort" && self.has_markers && argv.iter().any(|it| it.contains(&b'*'));
+                if is_misled || self.apply(without_limit(name, argv).as_deref().unwrap_or(argv)).is_err() {
+                    self.give_up(name, argv)?;
                 }
             }
             (_, Some(info)) => {
-                let target = target(name, words);
+                let target = target(name, argv);
                 if target.is_some() && self.selected >= DATABASES {
                     return Err("Quorate has 16 databases".into());
                 }
                 if self.has_markers {
-                    self.unmark(info, words, target)?;
+                    self.unmark(info, argv, target)?;
                 }
-                self.apply(words)?;
+                self.apply(argv)?;
             }
-            _ if is_among(CREATING) => self.mark(argument(words, 1)?, "arrays", true)?,
+            _ if is_among(CREATING) => self.mark(argument(argv, 1)?, "arrays", true)?,
             _ => return Err("Quorate does not have it".into()),
         }
         Ok(())
@@ -134,30 +134,30 @@ impl Replay {
         quorate::script::library_name(text).map(|name| drop(self.libraries.insert(name, text.into())))
     }
 
-    fn function(&mut self, words: &[Bytes]) -> Done {
-        let subcommand = argument(words, 1)?.to_ascii_lowercase();
-        if subcommand == b"flush" || has_option(words, 3, "flush") {
+    fn function(&mut self, argv: &[Bytes]) -> Done {
+        let subcommand = argument(argv, 1)?.to_ascii_lowercase();
+        if subcommand == b"flush" || has_option(argv, 3, "flush") {
             self.libraries.clear();
         }
         match &subcommand[..] {
-            b"load" => self.load(argument(words, words.len() - 1)?),
-            b"delete" => argument(words, 2).map(|name| drop(self.libraries.remove(name))),
-            b"restore" => open(argument(words, 2)?)?.libraries()?.iter().try_for_each(|text| self.load(text)),
+            b"load" => self.load(argument(argv, argv.len() - 1)?),
+            b"delete" => argument(argv, 2).map(|name| drop(self.libraries.remove(name))),
+            b"restore" => open(argument(argv, 2)?)?.libraries()?.iter().try_for_each(|text| self.load(text)),
             _ => Ok(()),
         }
     }
 
     /// `RESTORE key ttl payload [REPLACE] [ABSTTL] …`
-    fn restore(&mut self, words: &[Bytes]) -> Done {
-        let (key, ttl, payload) = (argument(words, 1)?, argument(words, 2)?, argument(words, 3)?);
+    fn restore(&mut self, argv: &[Bytes]) -> Done {
+        let (key, ttl, payload) = (argument(argv, 1)?, argument(argv, 2)?, argument(argv, 3)?);
         let (db, mut done) = (self.selected, Ok(()));
         open(payload)?
-            .value(&mut { rdb::Room::UNLIMITED }, &mut |value| {
+            .value(&mut { rdb::SizeBudget::UNLIMITED }, &mut |value| {
                 done = self.insert(Entry { db, key, expires_at: None, value })
             })
             .map_err(|why| format!("its value {why}"))?;
         if ttl != "0" {
-            let name = if has_option(words, 4, "absttl") { "PEXPIREAT" } else { "PEXPIRE" };
+            let name = if has_option(argv, 4, "absttl") { "PEXPIREAT" } else { "PEXPIRE" };
             self.call(&[name.as_bytes(), key, ttl])?;
         }
         done
@@ -165,16 +165,16 @@ impl Replay {
 
     /// Marks the keys that a command for collections writes. They lose their deadlines: the real key may be
     /// emptied and made again, and must not pass for expired.
-    fn give_up(&mut self, name: &str, words: &[Bytes]) -> Done {
+    fn give_up(&mut self, name: &str, argv: &[Bytes]) -> Done {
         let is_store =
             |word: &Bytes| word.eq_ignore_ascii_case(b"store") || word.eq_ignore_ascii_case(b"storedist");
         let keys = match CommandInfo::find(name.as_bytes()) {
             _ if name == "sort" || name.starts_with("georadius") => {
-                words.windows(2).skip(2).filter(|pair| is_store(&pair[0])).map(|pair| &pair[1]).collect()
+                argv.windows(2).skip(2).filter(|pair| is_store(&pair[0])).map(|pair| &pair[1]).collect()
             }
-            _ if name == "xgroup" => vec![argument(words, 2)?],
-            Some(info) if !name.ends_with("store") => info.keys.among(words).collect(),
-            _ => vec![argument(words, 1)?],
+            _ if name == "xgroup" => vec![argument(argv, 2)?],
+            Some(info) if !name.ends_with("store") => info.keys.among(argv).collect(),
+            _ => vec![argument(argv, 1)?],
         };
         if keys.is_empty() {
             return Err("it names no key to write".into());
@@ -184,23 +184,23 @@ impl Replay {
 
     fn mark(&mut self, key: &[u8], kind: &str, keeps_deadline: bool) -> Done {
         self.has_markers = true;
-        let words = [b"SET", key, &[MARKER, kind.as_bytes()].concat(), b"KEEPTTL"];
-        self.call(&words[..3 + usize::from(keeps_deadline)]).map(drop)
+        let argv = [b"SET", key, &[MARKER, kind.as_bytes()].concat(), b"KEEPTTL"];
+        self.call(&argv[..3 + usize::from(keeps_deadline)]).map(drop)
     }
 
     /// Only commands that succeeded are in the file. So if one needs a string or a free key where a marker
     /// is, that key was emptied.
-    fn unmark(&mut self, info: &CommandInfo, words: &[Bytes], target: Option<u64>) -> Done {
+    fn unmark(&mut self, info: &CommandInfo, argv: &[Bytes], target: Option<u64>) -> Done {
         let spared = match (info.name, info.group) {
             // These replace any type, and may keep its deadline.
-            ("set", _) if !has_option(words, 3, "nx") => return Ok(()),
+            ("set", _) if !has_option(argv, 3, "nx") => return Ok(()),
             ("copy" | "renamenx", _) => 1,
             ("move", _) | (_, Group::String | Group::Bitmap | Group::HyperLogLog) => 0,
             _ => return Ok(()),
         };
         let selected = self.selected;
         self.selected = target.unwrap_or(selected);
-        for key in info.keys.among(words).skip(spared) {
+        for key in info.keys.among(argv).skip(spared) {
             let start = self.call(&[b"GETRANGE", key, b"0", (MARKER.len() - 1).to_string().as_bytes()]);
             if start.is_ok_and(|start| start.trim_ascii_end().ends_with(MARKER)) {
                 self.call(&[b"DEL", key])?;
@@ -210,25 +210,25 @@ impl Replay {
         Ok(())
     }
 
-    fn call(&mut self, words: &[&[u8]]) -> Done<Vec<u8>> {
-        self.apply(&words.iter().copied().map(Bytes::copy_from_slice).collect::<Vec<_>>())
+    fn call(&mut self, argv: &[&[u8]]) -> Done<Vec<u8>> {
+        self.apply(&argv.iter().copied().map(Bytes::copy_from_slice).collect::<Vec<_>>())
     }
 
-    fn apply(&mut self, words: &[Bytes]) -> Done<Vec<u8>> {
+    fn apply(&mut self, argv: &[Bytes]) -> Done<Vec<u8>> {
         let store = self.stores.entry(self.selected / DATABASES).or_insert_with(|| {
             let mut store = KvStore::empty(crate::os::process::random_u128().unwrap_or_default());
             store.raised(KvStore::LEVEL);
             // The cluster judges the result by its own settings.
             let mut limit = quorate::replica::MemoryLimit::default();
-            limit.ceilings[..3].fill(u64::MAX);
+            limit.command_limits[..3].fill(u64::MAX);
             store.limit_memory(limit);
             store.correct_unix_time(-1);
             store
         });
         let (Call::Write(packed) | Call::Read(packed)) =
-            kv::parse_in((self.selected % DATABASES) as u8, words).map_err(|error| error.to_string())?;
+            kv::parse_in((self.selected % DATABASES) as u8, argv).map_err(|error| error.to_string())?;
         let mut reply = Vec::new();
-        store.apply(time_of(words), &packed, &mut reply);
+        store.apply(time_of(argv), &packed, &mut reply);
         drop(store.take_garbage());
         match reply.strip_prefix(b"-") {
             Some(error) => Err(String::from_utf8_lossy(error.trim_ascii_end()).into()),
@@ -238,8 +238,8 @@ impl Replay {
 }
 
 /// XCLAIM takes no time of delivery that lies ahead. So it runs at that time, at which its key was alive.
-fn time_of(words: &[Bytes]) -> Context {
-    let options = words.get(5..).filter(|_| words[0].eq_ignore_ascii_case(b"xclaim")).unwrap_or_default();
+fn time_of(argv: &[Bytes]) -> Context {
+    let options = argv.get(5..).filter(|_| argv[0].eq_ignore_ascii_case(b"xclaim")).unwrap_or_default();
     let time = options.windows(2).rfind(|pair| pair[0].eq_ignore_ascii_case(b"time"));
     time.and_then(|pair| number(&pair[1])).map_or(THEN, |time| Context::at(1, time.min(1 << 62) + 1))
 }
@@ -253,21 +253,21 @@ fn is_for_collections(info: &CommandInfo) -> bool {
 }
 
 /// The database that MOVE or COPY names.
-pub(crate) fn target(name: &str, words: &[Bytes]) -> Option<u64> {
+pub(crate) fn target(name: &str, argv: &[Bytes]) -> Option<u64> {
     match name {
-        "move" => number(words.get(2)?),
-        "copy" => number(&words.windows(2).skip(3).rfind(|pair| pair[0].eq_ignore_ascii_case(b"db"))?[1]),
+        "move" => number(argv.get(2)?),
+        "copy" => number(&argv.windows(2).skip(3).rfind(|pair| pair[0].eq_ignore_ascii_case(b"db"))?[1]),
         _ => None,
     }
 }
 
 /// Redis passes an approximate trim on as an exact one, but leaves its LIMIT, which only a replica takes and ignores.
-pub(crate) fn without_limit(name: &str, words: &[Bytes]) -> Option<Vec<Bytes>> {
+pub(crate) fn without_limit(name: &str, argv: &[Bytes]) -> Option<Vec<Bytes>> {
     let mut at = matches!(name, "xadd" | "xtrim").then_some(2)?;
     loop {
-        at += match &words.get(at)?.to_ascii_lowercase()[..] {
-            b"limit" => return Some([&words[..at], words.get(at + 2..)?].concat()),
-            b"maxlen" | b"minid" if words.get(at + 1)? == "=" => 3,
+        at += match &argv.get(at)?.to_ascii_lowercase()[..] {
+            b"limit" => return Some([&argv[..at], argv.get(at + 2..)?].concat()),
+            b"maxlen" | b"minid" if argv.get(at + 1)? == "=" => 3,
             b"nomkstream" | b"keepref" | b"delref" | b"acked" => 1,
             _ => return None,
         };
@@ -278,12 +278,12 @@ fn open(payload: &[u8]) -> Done<rdb::Payload<'_>> {
     rdb::Payload::open(payload).ok_or_else(|| "its value is damaged: its checksum is wrong".into())
 }
 
-fn argument(words: &[Bytes], at: usize) -> Done<&Bytes> {
-    words.get(at).ok_or_else(|| "an argument is missing".into())
+fn argument(argv: &[Bytes], at: usize) -> Done<&Bytes> {
+    argv.get(at).ok_or_else(|| "an argument is missing".into())
 }
 
-fn has_option(words: &[Bytes], from: usize, name: &str) -> bool {
-    words.iter().skip(from).any(|option| option.eq_ignore_ascii_case(name.as_bytes()))
+fn has_option(argv: &[Bytes], from: usize, name: &str) -> bool {
+    argv.iter().skip(from).any(|option| option.eq_ignore_ascii_case(name.as_bytes()))
 }
 
 fn number(word: &[u8]) -> Option<u64> {

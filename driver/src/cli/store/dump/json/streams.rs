@@ -17,8 +17,8 @@ pub(super) fn write(all: &Stream, put: &mut dyn FnMut(String)) {
     put(format!(
         r#"{{"last_id":"{last}","max_deleted_id":"{max_deleted}","entries_added":{added},"entries":["#
     ));
-    for (n, (id, words)) in all.entries().enumerate() {
-        put(format!(r#"{}["{id}",{}]"#, if n == 0 { "" } else { "," }, joined(words.into_iter().map(text))));
+    for (n, (id, argv)) in all.entries().enumerate() {
+        put(format!(r#"{}["{id}",{}]"#, if n == 0 { "" } else { "," }, joined(argv.into_iter().map(text))));
     }
     let consumer = |Consumer { name, pending, .. }: &Consumer| {
         let pending = joined(pending.iter().map(|(id, at, count)| format!(r#"["{id}",{at},{count}]"#)));
@@ -59,8 +59,8 @@ impl<'a> Line<'a> {
 
     fn entry(&mut self, first: &JsonEvent<'_>, all: &mut Stream) -> Option<()> {
         all.last = id(&self.next().ok().filter(|_| *first == JsonEvent::StartArray)?)?;
-        let words = self.items(first, |line, event| line.text(event))?;
-        all.push(all.last, words.iter().map(Vec::as_slice));
+        let argv = self.items(first, |line, event| line.text(event))?;
+        all.push(all.last, argv.iter().map(Vec::as_slice));
         Some(())
     }
 

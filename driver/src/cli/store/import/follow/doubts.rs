@@ -107,12 +107,12 @@ impl Doubts {
     }
 
     /// The cluster has run this command, whose words it has found valid.
-    pub(super) fn repeated(&mut self, db: u64, words: &[Bytes], has_failed: bool, ran: Span) {
-        let Some(info) = CommandInfo::find(&words[0]) else { return };
+    pub(super) fn repeated(&mut self, db: u64, argv: &[Bytes], has_failed: bool, ran: Span) {
+        let Some(info) = CommandInfo::find(&argv[0]) else { return };
         // XGROUP has its key behind a subcommand.
-        let keys = || info.keys.among(words).chain(words.get(2).filter(|_| info.name == "xgroup"));
+        let keys = || info.keys.among(argv).chain(argv.get(2).filter(|_| info.name == "xgroup"));
         let it = &mut self.0[db as usize];
-        let options = words.get(if info.name == "set" { 3.. } else { 2.. }).unwrap_or_default();
+        let options = argv.get(if info.name == "set" { 3.. } else { 2.. }).unwrap_or_default();
         let find = |name: &str| options.iter().position(|it| it.eq_ignore_ascii_case(name.as_bytes()));
         let option = |name| number(options.get(find(name)? + 1));
 
@@ -131,25 +131,25 @@ impl Doubts {
             "flushdb" => return drop(mem::take(it)),
             "swapdb" => {
                 return self.0.swap(
-                    number(words.get(1)).unwrap_or(0) as usize,
-                    number(words.get(2)).unwrap_or(0) as usize,
+                    number(argv.get(1)).unwrap_or(0) as usize,
+                    number(argv.get(2)).unwrap_or(0) as usize,
                 );
             }
             // These carry deadlines to another key.
             "rename" | "renamenx" | "copy" | "move" => {
-                other = target(info.name, words);
+                other = target(info.name, argv);
                 is_whole |= first[0].is_some() || other.is_some();
             }
-            "pexpireat" => deadlines[0] = number(words.get(2)),
-            "expireat" => deadlines[0] = number(words.get(2)).map(|at| at.saturating_mul(1000)),
-            "hpexpireat" => deadlines[1] = number(words.get(2)),
+            "pexpireat" => deadlines[0] = number(argv.get(2)),
+            "expireat" => deadlines[0] = number(argv.get(2)).map(|at| at.saturating_mul(1000)),
+            "hpexpireat" => deadlines[1] = number(argv.get(2)),
             "set" | "hsetex" | "hgetex" => {
                 deadlines[usize::from(info.name != "set")] = option("pxat");
                 is_whole |= ["ex", "px", "exat"].into_iter().any(|name| find(name).is_some());
             }
             // Older servers send lifetimes, which begin too late here.
             "expire" | "pexpire" => {
-                let life = number(words.get(2)).unwrap_or(0).saturating_mul(if info.name == "expire" {
+                let life = number(argv.get(2)).unwrap_or(0).saturating_mul(if info.name == "expire" {
                     1000
                 } else {
                     1

@@ -113,10 +113,10 @@ impl Mirror {
             let (before, after) = (self.offset(&repairs.infos[0])?, self.offset(&repairs.infos[1])?);
             let (mut named, mut names_all) = (BTreeSet::new(), false);
             let watched = &mut || {
-                feed().inspect(|(words, end)| {
+                feed().inspect(|(argv, end)| {
                     if *end > before {
-                        names_all |= is_among(&words[0], &["flushall", "flushdb", "swapdb"]);
-                        named.extend(words[1..].iter().cloned());
+                        names_all |= is_among(&argv[0], &["flushall", "flushdb", "swapdb"]);
+                        named.extend(argv[1..].iter().cloned());
                     }
                 })
             };
@@ -153,9 +153,9 @@ impl Mirror {
         loop {
             let end = goal.min(self.position.offset.saturating_add(MOST_BYTES));
             while self.position.offset < end && self.waiting.len() < MOST {
-                let words;
-                (words, self.position.offset) = feed()?;
-                self.take(words, master, sender)?;
+                let argv;
+                (argv, self.position.offset) = feed()?;
+                self.take(argv, master, sender)?;
             }
             self.flush(master, sender)?;
             if self.position.offset >= goal {
@@ -164,12 +164,11 @@ impl Mirror {
         }
     }
 
-    fn take(&mut self, words: Vec<Bytes>, master: &mut dyn Server, sender: &mut Sender<'_>) -> Done {
-        let (name, db) = (String::from_utf8_lossy(&words[0]).to_ascii_lowercase(), self.db);
-        let (other, words) =
-            (target(&name, &words).unwrap_or(db), without_limit(&name, &words).unwrap_or(words));
+    fn take(&mut self, argv: Vec<Bytes>, master: &mut dyn Server, sender: &mut Sender<'_>) -> Done {
+        let (name, db) = (String::from_utf8_lossy(&argv[0]).to_ascii_lowercase(), self.db);
+        let (other, argv) = (target(&name, &argv).unwrap_or(db), without_limit(&name, &argv).unwrap_or(argv));
         match &*name {
-            "select" => self.db = number(words.get(1)).unwrap_or(DATABASES),
+            "select" => self.db = number(argv.get(1)).unwrap_or(DATABASES),
             "ping" | "replconf" | "multi" | "exec" | "publish" | "spublish" | "script" => {}
             "function" => self.has_new_functions = true,
             "restore-asking" | "cluster" | "trimslots" if !master.owns_all() => {
@@ -181,13 +180,13 @@ impl Mirror {
                     if name == "flushall" { 0..DATABASES } else { db..DATABASES.min(db.saturating_add(1)) };
                 clear(master, databases, sender)?;
             }
-            "swapdb" if !(1..=2).all(|at| number(words.get(at)).is_some_and(|it| it < DATABASES)) => {
+            "swapdb" if !(1..=2).all(|at| number(argv.get(at)).is_some_and(|it| it < DATABASES)) => {
                 return Err(Failure::not_done(
                     "the source has swapped a database above 15; repeat the import",
                 ));
             }
-            "flushall" | "swapdb" => self.waiting.push((0, words)),
-            _ if db.max(other) < DATABASES && is_repeatable(&name, &words) => self.waiting.push((db, words)),
+            "flushall" | "swapdb" => self.waiting.push((0, argv)),
+            _ if db.max(other) < DATABASES && is_repeatable(&name, &argv) => self.waiting.push((db, argv)),
             _ => {
                 if db.max(other) >= DATABASES {
                     sender.leave_out(&format!("keys in database {}", db.max(other)))?;
@@ -199,7 +198,7 @@ impl Mirror {
                 if self.waiting.iter().any(|(_, it)| is_among(&it[0], &["flushall", "flushdb", "swapdb"])) {
                     self.flush(master, sender)?;
                 }
-                let keys = written_keys(&name, &words, master)?;
+                let keys = written_keys(&name, &argv, master)?;
                 if keys.is_empty() {
                     sender.leave_out(&format!("calls of {}", name.escape_debug()))?;
                 }
@@ -211,27 +210,27 @@ impl Mirror {
     }
 
     fn flush(&mut self, master: &dyn Server, sender: &mut Sender<'_>) -> Done {
-        let write = |(db, words): &(u64, Vec<Bytes>)| {
-            (*db, Batch::of(&words.iter().map(|it| &it[..]).collect::<Vec<_>>()))
+        let write = |(db, argv): &(u64, Vec<Bytes>)| {
+            (*db, Batch::of(&argv.iter().map(|it| &it[..]).collect::<Vec<_>>()))
         };
         let from = sender.cluster().now();
         let replies = sender.session.run(&self.waiting.iter().map(write).collect::<Vec<_>>())?;
         let span = Span { from, to: sender.cluster().now() };
-        for ((db, words), reply) in self.waiting.drain(..).zip(replies) {
+        for ((db, argv), reply) in self.waiting.drain(..).zip(replies) {
             let has_failed = match &reply[..] {
                 // Redis 6 lets a consumer claim an entry that is deleted.
                 [Value::Array(claimed)] => {
-                    claimed.is_empty() && !master.abilities().has_dates && is_among(&words[0], &["xclaim"])
+                    claimed.is_empty() && !master.abilities().has_dates && is_among(&argv[0], &["xclaim"])
                 }
                 [] | [Value::Error(_)] => true,
                 _ => false,
             };
-            if is_among(&words[0], &["flushall", "flushdb", "swapdb"]) {
+            if is_among(&argv[0], &["flushall", "flushdb", "swapdb"]) {
                 reply.iter().try_for_each(|it| sender.cluster().accept(it))?;
             }
-            self.doubts.repeated(db, &words, has_failed, span);
+            self.doubts.repeated(db, &argv, has_failed, span);
             // A source without writers still deletes what expires.
-            self.writes += u64::from(!is_among(&words[0], &["del", "unlink", "hdel"]));
+            self.writes += u64::from(!is_among(&argv[0], &["del", "unlink", "hdel"]));
         }
         Ok(())
     }
@@ -253,25 +252,25 @@ fn is_among(word: &[u8], names: &[&str]) -> bool {
 }
 
 /// Whether the cluster makes the same of a command, and reads or writes only the keys that its row names.
-fn is_repeatable(name: &str, words: &[Bytes]) -> bool {
+fn is_repeatable(name: &str, argv: &[Bytes]) -> bool {
     kv::CommandInfo::find(name.as_bytes()).is_some_and(|info| !info.flags.contains(&"movablekeys"))
         && name != "spop"
-        && matches!(kv::parse_in(0, words), Ok(kv::Call::Write(_)))
+        && matches!(kv::parse_in(0, argv), Ok(kv::Call::Write(_)))
 }
 
 /// At least the keys that a command changes, or none if they are not known.
-fn written_keys(name: &str, words: &[Bytes], master: &mut dyn Server) -> Done<Vec<Bytes>> {
+fn written_keys(name: &str, argv: &[Bytes], master: &mut dyn Server) -> Done<Vec<Bytes>> {
     Ok(match name {
         "eval" | "evalsha" => Vec::new(),
         // Their other keys are only read, and may be large.
-        "zunionstore" | "zinterstore" | "zdiffstore" => words.get(1).into_iter().cloned().collect(),
-        "sort" | "georadius" | "georadiusbymember" => words
+        "zunionstore" | "zinterstore" | "zdiffstore" => argv.get(1).into_iter().cloned().collect(),
+        "sort" | "georadius" | "georadiusbymember" => argv
             .windows(2)
             .filter(|pair| is_among(&pair[0], &["store", "storedist"]))
             .map(|pair| pair[1].clone())
             .collect(),
         _ => {
-            let question = [b"COMMAND", &b"GETKEYS"[..]].into_iter().chain(words.iter().map(|it| &it[..]));
+            let question = [b"COMMAND", &b"GETKEYS"[..]].into_iter().chain(argv.iter().map(|it| &it[..]));
             texts(master.try_ask(0, &question.collect::<Vec<_>>())?).collect()
         }
     })

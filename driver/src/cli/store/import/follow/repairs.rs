@@ -112,7 +112,7 @@ impl Repairs {
                     let mut done = sender.delete(db, &key);
                     let payload = rdb::Payload::open(&dump).ok_or_else(|| "has a wrong checksum".into());
                     let read = payload.and_then(|it| {
-                        it.value(&mut { rdb::Room::UNLIMITED }, &mut |value| {
+                        it.value(&mut { rdb::SizeBudget::UNLIMITED }, &mut |value| {
                             let entry = Entry { db, key: &key, expires_at, value };
                             doubts.copied(entry);
                             if done.is_ok() {

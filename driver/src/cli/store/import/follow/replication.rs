@@ -112,9 +112,9 @@ impl Replication {
         let taken = |wire: &BufReader<Wire>| wire.get_ref().read - wire.buffer().len() as u64;
         let (before, start) = (taken(&self.wire), self.start.offset);
         loop {
-            let words = dump::aof::command(&mut self.wire)?;
+            let argv = dump::aof::command(&mut self.wire)?;
             let offset = start.saturating_add(taken(&self.wire) - before);
-            if words.is_empty() || to.send(Ok((words, offset))).is_err() {
+            if argv.is_empty() || to.send(Ok((argv, offset))).is_err() {
                 return Err(io::Error::other("it has closed the connection"));
             }
             while offset.saturating_sub(self.wire.get_mut().acknowledge()?.max(start)) > READ_AHEAD {

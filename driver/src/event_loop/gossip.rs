@@ -1,0 +1,194 @@
+//! Runs the [`Gossip`] and the [`Mover`] of a leader. Each line has a thread, so that a dead group delays no other.
+
+use std::any::Any;
+use std::collections::BTreeMap;
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::time::{Duration, Instant};
+use std::{io, thread};
+
+use quorate::codec::resp::Value;
+use quorate::kv::{Call, KvStore};
+use quorate::replica::{Request, StateMachine};
+use quorate::shard::{Gossip, GossipMessage, Group, GroupId, MigrationStep, Mover};
+use quorate::time::Micros;
+
+use super::EventLoop;
+use super::mailbox::{Mailbox, Message};
+use crate::settings::Settings;
+use crate::timed::Timed;
+use crate::tls::{Side, TlsFiles};
+use crate::tools::blocking_client::{BlockingConnection, Connector};
+use crate::tools::server_error::ServerError;
+
+/// How often the row of the group is compared with its table.
+const REPORT: Micros = 100_000;
+
+/// How often one of the other groups is asked. A group that has lost its data serves all slots until it is asked.
+const ROUND: Micros = 100_000;
+
+/// The time for a connection.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+/// The least time between two warnings of missed messages.
+const QUIET: Micros = 10_000_000;
+
+/// It lives while its node leads. Its threads end with it.
+#[derive(Debug)]
+pub(super) struct Post {
+    gossip: Gossip,
+    mover: Mover,
+    /// Tells its answers from those for an earlier one.
+    since: Micros,
+    report_at: Micros,
+    quiet_until: Micros,
+    lines: BTreeMap<Line, Sender<GossipMessage>>,
+    /// When the mover or the courier needs a step.
+    pub(super) due: Option<Micros>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Line {
+    News(GroupId),
+    Keys,
+}
+
+impl Post {
+    fn answered(&mut self, now: Micros, line: Line, answer: Result<Value, String>) {
+        if answer.is_err() {
+            // The next thread has the present settings.
+            self.lines.remove(&line);
+        }
+        match line {
+            Line::News(from) => self.gossip.answered(now, from, answer),
+            Line::Keys => self.mover.answered(now, answer),
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Answer(Micros, Line, Result<Value, String>);
+
+impl<S: StateMachine> EventLoop<Timed<S>> {
+    #[inline(never)]
+    pub(super) fn step_gossip(&mut self) {
+        let (now, leads) = (self.now.mono, self.node.leads() && self.process.shard_refusal().is_none());
+        let Some(replica) = self.node.replica().filter(|it| leads && Mover::may_run(it)) else {
+            return self.post = None;
+        };
+        self.post.iter_mut().for_each(|it| it.due = None);
+        let store = (&replica.state().state as &dyn Any)
+            .downcast_ref::<KvStore>()
+            .filter(|_| !replica.is_state_lent());
+        let Some((store, table)) = store.and_then(|it| Some((it, it.shard_table()?))) else { return };
+        let post = self.post.get_or_insert_with(|| Post {
+            gossip: Gossip::default().asking_every(ROUND),
+            mover: Mover::default(),
+            due: None,
+            since: now,
+            report_at: 0,
+            quiet_until: 0,
+            lines: BTreeMap::new(),
+        });
+        let (mut calls, mut letters) = (Vec::new(), Vec::new());
+        if now >= post.report_at {
+            post.report_at = now + REPORT;
+            post.lines.retain(|line, _| !matches!(line, Line::News(id) if !table.groups.contains_key(id)));
+            let mut row = Group::led_by(&self.node.status(), replica.catalog(), store);
+            self.process.complete_row(&mut row);
+            calls.extend(post.gossip.report(now, table, row, post.mover.stall()));
+            if now >= post.quiet_until {
+                for id in post.gossip.take_overrun() {
+                    post.quiet_until = now + QUIET;
+                    self.stderr.warn(format_args!(
+                        "the subscribers of group {id} have missed messages, because PUBLISH here was 16 MiB ahead of \
+                         that group; publish more slowly, or use SPUBLISH"
+                    ));
+                }
+            }
+        }
+        letters.extend(post.gossip.letters(now, store).into_iter().map(|it| (Line::News(it.to), it)));
+        match post.mover.step(now, store) {
+            Some(MigrationStep::Call(call)) => calls.push(call),
+            Some(MigrationStep::Letter(gossip_message)) => letters.push((Line::Keys, gossip_message)),
+            None => {}
+        }
+        post.due = post.mover.wake_at().into_iter().chain(post.gossip.wake_at()).min();
+        for (line, gossip_message) in letters {
+            let sender = post.lines.entry(line).or_insert_with(|| {
+                let ((sender, letters), name, settings, mailbox) =
+                    (channel(), (post.since, line), self.settings.clone(), self.mailbox.clone());
+                _ = thread::Builder::new()
+                    .name("courier".into())
+                    .spawn(move || carry(letters, name, &settings, &mailbox));
+                sender
+            });
+            if sender.send(gossip_message).is_err() {
+                post.answered(now, line, Err("the system refuses a thread".into()));
+            }
+        }
+        for call in calls {
+            // The table shows whether it was done.
+            drop(crate::Handle::new(self.calls.inbox(), self.commands).request(match call {
+                Call::Write(command) => Request::Write(command),
+                Call::Read(query) => Request::Read(query),
+            }));
+        }
+    }
+
+    pub(super) fn take_answer(&mut self, Answer(since, line, answer): Answer) {
+        if let Some(post) = self.post.as_mut().filter(|it| it.since == since) {
+            post.answered(self.now.mono, line, answer);
+            self.step_gossip();
+        }
+    }
+}
+
+fn carry(
+    letters: Receiver<GossipMessage>,
+    (since, line): (Micros, Line),
+    settings: &Settings,
+    mailbox: &Mailbox,
+) {
+    let mut open: Option<(String, BlockingConnection)> = None;
+    let mut ask = |gossip_message: &GossipMessage| {
+        let (_, connection) = match &mut open {
+            Some(it) if it.0 == gossip_message.address => it,
+            other => {
+                other.insert((gossip_message.address.clone(), connect(settings, &gossip_message.address)?))
+            }
+        };
+        match connection
+            .ask(&gossip_message.words(), Instant::now() + Duration::from_micros(gossip_message.timeout()))?
+        {
+            Value::Error(text) => Err(ServerError::new(text).into()),
+            reply => io::Result::Ok(reply),
+        }
+    };
+    for gossip_message in letters {
+        let answer = ask(&gossip_message).map_err(|error| {
+            match ServerError::within(&error).is_some_and(ServerError::is_denial) {
+                true => format!("{error} (check --shard-user and --shard-password-file)"),
+                false => error.to_string(),
+            }
+        });
+        mailbox.post(Message::Gossip(Answer(since, line, answer)));
+    }
+}
+
+/// Reads the files each time, so that new certificates and passwords need no restart.
+fn connect(settings: &Settings, address: &str) -> io::Result<BlockingConnection> {
+    let (tls, mut connector) = (&settings.tls, Connector::default());
+    if tls.requires(Side::Clients) || settings.shard_tls_ca_file.is_some() {
+        let ca = [&settings.shard_tls_ca_file, &tls.clients.ca].into_iter().find_map(Clone::clone);
+        let ca = ca.ok_or_else(|| {
+            io::Error::other("this node cannot verify its certificate: give --shard-tls-ca-file")
+        })?;
+        connector = Connector::tls(&TlsFiles { ca: Some(ca), ..tls.clients.clone() }, None)?;
+    }
+    if let Some(file) = &settings.shard_password_file {
+        let text = crate::os::text::read(file)
+            .map_err(|why| io::Error::other(format!("--shard-password-file: {why}")))?;
+        connector = connector.with_login(&settings.shard_user, text.trim_end_matches('\n'));
+    }
+    BlockingConnection::connect_with(&connector, address, Instant::now() + PATIENCE)
+}

@@ -1,0 +1,315 @@
+//! Who a connection is, and whether its commands may run.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use crate::codec::resp::{RequestLimits, Value};
+use crate::command::{CommandInfo, Flag, Group};
+use crate::gateway::acl::{Access, DEFAULT, Denial, Hash, Reason, Refusal, User};
+use crate::gateway::connection::batching::assembly::split_reply;
+use crate::gateway::connection::step::Held;
+use crate::gateway::connection::{Connection, Step};
+use crate::gateway::process::Process;
+use crate::gateway::reply::{self, Reply};
+use crate::gateway::server::kills_sessions_of_others;
+use crate::gateway::table::CommandSpec;
+use crate::replica::Owner;
+use crate::time::Micros;
+
+/// How long a connection may take to log in, and how long one above the limit of clients may.
+const TIMEOUT: Micros = 60_000_000;
+const TIMEOUT_IN_RESERVE: Micros = 2_000_000;
+
+/// A connection is closed after so many wrong passwords.
+const MAX_FAILURES: u8 = 32;
+
+#[derive(Debug, Default)]
+pub(crate) struct Login {
+    user: Option<Arc<User>>,
+    /// What it logged in with, to check that again.
+    password: Option<Hash>,
+    /// The generation and the catch-ups of the [`Access`] when `user` was looked up.
+    generation: Option<u64>,
+    catch_ups: u64,
+    failures: u8,
+    /// Whether it may run all commands on all keys, and whether also on all channels.
+    has_all_data: bool,
+    pub(crate) is_unrestricted: bool,
+    /// Whether its subscriptions have yet to be checked against new rules.
+    pub(crate) has_changed: bool,
+    /// When the connection is closed unless it has logged in.
+    pub(crate) deadline: Option<Micros>,
+    /// Whether the connection is above the limit of clients, and only for administrators.
+    pub(crate) is_in_reserve: bool,
+}
+
+impl Login {
+    /// The limits of a request before the login. Those of Redis.
+    pub(crate) const LIMITS: RequestLimits = RequestLimits { line: 16 << 10, arguments: 10, bytes: 16 << 10 };
+
+    pub(crate) fn user(&self) -> Option<&Arc<User>> {
+        self.user.as_ref()
+    }
+
+    pub(crate) fn name(&self) -> &[u8] {
+        self.user.as_ref().map_or(DEFAULT, |user| &user.name)
+    }
+
+    #[inline]
+    pub(crate) fn is_outdated(&self, access: &Access) -> bool {
+        self.generation != Some(access.generation())
+    }
+
+    /// Whether a command for the node needs neither a check of rights nor an audit line.
+    #[inline]
+    pub(in crate::gateway::connection) fn passes(&self, info: &CommandInfo) -> bool {
+        self.has_all_data && !matches!(info.group, Group::Server | Group::Pubsub)
+    }
+
+    /// The owner of this connection's sessions.
+    pub(crate) fn owner(&self, process: &Process) -> Owner {
+        Self::owner_for(self.user.as_deref(), process)
+    }
+
+    pub(crate) fn owner_for(user: Option<&User>, process: &Process) -> Owner {
+        match user.filter(|user| user.name != DEFAULT) {
+            Some(user) if process.version.has_identities() && !planted!("owner-has-16-bits") => {
+                Owner::identified(&user.name, user.identity)
+            }
+            Some(user) if process.version.has_catalog() => Owner::named(&user.name),
+            _ => Owner::default(),
+        }
+    }
+}
+
+impl Connection {
+    /// Looks the user up again after users have changed. As in Redis, a login outlasts a new password and `off`.
+    #[cold]
+    pub(in crate::gateway::connection) fn renew_login(&mut self, step: &Step<'_>) {
+        self.follow_options(&step.context.process.guards.options);
+        let access = &step.context.process.access;
+        let Some(old) = &self.login.user else { return self.log_out(step) };
+        // One step may apply both the deletion of a user and the creation of a namesake.
+        let is_same = |new: &Arc<User>| new.identity == old.identity || planted!("namesake-inherits-logins");
+        let Some(new) = access.user(&old.name).filter(is_same) else {
+            self.set_user(None, step);
+            return self.close_after_replies();
+        };
+        if self.login.catch_ups == access.catch_ups.get() || new.accepts(self.login.password.as_ref()) {
+            return self.set_user(Some(new), step);
+        }
+        self.set_user(None, step);
+        // A client with a password does not expect to be asked for it again, but it reconnects. A command that
+        // is held back was admitted by the old users.
+        if self.login.password.is_some() || !matches!(self.held, None | Some(Held::Paused(..))) {
+            self.close_after_replies();
+        }
+    }
+
+    /// Becomes the default user if that needs no password, and logs out otherwise.
+    pub(in crate::gateway) fn log_out(&mut self, step: &Step<'_>) {
+        let default = step.context.process.access.user(DEFAULT);
+        self.login.password = None;
+        self.set_user(default.filter(|user| user.accepts(None) && !self.login.is_in_reserve), step);
+    }
+
+    /// The longest command or transaction.
+    pub(in crate::gateway::connection) fn request_limits(&self) -> RequestLimits {
+        let (usual, long) = (RequestLimits::default(), self.max_long_request);
+        RequestLimits {
+            bytes: self.settings.max_command.max(long).min(self.limits.request),
+            arguments: usual.arguments.max(long / size_of::<Bytes>()),
+            ..usual
+        }
+    }
+
+    /// Takes over `proto-max-bulk-len`.
+    #[cold]
+    pub(in crate::gateway::connection) fn follow_command_limits(
+        &mut self,
+        command_limits: &crate::kv::CommandLimits,
+    ) {
+        if self.commands.has_scripts() && self.settings.follows_cluster() {
+            (self.max_value, self.max_long_request) = (command_limits.value, command_limits.message);
+            if self.is_logged_in() {
+                self.inbound.parser.limit(self.request_limits());
+            }
+        }
+    }
+
+    fn set_user(&mut self, user: Option<Arc<User>>, step: &Step<'_>) {
+        let full = self.request_limits();
+        let (login, access) = (&mut self.login, &step.context.process.access);
+        let timeout = if login.is_in_reserve { TIMEOUT_IN_RESERVE } else { TIMEOUT };
+        self.inbound.parser.limit(if user.is_some() { full } else { Login::LIMITS });
+        login.deadline =
+            user.is_none().then(|| login.deadline.unwrap_or(step.now.mono.saturating_add(timeout)));
+        login.has_all_data = !self.modes.is_sentinel && user.as_ref().is_some_and(|user| user.has_all_data());
+        login.is_unrestricted =
+            login.has_all_data && user.as_ref().is_some_and(|user| user.has_all_channels());
+        login.has_changed = true;
+        (login.user, login.generation, login.catch_ups) =
+            (user, Some(access.generation()), access.catch_ups.get());
+        self.output_limit = self.usual_output_limit();
+    }
+
+    /// The bytes of waiting output from which no command starts, unless memory is short.
+    pub(in crate::gateway::connection) fn usual_output_limit(&self) -> usize {
+        if self.is_logged_in() { self.settings.output_soft_limit.max(1) } else { Login::LIMITS.bytes }
+    }
+
+    pub(in crate::gateway) fn log_in(
+        &mut self,
+        name: &[u8],
+        password: &[u8],
+        step: &mut Step<'_>,
+    ) -> Result<(), Reply> {
+        let (process, password) = (step.context.process, Hash::of(password));
+        let Some(user) = process.access.user(name).filter(|user| user.accepts(Some(&password))) else {
+            // The password may be in what is still to be applied, and clients do not retry a WRONGPASS.
+            let may_be_right = process.may_miss_users() && !process.access.is_in_file(name);
+            // A user that has yet to be loaded was not denied. But a password that was tried against a known user may
+            // be a guess, and must leave a trace.
+            if !may_be_right || process.access.user(name).is_some() {
+                self.record(Refusal::new(Reason::Auth, "toplevel", b"AUTH", name), step);
+                self.audit(name, "AUTH", false, false, step);
+            }
+            self.login.failures = self.login.failures.saturating_add(1);
+            if self.login.failures >= MAX_FAILURES {
+                self.close_after_replies();
+            }
+            let wrong = "WRONGPASS invalid username-password pair or user is disabled.";
+            return Err(Reply::error(if may_be_right { reply::LOADING } else { wrong }));
+        };
+        if self.login.is_in_reserve && !user.is_admin(self.commands) {
+            return Err(Reply::error(self.close_over_limit()));
+        }
+        self.login.password = Some(password);
+        self.set_user(Some(user), step);
+        Ok(())
+    }
+
+    /// Closes a connection in the reserve, and returns its error.
+    pub(in crate::gateway) fn close_over_limit(&mut self) -> &'static str {
+        self.close_after_replies();
+        "ERR max number of clients reached"
+    }
+
+    /// Checks the login and the rights for a command, and writes its audit line. A command that
+    /// `was_allowed` before it waited for the level gets no second one, unless it is denied now.
+    pub(in crate::gateway::connection) fn authorize(
+        &mut self,
+        spec: CommandSpec,
+        arguments: &[Bytes],
+        was_allowed: bool,
+        step: &mut Step<'_>,
+    ) -> Result<(), String> {
+        if spec.has(Flag::NoAuth) {
+            return Ok(());
+        }
+        let process = step.context.process;
+        let (audited, argv) = self.commands.carried(spec, arguments).unwrap_or((spec, arguments));
+        let verdict = match &self.login.user {
+            None if self.login.is_in_reserve => return Err(self.close_over_limit().into()),
+            None => return Err("NOAUTH Authentication required.".into()),
+            // Its rights may be outdated, so they are not judged, and there is no denial to audit. Requests for the node
+            // are refused elsewhere.
+            Some(user)
+                if process.may_miss_users()
+                    && spec.has(Flag::Admin)
+                    && !process.access.is_in_file(&user.name) =>
+            {
+                return Err(reply::LOADING.into());
+            }
+            Some(_) if self.login.is_unrestricted => Ok(()),
+            Some(user) => self
+                .check_permissions(user, spec, arguments)
+                .map_err(|denial| self.denied(&denial, argv, step)),
+        };
+        if !was_allowed || verdict.is_err() {
+            self.audit_command(audited, argv, verdict.is_ok(), step);
+        }
+        verdict
+    }
+
+    /// Whether `user` may run a command, and the one within it.
+    pub(in crate::gateway) fn check_permissions<'a>(
+        &self,
+        user: &User,
+        spec: CommandSpec,
+        arguments: &'a [Bytes],
+    ) -> Result<(), Denial<'a>> {
+        user.authorize(spec.info(), arguments)?;
+        if kills_sessions_of_others(&spec, arguments, user) && !user.administers(&spec) {
+            return Err(Denial { command: spec.info(), key: None });
+        }
+        let inner = self.commands.carried(spec, arguments);
+        inner.map_or(Ok(()), |(spec, arguments)| user.authorize(spec.info(), arguments))
+    }
+
+    /// The error for the first of these commands, in RESP, that the user may not run any more.
+    pub(in crate::gateway::connection) fn check_permissions_again(
+        &self,
+        mut commands: &[u8],
+        step: &Step<'_>,
+    ) -> Option<String> {
+        while !commands.is_empty() {
+            let next = split_reply(commands)
+                .map(|(command, after)| (Value::parse(&Bytes::copy_from_slice(command)), after));
+            let Some((Ok(Value::Array(argv)), after)) = next else {
+                return Some("NOPERM the permissions have changed".into());
+            };
+            let argv: Vec<Bytes> = argv.iter().filter_map(Value::text).cloned().collect();
+            if let Some(spec) = self.commands.resolve(&argv)
+                && let Err(denial) = self.check_permissions(self.login.user()?, spec, &argv)
+            {
+                return Some(self.denied(&denial, &argv, step));
+            }
+            commands = after;
+        }
+        None
+    }
+
+    /// Records a denial, and returns its error.
+    #[cold]
+    fn denied(&self, denial: &Denial<'_>, arguments: &[Bytes], step: &Step<'_>) -> String {
+        self.record_denial(denial, false, step);
+        let own = denial.error_of_pattern(arguments);
+        own.map_or_else(|| format!("NOPERM {}", denial.text(self.login.name())), String::from)
+    }
+
+    pub(in crate::gateway::connection) fn record_denial(
+        &self,
+        denial: &Denial<'_>,
+        in_script: bool,
+        step: &Step<'_>,
+    ) {
+        let name = denial.command.name.to_ascii_lowercase();
+        let (reason, object) = match denial.key {
+            Some(name) if denial.command.channels.is_some() => (Reason::Channel, &name[..]),
+            Some(key) => (Reason::Key, &key[..]),
+            None => (Reason::Command, name.as_bytes()),
+        };
+        let context = match self.transaction {
+            _ if in_script => "lua",
+            Some(_) => "multi",
+            None => "toplevel",
+        };
+        self.record(Refusal::new(reason, context, object, self.login.name()), step);
+    }
+
+    fn record(&self, refusal: Refusal, step: &Step<'_>) {
+        let (process, mut client) = (step.context.process, Vec::new());
+        self.describe_line(step.now, &mut client);
+        process.access.refusals.borrow_mut().add(
+            step.now,
+            refusal,
+            client,
+            process.guards.options.acllog_max_len,
+        );
+    }
+}

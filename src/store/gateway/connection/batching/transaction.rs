@@ -1,0 +1,537 @@
+//! Collects the commands between MULTI and EXEC, and sends them as one request.
+//!
+//! EXEC becomes one entry of the log, or one query if none of its commands writes. Server commands
+//! may stand between them. They are answered here, and their replies are inserted when the node's
+//! reply arrives.
+//!
+//! SELECT within MULTI applies to the commands that are queued after it. It outlasts EXEC only if the
+//! transaction runs, so later commands wait for that reply.
+//!
+//! `ONCE session seq ack EXEC` runs the transaction exactly once, however often it is sent.
+
+use alloc::boxed::Box;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use bytes::{Bytes, BytesMut};
+
+use super::assembly::Assembly;
+use crate::codec::resp::{RequestLimits, write};
+use crate::command::{Call, CommandError, Flag, Needs};
+use crate::gateway::acl::User;
+use crate::gateway::connection::admission::once::leaves_open;
+use crate::gateway::connection::dispatch::takes_old_form;
+use crate::gateway::connection::encoding::{Encoding, is_long};
+use crate::gateway::connection::replies::queue::Stamp;
+use crate::gateway::connection::{Connection, Continuation, Event, Kind, NodeRequest, Response, Step};
+use crate::gateway::reply::{self, NOT_IN_TRANSACTION, Reply};
+use crate::gateway::server::{InMulti, ServerCommand};
+use crate::gateway::table::{CommandSpec, Transactions};
+use crate::gateway::topology;
+use crate::kv::{self, Prefix};
+use crate::replica::{Outcome, Request};
+
+/// From so many commands on, a transaction has blocks of memory for them.
+const MANY: usize = 64;
+
+/// So much of a word is kept for a second check of rights. No key and no channel is longer.
+const CHECKED_BYTES: usize = 128 << 10;
+
+/// After this many bytes of replies to server commands, EXEC answers no more of them. A few bytes
+/// can ask for half a megabyte, and all other clients wait meanwhile.
+const MAX_SERVER_REPLIES: usize = 1 << 20;
+
+/// The commands since MULTI.
+#[derive(Debug, Default)]
+pub(in crate::gateway::connection) struct Transaction {
+    /// The commands for the node, and the hash slot of the first one.
+    calls: Vec<Call>,
+    slot: Option<u16>,
+    writes: bool,
+    /// In a sharded cluster: the slot of the first key, and whether a later one has another.
+    pub(in crate::gateway::connection) first_slot: Option<u16>,
+    pub(in crate::gateway::connection) crosses_slots: bool,
+    /// The others, each behind so many of those.
+    others: Vec<(usize, Queued)>,
+    space: BytesMut,
+    /// Bytes of the commands.
+    bytes: usize,
+    /// Why a command could not be queued. EXEC then fails.
+    pub(in crate::gateway::connection) failure: Option<Failure>,
+    /// Whether a command got `OOM`. That fails EXEC too, but not within ONCE, whose first attempt may have run.
+    pub(in crate::gateway::connection) lacks_room: bool,
+    /// Whether CLIENT PAUSE WRITE holds its EXEC.
+    pub(in crate::gateway::connection) is_paused: bool,
+    /// The user at MULTI, and the commands as RESP: they are checked again if users change before EXEC.
+    user: Option<Arc<User>>,
+    argv: Vec<Vec<u8>>,
+    word_bytes: usize,
+    /// The database of the next command.
+    database: Prefix,
+    /// Whether a command was encoded in a form that is right only at level 0.
+    has_old_form: bool,
+}
+
+/// Why a transaction does not run.
+#[derive(Debug)]
+pub(in crate::gateway::connection) enum Failure {
+    /// One of its commands can never have run, so no earlier attempt of a ONCE has run either.
+    Invalid,
+    /// The error of the first command that was refused for another reason.
+    Refused(String),
+}
+
+const ABORTED: &str = "EXECABORT Transaction discarded because of previous errors.";
+
+/// The reply to a `ONCE … EXEC` that is refused with `error`. `EXECABORT` would hide an error that means "ask
+/// again". Clients are told to look for missing rights within it.
+pub(in crate::gateway::connection) fn error_of_once(error: &str) -> Reply {
+    let is_denial = error.starts_with("NOPERM ") || error.starts_with("NOAUTH ");
+    if leaves_open(error) && !is_denial { Reply::error(error) } else { Reply::error(&kv::discarded(error)) }
+}
+
+/// A command that waits for EXEC.
+#[derive(Debug)]
+enum Queued {
+    /// A command for the node, with the hash slot of its first key.
+    Call(Call, u16),
+    /// SELECT, with the database that it names.
+    Select(Result<Prefix, CommandError>),
+    /// A server command, which is answered here.
+    Server(&'static ServerCommand, Vec<Bytes>),
+    /// A reply that is known already: mostly an error that Redis reports only when the command
+    /// runs.
+    Answer(Reply),
+}
+
+/// The numbers of a ONCE that contains EXEC.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct OnceNumbers {
+    pub(crate) session: u64,
+    pub(crate) seq: u64,
+    pub(crate) ack: u64,
+}
+
+impl Transaction {
+    /// The number of queued commands.
+    pub(in crate::gateway::connection) fn len(&self) -> usize {
+        self.calls.len() + self.others.len()
+    }
+
+    pub(in crate::gateway::connection) fn has_own_space(&self) -> bool {
+        self.len() >= MANY
+    }
+
+    pub(in crate::gateway::connection) fn subscribes(&self) -> bool {
+        self.others
+            .iter()
+            .any(|(_, queued)| matches!(queued, Queued::Server(it, _) if it.info.has(Flag::Pubsub)))
+    }
+
+    /// Each command is kept as words, and encoded.
+    pub(in crate::gateway::connection) fn memory(&self) -> usize {
+        self.word_bytes
+            + self.bytes
+            + self.calls.capacity() * size_of::<Call>()
+            + self.others.capacity() * size_of::<(usize, Queued)>()
+    }
+
+    /// Keeps the words of a command in blocks, none of which takes long to grow.
+    fn keep_args(&mut self, argv: &[Bytes]) {
+        let mut block = self.argv.pop_if(|last| last.len() < 60 << 10).unwrap_or_default();
+        let before = block.len();
+        write::array(&mut block, argv.len());
+        argv.iter().for_each(|arg| write::bulk(&mut block, &arg[..arg.len().min(CHECKED_BYTES)]));
+        self.word_bytes += block.len() - before;
+        self.argv.push(block);
+    }
+
+    /// Queues a command of `bytes` bytes, unless all queued ones together would exceed `most`.
+    fn push(&mut self, queued: Queued, bytes: usize, most: RequestLimits) -> Result<(), Reply> {
+        let together = self.bytes.saturating_add(bytes);
+        if self.len() >= most.arguments || together > most.bytes {
+            return Err(too_long(most));
+        }
+        if let Queued::Select(Ok(database)) = queued {
+            self.database = database;
+        }
+        match queued {
+            _ if self.len() == 2 && planted!("multi-forgets-a-command") => {}
+            Queued::Call(call, slot) => {
+                self.slot.get_or_insert(slot);
+                self.writes |= matches!(call, Call::Write(_));
+                self.calls.push(call);
+            }
+            other => self.others.push((self.calls.len(), other)),
+        }
+        self.bytes = together;
+        Ok(())
+    }
+}
+
+impl Connection {
+    pub(in crate::gateway) fn is_in_transaction(&self) -> bool {
+        self.transaction.is_some()
+    }
+
+    /// The database of the next command. After MULTI, that is the one of the last queued SELECT.
+    #[inline]
+    pub(in crate::gateway::connection) fn database(&self) -> Prefix {
+        self.transaction.as_ref().map_or(self.client.database, |transaction| transaction.database)
+    }
+
+    pub(in crate::gateway) fn begin_transaction(&mut self) {
+        let (user, database) = (self.login.user().cloned(), self.client.database);
+        self.transaction = Some(Transaction { user, database, ..Transaction::default() });
+    }
+
+    /// Drops the queued commands. The keys stay watched.
+    pub(in crate::gateway) fn discard_transaction(&mut self) {
+        self.transaction = None;
+    }
+
+    /// Makes EXEC fail, because the current command was refused with `error` and not queued.
+    pub(in crate::gateway::connection) fn fail_transaction(&mut self, error: &Reply) {
+        let most = self.request_limits();
+        let Some(transaction) = &mut self.transaction else { return };
+        if self.current.marks & Stamp::INVALID != 0 {
+            transaction.failure = Some(Failure::Invalid);
+            return;
+        }
+        transaction.failure.get_or_insert_with(|| Failure::Refused(error.error_text().into()));
+        // The reply to an earlier attempt of a ONCE has a part for this command.
+        _ = transaction.push(Queued::Call(Call::Write(Bytes::new()), 0), 0, most);
+    }
+
+    /// Whether a command is EXEC, or a ONCE that contains it.
+    pub(in crate::gateway::connection) fn executes(&self, arguments: &[Bytes]) -> bool {
+        let Some(spec) = self.commands.resolve(arguments) else { return false };
+        let innermost = self.commands.carried(spec, arguments).map_or(spec, |(inner, _)| inner);
+        innermost.server().is_some_and(|command| command.in_multi == InMulti::Executes)
+    }
+
+    /// Discards the transaction of an EXEC that is refused with `error`.
+    pub(in crate::gateway::connection) fn abort_transaction(&mut self, error: &str) -> Reply {
+        self.discard_transaction();
+        self.unwatch();
+        Reply::error(&kv::discarded(error))
+    }
+
+    /// The error for the first queued command whose right was taken away since.
+    fn revoked(&self, step: &Step<'_>) -> Option<String> {
+        let has_changed =
+            |it: &&Transaction| it.user.as_ref().map(Arc::as_ptr) != self.login.user().map(Arc::as_ptr);
+        self.transaction
+            .as_ref()
+            .filter(has_changed)?
+            .argv
+            .iter()
+            .find_map(|block| self.check_permissions_again(block, step))
+    }
+
+    pub(in crate::gateway::connection) fn transactions(&self) -> Result<&'static Transactions, Reply> {
+        self.commands.transactions.ok_or_else(|| Reply::error("ERR this server has no transactions"))
+    }
+
+    /// Queues an admitted command, and answers it.
+    pub(in crate::gateway::connection) fn enqueue(
+        &mut self,
+        spec: CommandSpec,
+        arguments: &[Bytes],
+        lacks_room: bool,
+        step: &mut Step<'_>,
+    ) {
+        if spec.name == "client|list"
+            && let Ok(Response::ListClients(filter)) = self.respond(spec, arguments, step)
+        {
+            return self.list_clients(filter, step);
+        }
+        let is_paused =
+            self.transaction.as_ref().is_some_and(|it| it.is_paused) || self.may_write(spec, arguments, step);
+        self.swap_space(step);
+        let (queued, most) = (self.queued(spec, arguments, step), self.request_limits());
+        self.swap_space(step);
+        let Some(transaction) = &mut self.transaction else { return };
+        transaction.is_paused = is_paused;
+        transaction.has_old_form |= takes_old_form(&spec, arguments, step);
+        let bytes = arguments.iter().map(|argument| argument.len().max(1)).sum();
+        match queued.and_then(|queued| transaction.push(queued, bytes, most)) {
+            Ok(()) => {
+                transaction.keep_args(arguments);
+                if lacks_room {
+                    (transaction.lacks_room, self.current.rejected) = (true, true);
+                    return self.answer_now(Reply::error(kv::OOM));
+                }
+                self.answer_now(Reply::of(|out| write::simple(out, "QUEUED")));
+            }
+            Err(error) => self.reject(error),
+        }
+    }
+
+    /// Keeps a reply of the driver for EXEC, which cannot wait for one. Returns the reply for now.
+    pub(in crate::gateway::connection) fn queue_answer(&mut self, reply: Reply) -> Reply {
+        let (bytes, most) = (reply.len(), self.request_limits());
+        let Some(transaction) = &mut self.transaction else { return reply };
+        let pushed = transaction.push(Queued::Answer(reply), bytes, most);
+        let error = pushed.err().inspect(|error| self.fail_transaction(error));
+        error.unwrap_or_else(|| Reply::of(|out| write::simple(out, "QUEUED")))
+    }
+
+    fn swap_space(&mut self, step: &mut Step<'_>) {
+        if let Some(it) = self.transaction.as_mut().filter(|it| it.has_own_space()) {
+            core::mem::swap(&mut it.space, &mut step.out.space);
+        }
+    }
+
+    fn queued(
+        &mut self,
+        spec: CommandSpec,
+        arguments: &[Bytes],
+        step: &mut Step<'_>,
+    ) -> Result<Queued, Reply> {
+        if spec.needs == Needs::Selection {
+            return Ok(Queued::Select(self.commands.database_in(arguments)));
+        }
+        if let CommandSpec::Server(command) = spec {
+            if command.in_multi != InMulti::Queued {
+                // A ONCE may have run outside a transaction.
+                if spec.name != "once" {
+                    self.mark_invalid();
+                }
+                return Err(Reply::error(NOT_IN_TRANSACTION));
+            }
+            // The arguments share the memory of the whole input, and may wait for long.
+            let arguments = arguments.iter().map(|argument| Bytes::copy_from_slice(argument)).collect();
+            return Ok(Queued::Server(command, arguments));
+        }
+        let response = match spec {
+            CommandSpec::Data(info) if info.needs != Needs::Help => match self
+                .request_of(info, arguments, step)
+            {
+                Err(error) if error.limit().is_some() && !planted!("command-beyond-a-limit-is-queued") => {
+                    return Err(error.into());
+                }
+                request => request.map(Response::Request).map_err(Reply::from),
+            },
+            _ => self.respond(spec, arguments, step),
+        };
+        let (call, slot) = match response {
+            Ok(Response::Request(NodeRequest { request: Request::Write(command), slot, .. })) => {
+                (Call::Write(command), slot)
+            }
+            Ok(Response::Request(NodeRequest {
+                request: Request::Read(query) | Request::ReadLocal(query),
+                slot,
+                ..
+            })) => (Call::Read(query), slot),
+            // Redis reports a wrong argument only when the command runs.
+            Ok(Response::Reply(reply)) | Err(reply) => return Ok(Queued::Answer(reply)),
+            Ok(_) => return Err(Reply::error(NOT_IN_TRANSACTION)),
+        };
+        let is_local = self.reads_locally(step) && matches!(call, Call::Read(_));
+        match (self.settings.redirect && !is_local)
+            .then(|| topology::leader_address(step.context.node))
+            .flatten()
+        {
+            Some(address) => Err(reply::moved(slot, &address)),
+            None => Ok(Queued::Call(call, slot)),
+        }
+    }
+
+    /// EXEC, which ends the transaction and the watch of all keys whatever its reply is.
+    pub(in crate::gateway) fn exec(
+        &mut self,
+        once: Option<OnceNumbers>,
+        step: &mut Step<'_>,
+    ) -> Result<Response, Reply> {
+        if let Some(error) = self.revoked(step) {
+            return Err(self.abort_transaction(&error));
+        }
+        let transaction = self.transaction.as_ref().ok_or_else(|| Reply::error("ERR EXEC without MULTI"))?;
+        let failure = transaction.failure.as_ref().filter(|_| !planted!("exec-runs-after-a-failed-queue"));
+        let error = match (failure, once) {
+            (Some(Failure::Invalid), _) => {
+                self.mark_invalid();
+                Reply::error(ABORTED)
+            }
+            // The slot of a queued command has moved. The session is still here, and its refusal becomes ELSEWHERE.
+            (Some(Failure::Refused(error)), Some(numbers))
+                if error.starts_with("MOVED ") && step.context.process.sharding.table.is_some() =>
+            {
+                let error = Reply::error(error);
+                planted!("moved-transaction-is-aborted" => {
+                    self.mark_invalid();
+                    return Err(Reply::error(ABORTED));
+                });
+                match self.recorded_refusal(&error, step) {
+                    Some(refusal) => return self.run_transaction(Some(numbers), Some(refusal), step),
+                    None => error,
+                }
+            }
+            (Some(Failure::Refused(error)), Some(_)) if leaves_open(error) => error_of_once(error),
+            (Some(Failure::Refused(_)), _) => Reply::error(ABORTED),
+            (None, None) if transaction.lacks_room => Reply::error(ABORTED),
+            _ if transaction.crosses_slots => {
+                Reply::error(crate::gateway::connection::admission::slots::CROSSSLOT)
+            }
+            _ if transaction.has_old_form && step.context.process.version.machine > 0 => {
+                Reply::error(&kv::discarded("the cluster was upgraded since MULTI; send it again"))
+            }
+            _ => return self.run_transaction(once, None, step),
+        };
+        // The refusal of a ONCE still needs the transaction, and ends it afterwards.
+        if once.is_none() {
+            self.discard_transaction();
+            self.unwatch();
+        }
+        Err(error)
+    }
+
+    /// Runs the queued server commands, and joins the others into one request.
+    ///
+    /// A `refusal` goes to the session in place of that request. Server commands that change something
+    /// do not run then, because the session may answer that the transaction was discarded.
+    pub(in crate::gateway::connection) fn run_transaction(
+        &mut self,
+        once: Option<OnceNumbers>,
+        refusal: Option<Bytes>,
+        step: &mut Step<'_>,
+    ) -> Result<Response, Reply> {
+        let transaction = self.transaction.take().unwrap_or_default();
+        let watched: Vec<_> = core::mem::take(&mut self.watched)
+            .into_iter()
+            .map(|((_, key), version)| (key, version))
+            .collect();
+        self.unwatch();
+        let subscribes = transaction.subscribes();
+        let (database_before, mut has_stray_write) = (self.client.database, false);
+        let (calls, mut parts, mut reply_bytes, mut passed) = (transaction.calls, Vec::new(), 0, 0);
+        for (place, queued) in transaction.others {
+            let mut before = calls[core::mem::replace(&mut passed, place)..place].iter();
+            has_stray_write |=
+                self.refusals.has_missing_database && before.any(|call| matches!(call, Call::Write(_)));
+            let reply = match queued {
+                Queued::Call(..) => continue,
+                Queued::Select(database) => self.select(database),
+                Queued::Server(..) if reply_bytes > MAX_SERVER_REPLIES => Reply::error(
+                    "ERR the replies before this one are too long together, and the command was not done",
+                ),
+                Queued::Server(command, _)
+                    if refusal.is_some() && !matches!(command.info.name, "ping" | "echo" | "time") =>
+                {
+                    Reply::error("ERR the transaction has run before, and this command was not repeated")
+                }
+                Queued::Server(command, arguments) => {
+                    let reply = self.run_in_exec(command, &arguments, step);
+                    if reply.is_error() {
+                        step.context.process.command_stats.failed_in_exec(command.info.name, reply.bytes());
+                    } else if command.info.name == "auth"
+                        && let Some(error) = transaction
+                            .argv
+                            .iter()
+                            .find_map(|block| self.check_permissions_again(block, step))
+                    {
+                        self.client.database = database_before;
+                        return Err(self.abort_transaction(&error));
+                    }
+                    reply_bytes += reply.len();
+                    reply
+                }
+                Queued::Answer(reply) => reply,
+            };
+            parts.push((place, reply));
+        }
+        // With this, the whole transaction is refused when it is submitted.
+        self.refusals.has_missing_database |= has_stray_write;
+        let selects = Some(self.client.database).filter(|database| *database != database_before);
+        let memory = size_of_val(&parts[..]) + reply_bytes;
+        let assembly = Assembly {
+            is_once: once.is_some(),
+            calls: calls.len(),
+            parts,
+            protocol: self.protocol,
+            selects,
+            subscribes,
+            memory,
+        };
+        if calls.is_empty() && watched.is_empty() && once.is_none() {
+            return Ok(Response::Reply(assembly.interleave(b"")));
+        }
+        self.client.database = database_before;
+        let is_apart =
+            refusal.is_none() && is_long(transaction.bytes, calls.len()) && self.encodes_apart(step);
+        let call = match (refusal, is_apart) {
+            (Some(refusal), _) => Call::Write(refusal),
+            (None, true) if transaction.writes => Call::Write(Bytes::new()),
+            (None, true) => Call::Read(Bytes::new()),
+            (None, false) => (self.transactions()?.join)(&watched, &calls),
+        };
+        let slot = transaction.slot.unwrap_or_default();
+        let request = match (call, once) {
+            (Call::Write(command) | Call::Read(command), Some(once)) => self.once(once, command, slot, step),
+            (call, None) => NodeRequest::of(call, slot, self.reads_locally(step) && watched.is_empty()),
+        };
+        let request = NodeRequest { bytes: transaction.bytes, ..request }.then(Continuation::Exec(assembly));
+        Ok(match is_apart {
+            true => Response::Encode(Box::new((Encoding::of_transaction(watched, calls), request))),
+            false => Response::Request(request),
+        })
+    }
+
+    /// A SELECT within a transaction lasts only if the transaction has run. Subscriptions cannot be taken back.
+    #[cold]
+    pub(in crate::gateway::connection) fn select_after_exec(&mut self, event: &Event) {
+        if let Event::Reply { number, outcome } = event
+            && let Some(Continuation::Exec(assembly)) = self.continuations.get(number)
+        {
+            match outcome {
+                Outcome::Reply(reply) if reply.starts_with(b"*") => {
+                    self.client.database = assembly.selects.unwrap_or(self.client.database);
+                }
+                _ if assembly.subscribes => self.close_after_replies(),
+                // The client cannot know its database either.
+                Outcome::Undetermined => self.refusals.has_missing_database |= assembly.selects.is_some(),
+                _ => {}
+            }
+        }
+    }
+
+    /// The reply to a queued server command. Nothing may be waited for within EXEC.
+    fn run_in_exec(&mut self, command: &ServerCommand, arguments: &[Bytes], step: &mut Step<'_>) -> Reply {
+        match (command.handler)(self, arguments, step) {
+            Ok(Response::Reply(reply)) | Err(reply) => reply,
+            Ok(Response::Wait(reply)) => reply(step.context.node),
+            Ok(Response::Request(NodeRequest { continuation: Continuation::Subscribe(change), .. })) => {
+                self.change_at_once(*change, step)
+            }
+            Ok(
+                Response::Request(_)
+                | Response::Encode(_)
+                | Response::Order(_)
+                | Response::ListClients(_)
+                | Response::Redirect(..),
+            ) => Reply::error(NOT_IN_TRANSACTION),
+        }
+    }
+
+    /// The request that runs an encoded command once in a session of this connection's user.
+    pub(in crate::gateway) fn once(
+        &self,
+        numbers: OnceNumbers,
+        command: Bytes,
+        slot: u16,
+        step: &Step<'_>,
+    ) -> NodeRequest {
+        let (OnceNumbers { session, seq, ack }, bytes) = (numbers, command.len());
+        let owner = self.login.owner(step.context.process);
+        let request = owner.sign(Request::Once { session: owner.claim(session), seq, ack, command });
+        NodeRequest { slot, ..NodeRequest::new(Kind::Write, request, bytes) }
+    }
+}
+
+fn too_long(RequestLimits { arguments, bytes, .. }: RequestLimits) -> Reply {
+    Reply::error(&alloc::format!(
+        "ERR transaction is too long: at most {arguments} commands of {bytes} bytes together (proto-max-bulk-len)"
+    ))
+}

@@ -1,0 +1,98 @@
+//! `WATCH`: optimistic locking for the next transaction.
+//!
+//! WATCH asks the node for the versions of its keys, and EXEC sends them along. So the node does
+//! not have to know who watches which keys. No command of the connection runs between WATCH and its
+//! answer. While keys are watched, reads are linearizable even after READONLY, so that the client
+//! never reads a state older than the watched one.
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use bytes::{Bytes, BytesMut};
+
+use crate::codec::resp::parse_integer;
+use crate::command::{Call, CommandError};
+use crate::gateway::connection::{Connection, Continuation, NodeRequest, Step};
+use crate::gateway::reply::Reply;
+use crate::kv;
+
+/// The most keys that a connection can watch. A step sorts them.
+const MAX_WATCHED: usize = 100_000;
+
+/// A WATCH that waits for its versions.
+#[derive(Debug)]
+pub(crate) struct Watch {
+    pub(in crate::gateway::connection) keys: Vec<Bytes>,
+    /// Its query, while that has the form for a store without tombstones.
+    old_query: Option<Call>,
+    /// The reply to that form, while the new one is tried.
+    old_reply: Option<Bytes>,
+}
+
+impl Watch {
+    /// The next query, or the versions. A node that lags forwards its reads, and may not know the level even with the
+    /// reply. So a missing key is asked for again, in the form that only a store with tombstones knows.
+    pub(in crate::gateway::connection) fn next(&mut self, reply: Bytes) -> Result<Call, Bytes> {
+        let has_missing_key = reply.starts_with(b"*") && reply.windows(4).any(|it| it == b":0\r\n");
+        match self.old_query.take().filter(|_| has_missing_key) {
+            Some(query) => {
+                self.old_reply = Some(reply);
+                Ok(kv::watch(&query))
+            }
+            None => Err(self.old_reply.take().filter(|_| reply.starts_with(b"-ERR")).unwrap_or(reply)),
+        }
+    }
+
+    fn new_query(&mut self, step: &Step<'_>) -> Option<Call> {
+        self.old_query
+            .take_if(|_| kv::level::has_tombstones(step.context.process.version))
+            .as_ref()
+            .map(kv::watch)
+    }
+}
+
+impl Connection {
+    pub(in crate::gateway) fn unwatch(&mut self) {
+        (self.watched, self.watched_bytes, self.watching) = (BTreeMap::new(), 0, None);
+    }
+
+    /// The request for the versions of `keys`. If that fails, a transaction that has arrived behind it must not run.
+    pub(in crate::gateway) fn watch(
+        &mut self,
+        keys: &[Bytes],
+        step: &Step<'_>,
+    ) -> Result<NodeRequest, Reply> {
+        let query = match self.watched.len() + keys.len() {
+            ..=MAX_WATCHED => (self.transactions()?.versions)(keys),
+            _ => Err(CommandError::Limit("ERR too many keys are watched: at most 100000 by one connection")),
+        };
+        let query = query.inspect_err(|_| self.begin_refusal())?;
+        let query = self.database().wrap(query, &mut BytesMut::new());
+        self.watching = Some(step.context.process.counters.watching.clone());
+        let slot = keys.first().map_or(0, |key| crate::slot::of_key(key));
+        let keys = keys.iter().map(|key| Bytes::copy_from_slice(key)).collect();
+        let mut watch = Box::new(Watch { keys, old_query: Some(query.clone()), old_reply: None });
+        let query = watch.new_query(step).unwrap_or(query);
+        Ok(NodeRequest::of(query, slot, false).then(Continuation::Watch(watch)))
+    }
+
+    /// Stores the versions that the node has returned for WATCH.
+    pub(in crate::gateway::connection) fn begin_watching(&mut self, keys: Vec<Bytes>, reply: Bytes) -> Reply {
+        if reply.first() != Some(&b'*') {
+            return Reply::Canonical(reply);
+        }
+        let versions = reply.split(|byte| *byte == b'\n').filter_map(|line| {
+            let digits = line.strip_prefix(b":")?.strip_suffix(b"\r")?;
+            parse_integer(digits).and_then(|version| u64::try_from(version).ok())
+        });
+        for (key, version) in keys.into_iter().zip(versions) {
+            // A key that is watched twice keeps its first version.
+            self.watched.entry((self.client.database, key)).or_insert_with_key(|(_, key)| {
+                self.watched_bytes += key.len() + 2 * size_of::<Bytes>();
+                version
+            });
+        }
+        Reply::ok()
+    }
+}

@@ -1,0 +1,5 @@
+//! What operators see of a connection.
+
+pub(super) mod client_info;
+pub(super) mod filter;
+pub(super) mod monitor;

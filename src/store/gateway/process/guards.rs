@@ -1,0 +1,67 @@
+//! The conditions under which a server refuses commands before they reach the node: options such as
+//! `min-replicas-to-write`, and a member that is out of memory.
+
+use core::cell::Cell;
+
+use super::{Options, Process};
+use crate::budget::{MemoryBudget, Pressure};
+use crate::raft::{LogId, NodeId};
+use crate::time::Micros;
+
+/// What connections consult before they admit a command.
+#[derive(Debug, Clone, Default)]
+pub(in crate::gateway) struct Guards {
+    /// The settings that may change while the node runs.
+    pub(crate) options: Options,
+    /// Whether any condition may refuse a command. While this is false, connections skip the checks.
+    pub(crate) is_guarded: Cell<bool>,
+    /// The memory that this node may use, and how close to the limit it is.
+    pub(crate) memory_budget: MemoryBudget,
+    /// A node that is at its memory limit. Commands that add data are refused meanwhile.
+    pub(crate) lacks_memory: Option<NodeId>,
+    /// The change of the catalog from which [`Process::command_limits`] was computed.
+    pub(crate) command_limits_at: LogId,
+}
+
+impl Process {
+    /// Changes the options. Then step [`Event::Wake`](crate::gateway::Event::Wake) on all connections, as after a change of users.
+    pub fn set_options(&mut self, options: Options) {
+        if core::mem::replace(&mut self.guards.options, options) != self.guards.options {
+            self.access.changed();
+        }
+        self.update_guard();
+    }
+
+    /// Takes the memory of the node `own`. While that or another one has none left, commands that add data get `OOM`.
+    pub fn set_allowance(&mut self, own: NodeId, memory_budget: MemoryBudget) {
+        let reports = &self.reports;
+        let is_heard = |id| {
+            reports.heard_at.get(id).is_some_and(|at| reports.made_at < at + crate::gateway::health::SILENT)
+        };
+        let other = reports.vitals.iter().find(|(id, it)| it.lacks_memory && **id != own && is_heard(*id));
+        self.guards.lacks_memory =
+            if memory_budget.pressure == Pressure::Critical { Some(own) } else { other.map(|it| *it.0) };
+        self.guards.memory_budget = memory_budget;
+        self.update_guard();
+    }
+
+    pub(super) fn update_guard(&self) {
+        let is_guarded = self.guards.options.busy_after > 0
+            || self.guards.options.min_replicas > 0
+            || self.guards.lacks_memory.is_some()
+            || self.shard_refusal().is_some();
+        self.guards.is_guarded.set(is_guarded);
+    }
+
+    /// Whether `min-replicas-to-write` refuses writes. Nodes report once a second.
+    pub(in crate::gateway) fn lacks_replicas(&self, node: &crate::gateway::Look<'_>, now: Micros) -> bool {
+        let Options { min_replicas, max_lag_seconds, .. } = self.guards.options;
+        let is_recent = |at: &Micros| now.saturating_sub(*at) / 1_000_000 <= max_lag_seconds;
+        let good = || {
+            node.connected
+                .iter()
+                .filter(|id| **id != node.id && self.reports.heard_at.get(id).is_none_or(is_recent))
+        };
+        min_replicas > 0 && max_lag_seconds > 0 && good().count() < min_replicas
+    }
+}

@@ -1,0 +1,68 @@
+//! Copies from the node what connections need to know, so that stepping a connection does not need the node.
+
+use super::{Process, masters};
+use crate::kv::CommandLimits;
+use crate::node::{Node, Tracked};
+use crate::replica::StateMachine;
+
+/// The facts about the node that are not public fields of [`Process`].
+#[derive(Debug, Clone, Default)]
+pub(in crate::gateway) struct NodeFacts {
+    /// Whether the node waits to be added to a cluster, whose users it does not know yet.
+    pub(crate) lacks_users: bool,
+    /// Whether the node is the leader.
+    pub(crate) leads: bool,
+    /// Whether long replies that cannot be aborted keep more old data than their budget allows.
+    pub(crate) keeps_old_data: bool,
+    /// The number of connections that have subscriptions.
+    pub(crate) subscribers: usize,
+    /// The number of keys for which blocking commands wait at this leader.
+    pub(crate) awaited_keys: usize,
+    /// The numbers of connections, keys and prefixes of CLIENT TRACKING.
+    pub(crate) tracked: Tracked,
+    /// The master names for which Sentinel clients have asked.
+    pub(in crate::gateway) asked_names: masters::AskedNames,
+}
+
+impl Process {
+    /// Takes over what connections need to know of the node: its versions, its users and whether it is
+    /// loading. Call it after each step of the node, before any connection is stepped.
+    #[inline]
+    pub fn follow<S: StateMachine>(&mut self, node: &Node<S>) {
+        (self.version, self.can_do, self.disk_full) = (node.version(), node.can_do(), node.looks_full());
+        (self.topic_bytes, self.node.tracked) = (node.topic_bytes(), node.tracked());
+        (self.node.subscribers, self.node.awaited_keys) =
+            (node.subscribed_connections(), node.awaited_topics());
+        self.topics = crate::pubsub::Scope::ALL.map(|scope| node.audience().topics(scope));
+        if let Some(replica) = node.replica() {
+            (self.usage, self.session_bytes) = (replica.usage(), replica.session_bytes());
+            self.access.adopt(replica.catalog());
+        }
+        if node.defers_heavy_work()
+            && (self.command_limits.is_none()
+                || self.guards.command_limits_at != self.access.catalog().changed())
+        {
+            let catalog = self.access.catalog();
+            (self.command_limits, self.guards.command_limits_at) =
+                (Some(CommandLimits::of(&catalog.memory_limit())), catalog.changed());
+        }
+        if !alloc::sync::Arc::ptr_eq(&self.reports, node.reports()) {
+            self.reports = node.reports().clone();
+            self.node.asked_names.learn(&self.reports);
+        }
+        (self.stranded, self.blocked_clients) = (node.is_stranded(), node.blocked_clients());
+        (self.cut_off, self.node.leads, self.node.keeps_old_data) =
+            (node.is_cut_off(), node.leads(), node.keeps_old_data());
+        self.follow_loading(node);
+    }
+
+    #[inline]
+    pub(super) fn follow_loading<S: StateMachine>(&mut self, node: &Node<S>) {
+        let was_outdated = self.may_miss_users();
+        self.loading = node.is_recovering() || node.awaits_catalog() || self.sharding.has_old_table;
+        self.node.lacks_users = node.lacks_catalog();
+        if was_outdated && !self.may_miss_users() {
+            self.access.caught_up();
+        }
+    }
+}

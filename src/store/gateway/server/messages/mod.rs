@@ -1,0 +1,4 @@
+//! Publish and subscribe.
+
+pub(super) mod counting;
+pub(super) mod pubsub;

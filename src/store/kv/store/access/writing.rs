@@ -1,0 +1,316 @@
+//! The handle through which commands change a database, and the changes that apply to every type.
+
+use core::mem;
+use core::ops::Range;
+
+use alloc::vec::Vec;
+
+use super::database::{Database, Db, DbIndex};
+use crate::kv::limits::CommandLimits;
+use crate::kv::reply::Protocol;
+use crate::kv::store::KvStore;
+use crate::kv::store::expiry::deadlines::{Time, date};
+use crate::kv::store::local::events::Classes;
+use crate::kv::store::record::{Meta, Record};
+use crate::kv::store::value::{Entry, Value};
+use crate::time::Millis;
+
+impl KvStore {
+    /// A handle to change a database. Every key that it writes gets this `version`.
+    #[inline]
+    pub(in crate::kv) fn db_mut(&mut self, index: DbIndex, version: u64) -> DbMut<'_> {
+        if self.databases.len() <= index.get() {
+            self.open_database(index);
+        }
+        DbMut { store: self, index, version, protocol: Protocol::Resp3 }
+    }
+
+    #[cold]
+    fn open_database(&mut self, index: DbIndex) {
+        self.databases.resize_with(index.get() + 1, Database::default);
+    }
+}
+
+/// Write access to one database, for one log entry.
+pub(crate) struct DbMut<'a> {
+    pub(in crate::kv::store) store: &'a mut KvStore,
+    pub(in crate::kv::store) index: DbIndex,
+    pub(in crate::kv::store) version: u64,
+    protocol: Protocol,
+}
+
+impl DbMut<'_> {
+    /// Sets the protocol of the client, for the few replies whose shape depends on it.
+    pub(crate) fn speaking(self, protocol: Protocol) -> Self {
+        Self { protocol, ..self }
+    }
+
+    #[inline]
+    pub(crate) const fn command_limits(&self) -> CommandLimits {
+        self.store.command_limits
+    }
+
+    pub(crate) const fn protocol(&self) -> Protocol {
+        self.protocol
+    }
+
+    pub(crate) const fn index(&self) -> DbIndex {
+        self.index
+    }
+
+    /// The same handle on another database.
+    pub(crate) fn select(&mut self, index: DbIndex) -> DbMut<'_> {
+        self.store.db_mut(index, self.version).speaking(self.protocol)
+    }
+
+    /// A handle to read the same database.
+    pub(crate) fn as_read(&self) -> Db<'_> {
+        self.store.db(self.index).speaking(self.protocol)
+    }
+
+    /// Finds a key that has not expired. Writes count no hits or misses.
+    #[inline]
+    pub(crate) fn get(&self, key: &[u8]) -> Option<Entry<'_>> {
+        self.store.find(self.index, key)
+    }
+
+    pub(crate) fn time(&self) -> Time {
+        self.store.time
+    }
+
+    /// The deadline of a key that expires at a Unix time.
+    pub(crate) fn deadline_at(&self, unix_ms: Millis) -> Millis {
+        if self.store.has_dates { date(unix_ms) } else { unix_ms }
+    }
+
+    /// Publishes a keyspace event, if its class is switched on.
+    #[inline]
+    pub(crate) fn notify(&mut self, class: Classes, event: &str, key: &[u8]) {
+        self.store.events.notify(self.index, class, event, key);
+    }
+
+    /// For a command that has one event for many changes.
+    pub(crate) fn without_events(&mut self, change: impl FnOnce(&mut Self)) {
+        let events = mem::take(&mut self.store.events);
+        change(self);
+        self.store.events = events;
+    }
+
+    /// Creates `key`, or replaces its value of any type. A `deadline` of 0 is never.
+    pub(crate) fn put(&mut self, key: &[u8], value: Value<'_>, deadline: Millis) {
+        if self.store.events.are_on() {
+            self.notify_if_new(key);
+        }
+        let (meta, place) = (Meta { version: self.version, deadline }, self.store.place(key));
+        let KvStore { hasher, databases, scratch, .. } = &mut *self.store;
+        let (database, seed) = (&mut databases[self.index.get()], hasher.digest_seed);
+        let Database { tree, digest, bytes, .. } = database;
+        *bytes += value.counted(key);
+        let (mut old_deadline, mut old_large) = (0, None);
+        tree.upsert(place, key, |found| {
+            let Some(record) = found else {
+                let mut record = value.to_record(meta, key, scratch);
+                *digest = digest.wrapping_add(new_digest(&mut record, seed, place));
+                return Some(record);
+            };
+            old_deadline = record.meta().deadline;
+            *bytes -= record.counted();
+            let before = old_digest(record, seed, place);
+            if record.large().is_some() {
+                old_large = Some(record.clone());
+            }
+            value.copy_into(record, meta, scratch);
+            *digest = digest.wrapping_sub(before).wrapping_add(new_digest(record, seed, place));
+            None
+        });
+        database.move_deadline(place, old_deadline, deadline);
+        if let Value::Collection(collection) = value {
+            database.trees += u64::from(!collection.is_small());
+            database.move_field_deadlines(place, [0; 2], collection.field_deadlines());
+        }
+        if let Some(old) = old_large {
+            self.release(place, &old);
+        }
+    }
+
+    /// Finishes the removal of a large collection.
+    #[cold]
+    fn release(&mut self, place: u64, record: &Record) {
+        let database = &mut self.store.databases[self.index.get()];
+        database.trees -= 1;
+        database.move_field_deadlines(place, record.field_deadlines(), [0; 2]);
+        self.store.garbage.defer_drop(record);
+    }
+
+    #[cold]
+    fn notify_if_new(&mut self, key: &[u8]) {
+        match self.store.databases[self.index.get()].tree.get(self.store.hasher.place(key), key) {
+            Some(record) if record.is_live(self.store.time) => return,
+            Some(record) => self.notify_expired(key, record.meta().deadline),
+            None => {}
+        }
+        self.notify(Classes::NEW, "new", key);
+    }
+
+    /// A key whose own `deadline` has not passed is a hash whose last field has expired.
+    fn notify_expired(&mut self, key: &[u8], deadline: Millis) {
+        if deadline != 0 && self.store.time.is_over(deadline) {
+            return self.notify(Classes::EXPIRED, "expired", key);
+        }
+        self.notify(Classes::HASH, "hexpired", key);
+        self.notify(Classes::GENERIC, "del", key);
+    }
+
+    /// Removes `key`, with the event `del`. Returns whether it existed.
+    pub(crate) fn delete(&mut self, key: &[u8]) -> bool {
+        self.take(key).inspect(|_| self.notify(Classes::GENERIC, "del", key)).is_some()
+    }
+
+    /// Removes `key`. Returns its record if it had not expired.
+    pub(in crate::kv::store) fn take(&mut self, key: &[u8]) -> Option<Record> {
+        let record = self.remove(key)?;
+        if record.is_live(self.store.time) {
+            return Some(record);
+        }
+        self.notify_expired(key, record.meta().deadline);
+        None
+    }
+
+    /// Removes `key` without an event, even if it has expired.
+    #[inline]
+    pub(in crate::kv::store) fn remove(&mut self, key: &[u8]) -> Option<Record> {
+        let has_tombstones = self.store.has_tombstones();
+        let place = self.store.place(key);
+        let KvStore { hasher, databases, tombstones, .. } = &mut *self.store;
+        let database = &mut databases[self.index.get()];
+        let record = database.tree.remove(place, key)?;
+        if has_tombstones {
+            tombstones.add(self.index, place, database.version_of(&record));
+        }
+        database.bytes -= record.counted();
+        database.digest = database.digest.wrapping_sub(old_digest(&record, hasher.digest_seed, place));
+        database.move_deadline(place, record.meta().deadline, 0);
+        if record.large().is_some() {
+            self.release(place, &record);
+        }
+        Some(record)
+    }
+
+    /// Moves a value with its deadline to another key, if `from` exists.
+    pub(crate) fn rename(&mut self, from: &[u8], to: &[u8]) {
+        if let Some(source) = self.take(from) {
+            self.put_copy(&source, to);
+        }
+    }
+
+    /// Moves a key to another database, unless it exists there. Returns whether it was moved.
+    pub(crate) fn move_to(&mut self, key: &[u8], index: DbIndex) -> bool {
+        let source = self.select(index).get(key).is_none().then(|| self.take(key)).flatten();
+        source.inspect(|source| self.select(index).put_copy(source, key)).is_some()
+    }
+
+    /// Copies a value with its deadline to a key of any database. Returns whether `from` exists.
+    pub(crate) fn copy(&mut self, from: &[u8], index: DbIndex, to: &[u8]) -> bool {
+        let source = self.get(from).map(|entry| entry.0.clone());
+        source.inspect(|source| self.select(index).put_copy(source, to)).is_some()
+    }
+
+    fn put_copy(&mut self, source: &Record, key: &[u8]) {
+        // As in Redis, subscribers see a new key even if it replaces one.
+        if self.store.events.are_on() && self.get(key).is_some() {
+            self.notify(Classes::NEW, "new", key);
+        }
+        self.put(key, source.value(), source.meta().deadline);
+    }
+
+    /// Changes the deadline of an existing key, with its event. As in Redis, a deadline that has
+    /// passed deletes the key.
+    pub(crate) fn set_deadline(&mut self, key: &[u8], deadline: Millis) {
+        if deadline != 0 && self.store.time.is_over(deadline) {
+            self.delete(key);
+            return;
+        }
+        self.edit(key, |_| 0..0, |record, meta, _| record.set_meta(Meta { deadline, ..meta }));
+        self.notify(Classes::GENERIC, if deadline == 0 { "persist" } else { "expire" }, key);
+    }
+
+    /// Changes the record of an existing key in place. `change` must write the `Meta` that it gets,
+    /// which has the new version. Besides the header it may change only the bytes that `changed`
+    /// names, because only their blocks are hashed again.
+    pub(in crate::kv::store) fn edit(
+        &mut self,
+        key: &[u8],
+        changed: impl FnOnce(&Record) -> Range<usize>,
+        change: impl FnOnce(&mut Record, Meta, &mut Vec<u8>),
+    ) {
+        let place = self.store.place(key);
+        let KvStore { hasher, databases, scratch, .. } = &mut *self.store;
+        let database = &mut databases[self.index.get()];
+        let Database { tree, digest, bytes, .. } = database;
+        let Some(record) = tree.get_mut(place, key) else { return };
+        let (changed, old) = (changed(record), record.meta());
+        let others =
+            record.cached_digest().filter(|_| record.large().is_none()).map(|own| digest.wrapping_sub(own));
+        *digest = digest.wrapping_sub(record.block_digest(hasher.digest_seed, place, changed.clone()));
+        *bytes -= record.counted();
+        change(record, Meta { version: self.version, ..old }, scratch);
+        *bytes += record.counted();
+        let is_append = changed.end == usize::MAX;
+        let start =
+            if is_append && planted!("append-digests-from-its-end") { record.len() } else { changed.start };
+        *digest = digest.wrapping_add(record.block_digest(hasher.digest_seed, place, start..changed.end));
+        if let Some(others) = others {
+            record.cache_digest(digest.wrapping_sub(others));
+        } else if record.pages().is_some() {
+            new_digest(record, hasher.digest_seed, place);
+        }
+        let deadline = record.meta().deadline;
+        database.move_deadline(place, old.deadline, deadline);
+    }
+
+    /// Removes the keys of this database, in constant time.
+    pub(crate) fn flush(&mut self) {
+        self.flush_for("FLUSHDB");
+    }
+
+    fn flush_for(&mut self, command: &'static str) {
+        let flushes = &mut self.store.flushes;
+        if flushes.last() != Some(&(self.version, command)) {
+            flushes.push((self.version, command));
+            flushes.drain(..flushes.len().saturating_sub(64));
+        }
+        self.store.events.change_all();
+        self.store.add_tombstones(self.index, self.version);
+        self.store.garbage.add_database(mem::take(&mut self.store.databases[self.index.get()]));
+    }
+
+    /// Removes the keys of all databases, in constant time.
+    pub(crate) fn flush_all(&mut self) {
+        DbIndex::all()
+            .take(self.store.databases.len())
+            .for_each(|index| self.select(index).flush_for("FLUSHALL"));
+    }
+
+    /// Exchanges the keys of two databases, in constant time.
+    pub(crate) fn swap(&mut self, one: DbIndex, other: DbIndex) {
+        if one != other {
+            self.select(one.max(other));
+            self.store.events.change_all();
+            [one, other].iter().for_each(|it| self.store.add_tombstones(*it, self.version));
+            self.store.databases.swap(one.get(), other.get());
+            [one, other].iter().for_each(|it| self.store.databases[it.get()].swapped_at = self.version);
+        }
+    }
+}
+
+/// The digest of a record that is about to be replaced or removed.
+fn old_digest(record: &Record, seed: u64, place: u64) -> u128 {
+    record.cached_digest().unwrap_or_else(|| record.digest(seed, place))
+}
+
+/// The digest of a record that was just written. A long record caches it.
+fn new_digest(record: &mut Record, seed: u64, place: u64) -> u128 {
+    let digest = record.digest(seed, place);
+    record.cache_digest(digest);
+    digest
+}

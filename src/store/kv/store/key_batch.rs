@@ -1,0 +1,201 @@
+//! Keys on their way to another group. A *parcel* is the snapshot of a store that has only them.
+//!
+//! The pieces of a long parcel wait in database 1, which the clients of a group cannot reach. So they are in forks,
+//! snapshots and the digest like any key.
+
+use alloc::vec::Vec;
+use core::mem;
+use core::ops::RangeInclusive;
+
+use super::record::Record;
+use super::tree::Builder;
+use super::{DbIndex, KvRestorer, KvStore, KvView, Time, Value};
+use crate::raft::LogIndex;
+use crate::replica::{Restorer, View};
+use crate::shard_table::{GroupId, Sizes, Slots, slot_at};
+use crate::time::Millis;
+
+#[derive(Debug)]
+pub(crate) struct KeyBatch {
+    view: KvView,
+    /// The last place that it covers.
+    pub(crate) last: u64,
+}
+
+impl KeyBatch {
+    /// About the next `len` bytes. Empty at the end.
+    pub(crate) fn read(&mut self, len: usize) -> Vec<u8> {
+        let mut chunk = Vec::new();
+        self.view.read(len, &mut chunk);
+        chunk
+    }
+}
+
+/// What the pieces of a parcel have come to.
+pub(in crate::kv) enum Assembled {
+    Keys(alloc::boxed::Box<KvStore>),
+    /// A cache has evicted a piece, and so its keys.
+    Evicted,
+    /// Two movers have sent pieces of different parcels.
+    Torn,
+}
+
+fn name_of_chunk(from: GroupId, number: u32) -> [u8; 8] {
+    (u64::from(from) << 32 | u64::from(number)).to_le_bytes()
+}
+
+impl KvStore {
+    /// Log time, and the offset of Unix time from it.
+    pub(crate) fn clock(&self) -> (Millis, i64) {
+        (self.time.log_ms, self.time.offset)
+    }
+
+    pub(super) fn records(&self, places: RangeInclusive<u64>) -> impl Iterator<Item = (u64, &Record)> {
+        self.databases[0].tree.range(*places.start()).take_while(move |(place, _)| places.contains(place))
+    }
+
+    /// Visits keys until they count `enough` bytes. Returns the place of the next one.
+    fn visit_page(
+        &self,
+        places: RangeInclusive<u64>,
+        enough: u64,
+        mut visit: impl FnMut(u64, &Record),
+    ) -> Option<u64> {
+        let (mut bytes, mut last) = (0, None);
+        for (place, record) in self.records(places) {
+            if last.replace(place).is_some_and(|last| last < place && bytes >= enough) {
+                return Some(place);
+            }
+            bytes += self.counted(record);
+            visit(place, record);
+        }
+        None
+    }
+
+    /// A page of about `enough` bytes, and the place at which the next begins.
+    pub(crate) fn sizes(&self, places: RangeInclusive<u64>, enough: u64) -> (Sizes, Option<u64>) {
+        let mut sizes = Sizes::new();
+        let next = self.visit_page(places, enough, |place, it| {
+            *sizes.entry(slot_at(place)).or_default() += self.counted(it)
+        });
+        (sizes, next)
+    }
+
+    pub(in crate::kv) fn first_key_in(&self, slots: Slots) -> Option<u64> {
+        self.records(slots.places()).next().map(|(place, _)| place)
+    }
+
+    /// The first keys of these places, with about `enough` bytes. It shares their memory.
+    pub(crate) fn pack(&self, mut places: RangeInclusive<u64>, enough: u64) -> KeyBatch {
+        // A large key travels alone. If a full cache evicts one of its pieces, no other key goes with it.
+        let (mut first, mut large) = (None, None);
+        self.visit_page(places.clone(), enough, |place, record| {
+            let is_later = *first.get_or_insert(place) < place;
+            large = large.or((is_later && self.counted(record) > enough / 2).then_some(place));
+        });
+        if let Some(large) = large {
+            places = *places.start()..=large - 1;
+        }
+        let (mut keys, mut builder, end) = (Self::new(0), Builder::new(), *places.end());
+        (keys.hasher, keys.has_scripts, keys.level) =
+            (self.hasher.clone(), true, crate::kv::level::DATABASES);
+        let database = &mut keys.databases[0];
+        let next = self.visit_page(places, enough, |place, record| {
+            let digest =
+                record.cached_digest().unwrap_or_else(|| record.digest(self.hasher.digest_seed, place));
+            database.digest = database.digest.wrapping_add(digest);
+            builder.push(place, record.clone());
+        });
+        database.tree = builder.finish();
+        KeyBatch { view: KvView::new(&keys), last: next.map_or(end, |place| place - 1) }
+    }
+
+    pub(in crate::kv) fn keep_chunk(&mut self, index: LogIndex, from: GroupId, number: u32, bytes: &[u8]) {
+        self.db_mut(DbIndex::TRANSIT, index)
+            .without_events(|db| db.put(&name_of_chunk(from, number), Value::String(bytes), 0));
+    }
+
+    /// Removes the kept pieces, each of which is freed as soon as it is read.
+    fn take_chunks(&mut self, from: GroupId, count: u32) -> impl Iterator<Item = Option<Record>> {
+        (0..count).map(move |number| self.db_mut(DbIndex::TRANSIT, 0).remove(&name_of_chunk(from, number)))
+    }
+
+    pub(in crate::kv) fn discard_chunks(&mut self, from: GroupId, count: u32) {
+        self.take_chunks(from, count).for_each(drop);
+    }
+
+    pub(in crate::kv) fn bytes_of_chunks(&self) -> u64 {
+        self.databases.get(DbIndex::TRANSIT.get()).map_or(0, |it| it.bytes)
+    }
+
+    /// Joins the kept pieces with the `last` one.
+    pub(in crate::kv) fn assemble(&mut self, from: GroupId, count: u32, last: &[u8]) -> Assembled {
+        let mut restorer = KvRestorer::new();
+        // A restorer keeps its first error.
+        let found = self.take_chunks(from, count).flatten().map(|it| restorer.push(it.payload())).count();
+        match restorer.push(last).and_then(|()| restorer.finish()) {
+            _ if found < count as usize => Assembled::Evicted,
+            Ok(keys) if (keys.hasher.seed, keys.hasher.by_slot) == (self.hasher.seed, true) => {
+                Assembled::Keys(keys.into())
+            }
+            _ => Assembled::Torn,
+        }
+    }
+
+    /// Takes the keys at these places as writes of the entry `index`. `clock` is that of their source.
+    pub(in crate::kv) fn unpack(
+        &mut self,
+        index: LogIndex,
+        mut keys: Self,
+        places: RangeInclusive<u64>,
+        clock: (Millis, i64),
+    ) {
+        keys.time = Time { log_ms: clock.0, offset: clock.1 };
+        // A date that has passed there may lie ahead here.
+        if !planted!("dead-keys-move-along") {
+            keys.remove_expired(usize::MAX);
+        }
+        let shift = if planted!("lifetimes-move-unshifted") {
+            0
+        } else {
+            self.time.log_ms.wrapping_sub(clock.0).cast_signed()
+        };
+        let events = mem::take(&mut self.events);
+        for (place, record) in keys.records(places) {
+            let meta = record.meta();
+            let is_ttl = meta.deadline != 0 && super::expiry::deadlines::as_date(meta.deadline).is_none();
+            let deadline = if is_ttl {
+                meta.deadline.saturating_add_signed(shift).clamp(1, i64::MAX as u64)
+            } else {
+                meta.deadline
+            };
+            let shifted = record
+                .large()
+                .map(|it| Record::of_large(meta, record.tag(), record.key(), it.shifted(shift)));
+            self.placed = super::Placed::new(record.key(), place);
+            let version = if planted!("moved-key-keeps-its-version") { meta.version } else { index };
+            self.db_mut(DbIndex::DEFAULT, version).put(
+                record.key(),
+                shifted.as_ref().unwrap_or(record).value(),
+                deadline,
+            );
+        }
+        (self.events, self.placed) = (events, Default::default());
+        self.has_long_elements |= keys.has_long_elements;
+    }
+
+    /// Keys of these slots may have come and gone elsewhere, which ends each WATCH of a missing one.
+    pub(in crate::kv) fn note_arrival(&mut self, index: LogIndex, slots: Slots) {
+        slots.iter().for_each(|slot| self.tombstones.add(DbIndex::TRANSIT, slot.into(), index));
+    }
+
+    /// Removes up to `most` keys of these slots, without events.
+    pub(in crate::kv) fn sweep(&mut self, slots: &[Slots], most: usize) {
+        let records = slots.iter().flat_map(|it| self.records(it.places())).take(most);
+        for (place, record) in records.map(|(place, it)| (place, it.clone())).collect::<Vec<_>>() {
+            self.placed = super::Placed::new(record.key(), place);
+            self.db_mut(DbIndex::DEFAULT, 0).remove(record.key());
+        }
+        self.placed = Default::default();
+    }
+}
