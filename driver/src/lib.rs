@@ -95,6 +95,8 @@ mod net;
 mod os;
 #[doc(hidden)]
 pub mod peer;
+#[cfg(all(test, feature = "cli"))]
+mod reference;
 mod server;
 mod settings;
 #[doc(hidden)]

@@ -15,70 +15,79 @@ type MetricSpec<T> = (&'static str, &'static str, fn(&T) -> u64);
 
 #[rustfmt::skip]
 const RAFT: &[MetricSpec<raft::Status>] = &[
-    ("quorate_raft_term", "The current term.", |it| it.term),
-    ("quorate_raft_is_leader", "Whether this node leads.", |it| (it.role == Role::Leader).into()),
+    ("quorate_raft_term", "The current Raft term.", |it| it.term),
+    ("quorate_raft_is_leader", "Whether this node is the leader.", |it| (it.role == Role::Leader).into()),
     ("quorate_raft_has_leader", "Whether this node knows a leader.", |it| it.leader.is_some().into()),
-    ("quorate_raft_commit_index", "The last entry known to be committed.", |it| it.commit),
-    ("quorate_raft_applied_index", "The last applied entry.", |it| it.applied),
-    ("quorate_raft_last_index", "The last entry of the log.", |it| it.last.index),
-    ("quorate_raft_snapshot_index", "The last entry of the snapshot.", |it| it.snapshot.map_or(0, |id| id.last.index)),
-    ("quorate_log_held_bytes", "The size of the log in memory.", |it| it.log_bytes as u64),
+    ("quorate_raft_commit_index", "The index of the last entry known to be committed.", |it| it.commit),
+    ("quorate_raft_applied_index", "The index of the last entry applied to the data.", |it| it.applied),
+    ("quorate_raft_last_index", "The index of the last entry in this node's log.", |it| it.last.index),
+    ("quorate_raft_snapshot_index", "The index of the last entry that the snapshot covers, or 0.", |it| it.snapshot.map_or(0, |id| id.last.index)),
+    ("quorate_log_held_bytes", "The size of the log entries that this node keeps in memory.", |it| it.log_bytes as u64),
 ];
 
 #[rustfmt::skip]
 const NODE: &[MetricSpec<Facts>] = &[
     ("quorate_raft_elections_won_total", "Elections that this node won.", |it| it.node.counters.elections_won),
     ("quorate_members", "Members of the cluster.", |it| it.node.members.len() as u64),
-    ("quorate_members_connected", "Members that this node reaches, with itself.",
+    ("quorate_members_connected", "Members that this node is connected to, including itself.",
         |it| it.node.members.keys().filter(|id| it.node.connected.contains(id)).count() as u64),
     ("quorate_log_written_bytes_total", "Bytes written to the log.", |it| it.node.counters.log_bytes),
     ("quorate_snapshots_saved_total", "Snapshots saved.", |it| it.node.counters.snapshots_saved),
     ("quorate_snapshots_installed_total", "Snapshots installed from a leader.", |it| it.node.counters.snapshots_installed),
     ("quorate_snapshots_failed_total", "Snapshots not saved or not installed.", |it| it.node.counters.snapshots_failed),
-    ("quorate_backup_last_timestamp_seconds", "When this process last served a whole backup, or 0.",
+    ("quorate_backup_last_timestamp_seconds", "The Unix time at which this process last served a whole backup, or 0.",
         |it| it.gauges.last_backup / 1000),
-    ("quorate_shard_groups_unreachable", "Other groups that the leader of this one cannot reach.",
+    ("quorate_shard_groups_unreachable", "Other groups that this group's leader cannot reach.",
         |it| it.process.shard_table().map_or(0, |table| table.unreached.len() as u64)),
     ("quorate_shard_slots", "Slots that this group holds.",
         |it| it.process.shard_table().map_or(0, |table| table.held().map(|it| it.0.iter().len() as u64).sum())),
-    ("quorate_shard_slots_planned", "Slots that have yet to leave this group.",
+    ("quorate_shard_slots_planned", "Slots that are planned to migrate away from this group.",
         |it| it.process.shard_table().map_or(0, |table| table.moves.remaining().map(|it| it.0.iter().len() as u64).sum())),
-    ("quorate_shard_move_stuck", "Whether slots cannot leave this group. Its status says why.",
+    ("quorate_shard_move_stuck", "Whether a migration from this group is stuck. 'quorate shard status' says why.",
         |it| it.process.shard_table().is_some_and(|table| table.stuck().is_some()).into()),
     ("quorate_shard_sent_bytes_total", "Bytes that this group has moved to others.",
         |it| it.process.shard_table().map_or(0, |table| table.moves.sent_bytes)),
-    ("quorate_keys", "Keys.", |it| it.node.size.keys),
-    ("quorate_keys_with_deadline", "Keys that expire.", |it| it.node.size.mortal),
+    ("quorate_keys", "Keys in all databases.", |it| it.node.size.keys),
+    ("quorate_keys_with_deadline", "Keys that have an expiry time.", |it| it.node.size.mortal),
     ("quorate_data_bytes", "The size of the data that maxmemory limits.", |it| it.process.usage.bytes.unwrap_or(0)),
-    ("quorate_maxmemory_bytes", "The limit of the data, or 0.", |it| it.process.access.catalog().memory_limit().bytes),
-    ("quorate_evictable_keys", "Keys that the policy may remove to make room.", |it| {
+    ("quorate_maxmemory_bytes", "The setting maxmemory, or 0 for no limit.", |it| it.process.access.catalog().memory_limit().bytes),
+    ("quorate_evictable_keys", "Keys that maxmemory-policy allows to be evicted.", |it| {
         let (limit, size) = (it.process.access.catalog().memory_limit(), it.node.size);
         let is_volatile = limit.choice.map(|choice| choice.is_volatile).or(limit.evicts.then_some(true));
         is_volatile.map_or(0, |is_volatile| if is_volatile { size.mortal } else { size.keys })
     }),
-    ("quorate_evicted_keys_total", "Keys removed to make room.", |it| it.process.usage.evicted),
-    ("quorate_expired_keys_total", "Keys removed after their deadline.", |it| it.process.usage.expired),
+    ("quorate_evicted_keys_total", "Keys evicted because of maxmemory.", |it| it.process.usage.evicted),
+    ("quorate_expired_keys_total", "Keys removed because they expired.", |it| it.process.usage.expired),
     ("quorate_clients", "Connected clients.", |it| it.process.clients),
-    ("quorate_connections_total", "Connections of clients.", |it| it.process.connections_received),
-    ("quorate_requests_forwarded_total", "Requests sent on to the leader.", |it| it.node.counters.forwarded),
-    ("quorate_requests_undetermined_total", "Requests with an unknown outcome.", |it| it.node.counters.undetermined),
-    ("quorate_writes_resent_total", "Writes that were sent again, because their leader was lost or busy.", |it| it.node.counters.resent),
-    ("quorate_process_stalls_total", "Times that the process stood still for an election timeout.", |it| it.node.counters.stalls),
+    ("quorate_connections_total", "Client connections accepted.", |it| it.process.connections_received),
+    ("quorate_requests_forwarded_total", "Requests that this node forwarded to the leader.", |it| it.node.counters.forwarded),
+    ("quorate_requests_undetermined_total", "Requests that ended with an unknown outcome (UNDETERMINED).", |it| it.node.counters.undetermined),
+    ("quorate_writes_resent_total", "Writes that were sent again, because the leader was lost or busy.", |it| it.node.counters.resent),
+    ("quorate_process_stalls_total", "Times that the process stalled for an election timeout or longer.", |it| it.node.counters.stalls),
     ("process_resident_memory_bytes", "Physical memory in use.", |it| it.process.memory),
-    ("process_start_time_seconds", "When the node started.", |it| it.gauges.started / 1000),
+    ("process_start_time_seconds", "The Unix time at which the node started.", |it| it.gauges.started / 1000),
 ];
 
 /// All metrics. If the event loop does not answer, only those that do not need it.
 pub(super) fn page(probe: &Probe) -> String {
     let (mut page, facts, syncs) = (Page::default(), probe.facts(), &probe.syncs);
     let is_ready = probe.readiness(facts.as_ref()).iter().all(|check| check.is_ok);
-    page.by("quorate_build_info", "The release of this build.", "version", [(env!("CARGO_PKG_VERSION"), 1)]);
+    page.by(
+        "quorate_build_info",
+        "Always 1. The label is the release of this build.",
+        "version",
+        [(env!("CARGO_PKG_VERSION"), 1)],
+    );
     page.one("quorate_ready", "Whether /readyz answers 200.", u8::from(is_ready));
-    page.family("quorate_log_sync_duration_seconds", "How long syncs of the log took.");
+    page.family("quorate_log_sync_duration_seconds", "How long each fsync of the log took.");
     let (within, count) = syncs.histogram();
     page.histogram(&[], within, count, syncs.total_us());
     let pending = syncs.pending().unwrap_or_default().as_secs_f64();
-    page.one("quorate_log_sync_pending_seconds", "How long the current write of the log has taken.", pending);
+    page.one(
+        "quorate_log_sync_pending_seconds",
+        "How long the log write in progress has taken, or 0.",
+        pending,
+    );
     if let Ok(disk) = rustix::fs::statvfs(&probe.directory) {
         page.one(
             "quorate_data_dir_free_bytes",
@@ -96,18 +105,18 @@ pub(super) fn page(probe: &Probe) -> String {
             .filter_map(|(side, at)| Some((side, at? / 1000)));
         page.by(
             "quorate_tls_certificate_not_after_seconds",
-            "When this node's certificates expire.",
+            "The Unix time at which this node's certificate expires, by use: client or peer.",
             "use",
             dates,
         );
         page.one(
             "quorate_tls_reload_failures_total",
-            "Reloads that kept the old certificates.",
+            "Failed reloads of the certificates. The old certificates stay in use.",
             tls_reloader.failures(),
         );
         page.one(
             "quorate_tls_reload_failing",
-            "Whether the files of certificates are refused now.",
+            "Whether the certificate files cannot be loaded at present.",
             u8::from(tls_reloader.is_failing()),
         );
     }
@@ -142,7 +151,7 @@ impl Page {
             .map(|(id, at)| (id, last.saturating_sub(*at)));
         self.by(
             "quorate_raft_follower_lag_entries",
-            "Entries that a follower lacks, at the leader.",
+            "Log entries by which each follower lags. Only the leader reports this.",
             "node",
             lags,
         );
@@ -150,37 +159,46 @@ impl Page {
         let reasons = Health::REASONS.map(|reason| (reason, u64::from(refusal == Some(reason))));
         self.by(
             "quorate_writes_refused",
-            "Whether a write that adds data would fail at this node.",
+            "Whether a write that adds data would fail here, by reason: no-leader, disk-full or maxmemory.",
             "reason",
             reasons,
         );
         let pause = process.shard_table().map_or(0, |it| it.moves.pause_ms.saturating_mul(1000));
         self.one(
             "quorate_shard_pause_seconds",
-            "How long the slots of this group's last move have paused.",
+            "How long commands for the migrating slots waited in this group's last migration.",
             seconds(pause),
         );
-        self.one("quorate_disk_full", "Whether this node's log has no space.", u8::from(process.disk_full));
-        self.family("quorate_peer_round_trip_seconds", "The round trip to each connected node.");
+        self.one(
+            "quorate_disk_full",
+            "Whether this node's disk has no space for the log.",
+            u8::from(process.disk_full),
+        );
+        self.family("quorate_peer_round_trip_seconds", "The round-trip time to each connected node.");
         for (id, time) in process.reports.vitals.get(&node.id).into_iter().flat_map(|it| &it.round_trips_us) {
             self.sample("", &[("node", &id.to_string())], seconds(*time));
         }
         let refused = [("max-clients", gauges.refused.full), ("denied", gauges.refused.denied)];
         self.by(
             "quorate_connections_refused_total",
-            "Connections of clients that were refused.",
+            "Client connections refused, by reason: max-clients or denied (the error DENIED).",
             "reason",
             refused,
         );
         self.by(
             "quorate_auth_failures_total",
-            "Refused logins, commands, keys and channels.",
+            "Denied access, by reason: auth (a login), command, key or channel.",
             "reason",
             process.access.refused(),
         );
         let topics =
             ["channel", "pattern", "shard"].into_iter().zip(process.topics.map(|count| count as u64));
-        self.by("quorate_pubsub_topics", "Topics that have subscribers in the cluster.", "scope", topics);
+        self.by(
+            "quorate_pubsub_topics",
+            "Topics with subscribers in the cluster, by scope: channel, pattern or shard.",
+            "scope",
+            topics,
+        );
         self.one(
             "quorate_slow_subscribers_total",
             "Subscribers that were closed for reading too slowly.",
@@ -188,26 +206,38 @@ impl Page {
         );
         self.one(
             "quorate_client_bytes",
-            "What connections use of maxmemory-clients.",
+            "The memory of connections, which maxmemory-clients limits.",
             process.client_bytes as u64,
         );
         self.one(
             "quorate_evicted_clients_total",
-            "Connections that were closed for maxmemory-clients.",
+            "Connections closed because of maxmemory-clients.",
             process.evicted_clients,
         );
-        self.one("quorate_session_bytes", "The replies that sessions keep.", process.session_bytes);
+        self.one(
+            "quorate_session_bytes",
+            "The size of the replies that sessions keep for retries.",
+            process.session_bytes,
+        );
         let failed = ["client", "peer"].into_iter().zip(gauges.failed_handshakes);
-        self.by("quorate_tls_handshake_failures_total", "Handshakes that failed.", "use", failed);
+        self.by(
+            "quorate_tls_handshake_failures_total",
+            "TLS handshakes that failed, by use: client or peer.",
+            "use",
+            failed,
+        );
         self.one(
             "process_cpu_seconds_total",
-            "Processor time.",
+            "User and system CPU time.",
             seconds(process.cpu_user_us + process.cpu_system_us),
         );
     }
 
     fn commands(&mut self, all: &[(&str, Totals)]) {
-        self.family("quorate_commands_total", "Commands of clients.");
+        self.family(
+            "quorate_commands_total",
+            "Client commands, by result: ok, failed (it ran) or rejected (it did not run).",
+        );
         for (name, totals) in all {
             for (result, count) in [
                 ("ok", totals.calls - totals.failed),

@@ -35,7 +35,7 @@ pub(super) const SCRIPT: CommandInfo = describe("script", -2, &[], "", "The text
             .packed_by(writes),
         spec("script|kill", 2, &["noscript", "allow_busy"], "", "End the long script that is running.")
             .packed_by(reads),
-        spec("script|load", 3, &["noscript", "stale"], "script", "Keep a script, and return its SHA-1.")
+        spec("script|load", 3, &["noscript", "stale"], "script", "Store a script, and return its SHA-1.")
             .packed_by(writes),
         spec("script|show", 3, &["noscript", "stale"], "sha1", "Return the text of a script.")
             .packed_by(reads).from_level(2),

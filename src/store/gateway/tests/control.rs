@@ -475,7 +475,7 @@ fn sessions_are_opened_used_and_closed() {
         assert_eq!(h.say(format!("{command}\r\n")), error, "{command}");
     }
     let long = format!("SESSION OPEN {}\r\n", "n".repeat(65));
-    assert_eq!(h.say(long), "-ERR a session's nonce has at most 64 bytes\r\n");
+    assert_eq!(h.say(long), "-ERR a session's name has at most 64 bytes\r\n");
 }
 
 #[test]

@@ -17,13 +17,13 @@ use crate::kv::store::Db;
 
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[
-    row("geoadd", -5, GROW, add, "Add places to a sorted set, or move them")
+    row("geoadd", -5, GROW, add, "Add geo points to a sorted set, or move them")
         .with_arguments("key [NX|XX] [CH] (longitude:float latitude:float member)...").using(KeyAccess::RW_UPDATE),
-    row("geodist", -4, READ, positional::<Distance>, "Return the distance between two places")
+    row("geodist", -4, READ, positional::<Distance>, "Return the distance between two members")
         .with_arguments("key member1 member2 [M|KM|FT|MI]"),
-    row("geohash", -2, READ, positional::<Locate<true>>, "Return the standard geohashes of places")
+    row("geohash", -2, READ, positional::<Locate<true>>, "Return the standard geohashes of members")
         .with_arguments("key [member...]"),
-    row("geopos", -2, READ, positional::<Locate<false>>, "Return the longitudes and latitudes of places")
+    row("geopos", -2, READ, positional::<Locate<false>>, "Return the longitudes and latitudes of members")
         .with_arguments("key [member...]").by_protocol(),
 ];
 

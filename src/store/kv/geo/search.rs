@@ -27,7 +27,7 @@ macro_rules! arguments {
 
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[
-    row("georadius", -6, GROW_COUNTED, |args, space| radius(6, args, space), "Find the places around a point")
+    row("georadius", -6, GROW_COUNTED, |args, space| radius(6, args, space), "Find the members around a point")
         .with_arguments(arguments!("key longitude:float latitude:float radius:float",
             "[WITHCOORD] [WITHDIST] [WITHHASH] [STORE key|STOREDIST key]"))
         .with_key_specs(&storing(6)),
@@ -35,19 +35,19 @@ const COMMANDS: &[CommandInfo] = &[
         .with_arguments(arguments!("key longitude:float latitude:float radius:float",
             "[WITHCOORD] [WITHDIST] [WITHHASH]"))
         .since(Group::Geo, "3.2.10"),
-    row("georadiusbymember", -5, GROW_COUNTED, |args, space| radius(5, args, space), "Find the places around one")
+    row("georadiusbymember", -5, GROW_COUNTED, |args, space| radius(5, args, space), "Find the members around a member")
         .with_arguments(arguments!("key member radius:float",
             "[WITHCOORD] [WITHDIST] [WITHHASH] [STORE key|STOREDIST key]"))
         .with_key_specs(&storing(5)),
     row("georadiusbymember_ro", -5, READ, search, "As GEORADIUSBYMEMBER, without STORE")
         .with_arguments(arguments!("key member radius:float", "[WITHCOORD] [WITHDIST] [WITHHASH]"))
         .since(Group::Geo, "3.2.10"),
-    row("geosearch", -7, READ, search, "Find the places within a circle, a box or a polygon")
+    row("geosearch", -7, READ, search, "Find the members within a circle, a box or a polygon")
         .with_arguments(arguments!("key (FROMMEMBER member|FROMLONLAT longitude:float latitude:float) \
             (BYRADIUS radius:float|BYBOX width:float height:float|BYPOLYGON count:int (x:float y:float)...)",
             "[WITHCOORD] [WITHDIST] [WITHHASH]"))
         .since(Group::Geo, "6.2.0"),
-    row("geosearchstore", -8, GROW, search_and_store, "Store the places within a circle, a box or a polygon")
+    row("geosearchstore", -8, GROW, search_and_store, "Store the members within a circle, a box or a polygon")
         .with_arguments(arguments!("destination:key source:key \
             (FROMMEMBER member|FROMLONLAT longitude:float latitude:float) \
             (BYRADIUS radius:float|BYBOX width:float height:float|BYPOLYGON count:int (x:float y:float)...)",

@@ -25,7 +25,7 @@ const COMMANDS: &[CommandInfo] = &[
         .with_arguments("key milliseconds:int [NX|XX|GT|LT] FIELDS (numfields:int field...)"),
     writing("hpexpireat", -6, |args, space| hexpire(TimeUnit::UnixMillis, args, space), "Let fields of a hash expire at a Unix time in milliseconds")
         .with_arguments("key unix-time-milliseconds:time [NX|XX|GT|LT] FIELDS (numfields:int field...)"),
-    writing("hpersist", -5, hpersist, "Remove the deadlines of fields of a hash"),
+    writing("hpersist", -5, hpersist, "Remove the expiry times of fields of a hash"),
     reading("hexpiretime", |args, space| httl(TimeUnit::UnixSeconds, args, space), "Tell the Unix times in seconds at which fields expire"),
     reading("hpexpiretime", |args, space| httl(TimeUnit::UnixMillis, args, space), "Tell the Unix times in milliseconds at which fields expire"),
     reading("hpttl", |args, space| httl(TimeUnit::Millis, args, space), "Tell how many milliseconds fields have left"),

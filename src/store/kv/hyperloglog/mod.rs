@@ -18,7 +18,7 @@ use crate::kv::limits::{CommandLimits, old};
 const COMMANDS: &[CommandInfo] = &[
     command("pfadd", -2, GROW_FAST, KeyPositions::ONE, positional::<Add>)
         .with_arguments("key [element...]").using(KeyAccess::RW_INSERT)
-        .docs(Group::HyperLogLog, "2.8.9", "Let a HyperLogLog count elements")
+        .docs(Group::HyperLogLog, "2.8.9", "Add elements to a HyperLogLog")
         .complexity("O(1) for each element.").from_level(1),
     command("pfcount", -2, READ, KeyPositions::ALL, positional::<Count>)
         .with_arguments("key...").using(KeyAccess::RW_ACCESS).paused(Pause::AsWrite)
@@ -30,7 +30,7 @@ const COMMANDS: &[CommandInfo] = &[
             KeySpec::at(1, KeyAccess::RW_ACCESS_INSERT),
             KeySpec::new(KeyPositions { first: 2, ..KeyPositions::ALL }, KeyAccess::RO_ACCESS),
         ])
-        .docs(Group::HyperLogLog, "2.8.9", "Add what other HyperLogLogs have seen to one")
+        .docs(Group::HyperLogLog, "2.8.9", "Merge HyperLogLogs into the destination")
         .complexity("O(1) for each key.").from_level(1),
 ];
 

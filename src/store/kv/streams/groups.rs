@@ -26,7 +26,7 @@ const COMMANDS: &[CommandInfo] = &[
 
 #[rustfmt::skip]
 const XGROUP: &[CommandInfo] = &[
-    subrow("xgroup|create", -5, GROW, xgroup, "Create a group that reads behind an id.")
+    subrow("xgroup|create", -5, GROW, xgroup, "Create a group that reads the entries after an id.")
         .with_arguments("key group (id|$) [MKSTREAM] [ENTRIESREAD entries-read:int]")
         .using(KeyAccess::RW_INSERT).complexity("O(log N)"),
     subrow("xgroup|createconsumer", 5, GROW, xgroup, "Create a consumer.")
@@ -38,7 +38,7 @@ const XGROUP: &[CommandInfo] = &[
     subrow("xgroup|destroy", 4, WRITE, xgroup, "Remove a group with its consumers.")
         .with_arguments("key group")
         .using(KeyAccess::RW_DELETE).complexity("O(log N)"),
-    subrow("xgroup|setid", -5, WRITE, xgroup, "Let a group read behind another id.")
+    subrow("xgroup|setid", -5, WRITE, xgroup, "Set the id after which a group reads.")
         .with_arguments("key group (id|$) [ENTRIESREAD entries-read:int]")
         .using(KeyAccess::RW_UPDATE).complexity("O(log N)"),
     help("xgroup|help").also_in(Categories::of("stream")),

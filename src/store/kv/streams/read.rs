@@ -26,7 +26,7 @@ use crate::time::Millis;
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[
     row("xread", -4, &["readonly", "blocking", "movablekeys"], |args, space| ReadStreams::encode(args_of(args, false)?, space),
-        "Return the entries of streams behind an id for each, or wait for some")
+        "Return the entries after an id in each stream, or wait for some")
         .with_arguments("[COUNT count:int] [BLOCK milliseconds:int] STREAMS key... id...")
         .with_keys(KeyPositions::NONE)
         .with_key_specs(&[KEYS.after("STREAMS", 1, 2)])

@@ -34,7 +34,7 @@ pub(in crate::gateway::server) const ACL: ServerCommand = container("acl", Group
     describe("acl|list", 2, ADMIN, "", "Return all users as lines of an aclfile.").runs(list).routine(),
     describe("acl|load", 2, ADMIN, "", "Read the aclfile of this node again.")
         .runs(|_, _, _| Ok(Response::Order(DriverRequest::LoadUsers))).not_in_multi(),
-    describe("acl|log", -2, ADMIN, "[count:int|RESET]", "Return or forget what this node has refused.")
+    describe("acl|log", -2, ADMIN, "[count:int|RESET]", "Return or clear this node's log of denied access.")
         .runs(log).routine_if(|rest| !rest.iter().any(|arg| arg.eq_ignore_ascii_case(b"reset"))),
     describe("acl|save", 2, ADMIN, "", "Refused: the users of SETUSER are always saved.").runs(save),
     describe("acl|setuser", -3, ADMIN, "user [rule...]", "Create or change a user on all nodes.")

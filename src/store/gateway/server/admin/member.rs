@@ -37,18 +37,18 @@ use crate::replica::Request;
 
 #[rustfmt::skip]
 pub(in crate::gateway::server) const MEMBER: ServerCommand = container("member", Group::Server, "0.1.0", "The members of the cluster.", &[
-    spec("member|add", -5, add, "id:int peer client [DISK disk]",
-        "Add a node as a learner, with the disk that it has announced."),
+    spec("member|add", -5, add, "id:int peer client [DISK disk] [FORCE]",
+        "Add a node as a learner, which receives the log but does not vote."),
     spec("member|demote", -3, |_, arguments, _| change(arguments, "member|demote", MemberChange::Demote),
-        "id:int [FORCE]", "Take a voter's vote: it becomes a learner."),
+        "id:int [FORCE]", "Turn a voter into a learner."),
     spec("member|leave", -2, leave, "", "End a joint configuration that does not end by itself."),
     spec("member|list", 2, |_, _, step| answer(Reply::of(|out| list(step.context, out))),
         "", "Return the members, and the nodes that wait to be added.").routine(),
-    spec("member|move", -5, readdress, "id:int peer client", "Change where a node is reached."),
+    spec("member|move", -5, readdress, "id:int peer client [FORCE]", "Change the addresses of a node."),
     spec("member|priority", 4, prioritize, "id:int priority:int",
-        "Set how much a node is wanted as the leader, from 0 to 255. The default is 1."),
+        "Set a node's priority to become the leader, from 0 to 255. The default is 1."),
     spec("member|promote", -3, |_, arguments, _| change(arguments, "member|promote", MemberChange::Promote),
-        "id:int [FORCE]", "Give a vote to a learner that has caught up."),
+        "id:int [FORCE]", "Turn a learner that has caught up into a voter."),
     spec("member|remove", -3, |_, arguments, _| change(arguments, "member|remove", MemberChange::Remove),
         "id:int [FORCE]", "Remove a node."),
     command::help("member|help").with_flags(ADMIN).runs(help).routine(),
@@ -61,7 +61,7 @@ pub(in crate::gateway::server) const TRANSFER: ServerCommand =
         .not_in_multi();
 
 pub(in crate::gateway::server) const UPGRADE: ServerCommand =
-    describe("upgrade", 1, ADMIN, "", "Raises the cluster's version as far as all members can do.")
+    describe("upgrade", 1, ADMIN, "", "Upgrades the cluster to the newest version that all members support.")
         .since(Group::Server, "0.1.1")
         .runs(|_, _, _| request(Request::Raise(Version::new(u16::MAX, Version::MAX_MACHINE))))
         .not_in_multi();

@@ -16,21 +16,21 @@ const ADMIN: &[&str] = &["admin", "noscript"];
 #[rustfmt::skip]
 pub(in crate::gateway::server) const SHARD: ServerCommand = container("shard", Group::Cluster, "0.1.6", "The groups of a sharded cluster.", &[
     spec(describe("shard|callers", 2, ADMIN, "", "Return the groups that have called this node."), callers).routine(),
-    spec(describe("shard|learn", -3, ADMIN, "news [CHECK]", "Take the row and the messages of another group."),
+    spec(describe("shard|learn", -3, ADMIN, "news [CHECK]", "Receive the state and the gossip messages of another group."),
         |_, arguments, _| change(Kind::Learn, arguments)).routine(),
     describe("shard|local", 2, &["noscript", "fast"], "", "Let commands of this connection span the slots of this group.")
         .also_in(Categories::CONNECTION).runs(|connection, _, _| { connection.modes.crosses_slots = true; ok() }),
-    spec(describe("shard|offer", 3, &["admin", "denyoom", "noscript"], "offer", "Say whether slots may move here."),
+    spec(describe("shard|offer", 3, &["admin", "denyoom", "noscript"], "offer", "Check whether this group can accept migrating slots."),
         offer).routine(),
     spec(describe("shard|order", -3, ADMIN, "order [CHECK]", "Become a group, plan moves, or change the list of groups."),
         |_, arguments, _| change(Kind::Order, arguments)),
-    spec(describe("shard|piece", 3, ADMIN, "piece", "Take keys of slots that move here."),
+    spec(describe("shard|piece", 3, ADMIN, "piece", "Receive a chunk of the keys that migrate to this group."),
         |_, arguments, _| change(Kind::Piece, arguments)).routine(),
-    spec(describe("shard|scripts", 3, ADMIN, "scripts", "Take the scripts of a group whose slots move here."),
+    spec(describe("shard|scripts", 3, ADMIN, "scripts", "Receive the scripts of a group whose slots migrate here."),
         |_, arguments, _| change(Kind::Scripts, arguments)).routine(),
-    spec(describe("shard|sizes", 3, ADMIN, "cursor", "Return the next cursor, and slots with bytes of their keys. LASTING returns the bytes that never expire."),
+    spec(describe("shard|sizes", 3, ADMIN, "cursor", "Return the next cursor and the sizes of slots. With LASTING as the cursor, return the bytes that never expire."),
         sizes).routine(),
-    spec(describe("shard|table", 2, ADMIN, "", "Return the table of this group."),
+    spec(describe("shard|table", 2, ADMIN, "", "Return this group's table of slots and groups."),
         |_, _, _| request(Kind::Table, &[], false)).routine(),
     command::help("shard|help").runs(help),
 ]).requiring(Requires::Scripts).unreserved();

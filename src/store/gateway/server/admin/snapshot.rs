@@ -84,7 +84,7 @@ const fn spec(info: CommandInfo, handler: Handler) -> ServerCommand {
 #[rustfmt::skip]
 pub(in crate::gateway::server) const SNAPSHOT: ServerCommand = container("snapshot", Group::Server, "0.1.3", "Reads a backup.", &[
     describe("snapshot|open", -2, ADMIN, "[STALE]",
-        "Begin a backup with all acknowledged writes; with STALE, with what this node has.")
+        "Begin a backup that has all acknowledged writes or, with STALE, this node's current state.")
         .runs(open).not_in_multi(),
     describe("snapshot|read", 5, ADMIN, "id:int offset:int count:int",
         "Return the next bytes of a backup, or none at its end.")

@@ -39,7 +39,7 @@ pub(in crate::gateway::server) const CLIENT: ServerCommand = container("client",
         .runs(list).routine(),
     spec("client|no-evict", 3, ADMIN, "(ON|OFF)", "Exempt this connection from maxmemory-clients.")
         .runs(no_evict).routine(),
-    spec("client|no-touch", 3, NO_SCRIPT, "(ON|OFF)", "Accepted: all reads count for evictions.").runs(switch),
+    spec("client|no-touch", 3, NO_SCRIPT, "(ON|OFF)", "Has no effect: all reads count for evictions.").runs(switch),
     spec("client|pause", -3, ADMIN, "timeout:int [WRITE|ALL]", "Hold the commands of this node's clients.")
         .runs(pause),
     spec("client|reply", 3, NO_SCRIPT, "(ON|OFF|SKIP)", "Switch replies on or off.").runs(reply),

@@ -28,7 +28,7 @@ pub(in crate::gateway) const GROUP_SHIFT: u32 = 45;
 #[rustfmt::skip]
 pub(in crate::gateway::server) const SESSION: ServerCommand = spec("session", -2, "", "Opens or closes a session for ONCE.")
     .since(Group::Server, "0.1.0").runs(only_subcommands).containing(&[
-        spec("session|open", -2, "[nonce]", "Open a session and return its id; the same nonce returns the same one.")
+        spec("session|open", -2, "[name]", "Open a session and return its id. The same name returns the same session.")
             .runs(open).not_in_multi(),
         spec("session|close", 3, "id:int", "Close a session and forget its replies.").runs(close).not_in_multi(),
         KILL.runs(kill).not_in_multi(),
@@ -40,7 +40,7 @@ const KILL: CommandInfo = describe(
     -3,
     &["write", "admin", "noscript"],
     "(ID id:int|USER name|ALL)",
-    "End a session of any user, all of one user, or all.",
+    "End one session, all sessions of a user, or all sessions.",
 );
 
 /// Its keys are those of the command within it, so clients have to ask COMMAND GETKEYS.
@@ -64,7 +64,7 @@ fn open(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -
         return Err(CommandError::Arity("session|open").into());
     }
     if nonce.len() > MAX_NONCE {
-        return Err(Reply::error("ERR a session's nonce has at most 64 bytes"));
+        return Err(Reply::error("ERR a session's name has at most 64 bytes"));
     }
     let unique = || u128::from(step.context.node.id.0) << 64 | u128::from(connection.draw(step.now));
     let nonce = connection.login.owner(step.context.process).nonce(&Bytes::copy_from_slice(nonce), unique);

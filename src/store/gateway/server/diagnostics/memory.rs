@@ -13,7 +13,7 @@ use crate::gateway::server::{Answer, ServerCommand, answer, container, help, ok}
 #[rustfmt::skip]
 pub(in crate::gateway) const OF_MEMORY: &[ServerCommand] = &[
     describe("memory|doctor", 2, &[], "", "Return what 'quorate status' would warn of.").runs(doctor),
-    describe("memory|purge", 2, &[], "", "Accepted: the allocator returns memory by itself.").runs(|_, _, _| ok()),
+    describe("memory|purge", 2, &[], "", "Has no effect: the allocator returns memory by itself.").runs(|_, _, _| ok()),
     describe("memory|stats", 2, &[], "", "Return how this node uses its memory.").runs(stats),
 ];
 

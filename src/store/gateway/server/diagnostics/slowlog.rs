@@ -24,16 +24,16 @@ pub(in crate::gateway::server) const SLOWLOG: ServerCommand = container("slowlog
 ]);
 
 #[rustfmt::skip]
-pub(in crate::gateway::server) const LATENCY: ServerCommand = container("latency", Group::Server, "2.8.13", "Long waits.", &[
+pub(in crate::gateway::server) const LATENCY: ServerCommand = container("latency", Group::Server, "2.8.13", "Latency spikes.", &[
     describe("latency|doctor", 2, crate::gateway::server::ADMIN, "", "Return what 'quorate status' would warn of.")
         .runs(super::memory::doctor).routine(),
     describe("latency|histogram", -2, crate::gateway::server::ADMIN, "[command...]", "Return the latencies of commands.")
         .runs(histogram).routine(),
-    describe("latency|history", 3, crate::gateway::server::ADMIN, "event", "Return the last waits for one cause.")
+    describe("latency|history", 3, crate::gateway::server::ADMIN, "event", "Return the latest latency spikes of one event.")
         .runs(history).routine(),
-    describe("latency|latest", 2, crate::gateway::server::ADMIN, "", "Return the last and the longest wait for each cause.")
+    describe("latency|latest", 2, crate::gateway::server::ADMIN, "", "Return the latest and the longest spike of each event.")
         .runs(latest).routine(),
-    describe("latency|reset", -2, crate::gateway::server::ADMIN, "[event...]", "Forget the waits for these causes, or all.")
+    describe("latency|reset", -2, crate::gateway::server::ADMIN, "[event...]", "Clear the spikes of these events, or of all.")
         .runs(forget),
     command::help("latency|help").runs(help),
 ]).unreserved();

@@ -60,7 +60,7 @@ pub(in crate::gateway::server) const CLUSTER: ServerCommand = container("cluster
 ]);
 
 pub(in crate::gateway::server) const ASKING: ServerCommand =
-    describe("asking", 1, &["fast"], "", "Accepted: no slot is ever being moved.")
+    describe("asking", 1, &["fast"], "", "Has no effect: Quorate never sends ASK.")
         .since(Group::Cluster, "3.0.0")
         .also_in(Categories::CONNECTION)
         .runs(|_, _, _| ok());

@@ -18,35 +18,51 @@ const SUBSCRIBES: &[&str] = &["pubsub", "noscript", "loading", "stale"];
 const PUBLISHES: &[&str] = &["pubsub", "loading", "stale", "fast"];
 const COUNTS: &[&str] = &["pubsub", "loading", "stale"];
 
-pub(in crate::gateway::server) const SUBSCRIBE: ServerCommand = subscribes(
-    describe("subscribe", -2, SUBSCRIBES, "channel...", "Receives the messages of these channels."),
-    Channel,
-);
+pub(in crate::gateway::server) const SUBSCRIBE: ServerCommand =
+    subscribes(describe("subscribe", -2, SUBSCRIBES, "channel...", "Subscribes to these channels."), Channel);
 
 pub(in crate::gateway::server) const PSUBSCRIBE: ServerCommand = subscribes(
-    describe("psubscribe", -2, SUBSCRIBES, "pattern:pattern...", "Receives the messages of these patterns."),
+    describe(
+        "psubscribe",
+        -2,
+        SUBSCRIBES,
+        "pattern:pattern...",
+        "Subscribes to the channels that match these patterns.",
+    ),
     Pattern,
 );
 
 pub(in crate::gateway::server) const SSUBSCRIBE: ServerCommand = subscribes(
-    describe("ssubscribe", -2, SUBSCRIBES, "channel...", "Receives the messages of these shard channels."),
+    describe("ssubscribe", -2, SUBSCRIBES, "channel...", "Subscribes to these shard channels."),
     Shard,
 );
 
 pub(in crate::gateway::server) const UNSUBSCRIBE: ServerCommand = changes(
-    describe("unsubscribe", -1, SUBSCRIBES, "[channel...]", "Leaves these channels, or all."),
+    describe("unsubscribe", -1, SUBSCRIBES, "[channel...]", "Unsubscribes from these channels, or from all."),
     Channel,
     |connection, arguments, step| change(connection, Channel, false, arguments, step),
 );
 
 pub(in crate::gateway::server) const PUNSUBSCRIBE: ServerCommand = changes(
-    describe("punsubscribe", -1, SUBSCRIBES, "[pattern:pattern...]", "Leaves these patterns, or all."),
+    describe(
+        "punsubscribe",
+        -1,
+        SUBSCRIBES,
+        "[pattern:pattern...]",
+        "Unsubscribes from these patterns, or from all.",
+    ),
     Pattern,
     |connection, arguments, step| change(connection, Pattern, false, arguments, step),
 );
 
 pub(in crate::gateway::server) const SUNSUBSCRIBE: ServerCommand = changes(
-    describe("sunsubscribe", -1, SUBSCRIBES, "[channel...]", "Leaves these shard channels, or all."),
+    describe(
+        "sunsubscribe",
+        -1,
+        SUBSCRIBES,
+        "[channel...]",
+        "Unsubscribes from these shard channels, or from all.",
+    ),
     Shard,
     |connection, arguments, step| change(connection, Shard, false, arguments, step),
 );
