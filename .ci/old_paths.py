@@ -25,7 +25,7 @@ HEAD = f"""\
 //! What was public in a release still is, and its values can still be written and matched. `.ci/old_paths.py`
 //! writes this file from rustdoc's JSON of {", ".join(RELEASES)}.
 //!
-//! Nothing here runs: it compiles, or a promise to users is broken. Then mend the library, not this file.
+//! Nothing here runs: it compiles, or a promise to users is broken. Then fix the library, not this file.
 #![allow(unused, dropping_copy_types, elided_lifetimes_in_paths, clippy::all)]
 
 #[macro_use]

@@ -14,12 +14,18 @@ fn read(path: &Path) -> String {
 
 /// The files that rustdoc shows.
 fn pages() -> Vec<PathBuf> {
-    let folders = [".", "library", "using", "running", "internals"].into_iter();
+    let folders = [".", "library", "using", "running", "reference", "internals"].into_iter();
     let files = folders.flat_map(|it| fs::read_dir(root().join("src/docs").join(it)).expect("it is there"));
     let mut pages: Vec<_> = files.map(|entry| entry.expect("an entry").path()).collect();
-    pages.retain(|path| path.extension().is_some_and(|it| it == "md") && !path.ends_with("links.md"));
+    pages.retain(|path| path.extension().is_some_and(|it| it == "md"));
+    pages.retain(|path| !path.ends_with("links.md") && !path.ends_with("README.md"));
     pages.push(root().join("benches/README.md"));
     pages
+}
+
+/// The pages that only a git host shows.
+fn front_pages() -> [PathBuf; 3] {
+    ["README.md", "CONTRIBUTING.md", "src/docs/README.md"].map(|it| root().join(it))
 }
 
 /// A text without its blocks of code.
@@ -28,10 +34,12 @@ fn prose(text: &str) -> String {
 }
 
 /// The targets of `[text](target)` if `brackets` is `()`, and the labels of `[text][label]` if it is `[]`.
+/// Links to the web are left out.
 fn links(text: &str, [open, close]: [char; 2]) -> BTreeSet<String> {
     let words: String = prose(text).split('`').step_by(2).collect();
     let ends = words.split(']').skip(1).filter_map(|rest| rest.strip_prefix(open));
-    ends.filter_map(|rest| rest.split(close).next()).map(String::from).collect()
+    let targets = ends.filter_map(|rest| rest.split(close).next());
+    targets.filter(|it| !it.starts_with("https://")).map(String::from).collect()
 }
 
 /// The lines `[label]: target`.
@@ -50,7 +58,7 @@ fn anchors(text: &str) -> Vec<String> {
 
 #[test]
 fn every_link_works_on_a_git_host() {
-    for page in pages().into_iter().chain([root().join("README.md")]) {
+    for page in pages().into_iter().chain(front_pages()) {
         let (name, text) = (page.display(), read(&page));
         let defined = definitions(&text);
         let labels: BTreeSet<String> = defined.keys().map(|&label| label.into()).collect();
@@ -89,6 +97,89 @@ fn every_link_has_a_target_in_rustdoc() {
         }
     }
     assert!(unused.is_empty(), "no page uses {unused:?}");
+}
+
+#[test]
+fn a_link_to_an_item_opens_the_file_that_defines_it() {
+    for page in pages() {
+        for (label, target) in definitions(&read(&page)) {
+            let Some((_, item)) = label.rsplit_once("::") else { continue };
+            let source = read(&page.with_file_name(target));
+            let is_module =
+                target.ends_with(&format!("/{item}.rs")) || target.ends_with(&format!("/{item}/mod.rs"));
+            let defines = |line: &str| {
+                let mut names =
+                    line.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|it| !it.is_empty());
+                let keywords = ["pub", "const", "fn", "struct", "enum", "trait", "type", "mod"];
+                !line.trim_start().starts_with("//") && names.find(|it| !keywords.contains(it)) == Some(item)
+            };
+            assert!(is_module || source.lines().any(defines), "{}: {target} lacks {item}", page.display());
+        }
+    }
+}
+
+#[test]
+fn the_table_of_contents_lists_every_page() {
+    let contents = root().join("src/docs/README.md");
+    let real = |path: PathBuf| path.canonicalize().expect("the page exists");
+    let targets = links(&read(&contents), ['(', ')']);
+    let listed: BTreeSet<_> = targets.iter().map(|it| real(contents.with_file_name(it))).collect();
+    for page in pages() {
+        assert!(listed.contains(&real(page.clone())), "src/docs/README.md lacks {}", page.display());
+    }
+}
+
+/// Words that the project does not use in prose, each with the word to use instead. Names in backticks may have them.
+const RETIRED: [(&str, &str); 11] = [
+    ("allowance", "memory budget"),
+    ("anew", "again"),
+    ("ceiling", "limit"),
+    ("chore", "background work"),
+    ("courier", "gossip sender"),
+    ("errand", "migration step"),
+    ("mend", "fix"),
+    ("parcel", "batch"),
+    ("piece", "chunk"),
+    ("rights", "permissions"),
+    ("vitals", "health report"),
+];
+
+/// Returns the advice for the first retired word of `text`, outside code and the targets of links.
+fn retired_word(text: &str) -> Option<String> {
+    let text = prose(text);
+    let lines: Vec<_> = text.lines().filter(|line| definitions(line).is_empty()).collect();
+    let plain = lines.join(" ").split('`').step_by(2).collect::<Vec<_>>().join(" ").to_lowercase();
+    let mut words = plain.split(|c: char| !c.is_alphanumeric() && !"_:-".contains(c));
+    words.find_map(|word| {
+        let is_form =
+            |stem: &str| word.strip_prefix(stem).is_some_and(|end| ["", "s", "ed", "ing"].contains(&end));
+        RETIRED
+            .iter()
+            .find(|(stem, _)| is_form(stem))
+            .map(|(_, better)| format!("write '{better}' for '{word}'"))
+    })
+}
+
+fn sources(folder: &Path) -> Vec<PathBuf> {
+    let paths = fs::read_dir(folder).expect("the folder exists").map(|entry| entry.expect("an entry").path());
+    let each = paths.flat_map(|path| if path.is_dir() { sources(&path) } else { vec![path] });
+    each.filter(|path| path.extension().is_some_and(|it| it == "rs")).collect()
+}
+
+#[test]
+fn the_manual_and_the_comments_use_no_retired_word() {
+    assert_eq!(retired_word("`Piece` has two pieces").as_deref(), Some("write 'chunk' for 'pieces'"));
+    let comments = |path: PathBuf| {
+        let text = read(&path);
+        let lines = text.lines().filter_map(|line| line.trim_start().strip_prefix("//"));
+        (lines.flat_map(|line| [line.trim_start_matches(['/', '!', ' ']), "\n"]).collect(), path)
+    };
+    let code = ["src", "driver"].into_iter().flat_map(|it| sources(&root().join(it))).map(comments);
+    let manual = pages().into_iter().chain(front_pages()).map(|page| (read(&page), page));
+    let advice =
+        |(text, path): (String, PathBuf)| Some(format!("{}: {}", path.display(), retired_word(&text)?));
+    let found: Vec<_> = manual.chain(code).filter_map(advice).collect();
+    assert!(found.is_empty(), "{}", found.join("\n"));
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! What was public in a release still is, and its values can still be written and matched. `.ci/old_paths.py`
 //! writes this file from rustdoc's JSON of 0a5451e, 4e3138e, 7a7c1b6, 6a98960.
 //!
-//! Nothing here runs: it compiles, or a promise to users is broken. Then mend the library, not this file.
+//! Nothing here runs: it compiles, or a promise to users is broken. Then fix the library, not this file.
 #![allow(unused, dropping_copy_types, elided_lifetimes_in_paths, clippy::all)]
 
 #[macro_use]

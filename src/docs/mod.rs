@@ -1,5 +1,6 @@
-//! The manual, one page a module. Read the pages of a part in this order:
+//! The manual, with one module for each page.
 //!
+//! * **Start here:** [Tutorial](tutorial), [Guarantees](guarantees), [Glossary](glossary).
 //! * **The library:** [Which layer to take](layers), [A node on tokio](tokio), [Test a
 //!   transition](transitions), [Fuzz your messages](fuzzing), [Your own runtime](runtime), [The I/O
 //!   contract](io_contract), [Your own service](service).
@@ -7,15 +8,18 @@
 //!   compatibility](redis_compatibility), [Collections](collections), [Job queues](queues), [Exactly
 //!   once](exactly_once), [Scripts](scripts), [Messages](messages), [`maxmemory` and
 //!   eviction](eviction), [Time](time).
-//! * **Running it:** [From three machines to a cluster](setup), [When something is
+//! * **Running a cluster:** [From three machines to a cluster](setup), [When something is
 //!   wrong](troubleshooting), [Operations](operations), [Settings](settings), [Security](security),
 //!   [Users](users), [Limits](limits), [Backup](backup), [Moving in](moving), [Shards](shards),
-//!   [Kubernetes](kubernetes),
-//!   [Upgrading](upgrading), [Faults of disks](disk_faults), [Performance](performance).
-//! * **Internals:** [Architecture](architecture), [Raft](raft), [Invariants](invariants),
-//!   [Testing](testing), [Measuring](measuring).
-//!
-//! The [glossary] explains its words.
+//!   [Kubernetes](kubernetes), [Upgrading](upgrading), [Disk faults](disk_faults),
+//!   [Performance](performance).
+//! * **Reference:** [Commands](commands), [Errors](errors), [Metrics](metrics), [`INFO`](info), [Exit
+//!   codes](exit_codes).
+//! * **Internals:** [Contributing](contributing), [Architecture](architecture), [Raft](raft),
+//!   [Invariants](invariants), [Testing](testing), [Measuring](measuring).
+//! * **Mechanisms:** [Forwarded writes](forwarded_writes), [Heavy commands](heavy_commands), [Script
+//!   execution](script_execution), [Blocking commands](blocking_commands), [Rollback
+//!   detection](rollback_detection), [Slot migration](slot_migration).
 
 // Some links lead into the simulator.
 #![cfg_attr(not(feature = "sim"), allow(rustdoc::broken_intra_doc_links))]
@@ -36,12 +40,14 @@ macro_rules! pages {
     )*};
 }
 
-pages!(".": glossary);
+pages!(".": tutorial, guarantees, glossary, contributing);
 pages!("library": layers, tokio, transitions, fuzzing, runtime, io_contract);
 pages!("using": applications, redis_compatibility, collections, queues, exactly_once, scripts, messages, eviction, time);
 pages!("running": setup, troubleshooting, operations, settings, security, users, limits, backup, moving);
 pages!("running": shards, kubernetes, upgrading, disk_faults);
-pages!("internals": architecture, raft, invariants);
+pages!("reference": commands, errors, metrics, info, exit_codes);
+pages!("internals": architecture, raft, invariants, forwarded_writes, heavy_commands, script_execution);
+pages!("internals": blocking_commands, rollback_detection, slot_migration);
 pages!("running": performance "performance/growth-values.svg" "performance/growth-nodes.svg"
     "performance/growth-connections.svg" "performance/growth-keys.svg");
 #[cfg(feature = "sim")]
