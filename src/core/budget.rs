@@ -1,76 +1,97 @@
-//! What all clients together can make a node hold besides its data, in bytes, and how a step counts its work.
+//! Memory and CPU budgets, which keep clients from exhausting a node.
 //!
-//! The page on limits says what a client gets beyond each budget. An [`MemoryBudget`] shrinks them. Those
-//! of the log are [settings](crate::raft::Config), and so is the [work of a step](crate::node::Config::step_work).
+//! The constants limit how many bytes all clients together can make a node hold in addition to its data. The
+//! manual's page on limits says what a client sees when a budget is exceeded. On a node with little memory, a
+//! [`MemoryBudget`] (`budget/memory.rs`) scales the budgets down. `Work` measures how much CPU time a step has
+//! used.
+//!
+//! The limits of the Raft log are [settings](crate::raft::Config) instead of constants, and so is the [work of
+//! a step](crate::node::Config::step_work).
 
 mod memory;
 
-/// The earlier name of [`MemoryBudget`].
+/// An alias for [`MemoryBudget`], kept for backward compatibility.
 pub use self::memory::MemoryBudget as Allowance;
 pub use self::memory::{MemoryBudget, Pressure};
 
-/// The end of the log for followers that lag, unless an eighth of the state is more.
+/// The number of bytes of recent log entries that stay in memory for lagging followers. If an eighth of the
+/// state's size is larger, that amount is kept instead.
 pub(crate) const LOG: usize = 32 << 20;
 
-/// The default for the buffers of all connections: see `ClientMemory`.
+/// The default limit, in bytes, for the buffers of all client connections together. See `ClientMemory`.
 pub const CLIENTS: usize = 256 << 20;
 
-/// The commands that wait for their turn, of writes and of reads each. Further ones are refused.
+/// The maximum total size of queued commands, in bytes. The limit applies separately to the write queue and to
+/// the read queue. Commands beyond the limit are refused.
 pub(crate) const QUEUED: usize = 256 << 20;
 
-/// With more than this of them, a node is [congested](crate::node::Node::is_congested).
+/// A node is [congested](crate::node::Node::is_congested) while its queued commands take more than this many
+/// bytes.
 pub(crate) const CONGESTED: usize = 32 << 20;
 
-/// The blocked commands at a leader. Further ones are refused.
+/// The maximum memory, in bytes, for blocked commands (such as `BLPOP`) at a leader. Further blocking commands
+/// are refused.
 pub(crate) const BLOCKED: usize = 64 << 20;
 
-/// The replies with which a leader answers the blocked readers of one entry. Further ones read at their own nodes.
+/// The maximum bytes of replies that a leader builds for the blocked readers that one entry wakes up. Any
+/// further readers run their read on their own nodes.
 pub(crate) const WOKEN_READERS: usize = 16 << 20;
 
-/// The long replies on their way to one follower. It finds further ones by itself, unless a snapshot skips their
-/// entries. So this is as much as a link bears beside its entries, and it never shrinks.
+/// The maximum bytes of large replies in flight from the leader to one follower. Beyond this limit the follower
+/// computes the replies itself, unless a snapshot makes it skip their entries.
+///
+/// The value is what a peer connection can buffer in addition to log entries, so it is not scaled down on nodes
+/// with little memory.
 pub(crate) const UNREAD_REPLIES: usize = 64 << 20;
 
-/// The replies that all sessions keep. Beyond that, long ones are dropped. All nodes must agree on this number
-/// and on the next, so both belong to cluster version 6.
+/// The maximum total size, in bytes, of the replies that sessions cache for retries. Beyond this limit, large
+/// replies are dropped. All nodes must agree on this value and on `SESSION_REPLIES`, so both are fixed by
+/// cluster version 6.
 pub(crate) const SESSION_BYTES: u64 = 64 << 20;
 
-/// The number of those replies. Beyond it, sessions that keep many have to acknowledge some first.
+/// The maximum number of replies that all sessions together cache for retries. Beyond this limit, a session
+/// with many cached replies must acknowledge some of them first.
 pub(crate) const SESSION_REPLIES: usize = 256 << 10;
 
-/// With more than this of undelivered messages, a node takes no new entries.
+/// A node stops accepting new entries while it holds more than this many bytes of undelivered pub/sub messages.
 pub(crate) const MESSAGES_BEHIND: usize = 4 << 20;
 
-/// If the entries that it has already bring more than this besides the largest, it closes its subscribers.
+/// The hard limit, in bytes, for undelivered pub/sub messages, not counting those of the largest entry. If
+/// entries that are already in the log produce more, the node disconnects its subscribers.
 pub(crate) const MESSAGES: usize = 64 << 20;
 
-/// So it does if one entry has more messages than this. A state need not keep further ones.
+/// The maximum number of pub/sub messages from a single entry. If an entry publishes more, the node disconnects
+/// its subscribers, so a state machine need not keep further messages.
 #[doc(hidden)]
 pub const MESSAGES_OF_ENTRY: usize = 2 << 20;
 
-/// The keys that clients cache. Beyond that, some are invalidated although they have not changed.
+/// The maximum memory, in bytes, for the keys that clients cache (`CLIENT TRACKING`). Beyond this limit, some
+/// keys are invalidated although they have not changed.
 pub(crate) const TRACKED: usize = 64 << 20;
-/// Long replies that are being read may keep this much old data, or as much as the state has.
+/// The bytes of outdated data that a node may keep alive for large replies that clients are still reading. If
+/// the state is larger, the size of the state is the limit instead.
 pub(crate) const LONG_REPLIES: u64 = 64 << 20;
 
-/// By how much a cache may exceed `maxmemory` while evictions catch up. Beyond that, writes get `OOM`. It belongs to
-/// level 1 of the store.
+/// The number of bytes by which a cache may exceed `maxmemory` while eviction catches up. Beyond this margin,
+/// writes fail with `OOM`. The value is part of the store's feature level 1.
 #[doc(hidden)]
 pub const OVERDRAFT: u64 = 32 << 20;
 
-/// Counts one kind of work, roughly in nanoseconds. A step begins no further task once it has spent its share.
+/// Accumulates the estimated CPU time of one kind of work, roughly in nanoseconds. Once a step has spent its
+/// budget, it starts no further task.
 #[derive(Debug, Clone, Copy, Default)]
 #[doc(hidden)]
 pub struct Work {
-    /// Since the start. It may wrap.
+    /// The work done since the counter was created. The value may wrap around.
     pub(crate) total: u64,
-    /// The total when the current step began, and when the last task did.
+    /// The value of `total` at the start of the current step. `task` is the value at the start of the last
+    /// task.
     step: u64,
     task: u64,
 }
 
 impl Work {
-    /// Begins a step that has `spent` so much already.
+    /// Starts counting for a new step, and charges `spent` to that step up front.
     #[inline]
     pub(crate) fn begin_step(&mut self, spent: u64) {
         self.step = self.total.wrapping_sub(spent);
@@ -91,7 +112,7 @@ impl Work {
         self.total.wrapping_sub(self.step)
     }
 
-    /// What was done since `earlier`, without the last task.
+    /// Returns the work done between the `earlier` copy of this counter and the start of the last task.
     #[cfg(feature = "sim")]
     #[doc(hidden)]
     pub fn before_last_task(&self, earlier: &Self) -> u64 {

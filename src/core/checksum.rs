@@ -1,17 +1,18 @@
-//! XXH3 of bytes that may be long: frames, log records, snapshots and values.
+//! XXH3 checksums for frames, log records, snapshots and values.
 //!
-//! `xxhash-rust` is the faster crate for short input, but it chooses its vector instructions when it
-//! is compiled. With the feature `simd`, long input goes to `twox-hash`, which asks the processor and
-//! takes half the time with AVX2. Both compute the same function.
+//! `xxhash-rust` is the faster crate for short input, but it selects its vector instructions at compile time.
+//! With the feature `simd`, long input goes to `twox-hash`, which detects the CPU's features at run time and
+//! takes half the time with AVX2. Both crates compute the same function.
 
 use bytes::Bytes;
 use xxhash_rust::xxh3;
 
-/// From this many bytes on, wider vectors pay for choosing them.
+/// The input length, in bytes, from which wider SIMD instructions outweigh the cost of selecting them at run
+/// time.
 #[cfg(feature = "simd")]
 const LONG: usize = 1024;
 
-/// 64 bits.
+/// Returns the 64-bit XXH3 checksum of `bytes`.
 #[inline]
 pub(crate) fn of(bytes: &[u8], seed: u64) -> u64 {
     #[cfg(feature = "simd")]
@@ -21,7 +22,7 @@ pub(crate) fn of(bytes: &[u8], seed: u64) -> u64 {
     xxh3::xxh3_64_with_seed(bytes, seed)
 }
 
-/// 128 bits.
+/// Returns the 128-bit XXH3 checksum of `bytes`.
 #[inline]
 pub fn wide(bytes: &[u8], seed: u64) -> u128 {
     #[cfg(feature = "simd")]
@@ -31,7 +32,7 @@ pub fn wide(bytes: &[u8], seed: u64) -> u128 {
     xxh3::xxh3_128_with_seed(bytes, seed)
 }
 
-/// 64 bits of `first`, followed by `rest`.
+/// Returns the 64-bit checksum of the concatenation of `first` and all chunks in `rest`.
 pub(crate) fn of_chunks(first: &[u8], rest: &[Bytes], seed: u64) -> u64 {
     match (first, rest) {
         (only, []) => of(only, seed),
@@ -45,7 +46,7 @@ pub(crate) fn of_chunks(first: &[u8], rest: &[Bytes], seed: u64) -> u64 {
     }
 }
 
-/// 64 bits of bytes that arrive in pieces.
+/// An incremental 64-bit checksum, for input that arrives in chunks.
 pub(crate) struct Running(
     #[cfg(feature = "simd")] twox_hash::XxHash3_64,
     #[cfg(not(feature = "simd"))] xxh3::Xxh3,
@@ -63,7 +64,7 @@ impl Running {
         core::hash::Hasher::write(&mut self.0, bytes);
     }
 
-    /// The checksum of the bytes so far.
+    /// Returns the checksum of all bytes passed to `update` so far.
     pub(crate) fn digest(&self) -> u64 {
         core::hash::Hasher::finish(&self.0)
     }
@@ -75,7 +76,7 @@ mod tests {
     use crate::rng::Rng;
 
     #[test]
-    fn every_length_and_division_has_the_checksum_of_the_first_release() {
+    fn checksums_match_xxhash_rust_for_any_length_and_chunking() {
         let mut rng = Rng::stream(1, 0);
         let all: Bytes = (0..70_000).map(|_| rng.next_u64() as u8).collect();
         for len in (0..2_200).chain([4_096, 65_536, 70_000]) {

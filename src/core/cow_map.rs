@@ -1,7 +1,7 @@
 //! An ordered map whose clones share their memory: a copy-on-write B+tree.
 //!
-//! A leader forks its state to run scripts, so no part of that state may take time to clone. The persistent
-//! maps of other crates need `std`, or several allocations for each entry.
+//! A leader runs scripts on a clone of its state, so every part of that state must be cheap to clone. The
+//! persistent maps of other crates need `std`, or make several allocations for each entry.
 
 use alloc::vec::Vec;
 use core::borrow::Borrow;
@@ -9,10 +9,10 @@ use core::{fmt, mem};
 
 use triomphe::Arc;
 
-/// The most entries or children of a node.
+/// The maximum number of entries in a leaf, and of children in an inner node.
 const MAX: usize = 32;
 
-/// A node with fewer is merged with a neighbour that has room.
+/// A tree node with fewer items than this is merged with a neighbour, if the two fit into one node.
 const MIN: usize = 8;
 
 #[derive(Clone)]
@@ -21,14 +21,15 @@ pub struct CowMap<K, V> {
     len: usize,
 }
 
-/// Only the root may be empty.
+/// A node of the B+tree. Only the root may be empty.
 #[derive(Clone)]
 enum Node<K, V> {
     Leaf(Vec<(K, V)>),
     Inner(Vec<Child<K, V>>),
 }
 
-/// A node, and a lower bound of its keys. The bound of a first child means nothing.
+/// A lower bound for the keys of a subtree, and the root of that subtree. The bound of a node's first child is
+/// never used.
 type Child<K, V> = (K, Arc<Node<K, V>>);
 
 fn child_of<K: Borrow<Q>, V, Q: Ord + ?Sized>(children: &[Child<K, V>], key: &Q) -> usize {
@@ -39,8 +40,10 @@ fn position<K: Borrow<Q>, V, Q: Ord + ?Sized>(entries: &[(K, V)], key: &Q) -> Re
     entries.binary_search_by(|(other, _)| other.borrow().cmp(key))
 }
 
-/// Inserts `item`, and returns the right part if `items` was full. Deadlines and ids mostly grow, so a split at
-/// the end leaves the left part full.
+/// Inserts `item` at position `at`. If `items` is full, splits it and returns the right part.
+///
+/// Keys such as expiry times and ids mostly arrive in ascending order. An insert at the very end therefore
+/// leaves the left part full, instead of splitting it in half.
 fn insert_at<T>(items: &mut Vec<T>, at: usize, item: T) -> Option<Vec<T>> {
     if items.len() < MAX {
         items.insert(at, item);
@@ -110,7 +113,8 @@ impl<K, V> CowMap<K, V> {
         }
     }
 
-    /// The first entry whose key is not before some point.
+    /// Returns the first entry for whose key `is_before` is false. Like `partition_point`, this requires
+    /// `is_before` to hold for a prefix of the sorted keys.
     pub(crate) fn seek(&self, is_before: impl Fn(&K) -> bool) -> Option<&(K, V)> {
         let (mut node, mut next) = (&*self.root, None);
         loop {
@@ -130,7 +134,8 @@ impl<K, V> CowMap<K, V> {
         }
     }
 
-    /// A random entry. It depends on the shape of the tree, which differs between equal maps.
+    /// Returns a random entry. The choice depends on the shape of the tree, so two maps with equal contents may
+    /// return different entries for the same `rng`.
     pub fn draw(&self, rng: &mut crate::rng::Rng) -> Option<&(K, V)> {
         let mut node = &*self.root;
         loop {
@@ -190,7 +195,8 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
         }
     }
 
-    /// Counts a new key in `len`. Returns the new right neighbour after a split.
+    /// Inserts into this subtree, and increments `len` if the key is new. If this node had to split, returns
+    /// its new right sibling.
     fn insert(&mut self, key: K, value: V, len: &mut usize) -> Option<Child<K, V>> {
         match self {
             Self::Leaf(entries) => match position(entries, &key) {
@@ -230,7 +236,7 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
         }
     }
 
-    /// Merges the child `at` into the one before it, if that has room.
+    /// Merges the child at position `at` into its left sibling, unless the result would be nearly full.
     fn merge(children: &mut Vec<Child<K, V>>, at: usize) {
         let Some([(_, left), (bound, right)]) = children.get_mut(at - 1..=at) else { return };
         if left.len() + right.len() > MAX - MIN {
@@ -275,11 +281,12 @@ mod tests {
     use alloc::collections::BTreeMap;
 
     #[test]
-    fn it_is_an_ordered_map_whose_clones_stay_as_they_were() {
+    fn cow_map_matches_btree_map_and_clones_are_unaffected_by_writes() {
         let (mut rng, mut map, mut model, mut clones) =
             (Rng::new(1), CowMap::default(), BTreeMap::new(), Vec::new());
         for turn in 0..240_000_u64 {
-            // It grows at random, shrinks at random, grows at its end, and shrinks at its start.
+            // Cycle through four phases: random inserts, random removals, inserts at the end, and removals from
+            // the start.
             let (inserts, key) = match (turn / 20_000 % 4, rng.below(20)) {
                 (0, _) | (_, 0) => (true, rng.below(5_000)),
                 (1, _) => (false, rng.below(5_000)),

@@ -1,14 +1,14 @@
 //! The glob patterns of Redis: `*`, `?`, `[abc]`, `[^a-z]`, and `\` to escape a character.
 
-/// Whether `pattern` matches all of `text`. Each step reduces `budget`. Returns `None` when it is
-/// used up.
+/// Returns whether `pattern` matches all of `text`. Each matching step decrements `budget`, and `None` is
+/// returned if the budget runs out.
 ///
-/// After a mismatch, only the last `*` is tried again: it can match whatever an earlier one could.
-/// So the cost is at most the product of the two lengths. Trying every `*` again would take
+/// After a mismatch, the matcher backtracks only to the last `*`, which can match whatever an earlier `*`
+/// could. The cost is therefore at most the product of the two lengths. Backtracking to every `*` would take
 /// exponential time.
 pub fn matches(pattern: &[u8], text: &[u8], budget: &mut u64) -> Option<bool> {
     if text.is_empty() {
-        // Redis looks at a pattern only while there is text, and knows `*` alone beforehand.
+        // As in Redis, empty text matches only the empty pattern and a single `*`. Even `**` does not match.
         return Some(matches!(pattern, b"" | b"*"));
     }
     let (mut pattern, mut text) = (pattern, text);
@@ -38,7 +38,8 @@ pub fn matches(pattern: &[u8], text: &[u8], budget: &mut u64) -> Option<bool> {
     }
 }
 
-/// Whether `byte` fits the first element of `pattern`, which is not a `*`; and what comes after that.
+/// Matches `byte` against the first element of `pattern`, which must not be a `*`. Returns whether it matched,
+/// and the rest of the pattern.
 fn one(pattern: &[u8], byte: u8) -> (bool, &[u8]) {
     match pattern {
         [] => (false, pattern),
@@ -53,8 +54,9 @@ fn one(pattern: &[u8], byte: u8) -> (bool, &[u8]) {
     }
 }
 
-/// Whether `byte` is in the class that begins after its bracket; and what comes after it. A class without an end goes to
-/// the end of the pattern.
+/// Matches `byte` against a character class. `pattern` starts just after the opening bracket. Returns whether
+/// the class contains `byte`, and the rest of the pattern. An unterminated class extends to the end of the
+/// pattern.
 fn class(mut pattern: &[u8], byte: u8) -> (bool, &[u8]) {
     let mut found = false;
     loop {
@@ -88,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_are_redis_own() {
+    fn glob_patterns_match_as_in_redis() {
         let yes: [(&str, &str); 26] = [
             ("", ""),
             ("*", ""),
@@ -142,7 +144,7 @@ mod tests {
         }
     }
 
-    /// The definition, without any care for its cost.
+    /// A naive recursive matcher that serves as the reference implementation. May take exponential time.
     fn slow(pattern: &[u8], text: &[u8]) -> bool {
         match pattern {
             [] => text.is_empty(),
@@ -155,14 +157,14 @@ mod tests {
     }
 
     #[test]
-    fn fast_path_agrees_with_the_definition() {
+    fn glob_matcher_agrees_with_naive_reference_on_random_input() {
         let mut rng = Rng::new(11);
         let mut draw = |alphabet: &[u8], most: u64| -> Vec<u8> {
             (0..rng.below(most)).map(|_| alphabet[rng.below(alphabet.len() as u64) as usize]).collect()
         };
         for _ in 0..50_000 {
             let (pattern, text) = (draw(b"ab**?[]^-\\", 9), draw(b"ab-]", 7));
-            // But for two stars and no text, where Redis is not as one expects.
+            // Skip empty text: Redis does not match it against `**`, but the reference implementation does.
             if !text.is_empty() {
                 assert_eq!(fits(&pattern, &text), slow(&pattern, &text), "{pattern:?} {text:?}");
             }
@@ -170,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn the_cost_is_bounded_by_the_product_of_the_lengths() {
+    fn glob_cost_is_bounded_by_pattern_length_times_text_length() {
         let (pattern, text) = (b"a*".repeat(40), b"a".repeat(200));
         let pattern = [&pattern[..], b"b"].concat();
         let mut budget = 2 * (pattern.len() * text.len()) as u64;

@@ -1,7 +1,8 @@
-//! Raft as a pure state machine, `step(now, event) -> actions`. It needs an allocator, and no thread, lock,
-//! clock, file or socket.
+//! Raft as a pure state machine: `step(now, event) -> actions`. The crate needs an allocator, but uses no
+//! threads, locks, clocks, files or sockets. The caller reports what happened as events, and performs the
+//! actions that each step returns.
 //!
-//! | you want | take | test it with |
+//! | you want | use | test it with |
 //! | --- | --- | --- |
 //! | a replicated value with typed commands | a [`Model`], run by the crate `quorate-tokio` | [`node::testing`] |
 //! | a whole node on your own runtime | [`node::Node`], and a [`clerk`] for its callers | [`node::testing`] |
@@ -10,12 +11,45 @@
 //!
 //! Most programs begin with the example in [`typed`].
 //!
-//! The crate `quorate` has these modules under the same names, and adds a store for Redis clients, a simulator
-//! and the manual.
+//! The crate `quorate` re-exports these modules under the same names, and adds a store for Redis clients, a
+//! simulator and the manual.
+//!
+//! # Modules
+//!
+//! The main layers, from the lowest to the highest:
+//!
+//! | module | purpose |
+//! | --- | --- |
+//! | `raft` | consensus over opaque entries: elections, replication, membership and reads |
+//! | `replica` | a state machine on top of Raft, with exactly-once sessions and snapshots |
+//! | `storage` | the on-disk format of the log, the vote and snapshots, and crash recovery |
+//! | `node` | a complete cluster member: storage, peer connections and request forwarding |
+//!
+//! Supporting modules:
+//!
+//! | module | purpose |
+//! | --- | --- |
+//! | `typed` | turns a Rust value with serde commands into a state machine |
+//! | `clerk` | the client side of sessions: finds the leader, retries, and runs each write once |
+//! | `codec` | the wire format of the frames between nodes |
+//! | `budget` | memory limits, and the accounting of CPU work per step |
+//! | `time`, `rng` | the clock readings that a step receives, and seeded random numbers |
+//! | `checksum`, `cow_map` | internal: XXH3 checksums, and a map that is cheap to clone |
+//! | `planted` | internal: known bugs that tests switch on, to prove that the tests catch them |
+//!
+//! **The remaining modules serve only Redis clients. Skip them if you only want Raft** or your own replicated
+//! state machine:
+//!
+//! | module | purpose |
+//! | --- | --- |
+//! | `codec::resp` | RESP, the protocol of Redis clients |
+//! | `client` | a retrying, exactly-once client that speaks RESP |
+//! | `pubsub` | the types for `PUBLISH`, `SUBSCRIBE` and `CLIENT TRACKING` |
+//! | `glob` | internal: Redis glob patterns |
 //!
 //! # The bare core in twenty lines
 //!
-//! A cluster of one node, in memory:
+//! This example runs a cluster of one node in memory:
 //!
 //! ```rust
 //! use quorate_core::raft::{Action, Config, Configuration, DiskId, Event, Member, NodeId, Raft, Recovered};
@@ -43,7 +77,7 @@
 //! }
 //! ```
 //!
-//! The example `bare_core` is the same with three processes, TCP, files and snapshots.
+//! The example program `bare_core` does the same with three processes, TCP, files and snapshots.
 #![cfg_attr(not(test), no_std)]
 #![forbid(unsafe_code)]
 
@@ -54,7 +88,8 @@ extern crate std;
 #[doc(hidden)]
 pub const ASSERTS: bool = cfg!(any(debug_assertions, test, feature = "assertions"));
 
-/// A `debug_assert!` that also holds in our tests, whose profile saves the costly debug checks of `std`.
+/// Like `debug_assert!`, but also active in this project's tests, which may be built without debug assertions
+/// to avoid the expensive debug checks in `std`.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! test_assert {
@@ -65,7 +100,7 @@ macro_rules! test_assert {
 #[macro_use]
 pub mod planted;
 
-/// The crate of the byte strings in this library's interface.
+/// Re-export of the `bytes` crate, whose types appear in this library's public API.
 pub use bytes;
 
 pub mod budget;

@@ -1,8 +1,10 @@
-//! Publish and subscribe: messages, topics, and how many clients listen.
+//! The types for Redis publish/subscribe: messages, topics and subscriber counts.
 //!
-//! A message is part of a log entry. Each node delivers it to its own subscribers when it applies that
-//! entry, so all subscribers see one order. Subscriptions are not in the log: they end with their
-//! connection, and nodes only report their numbers to each other.
+//! A published message is part of a log entry. Each node delivers the message to its own subscribers when it
+//! applies that entry, so all subscribers see messages in the same order. Subscriptions are not stored in the
+//! log: they end with their connection, and nodes only report their subscriber counts to each other.
+//!
+//! `pubsub/patterns.rs` finds the subscribed patterns that match a channel.
 
 mod patterns;
 
@@ -15,14 +17,16 @@ pub use self::patterns::{matches, next_candidate};
 use crate::cow_map::CowMap;
 use crate::raft::LogIndex;
 
-/// The longest name of a channel or a pattern, in bytes: enough for the events of the longest key.
+/// The maximum length of a channel name or pattern, in bytes. The limit is large enough for the keyspace
+/// notification channel of the longest key.
 pub const MAX_NAME: usize = 65 << 10;
 
-/// The most bytes of the topics that have subscribers on one node, each with 16 besides its name. A node sends all
-/// of them on each new connection to a peer.
+/// The maximum total size, in bytes, of the topics that have subscribers on one node. Each topic counts as the
+/// length of its name plus 16. A node sends all of its topics on each new connection to a peer.
 pub const MAX_TOPIC_BYTES: usize = 16 << 20;
 
-/// The nanoseconds after which PUBLISH counts no further patterns. They get the message all the same.
+/// The work, in estimated nanoseconds, after which PUBLISH stops counting pattern subscribers for its reply.
+/// Subscribers that were not counted still receive the message.
 const MOST_COUNTING: u64 = 10_000_000;
 
 #[doc(hidden)]
@@ -30,34 +34,34 @@ pub fn counted(name: &[u8]) -> usize {
     name.len() + 16
 }
 
-/// What the name of a [`Topic`] means.
+/// The kind of a [`Topic`]: a channel, a pattern or a shard channel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Scope {
-    /// A channel of PUBLISH.
+    /// A regular channel, as used by PUBLISH and SUBSCRIBE.
     Channel,
-    /// A glob pattern of such channels.
+    /// A glob pattern over regular channels, as used by PSUBSCRIBE.
     Pattern,
-    /// A channel of SPUBLISH, which has names of its own.
+    /// A shard channel, as used by SPUBLISH. Shard channels have a separate namespace.
     Shard,
 }
 
 impl Scope {
-    /// In the order of their numbers, which logs and peers use.
+    /// All scopes, ordered by the numbers that encode them in the log and in peer messages.
     #[doc(hidden)]
     pub const ALL: [Self; 3] = [Self::Channel, Self::Pattern, Self::Shard];
 }
 
-/// What a client can subscribe to.
+/// A channel or pattern that a client can subscribe to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Topic {
-    /// What the name means.
+    /// Whether `name` is a channel, a pattern or a shard channel.
     pub scope: Scope,
-    /// At most [`MAX_NAME`] bytes.
+    /// The channel name or pattern, at most [`MAX_NAME`] bytes long.
     pub name: Bytes,
 }
 
 impl Topic {
-    /// A topic with a copy of `name`, which keeps no larger buffer alive.
+    /// Creates a topic. `name` is copied, so that the topic does not keep a larger buffer alive.
     pub fn new(scope: Scope, name: &[u8]) -> Self {
         Self { scope, name: Bytes::copy_from_slice(name) }
     }
@@ -66,9 +70,9 @@ impl Topic {
 /// A published message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Message {
-    /// Where it was published. Never a pattern.
+    /// The channel on which the message was published. Never a pattern.
     pub channel: Topic,
-    /// Its bytes.
+    /// The contents of the message.
     pub payload: Bytes,
 }
 
@@ -76,39 +80,41 @@ pub struct Message {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Delivery {
-    /// The entry that published it.
+    /// The index of the log entry that published the message.
     pub index: LogIndex,
-    /// Its channel, or a pattern that matches it.
+    /// The subscribed topic: either the message's channel, or a pattern that matches the channel.
     pub topic: Topic,
-    /// The message.
+    /// The published message.
     pub message: Message,
 }
 
 impl Delivery {
-    /// A delivery for a test of a subscriber without a node.
+    /// Creates a delivery. Useful for testing a subscriber without running a node.
     pub const fn new(index: LogIndex, topic: Topic, message: Message) -> Self {
         Self { index, topic, message }
     }
 }
 
-/// What a connection tells its node besides requests and subscriptions. A driver only passes it on.
+/// A notification from a client connection to its node, about client-side caching or a pending unsubscribe. A
+/// driver passes these on without interpreting them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Interest {
-    /// It is about to unsubscribe. It still gets earlier messages, but is not counted for later ones.
+    /// The connection is about to unsubscribe from this topic. It still receives earlier messages, but is not
+    /// counted as a receiver of later messages.
     Leaving(Topic),
-    /// Its client caches values, and must hear when keys change.
+    /// The client caches values, and wants an invalidation when keys change (`CLIENT TRACKING`).
     Track {
-        /// It hears of all keys that begin with one of these.
+        /// The client is notified of changes to every key that begins with one of these prefixes.
         prefixes: Vec<Bytes>,
-        /// Whether it need not hear of its own writes.
+        /// Whether to omit notifications for the client's own writes (`NOLOOP`).
         skips_own: bool,
     },
-    /// It is about to read these keys, and hears of the next change of each.
+    /// The client is about to read these keys, and wants an invalidation at the next change of each key.
     Read(Vec<Bytes>),
-    /// Its client caches nothing any more.
+    /// The client has turned off caching, and needs no more invalidations.
     Untrack,
-    /// It has not read these keys after all, and takes the last `Read` of each back.
+    /// Cancels the most recent `Read` of each of these keys, because the client did not read them after all.
     Unread(Vec<Bytes>),
 }
 
@@ -117,27 +123,28 @@ pub enum Interest {
 pub struct Audience([CowMap<Bytes, u64>; 3]);
 
 impl Audience {
-    /// Whether nobody listens.
+    /// Returns whether no topic has any subscriber.
     pub fn is_empty(&self) -> bool {
         self.0.iter().all(CowMap::is_empty)
     }
 
-    /// The subscribers of exactly this topic.
+    /// Returns the number of subscribers of exactly this topic, without matching any patterns.
     pub fn subscribers(&self, scope: Scope, name: &[u8]) -> u64 {
         self.0[scope as usize].get(name).copied().unwrap_or(0)
     }
 
-    /// The number of topics with subscribers.
+    /// Returns the number of topics in `scope` that have subscribers.
     pub fn topics(&self, scope: Scope) -> usize {
         self.0[scope as usize].len()
     }
 
-    /// Their names, in order.
+    /// Returns the names of the topics in `scope` that have subscribers, in sorted order.
     pub fn names(&self, scope: Scope) -> impl Iterator<Item = &Bytes> {
         self.0[scope as usize].iter().map(|(name, _)| name)
     }
 
-    /// The topics that receive the messages of `channel`, with their subscribers.
+    /// Returns each topic that receives messages published on `channel`, with its subscriber count. These are
+    /// the channel itself and all matching patterns.
     pub fn reached_by(&self, channel: &Topic) -> impl Iterator<Item = (Topic, u64)> {
         let direct = self.0[channel.scope as usize].get(&channel.name).map(|count| (channel.clone(), *count));
         let next = move |after| self.next_pattern(channel, after, &mut 0);
@@ -148,7 +155,8 @@ impl Audience {
         )
     }
 
-    /// The sum of those subscribers.
+    /// Returns the number of subscribers that a message on `channel` reaches, directly or through a pattern.
+    /// Adds the cost of matching to `work`, and stops counting patterns at `MOST_COUNTING`.
     #[doc(hidden)]
     pub fn receivers(&self, channel: &Topic, work: &mut u64) -> u64 {
         let (mut sum, mut last) = (self.subscribers(channel.scope, &channel.name), None);
@@ -166,7 +174,7 @@ impl Audience {
         next_candidate(patterns, &channel.name, after, work)
     }
 
-    /// One node has `after` subscribers of `topic` instead of `before`.
+    /// Updates the total for `topic` after one node's subscriber count has changed from `before` to `after`.
     pub(crate) fn recount(&mut self, topic: &Topic, before: u64, after: u64) {
         match self.subscribers(topic.scope, &topic.name).saturating_sub(before).saturating_add(after) {
             0 => _ = self.0[topic.scope as usize].remove(&topic.name),

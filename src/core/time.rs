@@ -1,28 +1,29 @@
-//! The library's view of time: two numbers that the driver reads and passes with each step.
+//! The clock readings that the driver passes to each step. The library never reads a clock itself.
 //!
-//! The monotonic clock drives timers, and tells how much time has passed in the log. The wall clock is
-//! only there for dates: see Time. Safety never depends on either.
+//! The monotonic clock drives timers, and measures the elapsed time that is recorded in the log. The wall clock
+//! is needed only for absolute Unix times, such as that of `EXPIREAT`: see the manual's page on time. Raft's
+//! safety depends on neither clock, unless read leases are enabled.
 
-/// Microseconds of a monotonic clock, from an origin of the driver's choice. It must also count while
-/// the machine is suspended, as `CLOCK_BOOTTIME` does on Linux: lifetimes and
+/// Microseconds of a monotonic clock, from an origin that the driver chooses. The clock must keep running while
+/// the machine is suspended, as `CLOCK_BOOTTIME` does on Linux, because TTLs and
 /// [leases](crate::raft::Config::lease) depend on it.
 pub type Micros = u64;
 
 /// Milliseconds of Unix time.
 pub type Millis = u64;
 
-/// Both clocks, read just before a step.
+/// The readings of the monotonic clock and the wall clock, taken just before a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Now {
-    /// Microseconds of the monotonic clock. A value below that of an earlier step counts as equal
-    /// to it.
+    /// The monotonic clock, in microseconds. If the value is lower than in an earlier step, the earlier value
+    /// is used.
     pub mono: Micros,
-    /// Milliseconds of Unix time by this machine's wall clock. It may jump in both directions.
+    /// This machine's wall clock, in milliseconds of Unix time. The value may jump forwards or backwards.
     pub wall: Millis,
 }
 
 impl Now {
-    /// Both clocks at once.
+    /// Creates a `Now` from a monotonic reading and a wall-clock reading.
     pub const fn new(mono: Micros, wall: Millis) -> Self {
         Self { mono, wall }
     }

@@ -1,71 +1,84 @@
-//! How the [budgets](crate::budget) follow `maxmemory` and the memory that a process may use.
+//! Scales the memory [budgets](crate::budget) to fit `maxmemory` and the memory limit of the process.
 //!
-//! Budgets that only make clients wait follow both. Those that refuse something follow only the limit of the
-//! process, so that `maxmemory` alone takes nothing from anybody. All budgets together can exceed a small limit.
-//! So the driver also measures the process, and the node yields to [`Pressure`].
+//! A *soft* budget only makes clients wait, and shrinks with both `maxmemory` and the process limit. A *hard*
+//! budget refuses requests, and shrinks only with the process limit, so setting `maxmemory` alone never lowers
+//! it.
+//!
+//! All budgets together can still exceed a small limit. The driver therefore also measures the memory use of
+//! the process, and the node reacts to the resulting [`Pressure`].
 
 use crate::budget::CLIENTS;
 
-/// With less memory than this, budgets shrink in proportion, down to an eighth.
+/// The memory size, in bytes, at which budgets have their full values. With less memory they shrink in
+/// proportion, down to an eighth.
 const AMPLE: u64 = 1 << 30;
 
-/// What a node needs besides its data and its clients.
+/// The fixed memory overhead of a node, in bytes, excluding data and client buffers.
 const FIXED: u64 = 96 << 20;
 
-/// How near a process is to its limit. Without one, it is at most `High`: near what its `maxmemory` needs.
+/// How close the process is to its memory limit. Without a limit, the pressure is at most `High`, which then
+/// means that the process is close to the memory expected for its `maxmemory`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Pressure {
-    /// There is room.
+    /// Enough memory is free.
     #[default]
     Low,
-    /// Memory keeps little of the log, and snapshots hurry.
+    /// Memory is getting short. The node keeps less of the log in memory, and saves snapshots faster.
     High,
-    /// Writes also wait for the end of a snapshot, and the driver should refuse those that add data.
+    /// Memory is nearly exhausted. In addition to the measures for `High`, writes wait for a running snapshot
+    /// to finish, and the driver should refuse writes that add data.
     Critical,
 }
 
-/// The memory of a node, for [`Node::set_allowance`](crate::node::Node::set_allowance). All numbers are bytes.
+/// The memory limits of a node and its current memory pressure, for
+/// [`Node::set_allowance`](crate::node::Node::set_allowance). All sizes are in bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MemoryBudget {
     /// The cluster's `maxmemory`, or 0 for none.
     pub maxmemory: u64,
-    /// What the process may use.
+    /// The memory limit of the process, if it has a limit.
     pub limit: Option<u64>,
     /// The result of the last [`measure`](Self::measure).
     pub pressure: Pressure,
-    /// The most data since the process came near its limit.
+    /// The largest data size measured since the process came close to its limit. 0 while the process is not
+    /// close to the limit.
     most_data: u64,
 }
 
 impl MemoryBudget {
-    /// What a node needs for its `maxmemory`, besides its clients.
+    /// Returns the memory that a node needs for its `maxmemory`, excluding client buffers: 2.5 × `maxmemory` +
+    /// 96 MiB.
     pub fn needed(&self) -> u64 {
         (self.maxmemory / 2).saturating_mul(5).saturating_add(FIXED)
     }
 
-    /// The highest `maxmemory` that fits the limit, beside the least that [clients](Self::clients) get.
+    /// Returns the largest `maxmemory` that fits into the process limit, after reserving the minimum for
+    /// [clients](Self::clients). Returns `None` if there is no limit.
     pub fn fitting_maxmemory(&self) -> Option<u64> {
         self.limit.map(|limit| (limit - (limit / 8).min(CLIENTS as u64)).saturating_sub(FIXED) / 5 * 2)
     }
 
-    /// The default of `maxmemory-clients`: what the data leaves, and from an eighth to a quarter of the limit.
+    /// Returns the default for `maxmemory-clients`: the memory that the data leaves free, clamped to between an
+    /// eighth and a quarter of the process limit, and at most 256 MiB.
     pub fn clients(&self) -> u64 {
         let left = self.limit.map(|limit| limit.saturating_sub(self.needed()).clamp(limit / 8, limit / 4));
         left.unwrap_or(u64::MAX).min(CLIENTS as u64)
     }
 
-    /// The longest request, of which a node holds up to five copies. Also the memory of a script.
+    /// Returns the maximum size of one request, which is also the memory limit for a script. The value is a
+    /// small share of the process limit, because a node holds up to five copies of a request.
     pub fn request(&self) -> usize {
         self.limit.and_then(|limit| (limit / 12).max(16 << 20).try_into().ok()).unwrap_or(usize::MAX)
     }
 
-    /// Sets the pressure from what the process has `used`, and the size of its `data`.
+    /// Updates `pressure` from the bytes that the process has `used` and the size of the stored `data`.
     pub fn measure(&mut self, used: u64, data: u64) {
         let limit = self.limit.unwrap_or(u64::MAX);
         let (free, margin) = (limit.saturating_sub(used), (limit / 8).min(512 << 20));
         self.most_data = if free < margin { self.most_data.max(data) } else { 0 };
-        // Deleted keys leave holes, which the system does not get back and new keys can use.
+        // Deleting keys frees memory inside the allocator, but the process does not shrink. New keys can reuse
+        // that memory, so halve the critical margin once the data has shrunk by more than 1/16.
         let has_holes = data < self.most_data - self.most_data / 16;
         self.pressure = match free {
             _ if free < if has_holes { margin / 2 } else { margin } => Pressure::Critical,
@@ -74,13 +87,15 @@ impl MemoryBudget {
         };
     }
 
-    /// The share of a budget beyond which something only takes longer.
+    /// Scales the budget `full` by `maxmemory` and the process limit. Used for budgets that only cause delays
+    /// when they are exceeded.
     #[inline]
     pub(crate) fn soft(&self, full: usize) -> usize {
         self.hard(full).min(if self.maxmemory == 0 { full } else { share(full, self.needed()) })
     }
 
-    /// The share of a budget beyond which something is refused.
+    /// Scales the budget `full` by the process limit alone. Used for budgets that cause refusals when they are
+    /// exceeded.
     #[inline]
     pub(crate) fn hard(&self, full: usize) -> usize {
         self.limit.map_or(full, |limit| share(full, limit))
@@ -106,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn maxmemory_alone_shrinks_no_budget_that_refuses() {
+    fn maxmemory_without_a_process_limit_shrinks_only_soft_budgets() {
         let all = [of(0, None), of(64, None), of(48, Some(256)), of(64, Some(4096)), of(999, Some(64))];
         let derived = all.map(|it| (it.soft(64), it.hard(64), it.clients() >> 20));
         assert_eq!(derived, [(64, 64, 256), (16, 64, 256), (13, 16, 40), (16, 64, 256), (8, 8, 8)]);
@@ -114,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn deleted_keys_end_the_refusals_although_the_process_does_not_shrink() {
+    fn deleting_keys_ends_critical_pressure_even_if_process_size_is_unchanged() {
         let mut it = of(0, Some(256));
         let pressures =
             [(190, 9), (200, 9), (225, 160), (225, 100), (241, 100), (225, 155)].map(|(used, data)| {

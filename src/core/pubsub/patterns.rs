@@ -1,21 +1,24 @@
 //! Finds the patterns that match a channel, without trying all of them.
 //!
-//! A pattern can match only if its literal beginning is that of the channel. Patterns are sorted, so a search leaps
-//! over each run of those that begin otherwise.
+//! A pattern can match only if its literal prefix (the part before the first special character) is a prefix of
+//! the channel name. Patterns are stored in sorted order, so the search can skip each whole range of patterns
+//! with a different prefix.
 
 use bytes::Bytes;
 
 use crate::cow_map::CowMap;
 use crate::glob;
 
-/// The bytes that end the literal beginning of a pattern.
+/// The glob characters that end the literal prefix of a pattern.
 const SPECIAL: &[u8] = b"*?[\\";
 
-/// The nanoseconds of a leap, and those of a step of matching.
+/// The estimated cost, in nanoseconds, of one seek in the sorted patterns. `WORK_OF_STEP` is the cost of one
+/// step of glob matching.
 const WORK_OF_LEAP: u64 = 200;
 const WORK_OF_STEP: u64 = 2;
 
-/// Whether `pattern` matches `channel`. One that needs quadratic time for long names does not.
+/// Returns whether `pattern` matches `channel`, and adds the cost to `work`. The number of matching steps has a
+/// linear limit, so a pattern that needs quadratic time on a long name counts as not matching.
 #[doc(hidden)]
 pub fn matches(pattern: &[u8], channel: &[u8], work: &mut u64) -> bool {
     let most = 16_384 + 16 * (pattern.len() + channel.len()) as u64;
@@ -25,7 +28,8 @@ pub fn matches(pattern: &[u8], channel: &[u8], work: &mut u64) -> bool {
     matches
 }
 
-/// The first pattern behind `after` that may match `channel`.
+/// Returns the first pattern greater than `after` whose literal prefix fits `channel`. The caller still has to
+/// check the rest of the pattern with `matches`.
 #[doc(hidden)]
 pub fn next_candidate<'a, V>(
     patterns: &'a CowMap<Bytes, V>,
@@ -41,7 +45,8 @@ pub fn next_candidate<'a, V>(
         if pattern.get(common).map_or(common == channel.len(), |byte| SPECIAL.contains(byte)) {
             return Some(found);
         }
-        // The least beginning of a candidate that is greater than this pattern.
+        // This pattern cannot match. Find the smallest greater prefix that could: the first `at` bytes of the
+        // channel name, followed by the channel's next byte or by a special character.
         let (at, byte) = (0..=common).rev().find_map(|at| {
             let bytes = SPECIAL.iter().chain(channel.get(at));
             Some((at, bytes.filter(|byte| Some(*byte) > pattern.get(at)).min()?))
@@ -75,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_that_begin_otherwise_cost_nearly_nothing() {
+    fn pattern_search_skips_patterns_with_a_different_prefix() {
         let (mut audience, mut work) = (Audience::default(), 0);
         for n in 0..10_000 {
             audience.recount(&Topic::new(Scope::Pattern, format!("user:{n}:*").as_bytes()), 0, 1);

@@ -1,4 +1,4 @@
-//! Everything that a core asks of its embedder.
+//! The output of a step: the actions that the Raft core asks its embedder to perform.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -13,219 +13,232 @@ use super::{
 };
 use crate::time::Micros;
 
-/// Numbers the writes of one incarnation of a core, starting at 1. Numbers are never reused, so a
-/// completion always belongs to one write.
+/// The sequence number of a disk write, starting at 1 each time the node starts. Numbers are not reused while
+/// the node runs, so a completion always identifies exactly one write.
 pub type PersistId = u64;
 
-/// The embedder's name for a proposal.
+/// An id that the embedder chooses for a proposal.
 pub type ProposalId = u64;
 
-/// The embedder's name for a read.
+/// An id that the embedder chooses for a read.
 pub type ReadId = u64;
 
-/// Something to do. Actions are in the order of their decisions, and each says how much of that
-/// order matters.
+/// An action for the embedder to perform. Actions are listed in the order in which they were decided, and each
+/// variant documents its own ordering requirements.
 ///
-/// Rare, large contents are boxed, here and in [`Event`](super::Event) and [`Message`]: every value
-/// is as long as the largest variant, and is moved several times.
+/// Large payloads of rare variants are boxed, here and in [`Event`](super::Event) and [`Message`], because an
+/// enum is as large as its largest variant, and these values are moved several times.
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub enum Action {
-    /// Write this and sync, then step `Event::Persisted`. Perform writes in the order of their ids.
-    /// Nothing else has to wait: the core withholds messages that depend on the write.
+    /// Write this data to disk and fsync it, then step `Event::Persisted`. Perform writes in the order of their
+    /// ids. Other actions need not wait for the write, because the core withholds the messages that depend on
+    /// it.
     Persist(Persist),
-    /// Send a message. It may leave immediately, whatever the disk does, and it may be lost.
+    /// Send a message to a peer. The message may be sent immediately, without waiting for any disk write, and
+    /// it may be lost.
     Send {
-        /// The receiver.
+        /// The node to send the message to.
         to: NodeId,
-        /// The message.
+        /// The message to send.
         message: Message,
     },
-    /// Apply these committed entries. They come in log order without a gap, each exactly once in
-    /// this incarnation.
+    /// Apply these committed entries to the state machine. Entries arrive in log order without gaps, and each
+    /// entry arrives exactly once between restarts.
     Apply(Entries),
-    /// The proposal is in this leader's log at this position. It is committed there, or never. In
-    /// the latter case another entry is applied at this index, or a snapshot covers it.
+    /// The proposal was appended to this leader's log at the given position. It will commit at that position or
+    /// not at all. If it does not commit, a different entry is applied at that index, or a snapshot covers the
+    /// index.
     Proposed {
-        /// The proposal.
+        /// The id of the proposal that was appended.
         proposal: ProposalId,
-        /// Its index.
+        /// The log index of the new entry.
         index: LogIndex,
-        /// Its term.
+        /// The term of the new entry.
         term: Term,
     },
-    /// The proposal was not appended.
+    /// The proposal was refused, and was not appended to the log.
     ProposalRefused {
-        /// The proposal.
+        /// The id of the refused proposal.
         proposal: ProposalId,
-        /// The reason.
+        /// Why the proposal was refused.
         reason: Refusal,
     },
-    /// A transfer of leadership has ended.
+    /// A requested leadership transfer has succeeded or failed.
     TransferEnded {
-        /// The transfer.
+        /// The id given in `Event::Transfer`.
         transfer: TransferId,
-        /// `Ok` if this node gave up its leadership. The next leader is reported when it is heard.
+        /// `Ok` if this node gave up its leadership. A separate `RoleChanged` reports the new leader once that
+        /// leader is known.
         outcome: Result<(), TransferFailed>,
     },
-    /// This leader has corrected Unix time in the log. For the log that people read.
+    /// This leader has appended an entry that corrects the cluster's Unix time. Informational only, for the
+    /// operator's log.
     ClockCorrected(ClockCorrection),
-    /// This leader transfers its leadership because its own disk fails. For the log that people
-    /// read.
+    /// This leader has started to transfer its leadership because its own disk is failing. Informational only,
+    /// for the operator's log.
     HandingOver {
-        /// The target.
+        /// The node that is asked to take over.
         to: NodeId,
-        /// What is wrong with the disk.
+        /// The problem with this node's disk.
         trouble: DiskTrouble,
     },
-    /// This leader transfers its leadership to a member of higher
-    /// [priority](super::Raft::set_priorities). For the log that people read.
+    /// This leader has started to transfer its leadership to a member with a higher
+    /// [priority](super::Raft::set_priorities). Informational only, for the operator's log.
     Yielding {
-        /// The target.
+        /// The higher-priority node that is asked to take over.
         to: NodeId,
     },
     /// The read may be served once everything up to `index` is applied.
     ReadReady {
-        /// The read.
+        /// The id given in `Event::Read`.
         read: ReadId,
-        /// The index.
+        /// The read index: the state machine must have applied this index before it serves the read.
         index: LogIndex,
     },
-    /// This core cannot serve the read.
+    /// This node cannot serve the read.
     ReadAborted {
-        /// The read.
+        /// The id of the aborted read.
         read: ReadId,
-        /// The reason.
+        /// Why the read was aborted.
         reason: Refusal,
     },
-    /// Read `len` bytes at `offset` of the snapshot file, and send them to `to` as a
-    /// `SnapshotChunk` of `term`. May be dropped: the core asks again after a deadline.
+    /// Read `len` bytes at `offset` of the snapshot file, and send them to `to` as a `SnapshotChunk` message
+    /// with `term`. The embedder may skip this action, because the core requests the chunk again after a
+    /// timeout.
     SendSnapshotChunk {
-        /// The receiver.
+        /// The node to send the chunk to.
         to: NodeId,
-        /// The leader's term, for the message.
+        /// The leader's term, to be put into the message.
         term: Term,
-        /// The snapshot. Keep its file until a newer one is sent or the receiver has it.
+        /// The snapshot to read from. Keep its file until a newer snapshot is sent instead, or the receiver has
+        /// all of it.
         snapshot: Box<SnapshotMeta>,
-        /// The offset in bytes.
+        /// The offset of the chunk in the snapshot file, in bytes.
         offset: u64,
-        /// The number of bytes.
+        /// The length of the chunk, in bytes.
         len: u64,
     },
-    /// A peer could not use the snapshot that this node sent. Verify the file. If it is damaged,
-    /// step `Event::SnapshotUnreadable`. If not, the peer is at fault, too old, or its disk is
-    /// full, and people should know. May be dropped: the snapshot is sent again, at growing
-    /// intervals.
+    /// A peer could not use the snapshot that this node sent, so verify the local file.
+    ///
+    /// If the file is damaged, step `Event::SnapshotUnreadable`. Otherwise the peer is faulty, runs too old a
+    /// build or has a full disk, and the operator should be told. The embedder may skip this action: the
+    /// snapshot is sent again with exponential backoff.
     CheckSnapshot {
-        /// The peer.
+        /// The peer that could not use the snapshot.
         refused_by: NodeId,
-        /// The snapshot.
+        /// The snapshot whose file should be verified.
         snapshot: Box<SnapshotMeta>,
     },
-    /// Write these bytes of a snapshot that is being received to a temporary file. Offset 0 starts
-    /// the file anew. Then step `Event::SnapshotChunkWritten`, or `Event::SnapshotFailed` if they
-    /// cannot be written now.
+    /// Write this chunk of an incoming snapshot to a temporary file. A chunk at offset 0 restarts the file from
+    /// the beginning. Then step `Event::SnapshotChunkWritten`, or `Event::SnapshotFailed` if the chunk cannot
+    /// be written at the moment.
     WriteSnapshotChunk {
-        /// The snapshot.
+        /// The snapshot that the chunk belongs to.
         snapshot: Box<SnapshotMeta>,
-        /// The offset in bytes.
+        /// The offset at which to write the chunk, in bytes.
         offset: u64,
-        /// The bytes.
+        /// The contents of the chunk.
         data: Bytes,
     },
-    /// All bytes of `snapshot` are written. Verify them, make the file durable under its own name,
-    /// and load its state beside the running one. Then step `Event::SnapshotInstalled` or
+    /// All chunks of `snapshot` have been written. Verify the file, make it durable under its final name, and
+    /// load its state without replacing the running state yet. Then step `Event::SnapshotInstalled` or
     /// `Event::SnapshotFailed`.
     InstallSnapshot {
-        /// The snapshot.
+        /// The snapshot to verify and load.
         snapshot: Box<SnapshotMeta>,
     },
-    /// Replace the running state by the loaded one. `Apply` continues after
-    /// `snapshot.id.last.index`.
+    /// Replace the running state with the state that was loaded for `InstallSnapshot`. The next `Apply`
+    /// continues after `snapshot.id.last.index`.
     SwitchSnapshot {
-        /// The snapshot.
+        /// The snapshot to switch to.
         snapshot: Box<SnapshotMeta>,
     },
-    /// The received or loaded snapshot is not needed. Delete its file and drop its state.
+    /// A snapshot that was being received or has been loaded is not needed. Delete its file and drop any state
+    /// loaded from it.
     DropSnapshot {
-        /// The snapshot.
+        /// The id of the snapshot to delete.
         snapshot: SnapshotId,
     },
-    /// Drop these entries when that delays nothing: a snapshot replaced a long part of the log.
+    /// Drop these entries at a convenient time. Compaction has removed so much of the log that freeing it
+    /// within the step could delay heartbeats.
     Discard(Discarded),
-    /// The core's role, term or known leader changed.
+    /// This node's role, term or known leader has changed.
     RoleChanged(RoleChange),
-    /// Step `Event::Wake` at this time. Replaces every earlier `WakeAt`. Comes at most once a
-    /// batch: after an `Event::Wake`, or when the next deadline is earlier than the last requested
-    /// time.
+    /// Step `Event::Wake` at this monotonic time. Replaces any earlier `WakeAt`.
+    ///
+    /// A batch emits this action at most once: after an `Event::Wake`, or when the next timer is due earlier
+    /// than the last requested time.
     WakeAt(Micros),
-    /// The core found that its own state or its disk is wrong. It does nothing from now on.
+    /// The node has detected a fatal error in its own state or on a disk, and has halted. From now on it only
+    /// refuses requests.
     Halt(Fault),
 }
 
-/// One write of the log stream: the vote record first, then the snapshot switch, then the entries.
+/// A write to the durable log. The parts must be stored in this order: `vote`, `snapshot`, `entries`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Persist {
-    /// The id to report by `Event::Persisted`.
+    /// The id to report in `Event::Persisted` once this write is durable.
     pub id: PersistId,
-    /// Term and vote, if they changed.
+    /// The term and vote to store, if they have changed.
     pub vote: Option<HardState>,
-    /// The snapshot after which the log begins, if that changed.
+    /// The record of a new snapshot that precedes the log, if the snapshot changed.
     pub snapshot: Option<Box<SnapshotSwitch>>,
-    /// Entries to append. If the log on disk already has the index of the first one, it is cut
-    /// there first.
+    /// The entries to append. If the log on disk already contains the index of the first entry, truncate the
+    /// log from that index first.
     pub entries: Entries,
-    /// The commit index. A hint that shortens recovery.
+    /// The current commit index. Storing it is only a hint that speeds up recovery.
     pub commit: LogIndex,
 }
 
-/// Entries that were removed from the log.
+/// Entries that were removed from the log, and whose memory has not been freed yet.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Discarded(pub(super) Vec<LogRun>);
 
 impl Discarded {
-    /// Drops the last `runs` runs, each as long as it was appended. Returns whether any remain.
+    /// Frees up to `runs` runs of entries from the end, where a run is a group of entries that were appended
+    /// together. Returns whether any entries remain.
     pub fn drop_some(&mut self, runs: usize) -> bool {
         self.0.truncate(self.0.len().saturating_sub(runs));
         !self.0.is_empty()
     }
 }
 
-/// The log record that names a snapshot: log and snapshot change together (trap
-/// 23).
+/// The log record that makes a snapshot the new start of the log. Recording the snapshot in the log itself lets
+/// both change atomically (trap 23).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotSwitch {
-    /// The snapshot before the log.
+    /// The snapshot that now precedes the log.
     pub snapshot: SnapshotMeta,
-    /// Whether later entries stay in the log. Otherwise the log is empty after this record.
+    /// Whether the entries after the snapshot stay in the log. If false, the log is empty after this record.
     pub keeps_suffix: bool,
 }
 
-/// What a node must never forget (§5.1, figure 2).
+/// The term and vote, which must survive a restart (§5.1, figure 2).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct HardState {
     /// The latest term seen.
     pub term: Term,
-    /// Who got this node's vote in that term.
+    /// The candidate that this node voted for in `term`, if any.
     pub vote: Option<NodeId>,
 }
 
-/// The role of a core in its term.
+/// The role of a node in its current term.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Role {
-    /// Follows a leader, or waits for one.
+    /// Replicates the log of a leader, or waits for a leader to be elected.
     Follower,
-    /// Asks whether it would win an election.
+    /// Collects pre-votes, to find out whether it would win an election.
     PreCandidate,
-    /// Campaigns.
+    /// Collects votes in an election.
     Candidate,
-    /// Leads.
+    /// Accepts proposals and replicates the log.
     Leader,
 }
 
 impl Role {
-    /// Its name in lower case, as reports show it.
+    /// Returns the name of the role in lower case, as shown in status reports.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Follower => "follower",
@@ -236,7 +249,7 @@ impl Role {
     }
 }
 
-/// The contents of `RoleChanged`.
+/// The role, term and leader that `Action::RoleChanged` reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RoleChange {
     /// The new role.
@@ -247,24 +260,25 @@ pub struct RoleChange {
     pub leader: Option<NodeId>,
 }
 
-/// Why a request was refused. Nothing was done.
+/// The reason why a request was refused. A refused request has had no effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Refusal {
-    /// This node does not lead. Contains the leader, if known.
+    /// This node is not the leader. Contains the leader, if known.
     NotLeader(Option<NodeId>),
-    /// `Config::max_uncommitted_bytes` are waiting for a majority.
+    /// Too many bytes of entries are waiting to be committed, or to be written to this node's disk. See
+    /// `Config::max_uncommitted_bytes`.
     UncommittedFull,
     /// The command is longer than `Config::max_entry_bytes`.
     TooLarge,
-    /// `Config::max_pending_reads` reads are waiting.
+    /// The number of waiting reads has reached `Config::max_pending_reads`.
     ReadsFull,
-    /// This leader transfers its leadership to that node. It accepts no proposals until the
+    /// This leader is transferring its leadership to the given node, and accepts no proposals until the
     /// transfer ends.
     Transferring(NodeId),
-    /// The change of the membership is not possible, or not now.
+    /// The membership change is invalid, or cannot be made at the moment.
     Change(ChangeRefused),
-    /// The core has halted.
+    /// The node has halted after a fatal error.
     Halted,
 }
 
@@ -273,7 +287,7 @@ pub enum Refusal {
 pub struct Actions(Vec<Action>);
 
 impl Actions {
-    /// No actions yet.
+    /// Creates an empty list of actions.
     pub fn new() -> Self {
         Self::default()
     }
@@ -283,30 +297,31 @@ impl Actions {
         self.0.push(action);
     }
 
-    /// Adds the action that `make` returns, constructed in place. A pushed action is constructed
-    /// elsewhere and copied, and the copy waits for the bytes that were just written. For actions
-    /// that every entry causes.
+    /// Appends the action that `make` returns, and lets the compiler construct it directly in the vector.
+    ///
+    /// `push` builds the action on the stack and then copies it, and that copy stalls on the bytes that were
+    /// just written. Use `add` on hot paths, for actions that every entry causes.
     #[inline]
     pub(super) fn add(&mut self, make: impl FnOnce() -> Action) {
         self.0.extend(iter::once_with(make));
     }
 
-    /// Takes all actions in order, and keeps the memory.
+    /// Removes and returns all actions in order, keeping the allocation for reuse.
     pub fn drain(&mut self) -> impl Iterator<Item = Action> + '_ {
         self.0.drain(..)
     }
 
-    /// All actions in order.
+    /// Returns an iterator over the actions, in order.
     pub fn iter(&self) -> core::slice::Iter<'_, Action> {
         self.0.iter()
     }
 
-    /// Whether there are no actions.
+    /// Returns whether there are no actions.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The number of actions.
+    /// Returns the number of actions.
     pub fn len(&self) -> usize {
         self.0.len()
     }

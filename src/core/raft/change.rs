@@ -1,5 +1,8 @@
-//! Changes of the membership (dissertation §4), as data: what is requested, which configuration
-//! results, and why a change is refused.
+//! Membership changes (dissertation §4) as plain data: the request, the configuration that results from it, and
+//! the reasons for refusing it. `reconfigure.rs` decides when a leader may append a change.
+//!
+//! A change that affects at most one voter goes directly from the old configuration C to the new configuration
+//! C'. A larger change goes through a joint configuration:
 //!
 //! ```text
 //!            at most one voter changes
@@ -15,32 +18,33 @@ use core::fmt;
 
 use super::{Configuration, ConfigurationError, LogIndex, Member, NodeId};
 
-/// A change of the membership. All its steps take effect together.
+/// A membership change, made of steps that all take effect together.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Change {
-    /// The steps, in order. A change without steps leaves a joint configuration.
+    /// The steps, in the order in which they are applied. An empty list requests the exit from a joint
+    /// configuration.
     pub steps: Vec<MemberChange>,
-    /// If more than one voter changes, two majorities decide for a while (joint consensus,
-    /// dissertation §4.3). This says whether the leader leaves that configuration automatically
-    /// when it is committed.
+    /// Whether the leader exits the joint configuration automatically once that configuration is committed.
+    /// Relevant only if more than one voter changes, which requires joint consensus (dissertation §4.3).
     pub auto_leave: bool,
-    /// Make the change even if a learner to be promoted is far behind, or if so few voters are
-    /// reachable that it may never commit. Then nothing else commits either.
+    /// Whether to skip the availability checks. A forced change is made even if a learner to be promoted is far
+    /// behind, or if too few voters are reachable to commit the change. In the latter case no later entry can
+    /// commit either.
     pub force: bool,
 }
 
-/// One step of a [`Change`].
+/// A single step of a membership [`Change`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum MemberChange {
     /// Add a member that receives the log and has no vote (dissertation §4.2.1).
     AddLearner {
-        /// Its id. A removed node may return under its old id, with any disk.
+        /// The id of the new member. A removed node may rejoin under its old id, with any disk.
         id: NodeId,
-        /// Its disk and addresses.
+        /// The disk id and addresses of the new member.
         member: Member,
     },
-    /// Give a learner a vote.
+    /// Make a learner a voter.
     Promote(NodeId),
     /// Make a voter a learner.
     Demote(NodeId),
@@ -48,36 +52,41 @@ pub enum MemberChange {
     Remove(NodeId),
     /// Change the addresses of a member.
     Readdress {
-        /// The member.
+        /// The id of the member whose addresses change.
         id: NodeId,
-        /// The address for peers.
+        /// The new address for connections from peers.
         peer_address: String,
-        /// The address for clients.
+        /// The new address for connections from clients.
         client_address: String,
     },
 }
 
 impl Change {
-    /// A change of one step. It affects at most one voter, and needs no joint configuration.
+    /// Creates a change with a single step. Such a change affects at most one voter, so it needs no joint
+    /// configuration.
     pub fn one(step: MemberChange) -> Self {
         Self::all([step].into())
     }
 
-    /// A change of several steps. The leader leaves the joint configuration automatically.
+    /// Creates a change with several steps. If the change needs a joint configuration, the leader exits it
+    /// automatically.
     pub fn all(steps: Vec<MemberChange>) -> Self {
         Self { steps, auto_leave: true, force: false }
     }
 
-    /// Leaves a joint configuration that was entered without [`auto_leave`](Self::auto_leave).
+    /// Creates the change that exits a joint configuration that was entered without
+    /// [`auto_leave`](Self::auto_leave).
     pub fn leave() -> Self {
         Self::all(Vec::new())
     }
 
-    /// The configuration that results from `current`.
+    /// Returns the configuration that results from applying this change to `current`. The result is a joint
+    /// configuration if more than one voter is added or removed.
     ///
     /// # Errors
     ///
-    /// A step does not fit the current members, or the result has no voters or too many members.
+    /// Fails if a step does not fit the current members, if nothing would change, or if the result is invalid,
+    /// for example because it has no voters or too many members.
     pub fn apply(&self, current: &Configuration) -> Result<Configuration, ChangeRefused> {
         if self.steps.is_empty() {
             return if current.is_joint() { Ok(left(current)) } else { Err(ChangeRefused::NoChange) };
@@ -95,8 +104,8 @@ impl Change {
         went.retain(|id| !next.voters.contains(id));
         if came + went.len() > 1 {
             next.learners_next = went.iter().filter(|id| next.members.contains_key(id)).copied().collect();
-            // A removed voter counts in the old half until the joint configuration is left, so it
-            // receives the log until then.
+            // Keep removed voters as members for now. They count towards the old majority until the joint
+            // configuration ends, so they must still receive the log.
             for (&id, member) in current.members.iter().filter(|(id, _)| went.contains(id)) {
                 next.members.entry(id).or_insert_with(|| member.clone());
             }
@@ -107,7 +116,7 @@ impl Change {
         Ok(next)
     }
 
-    /// The learners that the change promotes.
+    /// Returns the ids of the learners that this change promotes.
     pub(super) fn promoted(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.steps.iter().filter_map(|step| match step {
             MemberChange::Promote(id) => Some(*id),
@@ -119,10 +128,11 @@ impl Change {
     }
 }
 
-/// Applies one step. `current` is the configuration before all steps.
+/// Applies one step to `next`. `current` is the configuration before the first step of the change.
 fn take(next: &mut Configuration, current: &Configuration, step: &MemberChange) -> Result<(), ChangeRefused> {
     match step {
-        // If this change also removes the id, its old disk still counts in the old half.
+        // Check `current` too, so that one change cannot remove an id and add it again. The removed node's disk
+        // would still count towards the old majority, under the same id.
         MemberChange::AddLearner { id, .. }
             if next.members.contains_key(id) || current.members.contains_key(id) =>
         {
@@ -163,7 +173,8 @@ fn known(configuration: &Configuration, id: NodeId) -> Result<(), ChangeRefused>
     configuration.members.contains_key(&id).then_some(()).ok_or(ChangeRefused::NotMember(id))
 }
 
-/// The configuration after a joint one (dissertation §4.3): the new half decides alone.
+/// Returns the configuration that follows `joint` (dissertation §4.3). Only the new voters remain voters.
+/// Outgoing voters are removed, or become learners if they are in `learners_next`.
 pub(super) fn left(joint: &Configuration) -> Configuration {
     let mut next = joint.clone();
     next.members.retain(|id, _| {
@@ -177,14 +188,14 @@ pub(super) fn left(joint: &Configuration) -> Configuration {
     next
 }
 
-/// Why a change was refused. Nothing was appended.
+/// The reason why a membership change was refused. Nothing was appended to the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ChangeRefused {
-    /// Another change is not committed, or its joint configuration is not left. Changes are made
-    /// one at a time.
+    /// Another change is not committed yet, or its joint configuration is still in effect. Only one change may
+    /// be in progress at a time.
     UnderWay {
-        /// The index of its entry.
+        /// The log index of the change that is in progress.
         index: LogIndex,
     },
     /// No entry of this leader's own term is committed yet (erratum to dissertation §4.1). Try
@@ -192,37 +203,38 @@ pub enum ChangeRefused {
     TooEarly,
     /// The change has no effect.
     NoChange,
-    /// This node is not a member.
+    /// The given node is not a member.
     NotMember(NodeId),
-    /// This node is a member already, or this change also removes it.
+    /// The node to be added is already a member, or the same change also removes it.
     AlreadyMember(NodeId),
-    /// This node has a vote already.
+    /// The node to be promoted is already a voter.
     AlreadyVoter(NodeId),
-    /// This node has no vote.
+    /// The node to be demoted is not a voter.
     NotVoter(NodeId),
     /// The result is not a valid configuration.
     Invalid(ConfigurationError),
-    /// A learner to be promoted lacks more than
-    /// [`Config::max_promotion_lag_bytes`](super::Config::max_promotion_lag_bytes) of the log
-    /// (dissertation §4.2.1). With its vote, commits might have to wait until it has caught up.
+    /// A learner to be promoted is more than
+    /// [`Config::max_promotion_lag_bytes`](super::Config::max_promotion_lag_bytes) behind the leader's log
+    /// (dissertation §4.2.1). As a voter, it could delay commits until it has caught up.
     NotCaughtUp {
-        /// The learner.
+        /// The id of the lagging learner.
         node: NodeId,
-        /// The index up to which its durable log agrees.
+        /// The last index at which the learner's durable log matches the leader's log.
         matched: LogIndex,
-        /// The last index of the log.
+        /// The last index of the leader's log.
         last: LogIndex,
-        /// The packed bytes that it lacks, as far as the log still has them.
+        /// The encoded size, in bytes, of the entries that the learner lacks. Compacted entries are not
+        /// counted.
         bytes: usize,
     },
-    /// A learner to be promoted was not heard for an election timeout.
+    /// The leader has not heard from a learner to be promoted for an election timeout.
     Unreachable(NodeId),
-    /// Too few of the deciding voters were heard within an election timeout. The change could never
-    /// commit, nor anything after it.
+    /// Too few of the voters that must commit the change have responded within an election timeout. Neither the
+    /// change nor any later entry could commit.
     CouldNotCommit {
-        /// The number of voters that were heard.
+        /// The number of voters that are reachable.
         reachable: usize,
-        /// The number of voters that are needed.
+        /// The number of voters needed for a majority.
         needed: usize,
     },
 }
@@ -293,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn a_single_change_needs_no_joint_configuration() {
+    fn changing_one_voter_needs_no_joint_configuration() {
         let three = of(&[1, 2, 3], &[]);
         assert_eq!(after(&three, vec![add(4)]), Ok(of(&[1, 2, 3], &[4])));
         assert_eq!(after(&of(&[1, 2], &[3]), vec![Promote(NodeId(3))]), Ok(three.clone()));
@@ -322,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn learners_beside_a_joint_change_stay() {
+    fn learners_remain_members_after_leaving_joint_configuration() {
         let start = of(&[1, 2], &[3, 4]);
         let joint = after(&start, vec![Promote(NodeId(3)), Remove(NodeId(2)), add(5)]).unwrap();
         assert!(joint.is_joint());
@@ -330,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_changes_and_nothing_else() {
+    fn readdress_changes_only_the_members_address() {
         let moved = Readdress { id: NodeId(2), peer_address: "new".into(), client_address: "c".into() };
         let mut expected = of(&[1, 2, 3], &[]);
         expected.members.get_mut(&NodeId(2)).unwrap().peer_address = "new".into();
@@ -365,10 +377,10 @@ mod tests {
         }
     }
 
-    /// Every majority before a single change overlaps every majority after it, and both overlap
-    /// those of joint configurations.
+    /// Checks every change among four nodes: each quorum of a configuration must overlap each quorum of the
+    /// next configuration, including the steps into and out of a joint configuration.
     #[test]
-    fn majorities_before_and_after_a_change_always_meet() {
+    fn quorums_of_consecutive_configurations_always_overlap() {
         let subsets =
             |n: u64| (1..1u32 << n).map(move |bits| (1..=n).filter(move |i| bits >> (i - 1) & 1 == 1));
         let is_quorum = |configuration: &Configuration, yes: u32| {

@@ -1,29 +1,31 @@
-//! Commitment (§5.3, §5.4.2), and the way of committed entries to the embedder.
+//! Advances the commit index (§5.3, §5.4.2), and passes committed entries to the embedder.
 
 use super::role::State;
 use super::{Action, Actions, LogIndex, Raft, quorum};
 
-/// The most packed bytes in one `Apply`, unless it has a single longer entry.
+/// The maximum encoded size, in bytes, of the entries in one `Apply` action. A single entry may exceed the
+/// limit.
 const APPLY_BYTES: usize = 1 << 20;
 
 impl Raft {
-    /// The last durable entry of a leader.
+    /// Returns the leader's own match index for the commit calculation: the last index that is durable on its
+    /// disk.
     #[inline]
     pub(super) fn counts_itself_up_to(&self) -> LogIndex {
         planted!("own-disk-is-not-awaited" => return self.log.last().index);
         self.writes.persisted()
     }
 
-    /// Sets the leader's commit index to the last entry that is durable on a majority. The leader
-    /// itself counts only if its own disk has the entry.
+    /// Advances the leader's commit index to the last entry that is durable on a majority. The leader counts
+    /// towards that majority only if its own disk has the entry.
     pub(super) fn advance_commit(&mut self) {
         let State::Leader(lead) = &self.state else { return };
         let (me, own) = (self.config.id, self.counts_itself_up_to());
         let index = quorum::agreed(self.membership.latest(), |id| {
             if id == me { own } else { lead.peers.get(id).map_or(0, |p| p.matched) }
         });
-        // An entry of an earlier term may be replaced even if a majority has it (figure 8, trap 9).
-        // It is safe only below an entry of this term.
+        // Commit by counting replicas only if the entry is from the current term. An entry of an earlier term
+        // can still be overwritten even if a majority has it (figure 8, trap 9).
         let mut is_of_this_term = self.log.term(index) == Some(self.hard.term);
         planted!("earlier-term-is-counted" => is_of_this_term = true);
         if is_of_this_term && index > self.commit {
@@ -34,7 +36,11 @@ impl Raft {
         }
     }
 
-    /// Entries up to `index`, all of them in the log, are committed.
+    /// Advances the commit index to `index`, which must be in the log. Does nothing if `index` is already
+    /// committed.
+    ///
+    /// When a leader commits the first entry of its term, the reads that were waiting for that commit get their
+    /// read index.
     pub(super) fn commit_to(&mut self, index: LogIndex) {
         if index <= self.commit {
             return;
@@ -50,7 +56,7 @@ impl Raft {
         self.commit = index;
     }
 
-    /// Emits `Apply` for new committed entries.
+    /// Emits `Apply` actions for the entries that are committed but not yet applied.
     #[inline]
     pub(super) fn apply(&mut self, out: &mut Actions) {
         while self.applied < self.commit {

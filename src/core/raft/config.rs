@@ -1,95 +1,100 @@
-//! The core's settings. Each has a finite default.
+//! The settings of the Raft core. Every limit has a finite default.
 
 use core::fmt;
 
 use super::NodeId;
 use crate::time::Micros;
 
-/// Settings of one core.
+/// The settings of one Raft node.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// The id of this node. Not 0.
+    /// The id of this node. Must not be 0.
     pub id: NodeId,
-    /// The seed of all random numbers, together with `id`.
+    /// The seed for all random numbers. The seed is combined with `id`, so nodes with the same seed still draw
+    /// different election timeouts.
     pub seed: u64,
-    /// The election timeout (§5.2): a follower campaigns when it has heard no leader for a random
-    /// time between this and twice this. The time is drawn anew for each campaign and each leader.
-    /// Microseconds.
+    /// The election timeout, in microseconds (§5.2). A follower starts an election when it has not heard from a
+    /// leader for a random time between this value and twice this value. A new random time is drawn for each
+    /// campaign and each new leader.
     pub election_timeout: Micros,
-    /// How often an idle leader sends heartbeats. Microseconds; less than half of
+    /// The interval between a leader's heartbeats, in microseconds. Must be less than half of
     /// `election_timeout`.
     pub heartbeat_interval: Micros,
-    /// How long a leader waits for the next append before it sends the commit index by a message of
-    /// its own. This saves one message for each write of a client that writes sequentially.
-    /// Microseconds; 0 to send it immediately.
+    /// How long, in microseconds, a leader waits for the next append to carry a new commit index, before it
+    /// sends the index in a separate message. Waiting saves one message per write for a client that writes
+    /// sequentially. With 0, the commit index is sent immediately.
     pub commit_delay: Micros,
-    /// Ask for pre-votes before a campaign (dissertation §9.6). On by default.
+    /// Whether a node asks for pre-votes before it starts an election (dissertation §9.6). On by default.
     pub pre_vote: bool,
-    /// A leader steps down when a majority has not answered for an election timeout, and followers
-    /// that hear a leader vote for no other (dissertation §6.2, §4.2.3). On by default.
+    /// Whether a leader steps down when a majority has not responded for an election timeout. Also makes
+    /// followers refuse to vote while they hear from a leader (dissertation §6.2, §4.2.3). On by default.
     pub check_quorum: bool,
-    /// The longest data of one entry, in bytes.
+    /// The maximum size of one entry's data, in bytes.
     pub max_entry_bytes: usize,
-    /// The most packed bytes of entries in one append message, unless it has a single longer entry.
+    /// The maximum encoded size, in bytes, of the entries in one append message. A single entry may exceed the
+    /// limit.
     pub max_append_bytes: usize,
-    /// The most append messages in flight to one peer.
+    /// The maximum number of unacknowledged append messages to one peer.
     pub max_inflight_appends: usize,
-    /// The most packed bytes of entries in flight to one peer, unless a single message is longer.
+    /// The maximum encoded size, in bytes, of the unacknowledged entries sent to one peer. A single message may
+    /// exceed the limit.
     pub max_inflight_bytes: usize,
-    /// The most packed bytes in a leader's log that wait to be committed, and in any node's log
-    /// that wait for its own disk. Beyond that, entries are refused.
+    /// The maximum encoded size, in bytes, of a leader's uncommitted entries. The same limit applies on every
+    /// node to the entries that are waiting for its own disk. Entries beyond the limit are refused.
     pub max_uncommitted_bytes: usize,
-    /// The most reads that wait for confirmation.
+    /// The maximum number of reads that may wait for confirmation at the same time.
     pub max_pending_reads: usize,
-    /// The longest snapshot chunk in one message, in bytes.
+    /// The maximum size of the snapshot chunk in one message, in bytes.
     pub snapshot_chunk_bytes: u64,
-    /// The most snapshot chunks in flight to one peer.
+    /// The maximum number of unacknowledged snapshot chunks to one peer.
     pub max_inflight_chunks: usize,
-    /// The length of a read lease (dissertation §6.4.1). After a majority has promised to elect
-    /// nobody else, the leader answers reads for this time without asking again. It counts from the
-    /// moment at which the leader asked. Microseconds, less than `election_timeout`. `None`, the
-    /// default, for no leases.
+    /// The duration of a read lease, in microseconds (dissertation §6.4.1). Must be less than
+    /// `election_timeout`. The default, `None`, disables leases.
     ///
-    /// A voter promises only leases that are shorter than its own `election_timeout`. Builds
-    /// without leases promise none. Without the promises of a majority there is no lease, and reads
-    /// ask a majority.
+    /// A voter that grants a lease agrees not to elect another leader for this time. Once a majority has
+    /// granted the lease, the leader answers reads without contacting its peers. The leader counts the duration
+    /// from the moment at which it sent the request.
     ///
-    /// **This is the only setting whose safety depends on clocks.** While a lease holds, no voter's
-    /// monotonic clock may run faster than the leader's by the ratio of the voter's
-    /// `election_timeout` to `lease`. And between reading its clock and the step, the leader must
-    /// not be delayed by more than their difference. Otherwise another leader may be elected, and a
-    /// read may miss its writes.
+    /// A voter grants only leases that are shorter than its own `election_timeout`, and builds without lease
+    /// support grant none. Without a lease from a majority, reads are confirmed by a round of heartbeats as
+    /// usual.
     ///
-    /// A lease ends when the leader loses its majority or its term, restarts, or begins a
-    /// leadership transfer.
+    /// **This is the only setting whose safety depends on clocks.** While a lease holds, no voter's monotonic
+    /// clock may run faster than the leader's by the ratio of the voter's `election_timeout` to `lease`. The
+    /// leader must also not be delayed by more than the difference of these two values between reading its
+    /// clock and running the step. Otherwise another leader may be elected, and a read may miss that leader's
+    /// writes.
     ///
-    /// A restarted voter forgets its promise, but votes for nobody for one `election_timeout` of
-    /// its new settings. The leader drops the promise when it learns that the connection broke
-    /// ([`Event::Unreachable`](super::Event::Unreachable)). One case remains: a voter restarts with
-    /// an `election_timeout` that is shorter than the lease, and is cut off from the leader at the
-    /// same moment. To exclude that, shorten the lease of all nodes before their election timeouts.
+    /// A lease ends when the leader loses its majority or its term, restarts, or begins a leadership transfer.
+    ///
+    /// A restarted voter forgets the lease that it granted, but does not vote for one `election_timeout` of its
+    /// new settings. The leader discards the grant when it learns that the connection broke
+    /// ([`Event::Unreachable`](super::Event::Unreachable)). One unsafe case remains: a voter restarts with an
+    /// `election_timeout` that is shorter than the lease, and is cut off from the leader at the same moment. To
+    /// avoid that case, shorten the lease on all nodes before you shorten their election timeouts.
     pub lease: Option<Micros>,
-    /// A learner that lacks more packed bytes of the log than this cannot be promoted, unless that
-    /// is forced (dissertation §4.2.1).
+    /// The maximum lag, in encoded bytes of log entries, at which a learner can be promoted to voter
+    /// (dissertation §4.2.1). A forced change ignores the limit.
     pub max_promotion_lag_bytes: usize,
-    /// Packed bytes of entries to keep before a snapshot, for followers that are a little behind.
+    /// The encoded size, in bytes, of the entries that stay in memory although a snapshot covers them. These
+    /// entries let a slightly lagging follower catch up without a snapshot.
     ///
-    /// While a follower receives a snapshot, its leader keeps all entries after that snapshot, up
-    /// to `max_uncommitted_bytes` or the length of the newest snapshot, whichever is more. Beyond
-    /// that, sending the newest snapshot is faster.
+    /// While a follower receives a snapshot, its leader also keeps all entries after that snapshot, up to
+    /// `max_uncommitted_bytes` or the size of the newest snapshot, whichever is larger. Beyond that size,
+    /// sending the newest snapshot is faster than sending the entries.
     pub trailing_bytes: usize,
 }
 
 impl Config {
-    /// The defaults for node `id`: an election timeout of 300 ms, a heartbeat every 50 ms, and a
-    /// commit delay of 2 ms.
+    /// Returns the default settings for node `id`, including an election timeout of 300 ms, a heartbeat
+    /// interval of 50 ms and a commit delay of 2 ms.
     pub const fn new(id: NodeId, seed: u64) -> Self {
         Self {
             id,
             seed,
             election_timeout: 300_000,
             heartbeat_interval: 50_000,
-            // 10 ms makes a sequential writer 5 % slower.
+            // Kept short: with a delay of 10 ms, a client that writes sequentially is 5 % slower.
             commit_delay: 2_000,
             pre_vote: true,
             check_quorum: true,
@@ -107,13 +112,13 @@ impl Config {
         }
     }
 
-    /// How long a read waits for the nearest majority before the leader asks all peers. If messages
-    /// take longer than this, the leader asks all peers at once.
+    /// Returns how long a leader waits for the nearest majority to confirm a read, before it asks all peers. If
+    /// round trips take longer than this, the leader asks all peers from the start.
     pub(super) const fn read_patience(&self) -> Micros {
         self.heartbeat_interval / 8
     }
 
-    /// Checks the settings. The error names the first one that cannot work.
+    /// Checks the settings, and returns an error that describes the first invalid setting.
     pub const fn validate(&self) -> Result<(), ConfigError> {
         if self.id.0 == 0 {
             return Err(ConfigError("id must not be 0"));
@@ -157,7 +162,7 @@ impl Config {
     }
 }
 
-/// A setting that cannot work, and what would.
+/// An error that describes an invalid setting or an inconsistent recovered state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ConfigError(pub &'static str);
 

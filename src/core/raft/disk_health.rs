@@ -1,26 +1,27 @@
-//! Leaders with a failing disk: it hangs, or it is full.
+//! Moves leadership away from a node whose disk hangs or is full.
 //!
-//! While its disk hangs, a leader commits entries on the disks of the others, until too many
-//! entries wait for its own. With a full disk it accepts no writes. Its heartbeats continue in both
-//! cases, so no election would replace it. So it transfers its leadership if the disks of a
-//! majority without it are better than its own. Otherwise it stays, or leadership would move in
-//! circles.
+//! A leader whose disk hangs can still commit entries on the disks of its followers, but only until too many
+//! entries are waiting for its own disk. A leader with a full disk accepts no writes. In both cases its
+//! heartbeats continue, so no election would ever replace it.
+//!
+//! The leader therefore transfers its leadership, provided that a majority of other nodes have healthier disks.
+//! Otherwise it remains the leader, because nodes with equally bad disks would only pass the leadership around.
 
 use super::role::State;
 use super::{Action, Actions, LogIndex, NodeId, Raft, quorum};
 use crate::time::Micros;
 
-/// A disk counts as failing when a write takes this many election timeouts, or as soon as it is
-/// full. The next attempt to transfer follows after the same time.
+/// The number of election timeouts after which an unfinished write means that the disk hangs. The same time is
+/// the delay between two attempts to transfer leadership. A full disk counts as failing immediately.
 pub(super) const PATIENCE: u64 = 10;
 
-/// What is wrong with a node's own disk.
+/// The kind of problem that a node's own disk has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum DiskTrouble {
     /// A write has been in progress for ten election timeouts.
     Hangs,
-    /// The log has no space.
+    /// The disk has no free space for the log.
     Full,
 }
 
@@ -33,24 +34,25 @@ impl core::fmt::Display for DiskTrouble {
     }
 }
 
-/// A leader's attempts to transfer its leadership because of its disk.
+/// The retry state of a leader that tries to transfer its leadership because its disk is failing.
 #[derive(Debug, Clone, Default, Hash)]
 pub(super) struct Relief {
-    /// When the next attempt may begin.
+    /// The earliest time for the next transfer attempt.
     pub(super) rests_until: Micros,
-    /// The last target. If its disk is full too, it does not take over, and the next attempt asks
-    /// another node.
+    /// The target of the last attempt. A target whose own disk is full does not take over, so the next attempt
+    /// tries a different node.
     pub(super) asked: Option<NodeId>,
 }
 
 impl Raft {
-    /// Whether the disk has space for the log.
+    /// Records whether the disk has free space for the log.
     #[cold]
     pub(super) fn on_disk_room(&mut self, room: bool) {
         self.is_full = !room;
     }
 
-    /// What is wrong with this node's disk, if it has lasted long enough.
+    /// Returns the problem with this node's disk, if a write has been pending for `PATIENCE` election timeouts
+    /// or the disk is full.
     fn disk_trouble(&self) -> Option<DiskTrouble> {
         let patience = PATIENCE.saturating_mul(self.config.election_timeout);
         let is_long = |since: Micros| self.now.mono.saturating_sub(since) >= patience;
@@ -60,13 +62,13 @@ impl Raft {
         self.is_full.then_some(DiskTrouble::Full)
     }
 
-    /// Whether this node may become leader by a transfer.
+    /// Returns whether this node's disk is healthy enough to accept a leadership transfer.
     pub(super) fn is_fit_to_succeed(&self) -> bool {
         planted!("any-disk-takes-over" => return true);
         self.disk_trouble().is_none()
     }
 
-    /// Called with each heartbeat: a leader with a failing disk transfers its leadership.
+    /// Starts a leadership transfer if this leader's disk is failing. Called on every heartbeat tick.
     #[inline]
     pub(super) fn tend_own_disk(&mut self, out: &mut Actions) {
         if self.writes.done() < self.writes.issued() || self.is_full {
@@ -92,9 +94,13 @@ impl Raft {
         out.push(Action::HandingOver { to, trouble });
     }
 
-    /// The node that should lead instead. It is one of a majority without this node. If this node's
-    /// disk hangs, theirs have entries that it does not have; if it is full, theirs have all
-    /// entries.
+    /// Chooses a successor for a leader with a failing disk. Returns `None` if the other nodes are no better
+    /// off.
+    ///
+    /// The leader cannot see its peers' disks, so it judges them by their acknowledgements. If its own disk
+    /// hangs, a majority that excludes the leader must have stored entries that the leader has not. If its own
+    /// disk is full, such a majority must have stored the whole log. The successor is a reachable voter of that
+    /// majority. Repeated attempts try these voters in turn, in the order of their ids.
     fn healthier(&self, trouble: DiskTrouble) -> Option<NodeId> {
         let State::Leader(lead) = &self.state else { return None };
         let (me, latest) = (self.config.id, self.membership.latest());

@@ -1,4 +1,17 @@
-//! Elections (§5.2, §5.4.1) with PreVote (dissertation §9.6) and loyalty to the leader (§4.2.3).
+//! Leader election (§5.2, §5.4.1), with PreVote (dissertation §9.6) and leader stickiness (dissertation
+//! §4.2.3).
+//!
+//! An election has four stages:
+//!
+//! 1. The election timer fires, and the node asks for pre-votes without changing its term (`pre_campaign`).
+//! 2. A majority grants the pre-vote. The node increments its term and votes for itself (`campaign`).
+//! 3. The node's own vote becomes durable. Only then are the vote requests sent (`count_own_vote`).
+//! 4. A majority grants the vote, each voter after its own disk write (`on_vote_reply`, `become_leader`).
+//!
+//! An election thus takes two disk writes in sequence, which on slow disks can exceed the election timeout.
+//! Three rules keep such a cluster from starting new terms forever. A node does not start an election while its
+//! vote is being written. A candidate whose own write was slow waits longer for the voters. And late votes
+//! still count after the candidate has timed out and begun the next pre-vote.
 
 use alloc::boxed::Box;
 use core::mem;
@@ -15,15 +28,16 @@ use super::thrift::Thrift;
 use super::{Action, Actions, EntryKind, HardState, LogId, Message, NodeId, Raft, Refusal, Term};
 use crate::time::{Micros, Millis};
 
-/// If its own disk is slow, a candidate waits longer for the votes of others: at most this many
-/// election timeouts, plus a random part of the same length.
+/// The upper bound, in election timeouts, for the extended time that a candidate with a slow disk waits for
+/// votes. A random part of up to the same length is added.
 pub(super) const LONGEST_TIMEOUTS: u64 = 16;
 
 impl Raft {
-    /// The election timeout: no leader was heard, or a campaign brought no result.
+    /// Handles the election timer, which fires when no leader has been heard from or an election has had no
+    /// result. Starts a pre-vote or an election if this node may do so.
     #[cold]
     pub(super) fn on_election_timeout(&mut self, out: &mut Actions) {
-        // Each campaign draws a new timeout, so that two nodes do not collide again and again (trap
+        // Draw a new random timeout for each attempt, so that two nodes do not keep splitting the vote (trap
         // 8).
         self.draw_election_timeout(self.config.election_timeout);
         if self.is_patient() {
@@ -31,8 +45,9 @@ impl Raft {
         }
         self.leader = None;
         if self.is_voting() {
-            // Counterexample: disks took longer than an election timeout. Each timeout began a new
-            // term before the vote of the last one was durable, and nobody was ever elected.
+            // Wait until this node's vote is durable. If disk writes take longer than an election timeout, each
+            // timeout would otherwise start a new term before the previous vote is on disk, and no leader would
+            // ever be elected.
         } else if !self.may_campaign() {
             self.state = State::Follower;
         } else if self.config.pre_vote {
@@ -42,7 +57,8 @@ impl Raft {
         }
     }
 
-    /// Asks whether a campaign would succeed. No term changes (trap 3).
+    /// Becomes a pre-candidate, and asks the voters whether this node would win an election. A pre-vote does
+    /// not change the term of any node (trap 3).
     fn pre_campaign(&mut self, out: &mut Actions) {
         let Some(term) = self.hard.term.checked_add(1) else { return };
         let mut votes = Votes::default();
@@ -57,8 +73,8 @@ impl Raft {
         self.send_to_voters(Message::PreVote { term, last }, out);
     }
 
-    /// Begins a new term. The node asks for votes, and counts its own, only when its vote is
-    /// durable (trap 1).
+    /// Starts an election: increments the term and votes for this node. The vote requests are sent, and the
+    /// node's own vote is counted, only after that vote is durable (trap 1). See `count_own_vote`.
     pub(super) fn campaign(&mut self, by_transfer: bool) {
         let Some(term) = self.hard.term.checked_add(1) else { return };
         self.draw_election_timeout(self.config.election_timeout);
@@ -70,14 +86,16 @@ impl Raft {
         self.state = State::Candidate(Box::new(votes));
     }
 
-    /// Whether this node has voted in this term and the vote is not durable yet. Until then it
-    /// neither campaigns nor grants pre-votes: the vote would be wasted.
+    /// Returns whether this node has cast a vote in the current term that is not durable yet. During that time
+    /// the node neither starts an election nor grants pre-votes, because a new term would waste the pending
+    /// vote.
     fn is_voting(&self) -> bool {
         planted!("campaign-overtakes-its-own-vote" => return false);
         self.hard.vote.is_some() && !self.is_vote_durable()
     }
 
-    /// Takes the undecided campaign of this term out of the state. The node becomes a follower.
+    /// Makes this node a follower, and returns the votes that it had collected in the current term's election,
+    /// if that election is still undecided.
     fn take_campaign(&mut self) -> Option<Box<Votes>> {
         match mem::replace(&mut self.state, State::Follower) {
             State::Candidate(votes) => Some(votes),
@@ -86,8 +104,8 @@ impl Raft {
         }
     }
 
-    /// A write is durable. If it contains the candidate's vote for itself, the candidate counts
-    /// that vote and asks the others.
+    /// Called after a disk write completes. If this node is a candidate and its own vote is now durable, counts
+    /// that vote and sends the vote requests.
     #[inline]
     pub(super) fn count_own_vote(&mut self, out: &mut Actions) {
         if matches!(self.state, State::Candidate(_)) && self.is_vote_durable() {
@@ -95,6 +113,8 @@ impl Raft {
         }
     }
 
+    /// Counts the candidate's own durable vote and sends the vote requests, once per election. A node that is
+    /// the only voter becomes the leader immediately.
     fn open_campaign(&mut self, out: &mut Actions) {
         let State::Candidate(votes) = &mut self.state else { return };
         if votes.has(self.config.id) {
@@ -105,8 +125,8 @@ impl Raft {
         if votes.verdict(self.membership.latest()) == Verdict::Won {
             return self.become_leader(out);
         }
-        // The others get their time from now on, and more of it if their disks may be as slow as
-        // this one.
+        // Restart the election timer now that the vote requests go out. Each voter must also write its vote to
+        // disk, so if the local write was slow, allow at least twice the time that it took.
         if 2 * took > self.config.election_timeout {
             self.draw_election_timeout((2 * took).min(LONGEST_TIMEOUTS * self.config.election_timeout));
         }
@@ -115,20 +135,23 @@ impl Raft {
         self.send_to_voters(request, out);
     }
 
-    /// Answers a pre-vote. It does not matter whether this node believes to have a vote: the
-    /// candidate may know a newer configuration (trap 2).
+    /// Answers a pre-vote request. Learners answer too, because the candidate may know a newer configuration in
+    /// which this node is a voter (trap 2).
     pub(super) fn on_pre_vote(&mut self, from: NodeId, term: Term, last: LogId, out: &mut Actions) {
         self.note_pre_vote(from, term);
         let granted =
             term > self.hard.term && self.is_up_to_date(last) && !self.is_sticky() && !self.is_voting();
         planted!("pre-vote-takes-its-term" => if term > self.hard.term { self.become_follower(term, None, out) });
         planted!("pre-vote-is-refused-by-silence" => if !granted { return });
-        // An explicit rejection informs a candidate at a lower term of this node's term (trap 3).
+        // A rejection carries this node's own term, so that a pre-candidate with an older term learns the
+        // current term (trap 3).
         let term = if granted { term } else { self.hard.term };
         self.send(from, Message::PreVoteReply { term, granted }, out);
     }
 
-    /// The answer to a pre-vote, with this node's term (rejected) or the requested one (granted).
+    /// Counts a reply to this node's pre-vote request. Starts the real election once a majority has granted the
+    /// pre-vote. If the pre-vote is lost, the node returns to its undecided election of the current term, if
+    /// any, or becomes a follower.
     pub(super) fn on_pre_vote_reply(&mut self, from: NodeId, granted: bool) {
         let State::PreCandidate(asking) = &mut self.state else { return };
         if !self.membership.latest().is_voter(from) {
@@ -142,7 +165,8 @@ impl Raft {
         }
     }
 
-    /// A candidate of this term asks for a vote (§5.2, §5.4.1).
+    /// Handles a vote request for the current term (§5.2, §5.4.1). A rejection is sent immediately. A granted
+    /// vote is queued in `replies`, and sent once the vote is durable.
     pub(super) fn on_vote(&mut self, from: NodeId, last: LogId, transfer: bool, out: &mut Actions) {
         let mut free = match self.hard.vote {
             Some(vote) => vote == from,
@@ -162,7 +186,12 @@ impl Raft {
         self.replies.vote = Some(from);
     }
 
-    /// The answer to a vote request. `heard` is the latest log time that the voter has heard.
+    /// Counts a reply to this node's vote request, and becomes the leader once a majority has granted the vote.
+    /// `wall` is the voter's wall clock, and `heard` is the latest log time that the voter has received from a
+    /// leader.
+    ///
+    /// Votes also count if this node has meanwhile timed out and become a pre-candidate, because a pre-vote
+    /// does not change the term. Otherwise voters with slow disks could never elect a leader.
     pub(super) fn on_vote_reply(
         &mut self,
         from: NodeId,
@@ -192,8 +221,8 @@ impl Raft {
         }
     }
 
-    /// Becomes the leader of the current term. The votes of a majority are durable, the own one
-    /// included.
+    /// Becomes the leader of the current term, and appends a no-op entry. At this point the votes of a majority
+    /// are durable, including this node's own vote.
     fn become_leader(&mut self, out: &mut Actions) {
         let Some(votes) = self.take_campaign() else { return };
         let (me, now, last) = (self.config.id, self.now, self.log.last());
@@ -217,7 +246,7 @@ impl Raft {
             corrected: 0,
             corrected_at: None,
             prolonging: Prolonging::default(),
-            // Uncommitted entries of earlier leaders count too, so that the limit holds across
+            // Include the uncommitted entries of earlier leaders, so that `max_uncommitted_bytes` holds across
             // terms.
             uncommitted: self.log.bytes_between(self.commit + 1, last.index),
             reads: PendingReads::default(),
@@ -231,12 +260,13 @@ impl Raft {
         self.leader = Some(me);
         self.resume_time(&votes);
         self.forget_incoming(out);
-        // Entries of earlier terms are committed only together with one of this term (§5.4.2, §8).
+        // Append a no-op, because entries of earlier terms can only be committed together with an entry of the
+        // current term (§5.4.2, §8).
         self.append(EntryKind::NoOp, bytes::Bytes::new());
     }
 
-    /// Becomes a follower in `term`, the current or a later one. Aborts what waits for this node as
-    /// leader.
+    /// Becomes a follower in `term`, which must not be older than the current term. If this node was the
+    /// leader, aborts its pending reads and reports a requested leadership transfer as successful.
     pub(super) fn become_follower(&mut self, term: Term, leader: Option<NodeId>, out: &mut Actions) {
         if term > self.hard.term {
             self.adopt(HardState { term, vote: None });
@@ -257,12 +287,14 @@ impl Raft {
         }
     }
 
-    /// Handles a message that only the leader of this term sends. Returns false if `from` cannot be
-    /// the leader: then the message is ignored.
+    /// Accepts `from` as the leader of the current term, and resets the election timer. Called for every
+    /// message that only a leader sends.
+    ///
+    /// Returns false if a different node is known to lead this term. The caller must then ignore the message.
     #[inline]
     pub(super) fn hear_leader(&mut self, from: NodeId, out: &mut Actions) -> bool {
         match (&self.state, self.leader) {
-            // This node leads the term, so no other node can.
+            // This node is itself the leader of this term, and a term has at most one leader.
             (State::Leader(_), _) => false,
             (State::Follower, Some(leader)) => {
                 if leader == from {
@@ -277,30 +309,31 @@ impl Raft {
         }
     }
 
-    /// The leader of this term is heard for the first time, or again after a while.
+    /// Starts to follow `from`, when this node hears from the current term's leader for the first time, or
+    /// again after an election timeout.
     #[cold]
     fn find_leader(&mut self, from: NodeId, out: &mut Actions) {
         let is_new = self.leader != Some(from);
         self.become_follower(self.hard.term, Some(from), out);
         if is_new {
-            // Counterexample: nodes drew a new timeout only for a campaign. A node with a long
-            // timeout never campaigned, because others did first, so it kept that timeout for ever.
-            // Of three nodes one was then of no use, and the median failover took 1.5 timeouts
-            // instead of 1.3.
+            // Draw a new timeout for each new leader, not only for each campaign. Otherwise a node that once
+            // drew a long timeout would never be first to campaign, and would keep that timeout forever. With
+            // three nodes, that increases the median failover time from 1.3 to 1.5 election timeouts.
             self.draw_election_timeout(self.config.election_timeout);
         }
         self.note_leader();
     }
 
-    /// The leader is alive.
+    /// Records that the leader is alive: resets the election timer, and refuses votes to other candidates for
+    /// one election timeout.
     pub(super) fn note_leader(&mut self) {
         self.is_dismissed = false;
         self.sticky_until = self.now.mono.saturating_add(self.config.election_timeout);
         self.election_at = self.now.mono.saturating_add(self.election_after);
     }
 
-    /// Whether a log that ends at `last` is at least as up to date as this node's: a later term
-    /// wins, and in the same term the longer log (§5.4.1).
+    /// Returns whether a log that ends at `last` is at least as up to date as this node's log. The later term
+    /// wins, and for equal terms the longer log wins (§5.4.1).
     fn is_up_to_date(&self, last: LogId) -> bool {
         planted!("longest-log-is-elected" => return last.index >= self.log.last().index);
         planted!("learner-refuses-its-vote" => if !self.may_campaign() { return false });
@@ -308,8 +341,12 @@ impl Raft {
         last >= self.log.last()
     }
 
-    /// Whether this node has heard a leader within an election timeout, or may have heard one just
-    /// before it was restarted (trap 6). Then it votes for no other.
+    /// Returns whether this node refuses to vote because it believes that a leader is alive (leader
+    /// stickiness).
+    ///
+    /// With `check_quorum`, this holds at the leader itself, for one election timeout after a message from the
+    /// leader, and while a follower waits for its leader on a slow connection. It also holds for one election
+    /// timeout after startup, because the node may have heard from a leader just before the restart (trap 6).
     #[doc(hidden)]
     pub fn is_sticky(&self) -> bool {
         self.config.check_quorum
@@ -318,7 +355,8 @@ impl Raft {
                 || self.is_patient())
     }
 
-    /// Sets a new term or vote. Pending replies of an earlier term are dropped.
+    /// Sets a new term or vote, and marks it for the next disk write. If the term changes, the pending replies
+    /// of the old term are dropped.
     fn adopt(&mut self, hard: HardState) {
         if hard.term != self.hard.term {
             let agreed = self.replies.agreed;
@@ -329,7 +367,8 @@ impl Raft {
         self.vote_is_new = true;
     }
 
-    /// Draws the election timeout: from `timeout` to twice that, after the turn of higher priorities.
+    /// Restarts the election timer with a random duration between `timeout` and twice `timeout`. A further
+    /// delay is added if voters with a higher priority should campaign first.
     pub(super) fn draw_election_timeout(&mut self, timeout: Micros) {
         let before = self.election_after;
         self.election_after =

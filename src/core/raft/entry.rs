@@ -1,4 +1,5 @@
-//! Log entries, positions in the log, and the packed form in which entries travel and lie on disk.
+//! Log entries, log positions, and the binary encoding of entries (the *packed* form) that is used both on the
+//! network and on disk.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -10,13 +11,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::time::Millis;
 
-/// A term of office (§5.1): 0 before the first election.
+/// A Raft term (§5.1). The term is 0 before the first election.
 pub type Term = u64;
 
 /// An index into the log; the first entry has index 1.
 pub type LogIndex = u64;
 
-/// The name of a node, unique in its cluster for ever. Never 0.
+/// The id of a node, unique within its cluster. Never 0.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct NodeId(pub u64);
@@ -45,7 +46,7 @@ impl fmt::Display for NodeId {
 /// position is not lower.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct LogId {
-    /// The term of the entry's leader.
+    /// The term in which the entry was created.
     pub term: Term,
     /// The entry's index.
     pub index: LogIndex,
@@ -55,7 +56,7 @@ impl LogId {
     /// The position before the first entry.
     pub const ZERO: Self = Self { term: 0, index: 0 };
 
-    /// The position of the entry `index` of `term`.
+    /// Creates a position from a term and an index.
     pub const fn new(term: Term, index: LogIndex) -> Self {
         Self { term, index }
     }
@@ -67,35 +68,35 @@ impl fmt::Debug for LogId {
     }
 }
 
-/// The two clocks of the log. The leader sets them when it appends an entry, so they are the same
-/// on every node.
+/// The two timestamps of a log entry. The leader sets them when it appends the entry, so they are the same on
+/// every node.
 ///
-/// Neither ever goes back along the log.
+/// Neither timestamp ever decreases from one entry to the next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct Stamp {
-    /// Log time. Up to cluster version 2 it is Unix time, near the wall clocks of the majority. From
-    /// version 3 on it goes on from there, and grows as time passes, whatever wall clocks do.
+    /// The log time, in milliseconds. Up to cluster version 2, log time is Unix time and follows the wall
+    /// clocks of the majority. From version 3 on, it continues from that value by elapsed time, and ignores
+    /// changes to wall clocks.
     pub unix_ms: Millis,
-    /// Milliseconds that the cluster has spent with a leader since its formation. Sessions expire
-    /// by it.
+    /// The total time, in milliseconds, for which the cluster has had a leader since it was formed. Session
+    /// expiry is measured on this clock.
     pub cluster_ms: Millis,
 }
 
-/// The contents of an entry.
+/// The type of a log entry, which determines the meaning of its data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum EntryKind {
-    /// Nothing. The first entry of a leader, which commits the entries of earlier terms (§5.4.2,
-    /// §8).
+    /// An empty entry. A new leader appends a no-op to commit the entries of earlier terms (§5.4.2, §8).
     NoOp,
-    /// A command of the embedder: opaque bytes.
+    /// A command for the embedder's state machine. The bytes are opaque to Raft.
     Command,
     /// A [`Configuration`](super::Configuration), as CBOR.
     Configuration,
-    /// The [`Version`](super::Version) that the log is raised to, as CBOR.
+    /// An upgrade of the cluster version. The data is the new [`Version`](super::Version), as CBOR.
     Version,
-    /// By how many milliseconds Unix time is ahead of log time from here on, as an `i64`. Only after
-    /// a raise to version 3.
+    /// A clock correction. The data is an `i64`: the number of milliseconds by which Unix time is ahead of log
+    /// time from this entry on. Used only from cluster version 3 on.
     Clock,
 }
 
@@ -122,29 +123,30 @@ impl EntryKind {
     }
 }
 
-/// One entry of the log. A clone shares its data.
+/// An entry of the Raft log. Clones share the same data.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Entry {
-    /// Its position.
+    /// The term and index of the entry.
     pub id: LogId,
-    /// What `data` is.
+    /// The type of the entry, which determines the meaning of `data`.
     pub kind: EntryKind,
-    /// When its leader appended it.
+    /// The time at which the leader appended the entry.
     pub stamp: Stamp,
     /// The payload.
     pub data: Bytes,
 }
 
 impl Entry {
-    /// The packed length in bytes. All limits in bytes count this.
+    /// Returns the encoded size of the entry in bytes, including its header. The byte limits for the log and
+    /// for replication count this size.
     pub fn packed_len(&self) -> usize {
         PACKED_HEADER + self.data.len()
     }
 
-    /// Appends what precedes the data in the packed form.
+    /// Writes the entry's fixed-size header to `out`. In the encoding, the data follows the header.
     #[inline]
     pub(super) fn pack_header(&self, out: &mut BytesMut) {
-        // Entries are limited to far less than 4 GiB when they are proposed or unpacked.
+        // The cast cannot truncate: the size of an entry is limited when it is proposed or decoded.
         out.put_u32_le(self.data.len() as u32);
         out.put_u32_le(u32::from(self.kind.to_byte()));
         out.put_u64_le(self.id.term);
@@ -159,28 +161,28 @@ impl fmt::Debug for Entry {
     }
 }
 
-/// Consecutive entries. A clone increments a reference count.
+/// An immutable sequence of consecutive entries. Cloning only increments a reference count.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 pub struct Entries(Option<Arc<[Entry]>>);
 
 impl Entries {
-    /// No entries.
+    /// Returns an empty sequence.
     pub fn empty() -> Self {
         Self(None)
     }
 
-    /// The position of the last entry, if there is one.
+    /// Returns the position of the last entry, or `None` if the sequence is empty.
     pub fn last_id(&self) -> Option<LogId> {
         self.last().map(|e| e.id)
     }
 
-    /// The number of bytes that [`pack`](Self::pack) writes.
+    /// Returns the number of bytes that [`pack`](Self::pack) writes.
     pub fn packed_len(&self) -> usize {
         self.iter().map(Entry::packed_len).sum()
     }
 
-    /// Appends the packed form to `out`. The index of the first entry is not part of it: the
-    /// message or record around it has it.
+    /// Encodes the entries and appends them to `out`. Indexes are not encoded: the enclosing message or log
+    /// record stores the index of the first entry.
     pub fn pack(&self, out: &mut BytesMut) {
         out.reserve(self.packed_len());
         for e in self.iter() {
@@ -189,8 +191,8 @@ impl Entries {
         }
     }
 
-    /// Reads all of `packed`, as [`pack`](Self::pack) wrote it. `first` is the index of the first
-    /// entry. The data of the entries are slices of `packed`.
+    /// Decodes all of `packed`, which [`pack`](Self::pack) wrote. `first` is the index of the first entry. The
+    /// data of each entry is a slice of `packed`, not a copy.
     pub fn unpack(first: LogIndex, packed: &Bytes) -> Result<Self, UnpackError> {
         let mut entries = Vec::new();
         let mut at = 0;
@@ -220,7 +222,8 @@ impl Entries {
     }
 }
 
-/// The length of an entry's packed header: length, kind, term and both clocks, little-endian.
+/// The size of an encoded entry's header, in bytes. The header holds the data length, the kind, the term and
+/// both timestamps, all little-endian.
 pub const PACKED_HEADER: usize = 32;
 
 fn take_u32(b: &[u8]) -> (u32, &[u8]) {
@@ -233,15 +236,15 @@ fn take_u64(b: &[u8]) -> (u64, &[u8]) {
     (u64::from_le_bytes(*head), rest)
 }
 
-/// Why packed entries cannot be read.
+/// An error from decoding entries with `Entries::unpack`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum UnpackError {
-    /// The bytes end within an entry.
+    /// The input ends in the middle of an entry.
     Truncated,
     /// This build does not know the kind of an entry.
     Kind(u32),
-    /// The indexes are too large.
+    /// The entry indexes would overflow a `u64`.
     Index,
 }
 
@@ -300,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn packed_entries_come_back() {
+    fn entries_round_trip_through_pack_and_unpack() {
         let run: Entries = [entry(1, 7, b"a"), entry(2, 8, b""), entry(2, 9, b"long")].into_iter().collect();
         let mut out = BytesMut::new();
         run.pack(&mut out);
@@ -309,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn any_cut_is_refused_or_a_prefix() {
+    fn unpacking_truncated_input_fails_or_returns_a_prefix() {
         let run: Entries = [entry(1, 1, b"abc"), entry(1, 2, b"defg")].into_iter().collect();
         let mut out = BytesMut::new();
         run.pack(&mut out);
@@ -323,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_kind_is_refused_by_name() {
+    fn unpack_error_reports_the_unknown_entry_kind() {
         let mut image = BytesMut::zeroed(PACKED_HEADER);
         image[4] = 9;
         assert_eq!(Entries::unpack(1, &image.freeze()), Err(UnpackError::Kind(9)));

@@ -1,4 +1,4 @@
-//! Everything that can happen to a core.
+//! The input of a step: the events that the embedder reports to the Raft core.
 
 use alloc::boxed::Box;
 
@@ -7,135 +7,147 @@ use bytes::Bytes;
 use super::action::{PersistId, ProposalId, ReadId};
 use super::{Change, Message, NodeId, SnapshotId, SnapshotMeta, TransferId, Version};
 
-/// Something that happened. Each variant says what must be true before it, and what may be lost.
+/// An input to the Raft core. Each variant documents its preconditions, and whether it may be omitted.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum Event {
-    /// A message of `from`, whose identity the embedder has verified. Messages may be lost,
-    /// duplicated, delayed, reordered or wrong: the core checks everything that it reads. One rule
-    /// holds: after an id was removed and added with a new disk, no message of the old disk may
-    /// arrive as one of the new disk.
+    /// A message has arrived from `from`, whose identity the embedder has verified.
+    ///
+    /// Messages may be lost, duplicated, delayed, reordered or invalid, because the core checks everything that
+    /// it reads. The embedder must guarantee one thing: if a node id was removed and added again with a new
+    /// disk, a message from the old node must never be delivered as a message from the new node.
     Receive {
-        /// The sender.
+        /// The node that sent the message.
         from: NodeId,
-        /// The message.
+        /// The received message.
         message: Message,
     },
     /// Append a command to the log. Answered in the same step by `Proposed` or `ProposalRefused`.
     Propose {
-        /// The embedder's name for the proposal. The core only returns it.
+        /// An id chosen by the embedder. The core only echoes it in the answer.
         proposal: ProposalId,
-        /// The command.
+        /// The command to append, as opaque bytes.
         data: Bytes,
     },
-    /// Change the membership (dissertation §4). Answered in the same step by `Proposed` or
-    /// `ProposalRefused`. The change takes effect immediately. It is complete when its entry is
-    /// committed and, after a change of several voters, the joint configuration is left.
+    /// Change the membership (dissertation §4). Answered in the same step by `Proposed` or `ProposalRefused`.
+    ///
+    /// The change takes effect as soon as it is appended. It is complete once its entry is committed and, if
+    /// several voters change, the joint configuration has ended.
     Reconfigure {
-        /// The embedder's name for the proposal. The core only returns it.
+        /// An id chosen by the embedder. The core only echoes it in the answer.
         proposal: ProposalId,
-        /// The change.
+        /// The membership change to make.
         change: Change,
     },
-    /// Raise the cluster to a later version. The embedder must know that every member supports it.
-    /// Answered in the same step by `Proposed` or `ProposalRefused`. Refused during a change of the
-    /// membership or another raise.
+    /// Upgrade the cluster to a later version. The embedder must first make sure that every member supports
+    /// that version. Answered in the same step by `Proposed` or `ProposalRefused`. Refused while a membership
+    /// change or another upgrade is in progress.
     Raise {
-        /// The embedder's name for the proposal. The core only returns it.
+        /// An id chosen by the embedder. The core only echoes it in the answer.
         proposal: ProposalId,
-        /// The version.
+        /// The version to upgrade to.
         version: Version,
     },
-    /// Transfer leadership (dissertation §3.10). Answered by exactly one `TransferEnded`, at the
-    /// latest after an election timeout and a heartbeat. Until then proposals are refused, and
-    /// reads continue.
+    /// Transfer leadership to another node (dissertation §3.10). Answered by exactly one `TransferEnded`,
+    /// within one election timeout plus one heartbeat interval. During the transfer, proposals are refused but
+    /// reads are still served.
     Transfer {
-        /// The embedder's name for the transfer. The core only returns it.
+        /// An id chosen by the embedder. The core only echoes it in `TransferEnded`.
         transfer: TransferId,
-        /// The target. `None` for the voter with the most complete log.
+        /// The node that should become the leader. With `None`, the leader chooses a reachable voter by the
+        /// completeness of its log and by its priority.
         to: Option<NodeId>,
     },
     /// Find the index at which this node can serve a linearizable read (dissertation §6.4). Works
     /// at the leader, and at followers and learners, which ask the leader. Answered by exactly one
     /// `ReadReady` or `ReadAborted`, perhaps much later.
     Read {
-        /// The embedder's name for the read. The core only returns it.
+        /// An id chosen by the embedder. The core only echoes it in the answer.
         read: ReadId,
     },
-    /// All writes of `Persist` actions up to `id` are durable. An older or repeated id is harmless.
-    /// Never report an id before its bytes are synced: all safety depends on this.
+    /// All `Persist` actions up to and including `id` are durable. Reporting an older or repeated id is
+    /// harmless. Never report an id before its data has been fsynced: all of Raft's safety depends on this.
     Persisted {
         /// The id of the last durable write.
         id: PersistId,
     },
-    /// A snapshot of the embedder's state up to `snapshot.id.last.index` is durable and verified,
-    /// so the log up to there can be removed. Any applied index is valid at any moment, even while
-    /// an `Apply` is being performed. One at or below the current snapshot is ignored, unless that
-    /// snapshot is [unreadable](Self::SnapshotUnreadable). Position, stamp and configuration of
-    /// `snapshot` are those of [`Raft::snapshot_point`](super::Raft::snapshot_point).
+    /// The embedder has saved and verified a durable snapshot of its state up to `snapshot.id.last.index`, so
+    /// the log can be compacted up to that index.
+    ///
+    /// Any applied index is valid at any moment, even while an `Apply` is being performed. A snapshot that is
+    /// not newer than the current snapshot is ignored, unless it replaces an
+    /// [unreadable](Self::SnapshotUnreadable) snapshot at the same position. The position, stamp and
+    /// configuration in `snapshot` must come from [`Raft::snapshot_point`](super::Raft::snapshot_point).
     Snapshotted {
-        /// The snapshot.
+        /// The metadata of the saved snapshot.
         snapshot: Box<SnapshotMeta>,
     },
-    /// The bytes of a `WriteSnapshotChunk` action and all bytes before them are written. They need
-    /// not be synced.
+    /// The chunk of a `WriteSnapshotChunk` action and all earlier chunks have been written. The chunks need not
+    /// be fsynced yet.
     SnapshotChunkWritten {
         /// The snapshot being received.
         snapshot: SnapshotId,
-        /// Bytes below this offset are written.
+        /// The number of bytes written so far, counted from the start of the file.
         written: u64,
     },
-    /// The snapshot of an `InstallSnapshot` action is verified and durable, and its state is loaded
-    /// beside the running one. Answered by `SwitchSnapshot` or `DropSnapshot`.
+    /// The snapshot of an `InstallSnapshot` action is verified and durable, and its state is loaded but not yet
+    /// in use. Answered by `SwitchSnapshot` or `DropSnapshot`.
     SnapshotInstalled {
-        /// The snapshot.
+        /// The id of the snapshot that was loaded.
         snapshot: SnapshotId,
     },
-    /// The snapshot of an `InstallSnapshot` action did not verify or could not be loaded, and its
-    /// file is deleted. Or the bytes of a `WriteSnapshotChunk` action could not be written because
-    /// the disk is full: the leader sends them again later.
+    /// Receiving a snapshot has failed, in one of two ways:
+    ///
+    /// * After `InstallSnapshot`: the snapshot failed verification or could not be loaded, and the embedder has
+    ///   deleted its file.
+    /// * After `WriteSnapshotChunk`: the chunk could not be written because the disk is full. The leader sends
+    ///   the chunk again later.
     SnapshotFailed {
-        /// The snapshot.
+        /// The id of the snapshot that failed.
         snapshot: SnapshotId,
     },
-    /// All written bytes of a snapshot that is being received may be lost, because a sync found no
-    /// space. Later completions of its chunks are ignored. The leader sends the snapshot again from
-    /// its start, after a while.
+    /// The chunks written so far for an incoming snapshot may be lost, because an fsync failed for lack of
+    /// space. Completions that are still outstanding for these chunks are ignored. After a delay, the leader
+    /// sends the snapshot again from the start.
     SnapshotLost {
-        /// The snapshot.
+        /// The id of the snapshot whose chunks may be lost.
         snapshot: SnapshotId,
     },
-    /// The file of a snapshot that this node saved or installed is missing or damaged. It is not
-    /// sent any more. If it is the one before the log, save a new one of the current state, even at
-    /// the same index, and step `Snapshotted`.
+    /// The file of a snapshot that this node saved or installed is missing or damaged, so the core stops
+    /// sending that snapshot to peers.
+    ///
+    /// If it is the latest snapshot, the embedder should save a new snapshot of the current state, even at the
+    /// same index, and step `Snapshotted`.
     SnapshotUnreadable {
-        /// The snapshot.
+        /// The id of the snapshot whose file cannot be read.
         snapshot: SnapshotId,
     },
-    /// The connection to `peer` broke, so messages in flight are probably lost. An optimization
-    /// that may be omitted, unless [leases](super::Config::lease) are used: the peer may have
-    /// restarted and forgotten what it promised.
+    /// The connection to `peer` broke, so messages in flight are probably lost.
+    ///
+    /// This event is an optional optimization, unless [leases](super::Config::lease) are used. With leases it
+    /// is required, because the peer may have restarted and forgotten the lease that it granted.
     Unreachable {
-        /// The peer.
+        /// The peer whose connection broke.
         peer: NodeId,
     },
-    /// `peer` was restarted: another process uses its id. It may have lost entries that it had
-    /// acknowledged and that were not committed, so the leader finds out again where the logs
-    /// agree. May be omitted if disks never lose synced data.
+    /// The process of `peer` has restarted. The peer may have lost uncommitted entries that it had
+    /// acknowledged, so the leader probes again for the point at which the logs match. This event may be
+    /// omitted if disks never lose fsynced data.
     Restarted {
-        /// The peer.
+        /// The peer that has restarted.
         peer: NodeId,
     },
-    /// Bytes of an incomplete message arrived from `peer`, so it is alive. Without this event, a message
-    /// that takes longer than an election timeout costs an election.
+    /// Part of a message has arrived from `peer`, which shows that the peer is alive. Without this event, a
+    /// large message that takes longer than an election timeout to transmit triggers an election.
     Contact {
-        /// The peer.
+        /// The peer from which bytes have arrived.
         peer: NodeId,
     },
-    /// Whether the disk has space for the log. A leader without space
-    /// transfers its leadership to a voter that has all entries. A node without space accepts no
-    /// leadership. An optimization that may be omitted.
+    /// Reports whether the disk has free space for the log. A leader with a full disk transfers its leadership
+    /// to a voter that has all entries, and a node with a full disk declines such a transfer. This event is an
+    /// optional optimization.
     DiskRoom(bool),
-    /// The time of the last `WakeAt` has come. An early one is harmless. Comes last in a batch.
+    /// The time requested by the last `WakeAt` has come. Waking early is harmless. This event should be the
+    /// last in its batch.
     Wake,
 }

@@ -1,59 +1,60 @@
-//! Why a core halts: its own state is broken, or a peer's message contradicts this node's log, so
-//! that a disk must have lost data. A client can never cause a halt.
+//! The fatal errors that halt a Raft node. A node halts if its own state is inconsistent, if it cannot support
+//! the cluster's version, or if a peer's message contradicts its log in a way that proves that a disk has lost
+//! data. A client can never cause a halt.
 
 use core::fmt;
 
 use super::{LogId, LogIndex, NodeId, Version};
 
-/// A reason to stop that needs a person.
+/// A fatal error that halts the node and needs an operator's attention.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Fault {
     /// A leader's log contradicts an entry that this node knows to be committed. One of the disks
     /// has lost data.
     CommittedConflict {
-        /// The leader.
+        /// The leader that sent the conflicting entry.
         leader: NodeId,
         /// This node's committed entry.
         ours: LogId,
-        /// The leader's entry at that index.
+        /// The leader's entry at the same index.
         theirs: LogId,
     },
-    /// A member acknowledges entries that this leader never had.
+    /// A peer has acknowledged an index beyond the end of this leader's log.
     MatchBeyondLog {
-        /// The member.
+        /// The peer that sent the acknowledgement.
         peer: NodeId,
         /// The acknowledged index.
         matched: LogIndex,
         /// This leader's last index.
         last: LogIndex,
     },
-    /// The leader relies on entries that this node has acknowledged in this term, and does not
-    /// have.
+    /// The leader's commit index for this node is beyond the end of this node's log. This node has therefore
+    /// lost entries that it acknowledged in the current term.
     CommitBeyondLog {
-        /// The leader.
+        /// The leader that sent the heartbeat.
         leader: NodeId,
-        /// The index up to which the leader relies on this node.
+        /// The commit index in the heartbeat, which never exceeds what this node has acknowledged.
         commit: LogIndex,
         /// This node's last index.
         last: LogIndex,
     },
-    /// A leader's entry at this position has other clocks than this node's. Two leaders had the
-    /// same term, so a disk has forgotten its vote.
+    /// The leader's entry has the same term and index as this node's entry, but different timestamps. Two
+    /// leaders must have had the same term, which means that a disk has lost its vote.
     TermUsedTwice {
-        /// The leader.
+        /// The leader that sent the differing entry.
         leader: NodeId,
-        /// The position.
+        /// The term and index that the two entries share.
         at: LogId,
     },
     /// The log has a cluster version or a command that this build does not support. The entry was not applied.
     Outdated {
-        /// The version. `None` if this build cannot read the entry.
+        /// The unsupported version, or `None` if this build cannot decode the entry.
         version: Option<Version>,
     },
-    /// The embedder did not keep the contract.
+    /// The embedder has violated the API contract, for example by reporting a write that was never issued.
     Contract(&'static str),
-    /// An invariant of the core is broken: a defect of this library.
+    /// An internal invariant is violated, which indicates a bug in this library.
     Invariant(&'static str),
 }
 

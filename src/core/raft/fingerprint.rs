@@ -1,17 +1,25 @@
-//! What a core's future depends on, as input to a hash: two cores of one fingerprint answer the same events alike.
+//! Hashes the state of a Raft node, so that the model checker can recognize states that it has already
+//! explored. Two nodes with the same fingerprint respond to the same events in the same way.
 //!
-//! An explorer of all interleavings meets the same situation at many times of day, under many write ids and in every
-//! permutation of the nodes. So absolute time, ids of writes and names are left out: a time counts by what it still
-//! decides (an age up to the limit that it is held against), a write by its place in the stream, a node by the name that
-//! the caller gives it. Left out entirely are
+//! The model checker reaches equivalent states at different absolute times, with different write ids, and with
+//! the node ids permuted. These values are therefore normalized. A time is hashed relative to the present, and
+//! an age is capped at the timeout that it is compared with. A write is hashed by its position among the
+//! pending writes. A node is hashed under the id that the caller maps it to.
 //!
-//! * the settings, which do not change, and what only priorities and `Event::Contact` use: a caller must do without them;
-//! * the generator, and the deadlines drawn from it: a caller must let 32 election timeouts pass before the `Wake` that is
-//!   to end one, as a candidate whose own disk is slow waits for up to so long;
-//! * the clocks of log time: a caller must keep its wall clocks at 0, and a term of office shorter than a millisecond;
-//! * what follows from the rest: remembered runs, contents of configurations, what was last announced and asked for.
+//! Some state is not hashed at all, which restricts the caller:
 //!
-//! Every structure is taken apart without `..`, so that a new field does not compile before its place here is decided.
+//! * The settings, which do not change, and the state that only priorities and `Event::Contact` use. The caller
+//!   must not use those two features.
+//! * The random number generator and the election timers drawn from it. To trigger an election timeout, the
+//!   caller must let 32 election timeouts pass before the `Wake`, because a candidate with a slow disk waits up
+//!   to that long.
+//! * The clocks of log time. The caller must keep its wall clocks at 0, and each leader's term shorter than a
+//!   millisecond.
+//! * Derived state: cached runs of entries, the contents of configurations, and the last `RoleChanged` and
+//!   `WakeAt`.
+//!
+//! Every struct is destructured without `..`, so a new field causes a compile error here until it is either
+//! hashed or explicitly ignored.
 
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
@@ -29,8 +37,9 @@ use super::{HardState, LogIndex, NodeId, Raft, SnapshotMeta};
 use crate::time::Micros;
 
 impl Raft {
-    /// Feeds `hasher` all that decides how this core will answer, with every node called by the name that `names` gives
-    /// it. `H` is cloned for parts that have no order.
+    /// Hashes all state that determines this node's future behaviour into `hasher`. Each node id is first
+    /// mapped through `names`. The hasher must be `Clone` so that unordered parts, such as peers, can be hashed
+    /// separately and then sorted.
     pub fn fingerprint<H: Hasher + Clone>(&self, names: &dyn Fn(NodeId) -> NodeId, hasher: &mut H) {
         let Self {
             config,
@@ -91,7 +100,7 @@ impl Raft {
         is_full.hash(hasher);
         (leader.map(names), now.mono < *sticky_until, halted, was_member, is_dismissed).hash(hasher);
         let Queries { waiting, last, asked_at } = queries;
-        // Which life it is decides nothing before the first query.
+        // The incarnation number affects only `ReadIndex` requests, so ignore it until the first request.
         if *last > 0 || !waiting.is_empty() {
             let age = self.age(*asked_at, config.heartbeat_interval);
             (life, waiting, last, age).hash(hasher);
@@ -157,7 +166,8 @@ impl Raft {
                     let held = (held.map(|(first, ends)| (first, left(ends))), leaves_at.map(left));
                     (last, is_committed, majority, left(*until), held, left(*rests_until)).hash(hasher);
                 }
-                // Of equally near peers the one with the lowest number is asked, whatever it is called.
+                // Hash the peers that a read would ask. Ties between equally near peers are broken by the real
+                // node id, so two states that differ only by renaming can still choose differently.
                 self.nearest().map(|few| few.into_iter().map(names).collect::<Vec<_>>()).hash(hasher);
                 if let Some(Handover { to, deadline, told, transfer }) = handover {
                     (names(*to), left(*deadline), told, transfer).hash(hasher);
@@ -184,7 +194,8 @@ impl Raft {
         let Votes { since, given, clocks: _, heard: _, by_transfer } = votes;
         let mut votes: Vec<_> = given.iter().map(|(&id, granted)| (names(id), granted)).collect();
         votes.sort_unstable();
-        // What the own disk takes decides how long the others have.
+        // While the candidate's own vote is being written, the elapsed time matters: it determines how long the
+        // candidate will wait for the other votes.
         let limit = LONGEST_TIMEOUTS / 2 * self.config.election_timeout;
         let age = (!given.contains_key(&self.config.id)).then(|| self.age(*since, limit));
         (votes, by_transfer, age).hash(hasher);
@@ -206,7 +217,8 @@ impl Raft {
             trip,
         } = peer;
         let timeout = self.config.election_timeout;
-        // Compared with the timeout in both ways, at least as long and longer.
+        // The age of `contact` is compared with the timeout by both `>=` and `>`, so cap it at `timeout + 1` to
+        // keep the two cases distinct.
         let silent = peer.silent_since().map(|since| self.age(since, timeout));
         (matched, next, catches_up, told, self.age(*contact, timeout + 1), silent, round).hash(hasher);
         (timed.map(|(round, left)| (round, self.age(left, LONGEST_TRIP))), trip).hash(hasher);
@@ -215,7 +227,7 @@ impl Raft {
             Sending::Probe { sent, bare } => {
                 (sent.map(|at| self.age(at, self.config.heartbeat_interval)), bare).hash(hasher);
             }
-            // When nothing is on its way, the next append sets the time anew.
+            // Ignore `since` for an empty window, because the next append overwrites it.
             Sending::Replicate(window) if window.is_empty() => {}
             Sending::Replicate(window) => (&window.appends, self.age(window.since, timeout)).hash(hasher),
             Sending::Snapshot(transfer) => {
@@ -226,18 +238,20 @@ impl Raft {
         }
     }
 
-    /// How long ago `at` was, as far as anything asks.
+    /// Returns the time elapsed since `at`, capped at `limit`. Ages above the limit all behave the same.
     fn age(&self, at: Micros, limit: Micros) -> Micros {
         self.now.mono.saturating_sub(at).min(limit)
     }
 }
 
-/// The place of a write in what is still under way; 0 when it is done.
+/// Normalizes a write id: returns 0 if the write is durable, and otherwise its position among the pending
+/// writes, counting the newest as 1.
 fn place(write: u64, done: u64, issued: u64) -> u64 {
     if write <= done { 0 } else { 1 + issued.saturating_sub(write) }
 }
 
-/// What tells snapshots apart; the configuration in it follows from the entries that it covers.
+/// Returns the fields that identify a snapshot. The configuration is omitted, because it follows from the
+/// entries that the snapshot covers.
 fn position(meta: &SnapshotMeta) -> (super::SnapshotId, u64) {
     (meta.id, meta.len)
 }

@@ -1,4 +1,7 @@
-//! The follower's half of replication (§5.3).
+//! The follower's side of log replication (§5.3): handles appends and heartbeats from the leader.
+//!
+//! The handlers change only the log in memory, and record which replies are owed. `persist.rs` writes the new
+//! entries at the end of the batch, and acknowledges them once they are durable.
 
 use alloc::vec::Vec;
 
@@ -8,12 +11,21 @@ use super::{
     Stamp, Version,
 };
 
-/// An entry that the core itself follows, with the configuration in it.
+/// A configuration, version or clock entry, which Raft itself must act on. A configuration entry comes with its
+/// decoded configuration.
 type Rare = (Entry, Option<Configuration>);
 
 impl Raft {
-    /// Appends the leader's entries after `previous`. The acknowledgement follows when they are
-    /// durable; see `send_pending_replies`.
+    /// Handles an AppendEntries request (§5.3), in these stages:
+    ///
+    /// 1. Ignore the request if the sender is not the leader, if too many entries are waiting for the disk, or
+    ///    if the entries are malformed.
+    /// 2. Reject the request if the log does not contain `previous`.
+    /// 3. Truncate the log at the first entry that conflicts with the leader's. Matching entries stay, so a
+    ///    delayed or duplicated request cannot remove entries that were already acknowledged.
+    /// 4. Append the new entries, put their configurations into effect, and advance the commit index.
+    ///
+    /// The acknowledgement is not sent here. `send_pending_replies` sends it once the entries are durable.
     pub(super) fn on_append(
         &mut self,
         from: NodeId,
@@ -34,11 +46,12 @@ impl Raft {
         if previous.index > self.log.last().index || differs {
             return self.reject(from, previous, out);
         }
-        // The log may have this many of the entries already. What lies past its end conflicts with
-        // nothing.
+        // Count how many of the received entries have an index that the log already contains. Only those
+        // entries can conflict.
         let held = self.log.last().index - previous.index;
         let overlap = usize::try_from(held).unwrap_or(usize::MAX).min(entries.len());
-        // Entries before the base of this log are committed, and every leader has those.
+        // `term` returns `None` for compacted entries, which therefore never conflict. That is correct, because
+        // compacted entries are committed, and every leader has them.
         let conflicts = |id: &LogId| {
             planted!("append-always-truncates" => if id.index > self.commit { return true });
             self.log.term(id.index).is_some_and(|term| term != id.term)
@@ -59,30 +72,35 @@ impl Raft {
         if self.offsets.are_kept() {
             self.hear_time_of_entries();
         }
-        // Limited to what this append confirms: this log may have entries after `reach` that the
-        // leader does not have (trap 10).
+        // Commit no further than the last entry of this append. The local log may have stale entries after
+        // `reach` that the leader does not have (trap 10).
         let mut known = reach;
         planted!("append-commits-past-its-end" => known = self.log.last().index);
         self.commit_to(commit.min(known));
         if reach == previous.index && commit <= self.commit {
-            // The last message of a leader to a removed node looks like this (`dismiss`):
-            // everything is committed.
+            // An empty append without an outstanding commit is the last message that a leader sends to a
+            // removed node (see `dismiss`). If this node is in no current configuration, its removal is
+            // confirmed.
             self.is_dismissed = self.is_outside();
         }
         self.replies.agreed = self.replies.agreed.max(reach).max(self.commit);
         planted!("append-agrees-past-its-end" => self.replies.agreed = self.log.last().index);
-        // One acknowledgement covers all of these entries, when the last one is durable. Until
-        // then, each finished write is acknowledged if it is new.
+        // Suppress an immediate acknowledgement for the part that is already durable. One acknowledgement is
+        // due when the last of these entries is durable, and until then each completed write that makes
+        // progress is acknowledged.
         self.replies.acknowledged =
             self.replies.acknowledged.max(self.replies.agreed.min(self.writes.persisted()));
         self.replies.ack_is_due = true;
         Ok(())
     }
 
-    /// An append was not accepted, because it raises the cluster too far or its entries do not seem
-    /// to follow `previous`. Counterexample: this node's entry there conflicted with the leader's,
-    /// and had a later stamp than the new entries. The append was ignored as if the leader were
-    /// wrong, and the leader never learned of the conflict.
+    /// Handles an append that failed `check_run`. Halts the node if the append upgrades the cluster to an
+    /// unsupported version, rejects the append if it reveals a log conflict, and otherwise ignores it.
+    ///
+    /// A valid append can fail the check. If the local entry at `previous.index` conflicts with the leader's,
+    /// it may have a later timestamp than the new entries, so that time seems to go backwards. Ignoring that
+    /// append would hide the conflict from the leader forever. The check is therefore repeated without the
+    /// local timestamp.
     #[cold]
     fn look_again(
         &mut self,
@@ -100,6 +118,8 @@ impl Raft {
         Ok(())
     }
 
+    /// Puts newly appended configuration, version and clock entries into effect. A configuration applies as
+    /// soon as it is in the log, without waiting for its commit (dissertation §4.1).
     #[cold]
     fn follow_rare(&mut self, came: impl Iterator<Item = Rare>) {
         for (entry, configuration) in came {
@@ -113,7 +133,10 @@ impl Raft {
         }
     }
 
-    /// The leader is alive. `commit` is committed, and this node has acknowledged it.
+    /// Handles a heartbeat: resets the election timer, advances the commit index and queues the reply.
+    ///
+    /// No log matching check is needed, because the leader limits `commit` to what this node has acknowledged.
+    /// A `commit` beyond the end of the log therefore proves that the disk has lost data, and halts the node.
     pub(super) fn on_heartbeat(
         &mut self,
         from: NodeId,
@@ -130,20 +153,24 @@ impl Raft {
         }
         self.commit_to(commit);
         self.note_heartbeat();
-        // Round 0 needs no answer.
+        // Round 0 marks a heartbeat that only carries the commit index, and needs no reply.
         self.replies.beat = self.replies.beat.max(Some(round).filter(|round| *round > 0));
         self.repeat_query(from, out);
         Ok(())
     }
 
-    /// Rejects an append whose `previous` is not in the log. The hint is the last position whose
-    /// term is not later than that of `previous`, so that one answer skips a whole term.
+    /// Rejects an append whose `previous` entry is not in the log. Returns a fault instead if the mismatch is
+    /// at a committed index.
+    ///
+    /// The reply's hint is the last local position before `previous` whose term is not later than
+    /// `previous.term`. The leader can thus skip all conflicting entries of a term in one round trip.
     fn reject(&mut self, leader: NodeId, previous: LogId, out: &mut Actions) -> Result<(), Fault> {
         if previous.index <= self.commit {
             return Err(self.conflict(leader, previous));
         }
         let before = LogId::new(previous.term, previous.index - 1);
-        // Not before the base: `previous` is past the commit index, and so past the base.
+        // The result cannot be in the compacted part of the log, because `previous` is above the commit index,
+        // and only committed entries are compacted.
         let index = self.log.agreement(before);
         let hint = LogId::new(self.log.term(index).unwrap_or(0), index);
         let reply = Message::AppendRejected { term: self.hard.term, probed: previous.index, hint };
@@ -151,8 +178,9 @@ impl Raft {
         Ok(())
     }
 
-    /// Removes entries from `theirs.index` on, where the leader has a different one. Only there,
-    /// and never committed entries (trap 11).
+    /// Truncates the log from `theirs.index`, where the leader has a different entry, and undoes the
+    /// configurations and clock offsets of the removed entries. Returns a fault if that index is committed,
+    /// because committed entries must never be removed (trap 11).
     fn cut(&mut self, leader: NodeId, theirs: LogId) -> Result<(), Fault> {
         let mut is_committed = theirs.index <= self.commit;
         planted!("committed-conflict-is-cut" => is_committed = false);
@@ -171,10 +199,12 @@ impl Raft {
         Fault::CommittedConflict { leader, ours, theirs }
     }
 
-    /// Checks that `entries` follow `previous`, whose stamp is `stamp`, in order and without terms
-    /// later than the leader's. Returns the entries among them that the core itself follows, or `None`
-    /// if the peer is wrong: then the message is ignored.
-    // Inlined: called for every append.
+    /// Validates the entries of an append. Indexes must follow `previous` without gaps, terms and timestamps
+    /// must not decrease, and no term may exceed the current term. `stamp` is the timestamp of `previous`.
+    ///
+    /// Returns the configuration, version and clock entries among `entries`, or `None` if the append is
+    /// invalid.
+    // Inlined because this check runs for every append.
     #[inline(always)]
     fn check_run(&self, previous: LogId, mut stamp: Stamp, entries: &Entries) -> Option<Vec<Rare>> {
         let mut rare = Vec::new();
@@ -195,8 +225,8 @@ impl Raft {
         (last.term <= self.hard.term && last.index < LogIndex::MAX).then_some(rare)
     }
 
-    /// Checks an entry that changes the membership, the version or the clock. `None` if it cannot be
-    /// accepted.
+    /// Decodes and validates a configuration, version or clock entry. Returns `None` if the entry is malformed,
+    /// or names a version that this build does not support.
     #[cold]
     fn check_rare(&self, entry: &Entry) -> Option<Rare> {
         let configuration = match entry.kind {
@@ -214,8 +244,8 @@ impl Raft {
         Some((entry.clone(), configuration))
     }
 
-    /// Checks that no entry raises the cluster to a version that this build does not support.
-    /// Nothing of such a run is written, so that a later build can continue with this directory.
+    /// Returns a fault if one of `entries` upgrades the cluster to a version that this build does not support.
+    /// None of the entries is written in that case, so a newer build can take over the data directory.
     fn check_raise(&self, entries: &Entries) -> Result<(), Fault> {
         let raises = entries.iter().filter(|entry| entry.kind == EntryKind::Version);
         match raises
@@ -227,16 +257,17 @@ impl Raft {
         }
     }
 
-    /// Where the log has an entry already, its own version is used, not the peer's.
+    /// Returns the timestamps of the local copy of `entry` if the log already has that entry, and otherwise
+    /// those of `entry` itself. The local copy stays in the log, so later entries must not be older than it.
     #[inline(never)]
     fn held_stamp(&self, entry: &Entry) -> Stamp {
         let held = self.log.stamp(entry.id.index).filter(|_| self.log.holds(entry.id));
         held.unwrap_or(entry.stamp)
     }
 
-    /// Whether this node's disk keeps up. The entries that wait for it are limited here too,
-    /// whatever the leader's window is. An append that is not accepted counts as lost, and is sent
-    /// again.
+    /// Returns whether `entries` fit within the limit for entries that are waiting for this node's disk. The
+    /// limit bounds the follower's memory regardless of the leader's window size. An append that does not fit
+    /// is dropped like a lost message, and the leader sends it again.
     fn has_room_for(&self, entries: &Entries) -> bool {
         let waiting = self.unwritten_bytes();
         waiting == 0 || waiting.saturating_add(entries.packed_len()) <= self.config.max_uncommitted_bytes

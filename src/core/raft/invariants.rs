@@ -1,11 +1,12 @@
-//! What holds between two steps, whatever peers and disks do.
+//! The invariants that hold between any two steps, regardless of what peers and disks do. Tests and the
+//! simulator check them through `Raft::check_invariants`.
 
 use super::progress::Sending;
 use super::role::State;
 use super::{LogIndex, Raft};
 
 impl Raft {
-    /// The first broken invariant.
+    /// Returns a description of the first violated invariant, or `None` if all invariants hold.
     pub(super) fn broken_invariant(&self) -> Option<&'static str> {
         let (base, last) = (self.log.base(), self.log.last());
         let snapshot = self.snapshot.as_ref().map_or(0, |s| s.id.last.index);

@@ -1,8 +1,12 @@
-//! Read leases (dissertation §6.4.1): voters promise a leader to elect nobody else for a while.
-//! With the promises of a majority, the leader answers reads without asking again.
+//! Read leases (dissertation §6.4.1), which let a leader answer reads without a round of heartbeats.
 //!
-//! A voter promises only what its own election timeout covers, because settings may differ between
-//! nodes while they are being changed.
+//! After each regular heartbeat, the leader asks the voters for a lease. A voter that grants the lease will not
+//! elect another leader for the requested time. Once a majority has granted it, the leader knows that it cannot
+//! be replaced during that time.
+//!
+//! A voter needs no extra state for this: after hearing from the leader, it refuses to vote for one election
+//! timeout anyway. It therefore grants only leases that are shorter than its own election timeout, which may
+//! differ from the leader's while settings are being changed.
 //!
 //! This is the only feature whose safety depends on clocks. It is off by default
 //! ([`Config::lease`](super::Config::lease)).
@@ -13,32 +17,34 @@ use super::role::State;
 use super::{Action, Actions, Message, NodeId, Raft, Round, quorum};
 use crate::time::Micros;
 
-/// The most unanswered rounds that are remembered. Later rounds do not extend the lease.
+/// The maximum number of unconfirmed lease requests whose send times are stored. Requests beyond this limit do
+/// not extend the lease.
 const ROUNDS: usize = 64;
 
-/// Until when nobody can replace the leader.
+/// A leader's read lease, which tracks the time until which no other leader can be elected.
 #[derive(Debug, Clone, Default, Hash)]
 pub(super) struct Lease {
-    /// Rounds that no majority has granted yet, with the times at which they were sent. A
-    /// follower's promise begins later than that.
+    /// The round and send time of each lease request that a majority has not granted yet. The lease is counted
+    /// from the send time, which is safe because a follower starts counting later, on arrival.
     pub(super) departed: VecDeque<(Round, Micros)>,
     /// The last round that each voter has granted.
     pub(super) granted: BTreeMap<NodeId, Round>,
     pub(super) until: Micros,
-    /// Whether this leader has asked a node to replace it.
+    /// Whether leases are disabled for the rest of the term, because this leader has started a leadership
+    /// transfer.
     pub(super) revoked: bool,
 }
 
 impl Lease {
-    /// A round is sent.
+    /// Records that the lease request for `round` was sent at `now`.
     pub(super) fn depart(&mut self, round: Round, now: Micros) {
         if self.departed.len() < ROUNDS {
             self.departed.push_back((round, now));
         }
     }
 
-    /// A majority has granted `round` and all earlier ones. Nobody else is elected for `length`,
-    /// counted from when the round was sent.
+    /// Extends the lease after a majority has granted `round`, and with it all earlier rounds. The lease then
+    /// lasts for `length` from the time at which the request was sent.
     pub(super) fn confirm(&mut self, round: Round, length: Micros) {
         while let Some((_, left)) = self.departed.front().copied().filter(|(departed, _)| *departed <= round)
         {
@@ -47,31 +53,34 @@ impl Lease {
         }
     }
 
-    /// Whether a read may be answered now.
+    /// Returns whether the lease is valid at `now`, so that a read needs no confirmation from peers.
     pub(super) fn holds(&self, now: Micros) -> bool {
         now < self.until && !self.revoked
     }
 
-    /// The configuration changed, so the new majority has to promise again.
+    /// Ends the current lease, for example after a configuration change. A majority can grant a new lease
+    /// afterwards.
     pub(super) fn lose(&mut self) {
         self.until = 0;
     }
 
-    /// The promise of a voter may not hold any more.
+    /// Discards the grant of `voter`, which may have restarted and forgotten it. If the voter had granted a
+    /// lease, the current lease ends.
     pub(super) fn forget(&mut self, voter: NodeId) {
         if self.granted.remove(&voter).is_some() {
             self.lose();
         }
     }
 
-    /// No lease holds for the rest of this leader's term.
+    /// Ends the lease, and disables leases for the rest of this leader's term.
     pub(super) fn revoke(&mut self) {
         self.revoked = true;
     }
 }
 
 impl Raft {
-    /// Called after each regular round of heartbeats.
+    /// Sends a lease request to every voter, if leases are enabled. Called after each regular round of
+    /// heartbeats.
     #[cold]
     pub(super) fn ask_for_lease(&mut self, out: &mut Actions) {
         let (Some(length), State::Leader(lead)) = (self.config.lease, &mut self.state) else { return };
@@ -83,9 +92,11 @@ impl Raft {
         }
     }
 
-    /// The leader asks for a lease. This node is loyal for its own election timeout, and promises
-    /// nothing longer. It promises nothing before the term is durable, because a restart would
-    /// forget it.
+    /// Handles the leader's request for a lease.
+    ///
+    /// After hearing from the leader, this node refuses to vote for one election timeout, so it grants only
+    /// leases that are shorter than that. It grants nothing until the current term is durable, because a
+    /// restart would otherwise forget the term.
     #[cold]
     pub(super) fn on_lease(&mut self, from: NodeId, round: Round, length: Micros, out: &mut Actions) {
         let mut is_covered = length < self.config.election_timeout;
@@ -95,12 +106,13 @@ impl Raft {
         }
     }
 
-    /// A voter granted the lease of `round`.
+    /// Records that `from` has granted the lease for `round`, and extends the lease if a majority has now done
+    /// so.
     #[cold]
     pub(super) fn on_lease_granted(&mut self, from: NodeId, round: Round) {
         let (me, latest) = (self.config.id, self.membership.latest());
         let (Some(length), State::Leader(lead)) = (self.config.lease, &mut self.state) else { return };
-        // A round that was never sent cannot be answered.
+        // Ignore a grant for a round that was never sent, or from a node that is not a peer.
         if round > lead.round || !lead.peers.contains(from) {
             return;
         }
@@ -117,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lease_counts_from_when_the_round_left() {
+    fn lease_duration_counts_from_when_the_request_was_sent() {
         let mut lease = Lease::default();
         lease.depart(1, 100);
         lease.depart(2, 150);
@@ -131,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_revoked_lease_never_comes_back() {
+    fn revoked_lease_is_not_renewed_by_later_grants() {
         let mut lease = Lease::default();
         lease.revoke();
         lease.depart(1, 100);
@@ -140,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_bounded() {
+    fn lease_stores_a_bounded_number_of_unconfirmed_rounds() {
         let mut lease = Lease::default();
         (1..1000).for_each(|round| lease.depart(round, round));
         assert_eq!(lease.departed.len(), ROUNDS);

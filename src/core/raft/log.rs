@@ -1,65 +1,86 @@
-//! The log in memory: runs of entries after a base.
+//! The in-memory log, organized so that entries can be handed out without copying them.
 //!
-//! Entries that arrive as a run stay one run. Single entries form a run when they are first read.
-//! Mostly the disk, the peers and the state machine receive such a run as it is, which costs one
-//! reference count, however many entries it has.
+//! The same range of entries usually goes to the disk, to each peer and to the state machine. The log therefore
+//! stores entries in *runs*: immutable, reference-counted slices. Handing out a whole run costs one reference
+//! count, however many entries it has.
+//!
+//! ```text
+//!  base | chunks[0] | chunks[1] | … | tail
+//!         run         run             entries appended one at a time
+//! ```
+//!
+//! * `base` is the position just before the first entry. Everything up to it has been compacted.
+//! * The entries of one append message stay together as one run.
+//! * A leader appends single entries to `tail`. The tail becomes a run when a range is first handed out, so the
+//!   proposals of one batch normally form one run.
+//! * A range that is not exactly one run is copied. The last few copies are cached, because the next peer
+//!   probably needs the same range.
+//! * Truncation and compaction do not modify a run's slice. They only narrow the range of indexes that is in
+//!   use.
+//!
+//! Each run also records the cumulative encoded size of the log up to its end, so the size of a range can be
+//! computed without visiting all of its entries.
 
 use alloc::vec::Vec;
 use core::{iter, mem};
 
 use super::{Discarded, Entries, Entry, LogId, LogIndex, Stamp, Term};
 
-/// How many copied runs are kept for reuse: enough for appends to several peers and the commits of
-/// the last steps.
+/// The number of copied ranges that are cached for reuse. Four are enough for the appends to several peers and
+/// the commits of the last few steps.
 const CACHE_SIZE: usize = 4;
 
-/// How many of the last pieces a search checks before it becomes a binary search.
+/// The number of most recent runs that a lookup scans linearly before it falls back to binary search.
 const RECENT: usize = 3;
 
-/// The longest run that is made of single entries. It limits the time of a search within a run.
+/// The maximum number of entries in `tail` before they are turned into a run. The limit bounds the time of a
+/// linear scan within a run.
 const MAX_TAIL: usize = 1024;
 
-/// Entries `base.index + 1 ..= last().index`, without a gap.
+/// The log entries in memory, with the consecutive indexes `base.index + 1 ..= last().index`.
 #[derive(Debug, Clone)]
 pub(super) struct Log {
     base: LogId,
     base_stamp: Stamp,
     chunks: Vec<LogRun>,
-    /// Single entries after the last piece.
+    /// The newest entries, which were appended one at a time and are not yet part of a run in `chunks`.
     tail: Vec<Entry>,
-    /// The position of the last entry, or the base. Every step needs it several times.
+    /// The position of the last entry, or `base` if the log is empty. Cached because every step needs it
+    /// several times.
     last: LogId,
     last_stamp: Stamp,
-    /// The position before the last run, or before the single entries after it. The base if it is
-    /// not known. A leader's next append usually starts there.
+    /// The position just before the most recently appended group of entries, or `base` if that is unknown.
+    /// Cached because the leader's next append usually needs the term at this position.
     previous: LogId,
-    /// Packed bytes of all entries before the first one. `LogRun::end` counts from there.
+    /// The cumulative encoded size, in bytes, of the entries that have been compacted. `LogRun::end` and
+    /// `end_offset` include this amount.
     start_offset: u64,
-    /// The same up to the end of the last entry.
+    /// The cumulative encoded size, in bytes, of all entries up to and including the last entry.
     end_offset: u64,
-    /// Runs that span several pieces. They were copied, and are kept for the next request.
+    /// Recently requested ranges that had to be copied because they were not exactly one run. Kept in case the
+    /// same range is requested again.
     cache: Vec<Run>,
-    /// The place in `cache` that is replaced next.
+    /// The index of the slot in `cache` that is overwritten next.
     next_slot: usize,
 }
 
-/// A run of the log, with its place in it.
+/// A run of consecutive entries, together with its byte offset in the log.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct LogRun {
     run: Run,
-    /// Packed bytes of the log up to the end of this run.
+    /// The cumulative encoded size of the log, in bytes, up to the end of this run.
     end: u64,
 }
 
-/// Entries `from ..= to`, and the run that contains them. The indexes allow a search without
-/// reading the entries.
+/// The entries `from ..= to` of a shared slice. Storing the indexes here lets a search avoid dereferencing the
+/// slice.
 #[derive(Debug, Clone, PartialEq)]
 struct Run {
     from: LogIndex,
     to: LogIndex,
-    /// Their packed length.
+    /// The encoded size of the entries `from ..= to`, in bytes.
     bytes: usize,
-    /// The run. Entries around `from ..= to` are cut off.
+    /// The shared slice. It may also hold entries outside `from ..= to`, which are not part of the log.
     entries: Entries,
 }
 
@@ -68,7 +89,7 @@ impl Run {
         self.from == from && self.to == to
     }
 
-    /// Whether nothing is cut off.
+    /// Returns whether `from ..= to` covers the whole shared slice.
     fn is_whole(&self) -> bool {
         self.entries.len() as u64 == self.to - self.from + 1
     }
@@ -77,21 +98,21 @@ impl Run {
         self.part(self.to, self.to).first()
     }
 
-    /// The entries from `from` to `to`, as far as they are here.
+    /// Returns the entries of this run whose indexes are in `from ..= to`.
     fn part(&self, from: LogIndex, to: LogIndex) -> &[Entry] {
         part(&self.entries, from.max(self.from), to.min(self.to))
     }
 }
 
 impl Discarded {
-    /// The number of entries.
+    /// Returns the number of discarded entries.
     pub(super) fn len(&self) -> u64 {
         let ends = self.0.first().zip(self.0.last());
         ends.map_or(0, |(first, last)| last.run.to + 1 - first.run.from)
     }
 }
 
-/// Of consecutive `entries`, those from `from` to `to`, as far as they exist.
+/// Returns the subslice of the consecutive `entries` whose log indexes are in `from ..= to`.
 fn part(entries: &[Entry], from: LogIndex, to: LogIndex) -> &[Entry] {
     let Some(first) = entries.first().map(|e| e.id.index) else { return &[] };
     let place = |index: LogIndex| usize::try_from(index.saturating_sub(first)).unwrap_or(usize::MAX);
@@ -104,7 +125,7 @@ fn total_len(entries: &[Entry]) -> usize {
 }
 
 impl Log {
-    /// An empty log after `base`.
+    /// Creates an empty log whose first entry will follow the position `base`.
     pub(super) fn new(base: LogId, base_stamp: Stamp) -> Self {
         Self {
             base,
@@ -121,27 +142,27 @@ impl Log {
         }
     }
 
-    /// The position before the first entry.
+    /// Returns the position just before the first entry in memory.
     pub(super) fn base(&self) -> LogId {
         self.base
     }
 
-    /// The position of the last entry, or the base.
+    /// Returns the position of the last entry, or `base` if the log is empty.
     pub(super) fn last(&self) -> LogId {
         self.last
     }
 
-    /// The clocks of the last entry, or of the base.
+    /// Returns the timestamps of the last entry, or those of `base` if the log is empty.
     pub(super) fn last_stamp(&self) -> Stamp {
         self.last_stamp
     }
 
-    /// Packed bytes of all entries.
+    /// Returns the encoded size of all entries in memory, in bytes.
     pub(super) fn bytes(&self) -> usize {
         (self.end_offset - self.start_offset) as usize
     }
 
-    /// The entry at `index`.
+    /// Returns the entry at `index`, if it is in memory.
     #[inline(never)]
     pub(super) fn entry(&self, index: LogIndex) -> Option<&Entry> {
         let entries = match self.chunks.get(self.chunk_index(index)) {
@@ -153,7 +174,8 @@ impl Log {
         entries.get(usize::try_from(place).ok()?)
     }
 
-    /// The term at `index`, also for the base.
+    /// Returns the term of the entry at `index`. Also works for `base`, the position just before the first
+    /// entry.
     #[inline]
     pub(super) fn term(&self, index: LogIndex) -> Option<Term> {
         match index {
@@ -164,7 +186,8 @@ impl Log {
         }
     }
 
-    /// The clocks at `index`, also for the base.
+    /// Returns the timestamps of the entry at `index`. Also works for `base`, the position just before the
+    /// first entry.
     #[inline]
     pub(super) fn stamp(&self, index: LogIndex) -> Option<Stamp> {
         match index {
@@ -174,16 +197,20 @@ impl Log {
         }
     }
 
-    /// Whether the entry or base at `id.index` has the term of `id`.
+    /// Returns whether the log has an entry with the index and term of `id`. The `base` position counts as an
+    /// entry.
     pub(super) fn holds(&self, id: LogId) -> bool {
         self.term(id.index) == Some(id.term)
     }
 
-    /// The last index at which a log that ends at `id` may agree with this one (§5.3): it is not
-    /// past `id`, and its term is not later. The index of the base if all entries have later terms;
-    /// `id.index` if it is before the base.
+    /// Returns the highest index at which this log could match another log that ends at `id` (§5.3). This is
+    /// the last index that is at most `id.index` and whose term is at most `id.term`.
+    ///
+    /// For example, if the entries 11 to 14 have the terms 3, 3, 5 and 5, then the result for index 14 and term
+    /// 4 is 12. If all entries have later terms, the result is the index of `base`. If `id` is before `base`,
+    /// the result is `id.index`.
     pub(super) fn agreement(&self, id: LogId) -> LogIndex {
-        // Terms never fall along the log, so a binary search works.
+        // Terms never decrease along the log, so a binary search works.
         let not_later = |e: &Entry| e.id.term <= id.term;
         let place = self.chunks.partition_point(|chunk| chunk.run.last().is_none_or(not_later));
         let before = place.checked_sub(1).and_then(|before| self.chunks.get(before));
@@ -192,21 +219,21 @@ impl Log {
         id.index.min(before + part.partition_point(not_later) as u64)
     }
 
-    /// Packed bytes of the entries from `from` to `to`.
+    /// Returns the encoded size, in bytes, of the entries in `from ..= to`.
     #[inline]
     pub(super) fn bytes_between(&self, from: LogIndex, to: LogIndex) -> usize {
         self.shared(from, to).map_or_else(|| self.count_bytes(from, to), |run| run.bytes)
     }
 
-    // In a function of its own, so that the short path stays short.
+    // The slow path is a separate function, to keep the fast path in `bytes_between` small.
     #[inline(never)]
     fn count_bytes(&self, from: LogIndex, to: LogIndex) -> usize {
         let before = self.offset(from.saturating_sub(1));
         self.offset(to).saturating_sub(before) as usize
     }
 
-    /// The last index up to `to` such that the entries from `from` on have at most `max` bytes,
-    /// with their length. The entry at `from` always fits.
+    /// Finds the longest prefix of `from ..= to` whose encoded size is at most `max` bytes, and returns its
+    /// last index and its size. The entry at `from` is always included, even if it exceeds `max`.
     #[inline]
     pub(super) fn fitting(&self, from: LogIndex, to: LogIndex, max: usize) -> (LogIndex, usize) {
         match self.shared(from, to) {
@@ -239,8 +266,8 @@ impl Log {
         (last, (end - start) as usize)
     }
 
-    /// The entries from `from` to `to` as a shared run. The same request returns the same run for a
-    /// while.
+    /// Returns the entries in `from ..= to` as a shared slice. The entries are copied only if the range is
+    /// neither exactly one stored run nor in the cache of recent copies.
     #[inline]
     pub(super) fn run(&mut self, from: LogIndex, to: LogIndex) -> Entries {
         self.seal_tail();
@@ -250,7 +277,8 @@ impl Log {
         }
     }
 
-    /// Entries from `from` on, up to `to`, of at most `max` bytes; at least one.
+    /// Returns the longest prefix of `from ..= to` whose encoded size is at most `max` bytes. The entry at
+    /// `from` is always included, even if it exceeds `max`.
     #[inline]
     pub(super) fn fitting_run(&mut self, from: LogIndex, to: LogIndex, max: usize) -> Entries {
         match self.shared(from, to) {
@@ -274,7 +302,7 @@ impl Log {
         entries
     }
 
-    /// Appends an entry. Its index must follow the last one.
+    /// Appends an entry, whose index must directly follow the last index of the log.
     pub(super) fn push(&mut self, entry: Entry) {
         test_assert!(entry.id.index == self.last.index + 1);
         if self.tail.len() == MAX_TAIL {
@@ -288,7 +316,8 @@ impl Log {
         self.tail.push(entry);
     }
 
-    /// Appends the entries of `run` that lie past the end. Its first index is at most the next one.
+    /// Appends the entries of `run` that the log does not have yet. `run` may overlap the end of the log, but
+    /// must not leave a gap.
     pub(super) fn extend(&mut self, run: Entries) {
         self.seal_tail();
         let next = self.last.index + 1;
@@ -300,12 +329,13 @@ impl Log {
         (self.last, self.last_stamp) = (last.id, last.stamp);
         self.end_offset += bytes as u64;
         let (to, end) = (self.last.index, self.end_offset);
-        // Constructed in place, for the same reason as in `Actions::add`; so is the other one.
+        // Construct the run directly in the vector, to avoid a copy (see `Actions::add`). `move_tail` does the
+        // same.
         let chunk = || LogRun { run: Run { from: next, to, bytes, entries: run }, end };
         self.chunks.extend(iter::once_with(chunk));
     }
 
-    /// Turns the single entries into a run.
+    /// Moves the entries in `tail`, if there are any, into a new run at the end of `chunks`.
     #[inline]
     fn seal_tail(&mut self) {
         if !self.tail.is_empty() {
@@ -328,7 +358,7 @@ impl Log {
         }));
     }
 
-    /// Removes all entries from `from` on.
+    /// Removes all entries with an index of `from` or higher.
     pub(super) fn truncate(&mut self, from: LogIndex) {
         self.seal_tail();
         self.previous = self.base;
@@ -350,8 +380,8 @@ impl Log {
         }
     }
 
-    /// Removes the entries up to `index`, but keeps those within the last `trailing` bytes before
-    /// it. The caller decides when to drop the removed entries, because that may take long.
+    /// Removes the entries up to `index`, except for the most recent of them that fit into `trailing` bytes.
+    /// Returns the removed entries instead of dropping them, because freeing many entries may take a long time.
     pub(super) fn compact(&mut self, index: LogIndex, trailing: usize) -> Discarded {
         self.seal_tail();
         let end = self.offset(index);
@@ -386,20 +416,20 @@ impl Log {
         Discarded(gone)
     }
 
-    /// Replaces the log by an empty one after `base`. Returns the removed entries.
+    /// Removes all entries, and restarts the log after the position `base`. Returns the removed entries.
     pub(super) fn reset(&mut self, base: LogId, base_stamp: Stamp) -> Discarded {
         self.seal_tail();
         Discarded(mem::replace(self, Self::new(base, base_stamp)).chunks)
     }
 
-    /// The entries from `from` to `to`, as far as they exist.
+    /// Returns an iterator over the entries in `from ..= to` that are in memory.
     pub(super) fn between(&self, from: LogIndex, to: LogIndex) -> impl DoubleEndedIterator<Item = &Entry> {
         let end = self.chunks.len().min(self.chunk_index(to) + 1);
         let chunks = self.chunks.get(self.chunk_index(from)..end).unwrap_or_default();
         chunks.iter().flat_map(move |chunk| chunk.run.part(from, to)).chain(part(&self.tail, from, to))
     }
 
-    /// What is wrong with the log itself, for `check_invariants`.
+    /// Checks the log's internal consistency for `check_invariants`, and describes the first problem found.
     pub(super) fn defect(&self) -> Option<&'static str> {
         let mut last = self.base;
         let mut stamp = self.base_stamp;
@@ -441,10 +471,11 @@ impl Log {
         self.cache.iter().any(stale).then_some("a remembered run is not the log's")
     }
 
-    /// The number of the piece that contains `index`, or of the first one past it.
+    /// Returns the position in `chunks` of the run that contains `index`, or else of the first run after
+    /// `index`. Returns `chunks.len()` if `index` is beyond all runs.
     #[inline]
     fn chunk_index(&self, index: LogIndex) -> usize {
-        // Usually it is one of the last pieces.
+        // Fast path: most lookups are for one of the last few runs.
         for (back, chunk) in self.chunks.iter().rev().take(RECENT).enumerate() {
             if chunk.run.from <= index {
                 return self.chunks.len() - back - usize::from(index <= chunk.run.to);
@@ -453,7 +484,7 @@ impl Log {
         self.chunks.partition_point(|chunk| chunk.run.to < index)
     }
 
-    /// Packed bytes of the log up to the end of entry `index`.
+    /// Returns the cumulative encoded size of the log, in bytes, up to and including the entry at `index`.
     fn offset(&self, index: LogIndex) -> u64 {
         if index >= self.last.index {
             return self.end_offset;
@@ -468,7 +499,8 @@ impl Log {
         }
     }
 
-    /// The run `from ..= to`, if there is one.
+    /// Returns a stored or cached run that consists of exactly the entries `from ..= to`, if there is such a
+    /// run.
     #[inline]
     fn shared(&self, from: LogIndex, to: LogIndex) -> Option<&Run> {
         let copy = self.cache.iter().find(|run| run.is(from, to));
@@ -489,7 +521,7 @@ impl Log {
     }
 }
 
-/// Like `==`, but does not compare data that both entries share.
+/// Compares two entries like `==`, but skips the byte comparison if both point to the same data.
 fn is_same(one: &Entry, other: &Entry) -> bool {
     let (a, b) = (&one.data, &other.data);
     let shares = a.len() == b.len() && core::ptr::eq(a.as_ptr(), b.as_ptr());
@@ -513,7 +545,8 @@ mod tests {
         }
     }
 
-    /// Entries after 10@2 with these terms.
+    /// Builds a log with one entry for each of `terms`, starting at index 11. The preceding position is index
+    /// 10 in term 2.
     fn log(terms: &[Term]) -> Log {
         let mut log = Log::new(LogId::new(2, 10), Stamp { unix_ms: 1, cluster_ms: 1 });
         for (&term, index) in terms.iter().zip(11..) {
@@ -525,7 +558,7 @@ mod tests {
     const BYTES: usize = super::super::PACKED_HEADER + 8;
 
     #[test]
-    fn terms_are_known_from_the_base_to_the_end() {
+    fn log_returns_terms_only_from_its_base_to_its_last_index() {
         let log = log(&[2, 3, 3]);
         assert_eq!(
             [9, 10, 11, 12, 13, 14].map(|i| log.term(i)),
@@ -539,7 +572,7 @@ mod tests {
     }
 
     #[test]
-    fn agreement_skips_later_terms_and_stays_in_the_log() {
+    fn conflict_search_skips_later_terms_and_stays_within_the_log() {
         let log = log(&[3, 3, 5, 5]);
         let at = |term, index| log.agreement(LogId::new(term, index));
         assert_eq!(at(5, 14), 14);
@@ -551,7 +584,7 @@ mod tests {
     }
 
     #[test]
-    fn run_is_shared_until_its_entries_are_removed() {
+    fn cached_log_range_is_reused_until_its_entries_are_truncated() {
         let mut log = log(&[2, 2, 2, 2]);
         let same = |a: &Entries, b: &Entries| core::ptr::eq(&a[..], &b[..]);
         let first = log.run(11, 12);
@@ -567,7 +600,7 @@ mod tests {
     }
 
     #[test]
-    fn appended_run_is_returned_without_a_copy() {
+    fn appended_batch_of_entries_is_returned_without_a_copy() {
         let mut log = log(&[2]);
         let run: Entries = [entry(2, 12), entry(3, 13)].into_iter().collect();
         log.extend(run.clone());
@@ -579,7 +612,7 @@ mod tests {
     }
 
     #[test]
-    fn fitting_takes_at_least_one_entry() {
+    fn size_limited_log_range_includes_at_least_one_entry() {
         let log = log(&[2, 2, 2, 2]);
         assert_eq!(log.fitting(11, 14, 0), (11, BYTES));
         assert_eq!(log.fitting(11, 14, 2 * BYTES), (12, 2 * BYTES));
@@ -588,7 +621,7 @@ mod tests {
     }
 
     #[test]
-    fn compaction_keeps_the_trailing_bytes_and_the_suffix() {
+    fn compaction_keeps_trailing_bytes_and_all_later_entries() {
         let mut log = log(&[2, 2, 3, 3]);
         log.compact(13, BYTES);
         assert_eq!(log.base(), LogId::new(2, 12));
@@ -601,7 +634,7 @@ mod tests {
     }
 
     #[test]
-    fn truncation_stops_at_the_base() {
+    fn truncating_below_the_first_index_leaves_an_empty_log() {
         let mut log = log(&[2, 2]);
         log.truncate(1);
         assert_eq!(log.last(), LogId::new(2, 10));
@@ -609,7 +642,7 @@ mod tests {
     }
 
     #[test]
-    fn single_appends_are_returned_as_one_run() {
+    fn entries_pushed_one_by_one_are_returned_as_one_shared_slice() {
         let mut log = log(&[2, 2, 2]);
         let all = log.run(11, 13);
         log.push(entry(2, 14));
@@ -619,7 +652,7 @@ mod tests {
         assert_eq!(log.defect(), None);
     }
 
-    /// Compares all that a log can be asked with a list of its entries.
+    /// Asserts that every query on `log` gives the same result as on the plain list `entries`.
     fn compare(log: &mut Log, base: LogId, entries: &[Entry], rng: &mut crate::rng::Rng) {
         assert_eq!(log.defect(), None);
         assert_eq!((log.base(), log.last()), (base, entries.last().map_or(base, |e| e.id)));
@@ -652,7 +685,7 @@ mod tests {
     }
 
     #[test]
-    fn however_it_is_cut_a_log_is_the_list_of_its_entries() {
+    fn log_matches_a_vec_under_random_appends_truncations_and_compactions() {
         let mut rng = crate::rng::Rng::new(5);
         for _ in 0..200 {
             let mut base = LogId::new(2, 10);
@@ -667,7 +700,7 @@ mod tests {
                         entries.push(entry(term, last.index + 1));
                     }
                     2 => {
-                        // Including some entries that the log has already.
+                        // Start the batch with up to two entries that the log already has.
                         let held = rng.below(3).min(entries.len() as u64) as usize;
                         let news: Vec<_> = (1..=rng.below(4)).map(|i| entry(term, last.index + i)).collect();
                         let run = entries[entries.len() - held..].iter().chain(&news).cloned();

@@ -1,4 +1,5 @@
-//! The configuration: who the members are, where to reach them, and which disk each of them has.
+//! Cluster configurations: the members, their addresses and disk ids, and which of them vote. `Membership`
+//! tracks which configuration is in effect at each log index.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -10,14 +11,14 @@ use serde::{Deserialize, Serialize};
 
 use super::{LogIndex, NodeId};
 
-/// The most members of a cluster, learners included.
+/// The maximum number of members in a cluster, including learners.
 pub const MAX_MEMBERS: usize = 128;
 
-/// The longest address in bytes.
+/// The maximum length of a member's address, in bytes.
 pub const MAX_ADDRESS: usize = 255;
 
-/// The name of one disk: 128 random bits, drawn when a data directory is created. A node with
-/// another disk is another voter, even with the same [`NodeId`].
+/// The id of a node's disk: 128 random bits, generated when the data directory is created. A node with a
+/// different disk is a different voter, even if it has the same [`NodeId`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct DiskId(pub u128);
@@ -34,29 +35,30 @@ impl fmt::Display for DiskId {
     }
 }
 
-/// One member of the cluster. The core stores the addresses and never uses them.
+/// A member of the cluster. The Raft core only stores the addresses, for the embedder to use.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Member {
-    /// The disk. Votes and acknowledgements count only from this one.
+    /// The id of the member's disk. Votes and acknowledgements count only if they come from a node with this
+    /// disk.
     pub disk: DiskId,
-    /// The address for peers, `host:port`.
+    /// The address that peers connect to, as `host:port`.
     pub peer_address: String,
-    /// The address for clients, `host:port`.
+    /// The address that clients connect to, as `host:port`.
     pub client_address: String,
 }
 
-/// The members, and the majorities that a decision needs (§6; dissertation §4.3).
+/// The members of a cluster, and the sets of voters whose majorities decide (§6; dissertation §4.3).
 ///
-/// Outside a joint configuration `outgoing` is empty. A member in neither list is a learner: it
-/// receives the log and has no vote.
+/// `outgoing` is empty unless the configuration is joint. A member that is in neither `voters` nor `outgoing`
+/// is a learner, which receives the log but has no vote.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct Configuration {
     /// All members, voters and learners.
     pub members: BTreeMap<NodeId, Member>,
-    /// The voters; in a joint configuration those of the new half. Ascending, without duplicates.
+    /// The voters, sorted and without duplicates. In a joint configuration, these are the new voters.
     pub voters: Vec<NodeId>,
-    /// The voters of the old half of a joint configuration, otherwise empty. Ascending, without
-    /// duplicates.
+    /// The old voters of a joint configuration, sorted and without duplicates. Empty if the configuration is
+    /// not joint.
     pub outgoing: Vec<NodeId>,
     /// Outgoing voters that become learners when the joint configuration is left.
     pub learners_next: Vec<NodeId>,
@@ -65,29 +67,31 @@ pub struct Configuration {
 }
 
 impl Configuration {
-    /// A configuration in which all `members` are voters.
+    /// Creates a configuration in which all `members` are voters.
     pub fn of_voters(members: BTreeMap<NodeId, Member>) -> Self {
         let voters = members.keys().copied().collect();
         Self { members, voters, ..Self::default() }
     }
 
-    /// Whether this node is a member with this disk.
+    /// Returns whether `id` is a member and has the disk id `disk`.
     pub fn names(&self, id: NodeId, disk: DiskId) -> bool {
         self.members.get(&id).is_some_and(|member| member.disk == disk)
     }
 
-    /// Whether this id is a member with another disk. That is another node.
+    /// Returns whether `id` is a member with a disk id other than `disk`. Such a member is a different node
+    /// that uses the same id.
     pub(super) fn names_twin(&self, id: NodeId, disk: DiskId) -> bool {
         self.members.get(&id).is_some_and(|member| member.disk != disk)
     }
 
-    /// Whether `id` has a vote in either half.
+    /// Returns whether `id` is a voter. In a joint configuration, both old and new voters count.
     pub fn is_voter(&self, id: NodeId) -> bool {
         self.voters.binary_search(&id).is_ok() || self.outgoing.binary_search(&id).is_ok()
     }
 
-    /// The role of a node, for people: a voter, with the half if it is only in one; a learner; or
-    /// "none".
+    /// Returns the role of `id` for display: "voter", "learner", or "none" for a non-member. In a joint
+    /// configuration, a node that is only a new or only an old voter is an "incoming voter" or an "outgoing
+    /// voter".
     pub fn role(&self, id: NodeId) -> &'static str {
         match (self.voters.contains(&id), self.outgoing.contains(&id)) {
             _ if !self.members.contains_key(&id) => "none",
@@ -98,12 +102,13 @@ impl Configuration {
         }
     }
 
-    /// Whether this is a joint configuration.
+    /// Returns whether this is a joint configuration.
     pub fn is_joint(&self) -> bool {
         !self.outgoing.is_empty()
     }
 
-    /// The CBOR form in an [`EntryKind::Configuration`](super::EntryKind::Configuration) entry.
+    /// Encodes the configuration as CBOR, for an [`EntryKind::Configuration`](super::EntryKind::Configuration)
+    /// entry.
     pub fn to_cbor(&self) -> Bytes {
         let mut out = Vec::new();
         // This cannot fail: a `Vec` accepts all bytes, and every field has a CBOR form.
@@ -112,7 +117,8 @@ impl Configuration {
         out.into()
     }
 
-    /// Reads all of `data`, as [`to_cbor`](Self::to_cbor) wrote it, and validates it.
+    /// Decodes and validates a configuration that [`to_cbor`](Self::to_cbor) wrote. Trailing bytes are an
+    /// error.
     pub fn from_cbor(data: &[u8]) -> Result<Self, ConfigurationError> {
         let mut rest = data;
         let read: Self = ciborium::de::from_reader_with_recursion_limit(&mut rest, 16)
@@ -124,8 +130,8 @@ impl Configuration {
         Ok(read)
     }
 
-    /// Checks that lists are ordered and contain only members, that there is a voter, and that
-    /// nothing is too long.
+    /// Checks that the node lists are sorted and contain only members, that there is at least one voter, that
+    /// disk ids are unique, and that the size limits are respected.
     pub fn validate(&self) -> Result<(), ConfigurationError> {
         if self.members.len() > MAX_MEMBERS {
             return Err(ConfigurationError::TooManyMembers);
@@ -161,11 +167,11 @@ impl Configuration {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ConfigurationError {
-    /// The bytes are not a configuration.
+    /// The bytes cannot be decoded as a configuration.
     Malformed,
-    /// A list of nodes is not ascending.
+    /// A list of node ids is not sorted, or contains a duplicate.
     Unordered,
-    /// A list contains a node that is not a member. 0 never is.
+    /// A list of node ids contains a node that is not a member, or a member has the invalid id 0.
     Stranger(NodeId),
     /// There is no voter.
     NoVoters,
@@ -173,7 +179,7 @@ pub enum ConfigurationError {
     TooManyMembers,
     /// An address of this member has more than [`MAX_ADDRESS`] bytes.
     LongAddress(NodeId),
-    /// This member has the same disk as another one.
+    /// The given member has the same disk id as another member.
     SameDisk(NodeId),
 }
 
@@ -193,64 +199,68 @@ impl fmt::Display for ConfigurationError {
 
 impl core::error::Error for ConfigurationError {}
 
-/// The configurations by log position (trap 16). Each takes effect when it is appended, and is
-/// undone when its entry is cut.
+/// The configurations in the log, by index. A configuration takes effect when its entry is appended, and is
+/// undone if that entry is truncated (trap 16).
 #[derive(Debug, Clone)]
 pub(super) struct Membership {
-    /// Ascending by index. The first one applies from the log's base on.
+    /// Each configuration with the index from which it applies, in ascending order. The first element is the
+    /// configuration in effect at the start of the log.
     pub(super) history: Vec<(LogIndex, Configuration)>,
     nobody: Configuration,
-    /// How often [`latest`](Self::latest) may have changed or was committed.
+    /// A counter that increases whenever [`latest`](Self::latest) may have changed, or a configuration is
+    /// committed.
     changes: u64,
 }
 
 impl Membership {
-    /// `configuration` applies from `index` on.
+    /// Creates a history in which `configuration` is in effect from `index` on.
     pub(super) fn new(index: LogIndex, configuration: Configuration) -> Self {
         Self { history: [(index, configuration)].into(), nobody: Configuration::default(), changes: 0 }
     }
 
-    /// Starts again with `configuration`, which applies from `index` on.
+    /// Replaces the whole history with `configuration`, which is in effect from `index` on.
     pub(super) fn reset(&mut self, index: LogIndex, configuration: Configuration) {
         *self = Self { changes: self.changes + 1, ..Self::new(index, configuration) };
     }
 
-    /// A number that grows whenever the current configuration may have changed or was committed.
+    /// Returns a counter that increases whenever the current configuration may have changed, or a configuration
+    /// is committed.
     pub(super) fn changes(&self) -> u64 {
         self.changes
     }
 
-    /// The current configuration.
+    /// Returns the latest configuration in the log, whether committed or not.
     pub(super) fn latest(&self) -> &Configuration {
         self.history.last().map_or(&self.nobody, |(_, c)| c)
     }
 
-    /// The configuration at `index`. `None` before the log's base.
+    /// Returns the configuration in effect at `index`, or `None` if `index` is before the oldest stored
+    /// configuration.
     pub(super) fn at(&self, index: LogIndex) -> Option<&Configuration> {
         let later = self.history.partition_point(|(since, _)| *since <= index);
         self.history.get(later.checked_sub(1)?).map(|(_, c)| c)
     }
 
-    /// The entry at `index` contains `configuration`.
+    /// Records that the entry appended at `index` contains `configuration`.
     pub(super) fn push(&mut self, index: LogIndex, configuration: Configuration) {
         self.history.push((index, configuration));
         self.changes += 1;
     }
 
-    /// The commit index moves from `before` to `commit`. Configurations that were replaced by a
-    /// committed one are dropped.
+    /// Notes that the commit index has advanced from `before` to `commit`, and increments `changes` if that
+    /// commits a configuration.
     pub(super) fn committed(&mut self, before: LogIndex, commit: LogIndex) {
         let mut later = self.history.iter().rev().take_while(|(since, _)| *since > before);
         self.changes += u64::from(later.any(|(since, _)| *since <= commit));
     }
 
-    /// The configuration at `index` and all later ones, oldest first.
+    /// Returns the configuration in effect at `index` and all later configurations, oldest first.
     pub(super) fn since(&self, index: LogIndex) -> impl DoubleEndedIterator<Item = &Configuration> {
         let later = self.history.partition_point(|(since, _)| *since <= index);
         self.history.iter().skip(later.saturating_sub(1)).map(|(_, configuration)| configuration)
     }
 
-    /// The log loses its entries from `from` on.
+    /// Undoes the configurations at index `from` and later, after the log was truncated there.
     pub(super) fn truncate(&mut self, from: LogIndex) {
         planted!("cut-configuration-stays" => return);
         let before = self.history.len();
@@ -258,13 +268,14 @@ impl Membership {
         self.changes += u64::from(self.history.len() != before);
     }
 
-    /// The log's base moves to `index`.
+    /// Drops the configurations that were superseded at or before `index`, after the log was compacted up to
+    /// there.
     pub(super) fn compact(&mut self, index: LogIndex) {
         let later = self.history.partition_point(|(since, _)| *since <= index);
         self.history.drain(..later.saturating_sub(1));
     }
 
-    /// The index of the last configuration.
+    /// Returns the log index from which the latest configuration applies.
     pub(super) fn latest_index(&self) -> LogIndex {
         self.history.last().map_or(0, |(since, _)| *since)
     }
@@ -284,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn a_configuration_comes_back_from_its_entry() {
+    fn configuration_round_trips_through_cbor() {
         let mut joint = voters([1, 2, 3]);
         joint.outgoing = [NodeId(1), NodeId(2)].into();
         joint.auto_leave = true;
@@ -292,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn a_role_says_in_which_half_a_voter_counts() {
+    fn role_distinguishes_incoming_and_outgoing_voters_in_joint_configuration() {
         let mut joint = voters([1, 2, 3, 4]);
         joint.voters = [1, 2].map(NodeId).into();
         assert_eq!(joint.role(NodeId(1)), "voter");
@@ -302,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused() {
+    fn malformed_or_invalid_configuration_fails_to_decode() {
         let good = voters([1, 2]);
         let image = good.to_cbor();
         for cut in 0..image.len() {
@@ -333,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn trap_16_each_configuration_change_is_counted() {
+    fn trap_16_change_counter_increases_whenever_the_configuration_changes() {
         type Step = fn(&mut Membership);
         let mut membership = Membership::new(0, voters([1]));
         let steps: [(Step, bool); 7] = [
@@ -354,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn compaction_keeps_the_base_configuration() {
+    fn compaction_keeps_the_configuration_in_effect_at_the_log_start() {
         let mut membership = Membership::new(0, Configuration::default());
         membership.push(1, voters([1]));
         membership.push(5, voters([1, 2]));

@@ -1,4 +1,4 @@
-//! The messages between cores. Any of them may be lost, duplicated, delayed or reordered.
+//! The messages that Raft nodes exchange. Any message may be lost, duplicated, delayed or reordered.
 
 use alloc::boxed::Box;
 
@@ -8,15 +8,17 @@ use serde::{Deserialize, Serialize};
 use super::{Configuration, Entries, LogId, LogIndex, Stamp, Term};
 use crate::time::{Micros, Millis};
 
-/// Numbers the rounds of heartbeats in a leader's term, starting at 1.
+/// The sequence number of a round of heartbeats. Numbering starts at 1 in each term.
 pub type Round = u64;
 
-/// Identifies a question of a node to its leader. Never reused on one disk.
+/// The id of a `ReadIndex` request from a follower to its leader. A node never reuses an id, even across
+/// restarts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct QueryId {
-    /// The incarnation of the asking node: [`Recovered::life`](super::Recovered::life).
+    /// The number that identifies the current run of the requesting node's process. See
+    /// [`Recovered::life`](super::Recovered::life).
     pub life: u64,
-    /// Grows with each question of that incarnation.
+    /// The sequence number of the request since the node started.
     pub number: u64,
 }
 
@@ -26,7 +28,7 @@ pub struct QueryId {
 pub enum Message {
     /// Asks whether the sender would win an election, before any term changes (dissertation §9.6).
     PreVote {
-        /// The term in which the sender would campaign: one above its own.
+        /// The term in which the sender would campaign, which is its current term plus one.
         term: Term,
         /// The last position of the sender's log.
         last: LogId,
@@ -35,7 +37,7 @@ pub enum Message {
     PreVoteReply {
         /// The term of the request if granted, otherwise the responder's own term.
         term: Term,
-        /// Whether the sender would get this vote.
+        /// Whether the responder would vote for the pre-candidate.
         granted: bool,
     },
     /// RequestVote (§5.2). Sent only when the candidate's own term and vote are durable.
@@ -44,8 +46,8 @@ pub enum Message {
         term: Term,
         /// The last position of the candidate's log.
         last: LogId,
-        /// Whether the leader transferred its leadership to this candidate. Then followers vote
-        /// although they hear that leader (dissertation §4.2.3).
+        /// Whether the leader has asked this candidate to take over. If so, followers vote even though they
+        /// have recently heard from that leader (dissertation §4.2.3).
         transfer: bool,
     },
     /// The answer to a [`Vote`](Self::Vote). A granted vote is sent only when it is durable.
@@ -54,56 +56,57 @@ pub enum Message {
         term: Term,
         /// Whether the candidate gets the vote.
         granted: bool,
-        /// The responder's wall clock. So a new leader knows the clocks of a majority from its
-        /// first entry on.
+        /// The responder's wall clock, which lets a new leader use the clocks of a majority from its first
+        /// entry on.
         wall: Millis,
     },
-    /// The receiver gets the vote of the sender, which has heard a log time. Used from cluster
-    /// version 3 on.
+    /// Grants a vote, and reports the last log time that the voter has received from a leader. The new leader
+    /// continues its clock from that time. Used from cluster version 3 on.
     VoteGranted {
         /// The responder's term.
         term: Term,
         /// The responder's wall clock.
         wall: Millis,
-        /// The last log time that it has heard from a leader, in milliseconds.
+        /// The last log time that the voter has received from a leader, in milliseconds.
         time: Millis,
-        /// How long ago that was, in microseconds.
+        /// How long ago the voter received `time`, in microseconds.
         age: Micros,
     },
-    /// AppendEntries (§5.3). Without entries it is a probe.
+    /// AppendEntries (§5.3). An append without entries probes whether the follower's log contains `previous`.
     Append {
         /// The leader's term.
         term: Term,
-        /// The position before the first of `entries`.
+        /// The term and index of the entry just before `entries`.
         previous: LogId,
-        /// The entries that follow it.
+        /// The entries to append after `previous`.
         entries: Entries,
         /// The leader's commit index.
         commit: LogIndex,
     },
-    /// The follower's durable log agrees with the leader's up to `matched`.
+    /// Acknowledges an append: the follower's durable log matches the leader's log up to `matched`.
     AppendAccepted {
         /// The follower's term.
         term: Term,
-        /// The last such index.
+        /// The last index that is durable on the follower and known to match the leader's log. The value 0 is
+        /// only a sign of life, sent while a large message is still arriving.
         matched: LogIndex,
     },
-    /// The follower's log does not have the entry before those of an append.
+    /// Rejects an append, because the follower's log does not contain the append's `previous` entry.
     AppendRejected {
         /// The follower's term.
         term: Term,
         /// `previous.index` of the rejected append.
         probed: LogIndex,
-        /// The last position of the follower's log that could agree with the leader's. The leader
-        /// continues there.
+        /// The last position in the follower's log that could match the leader's log. The leader probes from
+        /// there next.
         hint: LogId,
     },
-    /// The leader is alive, sends its commit index, and asks for confirmation of its leadership
-    /// (§8, dissertation §6.4).
+    /// Tells a follower that the leader is alive, and carries the commit index. The reply confirms the sender's
+    /// leadership for pending reads (§8, dissertation §6.4).
     Heartbeat {
         /// The leader's term.
         term: Term,
-        /// The number of this round; 0 if no answer is needed.
+        /// The sequence number of this round of heartbeats, or 0 if no reply is needed.
         round: Round,
         /// The commit index, limited to what the receiver has acknowledged.
         commit: LogIndex,
@@ -112,94 +115,96 @@ pub enum Message {
     TimedHeartbeat {
         /// The leader's term.
         term: Term,
-        /// The number of this round.
+        /// The sequence number of this round of heartbeats.
         round: Round,
         /// The commit index, limited to what the receiver has acknowledged.
         commit: LogIndex,
-        /// Log time when this message was sent, in milliseconds.
+        /// The leader's log time when it sent this message, in milliseconds.
         time: Millis,
-        /// A state that has applied `commit` may be read as of this log time. 0 if none is known.
+        /// The log time against which the follower may check key expiry once it has applied `commit`. 0 if no
+        /// such time is known.
         read: Millis,
     },
     /// The answer to a [`Heartbeat`](Self::Heartbeat) or a [`TimedHeartbeat`](Self::TimedHeartbeat).
     HeartbeatReply {
         /// The responder's term.
         term: Term,
-        /// The round; 0 if it was one of an earlier term.
+        /// The round of the heartbeat being answered, or 0 if that heartbeat came from an earlier term.
         round: Round,
-        /// The responder's wall clock. The leader keeps log time near the clocks of the majority.
+        /// The responder's wall clock. The leader keeps the cluster's Unix time close to the median of these
+        /// clocks.
         wall: Millis,
     },
-    /// Asks the receiver to elect nobody else for a while, so that the leader may answer reads
-    /// without asking again (dissertation §6.4.1). Follows the heartbeat of its round.
+    /// Asks the receiver not to elect another leader for `length`, so that the leader can answer reads locally
+    /// (dissertation §6.4.1). Sent right after the heartbeat of the same round.
     Lease {
         /// The leader's term.
         term: Term,
-        /// The round of heartbeats that it belongs to.
+        /// The round of heartbeats that this request accompanies.
         round: Round,
         /// The length of the lease in microseconds.
         length: Micros,
     },
-    /// The sender elects nobody else for the requested time, counted from the arrival of the
-    /// [`Lease`](Self::Lease). A node whose [`election_timeout`](super::Config::election_timeout)
-    /// is not longer does not answer.
+    /// Grants a [`Lease`](Self::Lease): the sender will not elect another leader for the requested time,
+    /// counted from the arrival of the request. A node does not reply unless its
+    /// [`election_timeout`](super::Config::election_timeout) is longer than the lease.
     LeaseGranted {
         /// The follower's term.
         term: Term,
-        /// The round.
+        /// The round of the lease request being granted.
         round: Round,
     },
-    /// The leader transfers its leadership to the receiver, which has the whole log: campaign
-    /// immediately (dissertation §3.10).
+    /// Tells the receiver to start an election immediately, as the last step of a leadership transfer
+    /// (dissertation §3.10). Sent only when the receiver has the leader's whole log.
     TimeoutNow {
         /// The leader's term.
         term: Term,
     },
-    /// Asks the leader from which index on a state can serve a linearizable read (dissertation
-    /// §6.4).
+    /// Asks the leader for a read index: the index that the sender must apply before it can serve a
+    /// linearizable read (dissertation §6.4).
     ReadIndex {
         /// The sender's term.
         term: Term,
-        /// Identifies the question.
+        /// The id of this request, which the reply echoes.
         query: QueryId,
     },
     /// The answer to a [`ReadIndex`](Self::ReadIndex).
     ReadIndexReply {
         /// The leader's term.
         term: Term,
-        /// The question.
+        /// The id of the request being answered.
         query: QueryId,
-        /// The index that must be applied first.
+        /// The index that the follower must apply before it serves the read.
         index: LogIndex,
     },
-    /// A [`ReadIndexReply`](Self::ReadIndexReply) with the log time by which the read is judged. Used
-    /// from cluster version 3 on.
+    /// A [`ReadIndexReply`](Self::ReadIndexReply) that also carries a timestamp for the read. Used from cluster
+    /// version 3 on.
     TimedReadIndexReply {
         /// The leader's term.
         term: Term,
-        /// The question.
+        /// The id of the request being answered.
         query: QueryId,
-        /// The index that must be applied first.
+        /// The index that the follower must apply before it serves the read.
         index: LogIndex,
-        /// The log time in milliseconds.
+        /// The log time against which the read checks key expiry, in milliseconds.
         time: Millis,
     },
     /// A chunk of a snapshot (§7).
     SnapshotChunk {
         /// The leader's term.
         term: Term,
-        /// The snapshot, and what it covers.
+        /// The metadata of the snapshot that the chunk belongs to.
         snapshot: Box<SnapshotMeta>,
         /// The offset of `data` in the file.
         offset: u64,
-        /// The bytes.
+        /// The contents of the chunk.
         data: Bytes,
     },
-    /// How much of a snapshot has arrived. The leader continues from there.
+    /// Reports how much of a snapshot the follower has received, so that the leader can continue from there.
     SnapshotReply {
         /// The responder's term.
         term: Term,
-        /// The snapshot.
+        /// The id of the snapshot being received.
         snapshot: SnapshotId,
         /// The receiver's progress.
         progress: SnapshotProgress,
@@ -212,15 +217,15 @@ pub enum Message {
 pub enum SnapshotProgress {
     /// All bytes below this offset are written. The next chunk starts here.
     Written(u64),
-    /// The snapshot is installed, or is not needed. The receiver's durable log agrees up to this
-    /// index.
+    /// The snapshot is installed, or is not needed. The receiver's durable log matches the leader's log up to
+    /// this index.
     Installed(LogIndex),
-    /// The bytes did not verify: start again.
+    /// The snapshot failed verification or could not be loaded. The leader must send it again from the start.
     Corrupt,
 }
 
 impl Message {
-    /// The term that the message carries.
+    /// Returns the term that the message carries.
     pub fn term(&self) -> Term {
         match self {
             Self::PreVote { term, .. }
@@ -247,7 +252,8 @@ impl Message {
 }
 
 impl Message {
-    /// The lowest link level at which the message is known: see [`PeerMessage::level`](crate::codec::peer::PeerMessage::level).
+    /// Returns the lowest peer protocol level that supports this message. See
+    /// [`PeerMessage::level`](crate::codec::peer::PeerMessage::level).
     #[inline]
     pub(crate) const fn level(&self) -> u16 {
         match self {
@@ -270,7 +276,8 @@ impl Message {
         }
     }
 
-    /// Whether this is an answer. An answer counts only from a member with the right disk.
+    /// Returns whether this message is a reply. A reply must be accepted only from a member whose disk id
+    /// matches the configuration.
     pub fn is_reply(&self) -> bool {
         match self {
             Self::PreVoteReply { .. }
@@ -296,7 +303,7 @@ impl Message {
     }
 }
 
-/// Identifies a snapshot file by its contents: files with one id have the same bytes.
+/// Identifies a snapshot file by its contents: two files with the same id have the same bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SnapshotId {
     /// The last entry that the snapshot covers.
@@ -305,14 +312,14 @@ pub struct SnapshotId {
     pub checksum: u64,
 }
 
-/// A saved snapshot, and what a log needs to continue from it.
+/// The metadata of a saved snapshot, including everything needed to continue the log after it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SnapshotMeta {
     /// The id of the file.
     pub id: SnapshotId,
     /// The length of the file in bytes.
     pub len: u64,
-    /// The clocks of the log at `id.last`.
+    /// The timestamps of the last entry that the snapshot covers.
     pub stamp: Stamp,
     /// The configuration committed at `id.last`.
     pub configuration: Configuration,

@@ -1,10 +1,11 @@
-//! Consensus over opaque entries: Raft (Ongaro and Ousterhout, *In Search of an Understandable
-//! Consensus Algorithm*, extended version; Ongaro's dissertation, 2014). "§n" means the paper,
-//! "dissertation §n" the dissertation.
+//! The Raft consensus algorithm, over opaque entries. See Ongaro and Ousterhout, *In Search of an
+//! Understandable Consensus Algorithm* (extended version), and Ongaro's dissertation (2014). In this module
+//! "§n" refers to the paper, and "dissertation §n" to the dissertation.
 //!
-//! A [`Raft`] is the core of one member. It decides and performs nothing: the embedder steps it
-//! with [`Event`]s and performs the [`Action`]s that it returns. It has no clock, files or sockets,
-//! and all its random numbers come from one seed. So the same events always give the same actions.
+//! A [`Raft`] is the consensus state machine of one cluster member, called its *core*. The core makes decisions
+//! but performs no I/O. The *embedder*, which is the code that owns the core, feeds it [`Event`]s and performs
+//! the [`Action`]s that it returns. The core has no clock, files or sockets, and all its random numbers come
+//! from one seed, so the same events always produce the same actions.
 //!
 //! # Roles
 //!
@@ -20,43 +21,93 @@
 //!     └──── hears a later term, or no majority answers for an election timeout ────────┘
 //! ```
 //!
-//! A member without a vote (a *learner*) stays a follower. It still votes when asked, because the
-//! candidate may know a newer configuration. The target of a leadership transfer
-//! ([`Event::Transfer`]) becomes a candidate immediately.
+//! A member without a vote (a *learner*) stays a follower. A learner still votes when asked, because the
+//! candidate may know a newer configuration in which the learner is a voter. The target of a leadership
+//! transfer ([`Event::Transfer`]) becomes a candidate immediately.
 //!
 //! # What an embedder does
 //!
-//! 1. Read the disk into a [`Recovered`] and call [`Raft::new`]. Then step once without an event,
-//!    to get the committed entries to apply and the first wake-up time.
-//! 2. Collect what happened (messages, finished writes, proposals, reads), and only then read the
-//!    clocks. Step the batch with [`Raft::step_into`], with [`Event::Wake`] at the end if the
-//!    wake-up time has come. Timers fire only on that event, so a busy loop cannot let a timer
-//!    overtake a heartbeat that waits in a socket.
-//! 3. Perform the actions in order. None has to be waited for: an [`Action::Send`] may leave before
-//!    the [`Action::Persist`] in front of it is done, because the core withholds messages that
-//!    depend on the disk. Report durable writes by [`Event::Persisted`]. Messages may be lost.
+//! 1. Read the disk into a [`Recovered`] and call [`Raft::new`]. Then step once without an event, to get the
+//!    committed entries to apply and the first wake-up time.
+//! 2. Collect what happened (messages, finished writes, proposals, reads), and only then read the clocks. Step
+//!    the batch with [`Raft::step_into`], with [`Event::Wake`] at the end if the wake-up time has come. Timers
+//!    fire only on that event, so in a busy loop an election timer cannot overtake a heartbeat that is waiting
+//!    in a socket.
+//! 3. Perform the actions in order, without waiting for any of them to finish. An [`Action::Send`] may be sent
+//!    before the [`Action::Persist`] in front of it is done, because the core withholds messages that depend on
+//!    the disk. Report durable writes with [`Event::Persisted`]. Messages may be lost.
 //!
-//! There is no other order to keep.
-//!
-//! # Files
-//!
-//! Data structures, each with tests of its own: `log`, `quorum`, `membership`, `change` (a
-//! requested change of the membership), `progress` (a leader's view of one peer), `peers` (of all
-//! peers), `promise` (what a disk must not forget), `writes` (writes on their way to the disk),
-//! `stamp` (a leader's clock), `lease`, `role`.
-//!
-//! Parts of `impl Raft`: `election`, `replication` (the leader's half), `following` (the follower's
-//! half), `commit`, `persist`, `reads` (at the leader), `queries` (reads at other nodes),
-//! `reconfigure`, `transfer`, `disk_health` (a leader with a failing disk), `snapshot`, `log_time`. `step`
-//! dispatches events by role.
-//!
-//! Comments and tests use the trap numbers of the page on Raft.
+//! There are no other ordering requirements.
 //!
 //! # Batches
 //!
-//! The events of a batch change term, vote, log and commit index one by one. Their effects are
-//! merged: one `Persist`, one append for each peer (more if [`Config::max_append_bytes`] demands
-//! it), one acknowledgement, and one round of heartbeats for all reads.
+//! The events of a batch change the term, vote, log and commit index one by one. Their output is merged: one
+//! `Persist`, one append for each peer (more if [`Config::max_append_bytes`] requires it), one acknowledgement,
+//! and one round of heartbeats for all reads.
+//!
+//! To follow a step through the code, start at `step_into`. It calls `feed`, which passes each event to its
+//! handler in `step.rs`, and then `settle`, which emits the merged output.
+//!
+//! # Terms used in the comments
+//!
+//! * The *packed size* of an entry is its encoded size: a 32-byte header plus the data. All byte limits count
+//!   packed sizes.
+//! * The *base* of the log is the position just before the first entry in memory.
+//! * A *round* is one numbered set of heartbeats. The replies to a round confirm reads.
+//! * An *incarnation* is one run of a node's process, from its start until it stops or crashes.
+//! * *Log time* is the cluster's own clock. The leader records it in the `Stamp` of each entry.
+//! * "Trap n" refers to the numbered list of known Raft implementation mistakes on the manual's page on Raft.
+//!   Tests for a trap are named `trap_nn_…`.
+//!
+//! # Files
+//!
+//! | public types | contents |
+//! | --- | --- |
+//! | `event.rs`, `action.rs` | the input and the output of a step |
+//! | `message.rs` | the messages between nodes |
+//! | `config.rs` | the settings |
+//! | `entry.rs`, `packed.rs` | log entries and their encoding; encoding without copying large payloads |
+//! | `membership.rs`, `change.rs` | configurations; requested membership changes |
+//! | `version.rs` | the cluster version, for rolling upgrades |
+//! | `promise.rs` | what a disk has acknowledged, used to detect a disk that was rolled back |
+//! | `fault.rs` | the reasons why a core halts |
+//!
+//! | internal state | contents |
+//! | --- | --- |
+//! | `role.rs` | the state that belongs to each role |
+//! | `log.rs` | the log in memory |
+//! | `writes.rs` | the disk writes in progress, and the last durable index |
+//! | `progress.rs`, `peers.rs` | a leader's replication state for one peer, and for all peers |
+//! | `quorum.rs` | majority calculations |
+//! | `stamp.rs` | the clock from which a leader takes timestamps |
+//!
+//! | basic algorithm | contents |
+//! | --- | --- |
+//! | `step.rs` | dispatches events and messages by role, and compares terms |
+//! | `election.rs` | pre-votes, votes and changes of role |
+//! | `replication.rs`, `following.rs` | the leader's side and the follower's side of replication |
+//! | `commit.rs` | advances the commit index, and emits committed entries |
+//! | `persist.rs` | issues disk writes, and sends the replies that waited for them |
+//! | `reads.rs`, `queries.rs` | linearizable reads at the leader, and at other nodes |
+//! | `reconfigure.rs` | membership changes and version upgrades at the leader |
+//! | `snapshot.rs` | log compaction, and sending and receiving snapshots |
+//!
+//! | extensions | contents |
+//! | --- | --- |
+//! | `transfer.rs` | leadership transfer |
+//! | `priority.rs` | moves leadership to preferred nodes |
+//! | `disk_health.rs` | moves leadership away from a node whose disk hangs or is full |
+//! | `lease.rs` | read leases |
+//! | `log_time.rs` | keeps log time running across elections, and gives reads a timestamp |
+//! | `slow_link.rs` | avoids elections while a large message is in transit |
+//! | `thrift.rs` | sends sequential writes to the fastest majority first |
+//!
+//! | checks | contents |
+//! | --- | --- |
+//! | `invariants.rs` | the invariants that hold between steps |
+//! | `fingerprint.rs` | hashes a core's state, for the model checker |
+//! | `testing/` | the public test kit |
+//! | `tests/`, `testdata/` | tests of the whole core, and scenarios with their expected traces |
 
 mod action;
 mod change;
@@ -141,30 +192,33 @@ use writes::Writes;
 use crate::rng::Rng;
 use crate::time::{Micros, Now};
 
-/// What a core starts from: the contents of its disk, or [`Recovered::formed`] on the first start.
+/// The durable state from which a Raft node starts: the contents of its disk, or [`Recovered::formed`] on the
+/// first start.
 #[derive(Debug, Clone)]
 pub struct Recovered {
-    /// The name of this disk. If a configuration has this node's id with another disk, it means
-    /// another node.
+    /// The id of this node's disk. A member with this node's id but a different disk id is treated as a
+    /// different node.
     pub disk: DiskId,
-    /// Term and vote.
+    /// The stored term and vote.
     pub vote: HardState,
-    /// The snapshot before the log, if there is one. The embedder has already loaded its state.
+    /// The snapshot that precedes the log, if any. The embedder must already have loaded the snapshot's state.
     pub snapshot: Option<SnapshotMeta>,
-    /// The log after the snapshot (or from index 1), without a gap.
+    /// The consecutive log entries after the snapshot, or from index 1 if there is no snapshot.
     pub entries: Entries,
-    /// The commit index that the disk knows. The core limits it to the log.
+    /// The last commit index that was stored. On startup the value is clamped to the range of the log.
     pub commit: LogIndex,
-    /// The incarnation of this node: a number that is never reused on this disk, such as a counter
-    /// of starts. It distinguishes late answers to questions of an earlier incarnation.
+    /// The incarnation number: a value that differs for every start on this disk, such as a counter of starts.
+    /// The node uses it to ignore late replies to `ReadIndex` requests that it sent before a restart.
     pub life: u64,
 }
 
 impl Recovered {
-    /// The first start of a newly formed cluster: one committed entry at index 1, term 0, with
-    /// `configuration`. Every member has it on disk before any of them votes.
+    /// Returns the initial state for a founding member of a new cluster: one committed entry at index 1 and
+    /// term 0, which contains `configuration`. Every member must have this entry on disk before any member
+    /// votes.
     ///
-    /// The cluster has the [first version](Version::FIRST) until it is raised: see [`formed_at`](Self::formed_at).
+    /// The cluster has the [first version](Version::FIRST) until it is upgraded. To start at a later version,
+    /// use [`formed_at`](Self::formed_at).
     pub fn formed(disk: DiskId, configuration: &Configuration) -> Self {
         let entry = Entry {
             id: LogId::new(0, 1),
@@ -182,8 +236,11 @@ impl Recovered {
         }
     }
 
-    /// Like [`formed`](Self::formed), with a second entry that raises the cluster to `version`. So all commands of that
-    /// version work from the start. `secret` keys the state machine's hashes: draw it at random, once for all members.
+    /// Like [`formed`](Self::formed), but adds a second entry that upgrades the cluster to `version`, so that
+    /// all commands of that version work from the start.
+    ///
+    /// `secret` is the key for the state machine's hash functions. Generate it randomly, and pass the same
+    /// value to all members.
     pub fn formed_at(disk: DiskId, configuration: &Configuration, version: Version, secret: u128) -> Self {
         let (formed, mut data) = (Self::formed(disk, configuration), version.to_cbor());
         if version.has_secret() {
@@ -199,9 +256,9 @@ impl Recovered {
     }
 }
 
-/// The core of one member.
+/// The Raft state machine of one cluster member.
 ///
-/// Three of them elect a leader, with a queue for a network and disks that never fail:
+/// In this example three members elect a leader. A queue serves as the network, and the disks never fail:
 ///
 /// ```
 /// use quorate_core::raft::{Action, Config, Configuration, DiskId, Event, Member, NodeId, Raft, Recovered, Role};
@@ -237,31 +294,31 @@ impl Recovered {
 /// # Ok::<(), quorate_core::raft::ConfigError>(())
 /// ```
 #[derive(Debug)]
-// A copy of a running core would be a second node with the same identity. Only the exhaustive
-// search needs one.
+// `Clone` is derived only for the model checker, which explores alternative futures of a state. Anywhere else,
+// a clone would be a second node with the same identity.
 #[cfg_attr(feature = "sim", derive(Clone))]
 pub struct Raft {
     config: Config,
     rng: Rng,
-    /// The clocks of the current step.
+    /// The clock readings of the current step.
     now: Now,
 
-    /// Term and vote, durable or being written.
+    /// The current term and vote, which may not be durable yet.
     hard: HardState,
-    /// Whether they changed since the last write.
+    /// Whether the term or vote has changed since the last `Persist` was issued.
     vote_is_new: bool,
-    /// The write that contains them.
+    /// The id of the last `Persist` that contained the term and vote.
     vote_write: PersistId,
     log: Log,
     membership: Membership,
-    /// The snapshot before the log.
+    /// The latest snapshot that this node has saved or installed.
     snapshot: Option<SnapshotMeta>,
-    /// That snapshot, if its file cannot be read.
+    /// The id of the latest snapshot, if the embedder has reported its file as missing or damaged.
     unreadable: Option<SnapshotId>,
-    /// A new snapshot before the log that no write contains yet.
+    /// The record of a new snapshot, waiting to be included in the next `Persist`.
     switch: Option<Box<SnapshotSwitch>>,
     writes: Writes,
-    /// Packed bytes of the entries appended since the last write.
+    /// The encoded size, in bytes, of the entries appended since the last `Persist` was issued.
     staged_bytes: usize,
     /// Whether the disk has no space for the log.
     is_full: bool,
@@ -269,110 +326,116 @@ pub struct Raft {
     commit: LogIndex,
     applied: LogIndex,
 
-    /// The name of this node's disk.
+    /// The id of this node's disk.
     disk: DiskId,
-    /// The incarnation of this node: [`Recovered::life`].
+    /// The number that distinguishes this run of the process from earlier runs. See [`Recovered::life`].
     life: u64,
-    /// What this build and the embedder's state machine can do.
+    /// The highest version that this build and the embedder's state machine support.
     can_do: Version,
-    /// See [`set_thrifty`](Self::set_thrifty).
+    /// Whether the leader may delay entries to peers outside the fastest majority. See
+    /// [`set_thrifty`](Self::set_thrifty).
     is_thrifty: bool,
-    /// Whether this incarnation was a member at some time.
+    /// Whether this node has seen itself in a configuration since it started. Distinguishes a removed node from
+    /// a node that has not been added yet.
     was_member: bool,
-    /// It is not a member any more, and the last message of a leader said so.
+    /// Whether this node was removed from the cluster, and the last message from a leader confirmed that the
+    /// removal is committed.
     is_dismissed: bool,
     queries: Queries,
     state: State,
     leader: Option<NodeId>,
     replies: PendingReplies,
     incoming: Option<Incoming>,
-    /// The term in which `incoming` began.
+    /// The term in which this node started to receive the `incoming` snapshot.
     incoming_term: Term,
 
-    /// The randomized election timeout of this campaign or this leader.
+    /// The current randomized election timeout. A new value is drawn for each campaign and each new leader.
     election_after: Micros,
-    /// When to campaign if no leader is heard.
+    /// The time at which this node starts an election, unless it hears from a leader first.
     election_at: Micros,
-    /// Until then this node votes for no other leader.
+    /// Until this time, the node rejects pre-votes and ignores vote requests, because it has recently heard
+    /// from a leader or has just started (leader stickiness).
     sticky_until: Micros,
 
     slow_link: slow_link::SlowLink,
-    /// Who should lead.
+    /// The leadership priorities of the members, and the health history of the preferred members.
     preference: Box<priority::Preference>,
 
-    /// By how much Unix time is ahead of log time.
+    /// The offsets between Unix time and log time, as set by the entries in the log.
     offsets: Offsets,
-    /// Which commands might prolong the life of something.
+    /// Returns whether a command might extend the TTL of a key. While such a command is uncommitted, reads must
+    /// not treat keys as expired beyond its timestamp.
     prolongs: fn(&[u8]) -> bool,
-    /// The last log time that this node heard or sent.
+    /// The latest log time that this node has received from a leader, or has sent as leader.
     heard: Option<Heard>,
-    /// The end of the log with which this node started, and when it did.
+    /// The position of the last log entry at startup, and the monotonic time of the startup.
     started: (LogId, Micros),
-    /// The time by which reads are judged.
+    /// The log time against which reads check key expiry, with the index that must be applied first.
     read_time: ReadTime,
 
-    /// The last `RoleChanged`.
+    /// The role, term and leader that were last reported in a `RoleChanged` action.
     announced: RoleChange,
-    /// The last `WakeAt`, until that time comes.
+    /// The time requested by the last `WakeAt` action. Cleared when a `Wake` event arrives.
     armed: Option<Micros>,
     halted: bool,
 }
 
-/// What a snapshot at an applied index has to contain besides the state.
+/// The Raft metadata that must be stored with a snapshot of the state at an applied index.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotPoint {
     /// The last entry that the snapshot covers.
     pub last: LogId,
-    /// The clocks there.
+    /// The timestamps of the entry at `last`.
     pub stamp: Stamp,
-    /// The configuration committed there.
+    /// The configuration in effect at `last`.
     pub configuration: Configuration,
 }
 
-/// The state of a core in numbers, cheap to get after every step.
+/// A summary of a Raft node's state, cheap enough to fetch after every step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Status {
-    /// This node.
+    /// The id of this node.
     pub id: NodeId,
-    /// Its role.
+    /// The current role of this node.
     pub role: Role,
-    /// Its term.
+    /// The current term of this node.
     pub term: Term,
-    /// Who got its vote in that term, durable or being written.
+    /// The candidate that this node voted for in the current term. The vote may not be durable yet.
     pub vote: Option<NodeId>,
     /// The leader, if known.
     pub leader: Option<NodeId>,
-    /// First index still in the log.
+    /// The index of the first entry that is still in memory.
     pub first_index: LogIndex,
-    /// Last position in the log.
+    /// The term and index of the last entry in the log.
     pub last: LogId,
-    /// Commit index.
+    /// The highest index known to be committed.
     pub commit: LogIndex,
-    /// The last index that `Apply` or a snapshot covered.
+    /// The last index that was passed to the embedder in an `Apply`, or covered by a snapshot.
     pub applied: LogIndex,
-    /// Last index on this node's own disk.
+    /// The last index that is durable on this node's own disk.
     pub persisted: LogIndex,
-    /// The snapshot before the log.
+    /// The id of the latest snapshot, if any.
     pub snapshot: Option<SnapshotId>,
-    /// Packed bytes of the log in memory.
+    /// The encoded size, in bytes, of the entries in memory.
     pub log_bytes: usize,
 }
 
 impl Raft {
-    /// A core with the contents of its disk. It starts as a follower without a leader, and grants
-    /// no vote for one election timeout, because it may have heard a leader just before it was
-    /// restarted.
+    /// Creates a Raft node from the contents of its disk. The node starts as a follower without a leader. It
+    /// grants no vote for one election timeout, because it may have heard from a leader just before the
+    /// restart.
     ///
-    /// Step it once, with or without events, to get its first actions.
+    /// Step the node once, with or without events, to get its first actions.
     ///
     /// # Errors
     ///
-    /// A setting cannot work, or `recovered` is not what a core wrote.
+    /// Fails if `config` is invalid, or if `recovered` is inconsistent, for example if its log has a gap.
     pub fn new(config: Config, recovered: Recovered, now: Now) -> Result<Self, ConfigError> {
         Self::with_base(config, recovered, None, now)
     }
 
-    /// With a `base`, the recovered entries follow that instead of the snapshot, and all up to it is applied.
+    /// Like `new`, but can start from a point after the snapshot. If `base` is given, the embedder has already
+    /// applied everything up to `base`, and `recovered.entries` start right after it.
     pub(crate) fn with_base(
         config: Config,
         recovered: Recovered,
@@ -406,7 +469,8 @@ impl Raft {
         if log.last().term > vote.term {
             return Err(ConfigError("the recovered log is of a later term than the recovered vote"));
         }
-        // The commit index on disk is a hint. It may be lower than the snapshot (trap 14).
+        // The stored commit index is only a hint, and may even be lower than the snapshot's index (trap 14).
+        // Clamp it to the range of the log.
         let (hint, last) = (commit, log.last().index);
         let mut commit = hint.clamp(base.index, last);
         planted!("recovery-commits-the-whole-log" => commit = last);
@@ -463,26 +527,27 @@ impl Raft {
         })
     }
 
-    /// The first step of a process, without an event. Its actions contain the first
-    /// [`WakeAt`](Action::WakeAt), and apply what is known to be committed.
+    /// Runs the first step after startup, without an event. The returned actions contain the first
+    /// [`WakeAt`](Action::WakeAt), and apply the entries that are known to be committed.
     pub fn start(&mut self, now: Now) -> Actions {
         let mut out = Actions::new();
         self.step_into(now, [] as [Event; 0], &mut out);
         out
     }
 
-    /// Steps one event.
+    /// Processes one event, and returns the resulting actions.
     pub fn step(&mut self, now: Now, event: Event) -> Actions {
         let mut out = Actions::new();
         self.step_into(now, [event], &mut out);
         out
     }
 
-    /// Steps a batch of events. State and answers are the same as one by one, with one `Persist`
-    /// and one append for each peer.
+    /// Processes a batch of events, and appends the resulting actions to `out`. The state and the answers are
+    /// the same as if the events were stepped one by one, but disk writes are merged into one `Persist`, and
+    /// entries into one append for each peer.
     ///
-    /// Events may be borrowed (`&mut inbox`). The core then takes what it keeps out of them, and
-    /// the rest can be dropped. Passing them by value moves each event once more.
+    /// Events may be passed by mutable reference (`&mut inbox`), which saves one move per event. The core then
+    /// takes the payloads that it needs out of the events, and the caller should drop what is left.
     pub fn step_into(
         &mut self,
         now: Now,
@@ -495,7 +560,8 @@ impl Raft {
         }
     }
 
-    /// Takes a part of a batch, which [`step_into`](Self::step_into) must end.
+    /// Processes part of a batch, without emitting the merged disk write and appends. The caller must finish
+    /// the batch with [`step_into`](Self::step_into).
     #[inline(always)]
     pub(crate) fn feed(
         &mut self,
@@ -511,7 +577,8 @@ impl Raft {
                 continue;
             }
             if matches!(event, Event::Wake) {
-                // Early or not, the embedder's timer may have fired.
+                // Even an early `Wake` may have consumed the embedder's timer, so request a new wake-up at the
+                // end of the batch.
                 self.armed = None;
             }
             match self.dispatch(event, out) {
@@ -526,76 +593,77 @@ impl Raft {
         }
     }
 
-    /// What a snapshot of the state at `index` contains. `None` unless `index` is applied and still
-    /// in the log, or is that of the current snapshot.
+    /// Returns the metadata to store with a snapshot of the state at `index`. Returns `None` unless `index` is
+    /// applied and is either still in the log or the position just before the log's first entry.
     pub fn snapshot_point(&self, index: LogIndex) -> Option<SnapshotPoint> {
         self.point_at(index)
     }
 
-    /// Whether the file of the snapshot before the log cannot be read, as
-    /// [`Event::SnapshotUnreadable`] reported.
+    /// Returns whether the embedder should save a new snapshot, because it has reported the file of the latest
+    /// snapshot with [`Event::SnapshotUnreadable`].
     pub fn needs_snapshot(&self) -> bool {
         self.unreadable.is_some()
     }
 
-    /// The configuration in force: the last one in the log, committed or not.
+    /// Returns the configuration in effect, which is the latest configuration in the log, whether committed or
+    /// not.
     pub fn configuration(&self) -> &Configuration {
         self.membership.latest()
     }
 
-    /// Limits what the embedder's state machine can do. A log that was raised above this level is
-    /// refused. Without this call every level is accepted.
+    /// Declares the highest feature level that the embedder's state machine supports. The node halts instead of
+    /// accepting an entry that upgrades the cluster beyond `level`. By default every level is accepted.
     pub fn limit_machine(&mut self, level: u64) {
         self.can_do.machine = level;
     }
 
-    /// The last version to which an entry of the log raises the cluster, committed or not. Searches
-    /// the whole log.
+    /// Returns the version in the last upgrade entry in memory, whether committed or not. May scan the whole
+    /// log.
     pub fn raised(&self) -> Option<Version> {
         let raise =
             self.log.between(0, LogIndex::MAX).rev().find(|entry| entry.kind == EntryKind::Version)?;
         Version::from_cbor(&raise.data)
     }
 
-    /// The name of this core's disk.
+    /// Returns the id of this node's disk.
     pub fn disk(&self) -> DiskId {
         self.disk
     }
 
-    /// The configurations that apply from `index` on, oldest first: the one at `index`, and all
-    /// later ones in the log.
+    /// Returns the configuration in effect at `index`, followed by all later configurations in the log, oldest
+    /// first.
     pub fn configurations(&self, index: LogIndex) -> impl DoubleEndedIterator<Item = &Configuration> {
         self.membership.since(index)
     }
 
-    /// A number that grows whenever [`configuration`](Self::configuration) may have changed.
-    /// Cheaper than comparing configurations after every step.
+    /// Returns a counter that increases whenever [`configuration`](Self::configuration) may have changed.
+    /// Checking the counter after every step is cheaper than comparing configurations.
     pub(crate) fn configuration_changes(&self) -> u64 {
         self.membership.changes()
     }
 
-    /// The entries from index `from` to `to` that are in memory, ascending.
+    /// Returns the entries with indexes in `from..=to` that are in memory, in ascending order.
     pub fn entries(&self, from: LogIndex, to: LogIndex) -> impl DoubleEndedIterator<Item = &Entry> {
         self.log.between(from, to)
     }
 
-    /// The clocks of the entry at `at`, if that entry is in memory.
+    /// Returns the timestamps of the entry at `at`, if the log in memory has an entry with that index and term.
     pub(crate) fn stamp_of(&self, at: LogId) -> Option<Stamp> {
         self.log.stamp(at.index).filter(|_| self.log.holds(at))
     }
 
-    /// Packed bytes of entries that are not durable on this node. At
-    /// [`max_uncommitted_bytes`](Config::max_uncommitted_bytes) the node accepts no more entries.
+    /// Returns the encoded size, in bytes, of the entries that are not yet durable on this node. The node stops
+    /// accepting entries when the size reaches [`max_uncommitted_bytes`](Config::max_uncommitted_bytes).
     pub fn unwritten_bytes(&self) -> usize {
         self.writes.bytes().saturating_add(self.staged_bytes)
     }
 
-    /// The part of them that the next [`Persist`] will contain.
+    /// Returns the encoded size, in bytes, of the entries that the next [`Persist`] will contain.
     pub(crate) fn staged_bytes(&self) -> usize {
         self.staged_bytes
     }
 
-    /// The state in numbers.
+    /// Returns a summary of this node's role, term and log positions.
     pub fn status(&self) -> Status {
         Status {
             id: self.config.id,
@@ -613,8 +681,9 @@ impl Raft {
         }
     }
 
-    /// For a leader: each peer, ascending, with the index up to which its durable log agrees with
-    /// the leader's. Empty for other roles.
+    /// Returns the id and match index of each peer, in ascending order of id. The match index is the last index
+    /// at which the peer's durable log is known to match the leader's log. The iterator is empty unless this
+    /// node is the leader.
     pub fn matched(&self) -> impl Iterator<Item = (NodeId, LogIndex)> + '_ {
         let peers = match &self.state {
             State::Leader(lead) => Some(&lead.peers),
@@ -623,7 +692,8 @@ impl Raft {
         peers.into_iter().flat_map(Peers::iter).map(|(id, peer)| (id, peer.matched))
     }
 
-    /// For a leader: the peers that have owed an answer for an election timeout.
+    /// Returns the peers that have left a heartbeat unanswered for at least an election timeout. The iterator
+    /// is empty unless this node is the leader.
     pub(crate) fn silent_peers(&self, now: Micros) -> impl Iterator<Item = NodeId> + '_ {
         let peers = if let State::Leader(lead) = &self.state { Some(&lead.peers) } else { None };
         let is_long = move |since| now.saturating_sub(since) >= self.config.election_timeout;
@@ -631,13 +701,15 @@ impl Raft {
         peers.filter(move |(_, peer)| peer.silent_since().is_some_and(is_long)).map(|(id, _)| id)
     }
 
-    /// For a leader: its term, and the stamp of an entry that is appended at `now`.
+    /// Returns the current term, and the timestamps that an entry appended at `now` would get. Returns `None`
+    /// unless this node is the leader.
     pub fn reading(&self, now: Now) -> Option<(Term, Stamp)> {
         let State::Leader(lead) = &self.state else { return None };
         Some((self.hard.term, lead.reading(self.config.id, now, self.membership.latest())))
     }
 
-    /// For a leader: exactly where, and with which clocks, the next proposal of this batch is appended.
+    /// Returns the exact position and timestamps that the next proposal in this batch will get. Returns `None`
+    /// unless this node is the leader.
     pub(crate) fn next_entry(&self) -> Option<(LogId, Stamp)> {
         let State::Leader(lead) = &self.state else { return None };
         let stamp = match lead.stamp {
@@ -647,13 +719,15 @@ impl Raft {
         Some((LogId::new(self.hard.term, self.log.last().index + 1), stamp))
     }
 
-    /// For a leader: the packed bytes of its uncommitted entries, whoever has appended them.
+    /// Returns the encoded size, in bytes, of all uncommitted entries in the leader's log, including those that
+    /// no client request has produced. Returns 0 unless this node is the leader.
     pub(crate) fn uncommitted_bytes(&self) -> usize {
         planted!("only-requests-count-as-uncommitted" => return 0);
         if let State::Leader(lead) = &self.state { lead.uncommitted } else { 0 }
     }
 
-    /// Whether this node leads, or has heard its leader within an election timeout before `now`.
+    /// Returns whether this node is the leader, or has heard from its leader within one election timeout before
+    /// `now`.
     pub(crate) fn hears_leader(&self, now: Micros) -> bool {
         matches!(self.state, State::Leader(_)) || (self.leader.is_some() && now < self.sticky_until)
     }
@@ -663,13 +737,13 @@ impl Raft {
         self.log.last()
     }
 
-    /// Changes [`Config::commit_delay`].
+    /// Sets [`Config::commit_delay`] on a running node.
     pub(crate) fn set_commit_delay(&mut self, delay: crate::time::Micros) {
         self.config.commit_delay = delay;
     }
 
-    /// Checks all invariants, for tests and the simulator. The error is the first one that is
-    /// broken.
+    /// Checks all internal invariants, and returns the first violation as an error. Intended for tests and the
+    /// simulator.
     pub fn check_invariants(&self) -> Result<(), Fault> {
         match self.broken_invariant() {
             Some(what) => Err(Fault::Invariant(what)),
@@ -677,7 +751,13 @@ impl Raft {
         }
     }
 
-    /// Emits the merged effects of a batch.
+    /// Ends a batch by emitting its merged output: the disk write, replies, appends, read confirmations,
+    /// committed entries and the next wake-up time.
+    ///
+    /// Event handlers mostly just update the state. The functions called here compare that state with what has
+    /// already been written, sent and applied, and emit the difference. For example, a hundred proposals in one
+    /// batch cause one `Persist` and one append for each peer. `arm` comes last, because the calls before it
+    /// may set timers.
     fn settle(&mut self, out: &mut Actions) {
         self.write(out);
         self.send_pending_replies(out);
@@ -692,7 +772,7 @@ impl Raft {
         self.arm(out);
     }
 
-    /// Reports a change of role, term or leader.
+    /// Emits `RoleChanged` if the role, the term or the known leader has changed since the last report.
     #[inline]
     fn announce(&mut self, out: &mut Actions) {
         let now = RoleChange { role: self.state.role(), term: self.hard.term, leader: self.leader };
@@ -704,13 +784,13 @@ impl Raft {
     #[cold]
     fn announce_change(&mut self, now: RoleChange, out: &mut Actions) {
         if self.announced.role == Role::Leader {
-            // Entries that this node committed as leader are applied before its loss of leadership
-            // is reported.
+            // Emit `Apply` for the entries that this node committed as leader before reporting the loss of
+            // leadership.
             self.apply(out);
             self.let_go_of_the_log(out);
         }
-        // The asked leader lost its leadership, or leads in another term and has forgotten these
-        // questions.
+        // Abort the reads that are waiting for a `ReadIndexReply`. The node that was asked has lost its
+        // leadership, or leads in a new term and has dropped the requests.
         self.abort_queries(Refusal::NotLeader(now.leader), out);
         self.announced = now;
         if let Some(leader) = now.leader {
@@ -720,9 +800,11 @@ impl Raft {
         out.push(Action::RoleChanged(now));
     }
 
-    /// Requests a wake-up if the next deadline is earlier than the requested one. If deadlines move
-    /// away, as a follower's does with each heartbeat, the earlier wake-up still comes, and
-    /// requests the next.
+    /// Emits `WakeAt` if the next timer is due earlier than the wake-up that is already requested.
+    ///
+    /// A timer that moves later needs no action. For example, each heartbeat postpones a follower's election
+    /// timer. The wake-up that was already requested then comes too early, does nothing, and requests the next
+    /// wake-up.
     fn arm(&mut self, out: &mut Actions) {
         let deadline = match &self.state {
             State::Leader(lead) if lead.peers.is_empty() && !lead.clock.is_steady() => return,
@@ -746,6 +828,8 @@ impl Raft {
         out.push(Action::Send { to, message });
     }
 
+    /// Halts the node after a fatal error. Pending reads and a pending transfer are failed first, so that every
+    /// request still gets exactly one answer.
     fn halt(&mut self, fault: Fault, out: &mut Actions) {
         if let State::Leader(lead) = &mut self.state {
             for read in lead.reads.drain() {
@@ -761,7 +845,8 @@ impl Raft {
     }
 }
 
-/// After a halt the core does nothing and refuses every request.
+/// Handles an event after the node has halted: refuses proposals, reads and transfers, and ignores everything
+/// else.
 fn refuse_halted(event: &Event, out: &mut Actions) {
     let reason = Refusal::Halted;
     match *event {

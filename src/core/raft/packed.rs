@@ -1,20 +1,21 @@
-//! Packed entries in pieces, so that the data of long entries reaches disk and peers without a copy.
+//! Encodes entries as a list of chunks, so that large payloads reach the disk and peers without being copied.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use smallvec::SmallVec;
 
 use super::{Entries, Entry, PACKED_HEADER};
 
-/// The bytes that [`Entries::pack`] writes, in pieces that are not empty.
+/// The encoding that [`Entries::pack`] writes, split into non-empty chunks.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Packed(SmallVec<[Bytes; 2]>);
 
 impl Packed {
-    /// Data of this many bytes is a piece of its own. Shorter data is cheaper to copy than to count
-    /// references to, and to pass to the kernel separately.
+    /// The payload size, in bytes, from which a payload becomes a separate chunk instead of being copied.
+    /// Copying a smaller payload is cheaper than reference counting it and passing it to the kernel separately.
     pub(crate) const LONG: usize = 4096;
 
-    /// Packs `entries`. Headers and short data share one allocation.
+    /// Encodes `entries`. Headers and small payloads are copied into one allocation, and large payloads are
+    /// shared.
     pub(crate) fn of(entries: &Entries) -> Self {
         let is_long = |entry: &Entry| entry.data.len() >= Self::LONG;
         let copied = |entry| if is_long(entry) { PACKED_HEADER } else { entry.packed_len() };
@@ -38,12 +39,12 @@ impl Packed {
         &self.0
     }
 
-    /// The length in bytes.
+    /// Returns the total length of all chunks, in bytes.
     pub(crate) fn len(&self) -> usize {
         self.0.iter().map(Bytes::len).sum()
     }
 
-    /// `head`, followed by the pieces.
+    /// Returns the chunks with `head` inserted in front of them.
     pub(crate) fn behind(mut self, head: Bytes) -> SmallVec<[Bytes; 2]> {
         self.0.insert(0, head);
         self.0
@@ -62,7 +63,7 @@ mod tests {
     use crate::raft::{EntryKind, LogId, Stamp};
 
     #[test]
-    fn pieces_are_the_packed_form_and_share_long_data() {
+    fn packed_chunks_equal_pack_output_and_do_not_copy_large_payloads() {
         const LONG: usize = Packed::LONG;
         for (lengths, chunks) in
             [(&[][..], 0), (&[0, LONG - 1], 1), (&[LONG], 2), (&[7, LONG, 3 * LONG, 0, 9], 5)]

@@ -1,12 +1,12 @@
-//! A leader's peers.
+//! A small map from node id to a leader's replication state for that peer.
 
 use alloc::vec::Vec;
 
 use super::NodeId;
 use super::progress::Progress;
 
-/// What a leader knows of each peer, ascending by id. A vector, because peers are few, change
-/// rarely, and are looked up for every message and every majority.
+/// A leader's `Progress` for each peer, sorted by node id. A vector is used instead of a map, because peers are
+/// few, change rarely, and are looked up for every message and every quorum check.
 #[derive(Debug, Clone)]
 pub(super) struct Peers(Vec<(NodeId, Progress)>);
 
@@ -43,7 +43,7 @@ impl Peers {
         self.0.iter_mut().map(|(id, peer)| (*id, peer))
     }
 
-    /// Adds `peer` if there is none with this id.
+    /// Inserts `peer`, unless a peer with this id already exists.
     pub(super) fn add(&mut self, id: NodeId, peer: Progress) {
         let place = self.0.partition_point(|(other, _)| *other < id);
         if self.0.get(place).is_none_or(|(other, _)| *other != id) {
@@ -51,7 +51,7 @@ impl Peers {
         }
     }
 
-    /// Removes the others.
+    /// Removes the peers for which `stays` returns false.
     pub(super) fn retain(&mut self, stays: impl Fn(NodeId) -> bool) {
         self.0.retain(|(id, _)| stays(*id));
     }
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn retain_removes_other_peers() {
+    fn retain_removes_peers_that_fail_the_predicate() {
         let mut peers = peers(&[2, 7, 9]);
         peers.retain(|id| id != NodeId(7));
         assert!(!peers.contains(NodeId(7)) && peers.contains(NodeId(2)) && !peers.is_empty());

@@ -1,8 +1,9 @@
-//! Writes to the disk, and the replies that wait for them.
+//! Issues disk writes, and holds back the replies that depend on them.
 //!
-//! These wait for the disk: a granted vote, a candidate's requests, an acknowledgement of entries
-//! or of a snapshot, and every answer in a term that is not durable yet. Everything else is sent
-//! immediately.
+//! A node must not tell a peer anything that it could forget in a crash. The following messages therefore wait
+//! for the disk: a granted vote, a candidate's vote requests, an acknowledgement of entries or of a snapshot,
+//! and a follower's heartbeat replies in a term that is not durable yet. Other messages are sent immediately.
+//! In particular, a leader sends entries to its peers while it is still writing them to its own disk.
 
 use core::mem;
 
@@ -10,7 +11,8 @@ use super::role::State;
 use super::{Action, Actions, Fault, Message, Persist, PersistId, Raft, SnapshotProgress};
 
 impl Raft {
-    /// Emits one write with all changes since the last one.
+    /// Emits one `Persist` with everything that has changed since the previous `Persist`: the term and vote,
+    /// the snapshot and new entries. Does nothing if only the commit index has changed.
     #[inline]
     pub(super) fn write(&mut self, out: &mut Actions) {
         if self.vote_is_new || self.switch.is_some() || self.writes.submitted() < self.log.last().index {
@@ -35,7 +37,8 @@ impl Raft {
         });
     }
 
-    /// Writes up to `id` are durable.
+    /// Handles the completion of all writes up to `id`. A candidate may now be able to request votes, and a
+    /// leader may be able to commit more entries.
     #[inline]
     pub(super) fn on_persisted(&mut self, id: PersistId, out: &mut Actions) -> Result<(), Fault> {
         if !self.writes.complete(id) {
@@ -54,14 +57,21 @@ impl Raft {
         !self.vote_is_new && self.writes.done() >= self.vote_write
     }
 
-    /// Sends the replies whose writes are durable.
+    /// Sends the pending vote, heartbeat reply and acknowledgements, as far as the writes that they depend on
+    /// are durable. Sends nothing until the current term and vote are durable.
+    ///
+    /// Entries are acknowledged up to the lower of two indexes: the last index known to match the leader's log,
+    /// and the last durable index. An acknowledgement is normally sent only if that value has grown. But every
+    /// accepted append is answered once its entries are durable, even without progress, because the leader may
+    /// be probing or may have missed an earlier acknowledgement.
     pub(super) fn send_pending_replies(&mut self, out: &mut Actions) {
         if !self.is_vote_durable() {
             return;
         }
         let term = self.hard.term;
         if let Some(candidate) = self.replies.vote.take() {
-            // The candidate may take an election timeout from the moment at which it gets the vote.
+            // Restart the election timer now that the vote is actually sent, so that the candidate gets a full
+            // timeout however long the disk write took.
             self.election_at = self.now.mono.saturating_add(self.election_after);
             self.send(candidate, self.granted_vote(), out);
         }
@@ -77,8 +87,8 @@ impl Raft {
         let mut persisted = self.writes.persisted();
         planted!("ack-before-sync" => persisted = self.writes.submitted());
         let matched = self.replies.agreed.min(persisted);
-        // Everything that the leader asked about is durable, so an answer is due even if it is not
-        // new.
+        // Once all entries of the leader's appends are durable, reply even if `matched` has not grown. The
+        // leader may be waiting for the answer to a probe.
         let due = self.replies.ack_is_due && persisted >= self.replies.agreed;
         if due || matched > self.replies.acknowledged {
             self.replies.acknowledged = matched;

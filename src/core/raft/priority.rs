@@ -1,10 +1,12 @@
-//! Priorities: which voter should lead.
+//! Leadership priorities, which let the operator choose which voters should lead.
 //!
-//! They never decide a vote, so safety does not depend on them. A voter campaigns one election timeout later
-//! than those above it, and a leader transfers its leadership to a higher voter that has stayed healthy.
+//! Priorities never affect whether a vote is granted, so safety does not depend on them. They act in two ways.
+//! A voter waits one extra election timeout before it campaigns if there is a voter with a higher priority. And
+//! a leader transfers its leadership to a higher-priority voter that has stayed healthy for a probation period.
 //!
-//! A voter that keeps crashing would cost a failover each time. So the wait for it doubles whenever it loses its
-//! leadership again, or fails to take it. Every node counts that by itself, because any of them may lead next.
+//! A preferred voter that keeps crashing would cause a failover each time. Its probation period therefore
+//! doubles whenever it loses the leadership again, or fails to take over. Every node counts these failures by
+//! itself, because any node may be the next leader.
 
 use alloc::collections::BTreeMap;
 
@@ -12,36 +14,40 @@ use super::role::State;
 use super::{Action, Actions, LogIndex, NodeId, Raft};
 use crate::time::Micros;
 
-/// How much a voter is wanted as the leader. One with 0 leads only while no other can.
+/// How strongly a voter is preferred as the leader. Higher values win. A voter with priority 0 leads only while
+/// no other voter can.
 pub type Priority = u8;
 
-/// The priority of a member for which none was set.
+/// The priority of a member that has no explicitly set priority.
 pub const DEFAULT_PRIORITY: Priority = 1;
 
-/// A voter must be healthy for this many election timeouts before it gets the leadership.
+/// The number of election timeouts for which a higher-priority voter must stay healthy before the leader
+/// transfers leadership to it.
 const PROBATION: u64 = 20;
 
-/// How often that time doubles at most.
+/// The maximum number of times that the probation period doubles after repeated failures.
 const MAX_DOUBLINGS: u32 = 6;
 
-/// The priorities, and what this node has seen of the members that have them.
+/// The leadership priorities, and this node's record of how reliable the preferred voters have been.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Preference {
     priorities: BTreeMap<NodeId, Priority>,
-    /// How often each voter has lost its leadership to a lower one, or has failed to take it.
+    /// The number of times that each voter has lost the leadership to a lower-priority node, or has failed to
+    /// take over in a transfer.
     setbacks: BTreeMap<NodeId, u32>,
-    /// The last known leader, and since when it has led.
+    /// The last known leader, and the time at which this node first saw it lead.
     last_leader: Option<(NodeId, Micros)>,
-    /// At a leader: for how many checks in a row each higher voter was healthy.
+    /// The number of consecutive health checks that each higher-priority voter has passed. Used only by the
+    /// leader.
     streaks: BTreeMap<NodeId, u64>,
-    /// The time of the next check, and the index that a healthy voter has by then.
+    /// The time of the next health check, and the log index that a voter must have reached by then to pass it.
     check: (Micros, LogIndex),
-    /// The voter to which this leader has yielded since the last check.
+    /// The voter to which this leader has tried to transfer leadership since the last health check.
     asked: Option<NodeId>,
 }
 
 impl Preference {
-    /// A peer was not healthy all the time.
+    /// Restarts the probation period of `peer`, after it has disconnected or restarted.
     pub(super) fn interrupt(&mut self, peer: NodeId) {
         self.streaks.remove(&peer);
     }
@@ -52,20 +58,24 @@ impl Preference {
         *setbacks = setbacks.saturating_add(1);
     }
 
-    /// The checks that `id` has to pass. The first setback is free: every machine is restarted at some time.
+    /// Returns the number of consecutive health checks that `id` must pass before it gets the leadership. The
+    /// number doubles with each failure except the first, because every machine is restarted occasionally.
     fn probation(&self, id: NodeId) -> u64 {
         PROBATION << self.setbacks.get(&id).map_or(0, |setbacks| (setbacks - 1).min(MAX_DOUBLINGS))
     }
 }
 
 impl Raft {
-    /// Sets which voters should lead. Members that are not named have [`DEFAULT_PRIORITY`].
+    /// Sets the leadership priorities of the members. Members that are not in the map have
+    /// [`DEFAULT_PRIORITY`].
     ///
-    /// The core does not store them. Give all nodes the same ones after each start, for example from the
-    /// replicated state. Nodes with different ones stay safe, but may pass the leadership back and forth.
+    /// The core does not persist priorities. Give all nodes the same priorities after each start, for example
+    /// from the replicated state. Nodes with different priorities stay safe, but may pass the leadership back
+    /// and forth.
     ///
-    /// Leadership moves to the highest voter that has kept up with the log for 20 election timeouts. That time
-    /// doubles, up to 64-fold, whenever the voter loses its leadership again before it has held it for that long.
+    /// Leadership moves to the highest-priority voter that has kept up with the log for 20 election timeouts.
+    /// That period doubles, up to a factor of 64, whenever the voter loses the leadership again before it has
+    /// led for the longest such period.
     pub fn set_priorities(&mut self, priorities: BTreeMap<NodeId, Priority>) {
         if priorities != self.preference.priorities {
             self.preference.priorities = priorities;
@@ -74,24 +84,30 @@ impl Raft {
         }
     }
 
-    /// The priority of a member.
+    /// Returns the leadership priority of the member `id`.
     pub fn priority(&self, id: NodeId) -> Priority {
         self.preference.priorities.get(&id).copied().unwrap_or(DEFAULT_PRIORITY)
     }
 
-    /// The voters above this node.
+    /// Returns the voters whose priority is higher than this node's.
     fn superiors(&self) -> impl Iterator<Item = NodeId> {
         let own = self.priority(self.config.id);
         self.membership.latest().voters.iter().copied().filter(move |id| self.priority(*id) > own)
     }
 
-    /// How much later this node campaigns. It does not wait for the leader that it has lost.
+    /// Returns the extra election delay that lets higher-priority voters campaign first: one election timeout,
+    /// or 0 if there is no such voter. The current or last leader is not counted, because an election means
+    /// that it has probably failed.
     pub(super) fn deference(&self) -> Micros {
         let lost = self.leader.or(self.preference.last_leader.map(|(id, _)| id));
         if self.superiors().any(|id| Some(id) != lost) { self.config.election_timeout } else { 0 }
     }
 
-    /// `leader` is known to lead, perhaps in a new term.
+    /// Records that `leader` is the leader, possibly in a new term, and restarts the health checks.
+    ///
+    /// If the previous leader had a higher priority, it is charged with a failure, which lengthens its next
+    /// probation. Its earlier failures are forgotten first if it had led for at least the longest probation
+    /// period.
     pub(super) fn note_succession(&mut self, leader: NodeId) {
         let (now, former) = (self.now.mono, self.preference.last_leader);
         self.preference.streaks.clear();
@@ -108,7 +124,8 @@ impl Raft {
         }
     }
 
-    /// Called with each heartbeat: a leader yields to a higher voter.
+    /// Runs the health check of higher-priority voters when it is due, which may start a leadership transfer.
+    /// Called on every heartbeat tick.
     #[inline]
     pub(super) fn tend_priorities(&mut self, out: &mut Actions) {
         if !self.preference.priorities.is_empty()
@@ -119,6 +136,12 @@ impl Raft {
         }
     }
 
+    /// Checks the health of each higher-priority voter, and starts a transfer if a voter qualifies. Runs once
+    /// per election timeout.
+    ///
+    /// A voter passes if it is reachable and has all entries that were committed at the previous check. Failing
+    /// a check resets the voter's count of passed checks. If the previous check started a transfer and this
+    /// node is still the leader, that transfer has failed, and its target is charged with a failure.
     #[cold]
     fn check_superiors(&mut self, out: &mut Actions) {
         let State::Leader(lead) = &self.state else { return };
@@ -140,8 +163,11 @@ impl Raft {
         }
     }
 
-    /// The highest voter that has passed its probation. A leader of priority 0 does not wait for that, unless a
-    /// voter has failed more than once, and takes the steadiest.
+    /// Returns the voter to transfer leadership to, if any: the highest-priority voter that has passed its
+    /// probation.
+    ///
+    /// A leader with priority 0 does not wait for the probation to end. It picks any healthy voter that has
+    /// failed at most once, preferring voters without failures, and then higher priorities.
     fn worthier(&self) -> Option<NodeId> {
         let preference = &self.preference;
         let healthy = || preference.streaks.iter().map(|(id, streak)| (*id, *streak));

@@ -1,4 +1,9 @@
-//! What a leader knows of one peer, and what is in flight to it (dissertation §10.2.1).
+//! A leader's replication state for one peer: what the peer has, and what is in flight to it (dissertation
+//! §10.2.1).
+//!
+//! A peer is in one of three modes. In `Probe`, the leader sends one append at a time to find where the logs
+//! match. In `Replicate`, it pipelines appends within a window. In `Snapshot`, it sends a snapshot because the
+//! entries that the peer needs have been compacted.
 //!
 //! ```text
 //!            accepted                      the log it needs is compacted
@@ -15,91 +20,95 @@ use super::stamp::Report;
 use super::{Config, LogIndex, Round, SnapshotMeta};
 use crate::time::Micros;
 
-/// Shorter round trips count as equal: their differences are random. Microseconds.
+/// Round-trip times below this many microseconds are treated as equal, because their differences are noise.
 const NEAR: Micros = 256;
 
-/// Longer round trips count as this.
+/// The cap for a measured round-trip time, in microseconds.
 pub(super) const LONGEST_TRIP: Micros = 1_000_000;
 
-/// A peer as its leader sees it. `next > matched` always holds.
+/// The leader's replication state for one peer. `next > matched` always holds.
 #[derive(Debug, Clone)]
 pub(super) struct Progress {
-    /// The peer's durable log agrees up to this index.
+    /// The last index at which the peer's durable log is known to match the leader's log (`matchIndex`).
     pub(super) matched: LogIndex,
-    /// The next entry to send.
+    /// The index of the next entry to send (`nextIndex`).
     pub(super) next: LogIndex,
-    /// How entries are sent.
+    /// The replication mode: probing, pipelining appends, or sending a snapshot.
     pub(super) sending: Sending,
-    /// Whether the peer received a snapshot and does not have all later entries yet.
+    /// Whether the peer has received a snapshot and is still catching up on the entries after it. The leader
+    /// keeps those entries in memory meanwhile.
     pub(super) catches_up: bool,
     /// The highest commit index that was sent to the peer.
     pub(super) told: LogIndex,
-    /// When the peer was last heard in this term.
+    /// The time at which the leader last heard from the peer in this term.
     pub(super) contact: Micros,
-    /// When the first round after that was sent to it. Without meaning if it is earlier.
+    /// The send time of the first heartbeat since the peer was last heard from. Meaningful only if it is later
+    /// than `contact`.
     pub(super) asked: Micros,
-    /// Until then its silence does not count, because its link is slow.
+    /// Until this time, the quorum check does not count the peer as silent, because its connection is known to
+    /// be slow.
     pub(super) excused_until: Micros,
     /// The last round of heartbeats that the peer answered.
     pub(super) round: Round,
-    /// A round whose round trip is being measured, and when it was sent.
+    /// The heartbeat round whose round-trip time is being measured, and its send time.
     pub(super) timed: Option<(Round, Micros)>,
-    /// The moving average of round trips. 0 before the first answer.
+    /// The moving average of the round-trip time, in microseconds. 0 before the first reply.
     pub(super) trip: Micros,
-    /// The peer's wall clock, once it was reported.
+    /// The latest reading of the peer's wall clock, if the peer has reported any.
     pub(super) clock: Option<Report>,
 }
 
-/// How entries are sent to a peer.
+/// The mode in which the leader replicates to a peer.
 #[derive(Debug, Clone)]
 pub(super) enum Sending {
-    /// One append at a time, until an answer shows where the logs agree.
+    /// Send one append at a time, until a reply shows where the logs match.
     Probe {
-        /// When the current probe was sent. `None` if there is none.
+        /// The send time of the outstanding probe, or `None` if no probe is outstanding.
         sent: Option<Micros>,
-        /// Send a probe without entries: the last one was lost, perhaps because of its size, or
-        /// because the peer is down.
+        /// Whether to send the next probe without entries. Set after a probe was lost, because it may have been
+        /// too large, or the peer may be down.
         bare: bool,
     },
-    /// Appends one after the other, without waiting for answers.
+    /// Pipeline appends without waiting for replies, up to the limits of the window.
     Replicate(Window),
-    /// A snapshot in chunks.
+    /// Send a snapshot in chunks, because the entries that the peer needs have been compacted.
     Snapshot(Box<Transfer>),
 }
 
-/// Appends in flight to a peer: the last index and the length of each.
+/// The flow-control window for one peer: the last index and the size in bytes of each unacknowledged append.
 #[derive(Debug, Clone)]
 pub(super) struct Window {
     pub(super) appends: VecDeque<(LogIndex, usize)>,
     bytes: usize,
-    /// When an answer last showed progress, or when the first of these appends was sent.
+    /// The time of the last acknowledgement that showed progress, or of the first append into an empty window.
+    /// Used to detect lost appends.
     pub(super) since: Micros,
 }
 
-/// A snapshot in flight to a peer.
+/// The state of a snapshot that is being sent to a peer.
 #[derive(Debug, Clone)]
 pub(super) struct Transfer {
-    /// The snapshot.
+    /// The metadata of the snapshot being sent.
     pub(super) meta: SnapshotMeta,
     /// The peer has written all bytes below this offset.
     pub(super) written: u64,
-    /// Chunks below this offset were requested.
+    /// The offset of the next chunk to send. The embedder has been asked to send all bytes before it.
     pub(super) asked: u64,
-    /// When to ask again without an answer.
+    /// The time at which to retry if the peer has reported no progress.
     pub(super) deadline: Micros,
-    /// Whether nothing is sent before the deadline.
+    /// Whether sending is suspended until `deadline`, as a backoff after the peer could not use the snapshot.
     pub(super) paused: bool,
     /// How many times in a row the receiver could not use the snapshot.
     pub(super) refusals: u32,
-    /// How many deadlines have passed without progress.
+    /// The number of retries since the peer last made progress.
     pub(super) idle: u32,
 }
 
-/// If a receiver cannot use a snapshot, it is sent again after 1, 2, 4 … election timeouts. This
-/// limits the doubling: at most 1,024 timeouts.
+/// The maximum exponent of the snapshot backoff. A snapshot that the receiver cannot use is sent again after 1,
+/// 2, 4 … election timeouts, up to 1,024.
 const MAX_DOUBLINGS: u32 = 10;
 
-/// After this many deadlines without progress, a newer snapshot may replace the current one.
+/// The number of retries without progress after which a transfer may switch to a newer snapshot.
 const PATIENCE: u32 = 16;
 
 impl Window {
@@ -107,20 +116,20 @@ impl Window {
         Self { appends: VecDeque::new(), bytes: 0, since: now }
     }
 
-    /// Whether nothing is in flight.
+    /// Returns whether no appends are in flight.
     pub(super) fn is_empty(&self) -> bool {
         self.appends.is_empty()
     }
 
-    /// Whether one more append of `bytes` may be sent. A single append may exceed the limit of
-    /// bytes.
+    /// Returns whether the window has capacity for another append of size `bytes`. An empty window accepts an
+    /// append of any size.
     pub(super) fn admits(&self, bytes: usize, config: &Config) -> bool {
         self.appends.is_empty()
             || (self.appends.len() < config.max_inflight_appends
                 && self.bytes.saturating_add(bytes) <= config.max_inflight_bytes)
     }
 
-    /// An append up to `last` is sent.
+    /// Records that an append of size `bytes`, ending at index `last`, was sent.
     pub(super) fn push(&mut self, last: LogIndex, bytes: usize, now: Micros) {
         if self.appends.is_empty() {
             self.since = now;
@@ -139,8 +148,8 @@ impl Window {
 }
 
 impl Progress {
-    /// A peer of a new leader, which knows nothing of it (§5.3). `next` follows the leader's last
-    /// entry.
+    /// Creates the state for a peer whose log is unknown, starting in probe mode (§5.3). `next` should be the
+    /// index after the leader's last entry.
     pub(super) fn new(next: LogIndex, now: Micros) -> Self {
         Self {
             matched: 0,
@@ -158,14 +167,16 @@ impl Progress {
         }
     }
 
-    /// The peer was restarted. Counterexample: a follower had lost an entry that it had
-    /// acknowledged and that was not committed. It rejected the same probe for ever, because no
-    /// probe went below the acknowledged index.
+    /// Forgets everything about the peer's log, including `matched`, after the peer has restarted.
+    ///
+    /// The peer may have lost an uncommitted entry that it had acknowledged. Probes never go below `matched`,
+    /// so without this reset the peer would reject the same probe forever.
     pub(super) fn restarted(&mut self, next: LogIndex, now: Micros) {
         *self = Self { clock: self.clock, ..Self::new(next, now) };
     }
 
-    /// `round` is sent to the peer.
+    /// Records that the heartbeat of `round` was sent to the peer. Starts the timers for silence and for the
+    /// round-trip time, unless they are already running.
     pub(super) fn ask(&mut self, round: Round, now: Micros) {
         if self.asked <= self.contact {
             self.asked = now;
@@ -173,7 +184,7 @@ impl Progress {
         self.timed = self.timed.or(Some((round, now)));
     }
 
-    /// The peer has answered `round`.
+    /// Records the peer's reply to the heartbeat of `round`, and updates the average round-trip time.
     pub(super) fn answered(&mut self, round: Round, now: Micros) {
         self.round = self.round.max(round);
         if let Some((_, left)) = self.timed.take_if(|(timed, _)| *timed <= round) {
@@ -182,32 +193,38 @@ impl Progress {
         }
     }
 
-    /// How far away the peer is, as a power of two, if it will probably answer a round within
-    /// `patience`: its round trip is shorter, it owes no answer for longer than that, and it has
-    /// the leader's last entry, at `last`, so it has nothing to write.
+    /// Ranks the peer by latency, for choosing which peers confirm a read. Returns the base-2 logarithm of its
+    /// round-trip time, or `None` if the peer is unlikely to reply within `patience`.
+    ///
+    /// A peer is unlikely to reply in time if its round trip takes that long, if a reply is already overdue, or
+    /// if it still has to write entries up to the leader's `last` index.
     pub(super) fn distance(&self, last: LogIndex, patience: Micros, now: Micros) -> Option<u32> {
         let is_late = self.timed.is_some_and(|(_, left)| now.saturating_sub(left) >= patience);
         (!is_late && self.matched >= last && self.trip < patience).then(|| self.trip.max(NEAR).ilog2())
     }
 
-    /// The index after which the log is kept for this peer, while it receives a snapshot and the
-    /// entries after it. `None` if the peer is not reachable.
+    /// Returns the index after which the leader should keep its log for this peer, while the peer receives a
+    /// snapshot or catches up after it. Returns `None` in all other cases, and if the peer has been silent for
+    /// an election timeout.
     pub(super) fn needs_log_after(&self, now: Micros, config: &Config) -> Option<LogIndex> {
         let index = match &self.sending {
             Sending::Probe { .. } | Sending::Replicate(_) if self.catches_up => self.matched,
             Sending::Snapshot(transfer) if transfer.written > 0 => transfer.meta.id.last.index,
-            // A later snapshot is as good.
+            // No entries need to be kept. A peer that has not started on a snapshot can just as well get a
+            // later snapshot.
             Sending::Probe { .. } | Sending::Replicate(_) | Sending::Snapshot(_) => 0,
         };
         (index > 0 && now.saturating_sub(self.contact) <= config.election_timeout).then_some(index)
     }
 
-    /// Since when the peer owes an answer. `None` if it owes none.
+    /// Returns the send time of the first heartbeat since the peer was last heard from, or `None` if no
+    /// heartbeat has been sent since then.
     pub(super) fn silent_since(&self) -> Option<Micros> {
         Some(self.asked).filter(|asked| *asked > self.contact)
     }
 
-    /// The peer's durable log agrees up to `matched`. Returns whether that is new.
+    /// Handles the peer's acknowledgement of the log up to `matched`, and changes the replication mode if
+    /// appropriate. `base` is the leader's last compacted index. Returns whether the match index has grown.
     pub(super) fn accepted(&mut self, matched: LogIndex, base: LogIndex, now: Micros) -> bool {
         let news = matched > self.matched;
         self.matched = self.matched.max(matched);
@@ -216,21 +233,22 @@ impl Progress {
                 if news {
                     window.answered(matched, now);
                 } else if matched == 0 {
-                    // The peer is still receiving, so nothing was lost.
+                    // An acknowledgement of index 0 means that the peer is still receiving a large message.
+                    // Nothing was lost, so restart the retransmission timer.
                     window.since = now;
                 }
                 self.next = self.next.max(self.matched + 1);
             }
-            // An acknowledgement from before the probe does not answer it.
+            // This is a late acknowledgement of an earlier append, not the reply to the probe. Keep probing.
             Sending::Probe { .. } if matched.saturating_add(1) < self.next => {}
             Sending::Probe { .. } => self.replicate(now),
-            // The log has the next entries, so the peer needs no snapshot.
+            // The leader still has all entries after `matched`, so the peer can continue from the log.
             Sending::Snapshot(_) if self.matched >= base => {
                 self.catches_up = true;
                 self.replicate(now);
             }
-            // The peer has this snapshot, but the log begins later by now. The newest snapshot
-            // follows.
+            // The peer has installed this snapshot, but the leader has meanwhile compacted the entries after
+            // it. Leave snapshot mode, so that `feed` starts to send the newest snapshot.
             Sending::Snapshot(transfer) if self.matched >= transfer.meta.id.last.index => {
                 self.probe(self.matched + 1);
             }
@@ -239,9 +257,11 @@ impl Progress {
         news
     }
 
-    /// Whether a rejection of an append after `probed` is new (trap 12). When replicating,
-    /// rejections at or below `matched` are old. When probing, only the answer to the last probe
-    /// counts.
+    /// Returns whether a rejection of the append after index `probed` is current, as opposed to stale (trap
+    /// 12).
+    ///
+    /// While replicating, a rejection at or below `matched` is stale. While probing or sending a snapshot, only
+    /// the reply to the latest probe counts.
     pub(super) fn minds_rejection(&self, probed: LogIndex) -> bool {
         match &self.sending {
             Sending::Replicate(_) => {
@@ -253,14 +273,14 @@ impl Progress {
         }
     }
 
-    /// Probes from `next` on, but not at or below `matched`.
+    /// Switches to probe mode at index `next`, or at `matched + 1` if that is higher.
     pub(super) fn probe(&mut self, next: LogIndex) {
         self.next = next.max(self.matched + 1);
         self.sending = Sending::Probe { sent: None, bare: false };
         self.told = 0;
     }
 
-    /// The connection broke, so everything in flight is probably lost.
+    /// Handles a broken connection: treats everything in flight as lost, so that it is sent again.
     pub(super) fn unreachable(&mut self) {
         self.excused_until = 0;
         match &mut self.sending {
@@ -270,11 +290,13 @@ impl Progress {
         }
     }
 
-    /// The peer is alive and answers later messages. Older appends without an answer are lost.
+    /// Detects lost appends when the peer answers a heartbeat. The peer is evidently reachable, so appends or
+    /// probes that have gone unacknowledged for too long are treated as lost.
     pub(super) fn alive(&mut self, now: Micros, config: &Config) {
         match &mut self.sending {
             Sending::Replicate(window) => {
-                // The peer's disk may be slow, so silence counts as loss only after a while.
+                // The peer may just have a slow disk, so wait for a full election timeout before treating the
+                // appends as lost.
                 if !window.is_empty() && now.saturating_sub(window.since) >= config.election_timeout {
                     self.probe(self.matched + 1);
                 }
@@ -288,7 +310,7 @@ impl Progress {
         }
     }
 
-    /// Sends `meta` from its start.
+    /// Switches to snapshot mode, and starts sending the snapshot `meta` from offset 0.
     pub(super) fn snapshot(&mut self, meta: SnapshotMeta, now: Micros, config: &Config) {
         self.sending = Sending::Snapshot(Box::new(Transfer::new(meta, now, config)));
     }
@@ -305,24 +327,26 @@ impl Transfer {
         Self { meta, written: 0, asked: 0, deadline, paused: false, refusals: 0, idle: 0 }
     }
 
-    /// Whether a newer snapshot may replace this one: the peer has received nothing of it, or has
-    /// made no progress for long. Loading a complete snapshot may take any time.
+    /// Returns whether the transfer may switch to a newer snapshot, because the peer has received nothing yet
+    /// or has made no progress for many retries. A fully received snapshot is never replaced, because loading
+    /// it may take arbitrarily long.
     pub(super) fn may_give_way(&self) -> bool {
         self.written == 0 || (self.written < self.meta.len && self.idle >= PATIENCE)
     }
 
-    /// Sends `newer` from its start instead, but not earlier than this one would have been sent.
+    /// Restarts the transfer with the snapshot `newer`, keeping the current retry time and backoff.
     pub(super) fn give_way(&mut self, newer: SnapshotMeta) {
         (self.meta, self.written, self.asked, self.idle) = (newer, 0, 0, 0);
     }
 
-    /// Sends `newer` from its start immediately: the file of this one was damaged, and the receiver
-    /// is not at fault.
+    /// Restarts the transfer with the snapshot `newer`, and clears the backoff. Used when the leader's own file
+    /// was damaged, so that the receiver was not at fault.
     pub(super) fn start_over(&mut self, newer: SnapshotMeta, now: Micros, config: &Config) {
         *self = Self::new(newer, now, config);
     }
 
-    /// The next chunk, as offset and length, if the window allows one.
+    /// Returns the offset and length of the next chunk to send, and marks the chunk as in flight. Returns
+    /// `None` if the window is full, everything has been sent, or the transfer is backing off.
     pub(super) fn ask(&mut self, config: &Config) -> Option<(u64, u64)> {
         let window = config.snapshot_chunk_bytes.saturating_mul(config.max_inflight_chunks as u64);
         let (offset, end) = (self.asked, self.meta.len);
@@ -334,14 +358,15 @@ impl Transfer {
         Some((offset, len))
     }
 
-    /// The peer has written all bytes below `written`. Less than before means that it starts again.
+    /// Handles the peer's report that it has written the first `written` bytes. A lower value than before means
+    /// that the peer has lost data, and the transfer resumes from that offset.
     pub(super) fn wrote(&mut self, written: u64, now: Micros, config: &Config) {
         let forgets = written < self.written;
         planted!("transfer-never-starts-over" => if forgets { return });
         if written > self.meta.len || written == self.written {
             return;
         }
-        // A receiver that goes back has lost its data. It will reject chunks that are in flight.
+        // If the receiver has gone backwards, it will reject the chunks in flight, so resend from its offset.
         self.asked = if written < self.written { written } else { self.asked.max(written) };
         self.idle = if forgets { self.idle } else { 0 };
         self.written = written;
@@ -349,8 +374,9 @@ impl Transfer {
         self.paused = false;
     }
 
-    /// The peer could not use the snapshot. Start again, later each time: this node's file may be
-    /// damaged, the peer's disk may be full, or its build may never be able to read it.
+    /// Restarts the transfer with exponential backoff, after the peer could not use the snapshot. The cause may
+    /// persist: this node's file may be damaged, the peer's disk may be full, or the peer's build may be unable
+    /// to read the snapshot.
     pub(super) fn refused(&mut self, now: Micros, config: &Config) {
         (self.written, self.asked, self.paused) = (0, 0, true);
         let mut doublings = self.refusals;
@@ -360,8 +386,8 @@ impl Transfer {
         self.refusals = (self.refusals + 1).min(MAX_DOUBLINGS);
     }
 
-    /// The deadline passed. Send what is not written. If everything is, send the last chunk: the
-    /// answer shows whether the receiver still has the others.
+    /// Resends from the first unacknowledged byte after a timeout. If all bytes are acknowledged, resends the
+    /// last chunk, whose reply shows whether the receiver still has the snapshot.
     pub(super) fn retry(&mut self, now: Micros, config: &Config) {
         self.paused = false;
         self.idle = (self.idle + 1).min(PATIENCE);
@@ -398,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn late_or_writing_peer_has_no_distance() {
+    fn peer_with_overdue_reply_or_missing_entries_is_not_chosen_for_reads() {
         let mut peer = replicating(10);
         assert_eq!(peer.distance(10, 100, 0), Some(8), "nothing is known against it");
         assert_eq!(peer.distance(11, 100, 0), None, "it has an entry to write");
@@ -436,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn the_window_is_bounded_by_count_and_by_bytes() {
+    fn inflight_window_is_limited_by_message_count_and_bytes() {
         let config = config();
         let mut peer = replicating(10);
         let window = window(&mut peer);
@@ -461,7 +487,7 @@ mod tests {
     }
 
     #[test]
-    fn an_acknowledgement_from_before_the_probe_does_not_end_it() {
+    fn stale_acknowledgement_does_not_end_probe_mode() {
         let mut peer = Progress::new(20, 0);
         peer.accepted(7, 0, 0);
         assert!(matches!(peer.sending, Sending::Probe { .. }));
@@ -469,7 +495,7 @@ mod tests {
     }
 
     #[test]
-    fn silence_in_flight_becomes_a_probe() {
+    fn appends_unacknowledged_for_an_election_timeout_trigger_a_probe() {
         let config = config();
         let mut peer = replicating(10);
         window(&mut peer).push(11, 1, 1000);
@@ -487,7 +513,7 @@ mod tests {
     }
 
     #[test]
-    fn chunks_fill_the_window_and_end_with_the_file() {
+    fn snapshot_chunks_respect_the_window_and_stop_at_end_of_file() {
         let (config, mut t) = (config(), transfer());
         assert_eq!([t.ask(&config), t.ask(&config), t.ask(&config)], [Some((0, 10)), Some((10, 10)), None]);
         t.wrote(10, 1, &config);
@@ -499,7 +525,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transfer_resumes_where_the_receiver_is() {
+    fn snapshot_transfer_resumes_at_the_offset_the_receiver_reports() {
         let (config, mut t) = (config(), transfer());
         t.wrote(20, 1, &config);
         assert_eq!(t.ask(&config), Some((20, 10)));

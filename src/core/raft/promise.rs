@@ -1,37 +1,41 @@
-//! What a disk has promised to other nodes: the term and vote that it remembers, and the committed
-//! entries that it holds. All safety depends on disks that keep these promises (§5.2, §5.4). A
-//! directory that was set back to an earlier state does not keep them.
+//! Detects a disk that has lost state which it had acknowledged to other nodes.
 //!
-//! A promise stays true forever. Knowledge about a disk only grows, whoever reports it and in
-//! whatever order.
+//! Raft is safe only if every disk keeps its term, its vote and its committed entries (§5.2, §5.4). A data
+//! directory that was rolled back, for example by restoring a backup, violates that assumption. A `Promise`
+//! records this *acknowledged state* of one disk, so that it can later be compared with what the disk really
+//! contains.
+//!
+//! Acknowledged state never becomes outdated, because a correct disk only moves forwards. Reports about a disk
+//! can therefore be merged from any source and in any order.
 
 use super::{HardState, LogIndex, NodeId, Raft, Term};
 
-/// What one disk has promised, as far as known.
+/// The state that one disk is known to have acknowledged, and must never lose: its term, its vote and its
+/// committed entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct Promise {
-    /// The latest term on the disk.
+    /// The latest term that the disk is known to have stored.
     pub term: Term,
-    /// The vote of the disk in that term.
+    /// The candidate that the disk's node voted for in `term`, if known.
     pub vote: Option<NodeId>,
-    /// The last committed entry on the disk.
+    /// The index of the last committed entry on the disk.
     pub held: LogIndex,
 }
 
 impl Promise {
-    /// The promise of a vote in `term`.
+    /// Returns the acknowledged state that a vote for `candidate` in `term` implies.
     pub(crate) fn of_vote(term: Term, candidate: NodeId) -> Self {
         Self { term, vote: Some(candidate), held: 0 }
     }
 
-    /// The promise to hold all entries up to `held`.
+    /// Returns the acknowledged state of a disk that holds all committed entries up to `held`.
     pub(crate) fn of_log(held: LogIndex) -> Self {
         Self { held, ..Self::default() }
     }
 
-    /// Adds what another node knows of the same disk. Returns whether that is new. If there are two
-    /// votes in one term, the disk has forgotten one of them, and the first one stays.
+    /// Merges another report about the same disk, and returns whether anything changed. Two different votes in
+    /// the same term mean that the disk has lost a vote. In that case the vote that was known first is kept.
     pub(crate) fn learn(&mut self, other: &Self) -> bool {
         let before = *self;
         if other.term > self.term {
@@ -43,8 +47,8 @@ impl Promise {
         *self != before
     }
 
-    /// What of this promise a node has forgotten whose term and vote are `vote` and whose log ends
-    /// at `last`.
+    /// Compares this acknowledged state with a node's actual term and vote (`vote`) and last log index
+    /// (`last`). Returns what the node has lost, if anything.
     pub(crate) fn forgotten(&self, vote: HardState, last: LogIndex) -> Option<Forgotten> {
         if self.held > last {
             planted!("forgotten-entries-are-forgiven" => return None);
@@ -61,25 +65,27 @@ impl Promise {
     }
 }
 
-/// What a disk has promised and forgotten.
+/// The part of its acknowledged state that a disk has lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Forgotten {
-    /// Committed entries.
+    /// The log ends at `last`, although the disk had acknowledged committed entries up to `held`.
     Entries { held: LogIndex, last: LogIndex },
-    /// A term.
+    /// The disk's term is lower than a term that it had acknowledged.
     Term { promised: Term, now: Term },
-    /// A vote.
+    /// The disk has lost or changed the vote that it had cast in `term`.
     Vote { term: Term },
 }
 
 impl Raft {
-    /// What this node's disk has promised. Writes in progress are not included.
+    /// Returns the state that this node's disk must never lose: its durable term and vote, and its last durable
+    /// committed index. Writes in progress are not included.
     pub fn promise(&self) -> Promise {
         let HardState { term, vote } = if self.is_vote_durable() { self.hard } else { HardState::default() };
         Promise { term, vote, held: self.writes.persisted().min(self.commit) }
     }
 
-    /// What this node's disk has forgotten of `promise`. `None` if it keeps the promise.
+    /// Returns the part of `promise` that this node has lost, or `None` if the node still has all of that
+    /// state.
     pub(crate) fn forgets(&self, promise: &Promise) -> Option<Forgotten> {
         promise.forgotten(self.hard, self.log.last().index)
     }
@@ -94,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn merged_promises_grow_in_any_order() {
+    fn merging_acknowledged_state_gives_the_same_result_in_any_order() {
         let said = [promise(3, 0, 10), promise(3, 2, 5), promise(2, 1, 12), promise(1, 3, 0)];
         for first in 0..said.len() {
             let mut known = Promise::default();
@@ -109,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_state_keeps_every_promise_and_an_earlier_one_breaks_it() {
+    fn lost_entries_term_or_vote_are_detected_and_later_state_is_accepted() {
         let now = |term, vote: u64| HardState { term, vote: Some(NodeId(vote)).filter(|id| id.0 > 0) };
         let made = promise(5, 2, 100);
         for (vote, last) in [(now(5, 2), 100), (now(6, 0), 100), (now(6, 1), 900)] {
@@ -124,8 +130,8 @@ mod tests {
     }
 
     #[test]
-    fn tests_fail_without_each_promise_check() {
-        let test: fn() = a_later_state_keeps_every_promise_and_an_earlier_one_breaks_it;
+    fn disabling_any_lost_state_check_makes_the_detection_test_fail() {
+        let test: fn() = lost_entries_term_or_vote_are_detected_and_later_state_is_accepted;
         for guard in
             ["forgotten-entries-are-forgiven", "forgotten-term-is-forgiven", "forgotten-vote-is-forgiven"]
         {

@@ -1,9 +1,9 @@
-//! Linearizable reads at followers and learners (dissertation §6.4): the node asks the leader from
-//! which index on its own state can serve them.
+//! Linearizable reads at followers and learners (dissertation §6.4). The node sends a `ReadIndex` request (a
+//! *query*) to the leader, which replies with the index that the node must apply before it serves the read.
 //!
-//! Questions are numbered. An answer also answers all earlier questions, because they went to the
-//! same leader. The incarnation in the question's id distinguishes late answers to questions of an
-//! earlier incarnation (trap 21).
+//! One query covers all reads that arrived before it was sent. Queries are numbered, and the reply to a query
+//! also answers all earlier queries, because they went to the same leader. The query id includes the node's
+//! incarnation number, so a late reply to a query from before a restart is ignored (trap 21).
 
 use alloc::collections::VecDeque;
 
@@ -11,14 +11,15 @@ use super::role::State;
 use super::{Action, Actions, LogIndex, Message, NodeId, QueryId, Raft, ReadId, Refusal};
 use crate::time::{Micros, Millis};
 
-/// Reads that wait for an answer of the leader, oldest first.
+/// A follower's reads that are waiting for a read index from the leader, oldest first.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Queries {
-    /// Each read with the number of its question; 0 if none was sent.
+    /// Each waiting read, with the number of the `ReadIndex` request that covers it, or 0 if no request has
+    /// been sent for it yet.
     pub(super) waiting: VecDeque<(ReadId, u64)>,
-    /// The last question that was sent.
+    /// The number of the last `ReadIndex` request that was sent.
     pub(super) last: u64,
-    /// When it was sent.
+    /// The time at which the last `ReadIndex` request was sent or resent.
     pub(super) asked_at: Micros,
 }
 
@@ -27,7 +28,8 @@ impl Queries {
         self.waiting.push_back((read, 0));
     }
 
-    /// Sends a question for all reads so far. `None` if there is no new read since the last one.
+    /// Assigns a new request number to all reads that do not have a number yet, and returns it. Returns `None`
+    /// if there are no such reads.
     fn depart(&mut self, now: Micros) -> Option<u64> {
         if self.waiting.back()?.1 != 0 {
             return None;
@@ -40,7 +42,7 @@ impl Queries {
         Some(self.last)
     }
 
-    /// The next read that question `number` or an earlier one covers.
+    /// Removes and returns the oldest read, if request `number` or an earlier request covers it.
     fn pop_answered(&mut self, number: u64) -> Option<ReadId> {
         let (read, query) = self.waiting.front().copied()?;
         if query == 0 || query > number {
@@ -52,7 +54,8 @@ impl Queries {
 }
 
 impl Raft {
-    /// A read at a node that does not lead. Without a known leader it is refused.
+    /// Queues a read at a node that is not the leader. The read is aborted if no leader is known, or if too
+    /// many reads are waiting.
     pub(super) fn on_read_elsewhere(&mut self, read: ReadId, out: &mut Actions) {
         let reason = match (&self.state, self.leader) {
             (State::Follower, Some(_)) if self.queries.waiting.len() < self.config.max_pending_reads => {
@@ -64,7 +67,7 @@ impl Raft {
         out.push(Action::ReadAborted { read, reason });
     }
 
-    /// Asks the leader about new reads.
+    /// Sends one `ReadIndex` request to the leader for all reads that arrived in this batch.
     #[inline]
     pub(super) fn settle_queries(&mut self, out: &mut Actions) {
         if !self.queries.waiting.is_empty() {
@@ -79,8 +82,8 @@ impl Raft {
         }
     }
 
-    /// The leader is alive. If it has not answered a question for a while, the question or its
-    /// answer was lost, and is sent again.
+    /// Resends the last `ReadIndex` request if it has been unanswered for a heartbeat interval. Called when a
+    /// heartbeat arrives: the leader is alive, so the request or its reply was probably lost.
     pub(super) fn repeat_query(&mut self, leader: NodeId, out: &mut Actions) {
         let age = self.now.mono.saturating_sub(self.queries.asked_at);
         let asked = self.queries.waiting.front().is_some_and(|(_, query)| *query != 0);
@@ -95,8 +98,8 @@ impl Raft {
         self.send(leader, Message::ReadIndex { term: self.hard.term, query }, out);
     }
 
-    /// The leader's answer to this question and all earlier ones. `time` is the log time by which they
-    /// are judged.
+    /// Handles the leader's reply to a `ReadIndex` request, and emits `ReadReady` for the reads of that request
+    /// and of all earlier requests. `time` is the log time against which these reads check key expiry.
     pub(super) fn on_read_index_reply(
         &mut self,
         query: QueryId,
@@ -117,7 +120,8 @@ impl Raft {
         }
     }
 
-    /// The asked node does not lead any more, as far as this node knows.
+    /// Aborts all reads that are waiting for a read index from the leader. Called when the leader or the term
+    /// changes, and when the node halts.
     pub(super) fn abort_queries(&mut self, reason: Refusal, out: &mut Actions) {
         for (read, _) in self.queries.waiting.drain(..) {
             out.push(Action::ReadAborted { read, reason });
@@ -130,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn trap_21_a_query_speaks_only_for_reads_that_came_before_it() {
+    fn trap_21_read_index_reply_covers_only_reads_queued_before_the_request() {
         let mut queries = Queries::default();
         assert_eq!(queries.depart(0), None);
         queries.push(1);

@@ -1,8 +1,8 @@
-//! Majorities of one configuration, or of both halves of a joint one (§5.2, §5.3, §6; dissertation
-//! §4.3).
+//! Quorum calculations (§5.2, §5.3, §6; dissertation §4.3). A quorum is a majority of the voters. A joint
+//! configuration has two *halves*, the old and the new voters, and needs a majority of each.
 //!
-//! Every quorum of the core is counted here: elections, commitment, read rounds, contact, clocks,
-//! and whether a change could commit.
+//! All quorums are counted here: for elections, commits, read confirmations, the leader's quorum check, wall
+//! clocks, and the check whether a membership change could commit.
 
 use alloc::vec::Vec;
 
@@ -10,21 +10,23 @@ use smallvec::SmallVec;
 
 use super::{Configuration, NodeId};
 
-/// Up to this many voters are counted without an allocation.
+/// The maximum number of voters whose values are sorted on the stack, without a heap allocation.
 const IN_PLACE: usize = 8;
 
-/// The state of an election.
+/// The outcome of an election, given the votes received so far.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// A majority of each half voted yes.
+    /// A majority has granted the vote. In a joint configuration, both the old and the new majority have.
     Won,
-    /// In one half, too many voted no.
+    /// Enough voters have refused that a quorum is impossible.
     Lost,
-    /// The missing votes decide.
+    /// The outcome depends on votes that have not arrived yet.
     Open,
 }
 
-/// The largest number that a majority of the voters of each half has reached. 0 without voters.
+/// Returns the largest number that `value` reaches or exceeds for a quorum of voters, or 0 if there are no
+/// voters. For example, the match indexes 5, 7 and 9 give 7. In a joint configuration, the result is the lower
+/// of the results for the old and the new voters.
 pub(super) fn agreed(configuration: &Configuration, mut value: impl FnMut(NodeId) -> u64) -> u64 {
     let incoming = agreed_half(&configuration.voters, &mut value);
     if configuration.outgoing.is_empty() {
@@ -33,13 +35,14 @@ pub(super) fn agreed(configuration: &Configuration, mut value: impl FnMut(NodeId
     incoming.min(agreed_half(&configuration.outgoing, &mut value))
 }
 
-/// Whether the nodes that `counts` selects are a majority of each half.
+/// Returns whether the nodes for which `counts` is true form a quorum. A joint configuration needs a majority
+/// of both the old and the new voters.
 pub(crate) fn is_majority(configuration: &Configuration, counts: impl Fn(NodeId) -> bool) -> bool {
     agreed(configuration, |id| u64::from(counts(id))) > 0
 }
 
-/// The state of an election. `vote` returns the vote of a node, if there is one. Without voters
-/// nothing is ever won.
+/// Tallies an election. `vote` returns a node's vote, or `None` if the node has not replied. An election
+/// without voters is never won.
 pub(super) fn verdict(
     configuration: &Configuration,
     mut vote: impl FnMut(NodeId) -> Option<bool>,
@@ -55,12 +58,12 @@ pub(super) fn verdict(
     }
 }
 
-/// A few nodes.
+/// A short list of node ids, stored inline for up to four nodes.
 pub(super) type Few = SmallVec<[NodeId; 4]>;
 
-/// The smallest set of voters that is a majority together with `me`: those with the smallest
-/// `distance`, and of equal ones those with the lowest ids. `None` if too few have a distance, and
-/// for joint configurations, which need two majorities.
+/// Returns the fewest voters that form a majority together with `me`, preferring the smallest `distance` and
+/// then the lowest id. Returns `None` if too few voters have a distance, or if the configuration is joint and
+/// so needs two majorities.
 pub(super) fn nearest(
     configuration: &Configuration,
     me: NodeId,
@@ -79,7 +82,7 @@ pub(super) fn nearest(
     Some(nearest.iter().map(|&(_, id)| id).collect())
 }
 
-/// The number of voters that form a majority.
+/// Returns the number of `voters` that form a majority.
 pub(super) fn majority(voters: &[NodeId]) -> usize {
     voters.len() / 2 + 1
 }
@@ -87,7 +90,8 @@ pub(super) fn majority(voters: &[NodeId]) -> usize {
 fn agreed_half(voters: &[NodeId], value: &mut impl FnMut(NodeId) -> u64) -> u64 {
     let (mut few, mut many) = ([0; IN_PLACE], Vec::new());
     let values = if let Some(few) = few.get_mut(..voters.len()) {
-        // Insertion sort: this runs for every entry, and starting a general sort would take longer.
+        // Use insertion sort: this code runs for every entry, and for a handful of values a general sort has
+        // more overhead.
         for (end, &id) in voters.iter().enumerate() {
             let mut next = value(id);
             for place in few.iter_mut().take(end) {
@@ -101,7 +105,8 @@ fn agreed_half(voters: &[NodeId], value: &mut impl FnMut(NodeId) -> u64) -> u64 
         many.sort_unstable();
         &mut many
     };
-    // A majority of n is n/2 + 1 voters: those at this place and above.
+    // A majority is n/2 + 1 voters. In ascending order, these are the voters from position `(n - 1) / 2` on, so
+    // all of them have reached the value at that position.
     let mut minority = values.len().saturating_sub(1) / 2;
     planted!("half-is-a-majority" => minority = values.len() / 2);
     values.get(minority).copied().unwrap_or(0)
@@ -145,7 +150,8 @@ mod tests {
         })
     }
 
-    /// The definition: more than half of each half. An empty first half decides nothing.
+    /// The reference definition of a quorum: more than half of `voters` and, in a joint configuration, more
+    /// than half of `outgoing`. Without voters there is no quorum.
     fn is_quorum(configuration: &Configuration, yes: impl Fn(NodeId) -> bool) -> bool {
         let more_than_half = |half: &[NodeId]| half.iter().filter(|&&id| yes(id)).count() * 2 > half.len();
         more_than_half(&configuration.voters)
@@ -153,11 +159,11 @@ mod tests {
     }
 
     #[test]
-    fn the_nearest_are_a_majority_with_me_and_would_not_be_with_one_less() {
+    fn nearest_returns_a_minimal_quorum_of_the_closest_voters() {
         for voters in subsets(5) {
             let configuration = Configuration { voters, ..Configuration::default() };
             for distances in assignments(5, 3) {
-                // 0 means out of reach.
+                // A distance of 0 stands for an unreachable node.
                 let distance = |id: NodeId| distances[id.0 as usize - 1];
                 let me = NodeId(1);
                 let reach = |id: NodeId| Some(distance(id) as u32).filter(|&distance| distance > 0);
@@ -181,7 +187,7 @@ mod tests {
         }
     }
 
-    /// All ways to give each of `n` nodes one of `kinds` values.
+    /// Enumerates all ways to assign a value in `0..kinds` to each of `n` nodes.
     fn assignments(n: u64, kinds: u64) -> impl Iterator<Item = Vec<u64>> {
         (0..kinds.pow(n as u32)).map(move |mut code| {
             (0..n)
@@ -218,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_verdict_is_won_exactly_by_a_quorum_and_lost_when_none_is_left() {
+    fn election_is_won_by_a_quorum_and_lost_once_a_quorum_is_impossible() {
         for n in 0..=4 {
             for configuration in configurations(n) {
                 for votes in assignments(n, 3) {

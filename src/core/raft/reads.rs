@@ -1,4 +1,16 @@
-//! Linearizable reads at the leader by ReadIndex (dissertation §6.4).
+//! Linearizable reads at the leader, using ReadIndex (dissertation §6.4).
+//!
+//! A leader may have been replaced without knowing it, so it must confirm its leadership before it serves a
+//! read:
+//!
+//! 1. The read is queued with the current commit index. A new leader first waits until an entry of its own term
+//!    is committed, because only then is its commit index up to date.
+//! 2. At the end of the batch, one round of heartbeats is sent for all new reads. To save work, the round goes
+//!    only to the nearest majority if possible.
+//! 3. Once a majority has answered that round or a later round, the read is ready.
+//!
+//! `ReadIndex` requests from followers wait in the same queue. While a lease is valid (`lease.rs`), steps 2 and
+//! 3 are skipped. From cluster version 3 on, a read also gets a timestamp (`log_time.rs`).
 
 use alloc::collections::VecDeque;
 
@@ -7,34 +19,35 @@ use super::role::State;
 use super::{Action, Actions, LogIndex, Message, NodeId, QueryId, Raft, ReadId, Refusal, Round, quorum};
 use crate::time::Millis;
 
-/// Who asked for a read.
+/// The origin of a read that is waiting at the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Asker {
-    /// This node's embedder.
+    /// A local read, requested with `Event::Read`.
     Own(ReadId),
-    /// A peer.
+    /// A follower's or learner's `ReadIndex` request.
     Peer(NodeId, QueryId),
 }
 
-/// One read.
+/// A read that is waiting for the leader to confirm its leadership.
 #[derive(Debug, Clone, Copy, Hash)]
 struct Pending {
     asker: Asker,
-    /// The commit index when the read arrived. Unknown before the first commit of the term (trap
-    /// 21). From cluster version 3 on that of `time`.
+    /// The read index: the commit index when the read arrived, or `None` until the leader has committed an
+    /// entry of its own term (trap 21). From cluster version 3 on, the value is updated together with `time`.
     index: Option<LogIndex>,
-    /// The log time by which the read is judged, from cluster version 3 on: when its round was sent.
+    /// The log time against which the read checks key expiry. Set when the read's round of heartbeats is sent,
+    /// from cluster version 3 on.
     time: Option<Millis>,
-    /// The round that was sent after the read arrived. Earlier rounds prove nothing for it (trap
-    /// 21).
+    /// The first round of heartbeats that was sent after the read arrived. Replies to earlier rounds cannot
+    /// confirm the read (trap 21).
     round: Option<Round>,
 }
 
-/// Waiting reads, oldest first.
+/// The reads that are waiting at the leader for confirmation, oldest first.
 #[derive(Debug, Clone, Default, Hash)]
 pub(super) struct PendingReads {
     queue: VecDeque<Pending>,
-    /// How many of the last ones have no round yet.
+    /// The number of reads at the back of the queue for which no round of heartbeats has been sent yet.
     without_round: usize,
 }
 
@@ -43,35 +56,37 @@ impl PendingReads {
         self.queue.len()
     }
 
-    /// Adds a read. `index` is the commit index, if it is known.
+    /// Queues a read. `index` is the commit index, or `None` if the leader has not yet committed an entry of
+    /// its own term.
     pub(super) fn push(&mut self, asker: Asker, index: Option<LogIndex>) {
         self.queue.push_back(Pending { asker, index, time: None, round: None });
         self.without_round += 1;
     }
 
-    /// The commit index is known from now on.
+    /// Sets `commit` as the read index of the reads that were waiting for the leader's first commit in its
+    /// term.
     pub(super) fn open(&mut self, commit: LogIndex) {
         for pending in self.queue.iter_mut().filter(|p| p.index.is_none()) {
             pending.index = Some(commit);
         }
     }
 
-    /// Whether a read waits for a round to be sent. A read without an index waits for the first
-    /// commit instead.
+    /// Returns whether any read needs a new round of heartbeats. Reads without a read index do not count,
+    /// because they first wait for the leader's first commit.
     pub(super) fn wants_round(&self) -> bool {
         self.without_round > 0 && self.queue.back().is_some_and(|p| p.index.is_some())
     }
 
-    /// A round is sent. It confirms all reads that have arrived. `at` is the time by which they are
-    /// judged, and the commit index that belongs to it.
+    /// Assigns `round`, which is being sent, to all reads that have a read index but no round yet. `at` is the
+    /// timestamp for these reads, with the commit index at which that timestamp is valid.
     pub(super) fn depart(&mut self, round: Round, at: Option<ReadTime>) {
         let start = self.queue.len() - self.without_round;
         for pending in self.queue.range_mut(start..).filter(|p| p.index.is_some()) {
             pending.round = Some(round);
             if let Some(ReadTime { index, time }) = at {
-                // Counterexample: a command prolonged the life of a key, and was committed between
-                // the arrival of a read and its round. The state at the earlier index did not have
-                // it, and the time of the round was past the old end of that life.
+                // Update the index together with the time. A command that extends a TTL may have committed
+                // since the read arrived. Combining the old index with the new time would show that key as
+                // expired.
                 (pending.index, pending.time) = (Some(index), Some(time));
                 planted!("read-time-without-its-index" => pending.index = Some(0));
             }
@@ -79,7 +94,8 @@ impl PendingReads {
         }
     }
 
-    /// The next read that round `confirmed` or an earlier one confirms.
+    /// Removes the oldest read if its round is at most `confirmed`, and returns the read's origin, index and
+    /// timestamp.
     pub(super) fn pop_confirmed(&mut self, confirmed: Round) -> Option<(Asker, LogIndex, Option<Millis>)> {
         let front = self.queue.front()?;
         let index = front.index?;
@@ -95,7 +111,7 @@ impl PendingReads {
         Some((asker, index, time))
     }
 
-    /// The same reads with all nodes renamed.
+    /// Returns a copy of the queue in which each node id is mapped through `names`, for the model checker.
     #[cfg(feature = "sim")]
     pub(super) fn named(&self, names: &dyn Fn(NodeId) -> NodeId) -> Self {
         let mut named = self.clone();
@@ -107,7 +123,8 @@ impl PendingReads {
         named
     }
 
-    /// Removes all reads, to abort them. Peers notice by themselves that the leader is gone.
+    /// Removes all reads, and returns the ids of the local reads so that they can be aborted. Peers need no
+    /// reply, because they abort their own reads when they notice the change of leader.
     pub(super) fn drain(&mut self) -> impl Iterator<Item = ReadId> + '_ {
         self.without_round = 0;
         self.queue.drain(..).filter_map(|pending| match pending.asker {
@@ -118,19 +135,21 @@ impl PendingReads {
 }
 
 impl Raft {
-    /// A read at a leader.
+    /// Handles a local read or a peer's `ReadIndex` request at the leader. The read is answered immediately
+    /// under a valid lease, refused if the queue is full, and otherwise queued for confirmation.
     pub(super) fn on_read(&mut self, asker: Asker, out: &mut Actions) {
         if let (Asker::Peer(..), State::Leader(lead)) = (&asker, &mut self.state) {
-            // The peer needs every entry for this read, and more of its reads are likely to follow.
+            // Stop delaying entries to peers outside the fastest majority for a while. This peer needs all
+            // committed entries to serve the read, and will probably send more reads.
             lead.thrift.rest(self.now.mono.saturating_add(self.config.election_timeout));
         }
-        // Reads that came earlier in the batch may be answerable already, as they would be one by
-        // one.
+        // Before refusing the read, answer the queued reads that are already confirmed. That may free a slot,
+        // just as it would if the events were not batched.
         if self.is_full_of_reads() {
             self.count_round(out);
         }
         if self.is_full_of_reads() {
-            // A peer asks again by itself.
+            // Drop a peer's request silently, because the peer retries by itself.
             if let Asker::Own(read) = asker {
                 out.push(Action::ReadAborted { read, reason: Refusal::ReadsFull });
             }
@@ -170,27 +189,28 @@ impl Raft {
                 if let State::Leader(lead) = &mut self.state
                     && lead.peers.get(to).is_some_and(|peer| peer.told < index)
                 {
-                    // The peer can answer the read only when it knows this commit index.
+                    // Send the commit index right away, because the peer cannot serve the read until it knows
+                    // that `index` is committed.
                     lead.tell_at = Some(now);
                 }
             }
         }
     }
 
-    /// A peer has answered `round`.
+    /// Records that the peer `from` has answered the heartbeat of `round`.
     pub(super) fn note_round(&mut self, from: NodeId, round: Round) {
         let now = self.now.mono;
         let State::Leader(lead) = &mut self.state else { return };
         if let Some(peer) = lead.peers.get_mut(from) {
-            // A round that was never sent cannot be answered.
+            // Ignore a reply to a round that was never sent.
             if round <= lead.round {
                 peer.answered(round, now);
             }
         }
     }
 
-    /// A leader that is a majority by itself needs no confirmation. Checked after each event, so
-    /// that a later change of the membership in the same batch makes no difference.
+    /// Answers pending reads immediately if this leader is the only voter. Runs after each event, so that a
+    /// membership change later in the same batch does not affect the result.
     #[inline]
     pub(super) fn settle_reads_alone(&mut self, out: &mut Actions) {
         if self.has_reads() {
@@ -201,13 +221,15 @@ impl Raft {
         }
     }
 
-    /// Whether a read, or the time of the next ones, waits for the answers of a round.
+    /// Returns whether anything is waiting for heartbeat replies: either a read, or the confirmation of a new
+    /// read timestamp.
     #[inline]
     fn has_reads(&self) -> bool {
         matches!(&self.state, State::Leader(lead) if lead.reads.len() > 0 || lead.timed_round.is_some())
     }
 
-    /// Sends a round if a read needs one, and answers the confirmed reads.
+    /// Sends a round of heartbeats if new reads need it, and answers the reads that are confirmed. Runs at the
+    /// end of each batch.
     #[inline]
     pub(super) fn settle_reads(&mut self, out: &mut Actions) {
         if self.has_reads() {
@@ -224,9 +246,12 @@ impl Raft {
         }
     }
 
-    /// Sends a round to the nearest peers that form a majority with the leader, so that the others
-    /// have nothing to do. Asks all peers if one of the nearest may be slow, and again if they do
-    /// not answer soon. Always asking all peers costs 64 concurrent readers up to 12 %.
+    /// Sends a round of heartbeats only to the nearest peers that form a majority with the leader, which saves
+    /// work on the other peers.
+    ///
+    /// The round goes to all peers if there is no such set of fast peers. If the nearest peers do not reply by
+    /// `widen_at`, another round goes to all peers. Always asking all peers is up to 12 % slower with 64
+    /// concurrent readers.
     fn ask_nearest(&mut self, out: &mut Actions) {
         let Some(few) = self.nearest() else { return self.send_round(out) };
         let State::Leader(lead) = &mut self.state else { return };
@@ -235,7 +260,7 @@ impl Raft {
         self.send_round_to(|id| few.contains(&id), out);
     }
 
-    /// Whom to ask. `None` for all peers.
+    /// Returns the nearest peers that can confirm a read, or `None` if all peers should be asked.
     pub(super) fn nearest(&self) -> Option<quorum::Few> {
         let State::Leader(lead) = &self.state else { return None };
         let (last, now, patience) = (self.log.last().index, self.now.mono, self.config.read_patience());
@@ -245,7 +270,7 @@ impl Raft {
         (few.len() < lead.peers.len()).then_some(few)
     }
 
-    /// Answers the reads whose round a majority has answered.
+    /// Answers the pending reads whose round of heartbeats a majority has acknowledged.
     #[inline]
     pub(super) fn answer_reads(&mut self, out: &mut Actions) {
         if self.has_reads() {
@@ -253,6 +278,9 @@ impl Raft {
         }
     }
 
+    /// Finds the latest round of heartbeats that a majority has answered, and answers the reads of that round
+    /// and of earlier rounds. If the pending regular round is among them, its log time becomes the new read
+    /// timestamp.
     fn count_round(&mut self, out: &mut Actions) {
         let me = self.config.id;
         let State::Leader(lead) = &mut self.state else { return };
@@ -271,7 +299,8 @@ impl Raft {
             answered = true;
         }
         if answered && let State::Leader(lead) = &mut self.state {
-            // The nearest peers do answer, so they get the same time again for the remaining reads.
+            // The nearest peers are responding, so restart the timer for asking all peers. Cancel the timer if
+            // no reads remain.
             let at = self.now.mono.saturating_add(self.config.read_patience());
             lead.widen_at = lead.widen_at.filter(|_| lead.reads.len() > 0).map(|_| at);
         }
@@ -283,7 +312,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn trap_21_a_round_speaks_only_for_reads_that_came_before_it() {
+    fn trap_21_heartbeat_round_confirms_only_reads_queued_before_it_was_sent() {
         let mut reads = PendingReads::default();
         reads.push(Asker::Own(1), Some(5));
         reads.depart(1, None);
@@ -297,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn trap_21_a_read_before_the_first_commit_gets_neither_round_nor_answer() {
+    fn trap_21_read_waits_for_the_leaders_first_commit_in_its_term() {
         let mut reads = PendingReads::default();
         reads.push(Asker::Own(1), None);
         assert!(!reads.wants_round());
@@ -312,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn the_time_of_a_read_comes_with_its_index() {
+    fn read_index_is_updated_together_with_the_read_timestamp() {
         let mut reads = PendingReads::default();
         reads.push(Asker::Own(1), Some(5));
         reads.depart(1, Some(ReadTime { index: 8, time: 100 }));
@@ -320,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn none_is_forgotten() {
+    fn drain_returns_every_pending_local_read() {
         let mut reads = PendingReads::default();
         reads.push(Asker::Own(1), Some(1));
         reads.depart(1, None);

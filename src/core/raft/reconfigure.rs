@@ -1,9 +1,9 @@
-//! Changes of the membership (dissertation §4): when one may be appended, and what happens when it
-//! takes effect and when it is committed.
+//! The leader's handling of membership changes (dissertation §4) and version upgrades: when they may be
+//! appended, and what happens when they take effect and when they commit.
 //!
-//! A configuration takes effect when it is appended. Until it is committed, removed members still
-//! take part: a removed leader continues to lead without its own vote (§4.2.2), and removed nodes
-//! receive the log, so that they learn of their removal.
+//! A configuration takes effect as soon as it is appended. Removed members still take part until it is
+//! committed. A removed leader continues to lead without counting itself (§4.2.2), and removed followers keep
+//! receiving the log, so that they learn of their removal.
 
 use alloc::collections::BTreeMap;
 
@@ -17,7 +17,8 @@ use super::{
 };
 
 impl Raft {
-    /// A change at a leader. It is appended and takes effect, or is refused, in this step.
+    /// Handles a membership change at the leader. Within this step, the change is either refused, or appended
+    /// and put into effect.
     pub(super) fn on_reconfigure(&mut self, proposal: ProposalId, change: &Change, out: &mut Actions) {
         let State::Leader(lead) = &self.state else { return };
         let checked = match &lead.handover {
@@ -33,9 +34,9 @@ impl Raft {
         }
     }
 
-    /// A raise of the version at a leader. It follows the rules for changes of the membership
-    /// (traps 15 and 16): one at a time, and only after the leader has committed an entry of its
-    /// own term.
+    /// Handles a request to upgrade the cluster version at the leader. Upgrades follow the same rules as
+    /// membership changes (traps 15 and 16): one at a time, and only after the leader has committed an entry of
+    /// its own term.
     pub(super) fn on_raise(&mut self, proposal: ProposalId, version: Version, out: &mut Actions) {
         let State::Leader(lead) = &self.state else { return };
         let checked = match &lead.handover {
@@ -58,12 +59,13 @@ impl Raft {
         }
     }
 
-    /// Checks that no other change of membership or version is in progress. A change that `leaves`
-    /// a joint configuration is allowed during it.
+    /// Checks that a membership change or version upgrade may start now. The leader must have committed an
+    /// entry of its own term, and no other change or upgrade may be in progress. `leaves` marks the change that
+    /// exits a joint configuration, which is allowed while that configuration is in effect.
     fn check_alone(&self, leaves: bool) -> Result<(), ChangeRefused> {
         let State::Leader(lead) = &self.state else { return Err(ChangeRefused::TooEarly) };
-        // Changes of two leaders might have majorities that do not overlap, unless the later leader
-        // has committed an entry after the earlier leader's change (trap 15).
+        // Wait until this leader has committed an entry of its own term. Otherwise its change and an
+        // uncommitted change of an earlier leader could have majorities that do not overlap (trap 15).
         let mut is_early = self.commit < lead.first;
         planted!("change-before-an-own-entry" => is_early = false);
         if is_early {
@@ -82,7 +84,8 @@ impl Raft {
         }
     }
 
-    /// The configuration that would result.
+    /// Validates `change`, and returns the resulting configuration. Unless the change is forced, promoted
+    /// learners must have caught up, and a quorum of the new configuration must be reachable.
     fn check_change(&self, change: &Change) -> Result<Configuration, ChangeRefused> {
         let current = self.membership.latest();
         self.check_alone(change.steps.is_empty() && !current.auto_leave)?;
@@ -95,7 +98,7 @@ impl Raft {
         Ok(next)
     }
 
-    /// Whether a learner is reachable and has enough of the log that its vote delays nothing
+    /// Checks that a learner is reachable, and has enough of the log that promoting it will not delay commits
     /// (dissertation §4.2.1).
     fn check_caught_up(&self, node: NodeId) -> Result<(), ChangeRefused> {
         if !self.is_in_contact(node) {
@@ -110,7 +113,7 @@ impl Raft {
         Ok(())
     }
 
-    /// Whether a majority of these voters is reachable (trap 20).
+    /// Checks that a majority of `voters` is reachable, so that the change can commit (trap 20).
     fn check_reachable(&self, voters: &[NodeId]) -> Result<(), ChangeRefused> {
         let reachable = voters.iter().filter(|&&id| id == self.config.id || self.is_in_contact(id)).count();
         let needed = majority(voters);
@@ -129,8 +132,8 @@ impl Raft {
         }
     }
 
-    /// Whether this leader has heard the peer within an election timeout, and in this term. The
-    /// time that a new leader gives every peer does not count here.
+    /// Returns whether this leader has heard from the peer `id` within the last election timeout. The peer must
+    /// really have replied in this term: the grace period that a new leader gives to every peer does not count.
     pub(super) fn is_in_contact(&self, id: NodeId) -> bool {
         let is_heard = |peer: &&Progress| peer.matched > 0 || peer.round > 0;
         let Some(peer) = self.progress_of(id).filter(is_heard) else { return false };
@@ -145,11 +148,12 @@ impl Raft {
         index
     }
 
-    /// The leader's configuration changed. New members receive the log, and majorities are counted
-    /// again (trap 18).
+    /// Updates the leader's state after a new configuration has taken effect. Starts replicating to new
+    /// members, ends the read lease, and recomputes the commit index with the new quorum (trap 18).
     fn configuration_switched(&mut self) {
         let (me, next) = (self.config.id, self.log.last().index + 1);
-        // New members were not heard yet.
+        // Backdate the contact time of new members by an election timeout, so that they do not count as
+        // reachable before they reply.
         let contact = self.now.mono.saturating_sub(self.config.election_timeout);
         let State::Leader(lead) = &mut self.state else { return };
         for &id in self.membership.latest().members.keys().filter(|&&id| id != me) {
@@ -158,14 +162,17 @@ impl Raft {
         lead.stamp = None;
         lead.beat_at = lead.beat_at.min(self.now.mono.saturating_add(self.config.heartbeat_interval));
         lead.lease.lose();
-        // Reads are counted again at the end of the batch.
+        // Only the commit index is recomputed here. Pending reads are checked against the new quorum at the end
+        // of the batch.
         planted!("switch-counts-nothing-anew" => return);
         self.advance_commit();
     }
 
-    /// Runs when the current configuration is committed: leaves a joint one, releases removed
-    /// members, and lets a leader without a vote transfer its leadership. Checked after each event,
-    /// so that a batch produces the same log as its events one by one.
+    /// Completes a membership change once the latest configuration is committed. The leader stops replicating
+    /// to removed members, exits a joint configuration if `auto_leave` is set, and resigns if it is not a voter
+    /// any more.
+    ///
+    /// Runs after each event, so that a batch produces the same log as its events would one by one.
     #[inline]
     pub(super) fn tend_membership(&mut self, out: &mut Actions) {
         let State::Leader(lead) = &mut self.state else { return };
@@ -187,14 +194,16 @@ impl Raft {
             }
         } else if latest.auto_leave {
             planted!("joint-is-not-left" => return);
-            // A new leader completes what its predecessor began (trap 17).
+            // Append the final configuration. This also completes a joint change that an earlier leader started
+            // (trap 17).
             let next = left(latest);
             self.append_configuration(next);
         }
     }
 
-    /// Releases removed members. The last message tells those that have the entry of their removal
-    /// that it is committed.
+    /// Stops replicating to removed members. Each of them first gets a final empty append, which tells it that
+    /// its removal is committed, provided that it has the removal entry. A peer that is receiving a snapshot
+    /// gets no message.
     fn dismiss(&mut self, out: &mut Actions) {
         let (term, commit) = (self.hard.term, self.commit);
         let State::Leader(lead) = &mut self.state else { return };
@@ -203,7 +212,8 @@ impl Raft {
         for (to, peer) in lead.peers.iter().filter(|(id, _)| !members.contains_key(id)) {
             let (index, commit) = match &peer.sending {
                 Sending::Replicate(_) => (peer.next - 1, commit),
-                // For example a former leader, whose log this one does not know yet.
+                // The leader does not know how much of the log this peer has, for example because the peer is
+                // the former leader. Refer to the removal entry itself.
                 Sending::Probe { .. } => (removal, removal),
                 Sending::Snapshot(_) => continue,
             };
@@ -215,14 +225,15 @@ impl Raft {
         lead.peers.retain(|id| members.contains_key(&id));
     }
 
-    /// Whether this node may campaign. It needs a vote in the current configuration, or in an
-    /// earlier one that may still apply: such a node may have the only log that can commit its own
-    /// removal. It then does not count itself (dissertation §4.2.2, trap 19).
+    /// Returns whether this node may start an election.
     ///
-    /// A node that is installing a snapshot does not campaign, because its log is about to be
-    /// replaced (trap 5). If a configuration has this node's id with another disk, this node has no
-    /// vote there (trap 25). A new node may read such a configuration of its predecessor while it
-    /// catches up.
+    /// The node must be a voter in the committed configuration or in a later configuration. A node whose
+    /// removal is not committed yet may thus still campaign, because it may have the only log that can commit
+    /// the removal. It then does not count its own vote (dissertation §4.2.2, trap 19).
+    ///
+    /// A node that is installing a snapshot does not campaign, because its log is about to be replaced (trap
+    /// 5). A configuration that has this node's id with a different disk gives this node no vote (trap 25). A
+    /// replacement node may see such a configuration, which refers to its predecessor, while it catches up.
     pub(super) fn may_campaign(&self) -> bool {
         let (me, disk) = (self.config.id, self.disk);
         let mut is_installing = self.incoming.as_ref().is_some_and(|incoming| incoming.installing);
@@ -232,8 +243,9 @@ impl Raft {
         }
         let mut since = self.commit;
         planted!("removed-node-never-campaigns" => since = LogIndex::MAX);
-        // The node that took this one's place was added after the removal of this disk was
-        // committed.
+        // If the latest configuration has this id with a different disk, that member has replaced this node. A
+        // replacement is added only after the removal is committed, so older configurations give this node no
+        // vote.
         let is_replaced = self.membership.latest().names_twin(me, disk);
         let has_vote = |c: &Configuration| {
             planted!("fresh-disk-inherits-a-vote" => return c.is_voter(me));
@@ -242,32 +254,35 @@ impl Raft {
         !is_replaced && self.membership.since(since).any(has_vote)
     }
 
-    /// Whether this node was a member in this incarnation, was removed, and has heard no leader for
-    /// an election timeout.
+    /// Returns whether this node has been removed from the cluster. The node must have been a member since it
+    /// started, must be in no current configuration, and must know of no leader, as happens after an election
+    /// timeout of silence.
     ///
-    /// Reading the removal in the log is not enough. A node that was added again with the same disk
-    /// reads the removal first, and its leader may fail before the rest arrives. So the leader that
-    /// removed this node must also have sent its last message, and nothing since.
+    /// Finding the removal in the log is not enough. A node that was removed and added again with the same disk
+    /// reads the removal first, and its leader may fail before the later entries arrive. The last message from
+    /// a leader must therefore also have been the final append that a removed node gets.
     pub fn is_removed(&self) -> bool {
         let mut is_dismissed = self.is_dismissed;
         planted!("silence-is-dismissal" => is_dismissed = true);
         self.was_member && self.leader.is_none() && is_dismissed && self.is_outside()
     }
 
-    /// Whether this node was a member with this disk and is none now, as far as it knows.
+    /// Returns whether this node was a member, but is in no current configuration according to its own log.
+    /// Unlike `is_removed`, this does not wait for the leader's confirmation.
     pub(crate) fn was_removed(&self) -> bool {
         self.was_member && self.is_outside()
     }
 
-    /// Whether neither the committed configuration nor a later one has this node with its disk.
+    /// Returns whether this node, with its disk id, is absent from the committed configuration and from all
+    /// later configurations.
     pub(super) fn is_outside(&self) -> bool {
         let (me, disk) = (self.config.id, self.disk);
         self.membership.since(self.commit).all(|configuration| !configuration.names(me, disk))
     }
 
-    /// All nodes that this node may have to communicate with, with their newest addresses: the
-    /// members of the committed configuration and of all later ones. Until a removal is committed,
-    /// the removed node may lead.
+    /// Returns all nodes that this node may have to communicate with, each with its newest addresses. These are
+    /// the members of the committed configuration and of all later configurations. A node whose removal is not
+    /// committed yet is included, because it may still be the leader.
     pub fn acquaintances(&self) -> BTreeMap<NodeId, &Member> {
         let known = self.membership.since(self.commit).flat_map(|configuration| &configuration.members);
         known.map(|(&id, member)| (id, member)).collect()

@@ -1,4 +1,10 @@
-//! The leader's half of replication (§5.3; dissertation §10.2.1).
+//! The leader's side of log replication (§5.3; dissertation §10.2.1): proposals, heartbeats, and the handling
+//! of replies.
+//!
+//! The event handlers only update the log and each peer's `Progress`. At the end of the batch, `replicate`
+//! sends each peer what it needs next: a probe, appends or snapshot chunks. Appends have no retransmission
+//! timer of their own. A lost append is noticed when the peer rejects a later append, or answers heartbeats
+//! without acknowledging the entries (`Progress::alive`).
 
 use alloc::boxed::Box;
 
@@ -14,7 +20,8 @@ use super::{
 use crate::time::{Micros, Millis};
 
 impl Raft {
-    /// A proposal at a leader. It is appended or refused in this step.
+    /// Handles a proposal at the leader, and either appends or refuses it within this step. If no entries are
+    /// waiting, a proposal is accepted even if it alone exceeds `max_uncommitted_bytes`.
     pub(super) fn on_propose(&mut self, proposal: ProposalId, data: bytes::Bytes, out: &mut Actions) {
         let State::Leader(lead) = &self.state else { return };
         if let Some(handover) = &lead.handover {
@@ -23,8 +30,8 @@ impl Raft {
         }
         let bytes = super::PACKED_HEADER.saturating_add(data.len());
         let full = lead.uncommitted.saturating_add(bytes) > self.config.max_uncommitted_bytes;
-        // A majority may commit without this node's disk, so the entries that wait for it are
-        // limited here, as at a follower.
+        // A majority can commit entries without the leader's own disk. Limit the entries that are waiting for
+        // that disk separately, or a slow disk would let them grow without bound.
         let waiting = self.unwritten_bytes();
         let behind = waiting.saturating_add(bytes) > self.config.max_uncommitted_bytes;
         let refusal = if data.len() > self.config.max_entry_bytes {
@@ -41,12 +48,13 @@ impl Raft {
         out.add(|| Action::Proposed { proposal, index: id.index, term: id.term });
     }
 
-    /// A proposal at a node that does not lead.
+    /// Refuses a proposal because this node is not the leader.
     pub(super) fn refuse_proposal(&self, proposal: ProposalId, out: &mut Actions) {
         out.push(Action::ProposalRefused { proposal, reason: Refusal::NotLeader(self.leader) });
     }
 
-    /// Appends an entry to the leader's log.
+    /// Appends an entry with the current term and timestamps to the leader's log, and returns its position. The
+    /// entry is written and sent at the end of the batch.
     pub(super) fn append(&mut self, kind: EntryKind, data: bytes::Bytes) -> LogId {
         let id = LogId::new(self.hard.term, self.log.last().index + 1);
         let State::Leader(lead) = &mut self.state else { return id };
@@ -61,18 +69,22 @@ impl Raft {
         id
     }
 
-    /// The leader's heartbeat timer: steps down without a majority, otherwise sends heartbeats.
+    /// Handles the leader's heartbeat timer.
+    ///
+    /// With `check_quorum`, the leader first steps down if a majority has not replied for an election timeout.
+    /// Otherwise it runs its periodic tasks (transfer timeout, disk health, priorities, snapshot retries and
+    /// clock correction), and then sends a round of heartbeats.
     pub(super) fn on_beat(&mut self, out: &mut Actions) {
         let (me, now) = (self.config.id, self.now.mono);
         let State::Leader(lead) = &mut self.state else { return };
-        // Counterexample: a leader was delayed for a while and had sent nothing meanwhile. It took
-        // that time for silence of the others. A peer is silent only if it was asked.
+        // Measure a peer's silence from the first unanswered heartbeat, not from its last reply. Otherwise a
+        // leader that was itself stalled, and sent nothing, would blame its peers and step down.
         let silent = |peer: &Progress| peer.silent_since().unwrap_or(Micros::MAX).max(peer.excused_until);
         let silent = quorum::agreed(self.membership.latest(), |id| {
             if id == me { Micros::MAX } else { lead.peers.get(id).map_or(0, silent) }
         });
-        // Before any heartbeat is sent: one that still arrives would keep others from an election
-        // (trap 7).
+        // Check the quorum before sending heartbeats. If the leader can send but not receive, each further
+        // heartbeat would keep the followers from electing a new leader (trap 7).
         let mut is_cut_off = silent.saturating_add(self.config.election_timeout) <= now;
         planted!("cut-off-leader-stays" => is_cut_off = false);
         if self.config.check_quorum && is_cut_off {
@@ -94,7 +106,8 @@ impl Raft {
         }
     }
 
-    /// Sends a round of heartbeats to all peers. It confirms all reads that have arrived.
+    /// Sends a round of heartbeats to all peers. The replies will confirm the reads that are queued at this
+    /// point.
     pub(super) fn send_round(&mut self, out: &mut Actions) {
         if let State::Leader(lead) = &mut self.state {
             lead.widen_at = None;
@@ -102,7 +115,8 @@ impl Raft {
         self.send_round_to(|_| true, out);
     }
 
-    /// Sends the regular round. Its time is for reads that get no round of their own.
+    /// Sends the periodic round of heartbeats to all peers. Once a majority has replied, the round's log time
+    /// becomes the timestamp for reads that have no round of their own, such as lease reads.
     fn send_regular_round(&mut self, out: &mut Actions) {
         let at = self.send_round_to(|_| true, out);
         let State::Leader(lead) = &mut self.state else { return };
@@ -112,8 +126,8 @@ impl Raft {
         }
     }
 
-    /// Sends a round to some peers. Returns the time by which its reads are judged, from cluster version
-    /// 3 on.
+    /// Sends a new round of heartbeats to the peers that `whom` selects, and assigns the round to the waiting
+    /// reads. Returns the timestamp for those reads, or `None` before cluster version 3.
     pub(super) fn send_round_to(
         &mut self,
         whom: impl Fn(NodeId) -> bool,
@@ -126,7 +140,8 @@ impl Raft {
         lead.reads.depart(lead.round, at);
         let term = self.hard.term;
         for (to, peer) in lead.peers.iter_mut().filter(|(id, _)| whom(*id)) {
-            // Limited to what the peer has acknowledged (trap 10).
+            // Cap the commit index at what the peer has acknowledged. A heartbeat has no log matching check, so
+            // a higher index could commit stale entries in the peer's log (trap 10).
             let mut commit = self.commit.min(peer.matched);
             planted!("heartbeat-commits-too-far" => commit = self.commit);
             peer.told = peer.told.max(commit);
@@ -144,7 +159,8 @@ impl Raft {
         at
     }
 
-    /// A peer's durable log agrees up to `matched`.
+    /// Handles a peer's acknowledgement that its durable log matches up to `matched`, and advances the commit
+    /// index if possible.
     pub(super) fn on_append_accepted(&mut self, from: NodeId, matched: LogIndex) -> Result<(), Fault> {
         let (now, base, last) = (self.now.mono, self.log.base().index, self.log.last().index);
         let State::Leader(lead) = &mut self.state else { return Ok(()) };
@@ -153,7 +169,7 @@ impl Raft {
             return Err(Fault::MatchBeyondLog { peer: from, matched, last });
         }
         peer.contact = now;
-        // An index that is already committed cannot help another entry to a majority.
+        // Recompute the commit index only if the acknowledgement is new and covers uncommitted entries.
         if peer.accepted(matched, base, now) && matched > self.commit {
             self.advance_commit();
         } else if matched == 0 {
@@ -162,8 +178,9 @@ impl Raft {
         Ok(())
     }
 
-    /// A peer's log does not have the entry at `probed`. `hint` is its last position that may
-    /// agree.
+    /// Handles a peer's rejection of the append that followed index `probed`. `hint` is the last position in
+    /// the peer's log that could match. Unless the rejection is stale, the leader probes again from the last
+    /// position in its own log that could match `hint`.
     pub(super) fn on_append_rejected(&mut self, from: NodeId, probed: LogIndex, hint: LogId) {
         let (now, base) = (self.now.mono, self.log.base().index);
         let State::Leader(lead) = &mut self.state else { return };
@@ -172,19 +189,21 @@ impl Raft {
         if !peer.minds_rejection(probed) {
             return;
         }
-        // Whatever the hint says, the position `probed` does not agree.
+        // The logs are known to differ at `probed`, so keep the hint below that index, whatever the peer has
+        // sent.
         let hint = LogId::new(hint.term, hint.index.min(probed.saturating_sub(1)));
         let agreement = self.log.agreement(hint);
         match &peer.sending {
             Sending::Probe { .. } | Sending::Replicate(_) => peer.probe(agreement + 1),
-            // Stop sending a snapshot only if the log is enough after all.
+            // Abandon the snapshot only if the possible match point is still in the leader's log, so that
+            // appends are enough.
             Sending::Snapshot(_) if agreement >= base && hint.index >= base => peer.probe(agreement + 1),
             Sending::Snapshot(_) => {}
         }
     }
 
-    /// A peer answers a heartbeat. It is alive, its wall clock is `wall`, and it knew no later
-    /// leader.
+    /// Handles a peer's reply to a heartbeat. Records the peer's wall clock `wall`, checks for lost appends,
+    /// and answers the reads that the reply confirms.
     pub(super) fn on_heartbeat_reply(&mut self, from: NodeId, round: Round, wall: Millis, out: &mut Actions) {
         let now = self.now.mono;
         let State::Leader(lead) = &mut self.state else { return };
@@ -197,18 +216,19 @@ impl Raft {
         self.answer_reads(out);
     }
 
-    /// The connection to a peer broke.
+    /// Handles a broken connection to `peer` at the leader.
     pub(super) fn on_unreachable(&mut self, peer: NodeId) {
         self.preference.interrupt(peer);
         let State::Leader(lead) = &mut self.state else { return };
-        // Its process may have ended, and with it the lease that it granted.
+        // The peer may have restarted, and forgotten the lease that it granted.
         lead.lease.forget(peer);
         if let Some(peer) = lead.peers.get_mut(peer) {
             peer.unreachable();
         }
     }
 
-    /// A peer was restarted, so the leader finds out again which entries it has.
+    /// Handles the restart of `peer` at the leader: discards its lease grant, and probes its log again from the
+    /// leader's last index.
     pub(super) fn on_restarted(&mut self, peer: NodeId) {
         self.preference.interrupt(peer);
         let (next, now) = (self.log.last().index + 1, self.now.mono);
@@ -220,7 +240,12 @@ impl Raft {
         }
     }
 
-    /// Sends each peer the entries that it lacks, as far as its window allows.
+    /// Sends each peer the entries or snapshot chunks that it lacks, as far as flow control allows. Runs at the
+    /// end of each batch.
+    ///
+    /// A new commit index normally travels with the next append. If an idle peer does not know the commit index
+    /// yet, `tell_at` is set, and the index is sent in a separate heartbeat unless an append follows within
+    /// `commit_delay`.
     pub(super) fn replicate(&mut self, out: &mut Actions) {
         let (now, delay) = (self.now.mono, self.config.commit_delay);
         let State::Leader(lead) = &mut self.state else { return };
@@ -247,16 +272,17 @@ impl Raft {
     }
 }
 
-/// What a leader sends from.
+/// The parts of the leader's state that are needed to send to peers. Borrowing them separately allows the
+/// peers' `Progress` to be modified at the same time.
 struct Source<'a> {
-    /// Whether peers that have all entries get the commit index by a message of its own.
+    /// Whether to send the commit index in a separate heartbeat to peers that have no appends in flight.
     tells: bool,
     term: Term,
     commit: LogIndex,
     now: Micros,
     log: &'a mut Log,
     snapshot: Option<&'a SnapshotMeta>,
-    /// The snapshot whose file cannot be read.
+    /// The id of the latest snapshot, if its file is missing or damaged.
     unreadable: Option<SnapshotId>,
     config: &'a Config,
 }
@@ -264,8 +290,9 @@ struct Source<'a> {
 impl Source<'_> {
     fn feed(&mut self, to: NodeId, peer: &mut Progress, out: &mut Actions) {
         if !matches!(peer.sending, Sending::Snapshot(_)) && peer.next <= self.log.base().index {
-            // The next entry for this peer is compacted (§7).
-            // If memory has let go of entries after the snapshot, too, a new one is being taken.
+            // The next entry that this peer needs has been compacted, so send a snapshot (§7). If the entries
+            // just after the latest snapshot are not in memory either, wait for the new snapshot that is being
+            // taken.
             let Some(meta) = self.snapshot.filter(|s| s.id.last.index >= self.log.base().index) else {
                 return;
             };
@@ -308,15 +335,15 @@ impl Source<'_> {
             peer.next = end + 1;
         }
         if self.tells && self.may_tell(peer) {
-            // This needs no answer: it would contain nothing new.
+            // Send the commit index in a heartbeat with round 0, which tells the peer not to reply.
             let (term, round, commit) = (self.term, 0, self.commit.min(peer.matched));
             peer.told = commit;
             out.add(|| Action::Send { to, message: Message::Heartbeat { term, round, commit } });
         }
     }
 
-    /// Whether a peer should get the commit index by a message of its own. If appends are in
-    /// flight, the next append or heartbeat brings it soon enough.
+    /// Returns whether `peer` lacks the current commit index and needs a separate message for it. While appends
+    /// are in flight, the next append or heartbeat delivers the index soon enough.
     fn may_tell(&self, peer: &Progress) -> bool {
         matches!(&peer.sending, Sending::Replicate(window) if window.is_empty())
             && peer.told < self.commit.min(peer.matched)
@@ -333,7 +360,7 @@ impl Source<'_> {
         }
     }
 
-    /// Sends `entries`, which follow `peer.next - 1` and end at `reach`.
+    /// Sends an append to the peer `to`. The `entries` start at `peer.next` and end at index `reach`.
     #[inline]
     fn append(
         &mut self,
@@ -344,7 +371,7 @@ impl Source<'_> {
         out: &mut Actions,
     ) {
         let index = peer.next - 1;
-        // The position before an entry of the log is in the log, or is its base.
+        // The lookup cannot fail: `feed` has already checked that `peer.next` is not compacted.
         let Some(before) = self.log.term(index) else { return };
         peer.told = peer.told.max(self.commit.min(reach));
         let (term, previous, commit) = (self.term, LogId::new(before, index), self.commit);

@@ -1,4 +1,5 @@
-//! The roles, and the state of each.
+//! The Raft roles, and the state that exists only in each role. Leader state is created when a node wins an
+//! election and dropped when it steps down, so it never carries over into another term.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -17,7 +18,7 @@ use super::{
 };
 use crate::time::{Micros, Millis, Now};
 
-/// The role of a core, with the state that only this role has.
+/// The role of a node, with the state that only this role has.
 #[derive(Debug, Clone)]
 pub(super) enum State {
     Follower,
@@ -42,26 +43,26 @@ impl State {
 pub(super) struct Asking {
     /// The pre-votes for the next term.
     pub(super) votes: Votes,
-    /// The undecided campaign of this term. Its votes still count, because a voter's disk may be
-    /// slower than an election timeout.
+    /// The votes of this node's undecided election in the current term, if any. Late votes can still win that
+    /// election, which matters if a voter's disk write takes longer than an election timeout.
     pub(super) campaign: Option<Box<Votes>>,
 }
 
-/// The votes of one campaign, and the wall clocks that came with them.
+/// The votes received in one election or pre-vote, and the clock readings that came with them.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Votes {
-    /// When the campaign began.
+    /// The time at which the election started.
     pub(super) since: Micros,
     pub(super) given: BTreeMap<NodeId, bool>,
     pub(super) clocks: BTreeMap<NodeId, Report>,
-    /// The [best](Heard::better) report of log time that a voter has sent.
+    /// The [best](Heard::better) observation of the previous leader's log time that any voter has reported.
     pub(super) heard: Option<Heard>,
-    /// Whether a leader transferred its leadership to this candidate.
+    /// Whether this election was started by a leadership transfer.
     pub(super) by_transfer: bool,
 }
 
 impl Votes {
-    /// Adds a vote. The first answer of each voter counts.
+    /// Records the vote of `from`. Only the first reply of each voter counts.
     pub(super) fn take(&mut self, from: NodeId, granted: bool) {
         self.given.entry(from).or_insert(granted);
     }
@@ -78,64 +79,70 @@ impl Votes {
 /// The state of a leader.
 #[derive(Debug, Clone)]
 pub(super) struct Leading {
-    /// All other members, and removed ones until their removal is committed.
+    /// The replication state of all other members, including removed members until their removal is committed.
     pub(super) peers: Peers,
     /// The last round of heartbeats that was sent.
     pub(super) round: Round,
     /// When the next heartbeat is due.
     pub(super) beat_at: Micros,
-    /// When to send the commit index to peers that have all entries, if no append does so first.
+    /// The time at which to send the commit index in a separate message, unless an append carries it first.
     pub(super) tell_at: Option<Micros>,
-    /// When to ask all peers to confirm reads, if the nearest ones do not answer first.
+    /// The time at which to send heartbeats to all peers, if the nearest majority has not confirmed the pending
+    /// reads by then.
     pub(super) widen_at: Option<Micros>,
-    /// Entries that only a majority has been sent.
+    /// The state of thrifty replication, which delays entries to the peers outside the fastest majority.
     pub(super) thrift: Thrift,
-    /// The source of stamps.
+    /// The clock that provides the timestamps for new entries.
     pub(super) clock: Clock,
-    /// The stamp for this time, until a peer's report changes it.
+    /// The cached timestamps for entries appended at the given time. Cleared when a peer reports its wall clock
+    /// or the configuration changes.
     pub(super) stamp: Option<(Now, Stamp)>,
-    /// The stamp that the next proposal is to get, however late it comes.
+    /// The timestamps reserved for a proposal that the embedder is still computing. See `reserve_stamp`.
     pub(super) reserved: Option<Stamp>,
-    /// When to compare Unix time with the wall clocks.
+    /// The time of the next comparison between the cluster's Unix time and the voters' wall clocks.
     pub(super) clocks_at: Micros,
-    /// Since when Unix time has been wrong.
+    /// The time since which the cluster's Unix time has been outside the tolerance. `None` while it is
+    /// accurate.
     pub(super) wrong_since: Option<Micros>,
-    /// The last entry that corrects it, and when it was appended.
+    /// The index of this leader's last clock correction entry. `corrected_at` is the time at which that entry
+    /// was appended.
     pub(super) corrected: LogIndex,
     pub(super) corrected_at: Option<Micros>,
-    /// Uncommitted entries that limit the time by which reads are judged.
+    /// The uncommitted entries that might extend a TTL, and that therefore cap the timestamp of reads.
     pub(super) prolonging: Prolonging,
-    /// Packed bytes of the uncommitted entries.
+    /// The encoded size of the uncommitted entries, in bytes.
     pub(super) uncommitted: usize,
-    /// Waiting reads.
+    /// The reads that are waiting for a majority to confirm this node's leadership.
     pub(super) reads: PendingReads,
-    /// A regular round that no majority has answered yet, and by which time a state may be read when
-    /// it has. From cluster version 3 on.
+    /// A periodic round of heartbeats that a majority has not answered yet, with the read timestamp that
+    /// becomes valid once a majority has. Used from cluster version 3 on.
     pub(super) timed_round: Option<(Round, ReadTime)>,
-    /// The index of this term's first entry. Before it is committed, the leader does not know the
-    /// commit index (§8).
+    /// The index of the no-op entry that starts this term. Until that entry is committed, the leader's commit
+    /// index may be out of date (§8).
     pub(super) first: LogIndex,
-    /// The index of the last configuration that was found to be committed.
+    /// The index of the last committed configuration that `tend_membership` has already processed.
     pub(super) settled: Option<LogIndex>,
     /// A leadership transfer in progress.
     pub(super) handover: Option<Handover>,
-    /// The read lease.
+    /// The lease that lets this leader answer reads without contacting its peers.
     pub(super) lease: Lease,
-    /// Attempts to transfer leadership because of the leader's own disk.
+    /// The retry state for transferring leadership because the leader's own disk is failing.
     pub(super) relief: Relief,
 }
 
-/// How often a leader without peers looks at its clocks.
+/// The tick interval, in microseconds, of a leader without peers. Such a leader sends no heartbeats, and wakes
+/// up only for periodic checks such as clock correction.
 const ALONE: Micros = 500_000;
 
 impl Leading {
-    /// The time between two heartbeats.
+    /// Returns the time until the next heartbeat tick, which is longer for a leader without peers.
     pub(super) fn beat_interval(&self, config: &Config) -> Micros {
         let is_alone = self.peers.is_empty() && self.clock.is_steady();
         if is_alone { ALONE.max(config.heartbeat_interval) } else { config.heartbeat_interval }
     }
 
-    /// The stamp of an entry that is appended now.
+    /// Returns the timestamps for an entry that is appended at `now`, and advances the clock. The result is
+    /// cached for further entries in the same step.
     pub(super) fn stamp(&mut self, me: NodeId, now: Now, configuration: &Configuration) -> Stamp {
         if let Some((_, stamp)) = self.stamp.filter(|(at, _)| *at == now) {
             return stamp;
@@ -146,41 +153,45 @@ impl Leading {
         stamp
     }
 
-    /// What that stamp would be.
+    /// Returns the timestamps that an entry appended at `now` would get, without advancing the clock.
     pub(super) fn reading(&self, me: NodeId, now: Now, configuration: &Configuration) -> Stamp {
         let median = if self.clock.is_steady() { None } else { self.median(me, now, configuration) };
         self.clock.reading(now, median)
     }
 
-    /// The median of the voters' wall clocks, if those of a majority are known.
+    /// Returns the median of the voters' wall clocks, or `None` unless the clocks of a majority are known.
     pub(super) fn median(&self, me: NodeId, now: Now, configuration: &Configuration) -> Option<Millis> {
         let own = Report { wall: now.wall, at: now.mono };
         let report = |id: NodeId| if id == me { Some(own) } else { self.peers.get(id).and_then(|p| p.clock) };
         if quorum::agreed(configuration, |id| u64::from(report(id).is_some())) == 0 {
             return None;
         }
-        // A voter in both halves of a joint configuration counts twice, which is good enough for a
-        // clock.
+        // A node that is both an old and a new voter of a joint configuration counts twice, which is accurate
+        // enough for a clock.
         let voters = configuration.voters.iter().chain(&configuration.outgoing);
         stamp::median(voters.filter_map(|&id| report(id)), now)
     }
 }
 
-/// Replies that wait for the disk. There is at most one of each kind, so a stalled disk cannot make
-/// them accumulate.
+/// The replies that are waiting for a disk write to complete. At most one reply of each kind is stored, so a
+/// stalled disk cannot make replies accumulate.
 #[derive(Debug, Clone, Default)]
 pub(super) struct PendingReplies {
-    /// A granted vote, for this candidate.
+    /// The candidate to notify once this node's vote for it is durable.
     pub(super) vote: Option<NodeId>,
-    /// The answer to the leader's latest heartbeat.
+    /// The round of the latest heartbeat that has not been answered yet.
     pub(super) beat: Option<Round>,
-    /// A snapshot that the node switched to, and the write that contains it.
+    /// The id of the write that records an installed snapshot, and the id of that snapshot. The leader is
+    /// notified once the write is durable.
     pub(super) installed: Option<(PersistId, SnapshotId)>,
-    /// The log agrees with the leader's up to this index, durable or not.
+    /// The last index at which this node's log is known to match the leader's log. The entries may not be
+    /// durable yet.
     pub(super) agreed: LogIndex,
-    /// An acknowledgement up to this index would not be new.
+    /// The highest index that needs no further acknowledgement. An acknowledgement is sent when the durable
+    /// matching index exceeds it.
     pub(super) acknowledged: LogIndex,
-    /// Whether an append needs an acknowledgement even if it is not new.
+    /// Whether an accepted append is still unanswered. If so, an acknowledgement is sent even if the matching
+    /// index has not grown.
     pub(super) ack_is_due: bool,
 }
 
@@ -188,9 +199,9 @@ pub(super) struct PendingReplies {
 #[derive(Debug, Clone)]
 pub(super) struct Incoming {
     pub(super) meta: SnapshotMeta,
-    /// Bytes that were passed to the embedder.
+    /// The number of bytes passed to the embedder in `WriteSnapshotChunk` actions.
     pub(super) received: u64,
-    /// Bytes that it has written.
+    /// The number of bytes that the embedder has reported as written.
     pub(super) written: u64,
     /// Whether all bytes are written, and the embedder is verifying and loading the snapshot.
     pub(super) installing: bool,

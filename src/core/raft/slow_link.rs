@@ -1,35 +1,41 @@
-//! Links on which one message takes longer than an election timeout. Heartbeats and their answers wait behind it, so
-//! the bytes that arrive must count as a sign of life, in both directions.
+//! Avoids needless elections on connections where one large message takes longer than an election timeout.
 //!
-//! Such a link is saturated, and so loses packets. TCP then falls silent for 200 ms, and twice as long after each further
-//! loss. So whoever has seen bytes in place of a heartbeat, or of its answer, bears a longer silence. The end of
-//! the connection ends that patience.
+//! Heartbeats and their replies queue behind such a message, so the leader and the follower would each take the
+//! other for dead. Instead, the arrival of any bytes (`Event::Contact`) counts as a sign of life in both
+//! directions. While heartbeats are overdue, the follower also sends `AppendAccepted` with index 0 in place of
+//! heartbeat replies.
+//!
+//! Such a connection is saturated, and so loses packets. TCP then goes silent for 200 ms, and for twice as long
+//! after each further loss. A node that has received bytes in place of an overdue heartbeat or reply therefore
+//! tolerates a longer silence than usual. That grace period ends when the connection breaks.
 
 use super::role::State;
 use super::{Actions, Message, NodeId, Raft, Term};
 use crate::time::Micros;
 
-/// The silence that is borne on a slow link, in election timeouts.
+/// The length of the silence that a node tolerates on a slow connection, in election timeouts.
 const PATIENCE: u64 = 10;
 
-/// A heartbeat or its answer is overdue after this many intervals.
+/// The number of heartbeat intervals after which a heartbeat or its reply counts as overdue.
 const OVERDUE: u64 = 2;
 
-/// What a follower knows of the link to its leader.
+/// A follower's state for detecting and tolerating a slow connection to its leader.
 #[derive(Debug, Clone, Default)]
 pub(super) struct SlowLink {
     /// The last known leader, and its term.
     leader: Option<(NodeId, Term)>,
-    /// From then on, other bytes are answered in place of heartbeats.
+    /// The time from which the next heartbeat is overdue. From then on, the follower sends a sign of life when
+    /// any bytes arrive from the leader.
     answers_at: Micros,
-    /// Until then, silence does not count.
+    /// The end of the grace period during which the follower starts no election, even if the leader is silent.
     patient_until: Micros,
-    /// Whether the leader has asked for a pre-vote since its last heartbeat.
+    /// Whether the leader has requested a pre-vote since its last heartbeat, which shows that it has stepped
+    /// down.
     has_stepped_down: bool,
 }
 
 impl Raft {
-    /// `leader` is known to lead in this term.
+    /// Resets the slow-connection state if `leader` or the term is new.
     pub(super) fn note_link_to(&mut self, leader: NodeId) {
         let leader = Some((leader, self.hard.term));
         if self.slow_link.leader != leader {
@@ -38,16 +44,17 @@ impl Raft {
         }
     }
 
-    /// A heartbeat has arrived.
+    /// Records the arrival of a heartbeat, and sets the time at which the next heartbeat is overdue.
     #[inline]
     pub(super) fn note_heartbeat(&mut self) {
         self.slow_link.has_stepped_down = false;
         self.slow_link.answers_at = self.now.mono.saturating_add(OVERDUE * self.config.heartbeat_interval);
     }
 
-    /// `from` has asked for a pre-vote in `term`. If it is the leader of the term before, it has stepped down.
+    /// Notes a pre-vote request from `from` for `term`. If `from` is the leader of the current term, the
+    /// request shows that it has stepped down.
     ///
-    /// A former leader goes on sending bytes, such as its refusals of forwarded requests. If those counted as
+    /// A former leader keeps sending bytes, such as refusals of forwarded requests. If those bytes counted as
     /// heartbeats, its followers would neither vote nor campaign for as long as their clients send requests.
     pub(super) fn note_pre_vote(&mut self, from: NodeId, term: Term) {
         if term > self.hard.term && self.slow_link.leader == Some((from, self.hard.term)) {
@@ -55,12 +62,14 @@ impl Raft {
         }
     }
 
-    /// Whether this follower keeps to a leader that it does not hear.
+    /// Returns whether this follower is in the grace period for a slow connection, during which it keeps
+    /// following a silent leader.
     pub(super) fn is_patient(&self) -> bool {
         self.now.mono < self.slow_link.patient_until && self.leader.is_some()
     }
 
-    /// The connection to `peer` broke, at a node that does not lead.
+    /// Ends the grace period for a slow connection if the broken connection to `peer` was the connection to the
+    /// leader.
     pub(super) fn lose_patience(&mut self, peer: NodeId) {
         if self.leader == Some(peer) {
             self.slow_link.patient_until = 0;
@@ -74,8 +83,11 @@ impl Raft {
         self.now.mono.saturating_add(self.config.election_timeout.saturating_mul(PATIENCE))
     }
 
-    /// Bytes have arrived at a node that does not lead. Its leader gets an acknowledgement of nothing for them, which
-    /// every release accepts.
+    /// Handles the arrival of part of a message at a node that is not the leader. Bytes from the leader reset
+    /// the election timer.
+    ///
+    /// If heartbeats are overdue, the node also starts its grace period, and sends `AppendAccepted` with index
+    /// 0 as a sign of life. That message is used because every released version accepts it.
     pub(super) fn on_bytes(&mut self, peer: NodeId, out: &mut Actions) {
         let (now, term) = (self.now.mono, self.hard.term);
         if peer == self.config.id
@@ -92,7 +104,9 @@ impl Raft {
         }
     }
 
-    /// Bytes of a peer have arrived at a leader, or its acknowledgement of nothing.
+    /// Records at the leader that `peer` is alive, after part of a message or an acknowledgement of index 0 has
+    /// arrived. If the peer's heartbeat reply is overdue, the connection is slow, and the peer gets a grace
+    /// period in the quorum check.
     pub(super) fn on_sign_of_life(&mut self, peer: NodeId) {
         planted!("sender-is-silent" => return);
         let (now, until) = (self.now.mono, self.patience_ends());

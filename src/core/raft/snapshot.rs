@@ -1,5 +1,17 @@
-//! Snapshots (§7; dissertation §5). A node compacts its log after its own snapshots. A follower
-//! that needs compacted entries receives a snapshot in chunks. The embedder has the bytes.
+//! Snapshots and log compaction (§7; dissertation §5). The embedder stores the snapshot files, and the core
+//! only handles their metadata.
+//!
+//! A node compacts its log after the embedder has saved a snapshot. A follower that needs compacted entries
+//! receives the leader's snapshot in chunks:
+//!
+//! | the follower emits | the embedder answers | the follower tells the leader |
+//! | --- | --- | --- |
+//! | `WriteSnapshotChunk`, for each chunk | `SnapshotChunkWritten` | `Written`, with the next offset |
+//! | `InstallSnapshot` | `SnapshotInstalled` | nothing yet |
+//! | `SwitchSnapshot` and `Persist` | `Persisted` | `Installed` |
+//!
+//! The follower keeps handling other messages throughout. Its log may catch up in the meantime, so it checks
+//! again whether the snapshot is still needed before it switches.
 
 use alloc::boxed::Box;
 
@@ -10,18 +22,23 @@ use super::{
     SnapshotMeta, SnapshotPoint, SnapshotProgress, SnapshotSwitch,
 };
 
-/// The most entries that a compaction drops within the step. Dropping more could delay a heartbeat.
+/// The maximum number of compacted entries that are freed within a step. Freeing more could delay a heartbeat,
+/// so larger amounts are handed to the embedder.
 const DROPPED_AT_ONCE: u64 = 1024;
 
-/// For a slow follower, the leader keeps up to this multiple of the usual trailing log in addition.
+/// For a slow follower, the leader keeps additional log in memory, up to this multiple of the usual amount.
 const SLOW_FOLLOWER_FACTOR: usize = 3;
 
-/// The most additional bytes of the log that the leader keeps in memory for a slow follower.
+/// The maximum additional bytes of log that the leader keeps in memory for a slow follower.
 const SLOW_FOLLOWER_BYTES: usize = 192 << 20;
 
 impl Raft {
-    /// The embedder saved a snapshot of its state, so the log up to there can go, in memory and on
-    /// disk.
+    /// Handles a snapshot that the embedder has saved: compacts the log in memory, and records the snapshot in
+    /// the next disk write.
+    ///
+    /// A snapshot that is not newer than the current snapshot is ignored, unless it replaces an unreadable file
+    /// at the same position. Returns a fault if the snapshot is empty, or does not correspond to an applied
+    /// entry.
     pub(super) fn on_snapshotted(&mut self, meta: &SnapshotMeta, out: &mut Actions) -> Result<(), Fault> {
         let last = meta.id.last;
         let present = self.snapshot.as_ref().map(|s| s.id);
@@ -32,7 +49,8 @@ impl Raft {
         if last.index > self.applied {
             return Err(Fault::Contract("a snapshot was saved past what is applied"));
         }
-        // What memory has let go of was applied, so the position was the log's.
+        // A position that has already been dropped from memory cannot be checked. Only applied entries are
+        // dropped, so accept such a position.
         if last.index >= self.log.base().index && !self.log.holds(last) {
             return Err(Fault::Contract("a snapshot was saved at a position that the log does not have"));
         }
@@ -40,7 +58,8 @@ impl Raft {
             return Err(Fault::Contract("a snapshot was saved without a byte"));
         }
         let unreadable = self.unreadable.take();
-        // The same state usually gives the same bytes. Then the log already names this file.
+        // A snapshot that replaces an unreadable file usually has the same bytes, and so the same id. The log
+        // on disk then already refers to it, and needs no new record.
         if present != Some(meta.id) {
             self.stage_switch(meta.clone(), true, out);
         }
@@ -48,7 +67,8 @@ impl Raft {
         Ok(())
     }
 
-    /// What a snapshot of the state at `index` contains.
+    /// Returns the position, timestamps and configuration for a snapshot at `index`, or `None` if `index` is
+    /// not applied or has been compacted.
     pub(super) fn point_at(&self, index: LogIndex) -> Option<SnapshotPoint> {
         if index == 0 || index > self.applied {
             return None;
@@ -60,11 +80,14 @@ impl Raft {
         })
     }
 
-    /// The log begins after `meta` from now on: in memory, where some older entries stay for
-    /// followers that are a little behind, and on disk with the next write.
+    /// Makes `meta` the current snapshot, and schedules its record for the next disk write.
+    ///
+    /// With `keeps_suffix`, the log is compacted: entries after the snapshot stay, and so do some earlier
+    /// entries in memory for lagging followers. Without it, the whole log is discarded, because it conflicts
+    /// with the snapshot or ends before it.
     fn stage_switch(&mut self, meta: SnapshotMeta, keeps_suffix: bool, out: &mut Actions) {
-        // Within one write, the switch comes before the entries. Entries that belong before the
-        // switch need a write of their own.
+        // A `Persist` stores its snapshot record before its entries. Flush any unwritten entries or earlier
+        // snapshot record first, so that the disk sees the changes in the order in which they happened.
         if self.switch.is_some() || self.writes.submitted() < self.log.last().index {
             self.write(out);
         }
@@ -78,11 +101,12 @@ impl Raft {
             self.writes.replace(last.index, self.commit);
             gone = self.log.reset(last, meta.stamp);
             self.membership.reset(last.index, meta.configuration.clone());
-            // The embedder knows the offset in the snapshot.
+            // Forget all clock offsets. The embedder supplies the snapshot's offset through `settle_offset`.
             self.offsets.truncate(0);
         }
         if !keeps_suffix {
-            // A snapshot without this node does not mean that the node was removed.
+            // The snapshot may predate this node's addition. Reset `was_member`, so that a snapshot without
+            // this node is not mistaken for its removal.
             self.was_member = meta.configuration.names(self.config.id, self.disk);
         }
         (self.snapshot, self.unreadable) = (Some(meta.clone()), None);
@@ -90,13 +114,16 @@ impl Raft {
         discard(gone, out);
     }
 
-    /// Packed bytes of entries to keep before `snapshot`: the configured number, or more while a
-    /// peer catches up. [`Config::trailing_bytes`](super::Config::trailing_bytes) has the limit.
+    /// Returns how many bytes of the entries covered by `snapshot` to keep in memory:
+    /// [`Config::trailing_bytes`](super::Config::trailing_bytes), or more while a peer is catching up from an
+    /// earlier snapshot.
     fn kept_bytes(&self, snapshot: &SnapshotMeta) -> usize {
         self.config.trailing_bytes.max(self.kept_for_peers(snapshot, snapshot.id.last.index))
     }
 
-    /// Packed bytes before `last` that a peer needs which catches up with `snapshot`.
+    /// Returns how many bytes of entries up to index `last` must stay in memory for peers that are receiving a
+    /// snapshot or catching up after it. A peer is ignored if it needs more than both the size of `snapshot`
+    /// and `max_uncommitted_bytes`.
     fn kept_for_peers(&self, snapshot: &SnapshotMeta, last: LogIndex) -> usize {
         let State::Leader(lead) = &self.state else { return 0 };
         let len = usize::try_from(snapshot.len).unwrap_or(usize::MAX);
@@ -109,13 +136,17 @@ impl Raft {
         bytes.filter(|bytes| *bytes <= most).max().unwrap_or(0)
     }
 
-    /// Lets memory go of entries up to `applied`, but of none of the last `keep` bytes. They stay on
-    /// disk until a snapshot covers them. A follower that needs them gets a snapshot that is
-    /// [taken for it](Self::is_snapshot_awaited). Returns what takes long to drop.
+    /// Frees memory by dropping durable entries up to `applied`, while keeping at least the last `keep` bytes
+    /// of the log. A leader keeps more for followers that are slow or catching up.
+    ///
+    /// The dropped entries stay on disk until a snapshot covers them. A follower that needs them gets a
+    /// snapshot that is [taken for it](Self::is_snapshot_awaited). Returns the dropped entries if there are too
+    /// many to free within the step.
     #[doc(hidden)]
     pub fn shorten_log(&mut self, applied: LogIndex, keep: usize) -> Option<Discarded> {
         let held = self.log.bytes();
-        // Not for every entry: each time has a price.
+        // Compact only when the log exceeds `keep` by an eighth, so that the cost of compaction is not paid for
+        // every entry.
         if held <= keep + keep / 8 {
             return None;
         }
@@ -131,8 +162,9 @@ impl Raft {
         (gone.len() > DROPPED_AT_ONCE).then_some(gone)
     }
 
-    /// Packed bytes before `last` that followers need which are only slow, up to `most`: sending them
-    /// takes less than a snapshot.
+    /// Returns how many bytes of entries up to index `last` to keep for reachable followers that are lagging.
+    /// Followers that need more than `most` bytes are ignored. For the others, sending the entries is cheaper
+    /// than sending a snapshot.
     fn kept_for_the_slow(&self, last: LogIndex, most: usize) -> usize {
         let State::Leader(lead) = &self.state else { return 0 };
         let base = self.log.base().index;
@@ -143,13 +175,14 @@ impl Raft {
         bytes.filter(|bytes| *bytes <= most).max().unwrap_or(0)
     }
 
-    /// Whether a peer was heard not long ago.
+    /// Returns whether the leader has heard from `peer` within the last election timeout.
     fn is_there(&self, peer: &Progress) -> bool {
         self.now.mono.saturating_sub(peer.contact) <= self.config.election_timeout
     }
 
-    /// Whether a follower waits for a snapshot that is to be taken: memory does not have the entries that
-    /// it needs next, nor those after the last snapshot.
+    /// Returns whether a follower is waiting for a new snapshot to be taken. This happens when the follower
+    /// needs entries that were dropped from memory, and the latest snapshot is too old to cover all dropped
+    /// entries.
     #[inline]
     pub(crate) fn is_snapshot_awaited(&self) -> bool {
         let base = self.log.base().index;
@@ -165,7 +198,8 @@ impl Raft {
         lead.peers.iter().any(|(_, peer)| waits(peer))
     }
 
-    /// Removes entries that a leader kept for peers that were catching up, when nobody needs them.
+    /// Compacts the log down to `trailing_bytes` once no peer needs the extra entries that the leader kept for
+    /// catching up after a snapshot.
     pub(super) fn let_go_of_the_log(&mut self, out: &mut Actions) {
         let Some(meta) = &self.snapshot else { return };
         let (base, last, least) = (self.log.base().index, meta.id.last.index, self.config.trailing_bytes);
@@ -180,11 +214,12 @@ impl Raft {
         discard(gone, out);
     }
 
-    // --- sending ---
+    // --- Sending snapshots (leader) ---
 
-    /// There is a newer snapshot. Transfers continue with the old one: if each of them started
-    /// again, and snapshots were taken more often than one can be sent, no transfer would ever
-    /// finish. Only transfers of the `unreadable` snapshot start again.
+    /// Restarts the transfers of the `unreadable` snapshot, now that a new snapshot has been saved.
+    ///
+    /// All other transfers continue with their old snapshot. If they restarted too, and snapshots were taken
+    /// faster than they can be sent, no transfer would ever finish.
     fn renew_transfers(&mut self, unreadable: Option<SnapshotId>) {
         let now = self.now.mono;
         let State::Leader(lead) = &mut self.state else { return };
@@ -199,11 +234,13 @@ impl Raft {
         }
     }
 
-    /// The file of a snapshot that this node saved or installed is missing or damaged.
+    /// Handles the report that a snapshot file is missing or damaged. If it is an older snapshot, its transfers
+    /// restart with the latest snapshot.
     pub(super) fn on_snapshot_unreadable(&mut self, snapshot: SnapshotId) {
         let Some(newest) = &self.snapshot else { return };
         if newest.id == snapshot {
-            // Peers that were receiving it wait for the next snapshot.
+            // There is no newer snapshot to send, so transfers of this snapshot wait until the embedder saves a
+            // new snapshot.
             self.unreadable = Some(snapshot);
             return;
         }
@@ -217,27 +254,30 @@ impl Raft {
         }
     }
 
-    /// Continues transfers without progress, and probes whether the peer has what it needs by now.
+    /// Retries the snapshot transfers that have timed out without progress. Called on every heartbeat tick.
+    ///
+    /// Each retry also sends an empty append at the snapshot's position. If the peer has installed the snapshot
+    /// but its reply was lost, the peer accepts that append, which ends the transfer.
     pub(super) fn retry_snapshots(&mut self, out: &mut Actions) {
         let now = self.now.mono;
         let State::Leader(lead) = &mut self.state else { return };
         for (to, peer) in lead.peers.iter_mut() {
             let silent = now.saturating_sub(peer.contact) > self.config.election_timeout;
             let Sending::Snapshot(transfer) = &mut peer.sending else { continue };
-            // Sending a chunk to an unreachable peer would only read the disk.
+            // Do not retry for an unreachable peer, because reading the chunks from disk would be wasted work.
             if silent || now < transfer.deadline {
                 continue;
             }
-            // The file of the older snapshot may be gone, because nobody kept it for a peer that
-            // was not connected.
+            // Switch a stalled transfer to the newest snapshot. The embedder may have deleted the older file
+            // while the peer was disconnected.
             if transfer.may_give_way()
                 && let Some(newest) = self.snapshot.as_ref().filter(|newest| newest.id != transfer.meta.id)
             {
                 transfer.give_way(newest.clone());
             }
             if self.unreadable == Some(transfer.meta.id) {
-                // There is no new snapshot. Checking the file once more gives another chance to
-                // save one.
+                // The file is unreadable and has not been replaced yet. Ask the embedder to check it again,
+                // which gives the embedder another chance to save a new snapshot.
                 transfer.refused(now, &self.config);
                 let snapshot = Box::new(transfer.meta.clone());
                 out.push(Action::CheckSnapshot { refused_by: to, snapshot });
@@ -254,7 +294,8 @@ impl Raft {
         }
     }
 
-    /// A receiver reports its progress.
+    /// Handles a follower's progress report for a snapshot transfer. `Installed` counts as an acknowledgement
+    /// of the log up to the reported index.
     pub(super) fn on_snapshot_reply(
         &mut self,
         from: NodeId,
@@ -285,9 +326,14 @@ impl Raft {
         Ok(())
     }
 
-    // --- receiving ---
+    // --- Receiving snapshots (follower) ---
 
-    /// A chunk of the leader's snapshot.
+    /// Handles a snapshot chunk from the leader.
+    ///
+    /// The snapshot is declined if the local log already has the entries that it covers. Otherwise chunks are
+    /// accepted strictly in order, and only while few enough bytes are waiting for the embedder. Any other
+    /// chunk of the snapshot being received is answered with the number of bytes written, so that the leader
+    /// can resume from there.
     pub(super) fn on_snapshot_chunk(
         &mut self,
         from: NodeId,
@@ -299,8 +345,8 @@ impl Raft {
         if !self.hear_leader(from, out) {
             return;
         }
-        // The snapshot may be older than the addition of this node, and not contain it. The entry
-        // that adds it follows. Until then this node does not campaign.
+        // Ignore invalid metadata, but do not require the configuration to contain this node. The snapshot may
+        // predate the entry that adds this node, and the node does not campaign until that entry arrives.
         if meta.configuration.validate().is_err()
             || meta.id.last.term > self.hard.term
             || meta.id.last.index > LogIndex::MAX / 2
@@ -310,7 +356,8 @@ impl Raft {
         let mut is_held = self.log.holds(meta.id.last);
         planted!("snapshot-matches-by-index" => is_held |= self.log.last().index >= meta.id.last.index);
         if is_held {
-            // A snapshot contains only committed entries, and this log has all of them.
+            // The log contains the snapshot's last entry. A snapshot covers only committed entries, so commit
+            // up to there instead of downloading it.
             self.commit_to(meta.id.last.index);
         }
         if meta.id.last.index <= self.commit {
@@ -336,13 +383,13 @@ impl Raft {
         }
     }
 
-    /// Starts to receive `meta`, unless another snapshot is being installed, or a later one is
-    /// being received.
+    /// Prepares to receive the snapshot `meta`, abandoning any other incomplete snapshot. Does nothing if a
+    /// snapshot is being installed, or if the same or a later snapshot is already being received.
     fn expect(&mut self, meta: &SnapshotMeta, out: &mut Actions) {
         match &self.incoming {
             Some(current) if current.meta.id == meta.id || current.installing => return,
-            // Late chunks of an earlier snapshot must not replace a later one. Only a new leader
-            // may begin with an older one.
+            // Delayed chunks of an older snapshot must not abort the download of a newer snapshot. Only the
+            // leader of a new term may switch to an older snapshot.
             Some(current) if meta.id.last <= current.meta.id.last && self.incoming_term == self.hard.term => {
                 return;
             }
@@ -353,8 +400,8 @@ impl Raft {
         self.incoming = Some(Incoming { meta: meta.clone(), received: 0, written: 0, installing: false });
     }
 
-    /// Tells the leader that its snapshot is not needed, once the log that makes it unnecessary is
-    /// durable.
+    /// Tells the leader that its snapshot is not needed, by reporting the last committed index that is durable
+    /// here. Sends nothing until the current term is durable.
     fn decline(&mut self, leader: NodeId, snapshot: SnapshotId, out: &mut Actions) {
         if self.is_vote_durable() {
             let progress = SnapshotProgress::Installed(self.commit.min(self.writes.persisted()));
@@ -362,7 +409,8 @@ impl Raft {
         }
     }
 
-    /// Stops receiving a snapshot that the log has caught up with.
+    /// Abandons the incoming snapshot if the commit index has reached the snapshot's last index in the
+    /// meantime.
     #[inline]
     pub(super) fn forget_overtaken(&mut self, out: &mut Actions) {
         if self.incoming.as_ref().is_some_and(|i| i.meta.id.last.index <= self.commit) {
@@ -370,19 +418,20 @@ impl Raft {
         }
     }
 
-    /// The snapshot that is being received is not needed any more. If it is being installed, it is
-    /// dropped afterwards.
+    /// Abandons the incoming snapshot, and tells the embedder to delete it. A snapshot that is already being
+    /// installed is left alone, and `on_snapshot_installed` decides whether to drop it.
     pub(super) fn forget_incoming(&mut self, out: &mut Actions) {
         if let Some(incoming) = self.incoming.take_if(|i| !i.installing) {
             out.push(Action::DropSnapshot { snapshot: incoming.meta.id });
         }
     }
 
-    /// The embedder wrote bytes of the snapshot that is being received.
+    /// Handles the completion of a chunk write, and reports the progress to the leader. After the last chunk,
+    /// asks the embedder to install the snapshot.
     pub(super) fn on_chunk_written(&mut self, snapshot: SnapshotId, written: u64, out: &mut Actions) {
         let Some(incoming) = self.incoming.as_mut().filter(|i| i.meta.id == snapshot) else { return };
-        // More bytes than were passed on: they belong to an earlier attempt to receive this
-        // snapshot.
+        // Ignore duplicate completions, and completions for more bytes than were passed to the embedder. The
+        // latter belong to an earlier attempt to receive this snapshot.
         if written > incoming.received || written <= incoming.written {
             return;
         }
@@ -394,7 +443,11 @@ impl Raft {
         self.report_incoming(snapshot, SnapshotProgress::Written(written), out);
     }
 
-    /// The snapshot is loaded beside the running state. Switch to it if it is still ahead.
+    /// Handles a received snapshot that the embedder has verified and loaded.
+    ///
+    /// Loading takes time, and the node may have caught up or become the leader meanwhile. In that case the
+    /// snapshot is dropped, because switching would move the state backwards or replace a leader's log.
+    /// Otherwise the node switches to the snapshot, and acknowledges it once its record is durable.
     pub(super) fn on_snapshot_installed(&mut self, snapshot: SnapshotId, out: &mut Actions) {
         let Some(incoming) = self.incoming.take_if(|i| i.meta.id == snapshot && i.installing) else {
             return out.push(Action::DropSnapshot { snapshot });
@@ -405,26 +458,27 @@ impl Raft {
         if !is_ahead || matches!(self.state, State::Leader(_)) {
             return out.push(Action::DropSnapshot { snapshot });
         }
-        // If the log has the snapshot's last entry, later entries may be the leader's too, and
-        // acknowledged. They stay (trap 22).
+        // If the log contains the snapshot's last entry, keep the entries after it. They may match the leader's
+        // log, and may already have been acknowledged (trap 22).
         let mut keeps_suffix = self.log.holds(meta.id.last);
         planted!("install-drops-the-suffix" => keeps_suffix = false);
         if keeps_suffix && !planted!("installation-commits-in-silence") {
-            // The entries up to there are committed, and with them changes of the membership.
+            // Go through `commit_to`, so that membership changes among these entries are noted as committed.
             self.commit_to(meta.id.last.index);
         }
         self.stage_switch(meta.clone(), keeps_suffix, out);
         self.commit = meta.id.last.index;
         self.applied = self.commit;
-        // The next write contains the snapshot. Nothing is acknowledged before it is durable.
+        // The next write will contain the snapshot record. Acknowledge the snapshot only when that write is
+        // durable.
         let mut write = self.writes.issued() + 1;
         planted!("snapshot-acked-before-sync" => write -= 1);
         self.replies.installed = Some((write, snapshot));
         out.push(Action::SwitchSnapshot { snapshot: Box::new(meta) });
     }
 
-    /// The snapshot did not verify, or a chunk could not be written. In the latter case the chunk
-    /// is accepted when it comes again.
+    /// Handles a failure to store or install the incoming snapshot. After a failed chunk write, the node waits
+    /// for the leader to resend that chunk. After a failed installation, it reports the snapshot as corrupt.
     pub(super) fn on_snapshot_failed(&mut self, snapshot: SnapshotId, out: &mut Actions) {
         if let Some(incoming) = self.incoming.as_mut().filter(|i| i.meta.id == snapshot && !i.installing) {
             incoming.received = incoming.written;
@@ -435,8 +489,8 @@ impl Raft {
         }
     }
 
-    /// The written bytes may be lost although they can be read, so the snapshot is received again
-    /// from its start. The leader asks after a while, when there may be space.
+    /// Restarts the incoming snapshot from offset 0, because its written bytes may be lost even if they can
+    /// still be read. No reply is sent: the leader retries after a timeout, when the disk may have space again.
     pub(super) fn on_snapshot_lost(&mut self, snapshot: SnapshotId) {
         if let Some(incoming) = self.incoming.as_mut().filter(|i| i.meta.id == snapshot && !i.installing) {
             (incoming.received, incoming.written) = (0, 0);
@@ -450,7 +504,7 @@ impl Raft {
     }
 }
 
-/// Drops removed entries, or lets the embedder do it if that takes long.
+/// Frees the removed entries, or hands them to the embedder if there are too many to free within the step.
 fn discard(gone: Discarded, out: &mut Actions) {
     if gone.len() > DROPPED_AT_ONCE {
         out.push(Action::Discard(gone));

@@ -1,39 +1,43 @@
-//! Log time: the two clocks with which a leader stamps its entries.
+//! The clock from which a leader takes the two timestamps of each entry (`Stamp`). `log_time.rs` explains how
+//! log time carries over from one leader to the next.
 
 use smallvec::SmallVec;
 
 use super::Stamp;
 use crate::time::{Micros, Millis, Now};
 
-/// A wall clock, as its node reported it.
+/// A reading of a node's wall clock, with the time at which the reading arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Report {
-    /// Milliseconds of Unix time on that clock.
+    /// The reported wall clock, in milliseconds of Unix time.
     pub(super) wall: Millis,
     /// When the report arrived, on this node's monotonic clock.
     pub(super) at: Micros,
 }
 
 impl Report {
-    /// What that clock shows now, if it runs like this one.
+    /// Estimates what the reported wall clock shows at `now`, assuming that it runs at the same rate as the
+    /// local monotonic clock.
     fn now(self, now: Now) -> Millis {
         self.wall.saturating_add(now.mono.saturating_sub(self.at) / 1000)
     }
 }
 
-/// The lower median of the reported clocks. Of an even number it is the lower one of the two in the
-/// middle: log time that is behind can catch up, and log time that is ahead cannot go back.
+/// Returns the median of the reported wall clocks at `now`. For an even number of clocks, returns the lower of
+/// the two middle values, because log time can catch up if it is behind, but cannot go back if it is ahead.
 pub(super) fn median(reports: impl IntoIterator<Item = Report>, now: Now) -> Option<Millis> {
     let mut clocks: SmallVec<[Millis; 8]> = reports.into_iter().map(|r| r.now(now)).collect();
     clocks.sort_unstable();
     clocks.get(clocks.len().checked_sub(1)? / 2).copied()
 }
 
-/// Log time with what is left of a millisecond, so that short steps are not rounded to nothing.
+/// A log time with sub-millisecond precision, so that many short steps add up instead of each being rounded
+/// down to zero.
 #[derive(Debug, Clone, Copy)]
 struct Fine {
     ms: Millis,
-    /// Half microseconds beyond that.
+    /// The remainder beyond `ms`, in half microseconds. This unit keeps the count exact when the clock runs at
+    /// half speed.
     halves: u64,
     at: Micros,
 }
@@ -46,40 +50,40 @@ impl Fine {
         Self { ms, halves: 0, at }
     }
 
-    /// The time at `now`, after it passed at this speed.
+    /// Returns this time advanced to the monotonic time `now`. `speed` is `FULL_SPEED` or `HALF_SPEED`.
     fn after(self, now: Micros, speed: u64) -> Self {
         let halves = now.saturating_sub(self.at).saturating_mul(speed).saturating_add(self.halves);
         Self { ms: self.ms.saturating_add(halves / 2_000), halves: halves % 2_000, at: now.max(self.at) }
     }
 }
 
-/// A leader's source of stamps. Log time never goes back.
+/// The clock from which a leader takes the timestamps of new entries. Log time never goes backwards.
 ///
-/// Up to cluster version 2 it follows the median of the voters' wall clocks. After the clocks were
-/// set back, the log is ahead of them. It then runs at half speed until they catch up. So what
-/// should last two seconds lasts four, and not as long as the clocks were ahead.
+/// Up to cluster version 2, log time follows the median of the voters' wall clocks. If those clocks are moved
+/// backwards, log time is ahead of them, and runs at half speed until they catch up. A TTL of two seconds then
+/// lasts four seconds. If log time stood still instead, the TTL would be extended by the whole jump.
 ///
-/// From version 3 on it is *steady*: it counts elapsed time.
+/// From version 3 on the clock is *steady*: it counts elapsed time, and ignores wall clocks.
 #[derive(Debug, Clone)]
 pub(super) struct Clock {
-    /// The cluster time at the end of the log when this leader began.
+    /// The `cluster_ms` timestamp of the last log entry at the time when this leader was elected.
     base: Millis,
-    /// When this leader began.
+    /// The monotonic time at which this leader was elected.
     since: Micros,
     log: Fine,
     is_steady: bool,
-    /// The last stamp.
+    /// The most recent timestamps that this clock has issued.
     last: Stamp,
 }
 
 impl Clock {
-    /// The clock of a new leader whose log ends with the stamp `base`.
+    /// Creates the clock for a new leader. `base` is the timestamp of the last entry in its log.
     pub(super) fn new(base: Stamp, now: Now) -> Self {
         let log = Fine::new(base.unix_ms, now.mono);
         Self { base: base.cluster_ms, since: now.mono, log, is_steady: false, last: base }
     }
 
-    /// Wall clocks do not move log time any more.
+    /// Makes log time count elapsed time from now on, instead of following the wall clocks.
     pub(super) fn keep_steady(&mut self) {
         self.is_steady = true;
     }
@@ -88,28 +92,30 @@ impl Clock {
         self.is_steady
     }
 
-    /// It is this time at least.
+    /// Moves log time forwards to `time`, if it is behind that value.
     pub(super) fn advance_to(&mut self, time: Millis, now: Now) {
         if time > self.log.ms {
             self.log = Fine::new(time, now.mono);
         }
     }
 
-    /// The next stamp.
+    /// Advances the clock to `now`, and returns the timestamps for a new entry.
     pub(super) fn stamp(&mut self, now: Now, median: Option<Millis>) -> Stamp {
         self.log = self.log_at(now, median);
         self.last = self.stamp_of(self.log, now);
         self.last
     }
 
-    /// Log time at `now`, of a steady clock.
+    /// Returns the log time at `now`. Valid only once the clock counts elapsed time (`is_steady`).
     #[inline]
     pub(super) fn time(&self, now: Now) -> Millis {
         self.log.after(now.mono, Fine::FULL_SPEED).ms
     }
 
-    /// What the next stamp would be. `median` is the median of the voters' wall clocks. Without it,
-    /// log time continues from its last value, because this node's own clock may be wrong.
+    /// Returns the timestamps that an entry would get at `now`, without advancing the clock.
+    ///
+    /// `median` is the median of the voters' wall clocks. If it is unknown, log time continues from its last
+    /// value by elapsed time, because this node's own wall clock may be wrong.
     pub(super) fn reading(&self, now: Now, median: Option<Millis>) -> Stamp {
         self.stamp_of(self.log_at(now, median), now)
     }
@@ -142,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn majority_clock_overrides_the_local_one() {
+    fn log_time_follows_the_median_wall_clock_not_the_local_clock() {
         for own in [0, 2_000_000, u64::MAX] {
             let mut clock = Clock::new(BASE, at(0, 0));
             let stamp = Stamp { unix_ms: 2_003_000, cluster_ms: 520 };
@@ -150,14 +156,14 @@ mod tests {
         }
     }
 
-    /// Clocks were an hour ahead, and are corrected.
+    /// The wall clocks were an hour ahead, and are then set to the correct time.
     #[test]
-    fn log_time_goes_on_at_half_speed_while_it_is_ahead() {
+    fn log_time_runs_at_half_speed_while_ahead_of_the_wall_clocks() {
         let (ahead, right) = (5_600_000, 2_000_000);
         for step in [100, 1_000, 7_000] {
             let mut clock = Clock::new(BASE, at(0, 0));
             assert_eq!(clock.stamp(at(0, 0), Some(ahead)).unix_ms, ahead);
-            // However short the steps are.
+            // 700 ms of real time must add 350 ms of log time, even with steps shorter than a millisecond.
             let mut unix_ms = 0;
             for micros in (0..=700_000).step_by(step) {
                 unix_ms = clock.stamp(Now::new(micros, 0), Some(right + micros / 1_000)).unix_ms;
@@ -173,10 +179,10 @@ mod tests {
         }
     }
 
-    /// While log time was ahead of the wall clocks, those of a majority were not known for a moment.
-    /// It then jumped, as if it had run at full speed all the time.
+    /// Regression test. While log time was ahead of the wall clocks, their median was briefly unknown. Log time
+    /// then jumped forwards, as if it had been running at full speed all along.
     #[test]
-    fn half_speed_time_is_kept_without_wall_clocks() {
+    fn slowed_log_time_does_not_jump_when_the_median_clock_is_unknown() {
         let mut clock = Clock::new(BASE, at(0, 0));
         for ms in 0..=1_000 {
             clock.stamp(at(ms, 0), Some(500_000 + ms));
@@ -186,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn no_wall_clock_moves_steady_time() {
+    fn steady_clock_ignores_wall_clock_changes() {
         let mut clock = Clock::new(BASE, at(0, 0));
         clock.keep_steady();
         clock.advance_to(1_500_000, at(0, 0));
@@ -198,15 +204,15 @@ mod tests {
     }
 
     #[test]
-    fn test_fails_if_log_time_waits_for_clocks() {
+    fn half_speed_test_catches_a_log_time_that_stands_still() {
         crate::planted::assert_fails(
             "log-time-waits-for-clocks",
-            log_time_goes_on_at_half_speed_while_it_is_ahead,
+            log_time_runs_at_half_speed_while_ahead_of_the_wall_clocks,
         );
     }
 
     #[test]
-    fn time_never_goes_backwards() {
+    fn entry_timestamps_never_go_backwards() {
         let mut clock = Clock::new(BASE, at(10, 0));
         let first = clock.stamp(at(30, 2_000_000), Some(2_000_000));
         assert_eq!(clock.stamp(at(20, 1), Some(1)), first);
@@ -214,13 +220,13 @@ mod tests {
     }
 
     #[test]
-    fn without_a_majority_time_goes_on_from_the_log() {
+    fn log_time_continues_from_last_entry_when_median_clock_is_unknown() {
         let mut clock = Clock::new(BASE, at(0, 0));
         assert_eq!(clock.stamp(at(7, u64::MAX), None), Stamp { unix_ms: 1_000_007, cluster_ms: 507 });
     }
 
     #[test]
-    fn the_median_is_the_lower_one_and_reports_age() {
+    fn clock_median_picks_lower_middle_value_and_adds_the_age_of_reports() {
         let report = |wall, at| Report { wall, at };
         let now = at(10, 0);
         assert_eq!(median([], now), None);

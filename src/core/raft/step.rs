@@ -1,5 +1,8 @@
-//! Dispatches events by role. Every role and event is named: a new one does not compile before it
-//! has a place here (`_` stands for a role where all roles do the same).
+//! Dispatches each event to its handler, depending on the node's role, and applies Raft's term rules to
+//! incoming messages.
+//!
+//! The matches list every event, message and role explicitly, so adding a variant causes a compile error until
+//! it is handled here. The role is not matched where all roles use the same handler.
 
 use core::mem;
 
@@ -8,8 +11,9 @@ use super::role::State;
 use super::{Actions, Event, Fault, LogId, Message, NodeId, Raft, SnapshotProgress, Term};
 
 impl Raft {
-    /// Handles one event, and takes out of it what the core keeps.
-    // The event is matched alone, and the role inside. A tuple of both would copy the event.
+    /// Handles one event. Payloads that the core keeps, such as entries, are moved out of `event`.
+    // Match on the event first and on the role inside each arm. Matching on a tuple of both would copy the
+    // event.
     #[inline]
     pub(super) fn dispatch(&mut self, event: &mut Event, out: &mut Actions) -> Result<(), Fault> {
         use State::{Candidate, Follower, Leader, PreCandidate};
@@ -64,14 +68,19 @@ impl Raft {
                 Follower | PreCandidate(_) | Candidate(_) if self.now.mono >= self.election_at => {
                     self.on_election_timeout(out);
                 }
-                // An early wake is harmless.
+                // No timer is due, so this wake-up came early and there is nothing to do.
                 Follower | PreCandidate(_) | Candidate(_) | Leader(_) => {}
             },
         }
         Ok(())
     }
 
-    /// Handles a message: first its term (§5.1), then its contents.
+    /// Handles a message from a peer, after applying the term rules (§5.1). A message from an older term is
+    /// rejected, and a message from a newer term first makes this node a follower in that term.
+    ///
+    /// There are two exceptions. Pre-vote requests and granted pre-votes never change the term. And a node that
+    /// hears from a live leader ignores vote requests from newer terms, unless they result from a leadership
+    /// transfer.
     #[inline]
     fn receive(&mut self, from: NodeId, message: &mut Message, out: &mut Actions) -> Result<(), Fault> {
         if from == self.config.id || from == NodeId(0) {
@@ -79,7 +88,8 @@ impl Raft {
         }
         let term = message.term();
         match &*message {
-            // These two are about a term that no node has entered yet.
+            // A pre-vote request and a granted pre-vote carry a proposed future term, so they bypass the usual
+            // term comparison.
             &Message::PreVote { last, .. } => {
                 self.on_pre_vote(from, term, last, out);
                 return Ok(());
@@ -90,8 +100,8 @@ impl Raft {
                 }
                 return Ok(());
             }
-            // While a leader is heard, vote requests are ignored, and so are their terms
-            // (dissertation §4.2.3).
+            // While the leader is known to be alive, ignore vote requests without adopting their term.
+            // Otherwise a removed or partitioned node could depose the leader (dissertation §4.2.3).
             Message::Vote { transfer: false, .. } if term > self.hard.term && self.is_sticky() => {
                 return Ok(());
             }
@@ -126,7 +136,8 @@ impl Raft {
         self.receive_current(from, message, out)
     }
 
-    /// A message of the current term. Roles that have no use for it ignore it in their first line.
+    /// Dispatches a message of the current term. Each handler checks the node's role itself, and ignores a
+    /// message that does not apply to that role.
     #[inline]
     fn receive_current(
         &mut self,
@@ -183,9 +194,9 @@ impl Raft {
         Ok(())
     }
 
-    /// A message of an earlier term. A leader or candidate of that term learns the current one and
-    /// steps down. Without this answer, a node at a higher term and its leader would reject each
-    /// other for ever (trap 4).
+    /// Replies to a request from an earlier term with the current term, so that the stale leader or candidate
+    /// steps down. Without this reply, a node with a higher term and the leader would reject each other's
+    /// messages forever (trap 4).
     #[cold]
     fn answer_stale(&mut self, from: NodeId, message: &Message, out: &mut Actions) {
         planted!("stale-leader-is-unanswered" => return);
@@ -195,8 +206,9 @@ impl Raft {
             Message::Append { previous, .. } => {
                 Message::AppendRejected { term, probed: previous.index, hint: LogId::ZERO }
             }
-            // Rounds are numbered anew in each term. In the current term, this number would confirm
-            // a round that was not sent yet, and a read that has not arrived yet (trap 21).
+            // Reply with round 0 instead of echoing the round. Round numbers restart in each term, so if the
+            // sender also leads the current term, the old number could confirm a round that it has not sent
+            // yet, and allow a stale read (trap 21).
             Message::Heartbeat { round, .. } | Message::TimedHeartbeat { round, .. } => {
                 let mut confirmed = 0;
                 planted!("stale-round" => confirmed = *round);
@@ -212,7 +224,8 @@ impl Raft {
             | Message::AppendAccepted { .. }
             | Message::AppendRejected { .. }
             | Message::HeartbeatReply { .. }
-            // The heartbeat that came with it is answered.
+            // A lease request needs no reply of its own, because the heartbeat that accompanies it gets a
+            // reply.
             | Message::Lease { .. }
             | Message::LeaseGranted { .. }
             | Message::TimeoutNow { .. }

@@ -1,36 +1,37 @@
-//! Leadership transfer (dissertation §3.10) with a deadline, and the end of a leader that lost its
-//! vote (§4.2.2).
+//! Leadership transfer with a timeout (dissertation §3.10), and the resignation of a leader that is not a voter
+//! any more (§4.2.2).
 //!
-//! The leader accepts no more proposals, sends its whole log to the successor, and tells it to
-//! campaign immediately (`TimeoutNow`). Voters then vote for the successor although they hear the
-//! leader.
+//! The leader stops accepting proposals, brings the successor's log up to date, and tells the successor to
+//! start an election immediately (`TimeoutNow`). Voters then vote for the successor even though they have
+//! recently heard from the leader. If the successor has not taken over within an election timeout, the leader
+//! gives up and accepts proposals again.
 
 use super::role::State;
 use super::{Action, Actions, LogIndex, Message, NodeId, Raft};
 use crate::time::Micros;
 
-/// The embedder's name for a transfer.
+/// An id that the embedder chooses for a leadership transfer.
 pub type TransferId = u64;
 
-/// Why leadership was not transferred. This node continues to lead, or did not lead.
+/// The reason why a leadership transfer was refused or did not complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum TransferFailed {
-    /// This node does not lead. Contains the leader, if known.
+    /// This node is not the leader. Contains the leader, if known.
     NotLeader(Option<NodeId>),
-    /// This node leads already.
+    /// The requested target is already the leader.
     AlreadyLeads,
-    /// A transfer to this node is under way.
+    /// Another transfer, to the given node, is already in progress.
     UnderWay(NodeId),
-    /// This node has no vote.
+    /// The requested target is not a voter.
     NotVoter(NodeId),
-    /// This node was not heard for an election timeout.
+    /// The leader has not heard from the requested target for an election timeout.
     Unreachable(NodeId),
-    /// No other voter was heard within an election timeout.
+    /// The leader has not heard from any other voter within an election timeout.
     NoSuccessor,
     /// The successor did not take over within an election timeout.
     TimedOut(NodeId),
-    /// The core has halted.
+    /// The node has halted after a fatal error.
     Halted,
 }
 
@@ -52,22 +53,23 @@ impl core::fmt::Display for TransferFailed {
 
 impl core::error::Error for TransferFailed {}
 
-/// A transfer in progress at a leader.
+/// The state of a leadership transfer that is in progress.
 #[derive(Debug, Clone, Hash)]
 pub(super) struct Handover {
-    /// The successor.
+    /// The node that should become the leader.
     pub(super) to: NodeId,
-    /// When to give up. Checked with each heartbeat.
+    /// The time at which to abort the transfer. Checked on every heartbeat tick.
     pub(super) deadline: Micros,
-    /// Whether the successor was told to campaign, and that message was not lost as far as known.
+    /// Whether `TimeoutNow` has been sent to the successor. Reset on every heartbeat tick, so that a lost
+    /// message is sent again.
     pub(super) told: bool,
-    /// The request. `None` if the leader began it by itself.
+    /// The id of the embedder's request, or `None` if the leader started the transfer by itself.
     pub(super) transfer: Option<TransferId>,
 }
 
 impl Raft {
-    /// The successor, while a transfer is in progress. Until it ends, the leader accepts no
-    /// proposals.
+    /// Returns the target of the leadership transfer that is in progress, if any. The leader accepts no
+    /// proposals until the transfer ends.
     pub fn transferring(&self) -> Option<NodeId> {
         match &self.state {
             State::Leader(lead) => lead.handover.as_ref().map(|handover| handover.to),
@@ -75,12 +77,14 @@ impl Raft {
         }
     }
 
-    /// Whether a transfer can begin. A new leader has heard nobody yet.
+    /// Returns whether a leadership transfer could start now. Right after an election this is false, because no
+    /// peer has replied to the new leader yet.
     pub(crate) fn has_successor(&self) -> bool {
         self.successor(None).is_ok()
     }
 
-    /// A request to transfer leadership to `to`, or to the best successor.
+    /// Starts a leadership transfer to `to`, or to the best successor if `to` is `None`. Emits `TransferEnded`
+    /// with an error if the transfer cannot start.
     pub(super) fn on_transfer(&mut self, transfer: TransferId, to: Option<NodeId>, out: &mut Actions) {
         match self.successor(to) {
             Ok(to) => self.begin_handover(to, Some(transfer)),
@@ -88,14 +92,16 @@ impl Raft {
         }
     }
 
-    /// A request to transfer at a node that does not lead.
+    /// Refuses a leadership transfer because this node is not the leader.
     pub(super) fn refuse_transfer(&self, transfer: TransferId, out: &mut Actions) {
         let outcome = Err(TransferFailed::NotLeader(self.leader));
         out.push(Action::TransferEnded { transfer, outcome });
     }
 
-    /// Chooses the next leader: a node that has a vote and keeps it. The membership does not change
-    /// during a transfer, so this stays true (trap 18).
+    /// Validates the requested target of a transfer, or chooses a target if `to` is `None`.
+    ///
+    /// The target must be reachable, and must not be an outgoing voter of a joint configuration. Membership
+    /// changes are refused during a transfer, so the target stays a voter (trap 18).
     fn successor(&self, to: Option<NodeId>) -> Result<NodeId, TransferFailed> {
         let State::Leader(lead) = &self.state else { return Err(TransferFailed::NotLeader(self.leader)) };
         if let Some(handover) = &lead.handover {
@@ -113,8 +119,8 @@ impl Raft {
         }
     }
 
-    /// The reachable voter that has all committed entries, then the highest priority, then the most complete
-    /// log. Of equal ones, the first.
+    /// Returns the best reachable voter to transfer leadership to. Voters are ranked by how many committed
+    /// entries they have, then by priority, then by match index. Ties go to the lowest id.
     fn best_successor(&self) -> Option<NodeId> {
         let State::Leader(lead) = &self.state else { return None };
         let matched = |id: &NodeId| lead.peers.get(*id).map_or(0, |peer| peer.matched);
@@ -126,17 +132,16 @@ impl Raft {
     pub(super) fn begin_handover(&mut self, to: NodeId, transfer: Option<TransferId>) {
         let deadline = self.now.mono.saturating_add(self.config.election_timeout);
         let State::Leader(lead) = &mut self.state else { return };
-        // The message that tells the successor to campaign may arrive at any time in this term,
-        // even after the transfer was given up. Then nobody is loyal to this leader, so no lease
-        // may hold any more.
+        // Disable leases for the rest of the term. `TimeoutNow` may arrive at any later time, even after the
+        // transfer was aborted, and voters would then elect the successor despite the lease.
         if !planted!("lease-outlives-a-transfer") {
             lead.lease.revoke();
         }
         lead.handover = Some(Handover { to, deadline, told: false, transfer });
     }
 
-    /// The removal of this leader, or the loss of its vote, is committed. It transfers its
-    /// leadership if there is a successor, and becomes a follower.
+    /// Gives up leadership after this leader's removal or demotion has been committed. Starts a transfer if a
+    /// successor is reachable, and otherwise steps down immediately.
     pub(super) fn resign(&mut self, out: &mut Actions) {
         let best = self.best_successor();
         let State::Leader(lead) = &self.state else { return };
@@ -149,8 +154,8 @@ impl Raft {
         }
     }
 
-    /// Called with each heartbeat. Gives up a transfer that takes too long, and repeats a message
-    /// that may be lost. Returns false if this node does not lead any more.
+    /// Aborts a transfer that has timed out, or else allows `TimeoutNow` to be sent again in case it was lost.
+    /// Called on every heartbeat tick. Returns false if this node is not the leader afterwards.
     pub(super) fn tend_handover(&mut self, out: &mut Actions) -> bool {
         let State::Leader(lead) = &mut self.state else { return false };
         let Some(handover) = &mut lead.handover else { return true };
@@ -162,7 +167,8 @@ impl Raft {
         self.abort_handover(TransferFailed::TimedOut(to), out)
     }
 
-    /// Gives up a transfer. A leader without a vote must then become a follower: returns false.
+    /// Aborts the transfer in progress. If this leader's own removal or demotion is committed, it steps down
+    /// anyway. Returns whether this node is still the leader.
     fn abort_handover(&mut self, reason: TransferFailed, out: &mut Actions) -> bool {
         let votes = self.membership.latest().is_voter(self.config.id);
         let State::Leader(lead) = &mut self.state else { return false };
@@ -176,7 +182,7 @@ impl Raft {
         true
     }
 
-    /// Tells the successor to campaign once it has the whole log.
+    /// Sends `TimeoutNow` to the target of a transfer once the target has acknowledged the whole log.
     #[inline]
     pub(super) fn hand_over(&mut self, out: &mut Actions) {
         if matches!(&self.state, State::Leader(lead) if lead.handover.is_some()) {
@@ -196,8 +202,8 @@ impl Raft {
         }
     }
 
-    /// The leader transfers its leadership to this node: campaign immediately, without a pre-vote.
-    /// A node with a failing disk does not, and its leader continues.
+    /// Handles `TimeoutNow` from the leader by starting an election immediately, without a pre-vote. A node
+    /// with a failing disk ignores the message, so the transfer times out.
     pub(super) fn on_timeout_now(&mut self, from: NodeId, out: &mut Actions) {
         if self.hear_leader(from, out) && self.may_campaign() && self.is_fit_to_succeed() {
             self.campaign(true);

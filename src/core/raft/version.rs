@@ -1,8 +1,9 @@
-//! The version of a cluster: what its log and snapshots may contain. An entry of the log raises it
-//! when every member supports more. It never falls.
+//! The cluster version, which determines what the log and snapshots may contain, and so makes rolling upgrades
+//! safe. A log entry upgrades the version once every member supports the new version. The version never
+//! decreases.
 //!
-//! Release 0.1.0 refuses such an entry, from peers and on disks. So that release never sees the
-//! entries after it, which it would skip because it does not know them.
+//! Release 0.1.0 refuses an upgrade entry, both from peers and on disk. That release therefore never sees the
+//! later entries, which it would not understand and would silently skip.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -10,25 +11,26 @@ use core::fmt;
 /// The highest cluster version that this build supports.
 pub const CLUSTER_VERSION: u16 = 8;
 
-/// What a log may contain, or what a build supports.
+/// A version of the log format and of the state machine. Describes either what a cluster's log may contain, or
+/// what a build supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Version {
     /// The version of Quorate's own entries, snapshots and commands, starting at 1.
     pub cluster: u16,
-    /// The level of the commands and snapshots of the embedder's state machine:
+    /// The feature level of the embedder's state machine, which covers its commands and snapshots. See
     /// [`StateMachine::LEVEL`](crate::replica::StateMachine::LEVEL).
     pub machine: u64,
 }
 
 impl Version {
-    /// The version of release 0.1.0, and of every log that was never raised.
+    /// The version of release 0.1.0, and of every cluster that was never upgraded.
     pub const FIRST: Self = Self { cluster: 1, machine: 0 };
 
-    /// The highest level of a state machine.
+    /// The highest possible feature level of a state machine.
     pub const MAX_MACHINE: u64 = u64::MAX;
 
-    /// A version with these two numbers.
+    /// Creates a version from a cluster version and a state machine's feature level.
     pub const fn new(cluster: u16, machine: u64) -> Self {
         Self { cluster, machine }
     }
@@ -38,14 +40,14 @@ impl Version {
         self.cluster >= other.cluster && self.machine >= other.machine
     }
 
-    /// The highest version that both support.
+    /// Returns the highest version that both `self` and `other` support.
     pub const fn common(self, other: Self) -> Self {
         let cluster = if self.cluster < other.cluster { self.cluster } else { other.cluster };
         let machine = if self.machine < other.machine { self.machine } else { other.machine };
         Self { cluster, machine }
     }
 
-    /// The data of the entry that raises a cluster to this version.
+    /// Encodes this version as CBOR, for the data of an upgrade entry.
     pub(crate) fn to_cbor(self) -> Vec<u8> {
         let mut out = Vec::new();
         // Writing two numbers to memory cannot fail.
@@ -53,13 +55,14 @@ impl Version {
         out
     }
 
-    /// Reads such an entry. `None` if this build does not know its form.
+    /// Decodes the version in the data of an upgrade entry. Returns `None` if the data has an unknown format.
     #[doc(hidden)]
     pub fn from_cbor(data: &[u8]) -> Option<Self> {
         Self::with_secret(data).map(|(version, _)| version)
     }
 
-    /// The same, with the 16 random bytes that may follow, or 0.
+    /// Decodes the version in an upgrade entry, and the 16-byte secret that may follow it. The secret is 0 if
+    /// the entry has none.
     pub(crate) fn with_secret(mut data: &[u8]) -> Option<(Self, u128)> {
         let (cluster, machine) = ciborium::from_reader(&mut data).ok()?;
         let version = Self { cluster, machine };
@@ -69,66 +72,73 @@ impl Version {
     }
 }
 
-/// What each cluster version adds. Only these functions compare versions. Commands of a state machine depend
-/// on its level instead, and the manual's page on upgrades has the table for operators.
+/// Feature checks for each cluster version. Other code should call these functions instead of comparing version
+/// numbers. A state machine's commands depend on its feature level instead. The manual's page on upgrades has
+/// the table for operators.
 impl Version {
-    /// Version 2: an entry that a node does not know halts it. Release 0.1.0 skips such entries.
+    /// Returns whether an unknown entry halts the node (from version 2). Release 0.1.0 skips such entries.
     pub(crate) const fn halts_at_unknown_entries(self) -> bool {
         self.cluster >= 2
     }
 
-    /// Version 3: log time is elapsed time. See `log_time.rs`.
+    /// Returns whether log time counts elapsed time instead of following wall clocks (from version 3). See
+    /// `log_time.rs`.
     pub(crate) const fn has_steady_time(self) -> bool {
         self.cluster >= 3
     }
 
-    /// Version 4: the catalog of users and settings, and owners of sessions.
+    /// Returns whether users and settings are replicated in the catalog, and sessions have owners (from version
+    /// 4).
     #[doc(hidden)]
     pub const fn has_catalog(self) -> bool {
         self.cluster >= 4
     }
 
-    /// Version 5: the entry that raises the version ends with a secret.
+    /// Returns whether the upgrade entry ends with a random secret, which keys the state machine's hashes (from
+    /// version 5).
     pub(crate) const fn has_secret(self) -> bool {
         self.cluster >= 5
     }
 
-    /// Version 5: scripts and messages.
+    /// Returns whether scripts and pub/sub messages are supported (from version 5).
     #[doc(hidden)]
     pub const fn has_scripts(self) -> bool {
         self.cluster >= 5
     }
 
-    /// Version 6: identities of users, and owners of 128 bits.
+    /// Returns whether each user has an identity in addition to its name, and session owners are 128-bit values
+    /// (from version 6).
     #[doc(hidden)]
     pub const fn has_identities(self) -> bool {
         self.cluster >= 6
     }
 
-    /// Version 6: the entry of a forwarded write names its origin.
+    /// Returns whether the log entry of a forwarded write records where the write came from (from version 6).
     #[doc(hidden)]
     pub const fn has_origins(self) -> bool {
         self.cluster >= 6
     }
 
-    /// Version 6: sessions have a common budget, and end with their user or by an administrator.
+    /// Returns whether all sessions share one memory budget, and a session ends when its user is deleted or an
+    /// administrator kills it (from version 6).
     #[doc(hidden)]
     pub const fn has_session_budget(self) -> bool {
         self.cluster >= 6
     }
 
-    /// Version 7: the replies that sessions keep follow `maxmemory`.
+    /// Returns whether the budget for the cached replies of sessions scales with `maxmemory` (from version 7).
     pub(crate) const fn has_scaled_sessions(self) -> bool {
         self.cluster >= 7
     }
 
-    /// Version 7: a request may stand in the log in parts, and a leader reports its pauses.
+    /// Returns whether a large request may be split into fragments across several entries (from version 7).
+    /// From the same version, a leader tells its followers how long slow commands have blocked it.
     #[doc(hidden)]
     pub const fn has_parts(self) -> bool {
         self.cluster >= 7
     }
 
-    /// Version 6: the catalog has priorities of members.
+    /// Returns whether the replicated catalog stores the leadership priorities of members (from version 6).
     #[doc(hidden)]
     pub const fn has_priorities(self) -> bool {
         self.cluster >= 6

@@ -1,27 +1,27 @@
-//! Writes in progress, and what is on the disk.
+//! Tracks the disk writes in progress, and the last log index that is durable.
 //!
-//! A write is identified by its id, never by term and index, which may return after a truncation.
-//! Counterexample (trap 13): write 1 contains entry 7 of term 2. A new leader replaces it by entry
-//! 7 of term 3, in write 2. When write 1 completes, entry 7 is not durable yet. So a truncation
-//! limits what earlier writes confirm.
+//! A completion is matched to its write by id, never by term and index, because the same position can be
+//! written again after a truncation. For example (trap 13), write 1 contains entry 7 of term 2. A new leader
+//! replaces it with entry 7 of term 3, in write 2. When write 1 completes, the current entry 7 is not durable
+//! yet. A truncation therefore lowers the index that earlier writes confirm.
 
 use alloc::collections::VecDeque;
 
 use super::{LogIndex, PersistId};
 use crate::time::Micros;
 
-/// One write in progress.
+/// A disk write that has been issued but has not completed.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Write {
     pub(super) id: PersistId,
-    /// The log is durable up to this index when the write is.
+    /// The index up to which the log is durable once this write completes.
     pub(super) last: LogIndex,
     pub(super) bytes: usize,
     /// When the write was issued.
     pub(super) since: Micros,
 }
 
-/// The writes of one incarnation.
+/// The disk writes that this node has issued since it started, and their progress.
 #[derive(Debug, Clone)]
 pub(super) struct Writes {
     issued: PersistId,
@@ -33,43 +33,43 @@ pub(super) struct Writes {
 }
 
 impl Writes {
-    /// The writes to a disk that has the log up to `last`.
+    /// Creates the tracker for a disk whose log is durable up to index `last`.
     pub(super) fn new(last: LogIndex) -> Self {
         Self { issued: 0, done: 0, submitted: last, persisted: last, under_way: VecDeque::new(), bytes: 0 }
     }
 
-    /// The id of the last write.
+    /// Returns the id of the most recently issued write.
     pub(super) fn issued(&self) -> PersistId {
         self.issued
     }
 
-    /// All writes up to this one are durable.
+    /// Returns the id of the last completed write. All earlier writes are durable too.
     pub(super) fn done(&self) -> PersistId {
         self.done
     }
 
-    /// The last index that any write contains.
+    /// Returns the last log index that has been included in a write, whether or not that write has completed.
     pub(super) fn submitted(&self) -> LogIndex {
         self.submitted
     }
 
-    /// The last durable index of the current log.
+    /// Returns the last index of the current log that is durable.
     pub(super) fn persisted(&self) -> LogIndex {
         self.persisted
     }
 
-    /// Packed bytes of entries in progress.
+    /// Returns the encoded size, in bytes, of the entries in writes that have not completed.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// When the oldest write in progress was issued.
+    /// Returns the time at which the oldest unfinished write was issued.
     pub(super) fn oldest_since(&self) -> Option<Micros> {
         self.under_way.front().map(|write| write.since)
     }
 
-    /// Issues a write with `bytes` bytes of entries, after which the log on disk ends at `last`.
-    /// Returns its id.
+    /// Registers a new write, and returns its id. The write contains `bytes` bytes of entries, and makes the
+    /// log on disk end at index `last`.
     pub(super) fn issue(&mut self, last: LogIndex, bytes: usize, since: Micros) -> PersistId {
         self.issued += 1;
         self.submitted = last;
@@ -78,7 +78,8 @@ impl Writes {
         self.issued
     }
 
-    /// The log was cut or replaced. Only entries up to `index` are still those that were written.
+    /// Records that the entries after `index` were truncated or replaced. Neither completed nor pending writes
+    /// count as durable beyond `index` from now on.
     pub(super) fn clamp(&mut self, index: LogIndex) {
         self.submitted = self.submitted.min(index);
         self.persisted = self.persisted.min(index);
@@ -88,14 +89,15 @@ impl Writes {
         }
     }
 
-    /// The log in memory begins after `index`, and the next write contains the snapshot that
-    /// replaces earlier entries.
+    /// Records that a snapshot at `index` has replaced the whole log. Until the write with the snapshot record
+    /// completes, only entries up to `committed` count as durable, because later entries on disk may conflict
+    /// with the snapshot.
     pub(super) fn replace(&mut self, index: LogIndex, committed: LogIndex) {
         self.clamp(committed);
         self.submitted = index;
     }
 
-    /// Writes up to `id` are durable. Returns false if there was no such write.
+    /// Marks all writes up to `id` as durable. Returns false if `id` was never issued.
     pub(super) fn complete(&mut self, id: PersistId) -> bool {
         if id > self.issued {
             return false;
@@ -115,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn completions_are_cumulative_and_repeats_are_harmless() {
+    fn write_completions_are_cumulative_and_duplicates_are_ignored() {
         let mut writes = Writes::new(3);
         assert_eq!([writes.issue(4, 10, 0), writes.issue(6, 20, 0), writes.issue(6, 0, 0)], [1, 2, 3]);
         assert!(writes.complete(2) && writes.complete(1) && writes.complete(0));
@@ -124,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn trap_13_a_write_overtaken_by_a_truncation_confirms_nothing_past_it() {
+    fn trap_13_write_issued_before_truncation_does_not_confirm_replaced_entries() {
         let mut writes = Writes::new(5);
         let old = writes.issue(9, 1, 0);
         writes.clamp(6);
@@ -143,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replaced_log_is_durable_with_the_write_that_names_its_snapshot() {
+    fn installed_snapshot_counts_as_durable_only_after_its_write_completes() {
         let mut writes = Writes::new(5);
         let old = writes.issue(9, 1, 0);
         writes.replace(100, 4);

@@ -1,4 +1,5 @@
-//! A cluster of cores in memory, which checks the properties of figure 3 after every step.
+//! An in-memory cluster of Raft nodes, which checks the safety properties in figure 3 of the Raft paper as it
+//! runs.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -9,64 +10,67 @@ use bytes::Bytes;
 use super::{Disk, WALL, configuration};
 use crate::raft::*;
 
-/// One member with its disk, its files and its state machine: a hash of everything applied.
+/// A simulated member, with its disk, snapshot files and state machine. The state machine is a hash of all
+/// applied entries.
 #[derive(Debug)]
 pub(crate) struct Member {
     pub(crate) config: Config,
     pub(crate) raft: Option<Raft>,
     pub(crate) disk: Disk,
-    /// Writes not yet durable.
+    /// The disk writes that have been issued but are not durable yet.
     pub(crate) writes: VecDeque<Persist>,
-    /// Completions of snapshot jobs not yet reported.
+    /// The completion events of snapshot jobs that have not been delivered to the node yet.
     pub(crate) jobs: VecDeque<Event>,
     pub(crate) files: BTreeMap<SnapshotId, SnapshotMeta>,
     pub(crate) temporary: BTreeMap<SnapshotId, Vec<u8>>,
     state: (LogIndex, u64),
     pub(crate) wake: Option<Micros>,
     reads: BTreeMap<ReadId, LogIndex>,
-    /// The last write of each step. The others of a step complete with it.
+    /// The id of the last write of each step. `sync` stops only at these ids, so all writes of one step
+    /// complete together.
     ends: BTreeSet<PersistId>,
     pub(crate) halted: Option<Fault>,
 }
 
-/// A message on its way.
+/// A message that has been sent but not yet delivered.
 #[derive(Debug, Clone)]
 pub struct Flight {
-    /// The sender.
+    /// The node that sent the message.
     pub from: NodeId,
-    /// The receiver.
+    /// The node that the message is addressed to.
     pub to: NodeId,
-    /// The message.
+    /// The message in transit.
     pub message: Message,
 }
 
-/// Cores with their disks and the network between them. Nothing moves until the test says so.
+/// Several Raft nodes with simulated disks and a simulated network. Messages, disk writes and time advance only
+/// when the test calls a method.
 ///
 /// # Panics
 /// Every step checks the invariants of the core, election safety, leader completeness and state machine safety.
-/// It also checks that a majority of disks has each applied entry, and that no read is stale. A method panics if
-/// one of these is broken, or if it is given an id that the cluster does not have.
+/// It also checks that each applied entry is on a majority of disks, and that no read is stale. A method panics
+/// if one of these checks fails, or if it is given an id that is not in the cluster.
 #[derive(Debug, Default)]
 pub struct Cluster {
     /// The monotonic clock of all members, in microseconds.
     pub now: Micros,
-    /// The messages on their way, oldest first. A test may remove, copy or reorder them.
+    /// The messages in transit, oldest first. A test may remove, duplicate or reorder them.
     pub flights: Vec<Flight>,
-    /// The links that lose every message, as sender and receiver.
+    /// The broken network links, as pairs of sender and receiver. Every message on such a link is dropped.
     pub cut: Vec<(NodeId, NodeId)>,
     /// The members whose disks stall in [`settle`](Self::settle) and [`run_for`](Self::run_for).
     pub held: Vec<NodeId>,
     pub(crate) members: BTreeMap<NodeId, Member>,
     pub(crate) last_proposal: ProposalId,
     transfers: BTreeSet<TransferId>,
-    /// Each committed entry as it was first applied, and the state after it.
+    /// Each committed entry as it was first applied, with the hash of the state after that entry.
     pub(crate) history: Vec<(Entry, u64)>,
     leaders: BTreeMap<Term, NodeId>,
     #[cfg(test)]
     pub(crate) observer: crate::raft::tests::cluster::Observer,
 }
 
-/// The bytes of a snapshot file.
+/// The size of every simulated snapshot file, in bytes.
 const SNAPSHOT_LEN: u64 = 40;
 
 fn mix(state: u64, entry: &Entry) -> u64 {
@@ -78,7 +82,8 @@ fn mix(state: u64, entry: &Entry) -> u64 {
 }
 
 impl Cluster {
-    /// The voters from 1 to `size`, started with default settings. None leads yet.
+    /// Creates and starts a cluster of voters with the ids 1 to `size` and default settings. No leader is
+    /// elected yet.
     pub fn of(size: u64) -> Self {
         let voters: Vec<_> = (1..=size).collect();
         let mut cluster = Self::new(&configuration(&voters, &[]), |id| Config::new(id, 1));
@@ -86,7 +91,8 @@ impl Cluster {
         cluster
     }
 
-    /// The members of a [`configuration`], each with the settings that `configure` returns. None is started yet.
+    /// Creates the members of a [`configuration`], each with the settings that `configure` returns. The members
+    /// are not started yet.
     pub fn new(configuration: &Configuration, configure: impl Fn(NodeId) -> Config) -> Self {
         let mut cluster = Self::default();
         for &id in configuration.members.keys() {
@@ -95,7 +101,8 @@ impl Cluster {
         cluster
     }
 
-    /// Adds a machine with an empty log. It still has to be started, and added by an [`Event::Reconfigure`].
+    /// Adds a node with an empty log. The test must still start the node, and make it a member with an
+    /// [`Event::Reconfigure`].
     pub fn join(&mut self, config: Config) {
         let (vote, entries) = (HardState::default(), Entries::empty());
         let disk = DiskId(config.id.0.into());
@@ -120,7 +127,7 @@ impl Cluster {
         self.members.insert(member.config.id, member);
     }
 
-    /// Starts a member from its disk, unless it runs.
+    /// Starts a member from the contents of its disk. Does nothing if the member is already running.
     pub fn start(&mut self, id: NodeId) {
         if self.members[&id].raft.is_some() {
             return;
@@ -138,7 +145,7 @@ impl Cluster {
         self.step(id, Vec::new());
     }
 
-    /// Ends the process of a member. Of its pending writes, only the first `surviving` reach the disk.
+    /// Simulates a crash of a member. Only the first `surviving` of its pending writes reach the disk.
     pub fn crash(&mut self, id: NodeId, surviving: usize) {
         let member = self.members.get_mut(&id).unwrap();
         for persist in member.writes.drain(..).take(surviving) {
@@ -160,12 +167,12 @@ impl Cluster {
         Now::new(self.now, WALL + self.now / 1000)
     }
 
-    /// The core of a member, which must be running.
+    /// Returns the Raft state machine of a member, which must be running.
     pub fn raft(&self, id: NodeId) -> &Raft {
         self.members[&id].raft.as_ref().expect("the member runs")
     }
 
-    /// The running leader with the highest term.
+    /// Returns the running leader with the highest term, if any.
     pub fn leader(&self) -> Option<NodeId> {
         let leads = |m: &&Member| m.raft.as_ref().is_some_and(|r| matches!(r.state, State::Leader(_)));
         self.members
@@ -175,18 +182,19 @@ impl Cluster {
             .map(|m| m.config.id)
     }
 
-    /// The entries that some member has applied, from index 1 on.
+    /// Returns the entries that at least one member has applied, from index 1 on.
     pub fn committed(&self) -> impl Iterator<Item = &Entry> {
         self.history.iter().map(|(entry, _)| entry)
     }
 
-    /// Proposes a command at a member. Only a leader takes it.
+    /// Proposes a command at the member `id`. The proposal is refused unless that member is the leader.
     pub fn propose(&mut self, id: NodeId, data: impl Into<Bytes>) {
         self.last_proposal += 1;
         self.step(id, [Event::Propose { proposal: self.last_proposal, data: data.into() }].into());
     }
 
-    /// Delivers the message at this place of [`flights`](Self::flights), unless its link is cut.
+    /// Removes the message at position `place` of [`flights`](Self::flights) and delivers it. The message is
+    /// dropped if its link is cut.
     pub fn deliver(&mut self, place: usize) {
         let Flight { from, to, message } = self.flights.remove(place);
         if !self.is_cut(from, to) {
@@ -200,13 +208,13 @@ impl Cluster {
         self.cut.extend(others.flat_map(|&other| [(id, other), (other, id)]));
     }
 
-    /// Advances the clock to the wake-up time of a member, and wakes only that one.
+    /// Advances the clock to the wake-up time that the member `id` has requested, and wakes only that member.
     pub fn wake(&mut self, id: NodeId) {
         self.now = self.now.max(self.members.get_mut(&id).unwrap().wake.take().unwrap_or(0));
         self.step(id, [Event::Wake].into());
     }
 
-    /// Completes all writes and snapshot jobs of a member. Returns whether it had any.
+    /// Completes all pending writes and snapshot jobs of a member. Returns whether anything was pending.
     pub fn flush(&mut self, id: NodeId) -> bool {
         let mut events: Vec<Event> = self.sync(id, usize::MAX).into_iter().collect();
         events.extend(self.members.get_mut(&id).unwrap().jobs.drain(..));
@@ -217,19 +225,21 @@ impl Cluster {
         had_any
     }
 
-    /// Saves a snapshot of what a member has applied, if it runs.
+    /// Saves a snapshot at the member's applied index. Does nothing if the member is not running.
     pub fn take_snapshot(&mut self, id: NodeId) {
         let applied = self.members[&id].raft.as_ref().map(|raft| raft.applied).filter(|index| *index > 0);
         let saved = applied.and_then(|index| self.save(id, index));
         self.step(id, saved.into_iter().collect());
     }
 
-    /// Why a member has halted. Honest peers and disks never cause that.
+    /// Returns the fault that halted the member, if any. A member never halts while peers and disks behave
+    /// correctly.
     pub fn fault(&self, id: NodeId) -> Option<&Fault> {
         self.members[&id].halted.as_ref()
     }
 
-    /// The first `count` writes of `id` become durable; the completion, not yet stepped.
+    /// Makes the first `count` pending writes of `id` durable, rounded up to the end of a step. Returns the
+    /// `Persisted` event, which the caller must deliver.
     pub(crate) fn sync(&mut self, id: NodeId, count: usize) -> Option<Event> {
         let member = self.members.get_mut(&id).unwrap();
         let mut last = None;
@@ -244,7 +254,8 @@ impl Cluster {
         last.map(|id| Event::Persisted { id })
     }
 
-    /// The embedder has saved its state at `index`; the event, not yet stepped.
+    /// Simulates saving a snapshot of the member's state at `index`. Returns the `Snapshotted` event, which the
+    /// caller must deliver.
     pub(crate) fn save(&mut self, id: NodeId, index: LogIndex) -> Option<Event> {
         let point = self.raft(id).snapshot_point(index)?;
         let checksum = self.history[index as usize - 1].1;
@@ -258,7 +269,8 @@ impl Cluster {
         Some(Event::Snapshotted { snapshot: Box::new(snapshot) })
     }
 
-    /// Steps a batch at a member, if it runs, and performs the actions. Ids of reads and transfers must be unique.
+    /// Delivers a batch of events to a member, if it is running, and performs the resulting actions. The ids of
+    /// reads and transfers must be unique.
     pub fn step(&mut self, id: NodeId, events: Vec<Event>) {
         let now = self.clock();
         let member = self.members.get_mut(&id).unwrap();
@@ -353,13 +365,14 @@ impl Cluster {
             | Action::HandingOver { .. } | Action::Yielding { .. }
             | Action::ClockCorrected(_)
             | Action::RoleChanged(_)
-            // The files here are in order.
+            // Simulated snapshot files are never damaged, so there is nothing to check.
             | Action::CheckSnapshot { .. }
             | Action::Discard(_) => {}
         }
     }
 
-    /// State machine safety, and durable commits: what is applied anywhere is on a majority of disks, synced.
+    /// Applies `entry` at the member `id`. Asserts that all members apply the same entry at each index (state
+    /// machine safety), and that the entry is durable on a majority of disks.
     fn apply(&mut self, id: NodeId, entry: &Entry) {
         let index = entry.id.index;
         let member = self.members.get_mut(&id).unwrap();
@@ -372,7 +385,8 @@ impl Cluster {
         }
         assert_eq!(self.history.len() as LogIndex + 1, index);
         self.history.push((entry.clone(), state));
-        // A later configuration is in force as well: it may have decided.
+        // Accept a majority of any configuration from this index on. A later configuration takes effect when it
+        // is appended, so its majority may have committed the entry.
         let decides = |configuration: &Configuration| {
             quorum::agreed(configuration, |id| {
                 self.members.get(&id).map_or(0, |m| u64::from(m.disk.holds(entry.id)))
@@ -382,7 +396,8 @@ impl Cluster {
         assert!(on_disk, "{entry:?} is committed, but not on a majority of disks");
     }
 
-    /// Leader completeness: whoever leads the latest term has all that is committed.
+    /// Asserts leader completeness: if `id` is the leader of the latest term, its log must contain every
+    /// committed entry.
     fn check_leader(&self, id: NodeId) {
         let Some(raft) = &self.members[&id].raft else { return };
         let latest = self.leaders.keys().next_back().copied();
@@ -395,7 +410,8 @@ impl Cluster {
         }
     }
 
-    /// Asserts log matching (§5.3): where two logs have the same term at an index, they are the same up to there.
+    /// Asserts log matching (§5.3): if two logs have the same term at an index, they are identical up to that
+    /// index.
     pub fn check_log_matching(&self) {
         let logs: Vec<&Raft> = self.members.values().filter_map(|m| m.raft.as_ref()).collect();
         for (i, a) in logs.iter().enumerate() {
@@ -416,7 +432,7 @@ impl Cluster {
         self.cut.contains(&(from, to))
     }
 
-    /// Delivers and syncs, without letting time pass, until nothing moves.
+    /// Delivers messages and completes disk writes until nothing is pending, without advancing the clock.
     pub fn settle(&mut self) {
         for _ in 0..10_000 {
             if !self.flights.is_empty() {
@@ -438,7 +454,8 @@ impl Cluster {
         panic!("the cluster does not come to rest");
     }
 
-    /// Lets `micros` pass. Timers fire at their times, and messages and writes take no time.
+    /// Runs the cluster for `micros` microseconds of simulated time. Timers fire when they are due, and
+    /// messages and disk writes complete instantly.
     pub fn run_for(&mut self, micros: Micros) {
         let end = self.now + micros;
         loop {
@@ -454,7 +471,7 @@ impl Cluster {
     }
 }
 
-/// The bytes of a snapshot file: its checksum, over and over.
+/// Returns the contents of a simulated snapshot file: the snapshot's checksum, repeated to fill the file.
 fn contents(snapshot: &SnapshotMeta) -> Vec<u8> {
     snapshot.id.checksum.to_le_bytes().into_iter().cycle().take(snapshot.len as usize).collect()
 }

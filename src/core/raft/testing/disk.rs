@@ -1,4 +1,4 @@
-//! The durable state of a core, in memory.
+//! An in-memory disk that stores the durable state of a Raft node in tests.
 
 use alloc::vec::Vec;
 
@@ -16,7 +16,7 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// A disk with these contents.
+    /// Creates a disk that contains the `recovered` state.
     pub fn new(recovered: &Recovered) -> Self {
         Self {
             name: recovered.disk,
@@ -28,7 +28,7 @@ impl Disk {
         }
     }
 
-    /// What the next incarnation of the core starts from.
+    /// Returns the state from which a restarted node starts, and increments the count of starts.
     pub fn recover(&mut self) -> Recovered {
         self.life += 1;
         Recovered {
@@ -45,10 +45,11 @@ impl Disk {
         self.snapshot.as_ref().map_or(0, |s| s.id.last.index)
     }
 
-    /// Makes a write durable.
+    /// Stores the contents of `persist` durably.
     ///
     /// # Panics
-    /// If the term or the snapshot goes back, or the log would have a gap.
+    /// Panics if the term would decrease, if the snapshot is not newer than the stored snapshot, or if the log
+    /// would have a gap.
     pub fn write(&mut self, persist: &Persist) {
         if let Some(vote) = persist.vote {
             assert!(vote.term >= self.vote.term, "the term on disk falls");

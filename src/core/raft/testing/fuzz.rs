@@ -1,4 +1,5 @@
-//! Arbitrary messages in any order for one core whose embedder follows the contract.
+//! A fuzz harness that sends arbitrary messages, in any order, to one Raft node. The peers may misbehave in any
+//! way, but the simulated embedder follows the API contract.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeSet, VecDeque};
@@ -13,14 +14,14 @@ use crate::raft::{
 };
 use crate::time::Now;
 
-/// The core under test.
+/// The id of the node under test.
 const SELF: NodeId = NodeId(1);
 
-/// Steps one core of three with events made from `data`.
+/// Runs one node of a three-node cluster on events that are decoded from `data`.
 ///
 /// # Panics
-/// If the core panics, breaks an invariant, blames itself for an error of a peer, acts after it has
-/// halted, skips or repeats an entry, or does not answer each request exactly once.
+/// Panics if the node panics, violates an invariant, reports a peer's error as its own or the embedder's, acts
+/// after it has halted, skips or repeats an entry, or does not answer each request exactly once.
 pub fn fuzz_messages(data: &[u8]) {
     let mut bench = Bench::new();
     let mut source = Source(data);
@@ -33,7 +34,7 @@ pub fn fuzz_messages(data: &[u8]) {
 struct Bench {
     raft: Raft,
     now: Now,
-    /// As an entry holds it.
+    /// The initial configuration, encoded as the data of a log entry.
     configuration: Bytes,
     members: Configuration,
     unpersisted: VecDeque<PersistId>,
@@ -51,7 +52,7 @@ impl Bench {
     fn new() -> Self {
         let members = super::configuration(&[1, 2, 3], &[]);
         let recovered = Recovered::formed(DiskId(1), &members);
-        // Limits that a few events reach.
+        // Use tiny limits, so that a few events are enough to reach them.
         let config = Config {
             max_entry_bytes: 64,
             max_append_bytes: 128,
@@ -230,7 +231,8 @@ impl Bench {
         let mut term = previous.term;
         for i in 0..u64::from(source.byte()? % 5) {
             let choice = source.byte()?;
-            // A term that rises now and then, and sometimes one that falls, which no honest leader sends.
+            // Occasionally increase the term. Rarely pick any nearby term, which may be lower and which no
+            // correct leader would send.
             term = if choice >= 250 {
                 source.near(term)?
             } else {
@@ -257,7 +259,8 @@ impl Bench {
         Some(SnapshotMeta { id, len: source.near(8)?, stamp: Stamp::default(), configuration })
     }
 
-    /// The embedder's own snapshot: at an applied index, as the contract asks; else the current one again.
+    /// Returns the metadata of a locally saved snapshot at a recently applied index, as the API contract
+    /// requires. If that index has been compacted, uses the last applied index instead.
     fn own_snapshot(&self, source: &mut Source<'_>, status: &Status) -> Option<SnapshotMeta> {
         let back = u64::from(source.byte()? % 8);
         let point = self
@@ -342,7 +345,8 @@ fn is_answer(action: &Action, to: Option<ProposalId>) -> bool {
     }
 }
 
-/// Choices made by bytes. When they run out, the run is over.
+/// Fuzz input, from which choices are read byte by byte. The methods return `None` when the input runs out,
+/// which ends the run.
 #[doc(hidden)]
 pub struct Source<'a>(pub &'a [u8]);
 
@@ -359,7 +363,7 @@ impl<'a> Source<'a> {
         Some(u64::from_le_bytes(*head))
     }
 
-    /// Up to `most` bytes, as many as the next byte says.
+    /// Reads a length byte, and then a slice of that length, limited to `most` bytes.
     pub fn bytes(&mut self, most: usize) -> Option<&'a [u8]> {
         let len = usize::from(self.byte()?).min(most).min(self.0.len());
         let (head, rest) = self.0.split_at(len);
@@ -367,7 +371,7 @@ impl<'a> Source<'a> {
         Some(head)
     }
 
-    /// A number near `center`, or sometimes any number.
+    /// Returns a number within 4 of `center`, or occasionally an arbitrary number.
     fn near(&mut self, center: u64) -> Option<u64> {
         match self.byte()? {
             255 => self.word(),
@@ -375,7 +379,7 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// A position near one.
+    /// Returns a log position whose term and index are usually close to `term` and `index`.
     fn position(&mut self, term: Term, index: LogIndex) -> Option<LogId> {
         Some(LogId::new(self.near(term)?, self.near(index)?))
     }

@@ -1,8 +1,10 @@
-//! A kit for tests of the core. It needs no feature, thread or clock.
+//! A kit for testing code against the Raft core, entirely in memory. The kit needs no Cargo feature, threads or
+//! real clock.
 //!
-//! * [`One`] is a single core, and the test plays its peers.
-//! * [`Cluster`] is several, and the test plays the network and the disks.
-//! * [`fuzz_messages`] makes events for one core from arbitrary bytes.
+//! * [`One`] (`one.rs`) is a single node, and the test plays its peers.
+//! * [`Cluster`] (`cluster.rs`) has several nodes, and the test controls the network and the disks.
+//! * `Disk` (`disk.rs`) is the in-memory disk of such a node.
+//! * [`fuzz_messages`] (`fuzz.rs`) turns arbitrary bytes into events for one node.
 //!
 //! ```
 //! use quorate_core::raft::{Message, Role, testing::One};
@@ -29,15 +31,15 @@ use super::{
     Stamp, Term,
 };
 
-/// The wall clock when the monotonic clock reads 0, in milliseconds.
+/// The simulated wall clock at monotonic time 0, in milliseconds.
 pub(super) const WALL: u64 = 1_000_000;
 
-/// A member without addresses, whose disk is named by its id.
+/// Returns a test member with empty addresses, whose disk id equals `id`.
 pub fn member(id: u64) -> Member {
     Member { disk: DiskId(id.into()), peer_address: "".into(), client_address: "".into() }
 }
 
-/// A configuration of such [members](member).
+/// Returns a configuration of test [members](member) with the given voters and learners.
 pub fn configuration(voters: &[u64], learners: &[u64]) -> Configuration {
     let members = voters.iter().chain(learners).map(|&id| (NodeId(id), member(id)));
     let mut configuration = Configuration::of_voters(members.collect());
@@ -54,17 +56,17 @@ pub(super) fn entry(index: LogIndex, term: Term) -> Entry {
     }
 }
 
-/// Commands of these terms, from the index `first` on.
+/// Returns one command entry for each of `terms`, with consecutive indexes starting at `first`.
 pub fn entries(first: LogIndex, terms: &[Term]) -> Entries {
     terms.iter().zip(first..).map(|(&term, index)| entry(index, term)).collect()
 }
 
-/// An append from the leader of `term`, with a command for each of `terms`.
+/// Returns an append message from the leader of `term`, with one command entry for each of `terms`.
 pub fn append(term: Term, previous: LogId, terms: &[Term], commit: LogIndex) -> Message {
     Message::Append { term, previous, entries: entries(previous.index + 1, terms), commit }
 }
 
-/// The messages among `actions`, each with its receiver.
+/// Returns the messages that `actions` send, each with its receiver.
 pub fn sent(actions: &[Action]) -> Vec<(NodeId, Message)> {
     let message = |action: &Action| match action {
         Action::Send { to, message } => Some((*to, message.clone())),

@@ -1,4 +1,4 @@
-//! One core, whose peers are played by the test.
+//! A test harness for a single Raft node, whose peers are played by the test.
 
 use alloc::vec::Vec;
 
@@ -6,38 +6,41 @@ use super::{WALL, configuration, entries};
 use crate::raft::{Action, Actions, Config, DiskId, Event, Message, NodeId, Raft, Recovered, Role, Term};
 use crate::time::{Micros, Now};
 
-/// A core and its clock. Each method that steps it returns the actions of that step.
+/// A single Raft node with a simulated clock. Each method that runs one step returns the actions of that step.
 ///
-/// Its log begins with the founding entry, at index 1 and term 0. A candidate with an empty log gets no vote.
+/// The node's log begins with the initial configuration entry, at index 1 and term 0. The node therefore
+/// refuses its vote to a candidate with an empty log.
 ///
 /// # Panics
-/// Every step panics if it breaks an invariant of the core.
+/// Every step panics if it violates an invariant of the core.
 #[derive(Debug)]
 pub struct One {
-    /// The core.
+    /// The Raft node under test.
     pub raft: Raft,
-    /// Its monotonic clock, in microseconds.
+    /// The simulated monotonic clock, in microseconds.
     pub now: Micros,
     pub(crate) out: Vec<Action>,
 }
 
 impl One {
-    /// Node 1 of `size` voters in term 0, ready to vote. A core ignores vote requests for an election timeout after
-    /// its start, so that time has passed.
+    /// Creates node 1 of `size` voters as a follower in term 0 that is ready to vote. The clock is advanced by
+    /// one election timeout, because a node ignores vote requests for that long after it starts.
     pub fn follower_of(size: u64) -> Self {
         let mut one = Self::of(&(1..=size).collect::<Vec<_>>(), &[], 0, &[]);
         one.now = one.raft.config.election_timeout;
         one
     }
 
-    /// Node 1 of `size` voters as the leader of term 1. Only its own disk has its first entry, at index 2.
+    /// Creates node 1 of `size` voters as the leader of term 1. Its no-op entry, at index 2, is only on its own
+    /// disk.
     pub fn leader_of(size: u64) -> Self {
         let mut one = Self::follower_of(size);
         one.lead();
         one
     }
 
-    /// Node 1, just started in `term`. After the founding entry, its log has a command for each of `terms`.
+    /// Creates node 1, freshly started in `term`. Its log has the initial configuration entry, followed by one
+    /// command for each of `terms`.
     pub fn of(voters: &[u64], learners: &[u64], term: Term, terms: &[Term]) -> Self {
         Self::with(Config::new(NodeId(1), 1), voters, learners, term, terms)
     }
@@ -52,7 +55,7 @@ impl One {
         Self { raft, now: 0, out: Vec::new() }
     }
 
-    /// The role of the core.
+    /// Returns the current role of the node.
     pub fn role(&self) -> Role {
         self.raft.status().role
     }
@@ -68,30 +71,31 @@ impl One {
         self.out.extend(out);
     }
 
-    /// Steps one event.
+    /// Processes one event, and returns the resulting actions.
     pub fn step(&mut self, event: Event) -> Vec<Action> {
         self.out.clear();
         self.batch([event].into());
         self.out.clone()
     }
 
-    /// Steps a message of the node `from`.
+    /// Delivers `message` from the node `from`, and returns the resulting actions.
     pub fn receive(&mut self, from: u64, message: Message) -> Vec<Action> {
         self.step(Event::Receive { from: NodeId(from), message })
     }
 
-    /// Reports all writes as durable. Votes and acknowledgements leave only then.
+    /// Reports all pending writes as durable. The node sends votes and acknowledgements only after this call.
     pub fn sync(&mut self) -> Vec<Action> {
         self.step(Event::Persisted { id: self.raft.writes.issued() })
     }
 
-    /// Advances the clock, and lets timers fire.
+    /// Advances the clock by `micros`, and fires any timer that is due.
     pub fn pass(&mut self, micros: Micros) -> Vec<Action> {
         self.now += micros;
         self.step(Event::Wake)
     }
 
-    /// Lets a voter that does not lead win the next term, and syncs its first entry.
+    /// Makes this node win the election for the next term, and makes its no-op entry durable. The node must be
+    /// a voter, and must not be the leader already.
     pub fn lead(&mut self) {
         self.pass(2 * self.raft.config.election_timeout);
         let (term, mut peers) = (self.raft.hard.term + 1, self.raft.configuration().members.clone());
