@@ -1,4 +1,4 @@
-//! What a driver has to perform.
+//! The actions that a node asks its driver to perform: disk writes, network I/O, replies and timers.
 
 use alloc::string::String;
 
@@ -14,7 +14,8 @@ use crate::replica::{LongScript, Outcome, StateMachine};
 use crate::storage::DiskBatch;
 use crate::time::Micros;
 
-/// Something to perform. A driver need not wait for any of it.
+/// An operation that the driver must perform for the node. The driver never has to wait for an action to
+/// complete before it steps the node again.
 #[derive(Debug)]
 #[allow(
     clippy::large_enum_variant,
@@ -22,81 +23,87 @@ use crate::time::Micros;
 )]
 #[non_exhaustive]
 pub enum Action<S: StateMachine> {
-    /// Perform this on the log lane, in the order of ids. Then step `Event::DiskDone`.
+    /// Write this batch to the log, in the order of batch ids. Step `Event::DiskDone` when it has completed.
     Log(DiskBatch),
-    /// Run this beside the log lane, one job after the other. Then step `Event::JobDone`.
+    /// Run this disk job, independently of the log writes. Jobs may run one after the other. Step
+    /// `Event::JobDone` when the job has ended.
     Job(Job<S>),
-    /// [Run](LongScript::run) this on another thread, then step `Event::ScriptDone`. Only for a runner that
-    /// [asks for it](crate::replica::Runner::needs_more_time).
+    /// [Run](LongScript::run) this long script on another thread, then step `Event::ScriptDone`. Only emitted
+    /// if the script runner [asks for it](crate::replica::Runner::needs_more_time).
     RunScript(alloc::boxed::Box<LongScript<S>>),
-    /// [Run](crate::replica::Task::run) this on another thread, then step `Event::TaskDone`. Only after
+    /// [Run](crate::replica::Task::run) this expensive command or query on another thread, then step
+    /// `Event::TaskDone`. Only emitted after a call of
     /// [`Node::defer_heavy_work`](super::Node::defer_heavy_work).
     RunTask(alloc::boxed::Box<crate::replica::Task<S>>),
     /// Connect to a peer. Then step `Event::LinkOpened` or `Event::DialFailed`.
     Dial {
-        /// The peer.
+        /// The node to connect to.
         peer: NodeId,
-        /// Its address, `host:port`.
+        /// The peer's address, as `host:port`.
         address: String,
     },
-    /// Write a frame to a connection, after earlier ones. Drop it if the connection is gone.
+    /// Write a frame to a peer connection, after all frames that were sent on it earlier. Drop the frame if the
+    /// connection is closed.
     Send {
-        /// The connection.
+        /// The connection to write to.
         link: LinkId,
-        /// The frame.
+        /// The encoded frame.
         frame: Frame,
     },
-    /// Close a connection after everything that was sent on it is written. Then step
+    /// Close a peer connection once all frames that were sent on it have been written. Then step
     /// `Event::LinkClosed`.
     CloseLink {
-        /// The connection.
+        /// The connection to close.
         link: LinkId,
     },
-    /// Answer a client.
+    /// Send the reply to a client's request.
     Reply {
-        /// The request.
+        /// The id of the request that is answered.
         request: RequestId,
-        /// Its outcome.
+        /// The outcome of the request.
         outcome: Outcome,
     },
-    /// Step `Event::Wake` at this time. Replaces every earlier `WakeAt`.
+    /// Step `Event::Wake` at this time on the monotonic clock. Replaces every earlier `WakeAt`.
     WakeAt(Micros),
-    /// Drop this when that delays nothing.
+    /// Drop this value where that delays nothing, for example on another thread. Freeing it may take long.
     Discard(Garbage<S>),
-    /// A line for the log that people read.
+    /// Write an informational line to the operator's log.
     Note(Note),
-    /// The same, about something that is wrong. Only in [`Actions::with_warnings`].
+    /// Write a warning to the operator's log. Only emitted into a list that was created by
+    /// [`Actions::with_warnings`].
     Warn(Note),
-    /// Give a message to its subscribers: `Connection::deliver`.
+    /// Deliver a pub/sub message by calling `Connection::deliver` on each subscriber.
     Deliver {
-        /// Their connections.
+        /// The ids of the subscribers' connections.
         to: alloc::sync::Arc<alloc::collections::BTreeSet<u64>>,
-        /// The message.
+        /// The message, with the topic that matched it.
         delivery: alloc::boxed::Box<crate::pubsub::Delivery>,
     },
-    /// Close the connection of a subscriber, because it may miss messages.
+    /// Close a subscriber's connection, because the subscriber may otherwise miss messages without noticing.
     Dismiss {
-        /// The connection.
+        /// The id of the client connection to close.
         connection: u64,
     },
-    /// Step `Event::Invalidate` on a connection, if it is still there.
+    /// Tell a client that uses `CLIENT TRACKING` to drop cached keys: step `Event::Invalidate` on its
+    /// connection, if that is still open.
     Invalidate {
-        /// The connection.
+        /// The id of the client's connection.
         connection: u64,
-        /// The keys that its client must drop from its cache. `None` for all.
+        /// The keys that the client must drop from its cache. `None` means all keys.
         keys: Option<alloc::vec::Vec<bytes::Bytes>>,
     },
-    /// The answer to `Event::Stop`: nothing is in progress.
+    /// The shutdown that `Event::Stop` requested is complete: all requests are answered and no log write is in
+    /// progress.
     Stopped,
-    /// The node does nothing from now on. End the process with the fault's exit code.
+    /// The node has hit a fatal error and does nothing from now on. End the process with the fault's exit code.
     Halt(Fault),
 }
 
-/// A line for the log that people read.
+/// A human-readable line for the operator's log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Note(pub String);
 
-/// The actions of one step, in order.
+/// The actions that one step has produced, in order.
 #[derive(Debug)]
 pub struct Actions<S: StateMachine> {
     list: SmallVec<[Action<S>; 8]>,
@@ -119,12 +126,13 @@ impl<S: StateMachine> Default for Actions<S> {
 }
 
 impl<S: StateMachine> Actions<S> {
-    /// No actions yet.
+    /// Creates an empty list of actions.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// For a driver that knows [`Action::Warn`]. Others get warnings as [`Action::Note`].
+    /// Creates an empty list for a driver that handles [`Action::Warn`]. A list from `new` receives warnings as
+    /// [`Action::Note`] instead.
     pub fn with_warnings() -> Self {
         Self { has_warnings: true, ..Self::default() }
     }
@@ -133,22 +141,22 @@ impl<S: StateMachine> Actions<S> {
         self.push(if self.has_warnings { Action::Warn(Note(text)) } else { Action::Note(Note(text)) });
     }
 
-    /// Adds an action at the end.
+    /// Appends an action to the list.
     pub fn push(&mut self, action: Action<S>) {
         self.list.push(action);
     }
 
-    /// Takes all actions in order, and keeps the memory.
+    /// Removes and yields all actions in order, keeping the allocation for reuse.
     pub fn drain(&mut self) -> impl Iterator<Item = Action<S>> + '_ {
         self.list.drain(..)
     }
 
-    /// All actions in order.
+    /// Returns an iterator over the actions, in order.
     pub fn iter(&self) -> core::slice::Iter<'_, Action<S>> {
         self.list.iter()
     }
 
-    /// Whether there are no actions.
+    /// Returns `true` if the list holds no actions.
     pub fn is_empty(&self) -> bool {
         self.list.is_empty()
     }
@@ -159,10 +167,10 @@ mod tests {
     use crate::replica::testing::Tape;
     use crate::{node, raft, replica};
 
-    /// Requests are moved through these types many thousand times a second, so large and rare
-    /// contents are boxed.
+    /// Events and actions are moved many thousand times a second, so they must stay small. Large or rare
+    /// payloads have to be boxed.
     #[test]
-    fn events_and_actions_are_small() {
+    fn event_and_action_enums_are_at_most_128_bytes() {
         for (name, bytes) in [
             ("node::Event", size_of::<node::Event<Tape>>()),
             ("node::Action", size_of::<node::Action<Tape>>()),

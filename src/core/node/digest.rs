@@ -1,10 +1,11 @@
-//! Compares state machines (`storage_rows` 21): nodes that applied the same entries must have the
-//! same digest.
+//! Detects state machines that have diverged, by comparing digests (hashes of the whole state). Nodes that have
+//! applied the same entries must have the same digest (disk fault test `storage_rows` 21).
 //!
-//! A node records its digest after each step that applied something. Followers apply up to the
-//! commit indexes that the leader sends, so they have digests for the same indexes as the leader.
-//! From time to time the leader sends one of its digests. Nodes with a digest for the same index
-//! answer with theirs. A node that differs from a majority halts.
+//! A node records a *sample*, its applied index and digest, after each step that applied entries. Followers
+//! apply up to the commit indexes that the leader sends, so they have samples for the same indexes as the
+//! leader. From time to time the leader broadcasts one of its samples. Each node that has a sample for that
+//! index broadcasts its own digest in reply. An announced digest is called a *claim*. A node halts if a
+//! majority of the voters agree on a digest that differs from its own.
 
 use alloc::collections::{BTreeMap, VecDeque};
 
@@ -13,32 +14,36 @@ use crate::codec::peer::PeerMessage;
 use crate::raft::{Configuration, LogIndex, NodeId, Role};
 use crate::replica::StateMachine;
 
-/// The number of this node's samples that are kept: enough for an announcement to find its index.
+/// The number of recent digests that this node keeps of its own state. The history must be long enough to still
+/// hold the index that a peer announces.
 const SAMPLES: usize = 256;
 
-/// The number of indexes for which announcements are kept.
+/// The number of log indexes for which announced digests are kept.
 const CLAIMS: usize = 8;
 
 /// The leader announces a digest after this many applied entries.
 const ANNOUNCE_INTERVAL: LogIndex = 4096;
 
-/// This node's samples, and the digests that nodes have announced.
+/// The recent digests of this node's own state (`samples`), and the digests that nodes have announced for each
+/// log index (`claims`).
 #[derive(Debug, Default)]
 pub(super) struct Digests {
     samples: VecDeque<(LogIndex, u128)>,
     claims: BTreeMap<LogIndex, BTreeMap<NodeId, u128>>,
     announced: LogIndex,
-    /// The applied index at the last housekeeping. It stays the same on an idle node.
+    /// The applied index at the last once-a-second housekeeping. If it is unchanged at the next round, the node
+    /// is idle.
     applied: LogIndex,
 }
 
 impl Digests {
-    /// Records the digest at `index`, which was just applied. Returns it for announcement if
-    /// another node has announced this index.
+    /// Records this node's digest after applying the log up to `index`. If another node has already announced a
+    /// digest for that index, returns the sample so that the caller announces it too.
     fn sample(&mut self, index: LogIndex, digest: u128) -> Option<(LogIndex, u128)> {
         match self.samples.back() {
             Some((last, _)) if *last == index => return None,
-            // A snapshot only moves the state forwards. A lower index means a restart.
+            // The applied index never decreases, not even when a snapshot is installed. A lower index means a
+            // restart, so drop the old samples.
             Some((last, _)) if *last > index => self.samples.clear(),
             _ => {}
         }
@@ -49,13 +54,14 @@ impl Digests {
         (!self.claims.is_empty() && self.claims.contains_key(&index)).then_some((index, digest))
     }
 
-    /// The index of the last sample.
+    /// Returns the log index of the newest recorded digest, or 0 if there is none.
     fn last_index(&self) -> LogIndex {
         self.samples.back().map_or(0, |(index, _)| *index)
     }
 
-    /// A leader's next announcement, if one is due: [`ANNOUNCE_INTERVAL`] entries after the last
-    /// one, or when the node is idle (`quiet`).
+    /// Returns the digest that a leader should announce now, if any. An announcement is due
+    /// [`ANNOUNCE_INTERVAL`] entries after the previous announcement, or earlier if the node is idle (`quiet`)
+    /// and has applied anything since.
     fn due(&mut self, quiet: bool) -> Option<(LogIndex, u128)> {
         let (index, digest) = *self.samples.back()?;
         let passed = index.saturating_sub(self.announced);
@@ -66,9 +72,12 @@ impl Digests {
         })
     }
 
-    /// Records that `node`, which may be this one, has `digest` at `index`. For the first claim of
-    /// an index, returns this node's own digest there for announcement. Ignores an index before
-    /// those that are kept.
+    /// Records that `node`, which may be this node, has announced `digest` at `index`.
+    ///
+    /// If this is the first announcement for `index`, returns this node's own digest at that index, which the
+    /// caller broadcasts in reply. When the table is full, an index older than all kept indexes is ignored.
+    /// Otherwise it would be evicted at once and look new every time, and the nodes would answer each other
+    /// endlessly.
     fn claim(&mut self, node: NodeId, index: LogIndex, digest: u128) -> Option<(LogIndex, u128)> {
         let first = !self.claims.contains_key(&index);
         let oldest = self.claims.first_key_value().map(|(&oldest, _)| oldest);
@@ -83,7 +92,8 @@ impl Digests {
         first.then_some(*own)
     }
 
-    /// Whether a majority of the voters agree on another digest at `index` than `own` announced there.
+    /// Returns whether a majority of the voters have announced the same digest at `index`, and node `own` has
+    /// announced a different digest.
     fn diverged(&self, own: NodeId, index: LogIndex, configuration: &Configuration) -> bool {
         let Some(claims) = self.claims.get(&index) else { return false };
         let Some(ours) = claims.get(&own) else { return false };
@@ -97,7 +107,8 @@ impl Digests {
 }
 
 impl<S: StateMachine> Node<S> {
-    /// Records the digest of the state if the step applied something (`storage_rows` 21).
+    /// Records the digest of the state if this step has applied entries, and announces it if a peer has
+    /// announced the same index or the leader's interval has passed (disk fault test `storage_rows` 21).
     pub(super) fn sample_digest(&mut self, out: &mut Actions<S>) {
         let Some(member) = &self.member else { return };
         let index = member.replica.context().index;
@@ -114,7 +125,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// As a leader, announces a digest if one is due. An idle leader announces its last one.
+    /// Runs once a second. A leader that has been idle since the last call announces its newest digest, so that
+    /// states are also compared in a cluster with few writes.
     pub(super) fn housekeep_digests(&mut self, out: &mut Actions<S>) {
         if self.role != Role::Leader {
             return;
@@ -126,13 +138,15 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
+    /// Broadcasts this node's digest at `index`, and compares it with the digests that peers have announced.
     fn announce(&mut self, index: LogIndex, digest: u128, out: &mut Actions<S>) {
         self.digests.claim(self.config.raft.id, index, digest);
         self.broadcast(&PeerMessage::Digest { index, digest }, out);
         self.compare(index);
     }
 
-    /// A peer announces its digest.
+    /// Handles a digest that a peer has announced: replies with this node's own digest if the index is new, and
+    /// compares the digests.
     pub(super) fn digest_claimed(
         &mut self,
         peer: NodeId,
@@ -146,6 +160,7 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
+    /// Halts this node if a majority of the voters agree on a different digest at `index`.
     fn compare(&mut self, index: LogIndex) {
         let Some(member) = &self.member else { return };
         if self.digests.diverged(self.config.raft.id, index, member.replica.raft().configuration()) {
@@ -164,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn row_21_a_node_that_differs_from_a_majority_has_diverged() {
+    fn row_21_node_whose_digest_differs_from_the_majority_has_diverged() {
         let mut digests = Digests::default();
         digests.sample(10, 7);
         assert_eq!(digests.claim(NodeId(1), 10, 8), Some((10, 7)));
@@ -176,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_waits_until_its_index_is_reached() {
+    fn peer_digest_is_answered_only_after_its_index_is_applied() {
         let mut digests = Digests::default();
         digests.sample(9, 1);
         assert_eq!(digests.claim(NodeId(1), 10, 5), None);
@@ -185,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn the_leader_announces_now_and_then_and_at_rest() {
+    fn leader_announces_its_digest_periodically_and_when_idle() {
         let mut digests = Digests::default();
         digests.sample(5, 1);
         assert_eq!(digests.due(false), None);
@@ -195,11 +210,11 @@ mod tests {
         assert_eq!(digests.due(false), Some((5 + ANNOUNCE_INTERVAL, 2)));
     }
 
-    /// Counterexample: such a claim was dropped as soon as it was recorded. So each one seemed to
-    /// be the first of its index and was answered by a broadcast, which the peers answered in turn.
-    /// Three restarted nodes sent nothing else.
+    /// Regression test. A digest for an index older than all kept indexes was evicted as soon as it was
+    /// recorded. Every such digest then looked like the first for its index and triggered a broadcast, which
+    /// the peers answered in turn. Three restarted nodes sent nothing but digests.
     #[test]
-    fn digest_of_a_forgotten_index_is_not_answered() {
+    fn peer_digest_for_an_evicted_index_triggers_no_broadcast() {
         let mut digests = Digests::default();
         for index in 1..=1 + CLAIMS as LogIndex {
             digests.sample(index, 7);
@@ -219,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_bounded() {
+    fn table_size_stays_at_its_limit_after_many_inserts() {
         let mut digests = Digests::default();
         for index in 1..2_000 {
             digests.sample(index, 0);

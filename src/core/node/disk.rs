@@ -1,4 +1,9 @@
-//! Log writes and disk jobs: what is submitted, and what follows when it is done.
+//! Submits log writes and disk jobs to the driver, and handles their results.
+//!
+//! Log writes go to the driver as batches, which complete in order. A completed batch tells the Raft core that
+//! its entries are durable. All other disk work runs as jobs (`job.rs`), and `job_done` passes each result to
+//! the file that started the job. This file also schedules the log's *upkeep*: the jobs that create spare
+//! segments and remove files that are obsolete.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -10,17 +15,21 @@ use crate::raft::{LogId, Persist, PersistId};
 use crate::replica::{self, StateMachine};
 use crate::storage::{BatchId, DiskBatch, DiskError, LogWriter};
 
-/// The log writes and the upkeep in progress.
+/// Tracks the log writes in progress and the log's upkeep job, which creates spare segments and removes old
+/// files.
 #[derive(Debug, Default)]
 pub(super) struct DiskWork {
-    /// Batches that were not reported as done, each with the write of the core that it contains.
+    /// The log batches that the driver has not reported as done, oldest first. Each comes with the id of the
+    /// Raft core's `Persist` request that it carries, if any.
     in_flight: VecDeque<(BatchId, Option<PersistId>)>,
-    /// Whether a batch was submitted since the last housekeeping.
+    /// Whether a log batch was submitted since the last once-a-second housekeeping.
     is_busy: bool,
     upkeep: UpkeepState,
-    /// The durable snapshot when the last upkeep began.
+    /// The newest durable snapshot at the time when the last upkeep job began. A failed upkeep is retried as
+    /// soon as a newer snapshot is durable.
     upkeep_snapshot: Option<LogId>,
-    /// Whether the last upkeep has failed, which was logged.
+    /// Whether the last upkeep job failed or found the disk full. Used to log a full disk once, and not at
+    /// every retry.
     has_failed: bool,
     keeps_segments: bool,
 }
@@ -30,12 +39,13 @@ enum UpkeepState {
     #[default]
     Idle,
     InProgress,
-    /// The disk was full. Tried again at the next housekeeping, or when a newer snapshot frees space.
+    /// The last upkeep job failed because the disk was full. It is retried at the next once-a-second
+    /// housekeeping, or when a newer snapshot frees space.
     Failed,
 }
 
 impl DiskWork {
-    /// Whether every batch is done.
+    /// Returns whether all submitted log batches have completed.
     pub(super) fn is_quiet(&self) -> bool {
         self.in_flight.is_empty()
     }
@@ -52,7 +62,8 @@ impl DiskWork {
         out.push(Action::Log(batch));
     }
 
-    /// Removes all batches up to `batch`. Returns the last write of the core among them.
+    /// Marks all log batches up to and including `batch` as completed. Returns the id of the newest `Persist`
+    /// request of the Raft core among them.
     #[inline]
     fn complete(&mut self, batch: BatchId) -> Option<PersistId> {
         let mut persisted = None;
@@ -63,7 +74,8 @@ impl DiskWork {
         persisted
     }
 
-    /// Starts the next upkeep, if one is due.
+    /// Starts the log's next upkeep job (create a spare segment or remove old files), if the log needs it and
+    /// no upkeep job is running.
     pub(super) fn start_upkeep<S: StateMachine>(&mut self, log: &mut LogWriter, out: &mut Actions<S>) {
         let may_begin = match self.upkeep {
             UpkeepState::Idle => true,
@@ -77,12 +89,13 @@ impl DiskWork {
 }
 
 impl<S: StateMachine> Node<S> {
-    /// Whether old segments are removed and never overwritten, so that a driver can keep them under other names.
+    /// Sets whether old log segments are always unlinked instead of being recycled. Their contents are then
+    /// never overwritten, so a driver can archive them as hard links.
     pub fn keep_segments(&mut self, keeps: bool) {
         self.disk.keeps_segments = keeps;
     }
 
-    /// Hands a write of the core to the log lane.
+    /// Encodes a `Persist` request of the Raft core as a log batch, and hands the batch to the driver.
     pub(super) fn persist(&mut self, persist: &Persist, out: &mut Actions<S>) {
         let Some(member) = &mut self.member else { return };
         let packed = self.packing.pack(&persist.entries);
@@ -93,8 +106,10 @@ impl<S: StateMachine> Node<S> {
         self.disk.submit(batch, Some(persist.id), out);
     }
 
-    /// A batch of the log lane is done. A failed batch is never retried, and nothing that waited
-    /// for it is acknowledged (`storage_rows` 4).
+    /// Handles the completion of a log batch, and tells the replica which entries are durable.
+    ///
+    /// A failed batch halts the node. It is never retried, because a later fsync could report success although
+    /// the data is lost. Nothing that waited for the batch is acknowledged (disk fault test `storage_rows` 4).
     pub(super) fn disk_done(&mut self, batch: BatchId, result: Result<(), DiskError>) {
         if let Err(error) = result
             && !planted!("failed-sync-is-ignored")
@@ -110,8 +125,11 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Marks an idle tail of the log as synced (`storage_rows` 3), and lets an upkeep that found
-    /// the disk full run again.
+    /// Runs once a second. Allows an upkeep job that found the disk full to run again, and writes an idle mark
+    /// if the log has been idle since the last call.
+    ///
+    /// The idle mark is a record which proves that the record before it was fsynced. With that proof, recovery
+    /// can tell damage to the last record from a torn write (disk fault test `storage_rows` 3).
     pub(super) fn housekeep_disk(&mut self, out: &mut Actions<S>) {
         if self.disk.upkeep == UpkeepState::Failed {
             self.disk.upkeep = UpkeepState::Idle;
@@ -126,7 +144,7 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Handles the result of a job.
+    /// Passes the result of a finished disk job to the handler for its kind of work.
     #[cold]
     pub(super) fn job_done(&mut self, job: Job<S>, out: &mut Actions<S>) {
         match *job.work {
@@ -194,11 +212,13 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Handles the error of a job. A full disk may get space again, and a missing file was not
-    /// needed, so both only cause a warning. Any other error is a failed disk.
+    /// Handles the I/O error of a disk job that the node can do without.
     ///
-    /// Data that a full disk has lost here always belongs to an unfinished file, which is begun
-    /// again. Errors of the log, the vote and the identity are handled elsewhere.
+    /// A full disk may get free space again, and a missing file was not needed, so both only log a warning. Any
+    /// other error means that the disk has failed, and halts the node.
+    ///
+    /// If a full disk has lost data here, the data belongs to an unfinished file, which is written again from
+    /// the start. Errors in writing the log, the vote and the identity do not come here.
     #[cold]
     pub(super) fn job_failed(&mut self, what: &str, error: DiskError, out: &mut Actions<S>) {
         match error {

@@ -1,8 +1,9 @@
-//! Detects two running processes with the same disk, which happens when a copy of a data directory
-//! is started. Only one of them may continue, because both could vote in the same term.
+//! Detects two running processes with the same disk id, which happens when a copy of a data directory is
+//! started. Only one of the two may continue, because both could vote in the same term.
 //!
-//! When a second process connects, this node pings the first one. If the first answers, the second
-//! is rejected for good. If not, the first has ended, and the second replaces it.
+//! When a second process (the *newcomer*) connects with the disk id of a connected peer (its *predecessor*),
+//! this node pings the predecessor. If the predecessor answers, both are running, and the newcomer is rejected
+//! for good. If it does not answer, the peer has simply restarted, and the newcomer replaces it.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -15,15 +16,17 @@ use crate::raft::NodeId;
 use crate::replica::StateMachine;
 use crate::time::Micros;
 
-/// How long the first process has to answer the ping.
+/// The time within which the connected process must answer the ping. After that it counts as dead, and the new
+/// process with the same disk id replaces it.
 const PING_TIMEOUT: Micros = 1_000_000;
 
-/// Processes that wait until it is known whether their predecessor still runs, by the node id that
-/// both claim.
+/// New processes whose handshake is on hold until it is known whether the earlier process with the same disk id
+/// is still running. Keyed by the node id that both processes claim.
 #[derive(Debug, Default)]
 pub(super) struct Duplicates(BTreeMap<NodeId, Newcomer>);
 
-/// A process that has sent its greeting.
+/// A process that has sent its handshake, and waits for the result of the ping to the earlier process with the
+/// same disk id.
 #[derive(Debug, Clone)]
 struct Newcomer {
     link: LinkId,
@@ -33,7 +36,8 @@ struct Newcomer {
 }
 
 impl Duplicates {
-    /// Removes a newcomer whose predecessor has disconnected, or has not answered in time.
+    /// Removes and returns a waiting process whose predecessor has disconnected or has not answered the ping in
+    /// time.
     #[inline]
     fn pop_successor(&mut self, links: &Links, now: Micros) -> Option<Newcomer> {
         let (&peer, _) = self
@@ -43,7 +47,7 @@ impl Duplicates {
         self.0.remove(&peer)
     }
 
-    /// When the first ping times out.
+    /// Returns the earliest time at which an outstanding ping times out.
     #[inline]
     pub(super) fn wake_at(&self) -> Option<Micros> {
         self.0.values().map(|newcomer| newcomer.until).min()
@@ -51,8 +55,11 @@ impl Duplicates {
 }
 
 impl<S: StateMachine> Node<S> {
-    /// Pings the connected process if it is another one with the same disk, and understands pings.
-    /// Returns whether it did. The newcomer then waits.
+    /// Checks whether a connecting process may be a copy of a peer that is already connected.
+    ///
+    /// If the connected process has the same disk id but another process id, and its build understands pings,
+    /// this pings it and returns `true`. The new handshake is then on hold until the ping is answered or times
+    /// out. Otherwise returns `false`, and the caller accepts the peer.
     pub(super) fn probe_predecessor(
         &mut self,
         link: LinkId,
@@ -71,7 +78,8 @@ impl<S: StateMachine> Node<S> {
         }
         let until = self.now.mono.saturating_add(PING_TIMEOUT);
         let newcomer = Newcomer { link, facts: facts.clone(), incarnation, until };
-        // Only the latest newcomer waits. The others dial again.
+        // Only the latest new process waits for each node id. Close the connection of an earlier candidate,
+        // which will dial again.
         if let Some(other) = self.duplicates.0.insert(peer, newcomer).filter(|other| other.link != link) {
             self.close_link(other.link, out);
         }
@@ -79,7 +87,10 @@ impl<S: StateMachine> Node<S> {
         true
     }
 
-    /// The first process has answered the ping, so the newcomer is a copy.
+    /// Handles a pong from `peer`. If it answers the ping for a waiting process, the original process is still
+    /// running, so the waiting process runs on a copy of the directory and is rejected.
+    ///
+    /// `asked` is the number of the ping, which is the link id of the waiting process.
     #[cold]
     pub(super) fn predecessor_answered(&mut self, peer: NodeId, asked: u64, out: &mut Actions<S>) {
         if self.duplicates.0.get(&peer).is_none_or(|newcomer| newcomer.link != asked) {
@@ -94,13 +105,13 @@ impl<S: StateMachine> Node<S> {
         self.reject(newcomer.link, Rejection { text, severity: Severity::Proof }, out);
     }
 
-    /// Accepts each newcomer whose predecessor is gone or has not answered: it is the next
-    /// incarnation.
+    /// Accepts each waiting process whose predecessor has disconnected or has not answered the ping. Such a
+    /// process is an ordinary restart of the peer, and not a copy.
     pub(super) fn resolve_duplicates(&mut self, out: &mut Actions<S>) {
         while let Some(Newcomer { link, facts, incarnation, .. }) =
             self.duplicates.pop_successor(&self.links, self.now.mono)
         {
-            // Its connection may have closed meanwhile.
+            // The new process may have closed its connection while it was waiting.
             if self.links.stage(link).is_some() {
                 self.accept_peer(link, &facts, incarnation, out);
             }

@@ -1,25 +1,26 @@
-//! Why a node halts, with messages that an operator can act on.
+//! The fatal errors that halt a node, with their exit codes and with messages that tell an operator what to do.
 
 use core::fmt;
 
 use crate::raft;
 use crate::storage::DiskError;
 
-/// A reason to halt.
+/// A fatal error that halts a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Fault {
-    /// The core found that its own state or its disk is wrong.
+    /// The Raft core has found that its own state or its stored data is inconsistent.
     Raft(raft::Fault),
-    /// The disk failed. What waited for it is not acknowledged.
+    /// A disk operation failed. Nothing that depended on the operation has been acknowledged.
     Disk(DiskError),
     /// The data directory cannot be used as it is. The text says why, and how to repair it.
     Directory(alloc::string::String),
-    /// The cluster rejects this node. The text says why, and what to do.
+    /// The other members reject this node, for example because it was removed. The text says why, and what to
+    /// do.
     Fenced(alloc::string::String),
     /// This node's state differs from that of the majority at the same index.
     Diverged {
-        /// The index at which the digests were compared.
+        /// The log index at which the digests (hashes of the state) differed.
         index: u64,
     },
 }
@@ -36,7 +37,7 @@ impl Fault {
     /// Exit code: this build is too old for the version of the cluster.
     pub const OUTDATED: u8 = 6;
 
-    /// The exit code of a process that ends for this reason.
+    /// Returns the exit code with which the process should end after this fault.
     pub const fn exit_code(&self) -> u8 {
         match self {
             Self::Directory(_) => Self::DIRECTORY,

@@ -1,5 +1,10 @@
-//! The formation of a cluster. All founders learn each other's disks before anyone votes, and each
-//! campaigns only when all have stored that. A pure data structure without side effects.
+//! Tracks the formation of a new cluster. This is a pure data structure; `startup.rs` performs the side
+//! effects.
+//!
+//! Raft is only safe if a voter never forgets its vote, so a member is identified by its node id together with
+//! its disk id. Before any node votes, the founders (the initial members) therefore learn each other's disk ids
+//! from their handshakes. Each founder derives the same cluster id and first configuration from those ids, and
+//! stores them. A founder campaigns only when it knows that all founders have done so.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -10,19 +15,22 @@ use super::Addresses;
 use crate::raft::{Configuration, DiskId, MAX_MEMBERS, Member, NodeId};
 use crate::storage::ClusterId;
 
-/// The most nodes whose disk and cluster a joining node remembers.
+/// The maximum number of nodes whose disk id and cluster id a joining node remembers.
 const MAX_KNOWN_NODES: usize = MAX_MEMBERS;
 
-/// What is known of the founders.
+/// What this node knows about the founders (the initial members): their addresses, their disk ids, and which
+/// cluster each disk already belongs to.
 #[derive(Debug)]
 pub(super) struct Founding {
-    /// Whether this node is not a founder. It then waits to be added by any member of the cluster.
+    /// Whether this node joins an existing cluster instead of founding it. A joining node waits until any
+    /// member of the cluster adds it.
     is_joining: bool,
     founders: BTreeMap<NodeId, Addresses>,
     hash: u128,
     disks: BTreeMap<NodeId, DiskId>,
     formed: BTreeMap<NodeId, ClusterId>,
-    /// Whether all founders are known to be formed, so that the core may campaign.
+    /// Whether all founders are known to have stored the first configuration. Only then may the Raft core
+    /// campaign.
     pub(super) is_complete: bool,
 }
 
@@ -44,24 +52,25 @@ impl Founding {
         }
     }
 
-    /// A hash of ids and addresses. Founders that were started with different lists must not found
-    /// one cluster.
+    /// Returns a hash of the founders' ids and addresses. Handshakes compare it, because nodes that were
+    /// started with different founder lists must not form a cluster together.
     pub(super) fn hash(&self) -> u128 {
         self.hash
     }
 
-    /// Whether this node is not a founder, and has to be added.
+    /// Returns whether this node is not a founder, and so has to be added to an existing cluster.
     pub(super) fn is_joining(&self) -> bool {
         self.is_joining
     }
 
-    /// The cluster was founded without this node.
+    /// Turns this node from a founder into a joining node, because the cluster was formed without its current
+    /// disk.
     pub(super) fn wait_to_be_added(&mut self) {
         self.is_joining = true;
     }
 
-    /// Records a founder's disk and the cluster that it belongs to. A joining node records those of
-    /// all peers.
+    /// Records the disk id of `node`, and the cluster that the disk belongs to, if any. A founder records only
+    /// founders. A joining node records any peer, up to `MAX_KNOWN_NODES`.
     pub(super) fn learn(&mut self, node: NodeId, disk: DiskId, cluster: Option<ClusterId>) {
         let is_known = self.founders.contains_key(&node) || self.disks.contains_key(&node);
         let has_room = self.is_joining && self.disks.len() < MAX_KNOWN_NODES;
@@ -75,20 +84,25 @@ impl Founding {
         };
     }
 
-    /// A founder says that its disk is formed.
+    /// Records that `node` has reported that its disk belongs to `cluster`. Ignored if the disk id of `node` is
+    /// unknown.
     pub(super) fn formed(&mut self, node: NodeId, cluster: ClusterId) {
         if self.disks.contains_key(&node) {
             self.formed.insert(node, cluster);
         }
     }
 
-    /// The cluster that a founder's disk is known to belong to.
+    /// Returns the cluster that the disk of `node` is known to belong to.
     pub(super) fn cluster_of(&self, node: NodeId) -> Option<ClusterId> {
         self.formed.get(&node).copied()
     }
 
-    /// The cluster id and the first configuration, once every founder's disk is known. `None` also
-    /// if a founder already belongs to a cluster with another id.
+    /// Returns the cluster id and the first configuration, or `None` until the disk id of every founder is
+    /// known.
+    ///
+    /// The cluster id is a hash of all founders' ids, addresses and disk ids, so every founder computes the
+    /// same value. The result is also `None` if a founder already belongs to a cluster with a different id.
+    /// That keeps a founder with a wiped disk from founding a second cluster.
     pub(super) fn first_configuration(&self) -> Option<(ClusterId, Configuration)> {
         let mut input = Vec::from(*b"quorate");
         let mut members = BTreeMap::new();
@@ -105,7 +119,7 @@ impl Founding {
         (agreed && !members.is_empty()).then(|| (cluster, Configuration::of_voters(members)))
     }
 
-    /// Whether every founder has said that its disk is formed into `cluster`.
+    /// Returns whether every founder has reported that its disk belongs to `cluster`.
     pub(super) fn all_formed(&self, cluster: ClusterId) -> bool {
         let is_formed = |id: &NodeId| {
             self.formed.get(id) == Some(&cluster) || planted!("unformed-founder-counts-as-formed")
@@ -113,13 +127,14 @@ impl Founding {
         !self.founders.is_empty() && self.founders.keys().all(is_formed)
     }
 
-    /// The founders that have not connected yet.
+    /// Returns the founders that have not connected yet.
     pub(super) fn missing(&self) -> Vec<NodeId> {
         self.founders.keys().filter(|id| !self.disks.contains_key(id)).copied().collect()
     }
 }
 
-/// Appends one founder to the input of a hash. Length prefixes keep the addresses apart.
+/// Appends a founder's id and addresses to the input of a hash. Each address has a length prefix, so that
+/// different addresses cannot produce the same bytes.
 fn push_founder(input: &mut Vec<u8>, id: NodeId, addresses: &Addresses) {
     input.extend_from_slice(&id.0.to_le_bytes());
     for address in [&addresses.peer, &addresses.client] {
@@ -142,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn every_founder_draws_the_same_charter_in_whatever_order_it_learns() {
+    fn founders_derive_the_same_cluster_id_in_any_handshake_order() {
         let (mut a, mut b) = (Founding::new(NodeId(1), &founders(3)), Founding::new(NodeId(1), &founders(3)));
         for i in [1, 2, 3] {
             assert_eq!(a.first_configuration(), None);
@@ -155,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn another_disk_or_address_is_another_cluster() {
+    fn cluster_id_changes_with_a_founders_disk_id_or_address() {
         let charter = |n: &BTreeMap<NodeId, Addresses>, last: u128| {
             let mut f = Founding::new(NodeId(1), n);
             (1..=3).for_each(|i| f.learn(NodeId(i), DiskId(if i == 3 { last } else { 1 }), None));
@@ -168,9 +183,10 @@ mod tests {
         assert_ne!(Founding::new(NodeId(1), &founders(3)).hash(), Founding::new(NodeId(1), &moved).hash());
     }
 
-    /// trap 25: a founder that was formed with other disks stops a second founding.
+    /// If one founder already belongs to a cluster that was formed with other disk ids, the founders must not
+    /// form a second cluster (trap 25).
     #[test]
-    fn trap_25_a_disk_that_forgot_founds_nothing() {
+    fn trap_25_no_new_cluster_forms_if_a_founder_belongs_to_another_cluster() {
         let mut f = Founding::new(NodeId(1), &founders(3));
         f.learn(NodeId(1), DiskId(1), Some(99));
         f.learn(NodeId(2), DiskId(2), None);
@@ -179,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn complete_only_when_every_founder_is_formed_alike() {
+    fn formation_completes_only_when_all_founders_report_the_same_cluster() {
         let mut f = Founding::new(NodeId(1), &founders(2));
         f.learn(NodeId(1), DiskId(1), None);
         f.learn(NodeId(2), DiskId(2), None);
@@ -192,8 +208,8 @@ mod tests {
     }
 
     #[test]
-    fn trap_25_tests_fail_without_their_guards() {
-        let founds: fn() = trap_25_a_disk_that_forgot_founds_nothing;
+    fn trap_25_formation_tests_fail_when_their_safety_checks_are_disabled() {
+        let founds: fn() = trap_25_no_new_cluster_forms_if_a_founder_belongs_to_another_cluster;
         let campaigns: fn() = super::super::tests::trap_25_nobody_campaigns_before_every_founder_is_formed;
         for (guard, test) in
             [("founding-ignores-another-cluster", founds), ("unformed-founder-counts-as-formed", campaigns)]

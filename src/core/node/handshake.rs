@@ -1,18 +1,21 @@
-//! Decides whether a node may take part, from its greeting and from what this node knows. A pure
-//! function.
+//! Decides whether to accept a connecting peer, from its handshake and from what this node knows. The decision
+//! is a pure function; `peers.rs` acts on it.
 //!
-//! | the other node has | result |
+//! | the peer has | result |
 //! | --- | --- |
-//! | another cluster | rejected, with a text that says so (`storage_rows` 18) |
-//! | an id that this node knows with another disk | rejected, with instructions (`storage_rows` 19) |
-//! | another list of founders, before formation | rejected |
-//! | an id that is no member, or another disk, in this cluster and not behind this node | accepted, but without influence |
-//! | an id that is no member | rejected; it may become one |
+//! | another cluster id | rejected, with a message that names both clusters (`storage_rows` 18) |
+//! | a node id that this node knows with another disk id | rejected, with instructions (`storage_rows` 19) |
+//! | another list of founders, before the cluster is formed | rejected |
+//! | an unknown node id or disk id, but this cluster's id and a log that is not behind this node's | accepted, but its votes and acknowledgements are ignored |
+//! | a node id that is not a member | rejected; it may be added later |
 //!
-//! A member may be behind and know an old configuration, so its rejection alone does not halt
-//! another node. That takes a majority, or a member that is not behind the rejected node. A removed
-//! node may still be running, and its rejections about membership halt no node. Each node checks by
-//! itself whether its disk has broken a promise: see `promises.rs`.
+//! Each rejection has a severity, which tells the rejected node whether to halt (`rejections.rs`). A member may
+//! lag behind and know only an old configuration, so one rejection alone does not normally halt a node. Halting
+//! needs rejections from a majority, or from a member that is not behind the rejected node. A removed node may
+//! still be running, and its rejections about membership never halt a node.
+//!
+//! This file does not detect disks that were rolled back. Each node checks that for its own disk, in
+//! `promises.rs`.
 
 use alloc::format;
 use alloc::string::String;
@@ -21,36 +24,40 @@ use crate::codec::peer::{Facts, Severity};
 use crate::raft::{DiskId, LogIndex, NodeId};
 use crate::storage::ClusterId;
 
-/// What this node knows when it checks a peer.
+/// The local knowledge against which a peer's handshake is checked.
 #[derive(Debug)]
 pub(super) struct Known {
-    /// This node.
+    /// The id of this node.
     pub(super) own: NodeId,
-    /// Its cluster.
+    /// The id of this node's cluster, or `None` if its directory belongs to no cluster yet.
     pub(super) cluster: Option<ClusterId>,
-    /// Whether it waits to be added. Any member may then notify it that it was.
+    /// Whether this node is waiting to be added to a cluster. It then accepts any member of a cluster, because
+    /// that member may bring the news that it was added.
     pub(super) is_joining: bool,
-    /// Its founders' hash.
+    /// The hash of the founder list in this node's settings.
     pub(super) founders: u128,
-    /// The index up to which its log is committed for certain.
+    /// This node's commit index.
     pub(super) commit: LogIndex,
-    /// Whether it leads or follows a leader. Then it learns of every commit soon.
+    /// Whether this node is the leader or follows a leader. If so, its commit index is close to current.
     pub(super) has_leader: bool,
-    /// Whether its rejection may halt the peer. It may not if this node was removed and has missed
-    /// later additions, or if its directory may have been rolled back to before the peer was added.
+    /// Whether a rejection by this node may halt the peer. `false` if this node was removed and may have missed
+    /// later additions, or if its directory may have been rolled back to a time before the peer was added.
     pub(super) is_authoritative: bool,
-    /// `Some` if the peer is a member, with its disk if that is known.
+    /// The peer's membership: `None` if it is not a member, `Some(None)` if it is a member whose disk id is not
+    /// known yet, and otherwise its known disk id.
     pub(super) member: Option<Option<DiskId>>,
 }
 
-/// The reason for which a peer is rejected.
+/// The rejection of a peer: a message for the operator, and a severity that tells the peer whether to retry or
+/// to halt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Rejection {
     pub(super) text: String,
     pub(super) severity: Severity,
 }
 
-/// Checks a peer's greeting.
+/// Checks the `facts` that a peer has sent in its handshake against what this node knows. Returns the rejection
+/// to send if the peer must not connect. The head of this file lists the cases.
 pub(super) fn check_peer(known: &Known, facts: &Facts) -> Result<(), Rejection> {
     let reject = |severity, text| Err(Rejection { text, severity });
     let of_members = |severity| if known.is_authoritative { severity } else { Severity::Retry };
@@ -61,12 +68,14 @@ pub(super) fn check_peer(known: &Known, facts: &Facts) -> Result<(), Rejection> 
     if let Some(text) = foreign_cluster(known.own, known.cluster, facts) {
         return reject(Severity::Identity, text);
     }
-    // A peer of this cluster that is not behind this node may have been added by an entry that this
-    // node lacks. It is accepted, but its replies count only once this node knows it with its disk.
+    // An unknown peer of this cluster whose log is not behind ours may have been added by an entry that we have
+    // not received yet. Accept such a peer, because it may be the new leader. Its replies are ignored until our
+    // configuration lists it with its disk id.
     let is_of_cluster = facts.cluster.is_some()
         && (facts.cluster == known.cluster || (known.is_joining && known.cluster.is_none()));
-    // While a leader is known, a peer whose log ends at this node's commit index is not newer.
-    // Usually it has seen its own removal and keeps dialling.
+    // While we have a leader, our commit index is current, so the peer's log must reach beyond it to count as
+    // newer. A peer whose log ends exactly at our commit index is usually a removed node that has received its
+    // own removal and keeps dialling.
     let may_be_newer = is_of_cluster && facts.last >= known.commit + u64::from(known.has_leader);
     let Some(disk) = known.member else {
         if may_be_newer {
@@ -87,7 +96,8 @@ pub(super) fn check_peer(known: &Known, facts: &Facts) -> Result<(), Rejection> 
             return Ok(());
         }
         return reject(
-            // Before there is a log, founders know each other's disks only from greetings.
+            // With nothing committed yet, we know the peer's disk id only from its earlier handshake. Send the
+            // weaker `Identity`, which halts the peer only if a majority of its peers agree.
             if known.commit > 0 { of_members(Severity::Replaced(known.commit)) } else { Severity::Identity },
             format!(
                 "node {id} is known with disk {disk}, this directory has disk {}: its data was lost or replaced; \
@@ -110,9 +120,12 @@ pub(super) fn check_peer(known: &Known, facts: &Facts) -> Result<(), Rejection> 
     Ok(())
 }
 
-/// The text for two nodes that belong to different clusters (`storage_rows` 18). The majority of
-/// their peers decides which one is misplaced, so the node that dialled counts this as a rejection
-/// of itself.
+/// Returns the rejection message if this node and the peer belong to different clusters (disk fault test
+/// `storage_rows` 18).
+///
+/// Neither node can tell by itself which of the two is in the wrong place. The node that dialled therefore
+/// counts the mismatch as a rejection of itself, and halts if a majority of its peers belong to another
+/// cluster.
 pub(super) fn foreign_cluster(own: NodeId, cluster: Option<ClusterId>, facts: &Facts) -> Option<String> {
     let (theirs, ours) = (facts.cluster?, cluster?);
     (theirs != ours).then(|| {
@@ -160,21 +173,21 @@ mod tests {
     }
 
     #[test]
-    fn a_member_with_its_disk_is_welcome() {
+    fn handshake_accepts_a_member_with_its_known_disk_id() {
         assert_eq!(check_peer(&known(), &facts()), Ok(()));
         let unformed = Known { cluster: None, member: Some(None), ..known() };
         assert_eq!(check_peer(&unformed, &facts()), Ok(()));
     }
 
     #[test]
-    fn row_18_a_foreign_cluster_is_refused_by_name() {
+    fn row_18_handshake_rejects_a_peer_of_another_cluster_and_names_its_id() {
         let (severity, text) = rejected(&known(), &Facts { cluster: Some(0xabc), ..facts() });
         assert_eq!(severity, Severity::Identity);
         assert!(text.contains("cluster 00000000000000000000000000000abc"), "{text}");
     }
 
     #[test]
-    fn row_19_a_wiped_disk_is_refused_with_the_cure() {
+    fn row_19_handshake_rejects_a_wiped_disk_with_repair_instructions() {
         let (severity, text) =
             rejected(&known(), &Facts { disk: DiskId(34), cluster: None, last: 0, ..facts() });
         assert_eq!(severity, Severity::Replaced(60));
@@ -185,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rejection_by_a_removed_node_halts_no_member() {
+    fn rejection_sent_by_a_removed_node_is_only_retryable() {
         let removed = Known { is_authoritative: false, ..known() };
         assert_eq!(rejected(&Known { member: None, ..removed }, &facts()).0, Severity::Retry);
         let removed = Known { is_authoritative: false, ..known() };
@@ -193,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stranger_a_twin_and_another_list_of_founders_may_try_again() {
+    fn non_member_duplicate_id_and_founder_mismatch_get_retryable_rejections() {
         let stranger = Known { member: None, ..known() };
         assert_eq!(rejected(&stranger, &facts()).0, Severity::Stranger(60));
         assert_eq!(rejected(&Known { own: NodeId(3), ..known() }, &facts()).0, Severity::Retry);
@@ -201,25 +214,25 @@ mod tests {
         assert_eq!(rejected(&unformed, &Facts { cluster: None, founders: 2, ..facts() }).0, Severity::Retry);
     }
 
-    /// Counterexample: a member that was away while all others were replaced rejected its new
-    /// leader.
+    /// Regression test: a member that was offline while all other members were replaced rejected its new
+    /// leader, whose id it did not know.
     #[test]
-    fn a_peer_that_may_have_been_added_meanwhile_is_accepted() {
+    fn handshake_accepts_an_unknown_peer_whose_log_may_be_newer() {
         let stranger = Known { member: None, ..known() };
         assert_eq!(check_peer(&stranger, &Facts { last: 60, ..facts() }), Ok(()));
         assert_eq!(check_peer(&known(), &Facts { disk: DiskId(34), last: 60, ..facts() }), Ok(()));
-        // Counterexample: a joining node rejected a leader that had become a member after the node
-        // began to wait.
+        // Regression: a joining node rejected a leader that had become a member after the joining node was
+        // started.
         let joining = Known { cluster: None, is_joining: true, commit: 0, member: None, ..known() };
         assert_eq!(check_peer(&joining, &facts()), Ok(()));
         assert!(check_peer(&joining, &Facts { cluster: None, ..facts() }).is_err());
         assert!(check_peer(&Known { is_joining: false, ..joining }, &facts()).is_err());
-        // Counterexample: a removed node restarted with every committed entry, was accepted, and
-        // stayed connected for ever.
+        // Regression: a removed node restarted with every committed entry in its log, was accepted, and stayed
+        // connected for ever.
         let led = Known { has_leader: true, member: None, ..known() };
         assert!(check_peer(&led, &Facts { last: 60, ..facts() }).is_err());
         assert_eq!(check_peer(&led, &Facts { last: 61, ..facts() }), Ok(()));
-        // A peer that is behind cannot know a newer configuration.
+        // A peer whose log ends before our commit index cannot know a newer configuration, so it is rejected.
         assert!(check_peer(&stranger, &Facts { last: 59, ..facts() }).is_err());
         assert!(check_peer(&known(), &Facts { disk: DiskId(34), last: 59, ..facts() }).is_err());
     }

@@ -1,4 +1,5 @@
-//! One type for all disk jobs, so that a driver runs them all in the same way.
+//! Wraps every kind of disk work except log writes in the single type `Job`, so that a driver runs all of them
+//! with the same loop.
 
 use alloc::boxed::Box;
 use core::fmt;
@@ -11,48 +12,53 @@ use crate::storage::{
     WritePromises,
 };
 
-/// A job for the driver's disk thread. Run
-/// `while let Some(op) = job.next(last) { last = Some(perform(op)) }`, then step
-/// `Event::JobDone(job)`. The process may end at any operation.
+/// A sequence of disk operations that the driver runs on a disk thread.
+///
+/// Run `while let Some(op) = job.next(last) { last = Some(perform(op)) }`, then step `Event::JobDone(job)`.
+/// Every job is crash-safe: the process may end at any operation.
 pub struct Job<S: StateMachine> {
     pub(super) work: Box<Work<S>>,
-    /// Whether its latest operation is a sync.
+    /// Whether the job's latest operation is an fsync. A full disk during an fsync may lose data, so that error
+    /// is classified differently.
     syncs: bool,
 }
 
-/// The work of a job, with the context that is needed to handle its result.
+/// The kinds of disk jobs. Each variant holds the job's state, and the context that is needed to handle its
+/// result.
 pub(super) enum Work<S: StateMachine> {
-    /// Reads the data directory.
+    /// Reads and verifies the data directory at startup.
     Recover(Recovery),
-    /// Loads the state that recovery will probably need.
+    /// Loads the newest snapshot in parallel with recovery, which will probably need it.
     LoadEarly(EarlyLoad<ReplicaRestorer<S>>),
-    /// Reads what the members' disks have promised.
+    /// Reads the file that records which term, vote and entries each member's disk has acknowledged.
     ReadPromises(ReadPromises),
-    /// Stores what the members' disks have promised.
+    /// Writes the file that records which term, vote and entries each member's disk has acknowledged.
     WritePromises(WritePromises),
-    /// Makes a new directory that of a member.
+    /// Initializes an empty data directory for a member of a cluster.
     Form(Formation),
-    /// Loads the state of the snapshot that recovery found, if it was not loaded early.
+    /// Loads the snapshot that recovery found, if the early load did not produce it.
     Load(LoadSnapshot<ReplicaRestorer<S>>),
-    /// Applies the entries that recovery has not kept.
+    /// Reads and applies the beginning of a long log, which recovery verified but did not keep in memory.
     Reapply(Reapply<S>),
-    /// Repairs the directory after recovery accepted it.
+    /// Repairs what a crash left in the data directory, after recovery has accepted the directory.
     Mend(Mend),
-    /// Loads the written part of a snapshot while the leader is still sending it.
+    /// Loads the chunks of an incoming snapshot that are already on disk, while the leader is still sending the
+    /// rest.
     LoadWritten { reception: u64, load: Box<LoadSnapshot<ReplicaRestorer<S>>> },
-    /// Loads a snapshot that a leader sent.
+    /// Finishes loading a snapshot that was completely received from the leader.
     Install { snapshot: SnapshotId, load: LoadSnapshot<ReplicaRestorer<S>>, raise: RaiseIdentity },
-    /// Saves a view of the state. If the cluster was raised, it marks the directory first.
+    /// Saves a snapshot from a frozen view of the state. If the cluster version was upgraded, the job first
+    /// marks the directory (`raise`) so that older builds refuse to open it.
     Save { raise: Option<RaiseIdentity>, save: SaveSnapshot<ReplicaView<S>> },
-    /// Verifies the file of a snapshot that another node could not use.
+    /// Verifies the local file of a snapshot that the follower `refused_by` could not use.
     Check { refused_by: NodeId, snapshot: SnapshotId, check: CheckSnapshot },
-    /// Reads a chunk of a snapshot for a follower.
+    /// Reads a chunk of a snapshot file, to be sent to a follower.
     ReadChunk { to: NodeId, term: Term, snapshot: Box<SnapshotMeta>, offset: u64, read: ReadChunk },
-    /// Writes a chunk of a snapshot from a leader.
+    /// Writes a snapshot chunk that was received from the leader.
     WriteChunk { snapshot: SnapshotId, reception: u64, write: WriteChunk },
     /// Removes a file that is not needed any more.
     Remove { file: FileName, remove: RemoveFile },
-    /// Creates spare segments, and removes files that no recovery needs.
+    /// Creates spare log segments, and removes files that recovery would not need.
     Upkeep(Upkeep),
 }
 
@@ -61,7 +67,7 @@ impl<S: StateMachine> Job<S> {
         Self { work: Box::new(work), syncs: false }
     }
 
-    /// What the job is for, for logs and tests.
+    /// Returns a short name for the kind of job, for logs and tests.
     pub fn name(&self) -> &'static str {
         match &*self.work {
             Work::Recover(_) => "recovery",
@@ -83,13 +89,15 @@ impl<S: StateMachine> Job<S> {
         }
     }
 
-    /// Whether the node cannot start without this job. It only overwrites, which needs free space only on
-    /// copy-on-write file systems. A driver may then wait for space.
+    /// Returns whether this is the recovery or the repair job, without which the node cannot start.
+    ///
+    /// Both jobs only overwrite existing data, which needs free space only on copy-on-write file systems. If
+    /// the disk is full, a driver may wait for free space instead of failing such a job.
     pub fn is_needed_to_start(&self) -> bool {
         matches!(*self.work, Work::Recover(_) | Work::Mend(_))
     }
 
-    /// How to run the job, if the driver has several threads.
+    /// Returns the scheduling class of the job, for a driver that has several disk threads.
     pub fn pace(&self) -> Pace {
         match &*self.work {
             Work::Recover(_)
@@ -101,7 +109,8 @@ impl<S: StateMachine> Job<S> {
             | Work::Install { .. }
             | Work::Check { .. } => Pace::Long,
             Work::Save { .. } => Pace::Leisure,
-            // No other short job waits for it, and recovery runs beside it as a long one.
+            // Loading takes long, but as a `Short` job it runs in parallel with recovery, which is a `Long`
+            // job. No other short job has to wait for it at startup.
             Work::LoadEarly(_) => Pace::Short,
             Work::Upkeep(upkeep) if upkeep.makes_spare() => Pace::Ahead,
             Work::ReadPromises(_)
@@ -113,11 +122,14 @@ impl<S: StateMachine> Job<S> {
         }
     }
 
-    /// Lets a snapshot write as much between two syncs as the log, up to 8 MiB. Other jobs ignore this.
+    /// Lets a snapshot job write as many bytes between two fsyncs as the log does, up to 8 MiB. Other jobs
+    /// ignore this call.
     ///
-    /// The syncs of both take turns on one disk, so a log of long entries outgrows a snapshot that is synced
-    /// in small steps. While [it is urgent](super::Node::is_snapshot_pressing), call this at each of its
-    /// syncs with the bytes that were added to the log since the one before. 0 restores the small steps.
+    /// The fsyncs of the snapshot and of the log take turns on the same disk. A log of large entries would
+    /// therefore grow faster than a snapshot that is fsynced in small steps. While [it is
+    /// urgent](super::Node::is_snapshot_pressing) to finish the snapshot, call this at each of its fsyncs, with
+    /// the number of bytes that the log has grown by since the previous fsync. A value of 0 restores the small
+    /// steps.
     pub fn keep_pace(&mut self, log_bytes: u64) {
         if let Work::Save { save, .. } = &mut *self.work {
             save.keep_pace(log_bytes);
@@ -125,24 +137,30 @@ impl<S: StateMachine> Job<S> {
     }
 }
 
-/// How long a job takes, and whether anything waits for it. Jobs of different pace may run at the
-/// same time; jobs of one pace run one after the other. A driver may also run all jobs one after
-/// the other. That is slower, because a spare segment then waits for a snapshot.
+/// The scheduling class of a disk job: how long the job takes, and whether anything waits for it.
+///
+/// Jobs of different classes may run concurrently, but jobs of the same class must run in order. A driver may
+/// also run all jobs in order on one thread. That is slower, because creating a spare log segment can then wait
+/// behind a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Pace {
-    /// A few operations that something waits for.
+    /// A short job of a few operations, whose result is needed soon.
     Short,
-    /// Many bytes for the log that nothing waits for yet. Run it among the [short](Self::Short)
-    /// jobs, in small steps like those at [leisure](Self::Leisure), and without pauses while
-    /// [`Node::is_spare_pressing`](super::Node::is_spare_pressing).
+    /// A job that creates a spare log segment ahead of time. It writes many bytes, but nothing waits for it
+    /// yet.
+    ///
+    /// Run it among the [short](Self::Short) jobs, in small steps with delays between them, like a job at
+    /// [leisure](Self::Leisure). Skip the delays while
+    /// [`Node::is_spare_pressing`](super::Node::is_spare_pressing) is true.
     Ahead,
-    /// A complete state that something waits for.
+    /// A long job that the node is waiting for, such as recovery or loading a snapshot.
     Long,
-    /// A complete state that nothing waits for. Run it in small steps, so that disk and processor
-    /// stay free for clients. Run it without pauses while
-    /// [`Node::is_snapshot_pressing`](super::Node::is_snapshot_pressing), or when no client was
-    /// served for a while.
+    /// A long background job that nothing waits for: saving a snapshot.
+    ///
+    /// Run it in small steps with delays between them, so that the disk and the CPU stay available to clients.
+    /// Skip the delays while [`Node::is_snapshot_pressing`](super::Node::is_snapshot_pressing) is true, or when
+    /// no client has been served for a while.
     Leisure,
 }
 
@@ -175,8 +193,8 @@ impl<S: StateMachine> DiskJob for Work<S> {
             Self::Install { load, raise, .. } => {
                 let is_loaded = load.state().is_some();
                 let op = if is_loaded { None } else { load.next(last.take()) };
-                // If the snapshot has a raised version, mark the directory before the log names the
-                // snapshot.
+                // If the snapshot comes from an upgraded cluster, mark the directory before the log refers to
+                // the snapshot, so that older builds refuse to open the directory.
                 let is_raised = load.state().is_some_and(|state| state.version() != Version::FIRST);
                 op.or_else(|| if is_raised { raise.next(last) } else { None })
             }
@@ -186,7 +204,8 @@ impl<S: StateMachine> DiskJob for Work<S> {
                 if let Some(op) = raise.as_mut().and_then(|job| job.next(last.take())) {
                     return Some(op);
                 }
-                // If marking the directory failed, the save fails with that error.
+                // If marking the directory as upgraded has failed, pass that error to the save, so that the
+                // save fails too.
                 let raised = raise.take().map_or(Ok(()), RaiseIdentity::take);
                 save.next(raised.err().map(Err).or(last))
             }
@@ -199,7 +218,7 @@ impl<S: StateMachine> DiskJob for Work<S> {
     }
 }
 
-/// Jobs and garbage move to other threads.
+/// Compile-time check that `Job` and `Garbage` are `Send`, because drivers move both to other threads.
 const fn _assert_send<S: StateMachine>() {
     const fn is_send<T: Send>() {}
     is_send::<Job<S>>();

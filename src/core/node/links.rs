@@ -1,10 +1,15 @@
-//! The table of connections to other nodes: when to open them, and which connection belongs to
-//! which node. A pure data structure without side effects.
+//! The table of connections (*links*) to other nodes: when to dial, and which connection belongs to which node.
+//! This is a pure data structure; `peers.rs` performs the side effects.
 //!
-//! Of two nodes, the one with the higher id opens the connection. The other one also does so after
-//! a while, because it may be the only one that knows both addresses. After a failure, a node tries
-//! again soon, and then less and less often, with jitter. A connection belongs to a node only after
-//! the handshake. If there are two, the newest counts.
+//! Each pair of nodes needs one connection, and the node with the higher id dials it. The node with the lower
+//! id dials too, after a delay, because its peer may not know its address. A failed dial is retried with
+//! exponential backoff and jitter.
+//!
+//! A connection is assigned to a peer only after the handshake. If two connections to the same peer complete
+//! the handshake, the newer replaces the older.
+//!
+//! A *guest* is a connected node that is not in this node's configuration. Guests are tolerated because this
+//! node may be lagging, and may not have received the entry that added them.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -17,55 +22,56 @@ use crate::raft::{DiskId, NodeId, Term};
 use crate::rng::Rng;
 use crate::time::Micros;
 
-/// The first wait before dialling again.
+/// The initial backoff before a failed dial is retried.
 const BACKOFF_MIN: Micros = 50_000;
 
-/// How much later the node with the lower id dials.
+/// The extra delay before a node dials a peer with a higher id. Normally that peer dials first.
 const LOWER_ID_DELAY: Micros = 1_000_000;
 
-/// The most guests: connected nodes that are not members as far as this node knows.
+/// The maximum number of guests: connected nodes that are not members as far as this node knows.
 const MAX_GUESTS: usize = 16;
 
-/// The longest wait before dialling again.
+/// The maximum backoff before a failed dial is retried.
 const BACKOFF_MAX: Micros = 1_000_000;
 
-/// How long a handshake may take.
+/// The time after which a connection that has not completed its handshake is closed.
 const HANDSHAKE_TIMEOUT: Micros = 3_000_000;
 
-/// The most inbound connections that have not completed the handshake.
+/// The maximum number of inbound connections that have not completed the handshake.
 const MAX_UNIDENTIFIED: usize = 64;
 
-/// All connections, and all peers.
+/// The table of all peer connections, and the dial state of every peer.
 #[derive(Debug)]
 pub(super) struct Links {
     own: NodeId,
     links: BTreeMap<LinkId, Stage>,
     peers: BTreeMap<NodeId, Peer>,
-    /// The addresses in this node's settings. Dials alternate between these and the addresses in
-    /// the membership.
+    /// The peer addresses from this node's settings. After each failure, dialling alternates between a peer's
+    /// address here and its address in the replicated membership.
     configured: BTreeMap<NodeId, String>,
     rng: Rng,
 }
 
-/// The process behind a peer's connection, as its handshake describes it.
+/// A single run of a peer's process, as described by its handshake.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Incarnation {
-    /// The disk.
+    /// The id of the peer's disk.
     pub(super) disk: DiskId,
-    /// How often a process has started on it.
+    /// The number of times that a process has started on the peer's disk.
     pub(super) boots: u64,
-    /// What the process announces about its build.
+    /// The peer's process id and the protocol versions that its build supports.
     pub(super) announcement: Announcement,
 }
 
-/// The open connection to a peer, and what a sender needs to know about it.
+/// The open connection to a peer, with the details that are needed to send messages on it.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Route {
-    /// The connection.
+    /// The id of the open connection.
     pub(super) link: LinkId,
-    /// The link level that both sides support.
+    /// The link level (the feature level of the peer protocol) that both nodes support.
     pub(super) level: u16,
-    /// The term in which the peer was last sent the stamp of the entry before an append.
+    /// The term in which the peer was last sent a `Stamped` message, which lets it compare the timestamps of
+    /// the entry before an append. `None` if the next append needs such a message.
     pub(super) stamped_term: Option<Term>,
 }
 
@@ -75,41 +81,44 @@ impl Incarnation {
     }
 }
 
-/// The progress of a connection's handshake.
+/// The state of a connection's handshake.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// This node dialled and sent its greeting. `is_disputed` if it dialled the address in the membership,
-    /// and its settings name another one.
+    /// This node has dialled `peer` and sent its `Hello`, and waits for the answer until `until`. `is_disputed`
+    /// is true if it dialled the peer's address from the membership although its own settings name a different
+    /// address.
     Dialled { peer: NodeId, until: Micros, is_disputed: bool },
-    /// The other node opened the connection and has to send its greeting.
+    /// Another node has connected, and must send its `Hello` before `until`.
     Incoming { until: Micros },
-    /// The other node was rejected. It may still report what this node's disk has promised to
-    /// `witness`, its own disk.
+    /// This node has rejected `peer`, whose disk id is `witness`. The connection stays open until `until`,
+    /// because the peer may reply with what this node's disk once acknowledged to it. That reply can reveal
+    /// that this node was rolled back.
     Rejected { peer: NodeId, witness: DiskId, until: Micros },
-    /// The handshake is done.
+    /// The handshake is complete, and the connection belongs to the given peer.
     Open(NodeId),
 }
 
 #[derive(Debug)]
 struct Peer {
     address: String,
-    /// Whether the next dial uses the address in the settings, because the other one failed.
+    /// Whether the next dial uses the address from the settings instead of the address from the membership.
+    /// Toggles after each failure.
     uses_configured_address: bool,
-    /// Whether the last dial went to another address than the one in the settings.
+    /// Whether the last dial went to an address that differs from the peer's address in this node's settings.
     is_dial_disputed: bool,
     link: Option<LinkId>,
-    /// The process of the latest handshake.
+    /// The peer's process, as described by its latest handshake.
     incarnation: Option<Incarnation>,
-    /// See [`Route::stamped_term`].
+    /// The term in which the peer was last sent a `Stamped` message. See [`Route::stamped_term`].
     stamped_term: Option<Term>,
-    /// When its handshake first named a shorter log than it had acknowledged. A completed handshake
-    /// clears this.
+    /// The time at which the peer's handshake first reported a shorter log than the peer had acknowledged
+    /// earlier, which suggests a rollback. A successful handshake clears the suspicion.
     suspected: Option<Micros>,
     dial: Dial,
     backoff: Micros,
-    /// Whether it is not a member as far as this node knows. This node may be behind.
+    /// Whether the peer is a guest: connected, but not in this node's configuration, which may be outdated.
     is_guest: bool,
-    /// Whether it was already a guest at the last housekeeping.
+    /// Whether the peer was already connected as a non-member at the previous once-a-second housekeeping.
     is_lingering: bool,
 }
 
@@ -133,7 +142,8 @@ impl Peer {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Dial {
-    /// Connected, or not a member: the other node opens connections.
+    /// No dial is scheduled, because the peer is connected, or is a non-member that has to dial this node
+    /// itself.
     Idle,
     At(Micros),
     InProgress,
@@ -144,9 +154,11 @@ impl Links {
         Self { own, links: BTreeMap::new(), peers: BTreeMap::new(), configured, rng }
     }
 
-    /// Replaces the peers and their addresses. Returns the connections of former peers, which the
-    /// caller closes. The connection of `leader` stays: a removed leader may be about to transfer
-    /// its leadership.
+    /// Replaces the set of peers and their addresses, and schedules a dial to each new peer. Returns the
+    /// connections of removed peers, which the caller must close.
+    ///
+    /// Connected guests are kept. The connection of `leader` is kept too, because a leader that was just
+    /// removed may still use it to transfer its leadership.
     pub(super) fn set_peers<'a>(
         &mut self,
         peers: impl Iterator<Item = (NodeId, &'a str)>,
@@ -181,7 +193,8 @@ impl Links {
         gone
     }
 
-    /// The peers that are to be dialled now, with their addresses.
+    /// Returns the peers whose dial time has come, each with the address to dial, and marks their dials as in
+    /// progress.
     pub(super) fn due(&mut self, now: Micros) -> Vec<(NodeId, String)> {
         let mut due = Vec::new();
         for (id, peer) in &mut self.peers {
@@ -196,8 +209,8 @@ impl Links {
         due
     }
 
-    /// Registers a new connection. Returns `false` if it is unexpected or over the limit, and must
-    /// be closed.
+    /// Registers a new connection and starts its handshake timeout. Returns `false` if the caller must close
+    /// the connection: no dial to that peer was in progress, or too many inbound handshakes are pending.
     pub(super) fn opened(&mut self, link: LinkId, dialled: Option<NodeId>, now: Micros) -> bool {
         let until = now.saturating_add(HANDSHAKE_TIMEOUT);
         let is_unidentified =
@@ -217,8 +230,8 @@ impl Links {
         true
     }
 
-    /// Adds `peer` as a guest unless it is known already. Returns `false` if there are too many
-    /// guests.
+    /// Adds `peer` as a guest (a connected non-member), unless it is already in the table. Returns `false` if
+    /// the limit of guests is reached.
     pub(super) fn admit_guest(&mut self, peer: NodeId) -> bool {
         if self.peers.contains_key(&peer) {
             return true;
@@ -230,15 +243,17 @@ impl Links {
         guests < MAX_GUESTS
     }
 
-    /// Keeps an inbound connection open for the reply to its rejection. Returns `false` for any
-    /// other connection.
+    /// Keeps an inbound connection open after its handshake was rejected, so that the peer can still reply to
+    /// the rejection. Returns `false`, and changes nothing, if `link` is not an inbound connection in its
+    /// handshake.
     pub(super) fn await_witness(&mut self, link: LinkId, facts: &Facts) -> bool {
         let Some(&Stage::Incoming { until }) = self.links.get(&link) else { return false };
         self.links.insert(link, Stage::Rejected { peer: facts.node, witness: facts.disk, until });
         true
     }
 
-    /// The connections of guests that were already there at the previous call.
+    /// Returns the connections of the guests (connected non-members) that were already guests at the previous
+    /// call.
     pub(super) fn lingering_guests(&mut self) -> Vec<(NodeId, LinkId)> {
         let guests = self.peers.iter_mut().filter(|(_, peer)| peer.is_guest);
         let lasting = guests.filter_map(|(&id, peer)| {
@@ -248,13 +263,13 @@ impl Links {
         lasting.collect()
     }
 
-    /// Members, as far as this node knows.
+    /// Returns the peers that are members as far as this node knows, which excludes guests.
     pub(super) fn members(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.peers.iter().filter(|(_, peer)| !peer.is_guest).map(|(&id, _)| id)
     }
 
-    /// Assigns `link` to `peer` after the handshake. Returns the peer's older connection, which the
-    /// caller closes.
+    /// Assigns `link` to `peer` after a successful handshake, and resets the peer's backoff. Returns the peer's
+    /// previous connection, if any, which the caller must close.
     pub(super) fn establish(&mut self, link: LinkId, peer: NodeId) -> Option<LinkId> {
         let entry = self.peers.get_mut(&peer)?;
         self.links.insert(link, Stage::Open(peer));
@@ -266,8 +281,8 @@ impl Links {
         Some(older)
     }
 
-    /// Removes a connection, and schedules the next dial if one is needed. Returns the peer if the
-    /// handshake was done.
+    /// Removes a closed connection, and schedules the next dial if the peer must be reconnected. Returns the
+    /// peer's id if the connection had completed its handshake.
     pub(super) fn closed(&mut self, link: LinkId, now: Micros) -> Option<NodeId> {
         match self.links.remove(&link)? {
             Stage::Incoming { .. } | Stage::Rejected { .. } => None,
@@ -290,13 +305,15 @@ impl Links {
         }
     }
 
-    /// A dial failed.
+    /// Records that the dial to `peer` has failed, and schedules a retry.
     pub(super) fn dial_failed(&mut self, peer: NodeId, now: Micros) {
         if self.peers.get(&peer).is_some_and(|p| p.dial == Dial::InProgress) {
             self.retry(peer, now);
         }
     }
 
+    /// Schedules the next dial to `peer` after a random 50 to 100 % of its backoff, and doubles the backoff.
+    /// The next dial uses the peer's other address, if the settings and the membership differ.
     fn retry(&mut self, peer: NodeId, now: Micros) {
         let late = if self.own > peer { 0 } else { LOWER_ID_DELAY };
         let Some(entry) = self.peers.get_mut(&peer) else { return };
@@ -306,7 +323,8 @@ impl Links {
         entry.backoff = (entry.backoff * 2).min(BACKOFF_MAX);
     }
 
-    /// Ends every back-off, because peers that rejected this node may accept it now.
+    /// Resets all backoffs and makes every scheduled dial due at once. Called when peers that have rejected
+    /// this node, or were unreachable, may accept it now.
     pub(super) fn redial_now(&mut self, now: Micros) {
         for peer in self.peers.values_mut() {
             peer.backoff = BACKOFF_MIN;
@@ -316,7 +334,7 @@ impl Links {
         }
     }
 
-    /// Connections whose handshake has taken too long, to be closed.
+    /// Returns the connections whose handshake has timed out. The caller must close them.
     pub(super) fn overdue(&self, now: Micros) -> Vec<LinkId> {
         let late = |stage: &Stage| match stage {
             Stage::Dialled { until, .. } | Stage::Incoming { until } | Stage::Rejected { until, .. } => {
@@ -327,7 +345,8 @@ impl Links {
         self.links.iter().filter(|(_, stage)| late(stage)).map(|(link, _)| *link).collect()
     }
 
-    /// When [`due`](Self::due) or [`overdue`](Self::overdue) will next return something.
+    /// Returns the earliest time at which a dial is [`due`](Self::due) or a handshake is
+    /// [`overdue`](Self::overdue).
     pub(super) fn wake_at(&self) -> Option<Micros> {
         let dials = self.peers.values().filter_map(|peer| match peer.dial {
             Dial::At(at) => Some(at),
@@ -346,12 +365,12 @@ impl Links {
         self.links.get(&link).copied()
     }
 
-    /// The working connection of a peer.
+    /// Returns the established connection to `peer`, if there is any.
     pub(super) fn link_of(&self, peer: NodeId) -> Option<LinkId> {
         self.peers.get(&peer)?.link
     }
 
-    /// The peer of a connection whose handshake is done.
+    /// Returns the peer that `link` belongs to, or `None` if its handshake is not complete.
     pub(super) fn peer_of(&self, link: LinkId) -> Option<NodeId> {
         match self.links.get(&link)? {
             Stage::Open(peer) => Some(*peer),
@@ -359,33 +378,36 @@ impl Links {
         }
     }
 
-    /// Peers with a working connection, and that connection.
+    /// Returns each connected peer with its established connection.
     pub(super) fn open(&self) -> impl Iterator<Item = (NodeId, LinkId)> + '_ {
         self.peers.iter().filter_map(|(id, peer)| Some((*id, peer.link?)))
     }
 
-    /// The open connections on which both sides support at least `level`.
+    /// Returns the established connections on which both nodes support at least the protocol feature level
+    /// `level`.
     pub(super) fn open_at(&self, level: u16) -> impl Iterator<Item = (NodeId, LinkId)> + '_ {
         let speaks = move |id: &NodeId| self.route_to(*id).is_some_and(|route| route.level >= level);
         self.open().filter(move |(id, _)| speaks(id))
     }
 
-    /// All peers.
+    /// Returns the ids of all peers, connected or not, including guests.
     pub(super) fn peers(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.peers.keys().copied()
     }
 
-    /// The address of a peer in the membership.
+    /// Returns the address that the membership lists for `peer`.
     pub(super) fn address_of(&self, peer: NodeId) -> Option<&str> {
         self.peers.get(&peer).map(|peer| peer.address.as_str())
     }
 
-    /// The process of a peer's latest handshake, even if its connection is closed.
+    /// Returns the process that `peer` described in its latest handshake, even if that connection has since
+    /// closed.
     pub(super) fn incarnation(&self, peer: NodeId) -> Option<Incarnation> {
         self.peers.get(&peer)?.incarnation
     }
 
-    /// Records the process behind a peer's connection. Returns `true` if it replaces another one.
+    /// Records the process that `peer` has described in its handshake. Returns `true` if it differs from the
+    /// previously recorded process, which means that the peer has restarted.
     pub(super) fn set_incarnation(&mut self, peer: NodeId, incarnation: Incarnation) -> bool {
         let Some(peer) = self.peers.get_mut(&peer) else { return false };
         let before = peer.incarnation.replace(incarnation);
@@ -395,7 +417,8 @@ impl Links {
         before.is_some_and(|before| identity(before) != identity(incarnation))
     }
 
-    /// The route to a peer, if it is connected.
+    /// Returns the connection to `peer` with its negotiated feature level, or `None` if the peer is not
+    /// connected.
     #[inline]
     pub(super) fn route_to(&self, peer: NodeId) -> Option<Route> {
         let peer = self.peers.get(&peer)?;
@@ -404,17 +427,21 @@ impl Links {
         Some(Route { link: peer.link?, level, stamped_term: peer.stamped_term })
     }
 
-    /// Records that a peer was sent a stamp in `term`. `None` makes the next append send one again,
-    /// because the logs will be matched at another position.
+    /// Records that `peer` was sent a `Stamped` message in `term`. Pass `None` after the peer has rejected an
+    /// append: the logs will then be matched at another position, so the next append needs a new `Stamped`
+    /// message.
     pub(super) fn set_stamped_term(&mut self, peer: NodeId, term: Option<Term>) {
         if let Some(peer) = self.peers.get_mut(&peer) {
             peer.stamped_term = term;
         }
     }
 
-    /// Records that a peer's handshake on `link` contradicts its promise. Returns `true` if the
-    /// peer was already suspected when this node dialled `link`. Then the handshake is newer than
-    /// the promise.
+    /// Records that the handshake of `peer` on `link` reports a shorter log than the peer has acknowledged.
+    /// Returns `true` if that proves a rollback.
+    ///
+    /// A single handshake proves nothing, because it may have been delayed and be older than the
+    /// acknowledgement. But if this node dialled `link` after it first suspected the peer, the handshake is
+    /// certainly newer than the acknowledgement.
     pub(super) fn suspect(&mut self, peer: NodeId, link: LinkId, now: Micros) -> bool {
         let dialled = match self.links.get(&link) {
             Some(Stage::Dialled { until, .. }) => Some(until.saturating_sub(HANDSHAKE_TIMEOUT)),
@@ -441,7 +468,7 @@ mod tests {
     }
 
     #[test]
-    fn the_higher_id_dials_the_lower_and_the_lower_only_later() {
+    fn node_dials_lower_ids_at_once_and_higher_ids_after_a_delay() {
         assert_eq!(dialled(&mut links(2, &[1, 2, 3]), 0), [1]);
         let mut lowest = links(1, &[2, 3]);
         assert_eq!(dialled(&mut lowest, LOWER_ID_DELAY - 1), []);
@@ -449,7 +476,7 @@ mod tests {
     }
 
     #[test]
-    fn guests_are_bounded_and_forgotten_with_their_connection() {
+    fn non_member_peers_are_limited_and_removed_when_they_disconnect() {
         let mut links = links(1, &[2]);
         assert!((10..10 + MAX_GUESTS as u64).all(|id| links.admit_guest(NodeId(id))));
         assert!(!links.admit_guest(NodeId(99)) && links.admit_guest(NodeId(2)));
@@ -462,7 +489,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_dial_is_tried_again_ever_more_rarely() {
+    fn failed_dial_is_retried_with_exponential_backoff() {
         let mut links = links(2, &[1]);
         let mut now = 0;
         let mut waits = Vec::new();
@@ -496,7 +523,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_has_become_a_member_dials_at_once() {
+    fn redial_now_dials_immediately_and_resets_the_backoff() {
         let mut links = links(2, &[1]);
         for _ in 0..8 {
             let now = links.wake_at().expect("it is tried again");
@@ -510,7 +537,7 @@ mod tests {
     }
 
     #[test]
-    fn a_handshake_resets_the_back_off_and_the_newest_connection_counts() {
+    fn handshake_resets_the_backoff_and_replaces_the_older_connection() {
         let mut links = links(2, &[1]);
         dialled(&mut links, 0);
         assert!(links.opened(5, Some(NodeId(1)), 0));
@@ -525,7 +552,7 @@ mod tests {
     }
 
     #[test]
-    fn strangers_are_bounded_and_have_a_deadline() {
+    fn pending_inbound_handshakes_are_limited_and_time_out() {
         let mut links = links(1, &[2]);
         assert!((0..MAX_UNIDENTIFIED as u64).all(|link| links.opened(link, None, 0)));
         assert!(!links.opened(99, None, 0));
@@ -534,7 +561,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_of_a_former_member_is_closed() {
+    fn connection_to_a_removed_member_is_closed() {
         let mut links = links(1, &[2, 3]);
         assert!(links.opened(7, None, 0));
         links.establish(7, NodeId(2));
@@ -543,10 +570,10 @@ mod tests {
         assert!(!links.opened(8, Some(NodeId(2)), 0), "nobody dialled that");
     }
 
-    /// Counterexample: the transfer target closed the connection on which the transfer was to
-    /// arrive.
+    /// Regression test: when the leader was removed, the target of its leadership transfer closed the
+    /// connection on which the transfer request was about to arrive.
     #[test]
-    fn a_removed_leader_is_heard_until_another_one_leads() {
+    fn connection_to_a_removed_leader_stays_open_while_it_leads() {
         let mut links = links(1, &[2, 3]);
         assert!(links.opened(7, None, 0));
         links.establish(7, NodeId(2));

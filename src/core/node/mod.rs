@@ -1,8 +1,10 @@
-//! A member of the cluster: the type that a driver uses.
+//! A complete cluster member without I/O. This is the type that a driver (the code that owns the sockets, files
+//! and clock) runs.
 //!
-//! A [`Node`] has a [`Replica`] and writes its log. The driver reports what sockets, disks, clients
-//! and the clock did ([`Event`]), and performs what the node decides ([`Action`]). Neither waits
-//! for the other.
+//! A [`Node`] wraps a [`Replica`], which is the Raft core plus the state machine. The node adds everything else
+//! that a server needs: the log on disk, connections to peers, cluster formation, and forwarding of requests to
+//! the leader. The driver reports what its sockets, disks, clients and clock did as an [`Event`], and performs
+//! each [`Action`] that the node returns. Neither side ever blocks on the other.
 //!
 //! ```text
 //!  Request ───────► requests ──────────► replica ──► Persist ─► disk ──────► Log(batch)
@@ -12,40 +14,84 @@
 //!  Wake ──────────► timers ─► Wake ─────►   ▼
 //! ```
 //!
-//! All events of a batch reach the replica in one step. They cause one write to the log, and
-//! messages are sent while it is in progress.
+//! One call of `step_into` is a *step*. It handles a batch of events, collects those for the replica in an
+//! inbox, and then steps the replica with the whole inbox. A batch therefore causes one log write, and messages
+//! to peers are sent while that write is in progress.
 //!
-//! Each part of a node's state is defined in the file that works on it, such as `startup.rs`,
-//! `rejections.rs` or `transfers.rs`. `step.rs` dispatches every event, and every action of the
-//! replica. [`testing`] runs a cluster of nodes in memory.
+//! # Terms
+//!
+//! * *Link*: a connection between two nodes.
+//! * *Founder*: a member of the cluster's first configuration.
+//! * *Tag*: a number by which this node identifies one attempt to run a request. Tags only increase.
+//! * *Barrier*: a request that completes once this node has applied everything that was committed before it.
+//! * *Log lane*: the driver's ordered queue of log writes. All other disk work runs as *jobs*.
+//! * *Housekeeping*: periodic work that runs once a second (`timers.rs`).
 //!
 //! # Phases
 //!
-//! * [`Phase::Recovering`]: one job reads the directory, and another one loads the newest snapshot
-//!   at the same time. Further jobs apply the beginning of a long log, and repair what a crash left.
-//! * [`Phase::Forming`]: the directory belongs to no cluster yet, or some founders may not. The
-//!   founders exchange greetings. When all disks are known, each founder writes the founding entry.
-//!   When all have written it, the core may campaign. A node skips this phase if it finds a later
-//!   term or a second entry on its disk, or if the core of a peer sends a message.
+//! * [`Phase::Recovering`]: one job reads the data directory, while a second job loads the newest snapshot.
+//!   Further jobs apply the beginning of a long log, and repair what a crash left behind.
+//! * [`Phase::Forming`]: this directory, or that of another founder, may not belong to the cluster yet. The
+//!   founders exchange handshakes. Once a founder knows the disk ids of all founders, it writes the first log
+//!   entry. Once all founders have written that entry, the Raft core may campaign. A node skips this phase if
+//!   it finds a term above 0 or a second entry on its disk, or if it receives a Raft message from a peer.
 //! * [`Phase::Running`], and in the end [`Phase::Stopping`] or [`Phase::Halted`].
 //!
 //! # Requests
 //!
 //! Each request gets exactly one [`Action::Reply`].
 //!
-//! Writes go to the leader: this node, or the one at the other end of a link. This node answers
-//! reads from its own state, once the leader has said from which index on it may (ReadIndex). A
-//! read includes everything that was answered before it was sent. A client that wants a read to
-//! include a write waits for that write first, as the gateway does.
+//! Writes go to the leader, which is either this node or the peer at the other end of a link. Reads are
+//! answered from this node's own state, once it has applied the log up to an index that the leader has
+//! confirmed (`ReadIndex`). A read therefore sees every write that was answered before the read was sent. A
+//! client that wants a read to see its own write must wait for the write's reply first, as the gateway does.
 //!
-//! A failover only delays requests. A write is sent again once it is certain that it has not run and never
-//! will, and later writes wait behind it (`requests/writes.rs`). It is
-//! [undetermined](crate::replica::Outcome::Undetermined) only at its deadline, if a snapshot skips its entry,
-//! or if this node stops. Requests that were not sent are refused if no leader is to be expected (`reach.rs`).
+//! A failover only delays requests. A write is sent again once it is certain that the first attempt has not run
+//! and never will, and later writes wait behind it (`requests/writes.rs`). The outcome of a write is
+//! [undetermined](crate::replica::Outcome::Undetermined) only if its deadline passes, if a snapshot skips its
+//! entry, or if this node stops. Requests that have not been sent yet are refused early if no leader can be
+//! expected (`reach.rs`).
 //!
-//! After a refused write, all later writes of the same connection and epoch are refused too, here
-//! and at the leader (`requests/refusals.rs`). This holds within one batch as well: if the core
-//! might refuse some of it, the events are stepped one by one.
+//! After a write is refused, all later writes of the same connection and epoch are refused too, both here and
+//! at the leader, so a pipeline is never applied with a gap (`requests/refusals.rs`). The rule also holds
+//! within one batch: if the Raft core might refuse a part of the batch, its events are stepped one by one.
+//!
+//! # Files
+//!
+//! Each part of a node's state is defined in the file that works on it.
+//!
+//! | file | purpose |
+//! | --- | --- |
+//! | `event.rs`, `action.rs` | the input and the output of a step |
+//! | `status.rs`, `fault.rs` | what a node reports about itself, and why it halts |
+//! | `step.rs` | dispatches every event, and every action of the replica |
+//! | `timers.rs` | merges all timers into one wake-up time, and runs the housekeeping |
+//! | `startup.rs` | recovery, formation and the start of the replica |
+//! | `formation.rs` | what is known about the founders; derives the cluster id |
+//! | `stop.rs` | draining and graceful shutdown |
+//! | `upgrade.rs` | upgrades of the cluster version |
+//! | `links.rs` | the table of connections, and when to dial |
+//! | `peers.rs` | runs the handshake, and dispatches the messages of peers |
+//! | `handshake.rs` | decides whether to accept a peer |
+//! | `rejections.rs` | decides whether rejections by peers halt this node |
+//! | `roster.rs` | keeps the table of peers in line with the membership |
+//! | `silence.rs` | closes dead connections |
+//! | `reach.rs` | finds out whether a node without a leader can expect to get a leader |
+//! | `duplicates.rs` | detects two processes that run on copies of one directory |
+//! | `promises.rs` | detects a directory that was rolled back |
+//! | `digest.rs` | detects state machines that have diverged |
+//! | `catalog.rs` | refuses requests while the list of users may be outdated |
+//! | `packing.rs` | caches encoded entries for the disk and for peers |
+//! | `disk.rs`, `job.rs` | log writes, and all other disk work |
+//! | `space.rs` | backpressure when the log has no free space |
+//! | `transfers.rs` | sends and receives snapshots |
+//! | `requests.rs`, `requests/` | client requests, from their arrival to their reply |
+//! | `subscriptions.rs`, `subscriptions/` | pub/sub subscribers, and the delivery of messages |
+//! | `tracking.rs` | invalidations for `CLIENT TRACKING` |
+//! | `vitals.rs` | health reports between nodes |
+//! | `notices.rs` | throttled log lines |
+//! | [`testing`] | runs a cluster of nodes in memory |
+//! | `tests/` | the tests of whole nodes |
 
 mod action;
 mod catalog;
@@ -126,57 +172,68 @@ use subscriptions::Subscriptions;
 use timers::Timers;
 use transfers::Transfers;
 
-/// The addresses of a member.
+/// The network addresses of a cluster member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Addresses {
-    /// The address for peers, `host:port`.
+    /// The address to which other nodes connect, as `host:port`.
     pub peer: String,
-    /// The address for clients, `host:port`.
+    /// The address to which clients connect, as `host:port`.
     pub client: String,
 }
 
 /// Settings of one node.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// The settings of the core.
+    /// The settings of the Raft core.
     pub raft: crate::raft::Config,
-    /// The founders: the members of a cluster that is not formed yet. After formation the
-    /// membership in the log applies. If a member is not found at its address there, the one here
-    /// is tried.
+    /// The founders: the initial members from which a new cluster is formed.
+    ///
+    /// Once the cluster is formed, the membership in the log applies instead. The addresses here remain a
+    /// fallback, which is dialled if a member cannot be reached at its address in the log.
     pub founders: BTreeMap<NodeId, Addresses>,
-    /// A random name for the disk. Used only if the data directory is empty.
+    /// A random id for this node's disk. Only used if the data directory is empty.
     pub fresh_disk: DiskId,
-    /// The request timeout. The reply then says whether the request was not done, or whether that
-    /// is unknown. Microseconds.
+    /// The default timeout of a request, in microseconds. The reply to a request that times out says whether it
+    /// certainly did not run, or whether its outcome is unknown.
     pub request_timeout: Micros,
-    /// Forward clients' requests to the leader instead of refusing them.
+    /// Whether a follower forwards client requests to the leader. If `false`, it refuses them.
     pub forward: bool,
     /// The length of a log segment in bytes.
     pub segment_bytes: u64,
-    /// Save a snapshot when the log since the last one has this many bytes. `None` for never.
+    /// The number of bytes by which the log must grow before the next snapshot is saved. `None` disables
+    /// automatic snapshots.
     pub snapshot_log_bytes: Option<u64>,
-    /// … and at least this percentage of the last snapshot's length.
+    /// The log growth that a snapshot needs in addition to `snapshot_log_bytes`, as a percentage of the last
+    /// snapshot's size. With 50, a snapshot of 1 GiB is followed by the next after at least 512 MiB of log.
     pub snapshot_growth_percent: u32,
-    /// The most sessions at one time.
+    /// The maximum number of client sessions that may be open at the same time.
     pub max_sessions: usize,
-    /// The most replies kept for one session, and so the most commands that it may have in
-    /// progress.
+    /// The maximum number of replies that are kept for one session. This also limits how many commands the
+    /// session may have in progress.
     pub session_window: u64,
-    /// The most bytes of replies kept for one session. The reply that exceeds it is still kept. At
-    /// most 1 GiB.
+    /// The maximum total size of the replies that are kept for one session, in bytes. The reply that crosses
+    /// the limit is still kept. Must be at most 1 GiB.
     pub session_reply_bytes: usize,
-    /// A session expires after being idle for this long, in milliseconds during which the cluster
-    /// had a leader.
+    /// The idle time after which a session expires, in milliseconds. Only time during which the cluster has a
+    /// leader counts.
     pub session_ttl_ms: u64,
-    /// The most work that one step does on commands, and again on queries. Roughly nanoseconds.
+    /// The work budget of one step, roughly in nanoseconds. Commands and queries each get a budget of this
+    /// size.
     pub step_work: u64,
 }
 
 impl Config {
-    /// The defaults for node `id` of a cluster of `founders`: those of the core, a request timeout
-    /// of 5 s, forwarding, segments of 64 MiB, a snapshot after 64 MiB of log and half of the last
-    /// snapshot's length, 16,384 sessions with 256 replies or 256 KiB each that expire after an
-    /// hour, and 2 ms of work in a step. `fresh_disk` and `seed` must be random.
+    /// Returns the default settings for node `id` of a cluster with the given `founders`. `fresh_disk` and
+    /// `seed` must be random.
+    ///
+    /// The defaults are:
+    ///
+    /// * The default settings of the Raft core.
+    /// * A request timeout of 5 s, and forwarding to the leader.
+    /// * Log segments of 64 MiB.
+    /// * A snapshot once the log has grown by 64 MiB and by half of the last snapshot's size.
+    /// * Up to 16,384 sessions. Each keeps up to 256 replies or 256 KiB, and expires after an idle hour.
+    /// * 2 ms of work in each step.
     pub const fn new(
         id: NodeId,
         founders: BTreeMap<NodeId, Addresses>,
@@ -200,8 +257,8 @@ impl Config {
         }
     }
 
-    /// The longest payload of a frame that a node with these settings sends, in bytes.
-    /// [`frame::Decoder`](crate::codec::frame::Decoder) needs it.
+    /// Returns the size in bytes of the largest frame payload that a node with these settings sends. Use it as
+    /// the limit of [`frame::Decoder`](crate::codec::frame::Decoder).
     pub const fn max_frame_bytes(&self) -> usize {
         let entry = self.raft.max_entry_bytes + PACKED_HEADER + FORWARDED_HEADER + ANSWERED_HEADER;
         let append = if self.raft.max_append_bytes > entry { self.raft.max_append_bytes } else { entry };
@@ -225,11 +282,11 @@ impl Config {
         }
     }
 
-    /// The settings of the data directory.
+    /// Returns the storage settings for the data directory.
     #[doc(hidden)]
     pub fn storage(&self) -> Settings {
-        // One record contains what a step proposes or receives. Both are limited by what may be
-        // uncommitted or in flight.
+        // A single log record holds all entries that a step proposes or receives. Proposals are bounded by the
+        // limit on uncommitted bytes, and received entries by the limit on bytes in flight.
         let batch = self.raft.max_uncommitted_bytes.max(self.raft.max_inflight_bytes);
         Settings {
             node: self.raft.id,
@@ -240,9 +297,10 @@ impl Config {
     }
 }
 
-/// A member of the cluster. It starts with an empty or a used directory.
+/// A member of the cluster, as a state machine without I/O. A node can start from an empty data directory or
+/// from an existing directory.
 ///
-/// A cluster of one node, on a disk in memory:
+/// This example runs a single-node cluster on an in-memory disk:
 ///
 /// ```
 /// use quorate_core::node::{Action, Actions, Addresses, Config, Event, Node};
@@ -279,29 +337,32 @@ pub struct Node<S: StateMachine> {
     config: Config,
     now: Now,
     phase: Phase,
-    /// The fault with which this node halts at the end of the step.
+    /// A fatal error that occurred during the current step. The node halts with it at the end of the step.
     fault: Option<Fault>,
-    /// The identity of the directory, once it was read.
+    /// The node, disk and cluster ids of the data directory. `None` until recovery has read them.
     identity: Option<Identity>,
     member: Option<Member<S>>,
-    // As the replica last reported them.
+    // The role, term and leader, as the replica last reported them.
     role: Role,
     term: Term,
     leader: Option<NodeId>,
-    /// While this member has no leader, or no link to it.
+    /// The state of the search for a leader. `Some` while this member knows no leader, or has no connection to
+    /// it.
     search: Option<Search>,
-    /// Names this process in the entries of the writes that it forwards.
+    /// A number that identifies this process. The log entries of forwarded writes carry it, so that this node
+    /// recognizes its own writes when it applies them.
     process_number: u64,
 
-    // Start and stop.
+    // State for startup and shutdown.
     startup: Startup<S>,
     founding: Founding,
     draining: Option<stop::Draining>,
     stopping: Option<Stopping>,
 
-    // Peers.
+    // State about peers and the connections to them.
     links: Links,
-    /// Only after [`close_silent_links`](Self::close_silent_links).
+    /// The detector for dead connections. `None` unless the driver has called
+    /// [`close_silent_links`](Self::close_silent_links).
     silence: Option<silence::Silence>,
     roster: Arc<Roster>,
     rejections: PeerRejections,
@@ -310,19 +371,20 @@ pub struct Node<S: StateMachine> {
     digests: Digests,
     packing: Packing,
 
-    // Clients.
+    // State about this node's clients.
     requests: Requests,
     subscriptions: Subscriptions,
-    /// While any client caches values.
+    /// The state of `CLIENT TRACKING`. `None` while no client has tracking enabled.
     tracking: Option<Box<tracking::Tracking>>,
     max_tracked_keys: usize,
     gathering: crate::time::Micros,
     memory_budget: crate::budget::MemoryBudget,
     watch: vitals::Watch,
-    /// The newest change of the catalog that the recovered log or a peer has named.
+    /// The log position of the newest change to the catalog (users and settings) that this node has heard of,
+    /// from its recovered log or from a peer. The node refuses requests until it has applied that entry.
     awaited_amendment: Option<crate::raft::LogId>,
 
-    // The disk.
+    // State about the log, the snapshots and other disk work.
     disk: DiskWork,
     space: Space<S>,
     transfers: Transfers<S>,
@@ -330,13 +392,15 @@ pub struct Node<S: StateMachine> {
     timers: Timers,
     notices: Notices,
     counters: Counters,
-    /// Events for the replica. Empty between steps, and kept for its memory.
+    /// The events that are queued for the replica's next step. Empty between steps of the node; the vector is
+    /// kept to reuse its allocation.
     inbox: Vec<replica::Event<S>>,
-    /// Taken out while the actions of the replica are performed. Boxed, because they are large.
+    /// A reusable buffer for the replica's actions. It is taken out of this field while the actions are
+    /// performed, and boxed because it is large to move.
     outbox: Option<Box<replica::Actions<S>>>,
 }
 
-/// The state of a node whose directory belongs to a member.
+/// The parts of a node that exist only once its data directory belongs to a cluster.
 struct Member<S: StateMachine> {
     replica: Replica<S>,
     log: LogWriter,
@@ -349,12 +413,12 @@ impl<S: StateMachine> fmt::Debug for Node<S> {
 }
 
 impl<S: StateMachine> Node<S> {
-    /// A node that has not read its disk yet. Its first actions, which start recovery, are added to
-    /// `out`.
+    /// Creates a node that has not read its data directory yet. Its first actions, the jobs that start
+    /// recovery, are appended to `out`.
     ///
     /// # Errors
     ///
-    /// A setting cannot work.
+    /// Returns an error if a setting in `config` is invalid.
     pub fn new(config: Config, now: Now, out: &mut Actions<S>) -> Result<Self, crate::raft::ConfigError> {
         config.raft.validate()?;
         config.replica().validate()?;
@@ -365,7 +429,7 @@ impl<S: StateMachine> Node<S> {
         out.push(Action::Job(Job::new(Work::ReadPromises(ReadPromises::new()))));
         out.push(Action::Job(Job::new(Work::LoadEarly(EarlyLoad::new(ReplicaRestorer::new())))));
         let own = config.raft.id;
-        // The core has its own random numbers.
+        // Derive a separate random stream for dial jitter, because the Raft core draws from the same seed.
         let rng = Rng::stream(config.raft.seed, own.0.rotate_left(32));
         let configured = config.founders.iter().map(|(id, at)| (*id, at.peer.clone())).collect();
         let founding = Founding::new(own, &config.founders);
@@ -412,13 +476,16 @@ impl<S: StateMachine> Node<S> {
         })
     }
 
-    /// Lets the log on disk grow beyond [`Config::snapshot_log_bytes`] as long as a restart takes no
-    /// longer: see [`Replica::measure_log_by_restart`]. Call this before the first step.
+    /// Allows the log on disk to grow beyond [`Config::snapshot_log_bytes`], as long as replaying it at a
+    /// restart takes no longer. See [`Replica::measure_log_by_restart`] for the meaning of `entry_cost`.
+    ///
+    /// Call this before the first step.
     pub fn measure_log_by_restart(&mut self, entry_cost: u64) {
         self.startup.entry_cost = Some(entry_cost);
     }
 
-    /// Fits the budgets to the memory of the process. Call it whenever that changes.
+    /// Scales the node's memory limits (queues, log in memory, caches) to the memory that the process may use.
+    /// Call this whenever `memory_budget` changes.
     pub fn set_allowance(&mut self, memory_budget: crate::budget::MemoryBudget) {
         self.memory_budget = memory_budget;
         if let Some(member) = &mut self.member {
@@ -426,8 +493,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Sends sequential writes to some peers in batches: see
-    /// [`Replica::set_thrifty`].
+    /// Enables or disables thrifty replication, in which the leader sends sequential writes to a majority at
+    /// once and to the other peers in batches. See [`Replica::set_thrifty`].
     pub fn set_thrifty(&mut self, is_thrifty: bool) {
         self.startup.is_thrifty = is_thrifty;
         if let Some(member) = &mut self.member {
@@ -435,13 +502,18 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Lets `runner` run scripts: see [`Replica::run_scripts`]. Call this before the first step.
+    /// Sets the `runner` that executes scripts. See [`Replica::run_scripts`].
+    ///
+    /// Call this before the first step.
     pub fn run_scripts(&mut self, runner: Box<dyn replica::Runner<S>>) {
         self.startup.runner = Some(runner);
     }
 
-    /// Lets long work leave as [`Action::RunTask`], and long commands travel in parts: see
-    /// [`Replica::defer_heavy_work`]. Call this before the first step, on all members. Later calls change the threshold.
+    /// Moves commands whose estimated work reaches `threshold` off the event loop, as [`Action::RunTask`]. Also
+    /// allows commands that are larger than a log entry, which are replicated in fragments. See
+    /// [`Replica::defer_heavy_work`].
+    ///
+    /// Call this before the first step, on all members. Later calls change the threshold.
     pub fn defer_heavy_work(&mut self, threshold: u64) {
         self.startup.heavy_work = Some(threshold);
         if let Some(member) = &mut self.member {
@@ -449,30 +521,33 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Whether the driver has called that.
+    /// Returns whether the driver has called `defer_heavy_work`.
     #[doc(hidden)]
     pub const fn defers_heavy_work(&self) -> bool {
         self.startup.heavy_work.is_some()
     }
 
-    /// Lets a read end with [`Outcome::Piece`](replica::Outcome::Piece), so that a reply of any length stalls
-    /// no step: see [`StateMachine::query_in_pieces`]. Call this before the first step, on all members alike.
+    /// Allows a read to return its reply in chunks ([`Outcome::Piece`](replica::Outcome::Piece)), so that even
+    /// a very large reply does not stall a step. See [`StateMachine::query_in_pieces`].
     ///
-    /// A `Connection` asks for the other pieces by itself. The node keeps a view
-    /// until its last piece or [`Event::ConnectionClosed`]. So step that event again if a piece arrives for a
-    /// connection that is gone.
+    /// Call this before the first step, either on all members or on none.
+    ///
+    /// The gateway's `Connection` requests the remaining chunks automatically. The node keeps a frozen view of
+    /// the data until the last chunk is read or [`Event::ConnectionClosed`] arrives. If a chunk arrives for a
+    /// connection that is already closed, step that event again so that the view is freed.
     pub fn reply_in_pieces(&mut self) {
         self.startup.replies_in_chunks = true;
     }
 
-    /// Steps one event, and returns its actions. A driver saves writes and messages by [`step_into`](Self::step_into).
+    /// Handles a single event and returns the resulting actions. Prefer [`step_into`](Self::step_into) for
+    /// several events, because a batch shares log writes and messages.
     pub fn step(&mut self, now: Now, event: Event<S>) -> Actions<S> {
         let mut out = Actions::new();
         self.step_into(now, [event], &mut out);
         out
     }
 
-    /// Steps a batch of events and adds the actions to `out`.
+    /// Handles a batch of events and appends the resulting actions to `out`.
     pub fn step_into(&mut self, now: Now, events: impl IntoIterator<Item = Event<S>>, out: &mut Actions<S>) {
         self.note_stall(now.mono, out);
         self.now = Now::new(now.mono.max(self.now.mono), now.wall);
@@ -486,29 +561,32 @@ impl<S: StateMachine> Node<S> {
         self.finish_batch(out);
     }
 
-    /// The leader, if this node knows one.
+    /// Returns the id of the current leader, if this node knows it.
     pub const fn leader(&self) -> Option<NodeId> {
         self.leader
     }
 
-    /// This node's role and term, and the leader that it knows. A driver that wants to announce changes
-    /// compares this after each step. Before the node has recovered, it is a follower in term 0.
+    /// Returns this node's role, its term and the leader that it knows. A driver can compare the result after
+    /// each step to announce changes.
+    ///
+    /// Until recovery has finished, the node reports itself as a follower in term 0.
     pub const fn role(&self) -> crate::raft::RoleChange {
         crate::raft::RoleChange { role: self.role, term: self.term, leader: self.leader }
     }
 
-    /// Whether its phase is [`Phase::Recovering`].
+    /// Returns whether the node is in [`Phase::Recovering`].
     pub const fn is_recovering(&self) -> bool {
         matches!(self.phase, Phase::Recovering)
     }
 
-    /// Whether its phase is [`Phase::Running`].
+    /// Returns whether the node is in [`Phase::Running`].
     #[doc(hidden)]
     pub const fn is_running(&self) -> bool {
         matches!(self.phase, Phase::Running)
     }
 
-    /// Each kind of work that a step counts, with the most that it may do before its last task.
+    /// Returns the name, the counter and the per-step budget of each kind of work that a step counts. The
+    /// simulator uses this to check that only the last task of a step overshoots the budget.
     #[cfg(feature = "sim")]
     #[doc(hidden)]
     pub fn work(&self) -> [(&'static str, crate::budget::Work, u64); 3] {
@@ -522,7 +600,8 @@ impl<S: StateMachine> Node<S> {
         ]
     }
 
-    /// Each kind of memory that it counts, with its bytes and their budget.
+    /// Returns the name, the bytes in use and the budget in bytes of each kind of memory that the node counts.
+    /// The simulator uses this to check that no budget is exceeded.
     #[cfg(feature = "sim")]
     #[doc(hidden)]
     pub fn budgets(&self) -> [(&'static str, usize, usize); 6] {
@@ -539,35 +618,37 @@ impl<S: StateMachine> Node<S> {
         ]
     }
 
-    /// Whether this node leads, as far as it knows.
+    /// Returns whether this node believes that it is the leader.
     pub const fn leads(&self) -> bool {
         matches!(self.role, Role::Leader)
     }
 
-    /// Whether a job at [leisure](Pace::Leisure) has become urgent: the log grows until the
-    /// snapshot is saved, and its size should stay in proportion to the settings.
+    /// Returns whether the background snapshot job, which runs at [leisure](Pace::Leisure), has become urgent
+    /// and should run at full speed. The log keeps growing until the snapshot is saved, and should stay close
+    /// to its configured size.
     pub fn is_snapshot_pressing(&self) -> bool {
         self.member.as_ref().is_some_and(|member| member.replica.is_snapshot_pressing())
     }
 
-    /// Whether a job [ahead](Pace::Ahead) of time is urgent: the log may need it soon.
+    /// Returns whether the job that creates a spare log segment [ahead](Pace::Ahead) of time has become urgent,
+    /// because the log may need that segment soon.
     pub fn is_spare_pressing(&self) -> bool {
         self.member.as_ref().is_some_and(|member| member.log.is_spare_pressing())
     }
 
-    /// Whether the disk has no space for the log. Then a leader refuses writes, and a follower
+    /// Returns whether the disk has no space for the log. In that state a leader refuses writes, and a follower
     /// accepts no entries.
     pub fn is_disk_full(&self) -> bool {
         self.space.is_full
     }
 
-    /// The replica, once the directory belongs to a member.
+    /// Returns the replica, or `None` until the node has recovered and its data directory belongs to a cluster.
     pub fn replica(&self) -> Option<&Replica<S>> {
         self.member.as_ref().map(|member| &member.replica)
     }
 
-    /// The state that INFO, CLUSTER and `status` show. Costs some small allocations, so call it
-    /// once a turn and not for each request.
+    /// Returns the status that `INFO`, `CLUSTER` and `quorate status` show. This makes a few small allocations,
+    /// so call it once per turn of the event loop and not once per request.
     pub fn status(&self) -> Status {
         let raft = self.member.as_ref().map(|member| member.replica.raft());
         let mut counters = self.counters;
@@ -599,20 +680,22 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// A backup of all that this node has applied, or `None` if that is nothing or the state
-    /// [is lent](Replica::is_state_lent). After a
-    /// [`Barrier`](replica::Request::Barrier) it contains every write that was acknowledged before.
+    /// Returns a backup of the state that this node has applied. Returns `None` if nothing has been applied, or
+    /// if the state [is lent](Replica::is_state_lent) to a task on another thread.
+    ///
+    /// A backup taken after a [`Barrier`](replica::Request::Barrier) contains every write that was acknowledged
+    /// before that barrier.
     pub fn backup(&self) -> Option<Backup> {
         let (point, view) = self.replica()?.view()?;
         Some(Backup::new(self.identity?.cluster?, &point, view))
     }
 
-    /// Whether requests are in progress.
+    /// Returns whether any request is still in progress, including blocked requests.
     pub fn has_requests(&self) -> bool {
         !self.requests.is_idle()
     }
 
-    /// The members by the configuration in force; the founders before there is one.
+    /// Returns the members of the current configuration, or the founders if there is no configuration yet.
     fn members(&self) -> BTreeMap<NodeId, Addresses> {
         let members = self.member.as_ref().map(|member| &member.replica.raft().configuration().members);
         let Some(members) = members.filter(|members| !members.is_empty()) else {

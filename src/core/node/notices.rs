@@ -1,4 +1,5 @@
-//! Log lines about conditions that last or recur, limited so that they do not fill the log.
+//! Throttled log lines for conditions that persist or recur, such as a lost peer or a rejected handshake.
+//! Without throttling, the retries would flood the operator's log.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::format;
@@ -12,37 +13,40 @@ use crate::raft::NodeId;
 use crate::replica::StateMachine;
 use crate::time::Micros;
 
-/// The least time between two lines about one member, so that a flapping one cannot fill the log.
+/// The minimum time between two log lines about the connection to the same member, so that a flapping member
+/// cannot flood the log.
 const MIN_INTERVAL: Micros = 10_000_000;
 
-/// The number of warnings that are remembered, so that they are not repeated.
+/// The number of recent warnings that are remembered in order to suppress duplicates.
 const MAX_WARNINGS: usize = 16;
 
-/// This many ticks in a row that change nothing indicate a defect.
+/// The number of consecutive ineffective ticks (log entries that should expire something but change nothing)
+/// after which the node warns of a bug in the state machine.
 const MAX_IDLE_TICKS: u32 = 30;
 
-/// What was logged already.
+/// Remembers what has already been logged, so that log lines are not repeated.
 #[derive(Debug, Default)]
 pub(super) struct Notices {
-    /// The latest warnings of [`warn_once`](Self::warn_once).
+    /// The most recent warnings that [`warn_once`](Self::warn_once) has logged, oldest first.
     warnings: VecDeque<String>,
     presence: Presence,
-    /// The number of missing founders that was logged last.
+    /// The number of missing founders in the last "waiting for node" log line.
     missing_founders: Option<usize>,
     has_warned_of_ticks: bool,
 }
 
-/// For each member: whether it was last logged as connected, and when.
+/// The last logged connection state of each member (`true` for connected), and the time of that log line.
 #[derive(Debug, Default)]
 struct Presence(BTreeMap<NodeId, (bool, Micros)>);
 
 impl Presence {
-    /// Records which members are connected. Returns the changes that are to be logged.
+    /// Takes the current connection state of each member, and returns the changes that should be logged now. A
+    /// change within `MIN_INTERVAL` of the member's previous log line is held back.
     fn changes(&mut self, now: Micros, members: impl Iterator<Item = (NodeId, bool)>) -> Vec<(NodeId, bool)> {
         let before = core::mem::take(&mut self.0);
         let mut changes = Vec::new();
         for (id, is_connected) in members {
-            // A member that is connected from the start needs no line.
+            // Treat a new member as already logged as connected, so that a normal start logs nothing.
             let (logged, at) = before.get(&id).copied().unwrap_or((true, 0));
             let is_due = is_connected != logged && (at == 0 || at.saturating_add(MIN_INTERVAL) <= now);
             if is_due {
@@ -55,7 +59,8 @@ impl Presence {
 }
 
 impl Notices {
-    /// Logs a warning unless it was logged recently. Retries would repeat it every second.
+    /// Logs a warning unless the same text was logged recently. Without this check, every retry of a failing
+    /// operation would repeat the warning.
     pub(super) fn warn_once<S: StateMachine>(&mut self, text: String, out: &mut Actions<S>) {
         if self.warnings.contains(&text) {
             return;
@@ -67,13 +72,14 @@ impl Notices {
         }
     }
 
-    /// Lets the warnings be logged again if their cause returns.
+    /// Forgets the recent warnings, so that each is logged again if its cause returns.
     pub(super) fn forget_warnings(&mut self) {
         self.warnings.clear();
     }
 
-    /// Warns once about ticks that change nothing. This defect of the state machine costs an entry
-    /// a second.
+    /// Warns once if `idle_ticks` consecutive ticks have changed nothing. A tick is a log entry that lets the
+    /// state machine expire data. A state machine that asks for ticks but expires nothing has a bug, which
+    /// costs one log entry per second.
     pub(super) fn warn_of_idle_ticks<S: StateMachine>(&mut self, idle_ticks: u32, out: &mut Actions<S>) {
         if idle_ticks >= MAX_IDLE_TICKS && !self.has_warned_of_ticks {
             self.has_warned_of_ticks = true;
@@ -85,7 +91,7 @@ impl Notices {
         }
     }
 
-    /// Logs the members that were lost or reconnected since the last call.
+    /// Logs each member whose connection was lost or restored since the last call.
     pub(super) fn log_connections<S: StateMachine>(
         &mut self,
         links: &Links,
@@ -103,7 +109,7 @@ impl Notices {
         }
     }
 
-    /// Logs which founders are missing: at first, and whenever another one has connected.
+    /// Logs which founders have not connected yet. The line is repeated only when their number changes.
     pub(super) fn log_missing_founders<S: StateMachine>(
         &mut self,
         founding: &Founding,
@@ -123,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_loss_and_return_is_logged_and_flapping_is_not() {
+    fn disconnects_and_reconnects_are_logged_but_flapping_is_throttled() {
         let mut presence = Presence::default();
         let mut look = |seconds: u64, connected: [bool; 2]| {
             let members = (2..).map(NodeId).zip(connected);

@@ -1,6 +1,9 @@
-//! Entries are encoded once: the disk and all other nodes get the same bytes, and a follower writes
-//! exactly the bytes that it received from the leader. A frame that goes to several peers is made once,
-//! too.
+//! Caches encoded (*packed*) log entries, so that each entry is encoded only once.
+//!
+//! Entries have the same encoding on disk and on the wire. The leader therefore writes and sends the same
+//! bytes, and a follower writes exactly the bytes that it received. The cache holds a few recent *runs* of
+//! consecutive entries, and serves any range within a run as a slice. An append that goes to several peers is
+//! also framed only once.
 
 use alloc::collections::VecDeque;
 
@@ -10,24 +13,25 @@ use crate::codec::frame::Frame;
 use crate::codec::peer::PeerMessage;
 use crate::raft::{Entries, Entry, Message, Packed};
 
-/// The number of cached runs: what a turn persists, and what it sends to peers that are a little
-/// behind.
+/// The maximum number of cached runs of entries. This covers the entries that one step persists, plus those
+/// that it sends to peers that lag slightly.
 const RUNS: usize = 8;
 
-/// The most cached bytes, unless the newest run alone has more.
+/// The maximum size of the cache in bytes. The newest run of entries is kept even if it is larger.
 const BYTES: usize = 4 << 20;
 
-/// Recently packed runs of entries.
+/// A cache of recently encoded runs of consecutive log entries.
 #[derive(Debug, Default)]
 pub(super) struct Packing {
     recent: VecDeque<(Entries, Bytes)>,
     bytes: usize,
-    /// The last append with entries, and its frame. The next peer usually gets the same.
+    /// The last non-empty append message and its encoded frame. The next peer usually gets an identical
+    /// message, and reuses the frame.
     sealed: Option<(Message, Frame)>,
 }
 
 impl Packing {
-    /// Encodes a message.
+    /// Encodes a peer message as a frame, reusing cached bytes for the entries of an append.
     pub(super) fn seal(&mut self, message: &PeerMessage) -> Frame {
         let PeerMessage::Raft(append @ Message::Append { entries, .. }) = message else {
             return message.seal_chunks(|entries| self.pack(entries));
@@ -44,20 +48,23 @@ impl Packing {
         frame
     }
 
-    /// The packed form of `entries`, from the cache if it is there.
+    /// Returns the encoding of `entries`. The result is a slice of a cached run if possible; otherwise the
+    /// entries are encoded and cached.
     pub(super) fn pack(&mut self, entries: &Entries) -> Packed {
         if let Some(packed) = self.recent.iter().rev().find_map(|(run, packed)| part(run, packed, entries)) {
             return packed.into();
         }
         let packed = Packed::of(entries);
-        // Several pieces mean long entries. Packing those again copies none of their data.
+        // Only cache an encoding that is one contiguous buffer. Several chunks mean large entries, whose data
+        // is referenced and not copied, so encoding them again is cheap.
         if let [whole] = packed.chunks() {
             self.remember(entries.clone(), whole.clone());
         }
         packed
     }
 
-    /// Caches `packed` as the packed form of `entries`.
+    /// Caches `packed` as the encoding of `entries`, and evicts the oldest runs if the cache exceeds its
+    /// limits.
     pub(super) fn remember(&mut self, entries: Entries, packed: Bytes) {
         self.bytes += packed.len();
         self.recent.push_back((entries, packed));
@@ -69,8 +76,8 @@ impl Packing {
     }
 }
 
-/// Whether two appends are equal. Entries with the same id are equal, so their data is not
-/// compared.
+/// Returns whether two append messages are equal. Entries with the same term and index are identical, so their
+/// data need not be compared.
 fn is_same(a: &Message, b: &Message) -> bool {
     let key = |message: &Message| match message {
         Message::Append { term, previous, entries, commit } => {
@@ -81,8 +88,11 @@ fn is_same(a: &Message, b: &Message) -> bool {
     key(a) == key(b)
 }
 
-/// The bytes of `wanted` within a packed `run`, if it is a part of it. Comparing the first and last
-/// id is enough: by the log matching property (§5.3), the entries between them are equal too.
+/// Returns the encoding of `wanted` as a slice of `packed`, which encodes `run`. Returns `None` if `run` does
+/// not contain all of `wanted`.
+///
+/// Comparing the ids of the first and the last entry is enough: by the Log Matching property (§5.3), the
+/// entries between them are equal too.
 fn part(run: &Entries, packed: &Bytes, wanted: &Entries) -> Option<Bytes> {
     let (first, last) = (wanted.first()?, wanted.last()?);
     let start = place(run, first)?;
@@ -95,6 +105,7 @@ fn part(run: &Entries, packed: &Bytes, wanted: &Entries) -> Option<Bytes> {
     (from + len <= packed.len()).then(|| packed.slice(from..from + len))
 }
 
+/// Returns the position within `run` of the entry that has the same term and index as `entry`.
 fn place(run: &Entries, entry: &Entry) -> Option<usize> {
     let first = run.first()?;
     let at = usize::try_from(entry.id.index.checked_sub(first.id.index)?).ok()?;
@@ -123,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_of_a_run_is_a_slice_of_its_bytes() {
+    fn subrange_of_cached_entries_reuses_their_encoded_bytes() {
         let mut packing = Packing::default();
         let whole = packing.pack(&run(1, 5..=9)).chunks()[0].clone();
         for (from, to) in [(5, 9), (5, 5), (6, 8), (9, 9), (7, 9)] {
@@ -149,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn another_term_or_a_longer_run_is_packed_anew() {
+    fn entries_with_another_term_or_a_wider_range_are_encoded_again() {
         let mut packing = Packing::default();
         packing.pack(&run(1, 5..=9));
         for other in [run(2, 5..=9), run(1, 5..=10), run(1, 4..=9)] {
@@ -158,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_bounded_in_runs_and_bytes() {
+    fn encoded_entry_cache_is_limited_by_count_and_by_bytes() {
         let mut packing = Packing::default();
         for index in 1..100 {
             packing.pack(&run(index, 1..=3));

@@ -1,4 +1,9 @@
-//! Connections to other nodes: the handshake, and the frames after it.
+//! Runs the handshake on connections to other nodes, and dispatches the messages that arrive afterwards.
+//!
+//! The node that dialled sends `Hello`, and the other node answers with `Welcome` or `Refuse`. Each side checks
+//! the other's identity in `check_greeting`. Once a peer is accepted, both sides first exchange what their
+//! disks have acknowledged (`promises.rs`), and then any message may follow. `links.rs` holds the table of
+//! connections, and `handshake.rs` holds the rules for accepting a peer.
 
 use alloc::format;
 
@@ -15,8 +20,8 @@ use crate::raft::{Message, NodeId, SnapshotProgress};
 use crate::replica::{self, StateMachine};
 
 impl<S: StateMachine> Node<S> {
-    /// A connection is open. The side that dialled sends the first greeting. This node closes every
-    /// connection until it knows its own identity.
+    /// Handles a newly opened connection. If this node dialled it, sends the `Hello` that starts the handshake.
+    /// Until recovery has established this node's own identity, every connection is closed at once.
     #[cold]
     pub(super) fn link_opened(&mut self, link: LinkId, dialled: Option<NodeId>, out: &mut Actions<S>) {
         let facts = self.facts();
@@ -29,15 +34,18 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// A number that no other process of any node has. The seed differs at each start. If it does not, the disk
-    /// or its boot count does.
+    /// Returns a number that identifies this process among all processes of all nodes.
+    ///
+    /// The number is a hash of the random seed, the node id, the disk id and the boot count. The seed should
+    /// differ at each start. If a driver reuses it, the disk id or the boot count still differs.
     pub(super) fn name_process(&self) -> u64 {
         let (disk, boots) = self.identity.map_or((0, 0), |identity| (identity.disk.0, identity.boots));
         let name = [self.config.raft.id.0.into(), disk, boots.into()].map(u128::to_le_bytes);
         xxh3_64_with_seed(name.as_flattened(), self.config.raft.seed)
     }
 
-    /// Sends a message of the handshake, with the announcement of this build.
+    /// Sends a handshake message, together with this process's id, the versions that this build supports, and
+    /// the newest catalog change that this node knows of.
     #[cold]
     fn send_handshake(&mut self, link: LinkId, message: &PeerMessage, out: &mut Actions<S>) {
         self.counters.frames_out += 1;
@@ -46,9 +54,12 @@ impl<S: StateMachine> Node<S> {
         out.push(Action::Send { link, frame: announcement.seal(message) });
     }
 
-    /// Closes the connections of guests that have stayed for a whole housekeeping interval. While
-    /// this node follows a leader, it would have learned of their addition by then. A guest
-    /// connects again, and is checked against what is committed at that time.
+    /// Closes the connections of guests (connected non-members) that have stayed for a whole housekeeping
+    /// interval of one second.
+    ///
+    /// A guest is tolerated because this node may not have received the entry that added it. A node that
+    /// follows a leader would have that entry by now. The guest reconnects, and is then checked against the
+    /// configuration that is committed at that time. A guest that is itself the leader stays connected.
     pub(super) fn close_lingering_guests(&mut self, out: &mut Actions<S>) {
         for (peer, link) in self.links.lingering_guests() {
             if self.leader.is_some_and(|leader| leader != peer) {
@@ -57,7 +68,7 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// A connection ended.
+    /// Handles a connection that the driver reports as closed, and logs the decoding error if there was any.
     #[cold]
     pub(super) fn link_closed(&mut self, link: LinkId, error: Option<FrameError>, out: &mut Actions<S>) {
         if let Some(error) = error {
@@ -67,7 +78,7 @@ impl<S: StateMachine> Node<S> {
         self.forget_link(link, out);
     }
 
-    /// Closes a connection from this side.
+    /// Asks the driver to close a connection, and forgets the connection immediately.
     #[cold]
     pub(super) fn close_link(&mut self, link: LinkId, out: &mut Actions<S>) {
         out.push(Action::CloseLink { link });
@@ -77,12 +88,13 @@ impl<S: StateMachine> Node<S> {
     fn forget_link(&mut self, link: LinkId, out: &mut Actions<S>) {
         if let Some(peer) = self.links.closed(link, self.now.mono) {
             self.link_lost(peer, link, out);
-            // A process that waited for this connection to end can take its place.
+            // A restarted process of this peer may be waiting for the old connection to end. Accept it now.
             self.resolve_duplicates(out);
         }
     }
 
-    /// A peer's connection is lost, and with it everything in flight on it.
+    /// Cleans up after the established connection to `peer` was lost. Any frame that was in flight on it, in
+    /// either direction, may have been lost too.
     fn link_lost(&mut self, peer: NodeId, link: LinkId, out: &mut Actions<S>) {
         self.record_match(peer);
         self.forwards_lost(link, out);
@@ -92,7 +104,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Handles a complete frame. Until the handshake is done, only its messages are accepted.
+    /// Decodes and dispatches a frame from a peer. Before the handshake is complete, any message that is not
+    /// part of the handshake closes the connection.
     pub(super) fn link_frame(&mut self, link: LinkId, frame: &Bytes, out: &mut Actions<S>) {
         let Some(stage) = self.links.stage(link) else { return };
         self.counters.frames_in += 1;
@@ -114,9 +127,10 @@ impl<S: StateMachine> Node<S> {
                     self.reject(link, Rejection { text, severity: Severity::Retry }, out);
                 }
             }
-            // The peer has moved, and another cluster has taken over its former address, as when two shards swap
-            // machines. Such a refusal is a failed dial, and the next dial uses the address in the settings. If that
-            // one leads to another cluster too, its refusal counts.
+            // We dialled the peer's address from the membership, our settings name a different address, and the
+            // answer rejects our identity. Probably the peer has moved and another cluster uses its old
+            // address, as when two shards swap machines. Treat this as a failed dial, so that the next dial
+            // uses the address from the settings. A rejection from that address does count against this node.
             (
                 Stage::Dialled { peer, is_disputed: true, .. },
                 PeerMessage::Refuse { text, severity: Severity::Identity },
@@ -146,7 +160,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// A malformed frame only closes its connection, which may be opened again.
+    /// Handles a malformed frame by logging it and closing its connection. The node keeps running, and the
+    /// connection may be opened again.
     #[cold]
     fn malformed(&mut self, link: LinkId, error: FrameError, out: &mut Actions<S>) {
         self.counters.malformed_frames += 1;
@@ -154,8 +169,10 @@ impl<S: StateMachine> Node<S> {
         self.close_link(link, out);
     }
 
-    /// A leader sends entries of a kind that this build does not know. They are dropped as if they
-    /// were lost. The connection stays, because it also carries heartbeats and votes.
+    /// Handles an append that contains an entry kind that this build does not know.
+    ///
+    /// The append is dropped as if it were lost, and a warning asks for a newer build. The connection stays
+    /// open, because it also carries heartbeats and votes.
     #[cold]
     fn unknown_entry_kind(&mut self, peer: NodeId, kind: u32, out: &mut Actions<S>) {
         self.notices.warn_once(
@@ -171,8 +188,15 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Checks a peer's greeting. The peer is accepted, is rejected, or waits until it is known that
-    /// no other process runs with its disk.
+    /// Checks the handshake of a peer, and then accepts it, rejects it, or puts it on hold.
+    ///
+    /// The checks run in this order:
+    ///
+    /// 1. The peer's build must support the cluster version.
+    /// 2. Its cluster id, node id and disk id must fit the configuration (`handshake.rs`).
+    /// 3. A peer of release 0.1.0 must not report a shorter log than it has acknowledged (`promises.rs`).
+    /// 4. If another process with the same disk id is connected, the peer waits until it is known whether that
+    ///    process still runs (`duplicates.rs`).
     #[cold]
     fn check_greeting(
         &mut self,
@@ -187,7 +211,8 @@ impl<S: StateMachine> Node<S> {
             Some(member) if !member.replica.raft().configuration().members.is_empty() => {
                 member.replica.raft().acquaintances().get(&peer).map(|member| Some(member.disk))
             }
-            // The first configuration names the disks. Before it, only ids are known.
+            // Disk ids are recorded in the first configuration. Until that exists, only the founders' node ids
+            // are known.
             _ => self.config.founders.contains_key(&peer).then_some(None),
         };
         self.note_applicant(facts);
@@ -200,14 +225,16 @@ impl<S: StateMachine> Node<S> {
         let (own, has_leader) = (self.config.raft.id, self.leader.is_some());
         let known =
             Known { own, cluster, is_joining, founders, commit, has_leader, is_authoritative, member };
-        // An inbound connection can claim any identity, such as a machine of an earlier cluster at
-        // these addresses. So a foreign cluster counts against this node only if this node dialled
-        // the member's known address, and the settings name no other one.
+        // Anything can connect to us, for example a leftover machine of an earlier cluster at these addresses.
+        // A peer of another cluster is therefore evidence against this node only if we dialled the member's
+        // known address ourselves, and our settings name no other address for it.
         let has_dialled = matches!(self.links.stage(link), Some(Stage::Dialled { is_disputed: false, .. }));
         if let Some(text) = self.is_too_old(facts, &announcement) {
             return self.reject(link, Rejection { text, severity: Severity::Proof }, out);
         }
         if let Err(rejection) = check_peer(&known, facts) {
+            // We may be the node that is wrong: a rolled-back disk can have forgotten that this peer was added.
+            // Keep the connection open, so that the peer can reply with what our disk once acknowledged.
             if is_same_cluster
                 && !planted!("refused-witness-is-not-heard")
                 && self.links.await_witness(link, facts)
@@ -233,7 +260,11 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Completes the handshake: the connection belongs to this peer from here on.
+    /// Completes the handshake and makes `link` the connection to `peer`.
+    ///
+    /// This closes any older connection to the peer, tells the replica if the peer has restarted, and advances
+    /// cluster formation. It then sends `Welcome` if the peer dialled, followed by the acknowledged state of
+    /// both disks, and schedules a report of this node's subscriber counts.
     #[cold]
     pub(super) fn accept_peer(
         &mut self,
@@ -254,10 +285,12 @@ impl<S: StateMachine> Node<S> {
             self.link_lost(peer, older, out);
         }
         if self.links.peer_of(link) != Some(peer) {
-            // The peer is a founder but not in the table of peers, so it was removed.
+            // The link could not be assigned, because the peer is not in the table of peers. It is a founder
+            // that has since been removed.
             return self.close_link(link, out);
         }
-        // An empty node of release 0.1.4 repeats what it has heard from any cluster.
+        // Trust the announced catalog change only if the peer belongs to a cluster. An empty node of release
+        // 0.1.4 repeats positions that it has heard from any cluster.
         self.await_amendment(facts.cluster.and(incarnation.announcement.amendment));
         if self.links.set_incarnation(peer, incarnation) && self.member.is_some() {
             self.inbox.push(replica::Event::Restarted { peer });
@@ -292,13 +325,14 @@ impl<S: StateMachine> Node<S> {
     fn send_rejection(&mut self, link: LinkId, rejection: Rejection, out: &mut Actions<S>) {
         let Rejection { text, severity } = rejection;
         self.notices.warn_once(format!("another node was refused, and told: {text}"), out);
-        // Only a member of a formed cluster can make a node halt.
+        // Only a member of a formed cluster may make another node halt. Otherwise downgrade the rejection to a
+        // retry.
         let formed = self.identity.is_some_and(|identity| identity.cluster.is_some());
         let severity = if formed { severity } else { Severity::Retry };
         self.send_handshake(link, &PeerMessage::Refuse { text, severity }, out);
     }
 
-    /// Handles a message from a peer that has completed the handshake.
+    /// Dispatches a message from a peer that has completed the handshake.
     fn peer_message(
         &mut self,
         peer: NodeId,
@@ -347,7 +381,13 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Handles a message for the core. A core sends messages only once every founder is formed.
+    /// Handles a Raft message from `peer`, and queues it for the replica. `packed` is the encoding of the
+    /// entries, if the message is an append.
+    ///
+    /// A Raft core sends messages only after all founders have stored the first configuration, so any such
+    /// message proves that formation is complete. To a joining node, it proves that the node has been added.
+    /// Replies such as votes and acknowledgements are dropped unless the sender is a member with the expected
+    /// disk id.
     fn receive(&mut self, peer: NodeId, message: Message, packed: Bytes, out: &mut Actions<S>) {
         if self.member.is_none() {
             return self.form_as_added_member(peer, out);
@@ -357,8 +397,8 @@ impl<S: StateMachine> Node<S> {
             return;
         }
         match &message {
-            // The entries are dropped as if they were lost, and the leader sends them again later.
-            // They still show that the sender is alive.
+            // There is no space for the entries, so drop the append as if it were lost. The leader will send it
+            // again. Still tell the replica that the leader is alive, so that no election starts.
             Message::Append { entries, .. } if self.lacks_space_for(entries) => {
                 return self.inbox.push(replica::Event::Contact { peer });
             }
@@ -382,7 +422,7 @@ impl<S: StateMachine> Node<S> {
         self.inbox.push(replica::Event::Receive { from: peer, message });
     }
 
-    /// Whether this node knows the peer as a member, with the disk that its handshake named.
+    /// Returns whether `peer` is a known member, and the disk id in its handshake matches the configuration.
     pub(super) fn is_known_member(&self, peer: NodeId) -> bool {
         let Some(member) = &self.member else { return false };
         if planted!("stranger-counts") {
@@ -392,21 +432,21 @@ impl<S: StateMachine> Node<S> {
         let members = &raft.configuration().members;
         let disk = match members.get(&peer) {
             Some(member) => Some(member.disk),
-            // Before the first configuration, disks are not known.
+            // There is no configuration yet, and so no disk id to compare with.
             None if members.is_empty() => return true,
             None => raft.acquaintances().get(&peer).map(|member| member.disk),
         };
         disk.is_some() && self.links.incarnation(peer).map(|incarnation| incarnation.disk) == disk
     }
 
-    /// Sends a message on this connection, whether or not its handshake is done.
+    /// Sends a message on `link`, whether or not its handshake is complete.
     pub(super) fn send_on(&mut self, link: LinkId, message: &PeerMessage, out: &mut Actions<S>) {
         let frame = self.packing.seal(message);
         self.counters.frames_out += 1;
         out.push(Action::Send { link, frame });
     }
 
-    /// Sends a message to every connected peer that understands it.
+    /// Sends a message to every connected peer whose build supports that kind of message.
     pub(super) fn broadcast(&mut self, message: &PeerMessage, out: &mut Actions<S>) {
         let frame = self.packing.seal(message);
         for (_, link) in self.links.open_at(message.level()) {
@@ -415,7 +455,7 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Dials the peers that are due.
+    /// Emits `Action::Dial` for every peer whose dial time has come.
     pub(super) fn dial(&mut self, out: &mut Actions<S>) {
         for (peer, address) in self.links.due(self.now.mono) {
             out.push(Action::Dial { peer, address });

@@ -1,15 +1,25 @@
-//! Detects disks that were rolled back to an earlier state. Nodes remember and store what each
-//! other's disks have promised ([`Promise`]). On each new connection they first send the peer its
-//! own promise. A node whose disk breaks that promise halts. None of its votes or acknowledgements
-//! counts before it has received the promise, because a connection keeps the order of frames.
+//! Detects a data directory that was rolled back to an earlier state, for example by restoring it from a
+//! backup.
 //!
-//! A sole voter commits by itself, so after a rollback its log can outgrow what it had promised.
-//! Therefore a promise from before this process is compared with the disk as this process found it.
-//! Such a node rejects a member that it has forgotten, and that member replies with the promise.
+//! Raft is only safe if a disk never forgets its *acknowledged state*: its term, its vote and the committed
+//! entries that it holds ([`Promise`]). Nodes therefore remember the acknowledged state of each other's disks,
+//! and store it in a file. On each new connection, a node first tells the peer what the peer's disk has
+//! acknowledged. A node whose disk holds less than that halts. Frames on a connection keep their order, so the
+//! node gets this record before any request whose vote or acknowledgement could count.
 //!
-//! So each node checks only itself. It compares a promise, which never expires, with its current
-//! data, so messages may be arbitrarily late. Release 0.1.0 neither sends nor understands promises.
-//! For such a node the other side checks the handshake ([`Node::legacy_rollback`]).
+//! Each node checks only its own disk, by comparing a record with its current data. Acknowledged state only
+//! grows and a record never expires, so the check is correct however late the message arrives.
+//!
+//! A node that is the only voter needs extra care:
+//!
+//! * It commits by itself, so after a rollback its log can grow past the acknowledged index and hide the loss.
+//!   A record from before this process started is therefore compared with the disk as this process found it at
+//!   startup.
+//! * It may have forgotten that other members were added, and reject them. A rejected member (the *witness*)
+//!   replies to the rejection with its record.
+//!
+//! Release 0.1.0 neither sends nor understands these records. For such a peer, the other node checks the log
+//! length in the handshake instead ([`Node::legacy_rollback`]).
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -23,64 +33,74 @@ use crate::raft::{DiskId, Forgotten, HardState, LogId, LogIndex, NodeId, Promise
 use crate::replica::StateMachine;
 use crate::storage::{DiskError, FoundPromises, WritePromises};
 
-/// The known promises of all disks.
+/// The acknowledged state (term, vote and committed entries) that this node knows of each member's disk, and
+/// the state of the file that stores it.
 #[derive(Debug, Default)]
 pub(super) struct Promises {
     known: BTreeMap<DiskId, Promise>,
-    /// The promise of this node's disk that was last sent to the peers.
+    /// The acknowledged state of this node's own disk, as it was last sent to the peers.
     announced: Promise,
-    /// The contents of the file, until the identity that they must match is known.
+    /// The raw contents of the file. They are held here until recovery has read the directory's identity, which
+    /// is needed to verify them.
     found: Option<FoundPromises>,
-    /// Whether the file was read and merged into `known`.
+    /// Whether the file has been read and merged into `known`.
     is_open: bool,
     /// Whether `known` has changed since the last write of the file began.
     is_dirty: bool,
-    /// Whether the file can be written in place.
+    /// Whether the file exists at its full length, so that the next write can overwrite it in place.
     in_place: bool,
-    /// The number of writes of the file.
+    /// The number of writes of the file that this process has started.
     writes: u64,
     file: FileState,
-    /// What the disk held when this process began: its term, vote and last index.
+    /// The term, the vote and the last log index that the disk held when this process started.
     at_start: (HardState, LogIndex),
-    /// Whether this node could commit alone then.
+    /// Whether this node was the only voter when this process started, so that it could commit entries without
+    /// any peer.
     began_alone: bool,
-    /// The first connection of this process to each disk, up to [`MAX_FIRST_LINKS`] of them.
+    /// The first connection that this process had to each peer, by the peer's disk id. Holds at most
+    /// [`MAX_FIRST_LINKS`] entries.
     first_links: BTreeMap<DiskId, LinkId>,
-    /// The disks that were members when this process accepted them.
+    /// The disk ids of the peers that were known members when this process accepted their handshake. Only
+    /// filled if this node started as the only voter.
     met_as_members: BTreeSet<DiskId>,
-    /// The fault with which this node halts as soon as the broken promise is stored.
+    /// The fault for a detected rollback. The node halts with it as soon as the evidence is stored on disk.
     pending_fault: Option<Fault>,
 }
 
-/// The most disks whose first connection is remembered. Further ones count as met before.
+/// The maximum number of peer disks whose first connection is remembered. Any further disk is treated as if it
+/// had been connected before.
 const MAX_FIRST_LINKS: usize = 1024;
 
-/// The promise that a node stores for its own disk once a rollback is detected. No log can keep it.
+/// A log index that no log can reach. After detecting a rollback, a node can store it as the acknowledged index
+/// of its own disk, so that every later start fails the check too.
 const NEVER_KEPT: LogIndex = LogIndex::MAX;
 
-/// The state of writing the file.
+/// The progress of writing the file that stores the disks' acknowledged state.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 enum FileState {
     #[default]
     Idle,
     InProgress,
-    /// The last write failed. Tried again later.
+    /// The last write of the file failed. It is retried at the next once-a-second housekeeping.
     Failed,
 }
 
 impl Promises {
-    /// Merges a promise into what is known of a disk.
+    /// Merges `promise` into the known acknowledged state of `disk`, and marks the file as dirty if that adds
+    /// anything.
     fn learn(&mut self, disk: DiskId, promise: &Promise) {
         self.is_dirty |= self.known.entry(disk).or_default().learn(promise);
     }
 
-    /// Records the state of the disk at the start of this process.
+    /// Records the term, the vote and the last log index with which this process starts, and whether this node
+    /// is the only voter.
     pub(super) fn begin(&mut self, raft: &Raft, own: NodeId, vote: HardState) {
         self.at_start = (vote, raft.status().last.index);
         self.began_alone = raft.configuration().voters == [own];
     }
 
-    /// Whether this process has promised nothing to `witness`, except on the connection `link`.
+    /// Returns whether this process has had no connection to the disk `witness` other than `link`. If so, the
+    /// record that the peer sends at the start of `link` dates from before this process started.
     fn is_first(&self, witness: DiskId, link: Option<LinkId>) -> bool {
         self.first_links
             .get(&witness)
@@ -91,26 +111,31 @@ impl Promises {
         self.known.get(&disk)
     }
 
-    /// Whether the stored promises were read.
+    /// Returns whether the file of acknowledged state has been read and merged.
     pub(super) fn is_open(&self) -> bool {
         self.is_open
     }
 
-    /// Whether the file is being written.
+    /// Returns whether a write of the file of acknowledged state is in progress.
     pub(super) fn is_writing(&self) -> bool {
         self.file == FileState::InProgress
     }
 
-    /// Whether the disk `witness` may belong to a member that this node has forgotten. A sole voter
-    /// that was rolled back looks healthy to itself, so it cannot distinguish that from a removal
-    /// before its start. A connection as a guest proves nothing: a node accepts any peer that may be
-    /// newer, as most are while its commit index catches up after a start.
+    /// Returns whether the disk `witness` may belong to a member that this node has forgotten through a
+    /// rollback. This node's rejection must then not halt that peer.
+    ///
+    /// A node that was rolled back to a time when it was the only voter looks healthy to itself. It cannot tell
+    /// a forgotten member from a node that was removed before this process started. It can only be sure about
+    /// peers that it has accepted as members since it started. Accepting a peer as a guest proves nothing: a
+    /// node accepts any peer whose log may be newer, and that is true of most peers while its commit index
+    /// catches up after a start.
     pub(super) fn may_have_forgotten(&self, witness: DiskId) -> bool {
         planted!("sole-voter-stops-its-witnesses" => return false);
         self.began_alone && !self.met_as_members.contains(&witness)
     }
 
-    /// Whether this node has found a broken promise, and only waits for it to be stored.
+    /// Returns whether this node has detected that it was rolled back, and is only waiting for the evidence to
+    /// be stored before it halts.
     #[inline]
     pub(super) fn is_halting(&self) -> bool {
         self.pending_fault.is_some()
@@ -118,9 +143,11 @@ impl Promises {
 }
 
 impl<S: StateMachine> Node<S> {
-    /// The file was read. This may happen before or after recovery ends.
+    /// Handles the result of reading the file of acknowledged state. The read may finish before or after
+    /// recovery.
     pub(super) fn promises_read(&mut self, found: Result<FoundPromises, DiskError>, out: &mut Actions<S>) {
-        // An unreadable file is written again. Peers still report the promises of this disk.
+        // An unreadable file is not fatal. It is written again later, and the peers still report what this disk
+        // has acknowledged.
         if let Err(error) = &found {
             self.notices.warn_once(
                 format!("could not read the stored acknowledged state of the members' disks: {error}"),
@@ -131,8 +158,11 @@ impl<S: StateMachine> Node<S> {
         self.open_promises();
     }
 
-    /// Merges and checks the stored promises, once the file is read and the core exists. Until then
-    /// this node sends nothing to any peer.
+    /// Merges the stored acknowledged state, and halts if this node's own disk holds less than the file records
+    /// for it.
+    ///
+    /// Does nothing until the file has been read and the replica exists. A member accepts no connection before
+    /// this check, so peers are redialled here.
     pub(super) fn open_promises(&mut self) {
         let (Some(identity), Some(_)) = (self.identity, &self.member) else { return };
         let Some(found) = self.promises.found.take() else { return };
@@ -148,8 +178,9 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Sends the first messages on a new connection: the promise of the peer's disk, and that of
-    /// this node's.
+    /// Sends the first messages on a new connection: what this node knows that the peer's disk has
+    /// acknowledged, and what this node's own disk has acknowledged. The first message lets the peer detect its
+    /// own rollback.
     pub(super) fn exchange_promises(
         &mut self,
         peer: NodeId,
@@ -171,7 +202,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Answers a member's rejection with the promise of that member's disk.
+    /// Replies to a member that has rejected this node with what that member's disk has acknowledged. The
+    /// member may have forgotten this node because it was rolled back, and this record lets it find that out.
     pub(super) fn return_promise(&mut self, link: LinkId, peer: NodeId, out: &mut Actions<S>) {
         let disk = self.replica().and_then(|replica| Some(replica.raft().acquaintances().get(&peer)?.disk));
         if let Some((disk, &promise)) = disk.and_then(|disk| Some((disk, self.promises.of(disk)?))) {
@@ -179,7 +211,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// A peer reports the promise of a disk: its own, or this node's.
+    /// Handles a peer's report of what `disk` has acknowledged. If `disk` is this node's, checks it for a
+    /// rollback. If `disk` is the peer's own and the peer is a member, remembers the report.
     #[cold]
     pub(super) fn promise_received(
         &mut self,
@@ -194,13 +227,20 @@ impl<S: StateMachine> Node<S> {
         if incarnation.disk == disk && self.is_known_member(peer) {
             self.promises.learn(disk, &promise);
         }
-        // No term begins before all founders are formed, so this disk was none of theirs.
+        // No term begins until all founders have stored the first configuration. A term above 0 therefore
+        // proves that the cluster was formed without our still empty disk.
         if self.member.is_none() && promise.term > 0 {
             self.give_up_founding(out);
         }
     }
 
-    /// Halts if `disk` is this node's, and does not keep the promise that it gave to `witness`.
+    /// Halts this node if `disk` is its own disk, and holds less than the peer says it has acknowledged.
+    /// `witness` is the peer's disk id.
+    ///
+    /// Normally `promise` is compared with the current term, vote and log. A node that started as the only
+    /// voter needs a second check. For example, it acknowledged index 100, was rolled back to index 80, and has
+    /// since committed up to 120 by itself: the current log hides the loss. So on the first connection to
+    /// `witness`, the record is also compared with the disk as it was at startup.
     pub(super) fn check_promise(
         &mut self,
         peer: NodeId,
@@ -217,7 +257,9 @@ impl<S: StateMachine> Node<S> {
         let outgrown =
             promise.forgotten(vote, last).filter(|_| is_older && !planted!("outgrown-promise-is-kept"));
         if let Some(what) = outgrown.or_else(|| self.broken_promise(&promise)) {
-            // The record also stops the next start, whichever peer connects first then.
+            // Store the evidence, so that the next start halts too, whichever peer connects first. If the log
+            // has grown past the acknowledged index, the peer's record would pass that check, so store an
+            // unreachable index instead.
             let record = if outgrown.is_some() { Promise::of_log(NEVER_KEPT) } else { promise };
             self.promises.learn(disk, &record);
             let fault = self.rollback_fault(&format!("node {peer}"), what);
@@ -225,7 +267,7 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Records that a peer has voted for this node.
+    /// Records, as acknowledged state of the peer's disk, that `peer` has voted for this node in `term`.
     pub(super) fn record_vote(&mut self, peer: NodeId, term: Term) {
         if let Some(incarnation) = self.links.incarnation(peer) {
             let own = self.config.raft.id;
@@ -233,8 +275,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// As a leader, records the committed part of what a follower has acknowledged. The rest may
-    /// rightly be truncated from its log.
+    /// On a leader, records up to which index `peer` has acknowledged the log. Only committed entries count,
+    /// because a later leader may legitimately truncate the rest from the follower's log.
     pub(super) fn record_match(&mut self, peer: NodeId) {
         if self.role != Role::Leader {
             return;
@@ -247,8 +289,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Sends the peers the promise of this node's disk if it has grown, and stores the promises of
-    /// all disks.
+    /// Broadcasts the acknowledged state of this node's disk if it has advanced, drops the records of former
+    /// members, and writes the file if it is dirty. Called once a second and at shutdown.
     pub(super) fn publish_promises(&mut self, out: &mut Actions<S>) {
         let (Some(member), Some(identity)) = (&self.member, self.identity) else { return };
         let raft = member.replica.raft();
@@ -267,6 +309,8 @@ impl<S: StateMachine> Node<S> {
         self.write_promises(out);
     }
 
+    /// Starts a job that writes the known acknowledged state to the file, if that state has changed and the
+    /// file is ready for a write.
     fn write_promises(&mut self, out: &mut Actions<S>) {
         let Some(identity) = self.identity else { return };
         let promises = &mut self.promises;
@@ -284,7 +328,8 @@ impl<S: StateMachine> Node<S> {
         out.push(Action::Job(Job::new(Work::WritePromises(write))));
     }
 
-    /// The write of the file has ended.
+    /// Handles the result of writing the file of acknowledged state. A failed write is logged and retried
+    /// later.
     pub(super) fn promises_written(&mut self, written: Result<(), DiskError>, out: &mut Actions<S>) {
         self.promises.in_place = written.is_ok();
         self.promises.file = if written.is_ok() { FileState::Idle } else { FileState::Failed };
@@ -297,13 +342,14 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Halts as soon as the reason is stored. The node does nothing else from here on.
+    /// Starts to store the evidence of a rollback, and halts with `fault` once it is stored. Until then the
+    /// node ignores all events except finished jobs, and refuses all requests.
     fn record_and_halt(&mut self, fault: Fault, out: &mut Actions<S>) {
         self.promises.pending_fault = Some(fault);
         self.halt_once_recorded(out);
     }
 
-    /// Halts if the reason is stored, or cannot be stored.
+    /// Completes a pending halt after a rollback, once the evidence has been written or the write has failed.
     pub(super) fn halt_once_recorded(&mut self, out: &mut Actions<S>) {
         self.write_promises(out);
         if self.promises.file != FileState::InProgress {
@@ -311,13 +357,15 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
+    /// Returns which part of the acknowledged state `promise` this node has forgotten, or `None` if it still
+    /// has all of it.
     fn broken_promise(&self, promise: &Promise) -> Option<Forgotten> {
         let member = self.member.as_ref().filter(|_| !planted!("rolled-back-disk-is-welcome"))?;
         member.replica.raft().forgets(promise)
     }
 
-    /// The fault of a rolled-back directory: what it has forgotten, who reports that, and what to
-    /// do (`storage_rows` 19).
+    /// Builds the fault for a rolled-back directory. Its message says what the disk has forgotten, which node
+    /// reports that, and what the operator should do (disk fault test `storage_rows` 19).
     fn rollback_fault(&self, witness: &str, what: Forgotten) -> Fault {
         let what = match what {
             Forgotten::Entries { held: NEVER_KEPT, .. } => "has broken a promise to another member".into(),
@@ -337,10 +385,11 @@ impl<S: StateMachine> Node<S> {
         ))
     }
 
-    /// The text that rejects a peer of release 0.1.0 whose handshake names a shorter log than it
-    /// has acknowledged. Such a peer cannot check promises itself. The first time is only a
-    /// suspicion, because a handshake may be late. The same answer on a connection that was dialled
-    /// later is proof.
+    /// Returns a rejection message if a peer of release 0.1.0 reports a shorter log in its handshake than it
+    /// has acknowledged. That release cannot detect its own rollback.
+    ///
+    /// The first such handshake is only a suspicion, because it may have been delayed. The caller treats it as
+    /// proof when it is repeated on a connection that this node dialled afterwards.
     pub(super) fn legacy_rollback(&self, incarnation: &Incarnation, facts: &Facts) -> Option<String> {
         let held = self.promises.of(incarnation.disk)?.held;
         let is_legacy = incarnation.announcement.link_level == 0;
@@ -357,8 +406,10 @@ impl<S: StateMachine> Node<S> {
         })
     }
 
-    /// Sends the stamp of the entry before an append, once for each position at which the logs are
-    /// expected to match. The peer compares it to detect that a term has had two leaders.
+    /// Sends `peer` the timestamps of the entry at `previous`, which precedes the next append. This happens
+    /// once for each position at which the two logs are expected to match.
+    ///
+    /// The peer compares the timestamps with those of its own entry, to detect that a term has had two leaders.
     #[cold]
     pub(super) fn send_stamp(&mut self, peer: NodeId, term: Term, previous: LogId, out: &mut Actions<S>) {
         self.links.set_stamped_term(peer, Some(term));
@@ -368,8 +419,11 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Compares the leader's stamp of the entry at `at` with the local one. If they differ, that
-    /// term has had two leaders, and some disk has forgotten a vote.
+    /// Compares the leader's timestamps for the entry at `at` with those of the local entry, and halts if they
+    /// differ.
+    ///
+    /// Two different entries with the same term and index mean that the term has had two leaders. That can only
+    /// happen if some disk has forgotten its vote.
     #[cold]
     pub(super) fn check_stamp(&mut self, peer: NodeId, at: LogId, stamp: Stamp) {
         let Some(member) = self.member.as_ref().filter(|_| self.is_known_member(peer)) else { return };

@@ -1,10 +1,13 @@
-//! Whether a node that has lost its leader may expect one. It asks its peers once in each election timeout.
+//! Decides whether a node that has lost its leader can expect to get a leader soon, and so whether its requests
+//! should wait or be refused.
 //!
-//! | the peers | so | requests |
+//! Such a node asks all peers once per election timeout whether they have a leader:
+//!
+//! | answers of the peers | conclusion | queued requests |
 //! | --- | --- | --- |
 //! | a majority answers, and has no leader | an election is under way | wait until their deadlines |
-//! | too few answer | none can succeed here | are refused after four election timeouts |
-//! | one keeps hearing a leader | this node is *stranded* | are refused at once |
+//! | less than a majority answers | no election can succeed on this side of a partition | are refused after four election timeouts |
+//! | a peer keeps hearing from a leader | only this node cannot reach the leader: it is *stranded* | are refused at once |
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -15,24 +18,27 @@ use crate::raft::{self, NodeId, Role};
 use crate::replica::StateMachine;
 use crate::time::Micros;
 
-/// Without a majority, requests wait for this many election timeouts: one to notice the loss of the leader, one to
-/// elect the next, and as much again.
+/// The number of election timeouts for which requests wait while this node reaches no majority. A failover
+/// needs one timeout to notice the loss of the leader and one to elect the next, and this value doubles that as
+/// a margin.
 const PATIENCE: u64 = 4;
 
-/// A peer's answer counts for this many election timeouts. A node is stranded when peers have heard a leader for as
-/// long, because one that has failed is still heard for one timeout.
+/// The number of election timeouts for which a peer's answer stays valid.
+///
+/// A node also counts as stranded only after its peers have reported a leader for this long. A shorter report
+/// proves nothing, because peers still report a failed leader for one election timeout.
 const MEMORY: u64 = 3;
 
-/// What a node without a leader knows of its peers.
+/// What a node without a reachable leader has learned by asking its peers.
 #[derive(Debug, Default)]
 pub(super) struct Search {
-    /// Since when it has had no leader, or no link to it.
+    /// The time at which this node lost its leader, or its connection to the leader.
     since: Micros,
-    /// When it asks its peers again.
+    /// The time at which this node next asks its peers whether they have a leader.
     asks_at: Micros,
-    /// When each of them last answered.
+    /// The time of each peer's last answer.
     answers: BTreeMap<NodeId, Micros>,
-    /// The first and the last of an unbroken series of answers that had a leader.
+    /// The times of the first and the last answer in an uninterrupted series of answers that reported a leader.
     sightings: Option<(Micros, Micros)>,
 }
 
@@ -44,38 +50,42 @@ impl Search {
 }
 
 impl<S: StateMachine> Node<S> {
-    /// Whether this node cannot reach a leader that other nodes can. It refuses requests at once, and its clients
-    /// should use another node. Never true during an ordinary failover.
+    /// Returns whether other nodes have a leader that this node cannot reach. Such a node refuses requests at
+    /// once, and its clients should use another node. Never true during an ordinary failover.
     #[inline]
     pub fn is_stranded(&self) -> bool {
         let sightings = self.search.as_ref().and_then(|search| search.sightings);
         sightings.is_some_and(|(first, last)| last - first >= self.memory())
     }
 
-    /// Whether this member has reached no leader for a request timeout, and for at least eight election timeouts.
-    /// Its clients should look for another node.
+    /// Returns whether this member has been unable to reach a leader for the request timeout or for eight
+    /// election timeouts, whichever is longer. Its clients should then look for another node.
     #[inline]
     pub fn is_cut_off(&self) -> bool {
         let long = || self.config.request_timeout.max(self.patience().saturating_mul(2));
         self.search.as_ref().is_some_and(|search| self.now.mono - search.since >= long())
     }
 
-    /// Whether this node has a leader or may expect one, so that its clients get their replies.
+    /// Returns whether this node is running and has a leader or can expect a leader soon, so that its clients
+    /// will get replies.
     pub fn can_serve(&self) -> bool {
         let is_hopeless = self.hopeless_since().is_some_and(|since| self.now.mono - since >= self.patience());
         self.is_running() && !is_hopeless && !self.is_stranded()
     }
 
+    /// Returns the time for which a peer's answer stays valid.
     fn memory(&self) -> Micros {
         self.config.raft.election_timeout.saturating_mul(MEMORY)
     }
 
-    /// How long a request waits for a leader that is not to be expected.
+    /// Returns how long a queued request waits for a leader while this node cannot reach a majority.
     pub(super) fn patience(&self) -> Micros {
         self.config.raft.election_timeout.saturating_mul(PATIENCE)
     }
 
-    /// Since when this node has had no leader, if it does not reach a majority either.
+    /// Returns the time at which this node lost its leader, if it cannot reach a majority either, so that no
+    /// election can succeed. Returns `None` if it has a leader or a majority has answered recently, and time 0
+    /// if the replica has not started.
     pub(super) fn hopeless_since(&self) -> Option<Micros> {
         let Some(replica) = self.replica() else { return Some(0) };
         let search = self.search.as_ref()?;
@@ -84,7 +94,8 @@ impl<S: StateMachine> Node<S> {
         (!raft::is_majority(replica.raft().configuration(), answers)).then_some(search.since)
     }
 
-    /// Begins or ends the search. Called when the leader or a link has changed.
+    /// Starts the search for a leader if this member cannot reach any, and ends the search if it can. Called
+    /// whenever the leader or a connection changes.
     #[cold]
     pub(super) fn check_reach(&mut self) {
         let has_leader =
@@ -92,13 +103,15 @@ impl<S: StateMachine> Node<S> {
         if has_leader || self.member.is_none() {
             self.search = None;
         } else if self.search.is_none() {
-            // Most links come back sooner.
+            // Wait one election timeout before asking the peers, because most lost connections are restored
+            // sooner.
             let asks_at = self.now.mono.saturating_add(self.config.raft.election_timeout);
             self.search = Some(Search { since: self.now.mono, asks_at, ..Search::default() });
         }
     }
 
-    /// Asks the peers, if that is due.
+    /// Asks all peers whether they have a leader, if this node is searching and the next round is due. Also
+    /// drops outdated answers, and has the queued requests checked for expiry.
     pub(super) fn seek_leader(&mut self, out: &mut Actions<S>) {
         let (now, memory) = (self.now.mono, self.memory());
         let Some(search) = self.search.as_mut().filter(|search| search.asks_at <= now) else { return };
@@ -109,14 +122,16 @@ impl<S: StateMachine> Node<S> {
         self.broadcast(&PeerMessage::Seeking, out);
     }
 
-    /// A peer has no leader.
+    /// Answers a peer that is searching for a leader, by telling it whether this node is the leader or is in
+    /// contact with the leader.
     #[cold]
     pub(super) fn answer_seeker(&mut self, link: LinkId, out: &mut Actions<S>) {
         let hears = self.replica().is_some_and(|replica| replica.raft().hears_leader(self.now.mono));
         self.send_on(link, &PeerMessage::Sighting { has_leader: hears && self.search.is_none() }, out);
     }
 
-    /// A peer has answered.
+    /// Records a peer's answer to the question whether it has a leader. Logs a warning when the answers show
+    /// that only this node cannot reach the leader.
     #[cold]
     pub(super) fn sighted(&mut self, peer: NodeId, has_leader: bool, out: &mut Actions<S>) {
         let (now, was_stranded) = (self.now.mono, self.is_stranded());
@@ -126,7 +141,8 @@ impl<S: StateMachine> Node<S> {
             Some((_, last)) if has_leader => *last = now,
             None if has_leader => {
                 search.sightings = Some((now, now));
-                // The leader is up, so the link to it need not wait for its back-off.
+                // A peer has a leader, so the leader is running. Dial it now instead of waiting for the
+                // backoff.
                 self.links.redial_now(now);
             }
             _ => {}

@@ -1,4 +1,8 @@
-//! Whether the cluster still accepts this node: which peers reject it, and when that makes it halt.
+//! Tracks which peers reject this node's handshake, and decides when those rejections halt the node.
+//!
+//! A node that was removed, or whose disk was replaced, should halt with a clear message instead of dialling
+//! for ever. But a peer may reject a valid member just because the peer's own configuration is outdated. The
+//! rules in `Node::rejected` tell the two cases apart.
 
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -10,58 +14,66 @@ use crate::raft::{LogIndex, NodeId};
 use crate::replica::StateMachine;
 use crate::time::Micros;
 
-/// The rejections that peers have sent since they last accepted this node.
+/// The peers that have rejected this node since their last successful handshake with it, grouped by reason.
 #[derive(Debug, Default)]
 pub(super) struct PeerRejections {
-    /// Peers that reject this node's identity.
+    /// The peers that reject this node's cluster id or disk id.
     rejected_by: BTreeSet<NodeId>,
-    /// Peers of release 0.1.0 that have said once that this node's disk was rolled back.
+    /// The peers of release 0.1.0 that have claimed once that this node's disk was rolled back. A second claim
+    /// in a row halts this node.
     suspected_by: BTreeSet<NodeId>,
-    /// Peers for which this node is not a member.
+    /// The peers that say that this node is not a member.
     unknown_to: BTreeSet<NodeId>,
-    /// Since when peers say that this node was removed, while no leader disagrees.
+    /// The time at which peers first said that this node was removed. Reset whenever this node finds a leader.
     removed_since: Option<Micros>,
 }
 
 impl PeerRejections {
-    /// A handshake with `peer` has succeeded, so its earlier rejections no longer count.
+    /// Forgets the earlier rejections by `peer`, because a handshake with it has succeeded.
     pub(super) fn accepted_by(&mut self, peer: NodeId) {
         self.rejected_by.remove(&peer);
         self.suspected_by.remove(&peer);
         self.unknown_to.remove(&peer);
     }
 
-    /// Forgets the rejections of all nodes but `peers`.
+    /// Forgets the rejections by all nodes that are not in `peers`.
     pub(super) fn retain(&mut self, peers: &BTreeSet<NodeId>) {
         self.rejected_by.retain(|peer| peers.contains(peer));
         self.suspected_by.retain(|peer| peers.contains(peer));
         self.unknown_to.retain(|peer| peers.contains(peer));
     }
 
-    /// A leader is known, which contradicts the peers that say that this node was removed.
+    /// Resets the removal timer. A leader is in contact with this node, which contradicts the peers that say
+    /// that it was removed.
     pub(super) fn leader_found(&mut self) {
         self.removed_since = None;
     }
 
-    /// Whether this node is not a member for more than half of its `peers`.
+    /// Returns whether more than half of this node's peers say that it is not a member. `peers` is the total
+    /// number of peers.
     fn is_unknown_to_most(&self, peers: usize) -> bool {
         2 * self.unknown_to.len() > peers
     }
 }
 
 impl<S: StateMachine> Node<S> {
-    /// A peer rejects this node. Decides whether this node halts.
+    /// Handles a rejection of this node by `peer`: logs it, and halts this node if the evidence is strong
+    /// enough. The rule depends on `severity`:
     ///
-    /// A peer that is behind may be wrong about disks and clusters, so a majority of the peers has
-    /// to agree. One peer is enough if it has committed at least as much as this node, whose
-    /// committed configuration names this disk: there is only one log, so that peer is not behind.
-    ///
-    /// The same holds if the peer says that this node is not a member. But this node may have been
-    /// added again, so a leader gets two election timeouts to make contact.
-    ///
-    /// A proof about this very disk counts by itself. The exception is a peer of release 0.1.0
-    /// (`is_legacy`), which compares a possibly delayed handshake with what it has learned since.
-    /// Only its second rejection in a row counts.
+    /// * `Retry` never halts the node.
+    /// * `Identity` (wrong cluster or disk): a lagging peer may be mistaken, so a majority of the peers must
+    ///   agree.
+    /// * `Replaced` (this node's id belongs to another disk): one peer is enough if it has committed at least
+    ///   as much as this node, and this node's committed configuration names its own disk. There is only one
+    ///   committed log, so that peer knows the newer configuration. A node that is not a member yet needs a
+    ///   majority, as for `Identity`.
+    /// * `Stranger` (not a member): the same test as for `Replaced` applies, or else this node has seen its own
+    ///   removal and most peers confirm it. But the node may have been added again since, so it first waits two
+    ///   election timeouts for a leader to make contact. It also keeps running while more peers accept it than
+    ///   reject it.
+    /// * `Proof` (evidence about this very disk) halts the node at once. The exception is a peer of release
+    ///   0.1.0 (`is_legacy`), which may compare a delayed handshake with newer knowledge. Only its second
+    ///   rejection in a row counts.
     #[cold]
     pub(super) fn rejected(
         &mut self,
@@ -72,7 +84,8 @@ impl<S: StateMachine> Node<S> {
         out: &mut Actions<S>,
     ) {
         let warning = match severity {
-            // Every member answers a new node so, and one line is enough.
+            // Every member rejects a node that has not been added yet. Use the same text for all of them, so
+            // that it is logged only once.
             Severity::Stranger(_) if self.member.is_none() && self.founding.is_joining() => {
                 format!(
                     "this node is not a member yet; to add it: quorate member add {}=PEER/CLIENT",
@@ -109,7 +122,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Whether more peers accept this node than call it a stranger. The latter may not know yet that it was added again.
+    /// Returns whether more peers are connected to this node than reject it as a non-member. The rejecting
+    /// peers may then just be lagging, and not know yet that this node was added again.
     fn is_accepted_by_more(&self) -> bool {
         planted!("lagging-peer-halts-a-member" => return false);
         let unknown_to = &self.rejections.unknown_to;
@@ -117,29 +131,31 @@ impl<S: StateMachine> Node<S> {
         self.links.peers().filter(accepts).count() > unknown_to.len()
     }
 
-    /// Whether this node has seen its removal in the log, and most peers confirm it. Then it was
-    /// not added again, because most of them would know that.
+    /// Returns whether this node has seen its own removal in the log, and most peers reject it as a non-member.
+    /// If it had been added again since, most peers would know that.
     fn is_removal_confirmed(&self) -> bool {
         let was_removed = self.member.as_ref().is_some_and(|member| member.replica.raft().was_removed());
         was_removed && self.rejections.is_unknown_to_most(self.links.peers().count())
     }
 
-    /// Whether a configuration that is committed at or before `index` names this disk as a member.
+    /// Returns whether this node is a member in its committed configuration, and its commit index is at most
+    /// `index`. A peer that rejects this node as of commit index `index` then knows the newer configuration.
     fn was_member_before(&self, index: LogIndex) -> bool {
         let Some(member) = &self.member else { return false };
         let commit = member.replica.raft().status().commit;
         commit <= index && self.is_member_at(commit)
     }
 
-    /// Whether the configuration in force at `commit`, which is committed, names this disk.
+    /// Returns whether the configuration at the committed index `commit` lists this node with its current disk
+    /// id.
     pub(super) fn is_member_at(&self, commit: LogIndex) -> bool {
         let Some(member) = &self.member else { return false };
         let raft = member.replica.raft();
         raft.configurations(commit).next().is_some_and(|c| c.names(self.config.raft.id, raft.disk()))
     }
 
-    /// Whether this node or most of its peers consider it a non-member. Then no leader will contact
-    /// it.
+    /// Returns whether this node is not a member, according to its own configuration or to most of its peers.
+    /// No leader will contact such a node, so its requests need not wait for a leader.
     pub(super) fn is_outsider(&self) -> bool {
         let Some(member) = &self.member else {
             return self.phase == Phase::Forming && self.founding.is_joining();
@@ -149,7 +165,8 @@ impl<S: StateMachine> Node<S> {
         is_absent || self.rejections.is_unknown_to_most(self.links.peers().count())
     }
 
-    /// Halts this node once its removal is committed: members no longer send to it or listen to it.
+    /// Halts this node if the Raft core reports that its removal is final. The members would neither send to it
+    /// nor listen to it.
     pub(super) fn check_removed(&mut self) {
         let Some(raft) = self.member.as_ref().map(|member| member.replica.raft()) else { return };
         if raft.is_removed() {
@@ -157,7 +174,7 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// The fault with which a removed node halts.
+    /// Builds the fault with which a removed node halts. Its message explains how to add the node again.
     fn removal_fault(&self) -> Fault {
         Fault::Fenced(format!(
             "node {} was removed from the cluster; to bring it back, start it with an empty directory and --join, then add \

@@ -1,19 +1,25 @@
-//! Requests from their arrival to their single answer.
+//! Tracks each client request from its arrival to its single reply.
 //!
-//! | file | job |
+//! A new request is checked and put into the write queue or the read queue. At the end of the batch, `dispatch`
+//! passes the queued requests to this node's replica or forwards them to the leader. Each attempt gets a new
+//! *tag*, a number that only increases, and its outcome comes back under that tag. `finish` finds the owner of
+//! the tag, and `answer` emits the reply.
+//!
+//! | file | purpose |
 //! | --- | --- |
-//! | this one | admits requests, and ends those that the replica has answered |
-//! | `writes` | sends the writes of this node's clients until each has run exactly once |
-//! | `blocked` | lets some of those wait at the leader, until they are ready or withdrawn |
-//! | `reads` | sends their other requests, and asks again after a failover |
-//! | `queue` | where both wait |
-//! | `forward` | the frames between a follower and the leader |
-//! | `delegated` | what a leader does with the requests of its peers |
-//! | `receipts` | bounds the long replies that wait for a follower |
-//! | `refusals` | keeps a pipeline free of gaps |
-//! | `uploads` | brings a command that is too long for a frame to the leader |
-//! | `pauses` | moves deadlines while heavy work runs |
-//! | `chunks` | continues the replies that are too long for one step |
+//! | `requests.rs` | admits requests, and routes the replica's outcomes to their owners |
+//! | `writes.rs`, `writes/` | sends and retries the writes of this node's clients, so that none runs twice |
+//! | `blocked.rs` | blocking commands, which wait at the leader until they are ready or cancelled |
+//! | `reads.rs` | sends reads and admin requests, and retries reads after a failover |
+//! | `queue.rs` | the queues in which reads and writes wait to be sent |
+//! | `forward.rs` | the frames that carry requests to the leader and replies back |
+//! | `delegated.rs` | the leader's handling of requests that peers have forwarded |
+//! | `receipts.rs` | flow control for large replies to a follower |
+//! | `refusals.rs` | refuses the rest of a pipeline after a refused write |
+//! | `uploads.rs` | uploads a command that is too large for one frame to the leader |
+//! | `pauses.rs` | extends deadlines while a slow command blocks other commands |
+//! | `chunks.rs` | streams replies that are too large for one step |
+//! | `tags.rs` | a fast map from tags to requests |
 
 mod blocked;
 mod chunks;
@@ -48,47 +54,51 @@ use crate::raft::{self, NodeId, Role, Term};
 use crate::replica::{self, ENTRY_OVERHEAD, MAX_NONCE, Outcome, Refused, Request, StateMachine, Tag};
 use crate::time::Micros;
 
-/// All requests in progress.
+/// All requests that are in progress at this node, from its own clients and from peers.
 #[derive(Debug, Default)]
 pub(super) struct Requests {
     next: Tag,
     writes: Writes,
     blocked: Blocked,
     pub(super) reads: Reads,
-    /// The requests of peers in this node's replica.
+    /// The requests that peers have forwarded to this node and that are in its replica, by tag.
     delegated: Tagged<Delegated>,
-    /// Bytes of the writes among them.
+    /// The total size in bytes of the writes in `delegated`.
     delegated_bytes: usize,
     senders: Senders,
     uploads: uploads::Uploads,
-    /// Replies to the requests that peers forwarded. They leave in one frame for each peer.
+    /// The replies to forwarded requests that have not been sent yet, by link. They are batched into frames at
+    /// the end of the step.
     answers: BTreeMap<LinkId, Vec<Answered>>,
     receipts: receipts::Receipts,
     pub(super) long: LongReplies,
-    /// The refusals that this node's clients were told.
+    /// The refused writes of this node's own clients, which are remembered in order to refuse the rest of their
+    /// pipelines.
     refusals: Refusals,
-    /// No later than the first time at which a request that is not in the replica needs attention.
+    /// The time at which to check the requests outside the replica for timeouts and retries. It may be earlier
+    /// than necessary, but never later.
     expires: Option<Micros>,
 }
 
-/// Where requests go.
+/// The location of the leader, to which requests are sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Destination {
-    /// To this node's replica, which leads.
+    /// This node is the leader, so requests go to its own replica.
     Here,
-    /// To the leader at the other end.
+    /// Another node is the leader, and requests are forwarded on this link.
     Link(LinkId),
-    /// This other node leads, and forwarding is off.
+    /// The given node is the leader, but forwarding is disabled, so requests are refused with its id.
     Elsewhere(NodeId),
 }
 
-/// The bytes of a write, including the overhead of its entry. 0 for other requests, and for one that blocks.
+/// Returns the size of a write in bytes, including the overhead of its log entry. Returns 0 for a blocking
+/// command and for any request that is not a write.
 #[inline]
 fn write_len(request: &Request) -> usize {
     if request.is_write() && !request.is_block() { request.payload().len() + ENTRY_OVERHEAD } else { 0 }
 }
 
-/// The request of an event, if that is a write that does not block.
+/// Returns the request in `event` if it is a write other than a blocking command.
 pub(super) fn write_of<S: StateMachine>(event: &replica::Event<S>) -> Option<&Request> {
     match event {
         replica::Event::Request { request, .. } if request.is_write() && !request.is_block() => Some(request),
@@ -96,7 +106,8 @@ pub(super) fn write_of<S: StateMachine>(event: &replica::Event<S>) -> Option<&Re
     }
 }
 
-/// Bytes of the writes among these events. The replica finds the space for a long one by itself, part by part.
+/// Returns the log space in bytes that the writes among `events` need. A write that is larger than an entry
+/// counts only with its overhead, because the replica checks the space for each of its fragments.
 pub(super) fn write_bytes<S: StateMachine>(events: &[replica::Event<S>], limits: &raft::Config) -> usize {
     events
         .iter()
@@ -107,7 +118,7 @@ pub(super) fn write_bytes<S: StateMachine>(events: &[replica::Event<S>], limits:
 }
 
 impl Requests {
-    /// Without those that are blocked at the leader.
+    /// Returns the number of requests in progress, not counting blocking commands that wait at the leader.
     pub(super) fn in_progress(&self) -> usize {
         let delegated = self.delegated.len() - self.blocked.of_peers.len();
         self.writes.len() + self.reads.len() + delegated + self.long.asked()
@@ -121,29 +132,35 @@ impl Requests {
         self.expires
     }
 
-    /// Forgets a client connection that was closed.
+    /// Drops the record of refused writes for a client connection that has closed.
     pub(super) fn forget(&mut self, connection: u64) {
-        // Its writes that are still here must not run behind a refused one.
+        // Keep the record while any write is unanswered. That write may belong to this connection, and must not
+        // run after an earlier write of its pipeline was refused.
         if self.writes.len() == 0 {
             self.refusals.forget(connection);
         }
     }
 
+    /// Returns a new tag, which is greater than all earlier tags of this process and never 0.
     pub(super) fn tag(&mut self) -> Tag {
         self.next += 1;
         self.next
     }
 
-    /// Makes sure that there is a wake-up at `at`.
+    /// Ensures that the requests are checked for timeouts and retries no later than `at`.
     pub(super) fn wake_by(&mut self, at: Micros) {
         self.expires = Some(self.expires.map_or(at, |earlier| earlier.min(at)));
     }
 
-    /// Whether the core might accept a later write of a batch after it refused an earlier one. Then
-    /// the batch is stepped one event at a time.
+    /// Returns whether the batch `events` must be stepped one event at a time, to keep pipelines free of gaps.
     ///
-    /// That can happen near the core's limit of uncommitted or unwritten bytes (`held` is the
-    /// larger of the two), and near the replica's limit of pending requests.
+    /// Near a limit, the Raft core can refuse a large write and then accept a smaller write of the same
+    /// pipeline in the same step. Stepping singly lets the node see each refusal before it submits the next
+    /// write.
+    ///
+    /// This is needed only if the batch has at least two writes, and the node is near the core's limit of
+    /// uncommitted or unwritten bytes (`held` is the larger of those two amounts) or the replica's limit of
+    /// pending requests.
     pub(super) fn needs_single_steps<S: StateMachine>(
         &self,
         events: &[replica::Event<S>],
@@ -158,7 +175,8 @@ impl Requests {
 }
 
 impl<S: StateMachine> Node<S> {
-    /// Refuses a client's request, or queues it. At the end of the batch it goes to the leader.
+    /// Admits a new client request. Most requests are queued, and sent to the leader at the end of the batch.
+    /// Invalid requests are refused, and requests that need no leader are handled directly.
     pub(super) fn client_request(
         &mut self,
         id: RequestId,
@@ -195,6 +213,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
+    /// Returns the reason to refuse `request` outright, if there is any: the node is stopping or not ready, the
+    /// request is too large, or it needs a newer cluster version.
     fn check_request(&self, request: &Request) -> Option<Refused> {
         let long = self.is_long(request);
         match request {
@@ -209,12 +229,15 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Whether it fits into no entry and no frame.
+    /// Returns whether `request` is too large for a single log entry or frame.
     #[inline]
     fn is_long(&self, request: &Request) -> bool {
         replica::parts::is_long(request.payload().len(), &self.config.raft)
     }
 
+    /// Returns the reason to refuse a request that is larger than a log entry, if there is any. Only plain
+    /// commands and queries may be that large, and only if the driver defers heavy work and the cluster version
+    /// supports fragments.
     #[cold]
     fn check_long(&self, request: &Request) -> Option<Refused> {
         let has_parts = request.command().is_some() || matches!(request, Request::Read(_));
@@ -229,12 +252,14 @@ impl<S: StateMachine> Node<S> {
         match self.replica() {
             Some(replica) if replica.takes_long_requests() => None,
             Some(replica) if knows_version(replica) => Some(Refused::TooLarge),
-            // It may be about to apply the raise.
+            // This node has not caught up, and may be about to apply the upgrade entry that allows large
+            // requests. Refuse with `Busy`, so that the client retries.
             _ => Some(Refused::Busy),
         }
     }
 
-    /// `None` while no leader can be reached, or this one transfers its leadership.
+    /// Returns where to send requests now. Returns `None` if no leader is reachable, or if this node is
+    /// transferring its leadership.
     fn destination(&self) -> Option<Destination> {
         let replica = self.replica()?;
         if self.role == Role::Leader {
@@ -247,7 +272,7 @@ impl<S: StateMachine> Node<S> {
         self.links.link_of(leader).map(Destination::Link)
     }
 
-    /// Passes the queued requests to the leader in order, if it can be reached.
+    /// Sends the queued requests to the leader in order, if the leader is reachable.
     #[inline]
     pub(super) fn dispatch(&mut self, out: &mut Actions<S>) {
         if self.requests.writes.has_work() || !self.requests.reads.queue.is_empty() {
@@ -255,6 +280,9 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
+    /// Sends the queued requests, or leaves them queued until a leader is reachable. They are refused at once
+    /// if this node's list of users may be outdated, or if waiting is pointless because this node is not a
+    /// member or is the only node that cannot reach the leader.
     fn dispatch_queued(&mut self, out: &mut Actions<S>) {
         match self.destination() {
             _ if self.awaits_catalog() => self.refuse_queued(Refused::NoLeader, out),
@@ -268,8 +296,8 @@ impl<S: StateMachine> Node<S> {
         self.bound_queues(out);
     }
 
-    /// Refuses a write if an earlier one of its connection was refused since it entered the inbox.
-    /// Returns whether it did.
+    /// Refuses the write in `event` if an earlier write of the same connection was refused after this write
+    /// entered the replica's inbox. Returns whether the write was refused.
     pub(super) fn refuse_after_refusal(&mut self, event: &replica::Event<S>, out: &mut Actions<S>) -> bool {
         let replica::Event::Request { tag, .. } = *event else { return false };
         let Requests { writes, refusals, delegated, senders, .. } = &self.requests;
@@ -281,7 +309,11 @@ impl<S: StateMachine> Node<S> {
         refused
     }
 
-    /// The replica has ended a request.
+    /// Handles the replica's outcome for the request with the given `tag`.
+    ///
+    /// The tag may belong to a write or a read of a local client, a request that a peer forwarded, the
+    /// leadership transfer of a shutdown, a blocking command that was set aside, or a marker entry. An unknown
+    /// tag belongs to a request that was already answered or retried, and is ignored.
     #[inline]
     pub(super) fn finish(&mut self, tag: Tag, outcome: Outcome, out: &mut Actions<S>) {
         if let Some(write) = self.requests.writes.close(tag) {
@@ -295,14 +327,16 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Emits the single reply to a client's request.
+    /// Emits the single reply to a client's request. A refused write is recorded, so that the rest of its
+    /// pipeline is refused too.
     #[inline]
     fn answer(&mut self, asked: &Asked, mut outcome: Outcome, out: &mut Actions<S>) {
         match outcome {
             Outcome::Refused(_) if asked.request.is_write() => {
                 self.requests.refusals.note(asked.id.connection, asked.epoch, asked.id.number);
             }
-            // A query has no effect that could be in doubt. After an empty reply, its client reads again.
+            // A blocking query changes nothing, so an unknown outcome is harmless. Send an empty reply instead,
+            // which makes the client's connection repeat the read.
             Outcome::Undetermined if matches!(asked.request, Request::Block { is_query: true, .. }) => {
                 outcome = Outcome::Reply(Bytes::new());
             }
@@ -320,7 +354,9 @@ impl<S: StateMachine> Node<S> {
         self.answer(asked, Outcome::Refused(refused), out);
     }
 
-    /// A connection is lost, and with it the requests and replies on it.
+    /// Cleans up all state that depended on the lost connection `link`: unsent replies, uploads, streamed
+    /// replies, the peer's blocking commands and subscriber counts, and the requests that this node forwarded
+    /// on it.
     #[cold]
     pub(super) fn forwards_lost(&mut self, link: LinkId, out: &mut Actions<S>) {
         self.requests.answers.remove(&link);
@@ -334,21 +370,24 @@ impl<S: StateMachine> Node<S> {
         self.give_up_forwards(|other, _| other == link, out);
     }
 
-    /// The leader or its term has changed. No request that was forwarded before can take effect after a later
-    /// one: it is either in the new leader's log already, or never will be.
+    /// Stops waiting for the answers to requests that were forwarded to another leader or in another term.
+    ///
+    /// A request that was forwarded earlier cannot take effect after a request that is sent to the new leader:
+    /// either it is in the new leader's log already, or it never will be.
     #[cold]
     pub(super) fn leader_changed(&mut self, leader: NodeId, term: Term, out: &mut Actions<S>) {
         let link = self.links.link_of(leader);
         self.give_up_forwards(|other, then| Some(other) != link || then != term, out);
     }
 
-    /// Stops waiting for the answers to what was sent on a link in a term.
+    /// Stops waiting for the answers to the forwarded reads and writes whose link and term match `which`.
     fn give_up_forwards(&mut self, which: impl Fn(LinkId, Term) -> bool, out: &mut Actions<S>) {
         self.give_up_writes(&which, out);
         self.give_up_reads(&which, out);
     }
 
-    /// Ends the requests that have waited for too long.
+    /// Runs the request timers if they are due: forwards reads that are slow here, and fails the requests that
+    /// have timed out.
     pub(super) fn expire_requests(&mut self, out: &mut Actions<S>) {
         let now = self.now.mono;
         if self.requests.expires.is_none_or(|at| at > now) {
@@ -362,8 +401,8 @@ impl<S: StateMachine> Node<S> {
         self.expire_queued(out);
     }
 
-    /// Ends all queued and forwarded requests. With `replica_too` it also ends those in the
-    /// replica, which cannot answer them any more.
+    /// Fails all queued and forwarded requests, because the node is stopping. With `replica_too`, also fails
+    /// the requests in the replica, which cannot answer them after a halt.
     pub(super) fn end_requests(&mut self, replica_too: bool, out: &mut Actions<S>) {
         self.refuse_queued(Refused::Stopping, out);
         self.end_writes(replica_too, out);

@@ -1,4 +1,5 @@
-//! Keeps the table of peers and the [`Roster`] in step with the membership.
+//! Keeps the table of peers and the [`Roster`] in line with the Raft membership, and records the *applicants*:
+//! empty nodes that have connected and are waiting to be added.
 
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
@@ -9,13 +10,16 @@ use crate::codec::peer::Facts;
 use crate::raft::NodeId;
 use crate::replica::StateMachine;
 
-/// The most nodes that are remembered as waiting to be added.
+/// The maximum number of nodes that are remembered as waiting to be added to the cluster.
 const MAX_APPLICANTS: usize = 16;
 
 impl<S: StateMachine> Node<S> {
-    /// The membership has changed. Drops the state kept for former peers, and closes connections
-    /// whose disk is not the member's. Such a peer was accepted when this node knew no disks or an
-    /// older one. It is checked again when it reconnects.
+    /// Handles a membership change: updates the table of peers, drops the state kept for former peers, and
+    /// halts if this node was removed.
+    ///
+    /// Also closes each connection whose peer has another disk id than the new configuration lists. Such a peer
+    /// was accepted when this node knew no disk id for it, or an older disk id. It is checked again when it
+    /// reconnects.
     pub(super) fn configuration_changed(&mut self, out: &mut Actions<S>) {
         self.update_peers(out);
         let members = &self.roster.configuration.members;
@@ -34,8 +38,8 @@ impl<S: StateMachine> Node<S> {
         self.check_removed();
     }
 
-    /// Updates the table of peers from the configurations in force, or from the founders before
-    /// there is one.
+    /// Rebuilds the table of peers from the committed and all later configurations, or from the founders if
+    /// there is no configuration yet. Closes the connections of nodes that are not peers any more.
     pub(super) fn update_peers(&mut self, out: &mut Actions<S>) {
         self.update_roster();
         let members = self.member.as_ref().map(|member| member.replica.raft().acquaintances());
@@ -56,8 +60,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Copies the current configuration into the roster, and drops applicants that have become
-    /// members.
+    /// Copies the current configuration into the roster, and removes the nodes that have become members from
+    /// the list of nodes waiting to be added.
     fn update_roster(&mut self) {
         let Some(member) = &self.member else { return };
         let configuration = member.replica.raft().configuration().clone();
@@ -69,16 +73,17 @@ impl<S: StateMachine> Node<S> {
         self.roster = Arc::new(Roster { configuration, applicants });
     }
 
-    /// Forgets that node `id` waits to be added. If it still runs, it connects again within about two seconds.
+    /// Forgets that node `id` is waiting to be added. If that node is still running, it reconnects and
+    /// reappears within about two seconds.
     ///
-    /// The [roster](Roster::applicants) keeps the last disk that a node has announced, even after that node has
-    /// ended. Call this before you add a node, to be sure that the disk is its current one.
+    /// The [roster](Roster::applicants) keeps the last disk id that a node has announced, even after the node
+    /// has exited. Call this before adding a node, to be sure that the disk id in the roster is current.
     pub fn forget_applicant(&mut self, id: NodeId) {
         Arc::make_mut(&mut self.roster).applicants.remove(&id);
     }
 
-    /// Records a node whose disk belongs to no cluster and that greets a formed one: it can be
-    /// added.
+    /// Records the sender of a handshake as waiting to be added, if its disk belongs to no cluster and this
+    /// node is a member of a cluster. Adding a member needs the disk id that is recorded here.
     pub(super) fn note_applicant(&mut self, facts: &Facts) {
         if facts.cluster.is_some() || self.member.is_none() {
             return;

@@ -1,12 +1,12 @@
-//! Closes links on which nothing arrives any more, so that they are dialled again.
+//! Closes peer connections on which nothing arrives any more, so that they are dialled again.
 //!
-//! A stream can die without ending: a proxy has lost its state, or the peer's machine has lost its power. TCP
-//! notices that only after minutes, and other transports may never. Raft's heartbeats cannot tell either,
-//! because two followers have nothing to say to each other. So the node pings each peer once a second, and
-//! counts the seconds in which nothing has arrived.
+//! A connection can die without being closed, for example when a proxy loses its state or the peer's machine
+//! loses power. TCP notices that only after minutes, and other transports may never notice. Raft's heartbeats
+//! do not help either, because two followers send each other no heartbeats. The node therefore pings each peer
+//! once a second, and counts the seconds in which nothing has arrived.
 //!
-//! The seconds are rounds of the node's housekeeping, and not time. A process that was paused for a minute thus
-//! counts one round, and keeps its links.
+//! The count is in rounds of the node's once-a-second housekeeping, not in clock time. A process that was
+//! suspended for a minute thus counts only one round, and keeps its connections.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -16,22 +16,26 @@ use super::{Actions, LinkId, Node};
 use crate::codec::peer::PeerMessage;
 use crate::replica::StateMachine;
 
-/// The number of these pings. The answer has no meaning besides its arrival.
+/// The number that keep-alive pings carry. The pong needs no handling, because its arrival alone shows that the
+/// connection is alive.
 const ALIVE: u64 = 1 << 61;
 
-/// A link is never closed before it has been silent for this long.
+/// The minimum number of seconds for which a connection must be silent before it is closed.
 const MIN_SILENT_SECONDS: u64 = 5;
 
-/// Nor is it closed before this many election timeouts, which Raft tolerates while a long message arrives.
+/// The minimum number of election timeouts for which a connection must be silent before it is closed. The Raft
+/// core tolerates the same delay while a large message arrives.
 const MIN_SILENT_TIMEOUTS: u64 = 10;
 
-/// The rounds since something has arrived, for each link that was silent in the last round.
+/// For each peer connection, the number of once-a-second rounds in which nothing has arrived. Any input removes
+/// the connection's entry.
 #[derive(Debug, Default)]
 pub(super) struct Silence(BTreeMap<LinkId, u64>);
 
 impl<S: StateMachine> Node<S> {
-    /// Makes the node ping its peers once a second, and close a link on which nothing has arrived for 5 s or for
-    /// ten election timeouts, whichever is longer. Call this if the transport may not notice a dead connection.
+    /// Enables keep-alives: the node pings its peers once a second, and closes a connection on which nothing
+    /// has arrived for 5 s or ten election timeouts, whichever is longer. Call this if the transport may not
+    /// notice a dead connection.
     pub fn close_silent_links(&mut self) {
         self.silence.get_or_insert_default();
     }
@@ -43,6 +47,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
+    /// Runs once a second. Closes the connections that have been silent for too long, and pings the others.
+    /// Peers whose build does not understand pings are exempt.
     pub(super) fn housekeep_silence(&mut self, out: &mut Actions<S>) {
         let Some(Silence(rounds)) = &mut self.silence else { return };
         let links: Vec<_> = self.links.open_at(1).collect();

@@ -1,11 +1,12 @@
-//! Whether the log has space for new writes.
+//! Applies backpressure to writes when the log has no space for them, or when the node has fallen behind.
 //!
-//! There are two reasons why it may not. If the disk is full, clients get an error (`storage_rows`
-//! 7). If the log fills faster than its next segment is created, writes wait for that segment, as
-//! for any slow disk.
+//! The log can lack space for two reasons. If the disk is full, writes are refused with an error (disk fault
+//! test `storage_rows` 7). If the log merely fills faster than its next segment is created, writes wait for
+//! that segment, as they would for any slow disk.
 //!
-//! Writes also wait while a node is behind with what earlier ones have caused: its snapshot, or the messages for its
-//! subscribers. A follower takes no entries then. So neither its directory nor its memory grows without a bound.
+//! A leader's writes also wait while it is behind with work that earlier writes have caused: saving a snapshot,
+//! or delivering messages to subscribers. A follower in that state accepts no entries. This keeps both the data
+//! directory and the memory of a node bounded.
 
 use alloc::vec::Vec;
 
@@ -15,20 +16,23 @@ use crate::budget;
 use crate::raft::{Entries, Message, Role};
 use crate::replica::{self, Outcome, Refused, StateMachine};
 
-/// The log counts as full if it has no space for this many bytes of entries.
+/// If no new segment can be created, the log counts as full once it has less than this many bytes free.
 const MIN_SPACE: usize = 64 << 10;
 
-/// What is known about the log's space, and the writes that wait for it.
+/// Tracks whether the log has free space, and holds the writes that are waiting for space.
 pub(super) struct Space<S: StateMachine> {
-    /// Writes that wait for the next log segment.
+    /// The writes that are held back from the replica until the next log segment exists or this node has caught
+    /// up, oldest first.
     pub(super) waiting: Vec<replica::Event<S>>,
-    /// Whether they wait because this node is behind.
+    /// Whether writes are held back because this node is behind with a snapshot or with delivering pub/sub
+    /// messages.
     is_held: bool,
-    /// Whether writes in the inbox have waited. Earlier ones may have been refused meanwhile.
+    /// Whether the replica's inbox contains writes that were held back. An earlier write of their pipeline may
+    /// have been refused meanwhile, so they must be checked again.
     pub(super) have_waited: bool,
-    /// Whether the driver waits for disk space.
+    /// Whether the driver has reported a full disk and is waiting for free space to finish a log write.
     is_driver_waiting: bool,
-    /// Whether the replica was last notified that the log is full.
+    /// Whether the replica was last told that the log is full.
     pub(super) is_full: bool,
 }
 
@@ -45,8 +49,11 @@ impl<S: StateMachine> Space<S> {
 }
 
 impl<S: StateMachine> Node<S> {
-    /// Notifies the replica whether the log has space for the writes in its inbox, or sets them
-    /// aside until that is known.
+    /// Checks whether the log has space for the writes in the replica's inbox, before the replica is stepped.
+    ///
+    /// A leader moves the writes to the waiting list if it is behind, or if it lacks space only because the
+    /// next segment is still being created. In all other cases the writes stay in the inbox, and the replica is
+    /// told whether the log is full, so that it accepts or refuses them.
     pub(super) fn check_space(&mut self, out: &mut Actions<S>) {
         let Some(member) = &self.member else { return };
         let bytes = write_bytes(&self.inbox, &self.config.raft);
@@ -64,12 +71,15 @@ impl<S: StateMachine> Node<S> {
         self.bound_waiting_writes(out);
     }
 
-    /// Whether an event is a write that the replica would take, and that the log has no space for.
+    /// Returns whether `event` is a write that does not fit into the log, and that the replica would accept
+    /// because it has not been told that the log is full.
     pub(super) fn needs_space(&self, event: &replica::Event<S>) -> bool {
         let bytes = write_bytes(core::slice::from_ref(event), &self.config.raft);
         bytes > 0 && !self.space.is_full && self.member.as_ref().is_some_and(|it| !it.log.has_room(bytes))
     }
 
+    /// Returns whether this node must stop taking entries until it has caught up: too many pub/sub messages are
+    /// undelivered, or the log has grown too much while a snapshot is being saved.
     #[inline]
     fn is_behind(&self) -> bool {
         let is_behind = self.subscriptions.undelivered.bytes() > budget::MESSAGES_BEHIND
@@ -77,7 +87,7 @@ impl<S: StateMachine> Node<S> {
         is_behind && !planted!("writers-never-wait")
     }
 
-    /// Lets the writes go on that have waited for this node to catch up.
+    /// Releases the writes that were held back while this node was behind, once it has caught up.
     #[inline]
     pub(super) fn release_writes(&mut self) {
         if self.space.is_held && !self.is_behind() {
@@ -86,15 +96,17 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Returns the waiting writes to the inbox. A disk job has ended, so the log may have space, or
-    /// the disk has turned out to be full.
+    /// Moves the held-back writes to the front of the replica's inbox, where the space check runs again. Called
+    /// when the reason to wait may be gone: a disk job has created a segment or found the disk full, the node
+    /// has caught up, or it has lost its leadership.
     pub(super) fn retry_waiting_writes(&mut self) {
         self.timers.replica_woken |= self.replica().is_some_and(|replica| replica.awaits_log_space());
         self.space.have_waited |= !self.space.waiting.is_empty();
         self.inbox.splice(0..0, self.space.waiting.drain(..));
     }
 
-    /// Refuses the writes that are past their deadline, and the newest ones if too many bytes wait.
+    /// Refuses held-back writes with `Busy` if their deadline has passed. If the remaining writes exceed the
+    /// byte limit, also refuses the newest of them.
     pub(super) fn bound_waiting_writes(&mut self, out: &mut Actions<S>) {
         if self.space.waiting.is_empty() {
             return;
@@ -102,7 +114,8 @@ impl<S: StateMachine> Node<S> {
         let now = self.now.mono;
         let late = |event: &mut replica::Event<S>| matches!(event, replica::Event::Request { deadline, .. } if *deadline <= now);
         let mut refused: Vec<_> = self.space.waiting.extract_if(.., late).collect();
-        // The core accepts no more than this at once.
+        // Holding back more would be pointless, because the Raft core accepts at most this many uncommitted
+        // bytes.
         let most = self.config.raft.max_uncommitted_bytes;
         let mut bytes = write_bytes(&self.space.waiting, &self.config.raft);
         while bytes > most
@@ -126,39 +139,44 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Checks whether the log is full. Idle nodes check too: a node with a full log is not a
-    /// transfer target, and it may have space again.
+    /// Re-evaluates whether the log is full, and tells the replica if that has changed. This also runs on idle
+    /// nodes, because a node with a full log declines leadership transfers and must notice when it has space
+    /// again.
     pub(super) fn refresh_space(&mut self) {
         if self.member.is_some() {
             self.set_log_full(self.is_starved() || self.space.is_driver_waiting);
         }
     }
 
+    /// Returns whether the disk was too full to create the next segment, and less than `MIN_SPACE` is left in
+    /// the log.
     fn is_starved(&self) -> bool {
         self.member.as_ref().is_some_and(|it| it.log.is_starved() && !it.log.has_room(MIN_SPACE))
     }
 
-    /// Whether operators are told that the disk is full. A short write that still fits does not change that.
+    /// Returns whether to report the disk as full to operators. Unlike `is_disk_full`, this stays true when a
+    /// small write happens to fit into the nearly full log.
     #[doc(hidden)]
     pub fn looks_full(&self) -> bool {
         self.space.is_full || self.is_starved()
     }
 
-    /// Whether the last attempt to create a segment found the disk full. Writes may still fit into the log.
+    /// Returns whether the last attempt to create a log segment found the disk full. Writes may still fit into
+    /// the existing segments.
     #[doc(hidden)]
     pub fn lacks_segment(&self) -> bool {
         self.member.as_ref().is_some_and(|it| it.log.is_starved())
     }
 
-    /// The driver reports that the disk is full, or has space again.
+    /// Handles the driver's report that the disk is full, or has free space again.
     #[cold]
     pub(super) fn disk_room(&mut self, has_room: bool) {
         self.space.is_driver_waiting = !has_room;
         self.refresh_space();
     }
 
-    /// The driver reports the free bytes of the disk. A node without a replica ignores this,
-    /// because a new report comes before its log takes more space.
+    /// Passes the driver's report of free disk bytes to the replica. A node without a replica can ignore the
+    /// report, because another report arrives before its log takes more space.
     #[cold]
     pub(super) fn disk_free(&mut self, bytes: u64) {
         if let Some(member) = &mut self.member {
@@ -166,10 +184,13 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
+    /// Tells the replica if the log has become full or has space again. The event goes to the front of the
+    /// inbox, so that it applies to the writes of this batch.
     fn set_log_full(&mut self, full: bool) {
         if full != self.space.is_full {
             self.space.is_full = full;
-            // An earlier change of this batch would stand behind this one, and win.
+            // The new event goes to the front of the inbox. Remove any older `DiskRoom` event, which would
+            // otherwise be handled later and override it.
             self.inbox.retain(|it| {
                 !matches!(it, replica::Event::DiskRoom(_)) || planted!("full-disk-overtakes-its-end")
             });
@@ -177,8 +198,11 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Whether a follower's log lacks space for these entries and those that came earlier in this
-    /// batch. A full disk is not a failed disk (`storage_rows` 7).
+    /// Returns whether a follower must drop an append with `entries`: the node is behind, or the disk is full
+    /// and the entries do not fit after the appends that are already in the inbox.
+    ///
+    /// Dropping the append keeps a full disk from causing a failed log write, which would halt the node (disk
+    /// fault test `storage_rows` 7).
     pub(super) fn lacks_space_for(&self, entries: &Entries) -> bool {
         if self.is_behind() {
             return !entries.is_empty();

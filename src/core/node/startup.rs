@@ -1,4 +1,17 @@
-//! The start of a node: recovery, formation, and the first step of the core.
+//! Starts a node: recovers its data directory or forms a new cluster, and then starts the replica.
+//!
+//! Each stage is a disk job, and the handler of its result starts the next stage. An existing directory goes
+//! through these stages:
+//!
+//! 1. Recovery verifies the directory (`recovered`), while another job loads the newest snapshot
+//!    (`loaded_early`).
+//! 2. If the early load did not produce the snapshot that the log needs, a job loads that snapshot (`loaded`).
+//! 3. If the log was too long to keep in memory, a job applies its beginning (`reapplied`).
+//! 4. A job repairs what a crash left behind (`repaired`).
+//!
+//! An empty directory waits until all founders have connected (`advance_formation`), or until a cluster has
+//! added this node (`form_as_added_member`). A job then initializes the directory (`formed`). Both paths end in
+//! `start_replica`.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -17,36 +30,44 @@ use crate::storage::{
     OpenError, Opened, Reapply, ReapplyError,
 };
 
-/// The state before the recovered entries.
+/// The state to which the recovered entries are applied: the loaded snapshot, if any, or the result of
+/// replaying the beginning of a long log on top of it.
 enum State<S: StateMachine> {
     Snapshot(Option<Restored<S>>),
     Replayed(Replayed<S>),
 }
 
-/// What a node carries from one step of its start to the next.
+/// The intermediate results that a node keeps between the disk jobs of its startup, and the settings for the
+/// replica that it will create.
 pub(super) struct Startup<S: StateMachine> {
-    /// State that was loaded before recovery knew which snapshot it needs.
+    /// The finished job that loaded the newest snapshot in parallel with recovery. Kept until recovery says
+    /// which snapshot is needed.
     early: Option<EarlyLoad<ReplicaRestorer<S>>>,
-    /// The result of recovery, while the snapshot is being loaded.
+    /// The result of recovery and the pending repair job. Kept while the snapshot is loaded and the beginning
+    /// of the log is replayed.
     loading: Option<(Recovered, Mend)>,
-    /// What the replica starts from, while the directory is being repaired.
+    /// The recovered log and the loaded state from which the replica will start. Kept while the repair job
+    /// runs.
     repairing: Option<(Recovered, State<S>)>,
-    /// What the current formation job writes.
+    /// The initial Raft state that the running formation job writes to an empty directory. `None` if no such
+    /// job is running.
     forming: Option<Recovered>,
-    /// The argument of [`Node::measure_log_by_restart`], for the replica.
+    /// The value given to [`Node::measure_log_by_restart`], which is passed to the replica when it starts.
     pub(super) entry_cost: Option<u64>,
-    /// The argument of [`Node::set_thrifty`], for the replica.
+    /// The value given to [`Node::set_thrifty`], which is passed to the replica when it starts.
     pub(super) is_thrifty: bool,
     /// Whether the driver has called [`Node::reply_in_pieces`].
     pub(super) replies_in_chunks: bool,
-    /// The argument of [`Node::defer_heavy_work`], for the replica.
+    /// The threshold given to [`Node::defer_heavy_work`], which is passed to the replica when it starts.
     pub(super) heavy_work: Option<u64>,
-    /// The argument of [`Node::run_scripts`], until the replica takes it.
+    /// The script runner given to [`Node::run_scripts`], which is moved into the replica when it starts.
     pub(super) runner: Option<Box<dyn Runner<S>>>,
-    /// The applied index with which the replica started.
+    /// The index of the snapshot from which the replica started, or 0. The `applied` counter counts entries
+    /// from here.
     pub(super) applied_at_start: LogIndex,
-    /// `Some` while a cluster that this process has founded is still to be raised to the newest
-    /// version: the last term in which this node proposed that, or 0.
+    /// `Some` while a cluster that this process has founded still needs its automatic upgrade to the newest
+    /// version. Holds the last term in which this node proposed the upgrade, or 0 if it has not proposed it
+    /// yet.
     pub(super) raised_in_term: Option<Term>,
 }
 
@@ -67,13 +88,14 @@ impl<S: StateMachine> Startup<S> {
         }
     }
 
-    /// Starts the repair. The directory has passed every check, so it may be written to.
+    /// Starts the job that repairs what a crash left in the data directory. The directory has passed every
+    /// check by now, so it is safe to modify.
     fn repair(&mut self, recovered: Recovered, state: State<S>, mend: Mend, out: &mut Actions<S>) {
         self.repairing = Some((recovered, state));
         out.push(Action::Job(Job::new(Work::Mend(mend))));
     }
 
-    /// Passes on the settings that the driver made before the replica existed.
+    /// Applies the settings that the driver made before the replica existed.
     fn configure(&mut self, replica: &mut Replica<S>) {
         replica.set_thrifty(self.is_thrifty);
         if self.replies_in_chunks {
@@ -92,7 +114,8 @@ impl<S: StateMachine> Startup<S> {
 }
 
 impl<S: StateMachine> Node<S> {
-    /// Recovery has read the directory.
+    /// Handles the result of recovery. An empty directory enters cluster formation, an existing directory goes
+    /// on to load its state, and an error halts the node.
     pub(super) fn recovered(&mut self, opened: Result<Opened, OpenError>, out: &mut Actions<S>) {
         match opened {
             Err(OpenError::Disk(error)) => self.fault = Some(Fault::Disk(error)),
@@ -104,7 +127,8 @@ impl<S: StateMachine> Node<S> {
                 self.notices.log_missing_founders(&self.founding, out);
                 self.update_peers(out);
                 if !self.is_founder() {
-                    // No member knows this node yet, so it dials at once, whatever its id is.
+                    // The members do not know this joining node and will never dial it. Dial them at once,
+                    // without the delay for lower ids.
                     self.links.redial_now(self.now.mono);
                 }
                 self.advance_formation(out);
@@ -121,14 +145,16 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// The early load has ended, with or without a usable snapshot.
+    /// Handles the end of the job that loads the newest snapshot in parallel with recovery. The job may or may
+    /// not have found a usable snapshot.
     pub(super) fn loaded_early(&mut self, early: EarlyLoad<ReplicaRestorer<S>>, out: &mut Actions<S>) {
         self.startup.early = Some(early);
         self.load_state(out);
     }
 
-    /// Runs once both recovery and the early load have ended. Takes the state that the log
-    /// continues from, or starts a job that loads it.
+    /// Obtains the snapshot state on which the recovered log builds. Uses the result of the early load if it is
+    /// the right snapshot, and starts a load job otherwise. Does nothing until both recovery and the early load
+    /// have ended.
     fn load_state(&mut self, out: &mut Actions<S>) {
         let Startup { loading, early, .. } = &mut self.startup;
         let Some((recovered, mend)) = loading.take_if(|_| early.is_some()) else { return };
@@ -139,15 +165,17 @@ impl<S: StateMachine> Node<S> {
         if let Some(restored) = early.take(&identity, &snapshot) {
             return self.apply_skipped(recovered, Some(restored), mend, out);
         }
-        // Either the snapshot cannot be loaded, and this job reports why, or a crash came before
-        // the log named the newest snapshot.
+        // The early load did not produce the snapshot that the log refers to. Either that snapshot is
+        // unreadable, and this job will report why, or the node crashed after saving a newer snapshot but
+        // before the log referred to it.
         let file = FileName::snapshot(snapshot.id.last);
         let load = LoadSnapshot::new(&identity, snapshot, file, ReplicaRestorer::new());
         self.startup.loading = Some((recovered, mend));
         out.push(Action::Job(Job::new(Work::Load(load))));
     }
 
-    /// The state of the recovered snapshot is loaded.
+    /// Handles the result of loading the snapshot that recovery found. If the snapshot cannot be loaded, the
+    /// node halts.
     pub(super) fn loaded(&mut self, loaded: Result<Restored<S>, LoadError>, out: &mut Actions<S>) {
         let Some((recovered, mend)) = self.startup.loading.take() else { return };
         match loaded {
@@ -166,7 +194,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// The snapshot is loaded. Applies what recovery has skipped, or goes on with the repair.
+    /// Continues the startup once the snapshot is loaded. If recovery did not keep the beginning of the log in
+    /// memory, starts a job that applies those entries. Otherwise starts the repair job.
     fn apply_skipped(
         &mut self,
         recovered: Recovered,
@@ -188,6 +217,7 @@ impl<S: StateMachine> Node<S> {
         self.startup.loading = Some((recovered, mend));
     }
 
+    /// Handles the result of applying the beginning of a long log, and starts the repair job.
     pub(super) fn reapplied(&mut self, replayed: Result<Replayed<S>, ReapplyError>, out: &mut Actions<S>) {
         let Some((recovered, mend)) = self.startup.loading.take() else { return };
         match replayed {
@@ -197,7 +227,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// The repair has ended: the directory looks as it does after a clean stop.
+    /// Handles the result of the repair job. On success the directory looks as it would after a clean shutdown,
+    /// and the replica starts.
     pub(super) fn repaired(&mut self, log: Result<LogWriter, DiskError>, out: &mut Actions<S>) {
         let Some((recovered, state)) = self.startup.repairing.take() else { return };
         match log {
@@ -206,7 +237,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Founds the cluster on this disk, as soon as every founder's disk is known.
+    /// Starts to write the new cluster's id and first configuration to this founder's empty directory, as soon
+    /// as the disk ids of all founders are known.
     pub(super) fn advance_formation(&mut self, out: &mut Actions<S>) {
         let Some(identity) = self.identity.filter(|identity| identity.cluster.is_none()) else { return };
         if self.startup.forming.is_some() || self.phase != Phase::Forming || !self.is_founder() {
@@ -217,8 +249,9 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Makes the directory of a joining node that of a member, with an empty log. A message from
-    /// the core of `peer` proves that this node was added with this disk.
+    /// Initializes the empty directory of a joining node as a member of the cluster of `peer`, with an empty
+    /// log. Called when a Raft message arrives from `peer`, which proves that this node was added with its
+    /// current disk id.
     pub(super) fn form_as_added_member(&mut self, peer: NodeId, out: &mut Actions<S>) {
         let Some(identity) = self.identity.filter(|identity| identity.cluster.is_none()) else { return };
         if self.startup.forming.is_some() || self.phase != Phase::Forming || self.is_founder() {
@@ -231,11 +264,13 @@ impl<S: StateMachine> Node<S> {
         self.form(identity, cluster, empty, out);
     }
 
-    /// Turns an unformed founder into a node that waits to be added, whatever its settings say. A
-    /// member of a formed cluster does not know this node, or has added it anew. Either this directory
-    /// was emptied, or the cluster was founded again from another node's data.
+    /// Turns a founder with an empty directory into a node that waits to be added, whatever its settings say.
     ///
-    /// Only a member's answer may cause this: while no cluster exists, every founder has to found it.
+    /// Called when a member of an existing cluster does not know this node, or has added it as a new member.
+    /// Either this node's directory was wiped, or the cluster was founded again from another node's data.
+    ///
+    /// Only a message from such a member may trigger this. As long as no cluster exists, formation needs every
+    /// founder.
     pub(super) fn give_up_founding(&mut self, out: &mut Actions<S>) {
         let is_unformed = self.identity.is_some_and(|identity| identity.cluster.is_none());
         if !is_unformed
@@ -255,6 +290,8 @@ impl<S: StateMachine> Node<S> {
         !self.founding.is_joining()
     }
 
+    /// Starts the job that makes an empty directory part of `cluster`, with `recovered` as its initial Raft
+    /// state.
     fn form(&mut self, identity: Identity, cluster: ClusterId, recovered: Recovered, out: &mut Actions<S>) {
         let verb = if self.is_founder() { "forming" } else { "joining" };
         out.push(Action::Note(Note(format!("{verb} cluster {cluster:032x}"))));
@@ -268,7 +305,8 @@ impl<S: StateMachine> Node<S> {
         out.push(Action::Job(Job::new(Work::Form(formation))));
     }
 
-    /// The formation job has ended: the directory belongs to a member, and is synced.
+    /// Handles the result of the formation job. On success the directory durably belongs to the cluster, so
+    /// this starts the replica and tells the peers.
     pub(super) fn formed(&mut self, formed: Result<(Identity, LogWriter), DiskError>, out: &mut Actions<S>) {
         let Some(mut recovered) = self.startup.forming.take() else { return };
         let (identity, log) = match formed {
@@ -291,10 +329,15 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Starts the replica. Its timers run only once every founder is known to be formed. Until then
-    /// the core answers messages but does not campaign (trap 25).
+    /// Creates the replica from the recovered state, and starts to connect to the peers. Halts instead if the
+    /// log has upgraded the cluster to a version that this build does not support.
+    ///
+    /// The replica's timers run only once every founder is known to have stored the first configuration. Until
+    /// then the Raft core answers messages but does not campaign (trap 25).
     fn start_replica(&mut self, recovered: Recovered, state: State<S>, log: LogWriter, out: &mut Actions<S>) {
         let last = recovered.entries.last_id().map_or(recovered.commit, |last| last.index);
+        // A founder's directory starts with term 0 and exactly one entry. Anything else shows that formation
+        // was completed earlier, or that this node joined an existing cluster.
         let is_past_formation =
             recovered.vote.term > 0 || recovered.snapshot.is_some() || last != 1 || !self.is_founder();
         self.await_amendment(crate::replica::last_amendment(&recovered.entries));
@@ -341,8 +384,8 @@ impl<S: StateMachine> Node<S> {
         self.check_formation(out);
     }
 
-    /// Warns if the settings and the log disagree on an address. The log wins, so an operator who
-    /// moves a node by its flag alone needs to know.
+    /// Warns about each member whose address in the settings differs from its address in the log. The log takes
+    /// precedence, so an operator who has moved a node by changing only its command line needs to be told.
     fn compare_addresses(&self, configuration: &Configuration, out: &mut Actions<S>) {
         for (id, member) in &configuration.members {
             let Some(flag) = self.config.founders.get(id) else { continue };
@@ -358,7 +401,7 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Completes the formation if every founder is known to be formed.
+    /// Completes the formation if every founder is known to have stored this cluster's first configuration.
     pub(super) fn check_formation(&mut self, out: &mut Actions<S>) {
         let cluster = self.identity.and_then(|identity| identity.cluster);
         if cluster.is_some_and(|cluster| self.founding.all_formed(cluster)) {
@@ -366,7 +409,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Every founder is formed, so the timers of the core start.
+    /// Marks the formation as complete and enters `Phase::Running`. This starts the housekeeping and the timers
+    /// of the Raft core, which may campaign from here on.
     pub(super) fn complete_formation(&mut self, out: &mut Actions<S>) {
         if self.founding.is_complete || self.member.is_none() {
             return;
@@ -380,24 +424,26 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Enters the next phase, unless the node is stopping.
+    /// Moves on to `phase`, unless startup is already over: a running, stopping or halted node keeps its phase.
     fn enter(&mut self, phase: Phase) {
         if matches!(self.phase, Phase::Recovering | Phase::Forming) {
             self.phase = phase;
         }
     }
 
-    /// What this node states about itself in a handshake. `None` while it does not know yet.
+    /// Returns what this node says about itself in a handshake, or `None` if its startup has not got far enough
+    /// to accept connections.
     pub(super) fn facts(&self) -> Option<Facts> {
         let identity = self.identity?;
         let last = match (&self.member, identity.cluster) {
-            // The stored promises are not read yet, so a rolled-back disk would go unnoticed.
+            // Accept no connection until the stored acknowledged state has been checked, or a rollback of this
+            // disk could go unnoticed.
             (Some(_), _) if !self.promises.is_open() => return None,
             (Some(member), _) => {
                 let raft = member.replica.raft().status();
-                // While a snapshot replaces the log, `persisted` counts neither the old entries,
-                // which are still on the disk, nor the snapshot, which is past every acknowledged
-                // entry.
+                // While a snapshot replaces the log, `persisted` is too low: it counts neither the old entries,
+                // which are still on disk, nor the snapshot, which covers every acknowledged entry. Use the
+                // commit index as a lower bound, so that the peer does not suspect a rollback.
                 raft.persisted.max(raft.commit)
             }
             (None, None) => 0,

@@ -1,4 +1,4 @@
-//! What a node reports about itself.
+//! The types in which a node reports its status, phase, membership and counters.
 
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
@@ -7,66 +7,68 @@ use super::Addresses;
 use crate::raft::{Configuration, DiskId, LogIndex, NodeId};
 use crate::replica::{Saves, StateSize};
 
-/// The state of a node, for people and for redirects.
+/// A point-in-time report of a node's state, used for status output and for redirecting clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Status {
-    /// This node.
+    /// The id of this node.
     pub id: NodeId,
-    /// Its phase.
+    /// The node's current lifecycle phase.
     pub phase: Phase,
-    /// The cluster, once it is formed.
+    /// The cluster id, or `None` until the data directory belongs to a cluster.
     pub cluster: Option<u128>,
-    /// The status of the core, once it runs.
+    /// The status of the Raft core, or `None` until it has started.
     pub raft: Option<crate::raft::Status>,
-    /// For a leader: the match index of each peer.
+    /// The match index of each peer. Empty unless this node is the leader.
     pub matched: BTreeMap<NodeId, LogIndex>,
-    /// The members by the current configuration. The founders, before there is one.
+    /// The addresses of the members in the current configuration, or of the founders if there is no
+    /// configuration yet.
     pub members: BTreeMap<NodeId, Addresses>,
-    /// The members in full, and the nodes that wait to be added.
+    /// The full configuration, and the nodes that are waiting to be added.
     pub roster: Arc<Roster>,
-    /// The members with a working connection, including this node.
+    /// The ids of all connected peers, plus this node's own id.
     pub connected: alloc::collections::BTreeSet<NodeId>,
-    /// The [digest](crate::replica::Replica::digest) at the applied index.
+    /// The [digest](crate::replica::Replica::digest) (a hash of the whole state) at the applied index.
     pub digest: u128,
     /// The size of the state machine.
     pub size: StateSize,
-    /// Open sessions.
+    /// The number of open client sessions.
     pub sessions: usize,
-    /// Requests in progress.
+    /// The number of requests in progress, not counting blocking commands that wait at the leader.
     pub pending: usize,
-    /// The state of saving snapshots.
+    /// The status of snapshot saving.
     pub saves: Saves,
-    /// Counters since the start of the process.
+    /// The event counters since the process started.
     pub counters: Counters,
 }
 
-/// The members, and the nodes that wait to be added.
+/// The members of the cluster, and the nodes that are waiting to be added to it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Roster {
-    /// The current configuration. Empty before there is one.
+    /// The current Raft configuration. Empty until this node has received or formed a configuration.
     pub configuration: Configuration,
-    /// Nodes that wait to be added: their disks belong to no cluster.
+    /// The nodes that are waiting to be added, with their disk ids. Each has connected with a disk that belongs
+    /// to no cluster.
     pub applicants: BTreeMap<NodeId, DiskId>,
 }
 
-/// The phase of a node.
+/// The lifecycle phase of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Phase {
-    /// It reads its disk.
+    /// The node is reading its data directory.
     Recovering,
-    /// It waits for all founders.
+    /// The node is waiting for all founders to form the cluster, or for an existing cluster to add it.
     Forming,
-    /// It is a member.
+    /// The node is a member of a formed cluster.
     Running,
-    /// It is stopping.
+    /// The node is shutting down gracefully, and refuses new requests.
     Stopping,
-    /// It has halted.
+    /// The node has halted after a fatal error.
     Halted,
 }
 
 impl Phase {
-    /// Its name in lower case, as reports show it.
+    /// Returns the name of the phase in lower case, as status reports show it.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Recovering => "recovering",
@@ -78,38 +80,38 @@ impl Phase {
     }
 }
 
-/// Counters since the start of the process. None of them ever falls.
+/// Event counters since the process started. No counter ever decreases.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct Counters {
-    /// Log writes that were synced.
+    /// The number of log writes that the node has handed to the driver for the Raft core.
     pub log_batches: u64,
-    /// Entries written to the log.
+    /// The number of entries written to the log.
     pub log_entries: u64,
-    /// Bytes written to the log.
+    /// The number of bytes of entries written to the log.
     pub log_bytes: u64,
-    /// Entries applied.
+    /// The number of entries applied to the state machine.
     pub applied: u64,
-    /// Malformed frames from peers.
+    /// The number of malformed frames received from peers.
     pub malformed_frames: u64,
-    /// Frames received from peers.
+    /// The number of frames received from peers.
     pub frames_in: u64,
-    /// Frames sent to peers.
+    /// The number of frames sent to peers.
     pub frames_out: u64,
-    /// Snapshots saved.
+    /// The number of snapshots that this node has saved.
     pub snapshots_saved: u64,
-    /// Snapshots installed from a leader.
+    /// The number of snapshots received from a leader and installed.
     pub snapshots_installed: u64,
-    /// Snapshots that could not be saved or installed.
+    /// The number of snapshots that could not be saved or installed.
     pub snapshots_failed: u64,
-    /// Elections that this node won.
+    /// The number of elections that this node has won.
     pub elections_won: u64,
-    /// Requests forwarded to the leader.
+    /// The number of requests forwarded to the leader.
     pub forwarded: u64,
-    /// Requests whose outcome is unknown.
+    /// The number of requests that were answered with an unknown outcome.
     pub undetermined: u64,
-    /// Writes that were sent again, because their leader was lost or busy.
+    /// The number of writes that were sent again because the leader was lost or busy.
     pub resent: u64,
-    /// Times that this process stood still for an election timeout or longer.
+    /// The number of times that this process stalled for an election timeout or longer.
     pub stalls: u64,
 }

@@ -1,8 +1,11 @@
-//! The step of a node: processes each event, and turns each action of the replica into actions for
-//! disk, nodes and clients.
+//! Runs a step of a node: dispatches each event, steps the replica, and turns the replica's actions into
+//! actions for the disk, the peers and the clients.
 //!
-//! Rare cases are marked `#[cold]`, so the compiler places their code elsewhere. A single request
-//! finds cold caches, and then each cache line of code on its way costs time.
+//! A step has two parts. `handle_event` runs once for each event of the batch, and mostly just queues work.
+//! `finish_batch` then runs once, and steps the replica with everything that was queued.
+//!
+//! Rare paths are marked `#[cold]`, so that the compiler keeps their code out of the hot path. A single request
+//! on an idle node finds the CPU caches cold, and every cache line of code that it touches adds latency.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -16,7 +19,9 @@ use crate::replica::{self, LogSpace, Outcome, Refused, StateMachine};
 use crate::storage::{RaiseIdentity, SaveSnapshot};
 
 impl<S: StateMachine> Node<S> {
-    /// Handles one event. Events for the replica go into its inbox.
+    /// Handles one event of a batch. Events for the replica are only queued in its inbox, and are stepped in
+    /// `finish_batch`. A node that has halted or is about to halt refuses requests and ignores almost
+    /// everything else.
     pub(super) fn handle_event(&mut self, event: Event<S>, out: &mut Actions<S>) {
         if self.phase == Phase::Halted || self.fault.is_some() {
             if let Event::Request { id, .. } = event {
@@ -64,7 +69,7 @@ impl<S: StateMachine> Node<S> {
             Event::Announce(message) => self.deliver_all(alloc::vec![(u64::MAX, alloc::vec![*message])], out),
             Event::Listen { connection, topic, listens } => self.listen(connection, topic, listens, out),
             Event::TakeSnapshot if self.member.is_some() => self.inbox.push(replica::Event::TakeSnapshot),
-            // A node has no state to save before it is a member.
+            // Without a replica there is no state to save.
             Event::TakeSnapshot => {}
             Event::Vitals(own) => self.report_vitals(own, out),
             Event::Drain => _ = self.draining.get_or_insert_default(),
@@ -73,7 +78,12 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Does the work that follows from all events of a batch.
+    /// Finishes a step after all events of the batch have been handled.
+    ///
+    /// The loop dispatches queued requests and steps the replica until its inbox stays empty. Several rounds
+    /// can be needed, because the replica's actions may queue new events: for example, a new leader lets
+    /// waiting requests be sent. The rest of the function runs once per step, and emits the batched replies to
+    /// peers, the dials, the log's upkeep job and the next wake-up time.
     pub(super) fn finish_batch(&mut self, out: &mut Actions<S>) {
         if self.promises.is_halting() {
             self.halt_once_recorded(out);
@@ -117,13 +127,13 @@ impl<S: StateMachine> Node<S> {
         self.ask_for_wake(out);
     }
 
-    /// Steps the replica with its inbox. Returns `false` if there was nothing to step.
+    /// Steps the replica with the events in its inbox. Returns `false` if there was nothing to do.
     fn step_replica(&mut self, out: &mut Actions<S>) -> bool {
         let woken = mem::take(&mut self.timers.replica_woken);
         if woken && self.member.is_some() {
             self.inbox.push(replica::Event::Wake);
         }
-        // The first step of a core needs no events.
+        // A new replica must be stepped once even if its inbox is empty, so that it emits its first actions.
         let begun = mem::take(&mut self.timers.replica_begun);
         if self.member.is_none() || (self.inbox.is_empty() && !begun) {
             self.inbox.clear();
@@ -146,13 +156,18 @@ impl<S: StateMachine> Node<S> {
         } else {
             self.step_events(inbox.drain(..), out);
         }
-        // Events that were queued during this step go into the next one.
+        // Events that were queued while the replica's actions were performed wait for the next round of the
+        // caller's loop.
         inbox.append(&mut self.inbox);
         self.inbox = inbox;
         true
     }
 
-    /// Each event gets a record of its own then, so the log's space may end halfway. The rest stays in `inbox`.
+    /// Steps the events in `inbox` one at a time, so that a refused write is seen before the next write of its
+    /// pipeline is submitted.
+    ///
+    /// Each write then gets its own log record, which takes more space than the whole batch was checked for. If
+    /// the log runs out of space halfway, the remaining events stay in `inbox`.
     #[cold]
     fn step_singly(&mut self, inbox: &mut Vec<replica::Event<S>>, out: &mut Actions<S>) {
         let mut events = mem::take(inbox).into_iter().peekable();
@@ -165,6 +180,9 @@ impl<S: StateMachine> Node<S> {
         self.space.have_waited |= !inbox.is_empty();
     }
 
+    /// Steps the replica with `events`, and performs its actions. Around that, it delivers pub/sub messages,
+    /// invalidates client caches, and checks what the newly applied entries say about this node's forwarded
+    /// writes.
     fn step_events(&mut self, events: impl IntoIterator<Item = replica::Event<S>>, out: &mut Actions<S>) {
         let awaited = self.awaited_origin();
         let Some(member) = &mut self.member else { return };
@@ -177,11 +195,12 @@ impl<S: StateMachine> Node<S> {
             member.replica.keep_invalidated(true);
         }
         member.replica.continue_step(self.now, events, &mut outbox);
-        // Before the replies: a barrier says that all earlier messages are delivered.
+        // Take the pub/sub messages before handling the replies, because the reply to a barrier guarantees that
+        // all earlier messages have been delivered.
         self.take_messages(out);
         let told = self.tracking.is_some().then(|| self.invalidations(switches));
         for action in outbox.drain() {
-            // After a fault, only replies are performed.
+            // After a fatal error, only pass on replies to requests. Nothing else may be written or sent.
             if self.fault.is_none()
                 || matches!(action, replica::Action::Reply { .. } | replica::Action::LongReply { .. })
             {
@@ -197,7 +216,7 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Performs an action of the replica.
+    /// Carries out one action of the replica, usually by turning it into an action for the driver.
     fn perform(&mut self, action: replica::Action<S>, out: &mut Actions<S>) {
         match action {
             replica::Action::Persist(persist) => self.persist(&persist, out),
@@ -211,8 +230,8 @@ impl<S: StateMachine> Node<S> {
             replica::Action::RunTask(task) => out.push(Action::RunTask(task)),
             replica::Action::SaveSnapshot { point, view } => {
                 let Some(identity) = &self.identity else { return };
-                // Mark the directory first. An older build must refuse it by its version, and not
-                // open a log whose raise was compacted away.
+                // In an upgraded cluster, mark the directory before saving the snapshot. The snapshot lets the
+                // upgrade entry be compacted away, and an older build must still refuse to open the directory.
                 let raise = (view.version() != Version::FIRST).then(RaiseIdentity::new);
                 let save = SaveSnapshot::new(identity, *point, *view);
                 out.push(Action::Job(Job::new(Work::Save { raise, save })));
@@ -236,7 +255,8 @@ impl<S: StateMachine> Node<S> {
                 }
             }
             replica::Action::HandingOver { to, trouble } => {
-                // A node with a full disk declines, and is asked again and again.
+                // Do not log the attempt if the target's disk is full. Such a node declines the transfer and is
+                // asked again and again, which would flood the log.
                 if self.reports().vitals.get(&to).is_none_or(|it| !it.is_disk_full) {
                     out.warn(format!("{trouble}: transferring leadership to node {to}"));
                 }
@@ -254,8 +274,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Sends a message on the peer's open connection. Without one the message is lost, as any
-    /// message may be.
+    /// Sends a message to the peer `to`. The message is dropped if the peer is not connected or its build does
+    /// not support the message; callers must tolerate lost messages anyway.
     pub(super) fn send(&mut self, to: NodeId, message: &PeerMessage, out: &mut Actions<S>) {
         let Some(route) = self.links.route_to(to).filter(|route| route.level >= message.level()) else {
             return;
@@ -268,6 +288,8 @@ impl<S: StateMachine> Node<S> {
         self.send_on(route.link, message, out);
     }
 
+    /// Handles a change of this node's role, term or leader. Logs the change, releases what only a leader
+    /// holds, and stops waiting for answers from a former leader.
     #[cold]
     fn role_changed(&mut self, change: RoleChange, out: &mut Actions<S>) {
         let RoleChange { role, term, leader } = change;
@@ -275,7 +297,9 @@ impl<S: StateMachine> Node<S> {
             self.counters.elections_won += 1;
         }
         if role != Role::Leader && self.role == Role::Leader {
-            // The writes that wait here end with the term, and the reads may be too slow from now on.
+            // This node has lost its leadership. Hand the held-back writes to the replica, which refuses them,
+            // because they must not run in a later term. Also run the request timers, because slow reads can
+            // now be forwarded to the new leader.
             self.requests.wake_by(self.now.mono);
             self.retry_waiting_writes();
             self.unpin_all();
@@ -288,7 +312,8 @@ impl<S: StateMachine> Node<S> {
         let former = self.leader.filter(|former| Some(*former) != leader);
         (self.role, self.term, self.leader) = (role, term, leader);
         if former.is_some() {
-            // The connection to a removed leader was kept only while it led.
+            // If the former leader was removed from the cluster, its connection was kept only while it led.
+            // Close that connection now.
             self.update_peers(out);
         }
         if let Some(leader) = leader {
@@ -301,7 +326,7 @@ impl<S: StateMachine> Node<S> {
         self.check_removed();
     }
 
-    /// Answers all pending requests. The node does nothing afterwards.
+    /// Halts the node: fails all pending requests and emits `Action::Halt`. The node does nothing afterwards.
     #[cold]
     pub(super) fn halt(&mut self, fault: Fault, out: &mut Actions<S>) {
         self.phase = Phase::Halted;

@@ -1,55 +1,57 @@
-//! A graceful stop: a leader transfers its leadership, requests in progress end, then the node
+//! Graceful shutdown: a leader transfers its leadership, the requests in progress finish, and then the node
 //! stops.
 //!
-//! New requests are refused immediately, so clients continue at another node, which finds the next
-//! leader. Earlier requests get their result or, after two election timeouts, the answer that it is
-//! unknown.
+//! New requests are refused immediately, so that clients move to another node, which finds the next leader.
+//! Requests that were already sent get their result if it arrives within two election timeouts. Otherwise they
+//! are answered with an unknown outcome.
 //!
-//! A driver that first sends its clients away begins with a *drain*, in which the node refuses nothing.
+//! A driver that wants to move its clients away first begins with a *drain*. A draining node gives up its
+//! leadership, but refuses no requests.
 
 use super::{Action, Actions, Node, Phase};
 use crate::raft::{Role, Term};
 use crate::replica::{self, Refused, Request, StateMachine, Tag};
 use crate::time::Micros;
 
-/// Requests in progress have this many election timeouts to end: one for the leadership transfer,
-/// and one for those that wait for the next leader.
+/// The number of election timeouts that a shutdown waits for requests in progress: one for the leadership
+/// transfer, and one for requests that wait for the next leader.
 const STOP_TIMEOUTS: u64 = 2;
 
-/// The most transfers of one drain. Nodes that drain together would pass the leadership around without end.
+/// The maximum number of leadership transfers during one drain. Without a limit, nodes that drain at the same
+/// time would pass the leadership around for ever.
 const MAX_TRIES: u8 = 3;
 
-/// A drain in progress.
+/// The state of a drain, in which the node gives up its leadership before a shutdown but keeps serving clients.
 #[derive(Debug, Default)]
 pub(super) struct Draining {
-    /// The last term in which this node has tried to give its leadership away.
+    /// The last term in which this node tried to transfer its leadership. It tries at most once per term.
     tried_in: Term,
     tries: u8,
     transfer: Option<Tag>,
 }
 
-/// A stop in progress.
+/// The state of a graceful shutdown in progress.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Stopping {
-    /// When the node stops waiting for requests.
+    /// The time at which the shutdown stops waiting for requests in progress.
     until: Micros,
-    /// The leadership transfer in progress.
+    /// The tag of the leadership transfer request, while that is in progress.
     transfer: Option<Tag>,
     stage: Stage,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
-    /// The leadership transfer and the requests may still end by themselves.
+    /// The node is waiting for the leadership transfer and the requests in progress to finish.
     Finishing,
-    /// The replica was notified. The last replies and disk writes are awaited.
+    /// The replica has been told to stop. The node is waiting for the last replies and disk writes.
     Flushing,
-    /// `Action::Stopped` was emitted.
+    /// The shutdown is complete, and `Action::Stopped` has been emitted.
     Stopped,
 }
 
 impl Stopping {
-    /// When the node stops waiting for requests, if it still waits.
+    /// Returns the time at which the shutdown stops waiting for requests, or `None` if it is past that stage.
     #[inline]
     pub(super) fn wake_at(self) -> Option<Micros> {
         (self.stage == Stage::Finishing).then_some(self.until)
@@ -57,11 +59,15 @@ impl Stopping {
 }
 
 impl<S: StateMachine> Node<S> {
-    /// Whether a node that [drains](super::Event::Drain) still waits for another to lead. That ends if none can.
+    /// Returns whether a node that [drains](super::Event::Drain) is still waiting for another node to take
+    /// over: its leadership transfer is in progress, or it cannot reach a leader yet. A leader for which no
+    /// successor is available returns `false`.
     pub fn is_handing_over(&self) -> bool {
         self.draining.as_ref().is_some_and(|it| it.transfer.is_some() || self.search.is_some())
     }
 
+    /// Starts a leadership transfer if this node is draining, is the leader and has a suitable successor. Tries
+    /// once per term, and at most `MAX_TRIES` times.
     #[inline]
     pub(super) fn advance_drain(&mut self) {
         if let Some(Draining { tried_in, tries: tries @ ..MAX_TRIES, .. }) = self.draining
@@ -93,13 +99,15 @@ impl<S: StateMachine> Node<S> {
         self.now.mono.saturating_add(self.config.raft.election_timeout.saturating_mul(STOP_TIMEOUTS))
     }
 
-    /// Begins to stop.
+    /// Begins a graceful shutdown: cancels blocking commands, refuses the requests that are still queued, and
+    /// starts a leadership transfer if this node is the leader.
     #[cold]
     pub(super) fn stop(&mut self, out: &mut Actions<S>) {
         if self.phase == Phase::Stopping {
             return;
         }
-        // Requests that came earlier in this batch were accepted, so they are passed on.
+        // Requests that arrived earlier in this batch were accepted before the stop, so send them on before the
+        // queues are refused.
         self.dispatch(out);
         self.withdraw(.., out);
         self.phase = Phase::Stopping;
@@ -111,17 +119,20 @@ impl<S: StateMachine> Node<S> {
         self.stopping = Some(Stopping { until: self.stop_deadline(), transfer, stage: Stage::Finishing });
     }
 
-    /// Ends the leadership transfer of a drain or a stop if `tag` is its request. Returns whether it was.
+    /// Marks the leadership transfer of a drain or a shutdown as finished if `tag` identifies it. Returns
+    /// whether it does.
     pub(super) fn end_stop_transfer(&mut self, tag: Tag) -> bool {
         let both = [
             self.draining.as_mut().map(|it| &mut it.transfer),
             self.stopping.as_mut().map(|it| &mut it.transfer),
         ];
-        // A failed transfer is not retried: no voter can take over.
+        // The outcome is ignored. A failed transfer means that no voter can take over, so it is not retried in
+        // this term.
         both.into_iter().flatten().any(|transfer| transfer.take_if(|it| *it == tag).is_some())
     }
 
-    /// Stops the replica once the transfer and all requests have ended, or the time is up.
+    /// Stops the replica once the leadership transfer and all requests have finished, or once the shutdown's
+    /// time limit has passed.
     pub(super) fn advance_stop(&mut self, out: &mut Actions<S>) {
         let Some(stopping) = self.stopping.filter(|stopping| stopping.stage == Stage::Finishing) else {
             return;
@@ -132,15 +143,17 @@ impl<S: StateMachine> Node<S> {
         }
         self.stopping = Some(Stopping { stage: Stage::Flushing, ..stopping });
         self.end_requests(false, out);
-        // A stopped node's directory is often copied or restored next.
+        // Send and store the latest acknowledged state, so that a later rollback is detected. The directory of
+        // a stopped node is often copied or restored next.
         self.publish_promises(out);
         if self.member.is_some() {
             self.inbox.push(replica::Event::Stop);
         }
     }
 
-    /// Emits `Stopped` once all requests are answered, the log lane is idle and the promises are
-    /// stored. Other jobs may be interrupted at any operation, so the node does not wait for them.
+    /// Emits `Action::Stopped` once all requests are answered, all log writes have completed, and the
+    /// acknowledged state of the disks is stored. Other disk jobs are crash-safe, so the node does not wait for
+    /// them.
     pub(super) fn finish_stop(&mut self, out: &mut Actions<S>) {
         let Some(stopping) = self.stopping.as_mut().filter(|stopping| stopping.stage == Stage::Flushing)
         else {

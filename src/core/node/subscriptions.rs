@@ -1,13 +1,16 @@
-//! Subscriptions: this node's subscribers, which get the messages that it applies, and the
-//! subscriber counts of its peers.
+//! Pub/sub subscriptions: the subscribers of this node, and the subscriber counts of its peers.
 //!
-//! A node reports each change to its peers, and all counts on a new connection. The counts are
-//! valid while that connection lasts. A node that may miss messages closes its subscribers'
-//! connections, because they could not notice the gap otherwise. So does a node that has stopped applying the
-//! log, for example because its disk hangs: its subscribers cannot tell that from a quiet channel.
+//! Published messages are log entries, and each node delivers the messages that it applies to its own
+//! subscribers (`subscriptions/delivery.rs`). Subscriptions are not in the log. Instead, a node reports each
+//! change of a subscriber count to its peers, and sends all counts on a new connection. Reported counts are
+//! valid for as long as that connection lasts.
 //!
-//! A client or a peer may have hundreds of thousands of topics. So to forget them, or to report all to a new peer,
-//! are *chores*, which are done in pieces.
+//! A node that may miss messages closes its subscribers' connections, because they could not notice the gap
+//! otherwise. A node that has stopped applying the log, for example because its disk hangs, closes them too,
+//! because its subscribers cannot tell that from a quiet channel.
+//!
+//! A client or a peer may have hundreds of thousands of topics. Removing them after a disconnect, and reporting
+//! all of them to a new peer, is therefore done as background cleanup in rate-limited batches.
 
 pub(super) mod delivery;
 
@@ -27,56 +30,70 @@ use crate::raft::{LogIndex, NodeId};
 use crate::replica::{self, Request, StateMachine, Tag};
 use crate::time::Micros;
 
-/// Subscribers stay for this many election timeouts without a leader, and for at least a second.
+/// The number of election timeouts without a leader after which a node disconnects its subscribers. The check
+/// runs once a second, so they stay for at least a second.
 const LEADERLESS_TIMEOUTS: u64 = 6;
 
-/// Subscribers also stay for this many seconds at a node that applies nothing although the cluster has committed more.
-/// A shorter stall of a disk only delays messages, while a closed subscriber misses some.
+/// The minimum number of seconds for which a node must fail to apply committed entries before it disconnects
+/// its subscribers. A shorter disk stall only delays messages, whereas a disconnected subscriber loses
+/// messages.
 const STALLED_SECONDS: u64 = 5;
 
-/// The most topics that are cleaned up in one interval after a disconnect, so that peers keep up with the reports.
+/// The maximum number of topics that the background cleanup handles in one `CLEANUP_INTERVAL`. The limit lets
+/// peers keep up with the resulting reports of subscriber counts.
 const CLEANUP_BATCH: usize = 1024;
 
-/// The time between two batches of that cleanup.
+/// The time between two batches of the background cleanup of topics, in microseconds.
 const CLEANUP_INTERVAL: Micros = 8_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Subscriptions {
-    /// By scope and name.
+    /// The ids of the connections that subscribe to each topic. There is one map for each `Scope`, keyed by
+    /// topic name.
     connections: [CowMap<Bytes, Arc<BTreeSet<u64>>>; 3],
-    /// The bytes of the topics in `connections`.
+    /// The memory that the topics in `connections` count against `MAX_TOPIC_BYTES`, in bytes.
     bytes: usize,
     topics: BTreeMap<u64, BTreeSet<Topic>>,
-    /// Those of `connections` that are about to unsubscribe.
+    /// For each topic, the connections that are about to unsubscribe. They still receive earlier messages, but
+    /// `PUBLISH` does not count them.
     uncounted: BTreeMap<Topic, BTreeSet<u64>>,
-    /// The counts that have not been reported to the peers.
+    /// The new subscriber count of each topic whose change has not been reported to the peers yet.
     changed: BTreeMap<Topic, u64>,
     reported: BTreeMap<LinkId, BTreeMap<Topic, u64>>,
     pub(super) audience: Audience,
     pub(super) undelivered: Undelivered,
-    /// The chores: the topics of connections and links that are gone, and the last topic that each new peer has.
+    /// The pending background work. `leaving` holds the topics of closed client connections, and `lost` holds
+    /// the counts reported on closed peer links. `introduced` holds, for each newly connected peer, the last
+    /// topic whose count it has been sent.
     leaving: VecDeque<(u64, BTreeSet<Topic>)>,
     lost: Vec<BTreeMap<Topic, u64>>,
     introduced: BTreeMap<NodeId, Option<Topic>>,
-    /// For how many topics chores have time, and until when.
+    /// The rate limit of the background cleanup: the number of topics that it may still handle, and the time at
+    /// which that number is refilled.
     memory_budget: (usize, Micros),
-    /// Whether the replica has an older audience, or chores or messages are left.
+    /// Whether `tend_subscriptions` has anything to do: the replica's copy of the subscriber counts is
+    /// outdated, or cleanup or undelivered messages remain.
     has_work: bool,
-    /// The replica's count of switches to a snapshot, as of its last step.
+    /// The number of times that a snapshot had replaced the replica's state, as of the replica's last step. An
+    /// increase means that entries, and so messages, were skipped.
     switches: u64,
     pub(super) cut_off_since: Option<Micros>,
-    /// The applied index at the last check of the subscribers.
+    /// The applied index at the last once-a-second check for a stalled node.
     applied: LogIndex,
-    /// The barriers with which the checks have asked since then whether the log has more. One passes if it has not.
+    /// The tags of the barriers that the stall check has submitted since this node last made progress. A
+    /// barrier that completes shows that the node is merely idle, because it has applied everything that is
+    /// committed.
     probes: Vec<Tag>,
 }
 
 impl Subscriptions {
+    /// Subscribes `connection` to `topic` if `listens` is true, and unsubscribes it otherwise.
     fn set(&mut self, connection: u64, topic: Topic, listens: bool) {
         let topics = self.topics.entry(connection).or_default();
         if listens {
             topics.insert(topic.clone());
-            // So subscriptions cannot come faster than they go.
+            // Clean up one leftover topic for each new subscription, so that clients cannot create
+            // subscriptions faster than the cleanup removes them.
             self.forget_one();
         } else {
             topics.remove(&topic);
@@ -87,7 +104,8 @@ impl Subscriptions {
         self.recount(connection, topic, listens);
     }
 
-    /// The subscribers of a topic that PUBLISH counts at this node.
+    /// Returns the number of this node's subscribers of `topic` that `PUBLISH` counts, which excludes
+    /// connections that are about to unsubscribe.
     fn count(&self, topic: &Topic) -> u64 {
         let all = self.connections[topic.scope as usize].get(&topic.name).map_or(0, |all| all.len());
         self.count_among(all, topic)
@@ -97,6 +115,8 @@ impl Subscriptions {
         (subscribers - self.uncounted.get(topic).map_or(0, BTreeSet::len)) as u64
     }
 
+    /// Stops counting `connection` as a subscriber of `topic`, because it is about to unsubscribe. It keeps
+    /// receiving messages until it does.
     pub(super) fn uncount(&mut self, connection: u64, topic: Topic) {
         if self.topics.get(&connection).is_some_and(|all| all.contains(&topic)) {
             let before = self.count(&topic);
@@ -106,7 +126,8 @@ impl Subscriptions {
         }
     }
 
-    /// One command calls this for thousands of topics in one step, so it searches as little as it can.
+    /// Adds `connection` to the subscribers of `topic`, or removes it, and records the new count. A single
+    /// command can call this for thousands of topics in one step, so it does as few map lookups as possible.
     fn recount(&mut self, connection: u64, topic: Topic, listens: bool) {
         let removed = self.connections[topic.scope as usize].remove(&topic.name);
         let mut shared = removed.inspect(|_| self.bytes -= counted(&topic.name)).unwrap_or_default();
@@ -130,15 +151,18 @@ impl Subscriptions {
         self.has_work = true;
     }
 
-    /// Returns whether a barrier that has passed was a probe. This node then has all committed messages.
+    /// Returns whether the completed barrier `tag` was submitted by the stall check. If so, this node has
+    /// applied all committed messages, and the stall count is reset.
     pub(super) fn confirm(&mut self, tag: Tag) -> bool {
         self.probes.contains(&tag).then(|| self.probes.clear()).is_some()
     }
 
+    /// Schedules all subscriptions of a closed client connection for background cleanup.
     pub(super) fn forget(&mut self, connection: u64) {
         self.leaving.extend(self.topics.remove_entry(&connection).inspect(|_| self.has_work = true));
     }
 
+    /// Records the subscriber counts that the peer on `link` has reported, and updates the cluster-wide totals.
     pub(super) fn report(&mut self, link: LinkId, counts: Vec<(Topic, u32)>) {
         let known = self.reported.entry(link).or_default();
         for (topic, count) in counts {
@@ -153,7 +177,7 @@ impl Subscriptions {
         self.lost.extend(self.reported.remove(&link).inspect(|_| self.has_work = true));
     }
 
-    /// Begins to report all counts to a peer that has just connected.
+    /// Schedules a report of all subscriber counts to a peer that has just connected.
     pub(super) fn introduce_to(&mut self, peer: NodeId) {
         if self.bytes > 0 {
             self.introduced.insert(peer, None);
@@ -161,11 +185,13 @@ impl Subscriptions {
         }
     }
 
-    /// Forgets a topic of a connection or a link that is gone. Returns `false` if none is left.
+    /// Does one unit of background cleanup: removes one topic of a closed client connection or peer link.
+    /// Returns `false` if nothing is left to clean up.
     fn forget_one(&mut self) -> bool {
         if let Some(&mut (connection, ref mut topics)) = self.leaving.front_mut() {
             match topics.pop_first() {
-                // A driver may have given the id to a new connection.
+                // The driver may have reused the id for a new connection that subscribes to the same topic.
+                // Keep that subscription.
                 Some(topic) if self.topics.get(&connection).is_some_and(|new| new.contains(&topic)) => {}
                 Some(topic) => self.recount(connection, topic, false),
                 None => drop(self.leaving.pop_front()),
@@ -177,6 +203,8 @@ impl Subscriptions {
             || self.lost.pop().is_some()
     }
 
+    /// Returns the first subscribed topic after `last`, in the order of scope and name. With `None`, returns
+    /// the very first topic.
     fn topic_behind(&self, last: Option<&Topic>) -> Option<Topic> {
         Scope::ALL.into_iter().find_map(|scope| {
             let is_before = |name: &Bytes| last.is_some_and(|last| (scope, name) <= (last.scope, &last.name));
@@ -186,7 +214,8 @@ impl Subscriptions {
         })
     }
 
-    /// The next reports for a new peer.
+    /// Returns a newly connected peer and the next batch of subscriber counts to send to it. Returns `None` if
+    /// no peer needs any, or if the cleanup's rate limit is used up.
     fn next_introduction(&mut self) -> Option<(NodeId, Vec<PeerMessage>)> {
         let (peer, last) = (self.memory_budget.0 > 0).then(|| self.introduced.pop_first())??;
         let all = core::iter::successors(self.topic_behind(last.as_ref()), |it| self.topic_behind(Some(it)));
@@ -204,31 +233,32 @@ fn reports(counts: impl IntoIterator<Item = (Topic, u64)>) -> Vec<PeerMessage> {
 }
 
 impl<S: StateMachine> Node<S> {
-    /// The number of connections that have subscriptions.
+    /// Returns the number of client connections that have subscriptions.
     #[doc(hidden)]
     pub fn subscribed_connections(&self) -> usize {
         self.subscriptions.topics.len()
     }
 
-    /// The number of topics for which blocked commands wait at this leader.
+    /// Returns the number of topics (such as keys) for which blocking commands wait at this leader.
     #[doc(hidden)]
     pub fn awaited_topics(&self) -> usize {
         self.replica().map_or(0, |it| it.awaited_topics())
     }
 
-    /// The subscribers of this node, and of all that it is connected to.
+    /// Returns the subscriber count of each topic, summed over this node and all connected peers.
     pub fn audience(&self) -> &Audience {
         &self.subscriptions.audience
     }
 
-    /// How much of [`MAX_TOPIC_BYTES`] is used.
+    /// Returns how many bytes of the limit [`MAX_TOPIC_BYTES`] the topics of this node's subscribers use.
     #[doc(hidden)]
     pub fn topic_bytes(&self) -> usize {
         self.subscriptions.bytes
     }
 
-    /// Subscribes or unsubscribes a connection. The gateway enforces the limit too, but it cannot
-    /// see the other connections of the same batch.
+    /// Subscribes or unsubscribes a connection. A connection that subscribes while `MAX_TOPIC_BYTES` is
+    /// exceeded is closed. The gateway enforces that limit too, but cannot see what other connections subscribe
+    /// to in the same batch.
     pub(super) fn listen(&mut self, connection: u64, topic: Topic, listens: bool, out: &mut Actions<S>) {
         if listens && self.topic_bytes() > MAX_TOPIC_BYTES {
             return out.push(Action::Dismiss { connection });
@@ -236,8 +266,12 @@ impl<S: StateMachine> Node<S> {
         self.subscriptions.set(connection, topic, listens);
     }
 
-    /// Goes on with messages and chores, and reports changes. These leave before the barrier of the same batch, so
-    /// the leader counts a subscription before it is confirmed.
+    /// Continues the delivery of messages and the background cleanup, and reports changed subscriber counts to
+    /// the peers.
+    ///
+    /// This runs before requests are dispatched. The report of a new subscription thus reaches the leader
+    /// before the barrier of the same batch, so the leader counts the subscriber before the client gets its
+    /// confirmation.
     #[inline]
     pub(super) fn tend_subscriptions(&mut self, out: &mut Actions<S>) {
         if self.subscriptions.has_work {
@@ -247,6 +281,9 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
+    /// Runs as much background work as the rate limit allows: removes the topics of closed connections, and
+    /// sends subscriber counts to newly connected peers. Schedules a wake-up if work or undelivered messages
+    /// may remain.
     #[inline(never)]
     fn clean_up_subscriptions(&mut self, out: &mut Actions<S>) {
         let (now, it) = (self.now.mono, &mut self.subscriptions);
@@ -278,7 +315,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Dismisses subscribers if this node gets no entries. Called once a second.
+    /// Disconnects all subscribers if this node has stopped receiving or applying entries, so that they can
+    /// subscribe at another node. Called once a second.
     pub(super) fn check_subscribers(&mut self, out: &mut Actions<S>) {
         let is_cut_off = self.leader.is_none() || (self.is_disk_full() && !self.leads());
         let since = self.subscriptions.cut_off_since.unwrap_or(self.now.mono);
@@ -296,8 +334,11 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Whether this node has subscribers, and has neither applied an entry nor passed a barrier in so many checks.
-    /// Checks are counted instead of time, so that a process that was paused gets its chance to catch up.
+    /// Returns whether this node has subscribers and has made no progress during the last `checks` calls.
+    ///
+    /// An unchanged applied index alone may just mean that the cluster is idle. Each call without progress
+    /// therefore submits a barrier, and a barrier that completes resets the count. Calls are counted instead of
+    /// time, so that a process that was suspended gets a chance to catch up.
     fn is_stalled(&mut self, checks: u64) -> bool {
         let Some(replica) = self.member.as_ref().map(|it| &it.replica) else { return false };
         let (applied, it) = (replica.applied().index, &mut self.subscriptions);

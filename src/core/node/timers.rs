@@ -1,4 +1,5 @@
-//! Combines all timers into one wake-up time.
+//! Merges all timers of a node into the single wake-up time that the driver is given, and runs the timers that
+//! are due. This includes the *housekeeping*, the periodic work that runs once a second.
 
 use alloc::format;
 
@@ -9,32 +10,34 @@ use crate::raft::NodeId;
 use crate::replica::{Replica, StateMachine};
 use crate::time::Micros;
 
-/// The interval of slow work: idle marks, digests, promises, and upkeep that failed.
+/// The interval of the periodic housekeeping, in microseconds. Housekeeping marks an idle log as fsynced,
+/// compares digests, stores acknowledged state, and retries failed log upkeep, among other things.
 const HOUSEKEEPING: Micros = 1_000_000;
 
-/// The pending wake-up times.
+/// The node's pending wake-up times.
 #[derive(Debug, Default)]
 pub(super) struct Timers {
-    /// When the replica wants to be woken.
+    /// The time at which the replica has asked to be woken.
     pub(super) replica_at: Option<Micros>,
-    /// Whether the replica gets a `Wake` in this step.
+    /// Whether the replica must be given a `Wake` event in the current step.
     pub(super) replica_woken: bool,
-    /// Whether the replica was just created and needs its first step.
+    /// Whether the replica was just created and still needs its first step.
     pub(super) replica_begun: bool,
     housekeeping_at: Option<Micros>,
-    /// When work goes on that an earlier step has left. Each step that leaves some sets it.
+    /// The time at which to continue the pub/sub delivery or cleanup that an earlier step left unfinished.
+    /// Every step that leaves such work sets it again.
     pub(super) cleanup_at: Option<Micros>,
-    /// The last `WakeAt` that was emitted and has not fired.
+    /// The time in the last `Action::WakeAt` that was emitted. `None` once the wake-up has fired.
     asked: Option<Micros>,
 }
 
 impl Timers {
-    /// Schedules the next housekeeping.
+    /// Schedules the next periodic housekeeping for one interval after `now`.
     pub(super) fn housekeep_from(&mut self, now: Micros) {
         self.housekeeping_at = Some(now.saturating_add(HOUSEKEEPING));
     }
 
-    /// Whether housekeeping is due. If so, the next one is scheduled.
+    /// Returns whether the periodic housekeeping is due. If it is, also schedules the next round.
     #[inline]
     fn take_housekeeping(&mut self, now: Micros) -> bool {
         let is_due = self.housekeeping_at.is_some_and(|at| at <= now);
@@ -44,7 +47,7 @@ impl Timers {
         is_due
     }
 
-    /// Marks the replica for a `Wake` if its time has come.
+    /// Sets `replica_woken` if the replica's wake-up time has come.
     #[inline]
     fn fire_replica(&mut self, now: Micros) {
         self.replica_woken |= self.replica_at.take_if(|at| *at <= now).is_some();
@@ -52,7 +55,8 @@ impl Timers {
 }
 
 impl<S: StateMachine> Node<S> {
-    /// Reports a step that comes an election timeout later than it was due, because that explains an election.
+    /// Logs and counts a process stall if this step comes at least an election timeout later than the requested
+    /// wake-up. Such a stall can cause an election, and the log line tells the operator why.
     #[inline]
     pub(super) fn note_stall(&mut self, now: Micros, out: &mut Actions<S>) {
         let late = self.timers.asked.map_or(0, |asked| now.saturating_sub(asked.max(self.now.mono)));
@@ -67,7 +71,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Handles a wake-up. It may come earlier than was asked for.
+    /// Handles `Event::Wake` by running every timer that is due. Each timer checks its own time, so an early
+    /// wake-up is harmless.
     #[inline(never)]
     pub(super) fn wake(&mut self, out: &mut Actions<S>) {
         let now = self.now.mono;
@@ -88,6 +93,7 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
+    /// Runs the periodic work of all parts of the node. Called once a second after the cluster is formed.
     fn housekeep(&mut self, out: &mut Actions<S>) {
         self.housekeep_disk(out);
         let peers: alloc::vec::Vec<NodeId> = self.links.peers().collect();
@@ -105,7 +111,7 @@ impl<S: StateMachine> Node<S> {
         self.housekeep_digests(out);
     }
 
-    /// Emits `WakeAt` for the earliest timer, unless that time was asked for already.
+    /// Emits `Action::WakeAt` for the earliest of all timers, unless the driver already has that time.
     pub(super) fn ask_for_wake(&mut self, out: &mut Actions<S>) {
         if self.phase == Phase::Halted {
             return;

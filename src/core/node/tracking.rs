@@ -1,11 +1,14 @@
-//! Tells clients that cache values when their keys change: CLIENT TRACKING.
+//! Implements `CLIENT TRACKING`: tells clients that cache values when their keys change.
 //!
-//! A key is registered *before* its read starts, and the next change that this node applies uses the registration up.
-//! That change may be older than the value, if the leader has answered the read. The invalidation is then needless,
-//! and never missing, because the connection repeats it behind the reply.
+//! A key is registered *before* its read starts. The next change to the key that this node applies sends an
+//! invalidation and removes the registration. If the leader answered the read, that change may be older than
+//! the value that the client gets. The connection then repeats the invalidation after the reply, so the client
+//! may drop a value needlessly, but never keeps a value that is not tracked.
 //!
-//! A node that lags or is cut off applies no changes, and its clients would not notice. So it passes barriers of its
-//! own. If none has confirmed its state for an election timeout and a half, it invalidates everything.
+//! A node that lags or is partitioned applies no changes, and its clients would serve stale values without
+//! noticing. The node therefore submits barriers regularly: requests that complete once it has applied
+//! everything committed. If no barrier has confirmed its state for 1.5 election timeouts, it invalidates all
+//! keys of all clients.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -21,38 +24,48 @@ use crate::pubsub::Interest;
 use crate::replica::{self, Request, StateMachine, Tag};
 use crate::time::Micros;
 
-/// What a registration counts besides its key.
+/// The memory overhead that is counted for each tracked key, in bytes, in addition to the key's length.
 const PER_KEY: usize = 96;
-/// So many barriers start within the time for which a value may be stale.
+/// The number of barriers that are started within the staleness limit of 1.5 election timeouts, to confirm that
+/// this node is up to date.
 const PROBES: u64 = 6;
-/// A step that would need more lookups and copies, each of about 50 ns, invalidates everything instead.
+/// The work limit for the invalidations of one step, in lookups and copies of about 50 ns each. A step that
+/// would exceed it invalidates all keys of all clients instead.
 const MOST_WORK: usize = 256 << 10;
 const WORK_OF_PUSH: usize = 8;
 
-/// Keys or prefixes, each with a connection, and whether that has registered it only once.
+/// The registrations, as pairs of a key or prefix and a connection id. The value is `true` if the connection
+/// has registered the key only once, so that cancelling that read may remove the registration.
 type Table = BTreeMap<(Bytes, u64), bool>;
-/// Connections, each with keys to invalidate.
+/// The invalidations to send: pairs of a connection id and the keys that its client must drop.
 type Told = Vec<(u64, Vec<Bytes>)>;
 
 fn connections(table: &Table, name: Bytes) -> impl Iterator<Item = u64> {
     table.range((name.clone(), 0)..=(name, u64::MAX)).map(|((_, connection), _)| *connection)
 }
 
+/// The keys and prefixes that this node's clients track, and the state of the check that this node is up to
+/// date.
 #[derive(Debug, Default)]
 pub(super) struct Tracking {
-    /// The prefixes of each connection, and whether it skips its own writes.
+    /// For each tracking connection: the prefixes that it tracks, and whether it skips invalidations for its
+    /// own writes (`NOLOOP`).
     clients: BTreeMap<u64, (Vec<Bytes>, bool)>,
-    /// Those of a connection that is gone stay until their keys change.
+    /// The keys that each connection has read and may have cached. The entries of a closed connection stay
+    /// until their keys change.
     readers: Table,
     pub(super) bytes: usize,
-    /// The different keys of the readers.
+    /// The number of distinct keys in `readers`.
     keys: usize,
     prefixes: Table,
-    /// The lengths that prefixes have had.
+    /// The lengths of all prefixes that have ever been registered. A changed key is matched by looking up its
+    /// prefix of each length.
     lengths: BTreeSet<usize>,
-    /// No client holds a value that was replaced before this time.
+    /// The last time at which the clients' caches were known to be current: no client holds a value that was
+    /// overwritten before this time.
     fresh_at: Micros,
-    /// The last barriers, with their starts.
+    /// The tags and start times of the latest barriers that check whether this node is up to date, newest
+    /// first.
     probes: VecDeque<(Tag, Micros)>,
     pub(super) wake_at: Micros,
 }
@@ -72,7 +85,11 @@ impl Tracking {
         }
     }
 
-    /// Invalidates some registrations behind `newest`, while there are too many.
+    /// Evicts registrations while the table exceeds its limits, and sends an invalidation for each.
+    ///
+    /// The byte budget is always enforced. The limit of `most_keys` distinct keys causes at most `tries`
+    /// evictions per call. Each victim is the registration that follows `newest` in key order, wrapping around
+    /// at the end, so the key that was just read is not the first to go.
     fn shrink<S: StateMachine>(
         &mut self,
         newest: &(Bytes, u64),
@@ -94,17 +111,22 @@ impl Tracking {
         }
     }
 
-    /// Who has to hear of these keys, each of which may come with its writer. `None` if that is too much for a step.
+    /// Returns the invalidations to send for `changes`, and removes the registrations that they use up.
+    /// `changes` maps each changed key to the local connection that wrote it, if known.
+    ///
+    /// Returns `None` if the work would exceed `MOST_WORK`. The caller then invalidates everything.
     fn affected(&mut self, changes: BTreeMap<Bytes, Option<u64>>) -> Option<Told> {
         let (mut told, mut by_prefix, mut work) = (Told::new(), BTreeMap::<_, Vec<_>>::new(), MOST_WORK);
         for (key, writer) in changes {
-            // The writer stays registered: it may have read the key behind its write.
+            // A writer that skips its own invalidations (`NOLOOP`) keeps its registration, because it may have
+            // read and cached the key after its write.
             let skipped = writer.filter(|it| self.clients.get(it).is_some_and(|(_, skips_own)| *skips_own));
             let (hears, copy) = (|connection: &u64| Some(*connection) != skipped, 1 + key.len() / 64);
             for connection in connections(&self.readers, key.clone()).filter(hears).collect::<Vec<_>>() {
                 work = work.checked_sub(WORK_OF_PUSH + copy)?;
                 self.unregister(&(key.clone(), connection));
-                // A connection that has switched to prefixes hears no more of its earlier reads.
+                // Do not notify a connection that has closed or has switched to tracking prefixes since it read
+                // the key.
                 if self.clients.get(&connection).is_some_and(|(prefixes, _)| prefixes.is_empty()) {
                     told.push((connection, vec![key.clone()]));
                 }
@@ -127,14 +149,16 @@ impl Tracking {
         (self.bytes, self.keys, self.fresh_at) = (0, 0, now);
     }
 
-    /// Returns whether the barrier was one of its own.
+    /// Returns whether the completed barrier `tag` was submitted by `check_freshness`. If so, records that this
+    /// node was up to date at the time when the barrier started.
     pub(super) fn confirm(&mut self, tag: Tag) -> bool {
         let probe = self.probes.iter().find(|(own, _)| *own == tag);
         probe.inspect(|(_, start)| self.fresh_at = self.fresh_at.max(*start)).is_some()
     }
 }
 
-/// The numbers of the connections that track keys, of their registrations, and of their prefixes.
+/// Statistics of `CLIENT TRACKING`: the numbers of tracking connections, registrations, distinct keys and
+/// prefixes.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Tracked {
@@ -145,7 +169,8 @@ pub struct Tracked {
 }
 
 impl<S: StateMachine> Node<S> {
-    /// Sets how many different keys its clients may cache. Beyond that, some are invalidated.
+    /// Sets the maximum number of distinct keys that this node tracks for its clients' caches. Beyond the
+    /// limit, keys are invalidated even though they have not changed.
     pub fn limit_tracked_keys(&mut self, most: usize) {
         self.max_tracked_keys = most;
     }
@@ -160,6 +185,8 @@ impl<S: StateMachine> Node<S> {
         })
     }
 
+    /// Applies a change in what `connection` wants to be notified of. The tracking table is created for the
+    /// first tracking client, and dropped after the last.
     #[cold]
     pub(super) fn observe(&mut self, connection: u64, interest: Interest, out: &mut Actions<S>) {
         match (interest, &mut self.tracking) {
@@ -197,7 +224,11 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// What the replica's last step has invalidated, or `None` for everything. Call it before the writers are answered.
+    /// Returns the invalidations that the replica's last step has caused. Returns `None` if all keys must be
+    /// invalidated, for example because a snapshot has replaced the state or too many keys have changed.
+    ///
+    /// Call this before the step's writes are answered, because the connection that wrote a key is looked up
+    /// among the unanswered writes.
     #[cold]
     pub(super) fn invalidations(&mut self, switches_before: u64) -> Option<Told> {
         let replica = &mut self.member.as_mut()?.replica;
@@ -223,7 +254,10 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Starts the next barrier, and invalidates everything if the earlier ones are overdue.
+    /// Bounds how long clients can cache stale values if this node falls behind.
+    ///
+    /// When its timer is due, this invalidates all keys if no barrier has confirmed this node's state within
+    /// 1.5 election timeouts. It then trims the table to its limits and starts the next barrier.
     pub(super) fn check_freshness(&mut self, out: &mut Actions<S>) {
         let (now, bound) = (self.now.mono, self.config.raft.election_timeout.saturating_mul(3) / 2);
         let Some(it) = self.tracking.as_mut().filter(|it| it.wake_at <= now) else { return };

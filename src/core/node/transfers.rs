@@ -1,6 +1,13 @@
-//! Snapshot transfers: reads chunks for followers, writes chunks from a leader, and loads the
-//! received state beside the running one. The core decides what happens when. This file turns its
-//! decisions into jobs and frames.
+//! Snapshot transfers: reads chunks for followers, writes chunks from the leader, and loads the received state
+//! while the old state keeps running. The Raft core decides what happens when, and this file turns its
+//! decisions into disk jobs and frames.
+//!
+//! A sender *pins* the snapshot file for each follower, so that the file is not removed when a newer snapshot
+//! is saved.
+//!
+//! A receiver calls each attempt to receive a file a *reception*, and numbers the attempts so that it can
+//! ignore the results of jobs for an abandoned file. It loads the state while the chunks are still arriving, so
+//! that little work is left after the last chunk.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -19,35 +26,40 @@ use crate::storage::{
     ReadChunk, RemoveFile, WriteChunk,
 };
 
-/// One job loads this many written chunks.
+/// The number of received snapshot chunks that must be on disk and not yet loaded before a job is started to
+/// load them.
 const CHUNKS_PER_LOAD: u64 = 8;
 
-/// The snapshots that this node sends and receives.
+/// The state of the snapshot transfers that this node sends and receives.
 pub(super) struct Transfers<S: StateMachine> {
-    /// The snapshot that each follower receives. Its file is pinned, so upkeep does not remove it.
+    /// The snapshot that is being sent to each follower. Each file is pinned, so that the cleanup of old files
+    /// does not remove it.
     pub(super) sending: BTreeMap<NodeId, SnapshotId>,
-    /// The snapshot whose file is being verified.
+    /// The snapshot whose file a job is verifying at the moment.
     checking: Option<SnapshotId>,
     pub(super) receiving: Option<Receiving<S>>,
-    /// The number of the current reception. Jobs with another number wrote an abandoned file.
+    /// The number of the current attempt to receive a snapshot. The result of a job with another number belongs
+    /// to an abandoned file, and is ignored.
     receptions: u64,
 }
 
-/// A snapshot that is being received. Its state is loaded while the chunks arrive, so that little
-/// is left to load after the last one.
+/// A snapshot that is being received from the leader. Its state is loaded while the chunks arrive, so that
+/// little is left to load after the last chunk.
 pub(super) struct Receiving<S: StateMachine> {
     pub(super) snapshot: SnapshotMeta,
-    /// Distinguishes its jobs from those of another reception, which wrote another file even if the
-    /// snapshot was the same.
+    /// The number of this attempt to receive the snapshot. It identifies the attempt's jobs, because an earlier
+    /// attempt wrote a different file even if the snapshot was the same.
     pub(super) number: u64,
     pub(super) written: u64,
     load: Loading<S>,
 }
 
 enum Loading<S: StateMachine> {
-    /// No job runs. The loader has read everything that was written when its last job started.
+    /// No load job is running, and the loader is kept here. It has read everything that was on disk when its
+    /// last job started.
     Idle(Box<LoadSnapshot<ReplicaRestorer<S>>>),
-    /// A job has the loader.
+    /// A running job owns the loader. `is_complete` is set if the Raft core has meanwhile asked to install the
+    /// snapshot, so that the installation starts when the job ends.
     Running {
         is_complete: bool,
     },
@@ -59,7 +71,8 @@ impl<S: StateMachine> Transfers<S> {
         Self { sending: BTreeMap::new(), checking: None, receiving: None, receptions: 0 }
     }
 
-    /// Keeps the file of the snapshot that is sent to `peer`, and releases the previous one.
+    /// Protects the file of the snapshot that is being sent to `peer` from removal, and releases the file that
+    /// was pinned for that peer before.
     fn pin(&mut self, log: &mut LogWriter, peer: NodeId, snapshot: SnapshotId) {
         if self.sending.get(&peer) == Some(&snapshot) {
             return;
@@ -70,7 +83,7 @@ impl<S: StateMachine> Transfers<S> {
         }
     }
 
-    /// Releases the files of the transfers that `select` chooses by their peer and snapshot.
+    /// Releases the pinned snapshot files for which `select`, given the peer and the snapshot, returns `true`.
     fn unpin(&mut self, log: &mut LogWriter, select: impl Fn(NodeId, SnapshotId) -> bool) {
         self.sending.retain(|&peer, &mut snapshot| {
             let is_selected = select(peer, snapshot);
@@ -81,7 +94,7 @@ impl<S: StateMachine> Transfers<S> {
         });
     }
 
-    /// The reception in progress, if it has this number.
+    /// Returns the snapshot that is being received, if its attempt has the given `number`.
     fn reception(&mut self, number: u64) -> Option<&mut Receiving<S>> {
         self.receiving.as_mut().filter(|receiving| receiving.number == number)
     }
@@ -101,9 +114,11 @@ impl<S: StateMachine> Transfers<S> {
         }
     }
 
-    /// Starts a job that loads the written chunks, if there are enough for one. The end of the file
-    /// is left to the installation, because only the core decides whether the file gets its final
-    /// name.
+    /// Starts a job that loads the received chunks, if at least `CHUNKS_PER_LOAD` chunks are on disk and not
+    /// loaded yet.
+    ///
+    /// A completely written file is left to `install`, because only the Raft core decides whether the file gets
+    /// its final name.
     fn load_written(&mut self, chunk_bytes: u64, out: &mut Actions<S>) {
         let enough = chunk_bytes.saturating_mul(CHUNKS_PER_LOAD);
         let Some(Receiving { snapshot, number, written, load }) = &mut self.receiving else { return };
@@ -121,8 +136,8 @@ impl<S: StateMachine> Transfers<S> {
 }
 
 impl<S: StateMachine> Node<S> {
-    /// Starts a job that reads a chunk for a follower. Does nothing without a connection to it: the
-    /// core asks again.
+    /// Starts a job that reads a snapshot chunk for the follower `to`, and pins the file. Does nothing if the
+    /// follower is not connected; the Raft core asks again later.
     #[cold]
     pub(super) fn read_chunk(
         &mut self,
@@ -143,7 +158,8 @@ impl<S: StateMachine> Node<S> {
         out.push(Action::Job(Job::new(Work::ReadChunk { to, term, snapshot, offset, read })));
     }
 
-    /// Sends a chunk that was read, as a message of the core.
+    /// Sends a snapshot chunk that a job has read to the follower `to`. An I/O error from the operating system
+    /// halts the node, and any other error starts a check of the file.
     pub(super) fn chunk_read(
         &mut self,
         to: NodeId,
@@ -159,13 +175,13 @@ impl<S: StateMachine> Node<S> {
                 self.send(to, &PeerMessage::Raft(message), out);
             }
             Err(error @ DiskError::Io(_, 1..)) => self.fault = Some(Fault::Disk(error)),
-            // The file is missing, or shorter than it was.
+            // The snapshot file is missing or truncated. Verify it, so that a damaged snapshot gets replaced.
             Err(_) => self.check_snapshot(to, *snapshot, out),
         }
     }
 
-    /// Starts a job that verifies the file of a snapshot, because `peer` could not use it or a
-    /// chunk for `peer` could not be read.
+    /// Starts a job that verifies a snapshot file, because `peer` could not use the snapshot or a chunk for
+    /// `peer` could not be read. Does nothing if the same snapshot is already being verified.
     #[cold]
     pub(super) fn check_snapshot(&mut self, peer: NodeId, snapshot: SnapshotMeta, out: &mut Actions<S>) {
         let Some(identity) = &self.identity else { return };
@@ -176,8 +192,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// The file was verified. If it is intact, the fault is the receiver's. If not, it is not sent
-    /// again.
+    /// Handles the result of verifying a snapshot file. If the file is intact, the problem lies with the
+    /// receiver `peer`, which is logged. If the file is damaged, the replica is told to stop sending it.
     pub(super) fn snapshot_checked(
         &mut self,
         peer: NodeId,
@@ -201,7 +217,8 @@ impl<S: StateMachine> Node<S> {
                 format!("{error}; a new snapshot replaces it")
             }
         };
-        // An older snapshot may rightly have been deleted.
+        // Warn only about the newest snapshot, because the file of an older snapshot may have been deleted on
+        // purpose.
         if self.newest_snapshot() == Some(snapshot) {
             out.warn(note);
         }
@@ -211,35 +228,38 @@ impl<S: StateMachine> Node<S> {
         self.member.as_ref()?.replica.raft().status().snapshot
     }
 
-    /// `peer` has installed `snapshot`. If another snapshot is being sent to it by now, that file
-    /// stays: even after its last chunk was read, a lost chunk may have to be read again.
+    /// Releases the pinned file of `snapshot`, because `peer` has installed it.
+    ///
+    /// If a different snapshot is being sent to the peer by now, that file stays pinned. Even after its last
+    /// chunk was read, a lost chunk may have to be read again.
     pub(super) fn transferred(&mut self, peer: NodeId, snapshot: SnapshotId) {
         let Some(member) = &mut self.member else { return };
         self.transfers.unpin(&mut member.log, |to, sent| (to, sent) == (peer, snapshot));
     }
 
-    /// Registers the file of `snapshot`, so that upkeep removes it later, whether or not the core
-    /// uses it.
+    /// Registers the file of `snapshot` with the log writer, so that the file is removed once it is obsolete,
+    /// whether or not the Raft core ever uses it.
     pub(super) fn keep_track(&mut self, snapshot: SnapshotId) {
         if let Some(member) = &mut self.member {
             member.log.keep_track(snapshot);
         }
     }
 
-    /// Releases the files that are kept for disconnected peers, because there is a newer snapshot.
+    /// Releases the snapshot files that are pinned for disconnected peers. Called after a newer snapshot was
+    /// saved, which those peers can get instead.
     pub(super) fn unpin_absent(&mut self) {
         let Some(member) = &mut self.member else { return };
         self.transfers.unpin(&mut member.log, |peer, _| self.links.link_of(peer).is_none());
     }
 
-    /// Releases the files that are kept for other nodes than `peers`.
+    /// Releases the snapshot files that are pinned for nodes that are not in `peers`.
     pub(super) fn unpin_former_peers(&mut self, peers: &BTreeSet<NodeId>) {
         let Some(member) = &mut self.member else { return };
         self.transfers.unpin(&mut member.log, |peer, _| !peers.contains(&peer));
     }
 
-    /// Releases all snapshots but the newest, even if they are being sent. The disk had no space
-    /// for a new snapshot, and without one the log only grows.
+    /// Releases all pinned snapshots except the newest, and aborts their transfers. Called when the disk had no
+    /// space for a new snapshot, without which the log would only keep growing.
     pub(super) fn unpin_older(&mut self) {
         let newest = self.newest_snapshot();
         let Some(member) = &mut self.member else { return };
@@ -248,13 +268,15 @@ impl<S: StateMachine> Node<S> {
         self.transfers.unpin(&mut member.log, |_, snapshot| Some(snapshot) != newest);
     }
 
-    /// Releases all files, because this node has stopped leading and sends no snapshots.
+    /// Releases all pinned snapshot files. Called when this node loses its leadership, because only a leader
+    /// sends snapshots.
     pub(super) fn unpin_all(&mut self) {
         let Some(member) = &mut self.member else { return };
         self.transfers.unpin(&mut member.log, |_, _| true);
     }
 
-    /// Starts a job that writes a chunk from the leader. The first chunk begins a new file.
+    /// Starts a job that writes a snapshot chunk from the leader to disk. A chunk at offset 0 starts a new
+    /// file, and abandons any earlier attempt.
     #[cold]
     pub(super) fn write_chunk(
         &mut self,
@@ -275,8 +297,8 @@ impl<S: StateMachine> Node<S> {
         })));
     }
 
-    /// The write of a chunk has ended. Its result counts only if the file was not begun again
-    /// meanwhile.
+    /// Handles the result of writing a received snapshot chunk, and reports it to the replica. The replica is
+    /// not told if the file has been started again since the write began.
     pub(super) fn chunk_write_done(
         &mut self,
         snapshot: SnapshotId,
@@ -296,8 +318,8 @@ impl<S: StateMachine> Node<S> {
         if is_current {
             self.chunk_not_written(reception, out);
             let is_lost = matches!(error, DiskError::NotSynced(_)) && !planted!("unsynced-pieces-count");
-            // The leader sends this chunk again after a while. After a failed sync it sends all of
-            // them, because earlier ones may be lost too.
+            // After a failed write, the leader resends this chunk after a while. After a failed fsync, earlier
+            // chunks may be lost too, so abandon the file and have the leader resend all chunks.
             self.inbox.push(if is_lost {
                 self.transfers.receptions += 1;
                 replica::Event::SnapshotLost { snapshot }
@@ -308,7 +330,8 @@ impl<S: StateMachine> Node<S> {
         self.job_failed("could not write a part of a snapshot", error, out);
     }
 
-    /// More of a snapshot is written.
+    /// Records that `written` bytes of the incoming snapshot are on disk, and starts a job to load them if
+    /// enough have accumulated.
     pub(super) fn chunk_written(&mut self, reception: u64, written: u64, out: &mut Actions<S>) {
         let Some(receiving) = self.transfers.reception(reception) else {
             return;
@@ -317,15 +340,16 @@ impl<S: StateMachine> Node<S> {
         self.transfers.load_written(self.config.raft.snapshot_chunk_bytes, out);
     }
 
-    /// Stops loading after a failed write. The file may have a gap although later chunks are
-    /// reported as written, so it is loaded only when it is complete.
+    /// Stops loading an incoming snapshot early, because writing a chunk has failed. The file may have a gap
+    /// even if later chunks are reported as written, so it is loaded only once it is complete.
     fn chunk_not_written(&mut self, reception: u64, out: &mut Actions<S>) {
         if self.transfers.reception(reception).is_some() {
             self.transfers.end_reception(out);
         }
     }
 
-    /// A job has loaded the written chunks.
+    /// Handles the end of a job that loaded the received chunks so far. Installs the snapshot if the Raft core
+    /// has asked for that meanwhile, and otherwise loads more chunks if enough have arrived.
     pub(super) fn written_loaded(
         &mut self,
         reception: u64,
@@ -336,7 +360,8 @@ impl<S: StateMachine> Node<S> {
             return out.push(Action::Discard(Garbage::Leftovers(loaded)));
         };
         let is_complete = matches!(receiving.load, Loading::Running { is_complete: true });
-        // After a failure the file is loaded again when it is complete, and that result counts.
+        // A failed early load is not reported. The file is loaded again from the start once it is complete, and
+        // only that result counts.
         receiving.load = if loaded.has_failed() { Loading::Failed } else { Loading::Idle(loaded) };
         if is_complete {
             let snapshot = receiving.snapshot.clone();
@@ -345,7 +370,10 @@ impl<S: StateMachine> Node<S> {
         self.transfers.load_written(self.config.raft.snapshot_chunk_bytes, out);
     }
 
-    /// All chunks are written. Starts a job that loads the rest.
+    /// Starts the job that finishes loading a snapshot whose chunks are all on disk.
+    ///
+    /// The job continues with the loader that has read the earlier chunks, or reads the whole file if there is
+    /// no such loader. If a load job is still running, the installation is deferred until that job ends.
     #[cold]
     pub(super) fn install(
         &mut self,
@@ -373,7 +401,8 @@ impl<S: StateMachine> Node<S> {
         out.push(Action::Job(Job::new(Work::Install { snapshot: id, load, raise: RaiseIdentity::new() })));
     }
 
-    /// The state of a leader's snapshot is loaded, or its bytes did not verify.
+    /// Handles the result of loading a snapshot from the leader. Passes the loaded state to the replica, or
+    /// reports that the snapshot is unusable. An I/O error halts the node.
     pub(super) fn installed(
         &mut self,
         snapshot: SnapshotId,
@@ -397,7 +426,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// A received snapshot is not needed any more.
+    /// Discards a received snapshot that is not needed any more: drops its partly loaded state and removes its
+    /// file.
     #[cold]
     pub(super) fn drop_incoming(&mut self, snapshot: SnapshotId, out: &mut Actions<S>) {
         if self.transfers.receiving.as_ref().is_some_and(|receiving| receiving.snapshot.id == snapshot) {

@@ -1,5 +1,8 @@
-//! Raises the version of the cluster on command, if all members support a higher one. A new cluster
-//! begins with the newest version.
+//! Upgrades of the cluster version, which determines what the log may contain.
+//!
+//! On an operator's command, the leader proposes the highest version that the builds of all members support. A
+//! newly founded cluster upgrades itself to the newest version at once. After an upgrade, peers with an older
+//! build are rejected in the handshake.
 
 use alloc::format;
 use alloc::string::String;
@@ -11,21 +14,22 @@ use crate::raft::{CLUSTER_VERSION, NodeId, Version};
 use crate::replica::{self, RaiseRefused, Request, StateMachine};
 
 impl<S: StateMachine> Node<S> {
-    /// The version to which the applied log has raised the cluster.
+    /// Returns the cluster version according to the entries that this node has applied.
     pub fn version(&self) -> Version {
         self.member.as_ref().map_or(Version::FIRST, |member| member.replica.version())
     }
 
-    /// The newest version that this build supports, including its state machine.
+    /// Returns the newest cluster version that this build supports, including the feature level of its state
+    /// machine.
     pub const fn can_do(&self) -> Version {
         Version::new(CLUSTER_VERSION, S::LEVEL)
     }
 
-    /// The version to which a leader may raise the cluster: the highest that all members support,
-    /// learners included.
+    /// Returns the version to which this leader may upgrade the cluster: the highest version up to `wanted`
+    /// that all members support, including learners.
     ///
-    /// Only the handshake of an open connection with the member's disk counts. Since an earlier
-    /// connection, the node may have been restarted with an older build.
+    /// Every member must be connected, with the disk id that the configuration lists. A handshake from an
+    /// earlier connection does not count, because the member may have been restarted with an older build since.
     pub(super) fn next_version(&self, wanted: Version) -> Result<Version, RaiseRefused> {
         let current = self.version();
         let mut next = self.can_do().common(wanted);
@@ -49,16 +53,19 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Raises a cluster that this process has founded to the newest version, because a new cluster
-    /// has no older build to return to. This happens right after the first commit, since the first
-    /// commands often set users and limits.
+    /// Upgrades a cluster that this process has founded to the newest version, because a new cluster has no
+    /// older build to downgrade to.
+    ///
+    /// The upgrade is proposed right after the leader's first commit, since the first commands often create
+    /// users and set limits, which need a newer version.
     pub(super) fn raise_new_cluster(&mut self) {
         let Some(asked) = self.startup.raised_in_term else { return };
         if self.version() != Version::FIRST {
             self.startup.raised_in_term = None;
             return;
         }
-        // Propose once in each term: the entry of a former leader may have been truncated.
+        // Propose the upgrade once in each term, because the entry from an earlier term may have been
+        // truncated.
         let raft = self.member.as_ref().map(|member| member.replica.raft());
         if !self.leads() || asked == self.term || raft.is_none_or(|raft| raft.status().commit <= 1) {
             return;
@@ -75,8 +82,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// The text that rejects a peer whose build is older than the cluster version. `None` if it is
-    /// new enough.
+    /// Returns a rejection message if the peer's build does not support this cluster's version. Returns `None`
+    /// if it does, or if the peer belongs to another cluster.
     pub(super) fn is_too_old(&self, facts: &Facts, announcement: &Announcement) -> Option<String> {
         let version = self.version();
         let is_ours =

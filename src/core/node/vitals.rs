@@ -1,7 +1,9 @@
-//! Nodes tell each other how they are, so that each can show the whole cluster. Safety rests on none of it.
+//! Exchanges health reports between nodes, so that each node can show the health of the whole cluster. The
+//! reports are for monitoring, and Raft's safety does not depend on them.
 //!
-//! The driver reports what only it can measure. The node adds what it knows, sends the result to its peers, and pings
-//! them.
+//! Once a second, the driver reports what only it can measure, such as CPU time and fsync latency. The node
+//! adds what it knows, broadcasts the report, and pings its peers to measure round-trip times. It also keeps a
+//! short history of *incidents*: elections and stalls, with their likely causes.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
@@ -18,43 +20,49 @@ use crate::raft::{LogIndex, NodeId, Term};
 use crate::replica::{Replica, StateMachine};
 use crate::time::{Micros, Millis};
 
-/// Marks the number of a ping as a time. Other pings carry the number of a link, or ask for a receipt.
+/// The flag bit of a ping that measures the round-trip time; the other bits hold the time of sending. Other
+/// pings carry a link id, serve as a keep-alive, or ask a follower to confirm the receipt of replies.
 const TIMED: u64 = 1 << 63;
 
-/// A ping without an answer is repeated after this time. So a node that wakes up does not find many old ones.
+/// The time after which an unanswered round-trip ping is repeated. The interval is long so that a suspended
+/// peer does not find a backlog of pings when it resumes.
 const PING_AGAIN: Micros = 10_000_000;
 
 const MAX_INCIDENTS: usize = 32;
 
-/// What a node has last heard of each connected member, and of itself.
+/// The latest health reports that a node has of itself and of each connected member.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Reports {
-    /// The last report of each. Builds before cluster version 6 send none.
+    /// The latest health report of each node. Builds older than cluster version 6 send no reports.
     pub vitals: BTreeMap<NodeId, Arc<Vitals>>,
-    /// When each was last heard, on this node's monotonic clock.
+    /// The time at which each node was last heard from, on this node's monotonic clock.
     pub heard_at: BTreeMap<NodeId, Micros>,
-    /// When this node made its own last report.
+    /// The time at which this node made its own latest report, on its monotonic clock.
     pub made_at: Micros,
-    /// The last elections and stalls with their causes and Unix times, the newest first.
+    /// The most recent elections and stalls, newest first. Each has its Unix time in milliseconds, and a
+    /// description with its cause.
     pub incidents: Arc<VecDeque<(Millis, String)>>,
-    /// The Unix time of the incident at which this node met its first leader. That one is no sign of trouble.
+    /// The Unix time of the entry in `incidents` that records the first leader after this node's start. That
+    /// entry is normal, and not a sign of trouble.
     pub first_leader_at: Option<Millis>,
-    /// This node's election timeout, against which delays are judged.
+    /// This node's election timeout, which is the yardstick for deciding whether a reported delay is a problem.
     pub election_timeout: Micros,
 }
 
+/// The state from which this node builds its health reports and its history of incidents.
 #[derive(Debug, Default)]
 pub(super) struct Watch {
     reports: Arc<Reports>,
     pings: BTreeMap<NodeId, Pings>,
-    /// The commit index at the last report, if this node led.
+    /// The commit index at the time of the previous report, or 0 if this node was not the leader. A follower
+    /// that has not reached this index by the next report is reported as lagging.
     committed: LogIndex,
-    /// The longest stall since then.
+    /// The longest stall of this process since its previous health report, in microseconds.
     pub(super) stall: Micros,
-    /// The sum of the times for which leaders have reported long commands.
+    /// The total time that this node's leaders have reported spending on slow commands, in microseconds.
     pub(super) leader_work: Micros,
-    /// The last term that began with a transfer.
+    /// The last term that began with a leadership transfer. Used to name the cause of an election.
     pub(super) handed_over_in: Term,
     last_leader: Option<(NodeId, Term)>,
 }
@@ -63,16 +71,23 @@ pub(super) struct Watch {
 struct Pings {
     link: LinkId,
     sent_at: Option<Micros>,
-    /// The last two round trips. The shorter one counts, because either node may have been busy.
+    /// The last two round-trip times. The shorter time is reported, because a single sample may include time in
+    /// which either node was busy.
     times: [Micros; 2],
 }
 
 impl<S: StateMachine> Node<S> {
-    /// What this node knows of the others. It has no vitals unless the driver sends [`Event::Vitals`](super::Event).
+    /// Returns the latest health reports of this node and its peers. There are no reports unless the driver
+    /// sends [`Event::Vitals`](super::Event).
     pub fn reports(&self) -> &Arc<Reports> {
         &self.watch.reports
     }
 
+    /// Completes the driver's measurements `own` with this node's Raft state, and broadcasts the resulting
+    /// health report.
+    ///
+    /// The reports also say how far each member has applied the log. Entries that all members have applied are
+    /// released from memory here.
     #[cold]
     pub(super) fn report_vitals(&mut self, mut own: Box<Vitals>, out: &mut Actions<S>) {
         self.ping_peers(out);
@@ -105,13 +120,15 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
+    /// Sends a round-trip ping to each connected peer that has no recent unanswered ping, and drops the reports
+    /// of peers that have disconnected.
     fn ping_peers(&mut self, out: &mut Actions<S>) {
         let (now, own) = (self.now.mono, self.config.raft.id);
         let ping = PeerMessage::Ping(TIMED | now);
         let open: BTreeMap<_, _> = self.links.open_at(ping.level()).collect();
         let (reports, pings) = (Arc::make_mut(&mut self.watch.reports), &mut self.watch.pings);
         (reports.made_at, reports.election_timeout) = (now, self.config.raft.election_timeout);
-        // Behind another connection there may be another build.
+        // Drop the report of a peer that has reconnected, because it may have restarted with a different build.
         let is_new = |id: &NodeId| pings.get(id).is_some_and(|it| open.get(id) != Some(&it.link));
         reports.vitals.retain(|id, _| *id == own || (open.contains_key(id) && !is_new(id)));
         pings.retain(|id, it| open.get(id) == Some(&it.link));
@@ -139,9 +156,12 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
+    /// Stores the health report of node `id`, and records an incident if the report shows that its process or
+    /// its disk has stalled.
     #[cold]
     pub(super) fn take_vitals(&mut self, id: NodeId, new: Vitals) {
-        // Only its own reports make a node forget those of former peers.
+        // Ignore reports until this node has made its own first report, which sets `election_timeout`. The
+        // reports of former peers are only removed when this node reports, so they would otherwise pile up.
         if self.watch.reports.election_timeout == 0 {
             return;
         }
@@ -162,6 +182,8 @@ impl<S: StateMachine> Node<S> {
         reports.heard_at.insert(id, self.now.mono);
     }
 
+    /// Records an incident for a newly elected leader, with the most likely cause of the election as this node
+    /// sees it.
     #[cold]
     pub(super) fn note_election(&mut self, leader: NodeId, term: Term) {
         let cause = match self.watch.last_leader.replace((leader, term)) {

@@ -1,11 +1,15 @@
-//! Requests that [block](Request::Block) at the leader.
+//! Blocking commands such as `BLPOP`, which [block](Request::Block) at the leader until they are ready.
 //!
-//! Such a request is an open write without a deadline, so the rules of `writes.rs` carry it through a failover: it
-//! runs at most once, and its own node finds the reply in the log. Three more rules hold, and each is a planted bug:
+//! To the client's node, a blocking command is a write that is in flight and has no deadline. The rules of
+//! `writes.rs` therefore carry it through a failover: it runs at most once, and the node finds its reply in the
+//! log. Three more rules apply. Each has a planted bug, which disables the rule to prove that the tests notice.
 //!
-//! 1. Its node *withdraws* it when the client stops waiting, but lets the leader end it. Its entry may be under way.
-//! 2. A leader ends those of a closed link. It has one link to a peer at a time, so none runs behind a marker.
-//! 3. A leader ends those of a silent node, whose clients would not get what they take.
+//! 1. When the client stops waiting, its node *withdraws* the command by asking the leader to end it. The node
+//!    must not answer the client by itself, because the command may already have an entry in the log.
+//! 2. A leader ends the blocking commands of a link that has closed. A leader has only one link to a peer at a
+//!    time, so none of those commands can run after a marker that the peer sends on its new link.
+//! 3. A leader ends the blocking commands of a peer that has stopped responding. Such a command could otherwise
+//!    pop an element that its client never receives.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -20,22 +24,25 @@ use crate::node::{Actions, LinkId, Node, RequestId};
 use crate::replica::{self, Outcome, Request, StateMachine, Tag};
 use crate::time::Micros;
 
-/// The deadline of an open request that is blocked, or will be soon.
+/// The deadline given to a blocking command once it is sent to the leader, where it may wait indefinitely.
 const NEVER: Micros = Micros::MAX;
 
+/// An index of the blocking commands that are in progress, used to cancel them.
 #[derive(Debug, Default)]
 pub(super) struct Blocked {
-    /// Those of this node's clients, wherever they are.
+    /// The blocking commands of this node's own clients, whether they are queued, wait here, or wait at a
+    /// remote leader.
     own: BTreeMap<RequestId, Own>,
-    /// Those of peers in this node's replica, by their link and their id there.
+    /// The blocking commands that peers have forwarded to this leader. Maps the link and the peer's request id
+    /// to the tag in the local replica.
     pub(super) of_peers: BTreeMap<(LinkId, u64), Tag>,
-    /// Whether the last housekeeping has found no leader.
+    /// Whether no leader was reachable at the previous once-a-second housekeeping.
     was_cut_off: bool,
 }
 
 #[derive(Debug, Default)]
 struct Own {
-    /// The tag of its last sending.
+    /// The tag under which the command was last sent. Each retry gets a new tag.
     tag: Tag,
     is_withdrawn: bool,
 }
@@ -57,13 +64,17 @@ impl Blocked {
 }
 
 impl<S: StateMachine> Node<S> {
-    /// The number of this node's clients that wait in a blocking command.
+    /// Returns the number of this node's clients that are waiting in a blocking command.
     #[inline]
     pub fn blocked_clients(&self) -> usize {
         self.requests.blocked.own.len()
     }
 
-    /// Sends a request that has left the queue, unless it was withdrawn there.
+    /// Sends a blocking command from the write queue to the leader, and marks it as in flight without a
+    /// deadline. A command that was cancelled while it was queued gets an empty reply instead.
+    ///
+    /// The command carries the total time that its client has waited. The leader serves the longest wait first,
+    /// so a command that is sent again after a failover keeps its position.
     #[inline(never)]
     pub(super) fn send_blocked(
         &mut self,
@@ -93,7 +104,8 @@ impl<S: StateMachine> Node<S> {
         self.requests.writes.enter(super::writes::State::Open(tag), Asked { deadline: NEVER, ..asked });
     }
 
-    /// Gives a blocked request that was refused the time to find the next leader.
+    /// Gives a blocking command a new deadline after the leader has refused it. The command had no deadline
+    /// while it was in flight, and gets one request timeout to reach the next leader.
     #[cold]
     pub(super) fn renew_deadline(&self, asked: &mut Asked) {
         if asked.deadline == NEVER && asked.request.is_block() {
@@ -101,7 +113,11 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Asks the leader to end these requests, if they are still blocked.
+    /// Cancels the blocking commands with the given `ids`, by asking the leader to end them.
+    ///
+    /// The client is not answered here, because the command may be about to run, and its reply must then win.
+    /// Each command gets a deadline instead, in case the leader never answers. A command that is still queued
+    /// is only marked, and is answered when it leaves the queue.
     #[cold]
     pub(in crate::node) fn withdraw(&mut self, ids: impl RangeBounds<RequestId>, out: &mut Actions<S>) {
         let mut tags = Vec::new();
@@ -139,8 +155,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Withdraws all requests of a node that has had no leader for a second or two. Its clients then get an error,
-    /// and can try another node.
+    /// Cancels all blocking commands if this node had no reachable leader at two consecutive once-a-second
+    /// checks. Their clients then get an error, and can try another node.
     pub(in crate::node) fn housekeep_blocked(&mut self, out: &mut Actions<S>) {
         let is_cut_off = self.destination().is_none();
         if core::mem::replace(&mut self.requests.blocked.was_cut_off, is_cut_off) && is_cut_off {
@@ -148,14 +164,15 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Ends the blocked requests of a peer that have these ids on a link.
+    /// Ends the blocking commands that the peer on `link` has forwarded with an id in `ids`.
     #[cold]
     pub(super) fn unblock_peer(&mut self, link: LinkId, ids: core::ops::RangeInclusive<u64>) {
         let tags = self.requests.blocked.of_peers.range((link, *ids.start())..=(link, *ids.end()));
         self.inbox.extend(tags.map(|(_, &tag)| replica::Event::Unblock { tag }));
     }
 
-    /// Ends the blocked requests of the peers that do not answer this leader.
+    /// Ends the blocking commands of peers that have not answered this leader for an election timeout. Such a
+    /// command could otherwise pop an element that its client never receives.
     #[inline]
     pub(in crate::node) fn unblock_silent_peers(&mut self) {
         if self.requests.blocked.of_peers.is_empty() || planted!("silent-node-is-served") {

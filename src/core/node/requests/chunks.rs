@@ -1,11 +1,16 @@
-//! Replies that are too long for one step. The node that answered the read keeps a view of the reply,
-//! and reads a piece of it whenever the client's connection asks for one. So no node holds more of a reply
-//! than its client is about to take. A follower that has forwarded the read also forwards these requests.
+//! Streams replies that are too large to produce in one step.
 //!
-//! A view keeps the data that later writes replace, so views have a budget. Beyond it, the oldest views of plain
-//! reads are given up: their clients can ask again. A view that answers a write, such as `LRANGE` and `LTRIM`
-//! in one entry, is the only copy of what that write has removed. It is never given up. Instead the node reports
-//! that it [keeps old data](Node::keeps_old_data), and connections stop putting reads into entries.
+//! The node that answered the read keeps a *view*: a frozen, copy-on-write image of the data for the reply. It
+//! reads one chunk from the view whenever the client's connection asks for more, so no node buffers more of a
+//! reply than its client is about to take. A follower that forwarded the read to the leader also forwards the
+//! requests for chunks.
+//!
+//! A view keeps data alive that later writes have replaced, so views have a memory budget. Beyond the budget,
+//! the oldest views of plain reads are dropped, because their clients can repeat the read.
+//!
+//! A view that answers a write is never dropped. For example, if `LRANGE` and `LTRIM` share one log entry, the
+//! view is the only copy of the elements that were removed. Instead the node reports that it [keeps old
+//! data](Node::keeps_old_data), and connections stop putting reads into log entries.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
@@ -25,37 +30,43 @@ use crate::codec::forward::Forwarded;
 use crate::node::{Action, Actions, Garbage, LinkId, Node, RequestId};
 use crate::replica::{Outcome, Refused, Request, StateMachine, Tag, View};
 
-/// A piece has about this many bytes.
+/// The approximate size of one chunk of a streamed reply, in bytes.
 const CHUNK: usize = 128 << 10;
 
-/// The most pieces that one step reads, for all clients together.
+/// The maximum number of reply chunks that one step produces, for all clients together.
 const CHUNKS_PER_STEP: usize = 2;
 
-/// The long replies that have begun.
+/// The state of all replies that are being streamed in chunks.
 #[derive(Debug, Default)]
 pub(in crate::node) struct LongReplies {
     views: BTreeMap<Reader, Kept>,
-    /// Whether the views of writes alone exceeded the budget when they were last compared with it.
+    /// Whether, at the last budget check, the views that answer writes exceeded the memory budget on their own.
+    /// Such views cannot be dropped.
     keeps_old_data: bool,
-    /// The turnover at which the views are next compared with their budget.
+    /// The value of `Node::turnover` (roughly, the bytes written so far) at which the memory of the views is
+    /// next checked against the budget.
     checked_at: u64,
-    /// The readers that wait for a piece, in the order in which they asked.
+    /// The readers that are waiting for their next chunk, in the order in which they asked.
     asked: VecDeque<Reader>,
-    /// Forwarded reads whose views are at the other end of a link, with their ids there.
+    /// The forwarded reads whose replies a peer is streaming. Maps the client's request id to the link and to
+    /// the id by which the peer knows the read.
     at_peers: BTreeMap<RequestId, (LinkId, u64)>,
 }
 
-/// The rest of a long reply.
+/// The unread remainder of a streamed reply, held as a frozen view of the data.
 #[derive(Debug)]
 struct Kept {
     view: Box<dyn View>,
-    /// The [turnover](Node::turnover) at which it was taken.
+    /// The node's [turnover](Node::turnover) (roughly, the bytes written so far) when the view was created. The
+    /// difference to the current value is the view's age.
     taken_at: u64,
-    /// Whether it answers an entry of the log, so that its client cannot ask for it again.
+    /// Whether the view is the reply to a write. The client cannot repeat a write to get the reply again, so
+    /// such a view is never dropped to save memory.
     is_of_write: bool,
 }
 
-/// The read that a view answers.
+/// Identifies the request that a streamed reply answers: a request of a local client, or a request that a peer
+/// has forwarded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Reader {
     Client(RequestId),
@@ -63,7 +74,7 @@ enum Reader {
 }
 
 impl LongReplies {
-    /// The number of requests that wait for a piece of this node.
+    /// Returns the number of requests that are waiting for this node to produce a chunk.
     #[inline]
     pub(in crate::node) fn asked(&self) -> usize {
         self.asked.len()
@@ -84,26 +95,29 @@ impl LongReplies {
             && let Some(Kept { view, .. }) = self.views.remove(&reader)
         {
             discard(view, out);
-            // The views that are left may fit into the budget.
+            // If the views were over budget, check again at once, because the remaining views may fit.
             self.checked_at = if self.keeps_old_data { 0 } else { self.checked_at };
         }
     }
 }
 
-/// A view may be the last owner of much data.
+/// Hands a view to the driver to be dropped off the hot path, because it may be the last owner of a lot of
+/// data.
 fn discard<S: StateMachine>(view: Box<dyn View>, out: &mut Actions<S>) {
     out.push(Action::Discard(Garbage::Leftovers(Box::new(view))));
 }
 
 impl<S: StateMachine> Node<S> {
-    /// The replica has answered a request with a view.
+    /// Starts to stream a reply that the replica has returned as a view. Stores the view, and answers the
+    /// request with an empty first chunk, which tells the requester to ask for more.
     #[cold]
     pub(in crate::node) fn begin_chunks(&mut self, tag: Tag, view: Box<dyn View>, out: &mut Actions<S>) {
         let turnover = self.turnover();
         let Requests { delegated, reads, writes, long, .. } = &mut self.requests;
         let peer = delegated.get(tag).filter(|it| self.links.peer_of(it.link).is_some());
         if peer.is_some_and(Delegated::is_write) {
-            // The sender then takes the reply from its own log, where no failover can cut it short.
+            // Do not stream the reply to a forwarded write. On `Undetermined`, the forwarding node produces the
+            // reply when it applies the entry itself, and no failover can interrupt that.
             discard(view, out);
             return self.finish(tag, Outcome::Undetermined, out);
         }
@@ -122,21 +136,31 @@ impl<S: StateMachine> Node<S> {
         self.finish(tag, Outcome::Piece(Bytes::new()), out);
     }
 
-    /// About how many bytes of the state were written or copied so far. A nanosecond of work copies at most two.
+    /// Returns an estimate of how many bytes of the state have been written or copied so far. The estimate
+    /// measures the age of views, since a view only costs memory when the state changes.
+    ///
+    /// One nanosecond of work on commands copies at most two bytes. Installing a snapshot replaces the whole
+    /// state, and so counts as a huge amount.
     fn turnover(&self) -> u64 {
         let Some(replica) = self.replica() else { return 0 };
         let [applying, _] = replica.work();
         applying.total.saturating_mul(2).saturating_add(self.counters.log_bytes + (replica.switches() << 40))
     }
 
-    /// Whether long replies to writes keep more old data than their budget allows.
+    /// Returns whether the streamed replies to writes keep more replaced data alive than their memory budget
+    /// allows.
     #[doc(hidden)]
     #[inline]
     pub fn keeps_old_data(&self) -> bool {
         self.requests.long.keeps_old_data && !self.requests.long.views.is_empty()
     }
 
-    /// Gives up the oldest views of reads if all keep too much. A young one still shares nearly all with the state.
+    /// Drops the oldest views of plain reads if all views together keep too much memory alive.
+    ///
+    /// Only old views count, because a young view still shares nearly all its data with the live state. The
+    /// budget is `LONG_REPLIES` or the size of the state, whichever is larger. The views of writes are counted
+    /// first and are never dropped. The views of reads then fill the rest of the budget, youngest first, and at
+    /// least one old view is always kept.
     pub(in crate::node) fn bound_views(&mut self, out: &mut Actions<S>) {
         let turnover = self.turnover();
         if turnover < self.requests.long.checked_at {
@@ -160,7 +184,7 @@ impl<S: StateMachine> Node<S> {
             if kept == 0 || bytes.saturating_add(kept) <= most {
                 kept += bytes;
             } else {
-                // Its connection closes when it asks for the next piece.
+                // The client's connection finds the view gone when it asks for the next chunk, and closes.
                 long.discard(reader..=reader, out);
             }
         }
@@ -171,7 +195,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// A client asks for the next piece.
+    /// Handles a local client's request for the next chunk of a reply. The request is queued here, or forwarded
+    /// to the peer that holds the view.
     #[cold]
     pub(super) fn ask_for_chunk(&mut self, asked: Asked, out: &mut Actions<S>) {
         let Some(&(link, theirs)) = self.requests.long.at_peers.get(&asked.id) else {
@@ -182,7 +207,7 @@ impl<S: StateMachine> Node<S> {
         self.send_forwards(link, false, vec![request], out);
     }
 
-    /// A peer asks for the next piece, or gives the reply up.
+    /// Handles a peer's request to get the next chunk of a streamed reply, or to drop the rest of the reply.
     #[cold]
     pub(super) fn continue_for_peer(
         &mut self,
@@ -198,7 +223,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Reads this step's share of pieces. The others follow with the next wake-up.
+    /// Produces up to `CHUNKS_PER_STEP` chunks for waiting readers, and asks for an immediate wake-up if more
+    /// readers wait. A reader whose view was dropped gets `Undetermined`.
     #[cold]
     pub(in crate::node) fn read_chunks(&mut self, out: &mut Actions<S>) {
         for _ in 0..CHUNKS_PER_STEP {
@@ -227,14 +253,19 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Refuses all requests for pieces, because this node stops.
+    /// Refuses all waiting requests for reply chunks, because this node is stopping.
     pub(super) fn refuse_chunks(&mut self, out: &mut Actions<S>) {
         while let Some(reader) = self.requests.long.asked.pop_front() {
             self.give_chunk(reader, Outcome::Refused(Refused::Stopping), out);
         }
     }
 
-    /// Notes where a view is, from a peer's answer to the forwarded request `theirs`.
+    /// Tracks which peer is streaming a reply, from the peer's answer to the forwarded request with the id
+    /// `theirs`.
+    ///
+    /// A chunk means that the peer holds a view, so requests for further chunks must go to `link`. A final
+    /// reply ends the stream. If no client is waiting for the chunk, or this node does not stream replies, the
+    /// peer is told to drop its view and `outcome` becomes `Undetermined`.
     #[cold]
     pub(super) fn follow_chunks(
         &mut self,
@@ -259,7 +290,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Gives up the long replies to these reads of a client.
+    /// Drops the streamed replies to the client requests in `ids`, whether their views are held here or at a
+    /// peer.
     pub(in crate::node) fn drop_chunks(&mut self, ids: RangeInclusive<RequestId>, out: &mut Actions<S>) {
         self.requests.long.discard(Reader::Client(*ids.start())..=Reader::Client(*ids.end()), out);
         while let Some((&id, &(link, theirs))) = self.requests.long.at_peers.range(ids.clone()).next() {
@@ -273,7 +305,7 @@ impl<S: StateMachine> Node<S> {
         self.send_forwards(link, false, vec![request], out);
     }
 
-    /// Gives up the long replies that travel on a lost link, in either direction.
+    /// Drops the replies that were being streamed over the lost connection `link`, in either direction.
     pub(super) fn drop_chunks_of_link(&mut self, link: LinkId, out: &mut Actions<S>) {
         self.requests.long.discard(Reader::Peer(link, 0)..=Reader::Peer(link, u64::MAX), out);
         self.requests.long.at_peers.retain(|_, (other, _)| *other != link);

@@ -1,7 +1,12 @@
-//! What a leader does with the requests that its peers forward.
+//! The leader's handling of the requests that followers forward to it, which are called *delegated* requests.
 //!
-//! A request names the term in which its sender believes that the receiver leads, and is refused in any other.
-//! So it cannot take effect after its sender has continued at another leader.
+//! The leader passes each request to its replica and sends the outcome back on the same link. Two checks let
+//! the follower retry a write safely (`writes.rs` has all the rules):
+//!
+//! * A request names the term in which its sender believes the receiver to be the leader, and is refused in any
+//!   other term. It therefore cannot take effect after its sender has moved on to another leader.
+//! * A write is dropped if the leader has already seen a write with a higher id from the same process. It
+//!   therefore cannot take effect late, from an old connection.
 
 use alloc::vec::Vec;
 
@@ -14,23 +19,26 @@ use crate::raft::{NodeId, Role, Term};
 use crate::replica::{self, Origin, Outcome, Refused, Request, StateMachine, Tag};
 use crate::time::Micros;
 
-/// The longest timeout of a forwarded request, whatever the peer asks for.
+/// The upper limit on the timeout that a peer may request for a forwarded request: one hour.
 const MAX_BUDGET: Micros = 3_600_000_000;
 
-/// The most senders that are remembered. Only nodes that are no members can make them so many.
+/// The maximum number of forwarding nodes that a leader remembers. Only non-members could make the list grow
+/// this long.
 const MAX_SENDERS: usize = 256;
 
-/// A request of a peer in this node's replica.
+/// A request that a peer has forwarded and that is in this node's replica.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Delegated {
-    /// Where the answer goes, and under which id.
+    /// The connection on which to send the answer. The answer carries `id`, the peer's id for the request.
     pub(super) link: LinkId,
     pub(super) id: u64,
     connection: u64,
     epoch: u32,
-    /// The bytes of a write, including the overhead of its entry. 0 for a read, and for one that blocks.
+    /// The size of a write in bytes, including the overhead of its log entry. 0 for a read or a blocking
+    /// command.
     bytes: usize,
-    /// The [serial number](Sender::serial) of the sender of a write. 0 for a read.
+    /// The [serial number](Sender::serial) of the record for the peer that sent this write. 0 if the request is
+    /// not a write.
     sender: Tag,
     fallback: Option<Fallback>,
 }
@@ -41,7 +49,7 @@ impl Delegated {
     }
 }
 
-/// The peers that have forwarded writes in the last term of this leader.
+/// The leader's record of each peer that has forwarded writes in its latest term as leader.
 #[derive(Debug, Default)]
 pub(super) struct Senders(Vec<Sender>);
 
@@ -49,17 +57,19 @@ pub(super) struct Senders(Vec<Sender>);
 struct Sender {
     node: NodeId,
     term: Term,
-    /// Its process, whose writes go on over a new link. Before cluster version 6, its link.
+    /// The id of the sending process, which stays the same when the peer reconnects. Before cluster version 6,
+    /// writes carry no process id, and the link id is used instead.
     source: u64,
-    /// Distinguishes it from those that it has replaced.
+    /// A unique number that distinguishes this record from earlier records for the same node.
     serial: Tag,
-    /// The highest id of its writes.
+    /// The highest request id among the writes that this sender has forwarded.
     last: u64,
     refusals: Refusals,
 }
 
 impl Senders {
-    /// Finds a sender, or adds it with the number `serial` in place of the node's earlier one.
+    /// Returns the record for the given node, term and source process. If there is none, creates it with the
+    /// number `serial`, and drops the node's earlier record and all records of other terms.
     fn of(&mut self, node: NodeId, term: Term, source: u64, serial: Tag) -> Option<&mut Sender> {
         let is_it = |sender: &Sender| (sender.node, sender.term, sender.source) == (node, term, source);
         if !self.0.iter().any(is_it) {
@@ -70,7 +80,9 @@ impl Senders {
         self.0.iter_mut().find(|sender| is_it(sender))
     }
 
-    /// Whether a write must not run: an earlier one of its connection was refused, or that is not known any more.
+    /// Returns whether a forwarded write must be refused to avoid a gap in its pipeline. That is the case if an
+    /// earlier write of its connection was refused, or if the sender's record is gone so that this cannot be
+    /// ruled out.
     pub(super) fn refuse(&self, write: &Delegated) -> bool {
         let sender = self.0.iter().find(|sender| sender.serial == write.sender);
         write.is_write()
@@ -85,7 +97,11 @@ impl Senders {
 }
 
 impl<S: StateMachine> Node<S> {
-    /// Handles the requests that a peer has forwarded. With a `process`, the entries of writes name their origin.
+    /// Handles a frame of requests that a peer has forwarded for `term`. The requests are refused unless this
+    /// node is the leader in exactly that term.
+    ///
+    /// If `process` is given, the log entry of each write names that process and the write's id as its origin,
+    /// so that the peer recognizes the write when it applies the entry.
     pub(in crate::node) fn forwarded(
         &mut self,
         (peer, link): (NodeId, LinkId),
@@ -99,7 +115,8 @@ impl<S: StateMachine> Node<S> {
         let refused = if self.phase == Phase::Stopping {
             Some(Refused::Stopping)
         } else if leads {
-            // The peer's answers to heartbeats may wait behind many such frames.
+            // Count this frame as a sign of life from the peer, because its heartbeat replies may be queued
+            // behind many such frames.
             self.inbox.push(replica::Event::Contact { peer });
             None
         } else {
@@ -119,7 +136,8 @@ impl<S: StateMachine> Node<S> {
                 (is_whole, *command) = (!upload.is_empty(), upload);
             }
             match refused {
-                // A view stays readable when this node loses its leadership.
+                // Serve requests for reply chunks even if this node is not the leader any more. The view of the
+                // reply stays valid.
                 _ if matches!(forwarded.request, Request::NextPiece | Request::DropPieces) => {
                     self.continue_for_peer(link, forwarded.id, &forwarded.request, out);
                 }
@@ -132,7 +150,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Passes a peer's request to this leader's replica, or refuses it.
+    /// Passes one forwarded request to this leader's replica, or refuses it. `is_whole` is false if the command
+    /// was uploaded separately and the upload is incomplete; the request is then refused with `Busy`.
     #[inline]
     fn take_over(
         &mut self,
@@ -153,7 +172,8 @@ impl<S: StateMachine> Node<S> {
         if request.is_write()
             && let Some(sender) = self.requests.senders.of(peer, self.term, process.unwrap_or(link), tag)
         {
-            // An older link can still deliver when a newer one has overtaken it.
+            // A write from an old connection can arrive after later writes from a new connection. Drop it,
+            // because the sender may have concluded that it will never run, and may have sent it again.
             if process.is_some() && id <= sender.last && !planted!("overtaken-write-is-taken") {
                 return;
             }
@@ -167,11 +187,13 @@ impl<S: StateMachine> Node<S> {
         }
         self.requests.delegated_bytes += bytes;
         match refused {
-            // The sender has applied the raise, and this leader will soon.
+            // The sender has already applied the upgrade entry that this request needs, and this leader will
+            // apply it soon. Answer `Busy`, so that the request can be retried.
             Some(Refused::NotRaised) => self.end_delegated(delegated, Outcome::Refused(Refused::Busy)),
             Some(refused) => self.end_delegated(delegated, Outcome::Refused(refused)),
             None => {
-                // Connections at different nodes may happen to share a number.
+                // Mix the sender into the client id, because connections at different nodes can have the same
+                // number.
                 let client = process.unwrap_or(link).rotate_right(16) ^ connection;
                 let deadline = self.now.mono.saturating_add(budget.min(MAX_BUDGET));
                 self.requests.delegated.insert(tag, delegated);
@@ -183,6 +205,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
+    /// Queues the answer to a forwarded request. A refusal is recorded, so that the rest of the pipeline is
+    /// refused too. A large reply is withheld if too many are already unconfirmed on the link (`receipts.rs`).
     #[inline]
     pub(super) fn end_delegated(&mut self, delegated: Delegated, mut outcome: Outcome) {
         self.requests.delegated_bytes -= delegated.bytes;
@@ -201,7 +225,8 @@ impl<S: StateMachine> Node<S> {
         self.answer_peer(delegated.link, delegated.id, outcome);
     }
 
-    /// Ends the requests of peers, because the replica cannot answer them any more.
+    /// Fails all forwarded requests that are in the replica, because the node is halting. Writes get
+    /// `Undetermined`, since they may still commit, and reads are refused.
     pub(super) fn end_all_delegated(&mut self) {
         while let Some((tag, _)) = self.requests.delegated.first()
             && let Some(delegated) = self.requests.delegated.remove(tag)

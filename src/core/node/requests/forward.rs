@@ -1,5 +1,6 @@
-//! The frames in which followers forward requests to the leader, and in which it replies. All requests of a
-//! step share one frame, and so do replies. The link keeps their order.
+//! The frames in which a follower forwards requests to the leader, and in which the leader sends the replies.
+//! The requests of one step are batched into as few frames as possible, and so are the replies. The connection
+//! keeps them in order.
 
 use alloc::vec::Vec;
 
@@ -11,11 +12,13 @@ use crate::raft::NodeId;
 use crate::replica::{self, Outcome, StateMachine, Tag};
 use crate::time::Micros;
 
-/// The most packed bytes of requests or replies in one frame. A single one may be longer.
+/// The maximum encoded size of the requests or replies that are batched into one frame. A single request or
+/// reply that is larger gets a frame of its own.
 pub(in crate::node) const BATCH_BYTES: usize = 1 << 20;
 
 impl<S: StateMachine> Node<S> {
-    /// The wire form of a request that is about to be forwarded.
+    /// Converts a client request into the form in which it is forwarded under `id`, and schedules the check for
+    /// its timeout. The deadline is sent as the remaining time, because the clocks of two nodes are unrelated.
     #[inline]
     pub(super) fn forward(&mut self, id: Tag, asked: &Asked) -> Forwarded {
         self.requests.wake_by(asked.deadline.saturating_add(self.grace()));
@@ -23,12 +26,14 @@ impl<S: StateMachine> Node<S> {
         Forwarded { id, connection, epoch: asked.epoch, budget, request: asked.request.clone() }
     }
 
-    /// The leader answers at the deadline, and its answer gets this long to arrive.
+    /// Returns how long a follower keeps waiting after the deadline of a forwarded request. The leader answers
+    /// at the deadline at the latest, and its answer needs time to arrive.
     pub(super) fn grace(&self) -> Micros {
         self.config.raft.heartbeat_interval
     }
 
-    /// Sends requests, in order, in as few frames as their bound allows.
+    /// Sends `forwards` on `link` in order, in as few frames as `BATCH_BYTES` allows. With `is_traced`, the
+    /// frames carry this process's id, which the leader puts into the log entries of the writes.
     pub(super) fn send_forwards(
         &mut self,
         link: LinkId,
@@ -46,7 +51,7 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Sends the replies of this step.
+    /// Sends the replies to forwarded requests that this step has collected, batched for each link.
     pub(in crate::node) fn flush_answers(&mut self, out: &mut Actions<S>) {
         let limit = self.config.max_frame_bytes().saturating_sub(crate::codec::peer::MAX_HEADER);
         while let Some((link, mut answers)) = self.requests.answers.pop_first() {
@@ -54,7 +59,8 @@ impl<S: StateMachine> Node<S> {
                 continue;
             }
             for answer in &mut answers {
-                // The reply does not fit into any frame, so its node has to find the result by itself.
+                // The reply is too large for any frame. Send `Undetermined` instead, so that the forwarding
+                // node computes the result from its own replica.
                 if answer.packed_len() > limit {
                     answer.outcome = Outcome::Undetermined;
                 }
@@ -66,14 +72,15 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Handles the leader's replies.
+    /// Handles a frame of the leader's replies to requests that this node has forwarded.
     pub(in crate::node) fn answered(
         &mut self,
         (peer, link): (NodeId, LinkId),
         answers: Vec<Answered>,
         out: &mut Actions<S>,
     ) {
-        // Heartbeats may wait behind many such frames. A former leader still refuses, which is no sign of one.
+        // Count successful replies as a sign of life from the leader, because its heartbeats may be queued
+        // behind many such frames. Refusals do not count, since a deposed leader sends those too.
         if matches!(answers.first(), Some(Answered { outcome: Outcome::Reply(_), .. }))
             && self.member.is_some()
         {
@@ -88,7 +95,8 @@ impl<S: StateMachine> Node<S> {
     }
 }
 
-/// Splits `items` into runs of at most [`BATCH_BYTES`], in order.
+/// Splits `items` into consecutive batches whose sizes, as measured by `len`, add up to at most
+/// [`BATCH_BYTES`]. A larger item forms a batch of its own.
 pub(in crate::node) fn batches<T>(items: Vec<T>, len: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
     if items.iter().map(&len).sum::<usize>() <= BATCH_BYTES {
         return if items.is_empty() { Vec::new() } else { alloc::vec![items] };
@@ -116,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn batches_keep_order_and_bounds_and_a_long_one_is_alone() {
+    fn batches_keep_order_and_size_limit_and_isolate_oversized_items() {
         let sizes = vec![10, BATCH_BYTES - 10, 1, BATCH_BYTES * 3, 5];
         let got = batches(sizes, |size| *size);
         let expected: [&[usize]; 4] = [&[10, BATCH_BYTES - 10], &[1], &[BATCH_BYTES * 3], &[5]];

@@ -1,5 +1,8 @@
-//! Time behind heavy work does not count for deadlines. The replica measures such pauses, and a leader reports its own
-//! to the followers, whose writes wait there.
+//! Extends request deadlines while a slow command blocks other commands, so that the waiting requests do not
+//! time out.
+//!
+//! The replica measures how long requests have waited behind such a command. A leader also reports that time to
+//! its followers, because their forwarded writes wait at the leader too.
 
 use crate::codec::peer::PeerMessage;
 use crate::node::{Actions, Node};
@@ -8,7 +11,8 @@ use crate::replica::{self, StateMachine};
 use crate::time::Micros;
 
 impl<S: StateMachine> Node<S> {
-    /// The replica has moved its deadlines by this time.
+    /// Extends the deadlines of the requests that this node tracks by `time`, after the replica has extended
+    /// its own. A leader also tells its followers to do the same.
     #[cold]
     pub(in crate::node) fn postpone_deadlines(&mut self, time: Micros, out: &mut Actions<S>) {
         let asked =
@@ -23,6 +27,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
+    /// Handles the leader's report that requests have waited for `time` behind a slow command. Local deadlines
+    /// are extended by that time, but by at most one request timeout per report.
     #[cold]
     pub(in crate::node) fn leader_paused(&mut self, peer: NodeId, time: Micros) {
         if let Some(member) = self.member.as_mut().filter(|_| self.leader == Some(peer)) {
@@ -31,7 +37,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// For how long this node's leaders have been busy with long commands, by their reports. It only grows.
+    /// Returns the total time that this node's leaders have reported spending on slow commands, in
+    /// microseconds. The value never decreases.
     #[doc(hidden)]
     #[inline]
     pub fn leader_work(&self) -> Micros {

@@ -1,4 +1,5 @@
-//! Where the requests of clients wait: for a leader, or for their turn.
+//! The queues in which client requests wait until a leader is reachable and has capacity for them. Reads and
+//! writes have separate queues, each limited in length and in bytes.
 
 use alloc::collections::VecDeque;
 
@@ -7,36 +8,40 @@ use crate::node::{Actions, Node, RequestId};
 use crate::replica::{Refused, Request, StateMachine};
 use crate::time::Micros;
 
-/// The most requests in one queue.
+/// The maximum number of requests in one queue.
 const MAX_QUEUED: usize = 64 << 10;
 
-/// A request of one of this node's clients.
+/// A request from one of this node's own clients, with its id, pipeline epoch and deadline.
 #[derive(Debug)]
 pub(in crate::node) struct Asked {
     pub(in crate::node) id: RequestId,
     pub(super) epoch: u32,
     pub(super) deadline: Micros,
-    /// Since when it has been where it is: in the queue, or in the replica.
+    /// The time at which the request began its current wait, either in the queue or in the replica.
     pub(super) since: Micros,
     pub(super) request: Request,
 }
 
 impl Asked {
-    /// Its bytes in a queue. A long one congests the node, which keeps further ones in their sockets. It must not get the
-    /// short ones behind it refused.
+    /// Returns the number of bytes that this request counts against the queue's limit.
+    ///
+    /// The size is capped just above the congestion threshold. A huge request thus marks the node as congested,
+    /// so that further large requests stay in their sockets, but it does not fill the queue and get the small
+    /// requests after it refused.
     #[inline]
     fn counted(&self) -> usize {
         self.request.payload().len().min(budget::CONGESTED + 1)
     }
 }
 
-/// Requests that are not under way, in order.
+/// A FIFO queue of client requests that are waiting to be sent to the replica or the leader.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     requests: VecDeque<Asked>,
-    /// The bytes of their payloads.
+    /// The total payload size of the queued requests in bytes, as `Asked::counted` measures it.
     bytes: usize,
-    /// The earliest deadline of those that were added since the queue was last bounded.
+    /// The earliest deadline among the requests that were added since the last call of `bound_queues`, which
+    /// schedules a wake-up for it.
     soonest: Option<Micros>,
 }
 
@@ -71,7 +76,8 @@ impl Queue {
         self.requests.push_front(asked);
     }
 
-    /// Puts requests back, each before the later ones of its connection.
+    /// Returns `requests` to the queue for a retry. The queue is then sorted by request id, so that the
+    /// requests of each connection are in their original order.
     pub(super) fn put_back(&mut self, requests: impl IntoIterator<Item = Asked>) {
         requests.into_iter().for_each(|asked| self.push(asked));
         self.requests.make_contiguous().sort_by_key(|asked| asked.id);
@@ -90,7 +96,8 @@ impl Queue {
         Some(asked)
     }
 
-    /// Removes the newest request if the queue is over a limit, so that no pipeline loses one from its middle.
+    /// Removes and returns the newest request if the queue exceeds `MAX_QUEUED` requests or `most_bytes`.
+    /// Taking the newest ensures that no pipeline loses a request from its middle.
     fn pop_excess(&mut self, most_bytes: usize) -> Option<Asked> {
         if self.len() <= MAX_QUEUED && self.bytes <= most_bytes {
             return None;
@@ -102,8 +109,9 @@ impl Queue {
 }
 
 impl<S: StateMachine> Node<S> {
-    /// Whether so many bytes of requests wait for their turn that the driver should leave long commands in their
-    /// sockets. They would only use up their time here, and a full queue refuses them.
+    /// Returns whether the queued requests take so much memory that the driver should stop reading large
+    /// commands from client sockets. Such commands would only use up their timeout in the queue, or be refused
+    /// once it is full.
     pub fn is_congested(&self) -> bool {
         self.queued_bytes() > self.memory_budget.soft(budget::CONGESTED)
     }
@@ -120,7 +128,8 @@ impl<S: StateMachine> Node<S> {
         self.queues().into_iter().find_map(take)
     }
 
-    /// Keeps the queues within their limits, and asks for the wake-up that their requests need.
+    /// Refuses the newest requests with `Busy` while a queue exceeds its limits, and schedules a wake-up to
+    /// expire the newly queued requests.
     #[inline]
     pub(super) fn bound_queues(&mut self, out: &mut Actions<S>) {
         let soonest = self.queues().map(|queue| queue.soonest.take().filter(|_| !queue.is_empty()));
@@ -133,8 +142,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Refuses the requests that have reached their deadline, or have waited for a leader that is not to be
-    /// expected.
+    /// Refuses the queued requests that have reached their deadline. If this node cannot reach a majority, also
+    /// refuses the requests that have waited four election timeouts for a leader.
     pub(super) fn expire_queued(&mut self, out: &mut Actions<S>) {
         let (now, patience) = (self.now.mono, self.patience());
         let (has_leader, hopeless_since) = (self.destination().is_some(), self.hopeless_since());
@@ -154,7 +163,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Refuses all queued requests, and the writes that wait to be sent again.
+    /// Refuses all queued requests, and all writes that are waiting to be sent again, with the reason
+    /// `refused`.
     pub(in crate::node) fn refuse_queued(&mut self, refused: Refused, out: &mut Actions<S>) {
         for asked in self.requests.writes.take_undone() {
             self.refuse(&asked, refused, out);

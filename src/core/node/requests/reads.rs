@@ -1,10 +1,12 @@
-//! The requests of this node's clients that are no writes.
+//! Handles all client requests that are not writes: reads, barriers and admin requests.
 //!
-//! A follower answers reads from its own replica, which asks the leader for a read index. It forwards them only
-//! while it is too slow. A read changes nothing, so one that has lost its leader is simply asked again.
+//! A follower normally answers reads from its own replica, which asks the leader for a read index. It forwards
+//! reads to the leader only while its own replica is too slow. A read changes nothing, so a read whose leader
+//! is lost is simply retried.
 //!
-//! If the reads of a connection were answered at two places, a later one could see an older state than the one
-//! before it. So whenever one read is asked again, all that wait at the same place are.
+//! If the reads of one connection were answered partly here and partly at the leader, a later read could see an
+//! older state than an earlier read. So whenever one read is retried, all reads that wait at the same node are
+//! retried with it.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -19,32 +21,36 @@ use crate::raft::{Role, Term};
 use crate::replica::{self, Outcome, Refused, Request, StateMachine, Tag};
 use crate::time::Micros;
 
-/// If a node has not answered a read after half an election timeout, it sends all reads to the
-/// leader for this many timeouts: its disk is full or hangs, or it is being caught up.
+/// The number of election timeouts for which a follower forwards all reads to the leader, after it has failed
+/// to answer a read within half an election timeout. Typical causes are a full or hanging disk, or catching up
+/// on the log.
 const SLOW_TIMEOUTS: u64 = 8;
 
-/// In a cache, a follower tells the leader which keys were read once it has collected this many.
+/// The number of recently read keys at which a follower reports them to the leader. A cache needs these reports
+/// to choose which keys to evict.
 const REPORT_KEYS: usize = 1024;
 
-/// The longest time for which a follower collects such keys.
+/// The maximum time for which a follower collects recently read keys before it reports them to the leader.
 const REPORT_INTERVAL: Micros = 10_000;
 
-/// The reads that have no answer yet, and the requests of administrators.
+/// The unanswered reads and admin requests of this node's clients.
 #[derive(Debug, Default)]
 pub(in crate::node) struct Reads {
     pub(super) queue: Queue,
-    /// Those in this node's replica.
+    /// The requests that are in this node's own replica, by tag.
     pub(super) local: Tagged<Asked>,
-    /// Those at the leader, by the tag that it echoes.
+    /// The requests that were forwarded to the leader, by the tag that the leader's answer carries.
     pub(in crate::node) sent: BTreeMap<Tag, Sent>,
-    /// Until this time, reads are forwarded.
+    /// The time until which reads are forwarded to the leader, because this node has been too slow to answer
+    /// them.
     forwards_until: Option<Micros>,
-    /// Until this time none is, because one or its reply is too long for a frame.
+    /// The time before which no read is forwarded for being slow, because a recent query or its reply was too
+    /// large for a frame.
     stays_until: Micros,
     reported_at: Micros,
 }
 
-/// A read, or a request for a piece of its reply, that was forwarded.
+/// A read, or a request for the next chunk of its reply, that was forwarded on `link` in `term`.
 #[derive(Debug)]
 pub(in crate::node) struct Sent {
     pub(in crate::node) asked: Asked,
@@ -65,40 +71,45 @@ impl Reads {
             .chain(self.sent.values_mut().map(|it| &mut it.asked))
     }
 
-    /// Lets this node answer all queries up to this time, however slow it is.
+    /// Stops forwarding reads until the time `until`, however slow this node is. The queries that are already
+    /// forwarded are queued again, to be answered locally.
     #[cold]
     fn keep_here(&mut self, until: Micros) {
         (self.stays_until, self.forwards_until) = (until, None);
         self.retry_sent();
     }
 
-    /// Queues all queries again that wait in the replica. Its late answers are ignored.
+    /// Moves all queries that wait in the local replica back to the queue. If the replica still answers them
+    /// under their old tags, those answers are ignored.
     fn retry_local(&mut self) {
         let tags: Vec<Tag> = self.local.iter().filter(|(_, it)| is_query(it)).map(|(tag, _)| tag).collect();
         self.queue.put_back(tags.into_iter().filter_map(|tag| self.local.remove(tag)));
     }
 
-    /// Removes the forwarded requests that `which` selects.
+    /// Removes and returns the forwarded requests for which `which` returns `true`.
     fn take_sent(&mut self, which: impl Fn(&Sent) -> bool) -> Vec<Asked> {
         let taken: BTreeMap<_, _>;
         (taken, self.sent) = mem::take(&mut self.sent).into_iter().partition(|(_, sent)| which(sent));
         taken.into_values().map(|sent| sent.asked).collect()
     }
 
-    /// Queues all forwarded queries again. Late answers to them are ignored.
+    /// Moves all forwarded queries back to the queue. If the leader still answers them, those answers are
+    /// ignored.
     fn retry_sent(&mut self) {
         let queries = self.take_sent(|sent| is_query(&sent.asked));
         self.queue.put_back(queries);
     }
 }
 
-/// Whether any node can answer it. A barrier is about this one, and a piece about the one with the view.
+/// Returns whether the request is a linearizable query, which any node can answer. In contrast, a barrier
+/// concerns this particular node, and a request for a reply chunk needs the node that holds the reply.
 fn is_query(asked: &Asked) -> bool {
     matches!(asked.request, Request::Read(_))
 }
 
 impl<S: StateMachine> Node<S> {
-    /// Reports to the leader which keys are in use, so that it does not evict them.
+    /// Reports the keys that this follower's clients have read to the leader, so that the leader does not
+    /// choose them for eviction. Reports are batched by `REPORT_KEYS` and `REPORT_INTERVAL`.
     #[inline]
     pub(in crate::node) fn report_reads(&mut self, out: &mut Actions<S>) {
         let Some(reads) = self.member.as_mut().map(|member| member.replica.unreported_reads()) else {
@@ -115,7 +126,11 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Passes all queued reads on.
+    /// Sends all queued reads and admin requests to the local replica or to the leader.
+    ///
+    /// A leader handles all of them itself. A follower refuses admin requests, and refuses reads if forwarding
+    /// is disabled. Otherwise it gives reads and barriers to its own replica. It forwards a read only while it
+    /// is too slow, or if the read kills a script that is not running on this node.
     pub(super) fn dispatch_reads(&mut self, to: Destination, out: &mut Actions<S>) {
         let now = self.now.mono;
         if self.requests.reads.queue.is_empty() {
@@ -159,14 +174,16 @@ impl<S: StateMachine> Node<S> {
                     self.requests.wake_by(now.saturating_add(self.slow_read_timeout()));
                     self.ask_replica(asked);
                 }
-                // This node cannot apply the log, and no other node can pass a barrier for it.
+                // This node's disk is full and its reads are already too slow, so it cannot catch up with the
+                // log. A barrier cannot be forwarded, so fail it now.
                 (_, Request::Barrier)
                     if self.space.is_full && self.requests.reads.forwards_until.is_some() =>
                 {
                     self.refuse(&asked, Refused::TimedOut, out);
                 }
                 (_, Request::Barrier | Request::ReadIndex) => self.ask_replica(asked),
-                // Only the leader's own clients may administer it.
+                // Admin requests are never forwarded, so they only work at the leader. Reads also end up here
+                // if forwarding is disabled.
                 _ => self.refuse(&asked, self.leader.map_or(Refused::NoLeader, Refused::NotLeader), out),
             }
         }
@@ -175,11 +192,12 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Puts a request into the replica's inbox, to be stepped with the rest of the batch.
+    /// Puts a request into the local replica's inbox under a new tag, and remembers it until the replica
+    /// answers.
     #[inline(always)]
     pub(super) fn ask_replica(&mut self, asked: Asked) {
         let (tag, client, deadline) = (self.requests.tag(), asked.id.connection, asked.deadline);
-        // The usual request is cloned without a call.
+        // Fast path: clone a plain read inline, which avoids a call to the general `Request::clone`.
         let request = if let Request::Read(query) = &asked.request {
             Request::Read(query.clone())
         } else {
@@ -189,7 +207,9 @@ impl<S: StateMachine> Node<S> {
         self.requests.reads.local.insert(tag, asked);
     }
 
-    /// The replica has ended a request of this file.
+    /// Handles the local replica's outcome for a read or an admin request. If a read or barrier failed because
+    /// the leader is gone, it is queued again together with all other local queries, to keep their order.
+    /// Otherwise the client is answered.
     #[inline]
     pub(super) fn end_local_read(&mut self, asked: Asked, outcome: Outcome, out: &mut Actions<S>) {
         if self.has_lost_leader(&outcome)
@@ -201,7 +221,11 @@ impl<S: StateMachine> Node<S> {
         self.answer(&asked, outcome, out);
     }
 
-    /// Handles the leader's answer. It is dropped if its request was given up, or was sent on another link.
+    /// Handles the leader's answer to a forwarded read. The answer is ignored if the read has been retried or
+    /// has timed out, or was sent on another link.
+    ///
+    /// If the leader is gone or stopping, all forwarded queries are retried. If the reply was too large for a
+    /// frame (`Undetermined`) and large requests are enabled, they are retried on this node.
     pub(super) fn read_answered(
         &mut self,
         link: LinkId,
@@ -216,7 +240,8 @@ impl<S: StateMachine> Node<S> {
         let Some(sent) = reads.sent.get(&tag).filter(|sent| sent.link == link) else { return };
         let is_stopping = outcome == Outcome::Refused(Refused::Stopping) && self.phase == Phase::Running;
         if is_query(&sent.asked) && (is_stopping || self.has_lost_leader(&outcome)) {
-            // This node's own replica waits for the next leader, and asks the former one only once.
+            // Stop forwarding, and retry in the local replica. The replica asks the former leader only once and
+            // then waits for the next leader, so the retry cannot spin.
             self.requests.reads.forwards_until = None;
             self.requests.reads.retry_sent();
         } else if is_query(&sent.asked) && outcome == Outcome::Undetermined && self.defers_heavy_work() {
@@ -226,28 +251,32 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Whether a read was not answered because the leader is gone.
+    /// Returns whether `outcome` refuses a read because the leader is gone. Returns `false` if this node is not
+    /// running, since it would not retry the read.
     #[inline]
     fn has_lost_leader(&self, outcome: &Outcome) -> bool {
         matches!(outcome, Outcome::Refused(Refused::NoLeader | Refused::NotLeader(_)))
             && self.phase == Phase::Running
     }
 
-    /// How long a read waits for this node before it is forwarded to the leader.
+    /// Returns how long a read may wait in the local replica before it is forwarded to the leader.
     fn slow_read_timeout(&self) -> Micros {
         self.config.raft.election_timeout / 2
     }
 
-    /// Sends reads to the leader if this node cannot answer them.
+    /// Switches a follower to forwarding its reads to the leader if its oldest local query has waited for too
+    /// long. All local queries are then queued again, so that they stay in order.
     pub(super) fn forward_slow_reads(&mut self) {
         if self.role == Role::Leader || !self.config.forward || planted!("slow-reads-stay") {
             return;
         }
-        // A long script would be no quicker at the leader.
+        // Ignore reads that wait for a long script of their own connection. The script would run no faster at
+        // the leader.
         let is_long = |asked: &Asked| self.replica().is_some_and(|it| it.has_long_read(asked.id.connection));
         let first = self.requests.reads.local.iter().find(|(_, it)| is_query(it) && !is_long(it));
         let Some((_, first)) = first else { return };
-        // Neither would heavy reads, and there they would delay the heartbeats.
+        // Do not count time in which the replica was busy with expensive reads. They would run no faster at the
+        // leader, and would delay its heartbeats.
         let now = self.now.mono;
         let busy = self.replica().filter(|_| !planted!("busy-follower-forwards-its-reads"));
         let since = first.since.max(busy.map_or(0, |it| it.busy_reading_until(now)));
@@ -260,7 +289,8 @@ impl<S: StateMachine> Node<S> {
         self.requests.reads.retry_local();
     }
 
-    /// Stops waiting for the answers to what `which` selects by link and term.
+    /// Stops waiting for the forwarded reads whose link and term match `which`. Queries are queued for a retry.
+    /// Requests for reply chunks fail with `Undetermined`, because only that peer had the reply.
     pub(super) fn give_up_reads(&mut self, which: impl Fn(LinkId, Term) -> bool, out: &mut Actions<S>) {
         let lost = self.requests.reads.take_sent(|sent| which(sent.link, sent.term));
         let (queries, chunks): (Vec<_>, Vec<_>) = lost.into_iter().partition(is_query);
@@ -268,7 +298,8 @@ impl<S: StateMachine> Node<S> {
         chunks.iter().for_each(|asked| self.answer(asked, Outcome::Undetermined, out));
     }
 
-    /// Ends the forwarded requests that the leader has not answered in time.
+    /// Refuses the forwarded reads that the leader has not answered in time with `TimedOut`, and schedules the
+    /// next check.
     pub(super) fn expire_reads(&mut self, out: &mut Actions<S>) {
         let (now, grace) = (self.now.mono, self.grace());
         let end = |sent: &Sent| sent.asked.deadline.saturating_add(grace);
@@ -280,7 +311,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Ends the forwarded requests because this node stops, and with `replica_too` those in its replica.
+    /// Refuses all forwarded reads, because this node is stopping. With `replica_too`, also refuses the reads
+    /// in the local replica.
     pub(super) fn end_reads(&mut self, replica_too: bool, out: &mut Actions<S>) {
         for asked in self.requests.reads.take_sent(|_| true) {
             self.refuse(&asked, Refused::Stopping, out);

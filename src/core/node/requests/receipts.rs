@@ -1,8 +1,12 @@
-//! Bounds the long replies that wait on the link to a follower.
+//! Flow control for the large replies that a leader sends to a follower.
 //!
-//! Short requests can have replies of any length, and a driver closes a link whose output outgrows its limit. That
-//! may cost the leader its majority. So the leader counts these replies, and sends a ping behind them whose pong is
-//! their receipt. Beyond the budget the follower answers by itself, as it would after the loss of the link.
+//! A small request can have a reply of any size, and a driver closes a peer connection whose output buffer
+//! exceeds its limit. That could cost the leader its majority. The leader therefore counts the bytes of large
+//! replies on each link, and sends a ping after them. The pong is the *receipt*, which confirms that the
+//! follower has read those bytes.
+//!
+//! While the unconfirmed bytes exceed the budget, the leader withholds further large replies. The follower then
+//! computes each reply itself, as it would after losing the connection.
 
 use alloc::collections::BTreeMap;
 use core::mem;
@@ -12,40 +16,47 @@ use crate::codec::peer::PeerMessage;
 use crate::node::{Actions, LinkId, Node};
 use crate::replica::{Outcome, Refused, StateMachine};
 
-/// Shorter replies are not counted: the limits on open requests bound them.
+/// The size in bytes from which a reply is subject to flow control. Smaller replies are already bounded by the
+/// limits on requests in flight.
 pub(super) const LONG: usize = 1 << 10;
 
-/// A receipt is asked for after so many bytes.
+/// The number of bytes of large replies after which the leader sends a ping to confirm their receipt.
 const INTERVAL: usize = 1 << 20;
 
-/// Marks the number of a ping as the bytes that it follows.
+/// The flag bit of a ping that asks a follower to confirm the receipt of replies. The other bits hold the
+/// number of reply bytes that the pong confirms.
 const RECEIPT: u64 = 1 << 62;
 
-/// Older followers would pass the refusal of a read on to their client.
+/// The lowest protocol feature level of a follower from which replies may be withheld. An older follower would
+/// pass the refusal of a read on to its client instead of retrying.
 const LEVEL: u16 = 4;
 
-/// How a follower gets a reply that the leader withholds.
+/// The way in which a follower obtains a reply that the leader has withheld.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fallback {
-    /// It applies the entry, which names it as the origin.
+    /// For a write: the follower computes the reply when it applies the log entry, which names it as the
+    /// origin.
     Log,
-    /// It asks its own replica, and this leader again if that is still slow.
+    /// For a read: the follower retries on its own replica, and asks the leader again if that is still too
+    /// slow.
     Reread,
 }
 
-/// The bytes of long replies on each link.
+/// The unconfirmed bytes of large replies on each link to a follower.
 pub(super) type Receipts = BTreeMap<LinkId, Unread>;
 
 #[derive(Debug, Default)]
 pub(super) struct Unread {
-    /// Those without a receipt.
+    /// The bytes of large replies whose receipt the follower has not confirmed yet.
     bytes: usize,
-    /// Those of them that no ping follows yet.
+    /// The part of `bytes` for which no confirming ping has been sent yet.
     unasked: usize,
 }
 
 impl<S: StateMachine> Node<S> {
-    /// Counts a reply of `len` bytes for `link`, or returns what to send in its place.
+    /// Applies flow control to a large reply of `len` bytes on `link`. Within the budget, counts the reply and
+    /// returns `None`, and the caller sends it. Beyond the budget, returns the outcome to send instead, which
+    /// makes the follower use its `fallback`.
     #[inline(never)]
     pub(super) fn withhold(&mut self, link: LinkId, len: usize, fallback: Fallback) -> Option<Outcome> {
         self.links.route_to(self.links.peer_of(link)?).filter(|route| route.level >= LEVEL)?;
@@ -61,7 +72,8 @@ impl<S: StateMachine> Node<S> {
         })
     }
 
-    /// Called when all counted replies for `link` were sent.
+    /// Sends a ping on `link` if at least `INTERVAL` bytes of large replies were sent since the last such ping.
+    /// Call this after all counted replies have been sent, so that the pong confirms them.
     pub(super) fn ask_for_receipt(&mut self, link: LinkId, out: &mut Actions<S>) {
         if let Some(unread) = self.requests.receipts.get_mut(&link).filter(|it| it.unasked >= INTERVAL) {
             let ping = PeerMessage::Ping(RECEIPT | mem::take(&mut unread.unasked) as u64);
@@ -69,7 +81,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Handles a pong, if it is a receipt.
+    /// Subtracts the bytes that a pong confirms from the unconfirmed replies on `link`. Pongs without the
+    /// `RECEIPT` flag are ignored.
     pub(in crate::node) fn take_receipt(&mut self, link: LinkId, number: u64) {
         if let bytes @ ..RECEIPT = number ^ RECEIPT
             && let Some(unread) = self.requests.receipts.get_mut(&link)

@@ -1,20 +1,24 @@
-//! After a refused write, every later write of the same connection and epoch is refused as well. So
-//! a pipeline is never applied with a gap.
+//! Remembers refused writes, so that a pipeline is never applied with a gap.
+//!
+//! If a client pipelines the writes A, B and C, and B is refused, C must not run. So after a write is refused,
+//! every later write of the same connection and *epoch* is refused as well. The connection starts a new epoch
+//! once it has handled the refusal, and can then write again.
 
 use alloc::collections::BTreeMap;
 
 use super::queue::Asked;
 
-/// The most connections that are remembered. The oldest is dropped first: by the time so many
-/// others were refused, its pipeline has long been answered.
+/// The maximum number of connections whose refusals are remembered. The oldest connection is dropped first: by
+/// the time this many others have had a refusal, its pipeline has long been answered.
 const MAX_CONNECTIONS: usize = 16 << 10;
 
-/// By connection: the last epoch in which a write was refused, and the lowest number of such a write.
+/// For each connection: the latest epoch in which a write was refused, and the lowest request number that was
+/// refused in that epoch.
 #[derive(Debug, Default)]
 pub(super) struct Refusals(BTreeMap<u64, (u32, u64)>);
 
 impl Refusals {
-    /// This write was refused.
+    /// Records that the write with the given connection, epoch and request number was refused.
     pub(super) fn note(&mut self, connection: u64, epoch: u32, number: u64) {
         let refused = self.0.entry(connection).or_insert((epoch, number));
         if epoch > refused.0 || (epoch == refused.0 && number < refused.1) {
@@ -25,8 +29,11 @@ impl Refusals {
         }
     }
 
-    /// Whether an earlier write of this connection and epoch was refused. All requests of an older
-    /// epoch were answered before the newer one began.
+    /// Returns whether the given write must be refused, because an earlier write of the same connection and
+    /// epoch was refused.
+    ///
+    /// A write from an epoch before the recorded epoch is refused too. It is stale, because all requests of an
+    /// epoch are answered before the next epoch begins.
     pub(super) fn contain(&self, connection: u64, epoch: u32, number: u64) -> bool {
         let covers = |&(refused, first): &(u32, u64)| {
             epoch < refused
@@ -35,13 +42,14 @@ impl Refusals {
         !self.0.is_empty() && self.0.get(&connection).is_some_and(covers)
     }
 
-    /// The same for a write of this node's clients.
+    /// Returns whether a local client's `write` must be refused, because an earlier write of its pipeline was
+    /// refused.
     #[inline]
     pub(super) fn covers(&self, write: &Asked) -> bool {
         self.contain(write.id.connection, write.epoch, write.id.number)
     }
 
-    /// The connection is gone.
+    /// Forgets the refusals of a connection that has closed.
     pub(super) fn forget(&mut self, connection: u64) {
         self.0.remove(&connection);
     }
@@ -52,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_holds_for_its_epoch_and_not_for_the_next() {
+    fn refused_write_blocks_later_writes_of_its_epoch_but_not_the_next_epoch() {
         let mut refusals = Refusals::default();
         assert!(!refusals.contain(1, 0, 6));
         refusals.note(1, 0, 5);
@@ -64,16 +72,17 @@ mod tests {
         assert!(!refusals.contain(1, 3, 10));
     }
 
-    /// A full queue refuses its newest writes first.
+    /// A full queue refuses its newest writes first, so refusals can be recorded in descending order. The
+    /// earlier writes of the pipeline must still run.
     #[test]
-    fn a_refusal_spares_the_earlier_writes_of_its_pipeline() {
+    fn refused_write_does_not_block_earlier_writes_of_its_pipeline() {
         let mut refusals = Refusals::default();
         [9, 8].into_iter().for_each(|number| refusals.note(1, 0, number));
         assert_eq!([7, 8, 10].map(|number| refusals.contain(1, 0, number)), [false, true, true]);
     }
 
     #[test]
-    fn memory_is_bounded() {
+    fn table_size_stays_at_its_limit_after_many_inserts() {
         let mut refusals = Refusals::default();
         (0..MAX_CONNECTIONS as u64 * 2).for_each(|connection| refusals.note(connection, 0, 0));
         assert_eq!(refusals.0.len(), MAX_CONNECTIONS);

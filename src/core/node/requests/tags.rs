@@ -1,24 +1,27 @@
-//! A map from the tags of requests to their data.
+//! A map from request tags to values, optimized for requests that finish roughly in order.
 //!
-//! Tags only increase, and most requests end roughly in order. So the data is in a queue in which
-//! the tag gives the position. Requests that take much longer than others move to a map.
+//! Tags only increase, so recent values are stored in a ring buffer, at the position `tag - first`. That makes
+//! the usual insert, lookup and removal O(1). A request that takes much longer than the others would keep many
+//! empty slots alive, so it is moved to a `BTreeMap`.
 
 use alloc::collections::{BTreeMap, VecDeque};
 
 use crate::replica::Tag;
 
-/// The queue may have this many more empty slots than used ones.
+/// The number by which the empty slots of the ring buffer may exceed its occupied slots. Beyond that, the
+/// oldest values move to the overflow map.
 const SPARE: usize = 1024;
 
-/// Values by tag. Tags are inserted in ascending order.
+/// A map from request tags to values. Tags must be inserted in ascending order.
 #[derive(Debug)]
 pub(super) struct Tagged<T> {
-    /// The values of tags before `first`.
+    /// The overflow map for long-running requests, which holds the values of all tags below `first`.
     old: BTreeMap<Tag, T>,
-    /// The values from `first` on, by tag. The first slot is always used.
+    /// The ring buffer of recent values, in which slot `i` belongs to the tag `first + i`. The front slot is
+    /// never empty.
     recent: VecDeque<Option<T>>,
     first: Tag,
-    /// The number of used slots in `recent`.
+    /// The number of occupied slots in `recent`.
     taken: usize,
 }
 
@@ -33,7 +36,7 @@ impl<T> Tagged<T> {
         self.old.len() + self.taken
     }
 
-    /// Inserts a value. Its tag is greater than all earlier ones.
+    /// Inserts `value` under `tag`, which must be greater than all tags that were inserted before.
     pub(super) fn insert(&mut self, tag: Tag, value: T) {
         let next = self.first.saturating_add(self.recent.len() as u64);
         let gap = tag.saturating_sub(next);
@@ -69,7 +72,8 @@ impl<T> Tagged<T> {
 
     fn take(&mut self, tag: Tag) -> Option<T> {
         let Some(place) = self.place(tag) else { return self.old.remove(&tag) };
-        // The usual request is the first, and is copied less often this way.
+        // Fast path: the oldest request usually finishes first, and popping it from the front copies the value
+        // less often.
         let value = if place == 0 {
             let value = self.recent.pop_front()??;
             self.first += 1;
@@ -83,13 +87,13 @@ impl<T> Tagged<T> {
         Some(value)
     }
 
-    /// The value of the smallest tag.
+    /// Returns the smallest tag and its value.
     pub(super) fn first(&self) -> Option<(Tag, &T)> {
         let recent = || Some((self.first, self.recent.front()?.as_ref()?));
         self.old.first_key_value().map(|(&tag, value)| (tag, value)).or_else(recent)
     }
 
-    /// All tags and values, in order.
+    /// Returns all tags and their values, in ascending order of tags.
     pub(super) fn iter(&self) -> impl Iterator<Item = (Tag, &T)> {
         let recent = (self.first..).zip(&self.recent).filter_map(|(tag, value)| Some((tag, value.as_ref()?)));
         self.old.iter().map(|(tag, value)| (*tag, value)).chain(recent)
@@ -103,11 +107,14 @@ impl<T> Tagged<T> {
         tag.checked_sub(self.first).map(|place| usize::try_from(place).unwrap_or(usize::MAX))
     }
 
+    /// Moves the oldest values to the overflow map until the ring buffer has at most `SPARE` more empty slots
+    /// than occupied slots.
     fn make_room(&mut self) {
         while self.recent.len() > 2 * self.taken + SPARE && self.retire() {}
     }
 
-    /// Moves the first value of the queue to the map. Returns `false` if there is none.
+    /// Moves the front value of the ring buffer to the overflow map. Returns `false` if the ring buffer is
+    /// empty.
     fn retire(&mut self) -> bool {
         let Some(Some(value)) = self.recent.pop_front() else { return false };
         self.old.insert(self.first, value);
@@ -131,7 +138,7 @@ mod tests {
     use crate::rng::Rng;
 
     #[test]
-    fn agrees_with_a_map_in_bounded_memory() {
+    fn tag_map_matches_a_btreemap_and_keeps_its_buffer_bounded() {
         let mut rng = Rng::new(3);
         let (mut tagged, mut map) = (Tagged::default(), BTreeMap::new());
         let (mut tag, mut retired) = (0, 0);
@@ -144,7 +151,8 @@ mod tests {
             tag += 1 + gap;
             tagged.insert(tag, step);
             map.insert(tag, step);
-            // In order but for some, of which a few stay for long.
+            // Remove mostly the oldest tags and sometimes a random tag. Multiples of 997 are rarely removed, to
+            // simulate long-running requests.
             while map.len() > 40 + rng.below(20) as usize {
                 let back = if rng.chance(1, 9) { rng.below(map.len() as u64) } else { rng.below(3) };
                 let (&chosen, _) = map.iter().nth(back as usize).expect("there are more");

@@ -1,7 +1,12 @@
-//! A follower *uploads* a command that is longer than a frame to the leader, a few parts at a time.
+//! Uploads a command that is too large for one frame from a follower to the leader.
 //!
-//! The write stays first in its queue meanwhile, so an upload can be given up at any moment. Then the write is
-//! forwarded like any other, but without its command, and behind an empty part that claims the upload.
+//! The follower sends the command in fragments (`Request::Part`), with only a few unacknowledged at a time.
+//! Meanwhile the write stays at the front of its queue and cannot run, so the upload can be abandoned at any
+//! moment.
+//!
+//! Once the leader has all fragments, the write is forwarded like any other write, but with an empty command.
+//! An empty fragment directly before it *claims* the upload: it tells the leader to use the uploaded bytes as
+//! the command.
 
 use alloc::collections::BTreeMap;
 use alloc::vec;
@@ -19,7 +24,7 @@ use crate::time::Micros;
 #[derive(Debug, Default)]
 pub(super) struct Uploads {
     own: Option<Upload>,
-    /// What each peer has sent so far.
+    /// On a leader: the bytes of the command that each peer has uploaded so far, by link.
     pub(super) received: BTreeMap<LinkId, Vec<u8>>,
 }
 
@@ -27,7 +32,7 @@ pub(super) struct Uploads {
 struct Upload {
     write: RequestId,
     link: LinkId,
-    /// The id of all its parts.
+    /// The request id that all fragments of this upload carry.
     id: Tag,
     sent: usize,
     under_way: usize,
@@ -40,7 +45,8 @@ fn part(id: Tag, offset: usize, len: usize, bytes: Bytes) -> Forwarded {
 }
 
 impl<S: StateMachine> Node<S> {
-    /// Sends more of the first queued write. Returns whether the leader has all of it.
+    /// Uploads further fragments of the first queued write to the leader, keeping at most `WINDOW` fragments
+    /// unacknowledged. Returns whether the leader has acknowledged the whole command.
     #[cold]
     pub(super) fn upload(&mut self, link: LinkId, out: &mut Actions<S>) -> bool {
         let first = self.requests.writes.queue.front();
@@ -69,19 +75,23 @@ impl<S: StateMachine> Node<S> {
         self.requests.uploads.own.insert(it).under_way == 0
     }
 
-    /// Takes the command out of a write that was uploaded, and returns what precedes the write in its place.
+    /// Removes the command from `write`, whose upload is complete. Returns the empty fragment that must
+    /// directly precede `write`, and that tells the leader to use the uploaded command.
     #[cold]
     pub(super) fn claim_upload(&mut self, write: &mut Forwarded) -> Option<Forwarded> {
         let len = mem::take(write.request.command_mut()?).len();
         Some(part(self.requests.uploads.own.take()?.id, len, len, Bytes::new()))
     }
 
-    /// Lets the leader free an upload whose write has ended or has lost its place.
+    /// Abandons the current upload if its write is not at the front of the queue any more, for example after a
+    /// timeout, so that the leader can free the buffer. Called once a second.
     pub(in crate::node) fn housekeep_upload(&mut self, out: &mut Actions<S>) {
         let first = self.requests.writes.queue.front().map(|write| write.id);
         self.give_up_upload(|it| Some(it.write) != first, out);
     }
 
+    /// Abandons the current upload if `which` returns `true` for it. An empty fragment of length 0 tells the
+    /// leader to free its buffer.
     fn give_up_upload(&mut self, which: impl FnOnce(&mut Upload) -> bool, out: &mut Actions<S>) {
         if let Some(it) =
             self.requests.uploads.own.take_if(which).filter(|it| self.links.peer_of(it.link).is_some())
@@ -90,7 +100,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Counts the answer to a part. The writes behind an upload that advances lose no time.
+    /// Handles the leader's acknowledgement of an uploaded fragment. Deadlines are extended by the time since
+    /// the previous acknowledgement, so that requests do not time out behind an upload that is making progress.
     pub(super) fn part_answered(&mut self, link: LinkId, id: Tag) {
         if let Some(it) = self.requests.uploads.own.as_mut().filter(|it| (it.link, it.id) == (link, id)) {
             it.under_way = it.under_way.saturating_sub(1);
@@ -99,7 +110,11 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Takes a peer's part. After the empty one, it returns the command, or no bytes if that is incomplete.
+    /// On a leader, appends a fragment of a command of `len` bytes to the upload on `link`, acknowledges it,
+    /// and returns `None`.
+    ///
+    /// An empty fragment ends the upload. The function then returns the whole command, or empty bytes if the
+    /// upload is incomplete.
     #[cold]
     pub(super) fn take_part(
         &mut self,
@@ -114,7 +129,8 @@ impl<S: StateMachine> Node<S> {
         if bytes.is_empty() {
             return Some(if whole.len() == len { whole.into() } else { Bytes::new() });
         }
-        // To grow step by step would copy it, all in one step.
+        // Reserve the command's full length at once. Growing the buffer gradually would copy everything
+        // received so far within a single step.
         if offset == whole.len() as u64
             && whole.len() + bytes.len() <= len
             && whole.try_reserve_exact(len - whole.len()).is_ok()

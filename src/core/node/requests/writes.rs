@@ -1,21 +1,37 @@
-//! The writes of this node's clients. Each runs exactly once and gets its real reply, whatever happens to the
-//! leader.
+//! Sends the writes of this node's clients to the leader, and retries them after a failover. Each write runs
+//! exactly once and gets its real reply, even if the leader fails.
 //!
-//! [`State`] lists the states of a write, and what moves it from one to the next.
+//! [`State`] lists the states of a write and the transitions between them. A write is *open* while it is in
+//! flight, and *undone* once it is certain that this attempt will never run. Its *route* is the term and the
+//! destination with which it was sent.
 //!
-//! The entry of a forwarded write names its origin. This node applies every entry, so it finds the reply even if
-//! the leader is gone. Six rules make it safe to send a write again, and each is a planted bug:
+//! The log entry of a forwarded write names its *origin*: the forwarding process and the write's tag. This node
+//! applies every entry, so it finds the reply in its own log even if the leader is gone. The hard part is to
+//! know that a write will never appear in the log, so that it may be sent again. Six rules make that safe. Each
+//! has a planted bug, which disables the rule to prove that the tests notice.
 //!
 //! 1. A leader refuses a write that was sent for another term (`delegated.rs`).
-//! 2. A write that waits at a leader ends with the term (`space.rs`, `replica/scripts.rs`).
-//! 3. So an open write never runs once this node has applied an entry of a later term.
-//! 4. After a link has broken within a term, a *marker* goes through the log. An open write never runs once
-//!    this node has applied the marker.
-//! 5. That holds because a leader drops a write that a later one of its origin has overtaken (`delegated.rs`).
-//! 6. All open writes have taken the same route. Later ones wait until none is open, and follow the undone.
-//!    Only blocked ones can be left behind, as [`strays`].
+//! 2. A write that is held back at a leader is refused when the leader's term ends (`space.rs`,
+//!    `replica/scripts.rs`).
+//! 3. By rules 1 and 2, a write can only enter the log in the term for which it was sent. Once this node has
+//!    applied an entry of a later term, a write that is still open will never run.
+//! 4. If the link breaks but the term stays the same, this node sends a *marker*, a write without effect, on
+//!    the new link. Once this node has applied the marker, a write that is still open will never run.
+//! 5. Rule 4 holds because a leader drops a write that arrives after a later write of the same origin
+//!    (`delegated.rs`).
+//! 6. All open writes share one route. Writes for a new route wait until no write is open, and are sent after
+//!    the undone writes, which keeps the order. Only blocking commands can be left behind on an old route, as
+//!    [`strays`].
 //!
-//! Before cluster version 6 entries name no origin, and a forwarded write that loses its leader is undetermined.
+//! For example, this node forwards the writes A and B in term 5, and the leader crashes. The node applies the
+//! entry of A and answers A. It then applies the first entry of term 6 without having seen B. B can never run,
+//! so the node sends it to the new leader, ahead of all queued writes.
+//!
+//! Before cluster version 6, entries name no origin. A forwarded write whose leader is lost is then answered
+//! with `Undetermined`.
+//!
+//! `writes/state.rs` defines the states of a write, and `writes/strays.rs` handles the blocking commands that
+//! are left behind.
 
 mod state;
 mod strays;
@@ -37,72 +53,85 @@ use crate::raft::Term;
 use crate::replica::{self, Origin, Outcome, Refused, Request, StateMachine, Tag};
 use crate::time::Micros;
 
-/// The most open writes. Those of several nodes must fit into the leader's replica.
+/// The maximum number of writes that one node may have in flight. The writes of several nodes together must fit
+/// into the leader's limit of pending requests.
 const MAX_OPEN: usize = 8 << 10;
 
-/// The open writes of a leader's own clients may take half of its limit of uncommitted bytes.
+/// The divisor for the leader's own share of `max_uncommitted_bytes`: the in-flight writes of its own clients
+/// may use half of that limit.
 const LEADER_SHARE: usize = 2;
 
-/// The open writes of each follower may take an eighth of that limit.
+/// The divisor for a follower's share of `max_uncommitted_bytes`: the in-flight writes of each follower may use
+/// an eighth of that limit.
 const FOLLOWER_SHARE: usize = 8;
 
-/// The way of a write into the log.
+/// The path by which a write reaches the log: the term for which it is sent, and its destination (the local
+/// replica or a link to the leader).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Route {
     term: Term,
     to: Destination,
-    /// Whether the entry names this node as its origin.
+    /// Whether the write's log entry names this node as its origin, so that this node can find the outcome in
+    /// its own log.
     is_traced: bool,
 }
 
-/// The writes that have no answer yet.
+/// All unanswered writes of this node's clients.
 #[derive(Debug, Default)]
 pub(super) struct Writes {
     pub(super) queue: Queue,
-    /// Those under way, whose fate is open.
+    /// The writes that are in flight, by tag. Each has been sent, and its outcome is not known yet.
     open: Tagged<Asked>,
     open_bytes: usize,
-    /// How many of them are blocked at the leader. Nothing waits for these, unless the route changes.
+    /// The number of blocking commands in `open`. Other writes do not wait for them, unless the route to the
+    /// leader changes.
     blocked: usize,
-    /// The route of the open ones, or of the last one.
+    /// The term and destination with which all in-flight writes were sent. If no write is in flight, the route
+    /// that was used last.
     route: Option<Route>,
-    /// When that route was lost, and when another one was found.
+    /// The time at which the link or the leader of `route` was lost. `replaced_at` holds the new route and the
+    /// time at which it became available.
     lost_at: Option<Micros>,
     replaced_at: Option<(Route, Micros)>,
     strays: BTreeMap<Tag, Stray>,
-    /// Those that were sent and will never run, by their last tags.
+    /// The writes that were sent, are certain not to run, and are waiting to be sent again. Keyed by the tag of
+    /// their last attempt, which keeps them in order.
     undone: BTreeMap<Tag, Asked>,
-    /// Added to the epochs of forwarded writes, so that a leader's refusal does not cover their next sending.
+    /// A counter of retry rounds that is added to the epoch of each forwarded write. After a refusal, the
+    /// leader refuses all later writes of the same epoch, so a retry needs a new epoch.
     round: u32,
-    /// The marker under way, and its link.
+    /// The tag and the link of the marker that is in flight. A marker is a write without effect that is sent
+    /// after a reconnect: once it is applied, earlier in-flight writes cannot run any more.
     marker: Option<(Tag, LinkId)>,
-    /// What was refused is not sent on the same route again before this time.
+    /// The end of the backoff after a refusal. Refused writes are not sent again on the same route before this
+    /// time.
     rests_until: Micros,
-    /// A snapshot may have covered the entries of the open writes up to this tag.
+    /// The highest tag that was in use when this node last installed a snapshot while it had writes in flight.
+    /// The snapshot may contain writes up to this tag, so they must not be sent again.
     covered_up_to: Tag,
 }
 
 impl super::Requests {
-    /// The connection of a write that is under way.
+    /// Returns the id of the client connection whose in-flight write has the given `tag`.
     pub(in crate::node) fn writer(&self, tag: Tag) -> Option<u64> {
         self.writes.open.get(tag).map(|asked| asked.id.connection)
     }
 }
 
 impl Writes {
-    /// Their number, without the blocked ones.
+    /// Returns the number of unanswered writes, not counting blocking commands that wait at the leader.
     #[inline]
     pub(super) fn len(&self) -> usize {
         self.queue.len() + self.running() + self.undone.len()
     }
 
-    /// The number of open writes that are not blocked.
+    /// Returns the number of in-flight writes, not counting blocking commands.
     #[inline]
     fn running(&self) -> usize {
         self.open.len() - self.blocked
     }
 
-    /// Where the open writes are.
+    /// Returns the destination to which the in-flight writes were sent.
     pub(super) fn destination(&self) -> Option<Destination> {
         self.route.map(|route| route.to)
     }
@@ -116,7 +145,8 @@ impl Writes {
         self.queue.iter_mut().chain(self.open.values_mut()).chain(aside)
     }
 
-    /// The epoch under which a write is forwarded.
+    /// Returns the pipeline epoch with which to forward `write`. It includes the retry round, so that the
+    /// leader's refusal of an earlier attempt does not apply to this attempt.
     #[inline]
     pub(super) fn epoch_of(&self, write: &Asked) -> u32 {
         write.epoch.wrapping_add(self.round)
@@ -127,19 +157,22 @@ impl Writes {
         self.open_bytes
     }
 
-    /// Whether there may be something to send: a write, or a marker.
+    /// Returns whether there may be something to send: a queued write, a write to retry, or a marker for the
+    /// forwarded writes after a reconnect.
     #[inline]
     pub(super) fn has_work(&self) -> bool {
         !self.queue.is_empty() || !self.undone.is_empty() || self.traced().is_some()
     }
 
-    /// The route of the open writes, if this node looks for them in the log.
+    /// Returns the route of the in-flight writes, if there are any and their log entries name this node as the
+    /// origin. The node then looks for their outcomes in its own log.
     #[inline]
     fn traced(&self) -> Option<Route> {
         self.route.filter(|route| route.is_traced && self.open.len() > 0)
     }
 
-    /// The link and the term in which the open writes were forwarded.
+    /// Returns the link and the term of the current route, or `None` if writes are not being forwarded to
+    /// another node.
     fn forwarded(&self) -> Option<(LinkId, Term)> {
         match self.route? {
             Route { to: Destination::Link(link), term, .. } => Some((link, term)),
@@ -147,7 +180,7 @@ impl Writes {
         }
     }
 
-    /// Removes an open write.
+    /// Removes and returns the in-flight write with the given `tag`.
     #[inline]
     pub(super) fn close(&mut self, tag: Tag) -> Option<Asked> {
         let write = self.open.remove(tag)?;
@@ -156,7 +189,8 @@ impl Writes {
         Some(write)
     }
 
-    /// Removes the open writes that `which` selects, in order.
+    /// Removes and returns the in-flight writes for which `which` returns `true`, in the order in which they
+    /// were sent.
     fn close_all(&mut self, which: impl Fn(Tag, &Asked) -> bool) -> Vec<(Tag, Asked)> {
         let tags: Vec<Tag> =
             self.open.iter().filter(|(tag, it)| which(*tag, it)).map(|(tag, _)| tag).collect();
@@ -167,7 +201,8 @@ impl Writes {
         mem::take(&mut self.undone).into_values()
     }
 
-    /// Puts the undone writes before all that are queued, and returns their number.
+    /// Moves the writes that must be retried to the front of the queue, in their original order. Returns how
+    /// many were moved.
     fn requeue(&mut self) -> u64 {
         let count = self.undone.len() as u64;
         planted!("later-writes-do-not-wait" => self.take_undone().for_each(|write| self.queue.push(write)));
@@ -175,7 +210,8 @@ impl Writes {
         count
     }
 
-    /// Whether `tag` is an open write that must not run, because an earlier one has not.
+    /// Returns whether the in-flight write `tag` must be refused to keep writes in order: an earlier write is
+    /// waiting to be retried, or an earlier write of the same pipeline was refused for good.
     pub(super) fn follows_refusal(&self, tag: Tag, refusals: &Refusals) -> bool {
         self.open.get(tag).is_some_and(|write| {
             let is_behind = self.undone.first_key_value().is_some_and(|(first, _)| *first < tag);
@@ -185,13 +221,17 @@ impl Writes {
 }
 
 impl<S: StateMachine> Node<S> {
-    /// Lets a leader's new writes wait up to `time` while its disk syncs earlier ones that are not committed. No disk
-    /// could take them sooner, and they then share their messages. Microseconds; 0, the default, for never.
+    /// Lets a leader hold back new writes for up to `time` microseconds while its disk is still fsyncing
+    /// earlier uncommitted writes. The default of 0 disables this.
+    ///
+    /// The disk could not take the new writes any sooner, and as a batch they share their messages to the
+    /// followers.
     pub fn gather_writes(&mut self, time: crate::time::Micros) {
         self.gathering = time;
     }
 
-    /// It needs no timer: the end of the sync is an event, and so is the commit.
+    /// Returns whether new writes should wait so that they can be batched. The wait needs no timer, because
+    /// both the end of the fsync and the commit step the node again.
     fn is_gathering(&self) -> bool {
         let writes = &self.requests.writes;
         writes.queue.front().is_some_and(|it| self.now.mono.saturating_sub(it.since) < self.gathering)
@@ -199,7 +239,12 @@ impl<S: StateMachine> Node<S> {
             && self.replica().is_some_and(|it| it.raft().unwritten_bytes() > 0)
     }
 
-    /// Sends as many queued writes as this node's share of the leader allows.
+    /// Sends queued writes to the leader in order, as far as this node's limits on in-flight writes allow.
+    ///
+    /// If the route has changed or writes must be retried, `begin_round` first decides whether sending may
+    /// continue. When no write is in flight, the next write is sent whatever its size. A write that is larger
+    /// than a log entry waits until no other write is in flight, and a follower uploads it to the leader first
+    /// (`uploads.rs`).
     pub(super) fn dispatch_writes(&mut self, to: Destination, out: &mut Actions<S>) {
         let is_traced = matches!(to, Destination::Link(_)) && self.version().has_origins();
         let route = Route { term: self.term, to, is_traced };
@@ -227,6 +272,7 @@ impl<S: StateMachine> Node<S> {
             }
             let tag = self.requests.tag();
             match to {
+                // Among the queued writes, only a blocking command has a size of 0.
                 Destination::Here | Destination::Link(_) if bytes == 0 => {
                     self.send_blocked(write, to, &mut forwards, out);
                     continue;
@@ -241,7 +287,8 @@ impl<S: StateMachine> Node<S> {
                     let epoch = self.requests.writes.epoch_of(&write);
                     let mut forward = Forwarded { epoch, ..self.forward(tag, &write) };
                     if is_long {
-                        // The claim must share a frame with its write.
+                        // Flush the earlier writes first. The empty fragment that refers to the upload must be
+                        // in the same frame as its write, and a full batch could be split between the two.
                         self.send_forwards(link, is_traced, mem::take(&mut forwards), out);
                         forwards.extend(self.claim_upload(&mut forward));
                     }
@@ -260,7 +307,18 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// The route has changed, or writes are undone. Returns whether writes may be sent: the undone ones first.
+    /// Prepares to send writes on `route` after the route has changed or writes were refused. Returns `false`
+    /// if sending must still wait.
+    ///
+    /// New writes must not overtake earlier writes that may still have to be retried:
+    ///
+    /// * On a new route, sending waits until no write is in flight on the old route. If only the link has
+    ///   changed, no entry of a later term will settle those writes, so a marker is sent to settle them.
+    /// * On the same route, sending waits until all in-flight writes except blocking commands have ended, and
+    ///   the backoff after the last refusal is over.
+    ///
+    /// The function then starts a new retry round, and moves the writes to be retried to the front of the
+    /// queue.
     #[cold]
     fn begin_round(&mut self, route: Route, out: &mut Actions<S>) -> bool {
         let writes = &self.requests.writes;
@@ -295,6 +353,11 @@ impl<S: StateMachine> Node<S> {
         true
     }
 
+    /// Sends a marker, a write without effect, on the new `link` to the same leader.
+    ///
+    /// The marker's tag is higher than the tags of all in-flight writes, and the leader drops any write that
+    /// arrives after a higher tag. Each in-flight write is therefore either in the log before the marker, or
+    /// never runs.
     fn send_marker(&mut self, link: LinkId, out: &mut Actions<S>) {
         let id = self.requests.tag();
         let writes = &mut self.requests.writes;
@@ -305,7 +368,11 @@ impl<S: StateMachine> Node<S> {
         self.send_forwards(link, true, vec![marker], out);
     }
 
-    /// This node has applied the entry of `tag`, which is not that of an open write.
+    /// Handles a `tag` that the replica has reported and that belongs to no known request, so that it may be an
+    /// applied marker (a write without effect that is sent after a reconnect).
+    ///
+    /// If it is a marker, the writes that were sent before it and are still unanswered cannot run any more.
+    /// They are retried, unless an installed snapshot may contain them.
     #[cold]
     pub(super) fn marker_applied(&mut self, tag: Tag, out: &mut Actions<S>) {
         self.undo_strays(|it| it.marker == Some(tag), out);
@@ -314,7 +381,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// The origin of the oldest write that this node looks for in the log, and its term.
+    /// Returns the origin (process id and tag) and the term of the oldest forwarded write whose entry this node
+    /// is looking for. The replica reports the outcome of each applied entry of this process from that tag on.
     #[inline]
     pub(in crate::node) fn awaited_origin(&self) -> Option<(Origin, Term)> {
         let writes = &self.requests.writes;
@@ -325,16 +393,22 @@ impl<S: StateMachine> Node<S> {
         Some((Origin { process: self.process_number, tag }, route.term))
     }
 
-    /// Called after a step of the replica in which it has looked for writes. `switches` is the number of its
-    /// snapshots before.
+    /// Checks what the replica's last step has revealed about this node's forwarded writes. `switches` is the
+    /// number of snapshots that the replica had installed before the step.
+    ///
+    /// If the replica has applied an entry of a later term than a write was sent for, that write can never run,
+    /// and is retried. If the replica has installed a snapshot that reaches the write's term, the snapshot may
+    /// contain the write. Its outcome can then be unknown, and it must not be retried.
     pub(in crate::node) fn follow_log(&mut self, switches: u64, out: &mut Actions<S>) {
         let (Some((_, oldest)), Some(replica)) = (self.awaited_origin(), self.replica()) else { return };
         let mut term = replica.applied().term;
         if replica.switches() != switches && term >= oldest && !planted!("covered-write-is-sent-again") {
             self.requests.writes.covered_up_to = self.requests.next;
-            // It may have covered the marker too, so another one is sent.
+            // The snapshot may contain the marker too, and this node would then wait for it for ever. Forget
+            // it, so that a new marker is sent.
             self.requests.writes.marker.take_if(|_| !planted!("covered-marker-is-awaited"));
-            // Blocked ones would stay covered until the next failover, however late that is.
+            // Cancel the blocking commands now. Otherwise they would stay marked as possibly contained in the
+            // snapshot, and end as `Undetermined` at the next failover, however much later that is.
             self.withdraw(.., out);
         }
         planted!("write-is-sent-again-before-the-new-term" => term = self.term);
@@ -346,7 +420,10 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// No entry that follows the applied one belongs to an open write.
+    /// Ends all in-flight writes, once it is certain that none of them is in the log after the applied index.
+    ///
+    /// A write that an installed snapshot may contain is answered with `Undetermined`. Every other write has
+    /// certainly not run, and is retried if its deadline allows.
     #[cold]
     fn undo_open_writes(&mut self, out: &mut Actions<S>) {
         for (tag, write) in self.requests.writes.close_all(|_, _| true) {
@@ -357,7 +434,9 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Handles the leader's answer if it is for a write, and returns it otherwise.
+    /// Handles the leader's answer for `tag` if it belongs to a write or a failed marker. Otherwise returns the
+    /// outcome, so that the caller can offer it to the reads. An answer only counts if it arrives on the link
+    /// on which the write was sent.
     #[inline]
     pub(super) fn write_answered(
         &mut self,
@@ -367,6 +446,9 @@ impl<S: StateMachine> Node<S> {
         out: &mut Actions<S>,
     ) -> Option<Outcome> {
         let writes = &mut self.requests.writes;
+        // A marker closes a session that does not exist, so any other outcome than `SessionClosed` means that
+        // it failed. Send a new marker after a backoff. A successful marker only counts once this node has
+        // applied it.
         if writes.marker == Some((tag, link)) && outcome != Outcome::SessionClosed {
             writes.marker = None;
             self.rest();
@@ -374,7 +456,8 @@ impl<S: StateMachine> Node<S> {
         }
         match writes.state_of(tag) {
             Some(State::Open(_)) if writes.forwarded().is_some_and(|(other, _)| other == link) => {
-                // If the leader does not know the outcome of a traced write, this node's own log will show it.
+                // The leader cannot tell us the outcome. If the write's entry names this node as its origin,
+                // keep waiting, because our own log will show the outcome.
                 if outcome == Outcome::Undetermined && writes.traced().is_some() && self.await_own_log(tag) {
                     return None;
                 }
@@ -394,8 +477,11 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// The leader cannot tell the outcome of `tag`, for example because the reply fits into no frame. Returns
-    /// whether that is an open write whose entry this node will apply. A blocked query has no entry.
+    /// Keeps waiting for the write `tag` after the leader has answered `Undetermined`, for example because the
+    /// reply fits into no frame. This node will get the reply when it applies the entry itself.
+    ///
+    /// Returns `false` if waiting is pointless: the write is not in flight, or it is a blocking query, which
+    /// has no log entry.
     #[cold]
     fn await_own_log(&mut self, tag: Tag) -> bool {
         let (deadline, grace) = (self.now.mono.saturating_add(self.config.request_timeout), self.grace());
@@ -404,14 +490,16 @@ impl<S: StateMachine> Node<S> {
         if let Request::Block { is_query: true, .. } = write.request {
             return false;
         }
-        // A blocked write has no deadline yet, and this node's disk may keep the entry from it for ever.
+        // Give a blocking command a deadline, since it has none yet. A full or hanging disk could otherwise
+        // keep this node from applying the entry for ever.
         write.deadline = if write.request.is_block() { write.deadline.min(deadline) } else { write.deadline };
         let end = write.deadline.saturating_add(grace);
         self.requests.wake_by(end);
         true
     }
 
-    /// Answers a write, unless it was refused for a reason that passes.
+    /// Finishes one attempt of a write. If the write was refused for a temporary reason, it is scheduled for a
+    /// retry after a backoff. Otherwise the client is answered.
     #[inline]
     pub(super) fn end_write(&mut self, tag: Tag, mut write: Asked, outcome: Outcome, out: &mut Actions<S>) {
         match outcome {
@@ -425,6 +513,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
+    /// Returns whether a refused write should be retried: the reason is temporary, this node is running, the
+    /// deadline has not passed, and no earlier write of the pipeline was refused to the client.
     #[cold]
     fn may_send_again(&self, write: &Asked, refused: Refused) -> bool {
         use Refused::{AfterRefusal, Busy, NoLeader, NotLeader, Stopping, Transferring};
@@ -434,13 +524,19 @@ impl<S: StateMachine> Node<S> {
             && !self.requests.refusals.covers(write)
     }
 
+    /// Starts a backoff of one heartbeat interval, during which refused writes are not retried on the same
+    /// route.
     fn rest(&mut self) {
         let until = self.now.mono.saturating_add(self.config.raft.heartbeat_interval);
         self.requests.writes.rests_until = until;
         self.requests.wake_by(until);
     }
 
-    /// Stops waiting for the leader's answers, if `which` selects their link and term.
+    /// Stops waiting for the leader's answers to the in-flight writes, if their link and term match `which`.
+    ///
+    /// If their entries name this node as the origin, the writes stay in flight, because the log will show
+    /// their outcomes. Otherwise (before cluster version 6) they are answered with `Undetermined`, since a
+    /// retry could run them twice.
     pub(super) fn give_up_writes(&mut self, which: impl Fn(LinkId, Term) -> bool, out: &mut Actions<S>) {
         let writes = &mut self.requests.writes;
         if !writes.forwarded().is_some_and(|(link, term)| which(link, term)) {
@@ -457,13 +553,19 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Ends the forwarded and the undone writes whose time is up. The replica does that for those that it has.
+    /// Ends the writes whose deadline has passed, and schedules the next check.
+    ///
+    /// A forwarded write may have run, and is answered with `Undetermined`. A write that was waiting for a
+    /// retry has certainly not run, and is refused with `Busy`. The local replica expires the writes that it
+    /// holds by itself.
     pub(super) fn expire_writes(&mut self, out: &mut Actions<S>) {
         self.expire_strays(out);
         let (now, grace) = (self.now.mono, self.grace());
         let writes = &mut self.requests.writes;
         if writes.running() == 0 && now >= writes.rests_until && !writes.undone.is_empty() {
-            // In the queue they are refused if there is no hope for a leader. The next round needs a new number.
+            // Move the writes that wait for a retry back to the queue, where they are refused early if no
+            // leader can be expected. Their next attempt needs a new round number, so that the leader's earlier
+            // refusal does not apply to it.
             writes.round = writes.round.wrapping_add(1);
             self.counters.resent += writes.requeue();
         }
@@ -483,7 +585,8 @@ impl<S: StateMachine> Node<S> {
         BTreeMap::values(&refused).for_each(|write| self.refuse(write, Refused::Busy, out));
     }
 
-    /// Ends the forwarded writes because this node stops, and with `replica_too` those in its replica.
+    /// Answers the forwarded writes with `Undetermined`, because this node is stopping. With `replica_too`,
+    /// does the same for the writes in the local replica.
     pub(super) fn end_writes(&mut self, replica_too: bool, out: &mut Actions<S>) {
         self.end_strays(|_, _| Some(Outcome::Undetermined), out);
         let ends = replica_too || self.requests.writes.forwarded().is_some();

@@ -1,4 +1,8 @@
-//! Gives messages to this node's subscribers, as far as the work of a step goes.
+//! Delivers the pub/sub messages that this node has applied to its own subscribers.
+//!
+//! One entry can publish many messages, and each message can match many patterns and subscribers. Delivery
+//! therefore has a work budget for each step, and the rest waits in a queue for the following steps. If the
+//! queue outgrows its memory budget, the node drops the messages and disconnects all subscribers.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -14,37 +18,46 @@ use crate::pubsub::{Delivery, Message, Scope, Topic, matches, next_candidate};
 use crate::raft::LogIndex;
 use crate::replica::{Garbage, Outcome, StateMachine, Tag};
 
-/// Messages get so many times the work of commands. Each step costs a write for each subscriber, however few
-/// messages it brings.
+/// The work budget for delivering messages in one step, as a multiple of `Config::step_work`. The budget is
+/// larger than that of commands, because each step costs one socket write per subscriber, however few messages
+/// it delivers.
 pub(in crate::node) const SHARE: u64 = 4;
 
-/// The nanoseconds for finding and encoding a message, and for giving it to one connection.
+/// The estimated cost in nanoseconds of looking up and encoding one message. `WORK_OF_RECEIVER` is the cost of
+/// handing the message to one connection.
 const WORK_OF_MESSAGE: u64 = 300;
 const WORK_OF_RECEIVER: u64 = 50;
 
-/// Connections copy a message up to this length, and share longer ones.
+/// The size in bytes up to which each connection copies a message. Larger messages are shared by reference, so
+/// their cost per subscriber does not grow further.
 const COPIED: usize = 4 << 10;
 
-/// What was applied and has not reached all subscribers, in the order of the log.
+/// The queue of applied messages that have not reached all subscribers yet, and of the barriers that wait
+/// behind them, in log order.
 #[derive(Debug, Default)]
 pub(in crate::node) struct Undelivered {
     items: VecDeque<(LogIndex, Item)>,
     bytes: usize,
-    /// The bytes of the largest entry since nothing was undelivered.
+    /// The size in bytes of the messages of the largest log entry since the queue was last empty. That entry is
+    /// exempt from the memory budget.
     largest: usize,
-    /// `Some` once the first message has reached its channel, with the last pattern that was tried.
+    /// The delivery progress of the first message. `None` until it has been delivered to the subscribers of its
+    /// channel. After that, holds the last pattern that it was matched against, if any.
     tried: Option<Option<Bytes>>,
     pub(in crate::node) work: Work,
 }
 
 #[derive(Debug)]
 enum Item {
-    /// What is left of one entry. Never empty.
+    /// The undelivered messages of one log entry. Never empty.
     Messages(vec::IntoIter<Message>),
-    /// The reply to a barrier, which says that all earlier messages are delivered.
+    /// A barrier whose reply is held back, because the reply guarantees that all earlier messages have been
+    /// delivered.
     Barrier(Tag),
 }
 
+/// Returns the number of bytes that a queued message counts against the memory budget, including a fixed
+/// overhead.
 fn memory(message: &Message) -> usize {
     message.channel.name.len() + message.payload.len() + 128
 }
@@ -55,7 +68,8 @@ impl Undelivered {
         self.bytes
     }
 
-    /// The bytes that count for the budget.
+    /// Returns the queued bytes that count against the memory budget. The largest entry is excluded, so that a
+    /// single large entry does not disconnect the subscribers.
     pub(in crate::node) fn counted(&self) -> usize {
         self.bytes.saturating_sub(self.largest)
     }
@@ -66,7 +80,11 @@ impl Undelivered {
 }
 
 impl Subscriptions {
-    /// Tries the next topic for the first message, or removes that.
+    /// Does one unit of delivery work on the first queued message.
+    ///
+    /// The first call delivers the message to the subscribers of its channel. Each further call tries one
+    /// pattern, and delivers the message if the pattern matches. When no pattern is left, the message is
+    /// removed from the queue.
     fn deliver_next<S: StateMachine>(&mut self, out: &mut Actions<S>) {
         let Undelivered { items, bytes, tried, work, .. } = &mut self.undelivered;
         let Some(&mut (index, Item::Messages(ref mut rest))) = items.front_mut() else { return };
@@ -103,7 +121,8 @@ impl Subscriptions {
 }
 
 impl<S: StateMachine> Node<S> {
-    /// Begins to deliver the messages of the replica's last step.
+    /// Takes the messages that the replica's last step has published, and starts to deliver them. If a snapshot
+    /// has replaced the state, messages may have been skipped, so all subscribers are disconnected first.
     #[inline]
     pub(in crate::node) fn take_messages(&mut self, out: &mut Actions<S>) {
         let Some(member) = &mut self.member else { return };
@@ -118,6 +137,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
+    /// Queues `messages`, which are grouped by log entry, and delivers as many as the work budget allows. An
+    /// entry with more than `MESSAGES_OF_ENTRY` messages disconnects all subscribers instead.
     pub(in crate::node) fn deliver_all(
         &mut self,
         messages: Vec<(LogIndex, Vec<Message>)>,
@@ -141,6 +162,8 @@ impl<S: StateMachine> Node<S> {
         self.deliver(out);
     }
 
+    /// Drops all queued messages and disconnects all subscribers, because this node cannot keep up. Queued
+    /// barriers are kept, since their requests still need a reply.
     #[cold]
     fn drop_messages(&mut self, out: &mut Actions<S>) {
         let it = &mut self.subscriptions.undelivered;
@@ -155,7 +178,9 @@ impl<S: StateMachine> Node<S> {
         self.dismiss_subscribers(out);
     }
 
-    /// Answers a barrier once the messages before it are delivered.
+    /// Handles a barrier that the replica has completed at `index`. A client's barrier is answered once all
+    /// earlier messages have been delivered. The node's own barriers, which check that it is up to date, need
+    /// no reply.
     #[cold]
     pub(in crate::node) fn pass_barrier(&mut self, tag: Tag, index: LogIndex, out: &mut Actions<S>) {
         if self.tracking.as_mut().is_some_and(|it| it.confirm(tag)) || self.subscriptions.confirm(tag) {
@@ -167,6 +192,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
+    /// Delivers queued messages and answers queued barriers in order, until the queue is empty or the step's
+    /// work budget is spent. If the remaining messages exceed the memory budget, they are dropped.
     #[inline(never)]
     pub(super) fn deliver(&mut self, out: &mut Actions<S>) {
         let mut most = self.config.step_work.saturating_mul(SHARE);

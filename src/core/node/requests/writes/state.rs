@@ -1,14 +1,14 @@
-//! The states of a write that has no answer yet, and the container of each state.
+//! The states of an unanswered write, and the container that holds the writes in each state.
 //!
-//! Each state has its own container, because each is searched in its own way: the queue by arrival, the open
-//! writes by tag on the hot path, and the others by their oldest tag. [`Writes::enter`] puts a write into a
-//! state, and [`Writes::state_of`] tells the state of a write that was sent.
+//! Each state has its own container, because each is searched differently: queued writes in order of arrival,
+//! in-flight writes by tag on the hot path, and the others by their oldest tag. [`Writes::enter`] puts a write
+//! into a state, and [`Writes::state_of`] returns the state of a write that has been sent.
 
 use super::strays::Stray;
 use super::{Asked, Route, Writes, write_len};
 use crate::replica::{Request, Tag};
 
-/// Where a write of this node's clients stands on its way into the log.
+/// The state of a local client's write on its way into the log.
 ///
 /// ```text
 ///                    ┌────────────── sent again, before all queued writes ───────────────┐
@@ -18,36 +18,40 @@ use crate::replica::{Request, Tag};
 ///               answered ◄────────┘ └── blocked, and its route is gone ──► Stray ──► answered
 /// ```
 ///
-/// Three other words describe all open writes at once, so they are not states:
+/// Three other terms describe all open (in-flight) writes at once, so they are not states:
 ///
-/// * *Traced* ([`Route::is_traced`]): their log entries name this node as the origin, so this node finds their
-///   replies in its own log if the leader fails.
-/// * *Covered* (`Writes::covered_up_to`): an installed snapshot may contain their entries. This node then cannot
-///   tell whether they have run, and answers `Undetermined` instead of sending them again.
-/// * *Resting* (`Writes::rests_until`): after a refusal, nothing is sent on the same route for one heartbeat
-///   interval.
+/// * *Traced* ([`Route::is_traced`]): the log entries of the writes name this node as the origin, so this node
+///   finds the replies in its own log if the leader fails.
+/// * *Covered* (`Writes::covered_up_to`): an installed snapshot may contain the entries of the writes. This
+///   node then cannot tell whether they have run, and answers `Undetermined` instead of sending them again.
+/// * *Resting* (`Writes::rests_until`): after a refusal, nothing is sent on the same route for a backoff of one
+///   heartbeat interval.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::node::requests) enum State {
-    /// Not sent yet, because no leader is known, this node's share of the leader is used up, or earlier writes
-    /// took another route. The write has no tag, and has certainly not run.
+    /// The write is waiting to be sent, because no leader is reachable, this node has reached its limit of
+    /// in-flight writes, or earlier writes are still in flight to a former leader or link. The write has no
+    /// tag, and has certainly not run.
     Queued,
-    /// Sent under this tag, to this node's own replica or to the leader. The write may have run, or may still run.
-    /// A blocking command that waits at the leader is open too.
+    /// The write is in flight under this tag, in the local replica or at the leader. It may have run, or may
+    /// still run. A blocking command that waits at the leader is in this state too.
     Open(Tag),
-    /// Sent under this tag, and certain never to run under it. Sending the write again is safe.
+    /// The write was sent under this tag, and that attempt is certain never to run. Sending the write again is
+    /// safe.
     Undone(Tag),
-    /// A blocking command whose route is gone, and whose fate only the log can show. It waits apart from the open
-    /// writes, so that later writes can take the new route.
+    /// The write is a blocking command whose leader or link is gone, so only the log can show whether it has
+    /// run. It is kept apart from the in-flight writes, so that later writes can be sent to the new leader or
+    /// link.
     Stray {
         tag: Tag,
         route: Route,
-        /// The marker that was sent after the write. Once the marker is applied, the write can no longer run.
+        /// The tag of the marker (a write without effect) that was sent after this write. Once the marker is
+        /// applied, this write cannot run any more.
         marker: Option<Tag>,
     },
 }
 
 impl Writes {
-    /// Puts `write` into the container of `state`.
+    /// Stores `write` in the container for `state`, and updates the counters of in-flight writes.
     #[inline(always)]
     pub(in crate::node::requests) fn enter(&mut self, state: State, write: Asked) {
         match state {
@@ -64,7 +68,8 @@ impl Writes {
         }
     }
 
-    /// The state of the write that was last sent under `tag`, or `None` if it was answered or queued again.
+    /// Returns the state of the write that was last sent under `tag`, or `None` if that write has been answered
+    /// or queued again.
     #[inline]
     pub(super) fn state_of(&self, tag: Tag) -> Option<State> {
         if self.open.get(tag).is_some() {

@@ -1,7 +1,10 @@
-//! Blocked requests whose route is gone, at a node that is slow to apply the log.
+//! Sets aside blocking commands whose leader or link is gone, so that they do not hold up other writes. Such
+//! commands are called *strays*.
 //!
-//! Only the log shows whether they have run, and a full disk may keep it from this node for ever. A blocked request
-//! is the only one of its connection, so other writes need not wait for it. It is set aside, with a deadline.
+//! After a failover, new writes wait until the log shows whether the earlier in-flight writes have run. A node
+//! with a full disk may never apply that part of the log, and a blocking command has no deadline, so the wait
+//! could last for ever. But a blocking command is the only outstanding request of its connection, so no other
+//! write depends on its order. It is therefore moved out of the way and given a deadline.
 
 use core::mem;
 
@@ -11,19 +14,29 @@ use super::{Asked, Route, State};
 use crate::node::{Actions, Node};
 use crate::replica::{Outcome, Request, StateMachine, Tag};
 
+/// A blocking command that was sent on a route that is gone, and whose outcome is not known yet.
 #[derive(Debug)]
 pub(super) struct Stray {
     pub(super) asked: Asked,
     pub(super) route: Route,
-    /// The marker that was sent behind it.
+    /// The tag of the marker (a write without effect) that was sent after this command. Once the marker is
+    /// applied, the command cannot run any more.
     pub(super) marker: Option<Tag>,
 }
 
 impl<S: StateMachine> Node<S> {
-    /// Sets the open writes aside if all are blocked, and have kept a new route waiting for an election timeout.
-    /// Usually they are undone sooner, and then keep their places before later waiters.
+    /// Sets the in-flight writes aside if all of them are blocking commands, and they have kept the route `new`
+    /// waiting for an election timeout.
+    ///
+    /// Usually the log settles them sooner. They are then retried normally, and keep their position ahead of
+    /// clients that blocked later.
+    ///
+    /// A command that is set aside gets a deadline: one request timeout after its route was lost, but at least
+    /// four election timeouts from now. A blocking query changes nothing, so it is ended at once, and its
+    /// connection repeats it.
     pub(super) fn set_strays_aside(&mut self, new: Route, out: &mut Actions<S>) {
-        // A leader that has restarted has a new link too, but takes no write.
+        // Only count the time during which a leader is actually heard. A former leader that has restarted also
+        // offers a new link, but accepts no writes on it.
         let is_led = self.replica().is_some_and(|it| it.raft().hears_leader(self.now.mono));
         let (now, patience, writes) = (self.now.mono, self.patience(), &mut self.requests.writes);
         writes.replaced_at.take_if(|(by, _)| *by != new || !is_led);
@@ -47,13 +60,19 @@ impl<S: StateMachine> Node<S> {
         self.end_strays(|_, it| is_query(it).then(not_run), out);
     }
 
-    /// Answers a stray with the outcome that the log or its old leader has. Returns whether `tag` was one.
+    /// Answers the set-aside blocking command `tag` with an outcome from the log or from its former leader. A
+    /// refusal becomes an empty reply, which makes the connection retry. Returns whether `tag` belonged to such
+    /// a command.
     pub(in crate::node) fn end_stray(&mut self, tag: Tag, outcome: Outcome, out: &mut Actions<S>) -> bool {
         let outcome = if matches!(outcome, Outcome::Refused(_)) { not_run() } else { outcome };
         self.requests.writes.strays.remove(&tag).map(|it| self.answer(&it.asked, outcome, out)).is_some()
     }
 
-    /// No entry that follows the applied one belongs to these strays.
+    /// Ends the set-aside commands that match `which`, once it is certain that none of them is in the log after
+    /// the applied index.
+    ///
+    /// A command that an installed snapshot may contain gets `Undetermined`. Every other command gets an empty
+    /// reply, which makes its connection retry.
     pub(super) fn undo_strays(&mut self, which: impl Fn(&Stray) -> bool, out: &mut Actions<S>) {
         let covered = self.requests.writes.covered_up_to;
         let outcome = |tag| if tag <= covered { Outcome::Undetermined } else { not_run() };
@@ -79,7 +98,8 @@ impl<S: StateMachine> Node<S> {
     }
 }
 
-/// The connection then sends its command again.
+/// Returns the empty reply which says that a blocking command has not run. The client's connection then sends
+/// the command again.
 fn not_run() -> Outcome {
     Outcome::Reply(Bytes::new())
 }
