@@ -1,5 +1,5 @@
-//! The bugs, by module. To add one, add a line here, and `planted!("its-name")` at one place of the
-//! code.
+//! The list of all planted bugs, grouped by topic. To add a bug, add a line here, and write
+//! `planted!("its-name")` at one location in the code.
 
 use super::Bug;
 use super::Module::{self, Clerk, Gateway, Kv, Node, Raft, Replica, Storage};
@@ -8,11 +8,12 @@ const fn bug(name: &'static str, module: Module, what: &'static str, expects: &'
     Bug { name, module, what, expects }
 }
 
-/// Every planted bug: its name, its room, what goes wrong, and whose alarm is expected first (a hint, no more: another
-/// checker may see a consequence earlier).
+/// The planted bugs that the simulator must find. Each has a name, a module, a description of what goes wrong,
+/// and the checker that is expected to report it first. The checker is only a hint, because another checker may
+/// notice a consequence earlier.
 #[rustfmt::skip]
 pub(super) const ALL: &[Bug] = &[
-    // Elections.
+    // Bugs in leader election.
     bug("vote-twice", Raft, "a voter grants its vote of one term to every candidate that asks", "election safety"),
     bug("vote-is-forgotten", Raft, "the vote record on disk names the term and not who got the vote", "persistence"),
     bug("vote-leaves-before-sync", Raft, "a vote is granted, and asked for, before it is on disk", "persistence"),
@@ -22,7 +23,7 @@ pub(super) const ALL: &[Bug] = &[
     bug("stale-leader-is-unanswered", Raft, "a leader of an earlier term is not told of the later one", "liveness"),
     bug("half-is-a-majority", Raft, "of an even number of voters one half suffices to commit", "majority persistence"),
     bug("own-vote-is-not-recorded", Raft, "a candidate's vote for itself is not in its vote record: restarted it votes again in that term, and acknowledged writes are lost", "election safety"),
-    // Replication and commitment.
+    // Bugs in log replication and in the commit rules.
     bug("earlier-term-is-counted", Raft, "an entry of an earlier term commits by being on a majority (figure 8)", "leader completeness"),
     bug("own-disk-is-not-awaited", Raft, "a leader counts itself for entries that its disk does not have", "majority persistence"),
     bug("ack-before-sync", Raft, "a follower acknowledges entries that are on their way to its disk", "persistence"),
@@ -38,23 +39,23 @@ pub(super) const ALL: &[Bug] = &[
     bug("cut-run-is-remembered", Raft, "a run of entries is handed out of the cache after the log was cut below its end: replicas diverge", "log matching"),
     bug("recovery-commits-the-whole-log", Raft, "a restarted node takes all of its log for committed: it applies what is replaced later", "state machine safety"),
     bug("progress-outlives-a-restart", Raft, "a leader takes what a follower acknowledged before a restart for what it has: one that has lost it refuses the same probe for ever", "liveness"),
-    // Members.
+    // Bugs in membership changes.
     bug("changes-overlap", Raft, "a second change begins before the first is done", "trap 15"),
     bug("cut-configuration-stays", Raft, "a configuration outlives the entry that it came in", "trap 16"),
     bug("removed-node-never-campaigns", Raft, "who is removed by an uncommitted entry does not campaign: it may have the only log that can commit it", "trap 19"),
-    // Reads.
+    // Bugs in linearizable reads.
     bug("read-without-a-round", Raft, "a leader answers reads before anybody confirms that it leads", "linearizability"),
     bug("older-round-confirms-read", Raft, "a round that left before the read confirms it (a reused read context)", "linearizability"),
     bug("stale-round", Raft, "the answer to a heartbeat of an earlier term confirms the round of that number in this one", "linearizability"),
     bug("read-before-the-no-op", Raft, "a new leader reads at a commit index that may be too low", "linearizability"),
     bug("round-outlives-its-batch", Replica, "a read joins a round that left in an earlier batch: it misses what another leader committed since", "linearizability"),
     bug("read-outlives-its-leader", Raft, "reads that wait when a leader steps down are answered by what it has", "linearizability"),
-    // Snapshots in the core.
+    // Bugs in how the Raft core handles snapshots.
     bug("snapshot-matches-by-index", Raft, "a snapshot commits our entries up to its index, whatever their terms", "state machine safety"),
     bug("snapshot-sets-state-back", Raft, "a snapshot that the log has overtaken is switched to", "monotony"),
     bug("snapshot-acked-before-sync", Raft, "a snapshot counts as installed before the log on disk names it", "persistence"),
     bug("install-drops-the-suffix", Raft, "an installed snapshot drops acknowledged entries that follow it: an acknowledged write may be lost", "persistence"),
-    // Sessions and replies.
+    // Bugs in sessions, replies and key-value commands.
     bug("snapshot-without-sessions", Replica, "snapshots hold the state and forget the sessions", "state machine safety"),
     bug("session-is-evicted", Replica, "a new session takes the place of a live one", "sessions"),
     bug("only-last-reply-is-kept", Replica, "a session remembers its last command only", "exactly once"),
@@ -72,7 +73,7 @@ pub(super) const ALL: &[Bug] = &[
     bug("dead-keys-are-read", Kv, "a key lives on after its deadline until it is taken out", "linearizability"),
     bug("snapshot-without-deadlines", Kv, "a state that was loaded from a snapshot forgets when its keys die: they stay, and nodes differ", "state machine safety"),
     bug("exec-ignores-watch", Kv, "EXEC runs though a watched key has changed", "linearizability"),
-    // The disk.
+    // Bugs in disk writes and crash recovery.
     bug("vote-is-not-synced", Storage, "the vote record is written and not synced", "persistence"),
     bug("vote-file-is-emptied", Storage, "the vote file is emptied before the next vote is written to it", "refusal"),
     bug("vote-of-the-last-slot", Storage, "recovery takes the last record of the vote file for the newest", "durability"),
@@ -89,7 +90,7 @@ pub(super) const ALL: &[Bug] = &[
     bug("record-vouches-for-itself", Storage, "a record of the log says of itself that it is synced: torn by a power cut it forbids the next start", "refusal"),
     bug("restart-applies-what-is-not-committed", Storage, "a restart applies the beginning of a long log beyond the commit index", "state machine safety"),
     bug("recovery-keeps-the-suffix", Storage, "recovery keeps entries that a snapshot of another history replaced: the start is refused, or the log conflicts", "refusal"),
-    // Between nodes.
+    // Bugs in the protocol between nodes.
     bug("wiped-disk-is-welcome", Node, "another disk under a member's id is let in", "fencing"),
     bug("rolled-back-disk-is-welcome", Node, "a directory that was rolled back is let in", "rolled back"),
     bug("promises-are-not-given-back", Node, "a node does not say on a new connection what the peer's disk has promised", "rolled back"),
@@ -100,7 +101,7 @@ pub(super) const ALL: &[Bug] = &[
     bug("forward-of-an-earlier-term-is-taken", Node, "a forward that its sender has given up is carried out in a later term, after what the client wrote since", "linearizability"),
     bug("uncommitted-ack-is-remembered", Node, "acknowledged entries that never committed count as proved: a node whose log was rightly cut is fenced", "fencing"),
     bug("failed-handshake-is-not-redialled", Node, "a connection that breaks during its handshake is never dialled again: the two nodes stay apart", "liveness"),
-    // Between clients and nodes.
+    // Bugs in the protocol between clients and nodes.
     bug("read-overtakes-write", Gateway, "a read does not wait for its connection's writes", "linearizability"),
     bug("replies-in-order-of-arrival", Gateway, "replies leave in the order in which they come", "linearizability"),
     bug("undetermined-is-try-again", Gateway, "a command that may be done is answered as not done", "linearizability"),
@@ -117,7 +118,7 @@ pub(super) const ALL: &[Bug] = &[
     bug("expired-write-runs-again", Clerk, "a write of an expired session is sent in the next one", "exactly once"),
     bug("refusal-clears-earlier-doubt", Clerk, "a sending that was refused clears the doubt about an earlier one: a write that may be done is reported as not done, or done twice", "exactly once"),
     bug("awaited-reply-is-acknowledged", Clerk, "a write acknowledges all numbers below its own, also those whose replies are awaited: their outcomes are lost", "sessions"),
-    // Moves of slots. Only the simulation of shards reaches them.
+    // Bugs in slot migration. Only the simulation of a sharded cluster reaches this code.
     bug("leaving-slot-is-served", Kv, "a group runs commands for a slot that it has released", "shards"),
     bug("foreign-slots-are-released", Kv, "a plan from an old map gives away the slots of another group", "shards"),
     bug("second-move-replaces-the-first", Kv, "a release does not wait for the outgoing move", "shards"),
@@ -147,8 +148,11 @@ pub(super) const ALL: &[Bug] = &[
     bug("repair-asks-for-no-consent", Kv, "a repair gives up groups that its operator has not named", "shards"),
 ];
 
-/// Guards of the traps of `docs/internals/raft.md` whose own tests fail without them. The simulator is not asked to find these: most of them
-/// cost time and not safety, or something else stands behind them.
+/// Planted bugs that a dedicated test must catch. Each removes one safeguard, such as the guard against a trap
+/// listed in `docs/internals/raft.md`.
+///
+/// The simulator is not required to find these bugs, because most of them cost time rather than safety, or are
+/// masked by a second safeguard.
 #[rustfmt::skip]
 pub(super) const GUARDS: &[Bug] = &[
     bug("kept-reply-is-ignored", Replica, "a command of a session is applied again when its clerk repeats it", "exactly once"),

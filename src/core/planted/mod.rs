@@ -1,11 +1,17 @@
-//! Planted bugs: tests of the tests.
+//! Planted bugs: deliberate mistakes that a test can switch on, to prove that the tests and the simulator
+//! detect them. This is mutation testing with hand-written mutations.
 //!
-//! A line `planted!("name" => mistake);` makes a known mistake while a test has this bug of `catalogue.rs`
-//! switched on. The code around it is correct without that line, so it can be skipped when
-//! reading. Where a mistake is an omission, `planted!("name")` is used as a condition.
+//! A line `planted!("name" => mistake);` executes `mistake` only while a test has switched on the bug `name`.
+//! The surrounding code is correct without that line, so a reader can skip it. Where the mistake is to leave
+//! something out, `planted!("name")` is used as a condition instead.
 //!
-//! Outside the library's own unit tests and without the feature `planted-bugs`, it is the constant `false`, and nothing of it
-//! is left in what is compiled.
+//! Bugs can be switched on only in the library's own unit tests and with the feature `planted-bugs`. In every
+//! other build the condition is the constant `false`, and the compiler removes the faulty code.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `catalogue.rs` | the list of all bugs, each with a description |
+//! | `switch.rs` | switches a bug on for the current thread |
 
 #[cfg(any(test, feature = "planted-bugs"))]
 mod catalogue;
@@ -15,7 +21,8 @@ mod switch;
 #[cfg(any(test, feature = "planted-bugs"))]
 pub use switch::{Bug, Module, all, assert_fails, find, guards, is_active, is_any_active, place, with};
 
-/// Whether this bug is switched on. A name that the catalogue does not have does not compile.
+/// Evaluates to `true` if the named bug is switched on. The form `"name" => mistake` executes `mistake` in that
+/// case. A name that is missing from the catalogue is a compile error.
 #[cfg(any(test, feature = "planted-bugs"))]
 #[doc(hidden)]
 #[macro_export]
@@ -31,7 +38,7 @@ macro_rules! planted {
     }};
 }
 
-/// Whether this bug is switched on: none is.
+/// The variant for builds without planted bugs: always evaluates to `false`, and never executes the mistake.
 #[cfg(not(any(test, feature = "planted-bugs")))]
 #[doc(hidden)]
 #[macro_export]

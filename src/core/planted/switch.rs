@@ -1,4 +1,4 @@
-//! Switches one bug on for one thread.
+//! Switches a planted bug on for the current thread, and counts how often the faulty code is reached.
 
 use core::fmt;
 use std::cell::Cell;
@@ -32,30 +32,30 @@ impl fmt::Display for Module {
     }
 }
 
-/// One mistake at one place.
+/// A deliberate mistake at one location in the code, which a test can switch on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bug {
-    /// What `planted!` calls it.
+    /// The name by which `planted!` refers to the bug.
     pub name: &'static str,
-    /// Where it is.
+    /// The module that contains the bug.
     pub module: Module,
-    /// What goes wrong, in one sentence.
+    /// A one-sentence description of what goes wrong.
     pub what: &'static str,
-    /// The checker that should report it, as a hint for people.
+    /// The checker that is expected to report the bug. This is only a hint for the reader.
     pub expects: &'static str,
 }
 
-/// All bugs that the simulator must find, by module.
+/// Returns all planted bugs that the simulator must find.
 pub fn all() -> &'static [Bug] {
     catalogue::ALL
 }
 
-/// The bugs that tests of their own must find.
+/// Returns the planted bugs that are caught by a dedicated test instead of the simulator.
 pub fn guards() -> &'static [Bug] {
     catalogue::GUARDS
 }
 
-/// The bug or guard with this name.
+/// Looks up a planted bug by name, in both `all()` and `guards()`.
 pub fn find(name: &str) -> Option<&'static Bug> {
     all().iter().chain(guards()).find(|bug| bug.name == name)
 }
@@ -67,15 +67,17 @@ pub fn assert_fails(name: &str, test: fn()) {
     assert!(with(bug, || std::panic::catch_unwind(test)).0.is_err(), "the test passes with the bug {name}");
 }
 
-/// Calls `run` with `bug` switched on. This affects only the current thread, so other threads can
-/// test other bugs, or the correct code. Also returns how often the code with the bug was executed.
+/// Calls `run` with `bug` switched on. Returns the result of `run`, and how often the faulty code was reached.
+///
+/// Only the current thread is affected, so other threads can test other bugs, or the correct code, at the same
+/// time.
 pub fn with<T>(bug: &Bug, run: impl FnOnce() -> T) -> (T, u64) {
     let _active = Active::switch_on(place(bug.name));
     let result = run();
     (result, REACHED.get())
 }
 
-/// Whether a bug is switched on in this thread.
+/// Returns whether any planted bug is switched on in this thread.
 pub fn is_any_active() -> bool {
     ACTIVE.get() != NONE
 }
@@ -83,14 +85,16 @@ pub fn is_any_active() -> bool {
 const NONE: usize = usize::MAX;
 
 std::thread_local! {
-    /// The place in the catalogue of the bug that is switched on. A static, because the bugs are in the middle of code
-    /// that is handed nothing but events; a thread's own, because a node of the simulator never leaves its thread.
+    /// The catalogue index of the bug that is switched on, or `NONE`.
+    ///
+    /// This is a static because the faulty code receives only events, and has no parameter that could carry a
+    /// switch. A thread-local is enough because a simulated node never leaves its thread.
     static ACTIVE: Cell<usize> = const { Cell::new(NONE) };
-    /// How often it was asked for since it was switched on.
+    /// How often the code of the active bug has been reached since the bug was switched on.
     static REACHED: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Switched off again at its end, also when that is a panic.
+/// A guard that switches the active bug off when it is dropped, even during a panic.
 struct Active;
 
 impl Active {
@@ -107,7 +111,8 @@ impl Drop for Active {
     }
 }
 
-/// The place of a bug in the catalogue, for `planted!`: a name that is not in it does not compile.
+/// Returns the catalogue index of the bug `name`. `planted!` calls this at compile time, so an unknown name is
+/// a compile error.
 pub const fn place(name: &str) -> usize {
     if let Some(place) = position(catalogue::ALL, name) {
         return place;
@@ -137,7 +142,8 @@ const fn is_same(a: &[u8], b: &[u8]) -> bool {
     at == a.len() && at == b.len()
 }
 
-/// Whether the bug at this place of the catalogue is switched on, for `planted!`.
+/// Returns whether the bug with the catalogue index `place` is switched on, and if so counts the hit. Called by
+/// `planted!`.
 #[inline]
 pub fn is_active(place: usize) -> bool {
     let active = ACTIVE.get() == place;

@@ -1,4 +1,5 @@
-//! What an embedder performs for a replica.
+//! The output of a replica's step. A replica does no I/O, so it returns actions, such as disk writes, messages
+//! and replies, for the driver to perform.
 
 use alloc::boxed::Box;
 use core::any::Any;
@@ -15,136 +16,142 @@ use crate::raft::{
 };
 use crate::time::Micros;
 
-/// Something to perform. Actions that are not described here are those of the core with the same
-/// name.
+/// An operation that the driver must perform for the replica. Where a variant has the same name as an action of
+/// the Raft core, see that action for details.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Action<S: StateMachine> {
-    /// Write this and sync, then step `Event::Persisted`.
+    /// Write this data to disk and fsync it, then step `Event::Persisted`.
     Persist(Persist),
-    /// Send a message.
+    /// Send a Raft message to a peer.
     Send {
-        /// The receiver.
+        /// The node to send the message to.
         to: NodeId,
-        /// The message.
+        /// The Raft message to send.
         message: Message,
     },
-    /// The end of a request.
+    /// Deliver the final outcome of a request to its client.
     Reply {
-        /// The request.
+        /// The tag that the driver gave the request.
         tag: Tag,
-        /// Its outcome.
+        /// The result of the request.
         outcome: Outcome,
     },
-    /// The end of a read whose reply is long, only after
-    /// [`Replica::reply_in_pieces`](super::Replica::reply_in_pieces). Or that of a write
-    /// [with long reads](StateMachine::apply_in_pieces), which only connections send.
+    /// Stream a long reply to the client. This ends the request.
+    ///
+    /// A read ends this way only if the driver has called
+    /// [`Replica::reply_in_pieces`](super::Replica::reply_in_pieces). A write ends this way if it [contains
+    /// reads with long replies](StateMachine::apply_in_pieces), and only client connections send such writes.
     LongReply {
-        /// The request.
+        /// The tag that the driver gave the request.
         tag: Tag,
-        /// The reply. Read it a piece at a time, and drop it when that delays nothing.
+        /// The reply, to be read one chunk at a time. Dropping the view may be slow, so drop it where that
+        /// delays no other work.
         view: Box<dyn View>,
     },
-    /// [Run](LongScript::run) this on another thread, then step `Event::ScriptDone`. Only for a runner that
-    /// [asks for it](super::Runner::needs_more_time).
+    /// [Run](LongScript::run) this long script on another thread, then step `Event::ScriptDone`. Emitted only
+    /// if the script runner [asks for more time](super::Runner::needs_more_time).
     RunScript(Box<LongScript<S>>),
-    /// [Run](Task::run) this on another thread, then step `Event::TaskDone`. Only after
-    /// [`Replica::defer_heavy_work`](super::Replica::defer_heavy_work).
+    /// [Run](Task::run) this slow command or query on another thread, then step `Event::TaskDone`. Emitted only
+    /// if the driver has called [`Replica::defer_heavy_work`](super::Replica::defer_heavy_work).
     RunTask(Box<Task<S>>),
-    /// Save this view of the state. Then step `Event::SnapshotSaved` or `SnapshotNotSaved`.
+    /// Write this view of the state to a snapshot file, then step `Event::SnapshotSaved` or
+    /// `Event::SnapshotNotSaved`.
     SaveSnapshot {
-        /// What the file contains besides the state.
+        /// The snapshot's metadata: its last entry, that entry's clocks, and the membership.
         point: Box<SnapshotPoint>,
-        /// The state.
+        /// An immutable view of the state, which yields the bytes to write.
         view: Box<ReplicaView<S>>,
     },
-    /// Read a part of a snapshot file and send it as a `SnapshotChunk`.
+    /// Read a byte range of a snapshot file, and send it to a peer as a `SnapshotChunk` message.
     SendSnapshotChunk {
-        /// The receiver.
+        /// The node to send the chunk to.
         to: NodeId,
-        /// The leader's term.
+        /// The leader's current term.
         term: Term,
-        /// The snapshot.
+        /// The snapshot whose file is to be read.
         snapshot: Box<SnapshotMeta>,
-        /// The offset in bytes.
+        /// The position of the chunk in the file, in bytes.
         offset: u64,
-        /// The number of bytes.
+        /// The length of the chunk, in bytes.
         len: u64,
     },
     /// A peer could not use this node's snapshot. Verify the file. If it is damaged, step
     /// `Event::SnapshotUnreadable`.
     CheckSnapshot {
-        /// The peer.
+        /// The peer that rejected the snapshot.
         refused_by: NodeId,
-        /// The snapshot.
+        /// The snapshot whose file is to be verified.
         snapshot: Box<SnapshotMeta>,
     },
     /// Write a chunk of a snapshot that is being received, then step `Event::SnapshotChunkWritten`.
     WriteSnapshotChunk {
-        /// The snapshot.
+        /// The snapshot that the chunk belongs to.
         snapshot: Box<SnapshotMeta>,
-        /// The offset in bytes.
+        /// The position of the chunk in the file, in bytes.
         offset: u64,
-        /// The bytes.
+        /// The contents of the chunk.
         data: Bytes,
     },
     /// Verify the received snapshot, make it durable, and pass its state to `restorer`. Then step
     /// `Event::SnapshotInstalled` or `SnapshotFailed`.
     InstallSnapshot {
-        /// The snapshot.
+        /// The snapshot that has been received completely.
         snapshot: Box<SnapshotMeta>,
-        /// Receives the bytes of the state.
+        /// The restorer that rebuilds the state from the snapshot's bytes.
         restorer: Box<ReplicaRestorer<S>>,
     },
-    /// Delete a received snapshot.
+    /// Delete the file of a snapshot that was received from a leader.
     DropSnapshot {
-        /// The snapshot.
+        /// The snapshot to delete.
         snapshot: SnapshotId,
     },
-    /// This leader has corrected Unix time in the log. For the log that people read.
+    /// For logging only: this leader has corrected the offset between log time and Unix time.
     ClockCorrected(ClockCorrection),
-    /// This leader transfers its leadership because its own disk fails. For the log that people
-    /// read.
+    /// For logging only: this leader is transferring leadership because its own disk is failing.
     HandingOver {
-        /// The target.
+        /// The node that is to become the leader.
         to: NodeId,
-        /// What is wrong with the disk.
+        /// The problem with this node's disk.
         trouble: DiskTrouble,
     },
-    /// This leader transfers its leadership to a member of higher priority. For the log that people read.
+    /// For logging only: this leader is transferring leadership to a member with a higher priority.
     Yielding {
-        /// The target.
+        /// The node that is to become the leader.
         to: NodeId,
     },
     /// The role, the term or the known leader changed.
     RoleChanged(RoleChange),
-    /// The configuration changed or was committed, so the members and their addresses may be
-    /// others.
+    /// The membership configuration has changed or was committed. The driver should read the members and their
+    /// addresses again.
     ConfigurationChanged,
-    /// Drop this when that delays nothing.
+    /// Drop this value where that delays no other work, for example on a background thread.
     Discard(Garbage<S>),
-    /// Step `Event::Wake` at this time.
+    /// Step `Event::Wake` at this monotonic time.
     WakeAt(Micros),
-    /// The core found that its own state or its disk is wrong.
+    /// Stop the node: the replica has hit a fatal fault, such as an inconsistency in its own state or on its
+    /// disk.
     Halt(Fault),
 }
 
-/// Something large that is not needed. Dropping it may take long.
+/// A large value that the replica is done with. Dropping it may take a long time, so the replica leaves that to
+/// the driver.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Garbage<S: StateMachine> {
-    /// A state with its sessions that was replaced or is not needed.
+    /// A state, with its sessions, that a snapshot has replaced or that was restored but never used.
     State(Box<Restored<S>>),
-    /// A part of the log that a snapshot has replaced.
+    /// Log entries that were removed from memory, for example because a snapshot covers them.
     Entries(Discarded),
-    /// What commands left behind ([`StateMachine::take_garbage`]), or an incomplete state.
+    /// Data that commands have removed from the state ([`StateMachine::take_garbage`]), or an incomplete state.
     Leftovers(Box<dyn Any + Send>),
 }
 
 impl<S: StateMachine> Garbage<S> {
-    /// Frees one small batch, and returns whether more remains. What cannot be divided stays for a
-    /// plain `drop`. If a thread freed a whole log at once, the allocator would delay other
-    /// threads.
+    /// Frees a small batch of the garbage, and returns whether more batches remain. Garbage that cannot be
+    /// split into batches is left for a plain `drop`.
+    ///
+    /// Freeing a whole log at once would keep the allocator busy and delay other threads.
     pub fn drop_some(&mut self) -> bool {
         match self {
             Self::Entries(entries) => entries.drop_some(RUNS),
@@ -153,10 +160,10 @@ impl<S: StateMachine> Garbage<S> {
     }
 }
 
-/// Runs of entries in one batch.
+/// The number of runs (contiguous groups of log entries) that one call of `drop_some` frees.
 const RUNS: usize = 64;
 
-/// The actions of one step, in order.
+/// The actions that one step has produced, in the order in which to perform them.
 #[derive(Debug)]
 pub struct Actions<S: StateMachine>(SmallVec<[Action<S>; 8]>);
 
@@ -176,7 +183,7 @@ impl<S: StateMachine> Default for Actions<S> {
 }
 
 impl<S: StateMachine> Actions<S> {
-    /// No actions yet.
+    /// Creates an empty list of actions.
     pub fn new() -> Self {
         Self::default()
     }
@@ -186,17 +193,17 @@ impl<S: StateMachine> Actions<S> {
         self.0.push(action);
     }
 
-    /// Takes all actions in order, and keeps the memory.
+    /// Removes and yields all actions in order. The list keeps its allocation for reuse.
     pub fn drain(&mut self) -> impl Iterator<Item = Action<S>> + '_ {
         self.0.drain(..)
     }
 
-    /// All actions in order.
+    /// Returns an iterator over the actions, in order.
     pub fn iter(&self) -> core::slice::Iter<'_, Action<S>> {
         self.0.iter()
     }
 
-    /// Whether there are no actions.
+    /// Returns whether the list has no actions.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

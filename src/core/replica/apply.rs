@@ -1,4 +1,12 @@
-//! The replicated state: the user's state machine and the sessions, as a function of the log.
+//! The replicated state, and how one log entry changes it.
+//!
+//! A `Machine` bundles the application's state machine with everything else that must be identical on all
+//! nodes: the sessions, the catalog, the cluster version and the clocks. All of this is a deterministic
+//! function of the log, so the same code serves the running replica, the leader's fork (`fork.rs`), background
+//! tasks (`heavy.rs`) and offline replay (`replay.rs`).
+//!
+//! Logs that earlier releases wrote must replay with the same results. A new rule therefore applies only from
+//! the cluster version that introduced it, which is why the code checks `self.version` so often.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -19,16 +27,17 @@ use crate::raft::{
 };
 use crate::time::Millis;
 
-/// The result of an entry for the client that waits for it.
+/// The result of applying an entry, from the point of view of the client that waits for it.
 #[derive(Debug)]
 pub(super) enum Effect {
-    /// The reply was appended to the given buffer.
+    /// The reply was appended to the caller's output buffer.
     Written,
-    /// A stored reply, or a result without bytes.
+    /// The result is not in the output buffer: for example a session's stored reply, or the id of a new
+    /// session.
     Outcome(Outcome),
-    /// The reply is long.
+    /// The reply is too long to write at once, and is streamed from this view.
     Pieces(Box<dyn View>),
-    /// No client can wait for this entry.
+    /// The entry has no result for a client, such as a no-op.
     Nothing,
 }
 
@@ -50,7 +59,8 @@ impl PartialEq for Effect {
     }
 }
 
-/// A command's place in a session.
+/// The session fields of a `Request::Once`: the session and its owner, the command's sequence number, and the
+/// number below which the client has all replies.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Numbered {
     pub(super) session: SessionId,
@@ -59,7 +69,7 @@ pub(super) struct Numbered {
     pub(super) ack: u64,
 }
 
-/// The state after the last applied entry.
+/// The complete replicated state as of the last applied entry.
 #[derive(Debug)]
 pub(super) struct Machine<S> {
     pub(super) state: S,
@@ -68,19 +78,22 @@ pub(super) struct Machine<S> {
     pub(super) parts: Parts,
     pub(super) applied: LogId,
     pub(super) stamp: Stamp,
-    /// The cluster version, which decides what later entries may contain.
+    /// The cluster version, which determines the kinds of entries that may follow and the rules for applying
+    /// them.
     pub(super) version: Version,
     pub(super) unix: UnixTime,
-    /// The log time by which queries are judged, if that is later than the last entry's.
+    /// The log time at which queries evaluate expiry, if it is later than the time of the last entry. This
+    /// field is local to the node.
     pub(super) read_time: Millis,
-    /// The time that was last passed to the state machine.
+    /// The time that was last passed to the state machine's `expire`.
     state_time: Millis,
-    /// Whether this node has subscribers, so that published messages are collected.
+    /// Whether this node has Pub/Sub subscribers. Published messages are collected only if it does.
     pub(super) has_subscribers: bool,
 }
 
 impl<S: StateMachine> Machine<S> {
-    /// The machine before the first entry. Its state is replaced when the founding entry is applied.
+    /// Creates the machine for an empty log. The state is a placeholder, which is replaced by a properly seeded
+    /// state when the cluster's first entry is applied.
     pub(super) fn empty() -> Self {
         Self {
             state: S::empty(0),
@@ -97,7 +110,8 @@ impl<S: StateMachine> Machine<S> {
         }
     }
 
-    /// The machine with which a disk's log begins: `restored` is the state of `snapshot`, if there is one.
+    /// Creates the machine to which the log on disk will be applied. `restored` must be the state loaded from
+    /// `snapshot`, or both must be `None`.
     pub(super) fn recovered(
         snapshot: Option<&SnapshotMeta>,
         restored: Option<Restored<S>>,
@@ -111,7 +125,8 @@ impl<S: StateMachine> Machine<S> {
         }
     }
 
-    /// The machine that a snapshot holds.
+    /// Creates a machine from the contents of a snapshot, and passes the state machine the settings that its
+    /// own snapshot does not store: the memory limit, the time, and the Unix time offset.
     pub(super) fn restored(restored: Restored<S>) -> Self {
         let Restored { state, sessions, catalog, parts, applied, stamp, version, unix } = restored;
         let mut machine = Self {
@@ -129,8 +144,8 @@ impl<S: StateMachine> Machine<S> {
         };
         machine.limit_sessions();
         machine.state.limit_memory(machine.catalog.memory_limit());
-        // This only passes the time to the state. What is due expires at the next entry, as on the
-        // other nodes.
+        // With a limit of 0, `expire` only tells the state machine the time. Overdue keys must be removed at
+        // the next entry and no earlier, as on the nodes that did not load this snapshot.
         machine.state.expire(machine.context(), 0);
         if S::LOG_TIME && version.has_steady_time() {
             machine.state.correct_unix_time(unix.offset);
@@ -138,6 +153,7 @@ impl<S: StateMachine> Machine<S> {
         machine
     }
 
+    /// Enables the limits on sessions that the current cluster version prescribes (see `session/sharing.rs`).
     fn limit_sessions(&mut self) {
         self.sessions.has_budget = self.version.has_session_budget();
         if self.version.has_scaled_sessions() {
@@ -145,13 +161,13 @@ impl<S: StateMachine> Machine<S> {
         }
     }
 
-    /// What [`restored`](Self::restored) takes.
+    /// Converts the machine back into a `Restored`. This is the inverse of [`restored`](Self::restored).
     pub(super) fn into_restored(self) -> Restored<S> {
         let Self { state, sessions, catalog, parts, applied, stamp, version, unix, .. } = self;
         Restored { state, sessions, catalog, parts, applied, stamp, version, unix }
     }
 
-    /// About how many nanoseconds it would take to apply `entry`.
+    /// Estimates how many nanoseconds it would take to apply `entry`.
     pub(super) fn work(&self, entry: &Entry) -> u64 {
         let envelope = match entry.kind {
             EntryKind::Command => Envelope::decode(&entry.data),
@@ -162,13 +178,14 @@ impl<S: StateMachine> Machine<S> {
             Some(Envelope::Write(command) | Envelope::Once { command, .. }) => self.state.work(command),
             Some(Envelope::Tick) => EXPIRED_BY_TICK as u64 * WORK_OF_EXPIRY,
             Some(Envelope::Amend(_)) => self.catalog.bytes().len() as u64 * WORK_OF_CATALOG_BYTE,
-            // What the parts contain is unknown until they are joined.
+            // The command is unknown until its fragments are joined, so assume that it is expensive.
             Some(Envelope::Join { len }) => WORK_OF_JOIN.saturating_add(len),
             _ => 0,
         }
     }
 
-    /// The command of the next entry, or its first part.
+    /// Returns the command in `entry`, which must be the next entry to apply. For a command that spans several
+    /// entries, returns its first fragment.
     pub(super) fn command_of(&self, entry: &Entry) -> Bytes {
         match Envelope::decode(&entry.data) {
             Some(Envelope::Write(command) | Envelope::Once { command, .. }) => entry.data.slice_ref(command),
@@ -176,7 +193,8 @@ impl<S: StateMachine> Machine<S> {
         }
     }
 
-    /// Lets the state machine prefetch for the commands of the next entries.
+    /// Passes the commands in `entries` to the state machine's `prefetch`, so that it can load the data that
+    /// they need into the CPU cache.
     pub(super) fn prefetch<'a>(&self, entries: impl Iterator<Item = &'a Entry>) {
         let commands = entries.filter(|entry| entry.kind == EntryKind::Command);
         self.state.prefetch(commands.filter_map(|entry| match Envelope::decode(&entry.data) {
@@ -185,12 +203,17 @@ impl<S: StateMachine> Machine<S> {
         }));
     }
 
-    /// Applies the next entry, for which no client waits. `out` is scratch space.
+    /// Applies the next entry when no client waits for its reply. `out` serves only as a scratch buffer.
     pub(super) fn apply(&mut self, entry: &Entry, out: &mut Vec<u8>) -> Result<Effect, Fault> {
         self.apply_for(entry, false, out)
     }
 
-    /// Applies the next entry and appends the reply to `out`. That may be incomplete unless it `is_awaited`.
+    /// Applies the next entry, and appends its reply to `out`. If `is_awaited` is false, no client needs the
+    /// reply, and the state machine may leave it incomplete.
+    ///
+    /// Time advances first, so sessions and keys that are due at the entry's timestamp expire before its
+    /// command runs. Returns a fault if the entry does not follow the last applied one, or if this build is too
+    /// old to understand it.
     pub(super) fn apply_for(
         &mut self,
         entry: &Entry,
@@ -232,9 +255,9 @@ impl<S: StateMachine> Machine<S> {
                 Some(envelope) if self.admits(envelope, &entry.data) => {
                     Ok(self.run(envelope, &entry.data, is_awaited, out))
                 }
-                // Release 0.1.0 skips entries that it does not know, so its logs may contain them.
-                // From version 2 on, an unknown entry can only come from a newer build, and this
-                // one must not guess its effect.
+                // Release 0.1.0 skips entries that it cannot decode, so its logs may contain such entries, and
+                // they must still be skipped. From cluster version 2 on, an unknown entry can only come from a
+                // newer build. Skipping it would make this node diverge, so the node halts.
                 Some(_) | None if self.version.halts_at_unknown_entries() => {
                     Err(Fault::Outdated { version: None })
                 }
@@ -243,7 +266,10 @@ impl<S: StateMachine> Machine<S> {
         }
     }
 
-    /// Applies an entry that begins, continues, joins or ends the parts of a request.
+    /// Applies an entry that involves a request spanning several entries (see `parts.rs`).
+    ///
+    /// A `Part` entry adds a fragment. A `Join` entry concatenates the fragments and applies the result as one
+    /// command. Any other entry discards the fragments collected so far, and is then applied normally.
     #[cold]
     fn apply_beside_parts(
         &mut self,
@@ -255,7 +281,8 @@ impl<S: StateMachine> Machine<S> {
         match Envelope::decode(&entry.data).filter(|_| entry.kind == EntryKind::Command) {
             Some(Envelope::Part { offset, bytes }) => {
                 parts.add(offset, entry.data.slice_ref(bytes));
-                // Nothing expires: the effects of a script must find the state that it has seen.
+                // Advance the time, but expire nothing. The fragments may hold a script's effects, which must
+                // be applied to the same state that the script saw.
                 (self.parts, self.applied, self.stamp, self.state_time) =
                     (parts, entry.id, entry.stamp, entry.stamp.unix_ms);
                 self.state.expire(self.context(), 0);
@@ -269,7 +296,8 @@ impl<S: StateMachine> Machine<S> {
         }
     }
 
-    /// Whether the cluster's version has this kind of entry.
+    /// Returns whether the current cluster version allows this kind of entry. An entry that it does not allow
+    /// is treated like one that cannot be decoded.
     #[inline]
     fn admits(&self, envelope: Envelope<'_>, data: &[u8]) -> bool {
         match envelope {
@@ -283,7 +311,8 @@ impl<S: StateMachine> Machine<S> {
         }
     }
 
-    /// Moves on to the entry `id`, and does what is due by then.
+    /// Advances the position and the clocks to the entry `id`, and expires the sessions and at most `most` keys
+    /// that are due by then.
     #[inline]
     fn advance(&mut self, id: LogId, stamp: Stamp, most: usize) {
         (self.applied, self.stamp, self.state_time) = (id, stamp, stamp.unix_ms);
@@ -291,11 +320,13 @@ impl<S: StateMachine> Machine<S> {
         self.state.expire(self.context(), most);
     }
 
+    /// Returns a cheap, independent copy of the machine that collects no Pub/Sub messages. Returns `None` if
+    /// the state machine does not support forks.
     pub(super) fn fork(&self) -> Option<Self> {
         Some(Self { has_subscribers: false, ..self.with_state(self.state.fork_state()?) })
     }
 
-    /// A copy of all but the user's state.
+    /// Returns a copy of this machine in which `state` replaces the application's state.
     #[inline]
     pub(super) fn with_state(&self, state: S) -> Self {
         Self {
@@ -307,7 +338,12 @@ impl<S: StateMachine> Machine<S> {
         }
     }
 
-    /// Does what [`apply`](Self::apply) will do with the entry `id`, with `run` in place of its command.
+    /// Applies the future entry `id` as [`apply`](Self::apply) will, but calls `run` in place of the entry's
+    /// command.
+    ///
+    /// The leader uses this to run a script on its fork before the entry exists. Expiry and the session check
+    /// (`once`) happen as they will for the real entry, so the script sees exactly the state to which its
+    /// effects will be applied.
     pub(super) fn rehearse(
         &mut self,
         id: LogId,
@@ -324,7 +360,8 @@ impl<S: StateMachine> Machine<S> {
         }
     }
 
-    /// Runs a command if its session lets it.
+    /// Calls `run` for a session command unless the session refuses the command or has already run it. A new
+    /// reply is stored in the session, and a retry gets the stored reply.
     #[inline]
     fn once(
         &mut self,
@@ -344,6 +381,7 @@ impl<S: StateMachine> Machine<S> {
         }
     }
 
+    /// Tells the state machine whether to collect Pub/Sub messages, and which keyspace events are enabled.
     pub(super) fn listen(&mut self, has_subscribers: bool) {
         self.has_subscribers = has_subscribers;
         self.state.keep_published(has_subscribers.then(|| self.catalog.get(Catalog::KEYSPACE_EVENTS)));
@@ -361,11 +399,15 @@ impl<S: StateMachine> Machine<S> {
         self.state.digest().wrapping_add(self.catalog.digest())
     }
 
-    /// The session that an entry names. Owners came with the catalog.
+    /// Resolves the session id in an entry. Returns 0, which no session has, if the session belongs to another
+    /// user. Before cluster version 4, which added the catalog, sessions have no owners and the id is used as
+    /// it is.
     fn session(&self, named: SessionId, owner: Option<u128>) -> SessionId {
         if self.has_catalog() { self.sessions.claimed(named, owner) } else { named }
     }
 
+    /// Applies a catalog change, and passes the new settings on to the state machine and the sessions. From
+    /// cluster version 6 on, deleting a user also closes that user's sessions.
     #[cold]
     fn amend(&mut self, amendment: &[u8], out: &mut Vec<u8>) -> Effect {
         let before = self.catalog.clone();
@@ -381,6 +423,8 @@ impl<S: StateMachine> Machine<S> {
         Effect::Written
     }
 
+    /// Applies an entry that upgrades the cluster version, and notifies the state machine. Returns a fault if
+    /// this build does not support the new version.
     #[cold]
     fn raise(&mut self, data: &[u8]) -> Result<Effect, Fault> {
         let (version, secret) = Version::with_secret(data).unzip();
@@ -401,6 +445,8 @@ impl<S: StateMachine> Machine<S> {
         Ok(Effect::Outcome(Outcome::Raised(version)))
     }
 
+    /// Applies an entry that sets the offset between log time and Unix time. A state machine that uses log time
+    /// may reject the new offset, in which case the old offset stays.
     #[cold]
     fn correct(&mut self, data: &[u8]) -> Result<Effect, Fault> {
         let offset = offset_of(data).ok_or(Fault::Outdated { version: None })?;
@@ -410,17 +456,18 @@ impl<S: StateMachine> Machine<S> {
         Ok(Effect::Nothing)
     }
 
-    /// By how much Unix time is ahead of log time, once the log was raised to version 3.
+    /// Returns the milliseconds by which Unix time is ahead of log time, or `None` before cluster version 3.
     pub(super) fn offset(&self) -> Option<i64> {
         (self.version.has_steady_time()).then_some(self.unix.offset)
     }
 
-    /// Queries are judged by this log time from now on.
+    /// Advances the log time at which queries evaluate expiry to `time`. An earlier time is ignored.
     pub(super) fn see_time(&mut self, time: Millis) {
         self.read_time = self.read_time.max(time);
     }
 
-    /// Answers a query from the state as it is. `wall` is this node's clock.
+    /// Answers a query from the current state. `wall` is this node's wall-clock time, and `in_chunks` says
+    /// whether a long reply may be streamed.
     #[inline]
     pub(super) fn query(&mut self, query: &[u8], wall: Millis, in_chunks: bool, out: &mut Vec<u8>) -> Answer {
         let context = self.context_of_query(wall);
@@ -430,7 +477,11 @@ impl<S: StateMachine> Machine<S> {
         }
     }
 
-    /// The context of a query. Also passes the query's time to the state machine.
+    /// Returns the index and time for a query, and tells the state machine that time.
+    ///
+    /// For a state machine that uses log time, a query may run at a later time than the last entry. A key then
+    /// appears expired even though no entry has removed it yet. Other state machines get the last entry's time,
+    /// with this node's clock `wall` in `now_ms`.
     #[inline]
     pub(super) fn context_of_query(&mut self, wall: Millis) -> Context {
         let mut context = self.context();
@@ -447,7 +498,7 @@ impl<S: StateMachine> Machine<S> {
         context
     }
 
-    /// A view of the whole replicated state.
+    /// Returns an immutable view of the whole replicated state, from which a snapshot can be written.
     pub(super) fn view(&self) -> ReplicaView<S> {
         let mut sessions = self.sessions.view();
         if planted!("snapshot-without-sessions") {
@@ -459,12 +510,13 @@ impl<S: StateMachine> Machine<S> {
             .with_parts(parts)
     }
 
-    /// The context of the last applied entry.
+    /// Returns the index and time of the last applied entry, as the state machine sees them.
     pub(super) fn context(&self) -> Context {
         Context::at(self.applied.index, self.machine_time(self.stamp.unix_ms))
     }
 
-    /// The time that the state machine sees at a log time.
+    /// Converts the log time `log_ms` to the state machine's clock: unchanged if it uses log time, and Unix
+    /// time otherwise.
     #[inline]
     pub(super) fn machine_time(&self, log_ms: Millis) -> Millis {
         if S::LOG_TIME { log_ms } else { self.unix.at(log_ms) }
@@ -501,7 +553,8 @@ impl<S: StateMachine> Machine<S> {
     }
 }
 
-/// Whether a command entry may extend or remove a deadline.
+/// Returns whether the command entry with this data may extend or remove a key's TTL. A `Join` entry is assumed
+/// to do so, because its command is not in the entry.
 pub(super) fn prolongs<S: StateMachine>(data: &[u8]) -> bool {
     match Envelope::decode(data) {
         Some(Envelope::Write(command) | Envelope::Once { command, .. }) => {
@@ -519,27 +572,31 @@ pub(super) fn prolongs<S: StateMachine>(data: &[u8]) -> bool {
     }
 }
 
-/// Expiry runs in pieces. A client's command is preceded by few, because it should not wait for
-/// them. A tick does more. All nodes must do the same at each entry, so these numbers are not
-/// settings.
+/// The maximum number of keys that expire before an ordinary entry. The number is small because a client is
+/// waiting for that entry. A tick, which exists only to expire keys, uses the larger `EXPIRED_BY_TICK`.
+///
+/// All nodes must expire the same keys at the same entry, so these limits cannot be settings.
 #[doc(hidden)]
 pub const EXPIRED_BY_ENTRY: usize = 8;
+/// The maximum number of keys that expire at a tick or at a clock correction.
 #[doc(hidden)]
 pub const EXPIRED_BY_TICK: usize = 1024;
 
-/// About how many nanoseconds one of these pieces takes.
+/// The estimated time to expire one key, in nanoseconds.
 const WORK_OF_EXPIRY: u64 = 1_000;
 
-/// A request in parts counts as at least so many nanoseconds.
+/// The minimum estimated time, in nanoseconds, to apply a request that spans several entries.
 const WORK_OF_JOIN: u64 = 100_000_000;
 
-/// An amendment writes the whole catalog anew, which takes about so many nanoseconds for each byte.
+/// The estimated time for a catalog change, in nanoseconds per byte of the catalog. Every change rewrites the
+/// whole catalog.
 const WORK_OF_CATALOG_BYTE: u64 = 10;
 
-/// The index of the entry that forms a cluster.
+/// The index of the founding entry, which holds the cluster's initial configuration.
 const FOUNDING_INDEX: LogIndex = 1;
 
-/// The seed of a cluster's state machines: a hash of its founders' names and disks, whose names are random.
+/// Derives the seed for the state machine from the founding entry, by hashing the node ids and disk ids of the
+/// initial members. Disk ids are random, so the seed is unpredictable, yet equal on all nodes.
 fn seed(founding: &Bytes) -> Result<u128, Fault> {
     let configuration = Configuration::from_cbor(founding)
         .map_err(|_| Fault::Invariant("the founding entry is no configuration"))?;
@@ -603,7 +660,7 @@ mod tests {
     }
 
     #[test]
-    fn the_founding_entry_seeds_the_state_and_no_later_configuration_does() {
+    fn only_the_first_configuration_entry_seeds_the_state_machine() {
         let mut a = Log::new();
         a.push(EntryKind::Configuration, founding(40));
         let seed = a.machine.state.seed();
@@ -616,7 +673,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_founding_entry_is_a_fault() {
+    fn undecodable_first_configuration_entry_returns_a_fault() {
         let mut machine = Machine::<Tape>::empty();
         let entry = Entry {
             id: LogId::new(0, 1),
@@ -628,7 +685,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_is_a_fault() {
+    fn applying_an_entry_after_an_index_gap_returns_a_fault() {
         let mut machine = Machine::<Tape>::empty();
         let id = LogId::new(1, 2);
         let entry = Entry { id, kind: EntryKind::NoOp, stamp: Stamp::default(), data: Bytes::new() };
@@ -636,7 +693,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_of_a_session_runs_once() {
+    fn retried_session_command_is_applied_only_once() {
         let mut log = Log::new();
         let open = Envelope::OpenSession { max_sessions: 5, limits: LIMITS, nonce: b"n" };
         assert_eq!(log.run(open).0, Effect::Outcome(Outcome::SessionOpened(1)));
@@ -652,7 +709,7 @@ mod tests {
     }
 
     #[test]
-    fn time_that_passes_in_entries_of_any_kind_expires_sessions() {
+    fn timestamp_of_a_no_op_entry_expires_idle_sessions() {
         let mut log = Log::new();
         let open = Envelope::OpenSession { max_sessions: 5, limits: LIMITS, nonce: b"" };
         log.run(open);
@@ -663,7 +720,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_entries_do_nothing_on_every_node() {
+    fn malformed_entries_are_skipped_identically_on_every_node() {
         let mut rng = Rng::new(5);
         let (mut a, mut b) = (Log::new(), Log::new());
         for _ in 0..5_000 {
@@ -680,7 +737,7 @@ mod tests {
         assert_eq!(a.machine.sessions, b.machine.sessions);
     }
 
-    /// Opens the session `n` of an owner, and returns its id.
+    /// Opens a session with the nonce `n` for `owner`, and returns the session's id.
     fn open(log: &mut Log, owner: Owner) -> SessionId {
         let nonce = &owner.nonce(b"n", || 0);
         match log.run(Envelope::OpenSession { max_sessions: 5, limits: LIMITS, nonce }).0 {
@@ -689,7 +746,7 @@ mod tests {
         }
     }
 
-    /// Whether an owner may use a session.
+    /// Sends a command to the session `id` as `owner`, and returns whether the session accepted that owner.
     fn uses(log: &mut Log, owner: Owner, id: SessionId) -> bool {
         let session = owner.claim(id);
         let once = Envelope::Once { session, seq: 1, ack: 0, command: b"a" };
@@ -701,7 +758,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_outlasts_version_6_and_then_belongs_to_one_of_two_users_with_the_same_short_hash() {
+    fn session_survives_upgrade_to_v6_and_then_rejects_user_with_colliding_hash() {
         let mut log = Log::new();
         log.machine.version = Version::new(Catalog::SINCE, 0);
         let before = Owner::named(b"app172");
@@ -718,7 +775,7 @@ mod tests {
     }
 
     #[test]
-    fn only_its_owner_uses_or_closes_a_session() {
+    fn only_the_owner_can_use_or_close_a_session() {
         let mut log = Log::new();
         log.machine.version = Version::new(Catalog::SINCE, 0);
         let (ann, bob) = (Owner::named(b"ann"), Owner::named(b"bob"));

@@ -1,49 +1,53 @@
-//! Committed entries that are not applied yet. A step applies as many as it has time for.
+//! The queue of entries that are committed but not yet applied.
 //!
-//! Few bytes of the log can take much work, and the core emits all committed entries at once. The
-//! next steps apply what is left here before any later entry.
+//! The Raft core hands out all committed entries at once, and even a few short entries can take long to apply.
+//! A step therefore applies only as many as its work budget allows. The rest wait here, and later steps apply
+//! them in log order.
 
 use alloc::collections::VecDeque;
 
 use crate::raft::Entries;
 
-/// Entries that the core has emitted and that are not applied yet, in log order.
+/// The committed entries that are not yet applied, in log order. They are stored in *runs*: the batches in
+/// which the Raft core handed them out.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     runs: VecDeque<Entries>,
-    /// The number of entries taken from the first run. Always less than its length.
+    /// The number of entries already taken from the first run. Always less than that run's length.
     taken: usize,
-    /// How many entries wait.
+    /// The total number of waiting entries.
     len: usize,
-    /// The length at the end of the last step. At the start, the number of committed entries on the
-    /// disk.
+    /// The value of `len` at the end of the previous step. At startup, the number of committed entries on disk.
     last_len: usize,
-    /// Whether they wait for the next `Wake`.
+    /// Whether applying is deferred until the next `Event::Wake`, so that a follower can store new entries
+    /// first.
     pub(super) is_postponed: bool,
 }
 
 impl Backlog {
-    /// A backlog that expects up to `committed` entries that were committed before this boot.
+    /// Creates an empty backlog at startup. Up to `committed` entries are about to be replayed from disk, and
+    /// `has_outgrown` does not count them as falling behind.
     pub(super) fn of_recovered(committed: u64) -> Self {
         Self { last_len: usize::try_from(committed).unwrap_or(usize::MAX), ..Self::default() }
     }
 
-    /// Whether more than `wanted` entries wait, and more than at the end of the last step.
+    /// Returns whether the node is falling behind: more than `wanted` entries are waiting, and the backlog has
+    /// grown since the previous step.
     pub(super) fn has_outgrown(&self, wanted: usize) -> bool {
         self.len > wanted.max(self.last_len)
     }
 
-    /// Records the length at the end of a step.
+    /// Records the backlog's length at the end of a step, for `has_outgrown`.
     pub(super) fn end_step(&mut self) {
         self.last_len = self.len;
     }
 
-    /// How many entries wait.
+    /// Returns the number of entries that wait to be applied.
     pub(super) fn len(&self) -> usize {
         self.len
     }
 
-    /// Appends entries that the core has emitted.
+    /// Appends a batch of newly committed entries.
     pub(super) fn push(&mut self, entries: Entries) {
         if !entries.is_empty() {
             self.len += entries.len();
@@ -51,12 +55,12 @@ impl Backlog {
         }
     }
 
-    /// The run of entries to which the next one belongs, and where in it that is.
+    /// Returns the run that contains the next entry to apply, and that entry's position in the run.
     pub(super) fn first_run(&self) -> Option<(Entries, usize)> {
         self.runs.front().map(|run| (run.clone(), self.taken))
     }
 
-    /// Removes the next entry.
+    /// Removes the oldest entry from the backlog.
     pub(super) fn take_one(&mut self) {
         let Some(run) = self.runs.front() else { return };
         self.taken += 1;

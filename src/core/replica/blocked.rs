@@ -1,17 +1,29 @@
-//! Commands that wait at the leader until they have something to do, such as `BLPOP`.
+//! Blocking commands, such as `BLPOP`, which wait at the leader until they have something to do.
 //!
-//! They are in the leader's memory only. In the replicated state they would cost entries while nothing happens,
-//! and would be served after their node has died.
+//! Blocked commands exist only in the leader's memory. If they were part of the replicated state, they would
+//! cost log entries while nothing happens, and they would still be served after their client's node had died.
 //!
-//! A blocked write is tried on the [fork](super::fork), which has applied the whole log. Once it is ready there, it
-//! becomes an ordinary write. So its entry follows the one that has fed it, and the two share a commit. Blocked
-//! queries are [`readers`].
+//! The leader *tries* a blocked write by asking the state machine whether it is ready. It asks the
+//! [fork](super::fork), a copy of the state that has also applied the uncommitted entries. A write that is
+//! ready there is proposed as an ordinary write. For example, a waiting `BLPOP` is appended right after the
+//! `LPUSH` that satisfies it, and both commit together. Blocked queries work differently: see [`readers`].
 //!
-//! A command gets a try when it arrives, when an entry that [feeds](StateMachine::feeds) its topic is proposed, and
-//! when one that has [changed](StateMachine::take_changes) its topic is applied. Only the last misses nothing.
+//! A command waits for *topics*, which in the key-value store are its keys. It is tried at three moments:
 //!
-//! Other writes wait in the queue of scripts while tries are due. Under load the fork would otherwise never reach
-//! the end of the log. They wait for at most as many tries as commands are blocked, so neither side starves.
+//! 1. When it arrives.
+//! 2. When the leader proposes an entry that probably [feeds](StateMachine::feeds) one of its topics. This is
+//!    only an optimization, and may miss some changes.
+//! 3. When the leader applies an entry that has [changed](StateMachine::take_changes) one of its topics. This
+//!    catches every change.
+//!
+//! While tries are due, other writes wait in the leader's write queue (`scripts.rs`). Otherwise, under load,
+//! the fork might never catch up with the end of the log. Those writes wait for at most as many tries as there
+//! are blocked writes, so neither side starves.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `blocked/lines.rs` | the wait queues of each topic, and which command to try next |
+//! | `blocked/readers.rs` | blocked queries, such as `XREAD` |
 
 mod lines;
 mod readers;
@@ -29,31 +41,36 @@ use crate::budget;
 use crate::raft::{self, LogId, Refusal, Term};
 use crate::time::{Micros, Now};
 
-/// Roughly nanoseconds.
+/// Estimates the nanoseconds that it takes to check whether the blocked `command` is ready.
 fn work_of_try(command: &[u8]) -> u64 {
     1_000 + 20 * command.len() as u64
 }
 
+/// A blocked write that has not been proposed yet.
 #[derive(Debug)]
 struct Command {
     client: u64,
-    /// The time that it has for its commit, once it is ready.
+    /// The time that the write may take to commit. The timeout starts only when the command becomes ready.
     timeout: Micros,
-    /// The write, with its sender.
+    /// The write to propose once the command is ready, including its sender if the request named one.
     request: Request,
 }
 
+/// All commands that are blocked at this leader.
 #[derive(Debug, Default)]
 pub(super) struct Blocked {
     writes: Lines<Command>,
     readers: Readers,
-    /// The term in which all of them have arrived.
+    /// The term in which the currently blocked commands arrived. They all end when this node stops leading in
+    /// that term.
     term: Term,
-    /// The last change of the catalog before they arrived.
+    /// The catalog version (the entry that last changed it) when the blocked commands arrived. They all end
+    /// when the catalog changes.
     catalog: LogId,
-    /// For how many more tries other writes wait.
+    /// The number of readiness checks on blocked writes that must still be made before queued writes may
+    /// continue.
     tries_owed: usize,
-    /// Whether the state machine keeps its changes.
+    /// Whether the state machine has been asked to record which keys change.
     is_watching: bool,
 }
 
@@ -71,13 +88,14 @@ impl Blocked {
         self.writes.bytes + self.readers.lines.bytes
     }
 
-    /// Whether a blocked write may be due for a try.
+    /// Returns whether some blocked write may need a readiness check.
     #[inline]
     pub(super) fn has_turns(&self) -> bool {
         self.is_watching && self.writes.has_turns()
     }
 
-    /// Lets other writes wait for the tries that are due.
+    /// Makes the queued writes wait until the blocked writes have been checked for readiness. They wait for at
+    /// most one check per blocked write, so they cannot starve.
     pub(super) fn hold_writes(&mut self) {
         if self.tries_owed == 0 && self.has_turns() && !planted!("writers-overtake-a-waiter") {
             self.tries_owed = self.writes.len();
@@ -95,15 +113,22 @@ impl<S: StateMachine> Replica<S> {
         self.blocked.writes.topics()
     }
 
-    /// Admits a [`Request::Block`].
+    /// Registers a [`Request::Block`] in the wait queues of its topics. The first readiness check happens later
+    /// in the step.
+    ///
+    /// Refuses the request if this node is not the leader, or if the memory budget for blocked commands is used
+    /// up.
     #[inline(never)]
     pub(super) fn block(&mut self, waiter: Waiter, mut request: Request) -> Result<(), Refused> {
         self.end_blocked_with_term();
         let (next, _) =
             self.raft.next_entry().ok_or_else(|| self.refused(Refusal::NotLeader(self.leader)))?;
         let Request::Block { command, is_query, waited } = request.bare() else { return Err(Refused::Busy) };
+        // Backdate the arrival by the time that the client has already waited, so that a command that is sent
+        // again after a failover keeps its position in the wait queue.
         let since = self.mono.cast_signed().saturating_sub_unsigned(*waited);
-        // It may wait for long, and must not keep the memory of a whole frame alive.
+        // Copy the command. It may wait for a long time, and a slice would keep its whole network frame in
+        // memory.
         let (command, mut topics) = (Bytes::copy_from_slice(command), Vec::new());
         S::awaits(&command, &mut |topic, line| topics.push((Bytes::copy_from_slice(topic), line)));
         if self.blocked.is_empty() {
@@ -133,7 +158,8 @@ impl<S: StateMachine> Replica<S> {
         is_added.then_some(()).ok_or(Refused::TooManyBlocked)
     }
 
-    /// Ends a command that is still blocked. One that was proposed gets its reply.
+    /// Ends the blocked command `tag` with an empty reply. Does nothing if the command has already been
+    /// proposed, because it then gets its real reply.
     #[inline(never)]
     pub(super) fn unblock(&mut self, tag: Tag) {
         if self.blocked.writes.remove(tag).is_some() || self.blocked.readers.lines.remove(tag).is_some() {
@@ -141,7 +167,11 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// The sender of a blocked command sends it again in the next term, so it must not run there.
+    /// Refuses all blocked commands if this node has stopped leading in the term in which they arrived, or is
+    /// shutting down.
+    ///
+    /// The client's node sends a blocked command again in each new term. If the old copy stayed, the command
+    /// could run twice.
     fn end_blocked_with_term(&mut self) {
         let mut leads = self.raft.next_entry().is_some_and(|(next, _)| next.term == self.blocked.term);
         planted!("blocked-command-outlives-its-term" => leads = true);
@@ -158,6 +188,8 @@ impl<S: StateMachine> Replica<S> {
         all.for_each(|tag| self.replies.ended(tag, outcome.clone()));
     }
 
+    /// Returns whether no blocked write may be proposed at the moment: the write queue is on hold, leadership
+    /// is being transferred, or too many requests are in progress.
     fn are_blocked_held(&self) -> bool {
         self.is_queue_held()
             || self.raft.transferring().is_some()
@@ -168,12 +200,13 @@ impl<S: StateMachine> Replica<S> {
         self.blocked.has_turns() && !self.are_blocked_held()
     }
 
-    /// Whether the queue waits for tries of blocked writes.
+    /// Returns whether queued writes must wait because blocked writes are to be checked for readiness first.
     pub(super) fn awaits_tries(&self) -> bool {
         self.blocked.tries_owed > 0 && self.may_try_blocked()
     }
 
-    /// When the blocked commands need a step.
+    /// Returns the current time if a blocked command can be checked for readiness, so that the next step
+    /// follows at once. Otherwise returns `None`.
     #[inline]
     pub(super) fn wake_for_blocked(&self) -> Option<Micros> {
         let is_due =
@@ -181,7 +214,8 @@ impl<S: StateMachine> Replica<S> {
         (self.blocked.is_watching && is_due()).then_some(self.mono)
     }
 
-    /// Gives a turn to the writes that a proposed entry feeds.
+    /// Schedules a readiness check for the blocked writes that the proposed entry `data` is likely to satisfy,
+    /// such as a `BLPOP` on the key of an `LPUSH`.
     #[inline(never)]
     pub(super) fn feed_blocked(&mut self, data: &[u8]) {
         if let Some(Envelope::Write(command) | Envelope::Once { command, .. }) = Envelope::decode(data) {
@@ -189,7 +223,11 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Proposes the blocked writes that are ready, as far as the work of this step goes.
+    /// Checks the blocked writes that are due, and proposes those that are ready. Stops early if this step
+    /// cannot make the next check.
+    ///
+    /// Each proposal is passed to the core at once, so that the next check sees its effect. For example, if two
+    /// `BLPOP`s wait and one element arrives, the second check finds the list empty again.
     #[inline(never)]
     pub(super) fn serve_blocked(&mut self, now: Now, core: &mut raft::Actions, out: &mut Actions<S>) {
         self.feed_core(now, core);
@@ -211,7 +249,10 @@ impl<S: StateMachine> Replica<S> {
         self.blocked.tries_owed = 0;
     }
 
-    /// Whether the write of a turn is ready. `None` if this step cannot tell.
+    /// Returns whether the blocked write of `turn` would be ready if it were the next entry of the log.
+    ///
+    /// Returns `None` if the check has to wait for a later step, for example because the work budget is used up
+    /// or the fork has not caught up with the log.
     fn try_blocked(&mut self, turn: &Turn, out: &mut Actions<S>) -> Option<bool> {
         let has_time = !self.are_blocked_held() && self.done.scripting < self.config.step_work;
         let (next, stamp) = self.raft.next_entry().filter(|_| has_time)?;
@@ -221,15 +262,17 @@ impl<S: StateMachine> Replica<S> {
         let command = self.blocked.writes.get(turn.tag)?.request.payload();
         self.done.scripting = self.done.scripting.saturating_add(work_of_try(command));
         planted!("blocked-command-overlooks-the-log" => return Some(self.machine.state.is_ready(command, turn.line.is_none())));
-        // A state without forks cannot tell, so the command runs.
+        // Without a fork there is no way to check against the uncommitted entries, so let the command run.
         let Some(ahead) = &mut self.scripts.ahead else { return Some(true) };
-        // What expires before the entry must not count.
+        // Advance the fork to the time of the new entry, so that a key that will have expired by then does not
+        // make the command ready.
         let at = Context::at(next.index - 1, ahead.machine.machine_time(stamp.unix_ms));
         ahead.machine.state.expire(at, 0);
         Some(ahead.machine.state.is_ready(command, turn.line.is_none()))
     }
 
-    /// Gives a turn to the commands whose topics have changed since the last call.
+    /// Schedules a readiness check for the blocked commands whose topics have changed since the last call. Ends
+    /// all blocked commands if the catalog has changed.
     fn take_changes(&mut self) {
         let Blocked { writes, readers, .. } = &mut self.blocked;
         self.machine.state.take_changes(&mut |topic| {
@@ -237,13 +280,15 @@ impl<S: StateMachine> Replica<S> {
             writes.change(topic);
             readers.lines.change(topic);
         });
-        // A user may have lost a right, and only the node of a client can judge that.
+        // After a catalog change, a user may have lost a permission. Only the client's own node can check that,
+        // so return every blocked command to its node with an empty reply.
         if self.blocked.catalog != self.machine.catalog.changed() && !planted!("waiter-keeps-its-rights") {
             self.end_blocked(&Outcome::Reply(Bytes::new()));
         }
     }
 
-    /// Called after the step has applied entries.
+    /// Updates the blocked commands after a step has applied entries: ends those of a past term, collects the
+    /// changed topics, and serves the blocked queries. Turns change tracking off when no command is left.
     #[inline(never)]
     pub(super) fn tend_blocked(&mut self, out: &mut Actions<S>) {
         self.end_blocked_with_term();

@@ -1,8 +1,12 @@
-//! The cluster's own records, such as users and `maxmemory`: names and values beside the state
-//! machine, from cluster version 4 on.
+//! The catalog: replicated cluster metadata, such as users and `maxmemory`. It is a small map of names to
+//! values that is stored beside the state machine, from cluster version 4 on.
 //!
-//! The replica compares and replaces bytes. It never reads a user's rules, so builds with different
-//! commands cannot disagree. Numbers are little-endian, and a field is its length as `u32` and its bytes.
+//! The catalog is changed by an *amendment*, an atomic compare-and-swap on any number of records. The replica
+//! only compares and replaces bytes. It never interprets a user's ACL rules, so builds that know different
+//! commands still agree on the result.
+//!
+//! In the formats below, numbers are little-endian. Each name and value is encoded as its length (`u32`)
+//! followed by its bytes.
 //!
 //! ```text
 //! catalog    term u64 | index u64 | (name, value)*       sorted by name; no bytes before the first change
@@ -10,9 +14,9 @@
 //! reply      verdict u8 | catalog
 //! ```
 //!
-//! From cluster version 6 on, a new record `user/NAME` gets a companion `identity/NAME` with the
-//! index of its entry, as `u64`. The two are removed together, so a later user of that name can be
-//! distinguished from this one.
+//! From cluster version 6 on, creating the record `user/NAME` also creates `identity/NAME`, which holds the
+//! index of the creating entry as a `u64`. The two records are removed together. This distinguishes a deleted
+//! user from a later user with the same name.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -24,12 +28,13 @@ use super::envelope::take_u64;
 use super::{MemoryLimit, Request};
 use crate::raft::{LogId, LogIndex, NodeId, Priority, Version};
 
-/// The bytes before the first record.
+/// The length in bytes of the catalog's header: the term and index of the last change.
 const HEADER: usize = 16;
-/// The names of the records with users' identities begin with this.
+/// The name prefix of the records that hold user identities.
 const IDENTITY: &[u8] = b"identity/";
 
-/// The records of a cluster at one index. Clones share their memory.
+/// The cluster's metadata records, such as users and `maxmemory`, as of one log index. Cloning is cheap,
+/// because clones share their bytes.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Catalog {
     bytes: Bytes,
@@ -37,7 +42,8 @@ pub struct Catalog {
     digest: u128,
 }
 
-/// Changes to a [`Catalog`]. All are made if each record still has its expected value, and none otherwise.
+/// An atomic set of changes to a [`Catalog`]. If every affected record still has its expected value, all
+/// changes are made. Otherwise none is made.
 #[derive(Debug, Default)]
 pub struct Amendment(Vec<u8>);
 
@@ -47,34 +53,36 @@ pub struct Amendment(Vec<u8>);
 pub enum Amended {
     /// All changes were made.
     Done = 0,
-    /// A record had another value than expected.
+    /// Nothing was changed, because a record did not have the expected value.
     Conflict = 1,
-    /// The amendment was malformed, or the result would exceed [`Catalog::MAX_BYTES`].
+    /// Nothing was changed, because the amendment was malformed or the result would exceed
+    /// [`Catalog::MAX_BYTES`].
     Refused = 2,
 }
 
 impl Catalog {
-    /// The first cluster version with a catalog.
+    /// The first cluster version that has a catalog.
     pub const SINCE: u16 = 4;
 
-    /// The first cluster version with [priorities](Self::priorities).
+    /// The first cluster version that supports leader [priorities](Self::priorities).
     #[doc(hidden)]
     pub const PRIORITIES_SINCE: u16 = 6;
 
-    /// The first cluster version with all policies for `maxmemory`.
+    /// The first cluster version that supports every `maxmemory-policy`.
     #[doc(hidden)]
     pub const POLICIES_SINCE: u16 = 6;
 
-    /// The most bytes of all records together.
+    /// The maximum size of the encoded catalog, in bytes.
     pub const MAX_BYTES: usize = 1 << 20;
 
-    /// The record with [`MemoryLimit::bytes`], in decimal digits.
+    /// The name of the record that holds [`MemoryLimit::bytes`] as a decimal number.
     pub const MAXMEMORY: &[u8] = b"config/maxmemory";
 
-    /// The record with [`MemoryLimit::policy`], unless that is `noeviction`.
+    /// The name of the record that holds [`MemoryLimit::policy`]. The record is absent for `noeviction`.
     pub const MAXMEMORY_POLICY: &[u8] = b"config/maxmemory-policy";
 
-    /// The records with [`MemoryLimit::command_limits`], in decimal digits, from cluster version 7 on.
+    /// The names of the records that hold [`MemoryLimit::command_limits`] as decimal numbers, from cluster
+    /// version 7 on.
     #[doc(hidden)]
     pub const COMMAND_LIMITS: [&str; 4] = [
         "config/proto-max-bulk-len",
@@ -82,45 +90,48 @@ impl Catalog {
         "config/command-max-work-ms",
         "config/stream-node-max-entries",
     ];
-    /// The record with the letters of `notify-keyspace-events`.
+    /// The name of the record that holds the flags of `notify-keyspace-events`.
     pub const KEYSPACE_EVENTS: &[u8] = b"config/notify-keyspace-events";
 
-    /// With a node's id behind it, the name of the record with its [`Priority`], both in decimal digits.
+    /// The name prefix of the records that hold each node's [`Priority`]. The node id follows the prefix, and
+    /// both the id and the value are decimal: `priority/3`.
     #[doc(hidden)]
     pub const PRIORITY: &str = "priority/";
 
-    /// The names of users' records begin with this.
+    /// The name prefix of the records that define users.
     #[doc(hidden)]
     pub const USER: &[u8] = b"user/";
 
-    /// The index of the entry that created a user. 0 if there is none, or it is older than cluster version 6.
+    /// Returns the index of the entry that created `user`. Returns 0 if the user does not exist, or was created
+    /// before cluster version 6.
     #[doc(hidden)]
     pub fn identity(&self, user: &[u8]) -> LogIndex {
         take_u64(self.get(&[IDENTITY, user].concat())).map_or(0, |(index, _)| index)
     }
 
-    /// The names of its users.
+    /// Returns the names of all users in the catalog.
     pub(super) fn users(&self) -> BTreeSet<&[u8]> {
         self.iter().filter_map(|(name, _)| name.strip_prefix(Self::USER)).collect()
     }
 
-    /// The entry that changed it last, or [`LogId::ZERO`].
+    /// Returns the id of the entry that last changed the catalog, or [`LogId::ZERO`] if it has never changed.
     pub fn changed(&self) -> LogId {
         self.changed
     }
 
-    /// All names and values, sorted by name.
+    /// Returns an iterator over the names and values of all records, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
         let mut rest = self.bytes.get(HEADER..).unwrap_or_default();
         core::iter::from_fn(move || Some((take_field(&mut rest)?, take_field(&mut rest)?)))
     }
 
-    /// The value of a record, which is empty if there is none. Takes time linear in their number.
+    /// Returns the value of the record `name`, or an empty slice if there is no such record. The lookup is a
+    /// linear scan.
     pub fn get(&self, name: &[u8]) -> &[u8] {
         self.iter().find(|(other, _)| *other == name).map_or(&[], |(_, value)| value)
     }
 
-    /// The limit for the state machine's data.
+    /// Returns the configured `maxmemory`, eviction policy and command limits.
     pub fn memory_limit(&self) -> MemoryLimit {
         let number = |name: &[u8]| {
             core::str::from_utf8(self.get(name)).ok().and_then(|it| it.parse().ok()).unwrap_or(0)
@@ -129,7 +140,8 @@ impl Catalog {
         MemoryLimit { command_limits: Self::COMMAND_LIMITS.map(|name| number(name.as_bytes())), ..limit }
     }
 
-    /// The priorities that were set for members, for [`Raft::set_priorities`](crate::raft::Raft::set_priorities).
+    /// Returns the leader priorities that were set for members, in the form that
+    /// [`Raft::set_priorities`](crate::raft::Raft::set_priorities) takes.
     pub fn priorities(&self) -> BTreeMap<NodeId, Priority> {
         let parse = |(name, value)| {
             let id = core::str::from_utf8(name).ok()?.strip_prefix(Self::PRIORITY)?.parse().ok()?;
@@ -138,7 +150,8 @@ impl Catalog {
         self.iter().filter_map(parse).collect()
     }
 
-    /// What it adds to the digest of a replica: 0 before the first change.
+    /// Returns the catalog's contribution to the replica's state digest. It is 0 until the catalog is first
+    /// changed.
     pub(super) fn digest(&self) -> u128 {
         self.digest
     }
@@ -147,7 +160,8 @@ impl Catalog {
         &self.bytes
     }
 
-    /// `None` unless [`bytes`](Self::bytes) could have returned these.
+    /// Decodes a catalog. Accepts only the canonical encoding that [`bytes`](Self::bytes) returns, so truncated
+    /// or unsorted input yields `None`.
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         if bytes.is_empty() {
             return Some(Self::default());
@@ -158,6 +172,8 @@ impl Catalog {
         Self::of(LogId::new(term, index), unchecked.iter().collect()).filter(|again| again.bytes == bytes)
     }
 
+    /// Encodes a catalog from `records`, leaving out those with an empty value. Returns `None` if the result
+    /// exceeds `MAX_BYTES`.
     fn of(changed: LogId, records: BTreeMap<&[u8], &[u8]>) -> Option<Self> {
         let mut bytes = Vec::new();
         bytes.put_u64_le(changed.term);
@@ -172,7 +188,8 @@ impl Catalog {
         })
     }
 
-    /// Applies the amendment of the entry `id`, and appends the reply.
+    /// Applies `amendment`, which is in the log entry `id`. Appends the reply to `out`: a verdict byte,
+    /// followed by the resulting catalog.
     #[doc(hidden)]
     pub fn amend(&mut self, id: LogId, version: Version, amendment: &[u8], out: &mut Vec<u8>) {
         let verdict =
@@ -181,6 +198,8 @@ impl Catalog {
         out.extend_from_slice(&self.bytes);
     }
 
+    /// Returns the catalog that results from `amendment`, or the reason for rejecting it. An amendment that
+    /// changes no value leaves `changed` and the digest as they are.
     fn amended(&self, id: LogId, version: Version, mut amendment: &[u8]) -> Result<Self, Amended> {
         let mut records: BTreeMap<_, _> = self.iter().collect();
         let (mut changes, mut identities, index) = (false, Vec::new(), id.index.to_le_bytes());
@@ -203,7 +222,7 @@ impl Catalog {
     }
 }
 
-/// Leaves out the records, which contain hashes of passwords.
+/// Omits the records, because they contain password hashes.
 impl core::fmt::Debug for Catalog {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         f.debug_struct("Catalog").field("changed", &self.changed).finish_non_exhaustive()
@@ -211,19 +230,21 @@ impl core::fmt::Debug for Catalog {
 }
 
 impl Amendment {
-    /// Replaces the value that the record `name` has in `seen`. An empty `value` removes the record.
+    /// Adds a change that sets the record `name` to `value`, on condition that the record still has the value
+    /// that it has in `seen`. An empty `value` removes the record.
     pub fn set(&mut self, seen: &Catalog, name: &[u8], value: &[u8]) {
         put_fields(&mut self.0, &[name, seen.get(name), value]);
     }
 
-    /// The request for a node. Without changes, it only reads the catalog.
+    /// Converts the amendment into a request for a node. An amendment without changes only reads the catalog.
     pub fn into_request(self) -> Request {
         Request::Amend(self.0.into())
     }
 }
 
 impl Amended {
-    /// Reads the reply to an amendment: the verdict, and the committed catalog after it.
+    /// Decodes the reply to an amendment into the verdict and the committed catalog after that amendment.
+    /// Returns `None` if the reply is malformed.
     pub fn decode(reply: &[u8]) -> Option<(Self, Catalog)> {
         let (&code, catalog) = reply.split_first()?;
         let verdict = [Self::Done, Self::Conflict, Self::Refused].into_iter().find(|it| *it as u8 == code)?;
@@ -233,7 +254,7 @@ impl Amended {
 
 fn put_fields(out: &mut Vec<u8>, fields: &[&[u8]]) {
     for field in fields {
-        // Entries are far shorter than 4 GiB.
+        // The cast cannot truncate, because log entries are far shorter than 4 GiB.
         out.put_u32_le(field.len() as u32);
         out.put_slice(field);
     }
@@ -260,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn all_changes_are_made_or_none() {
+    fn catalog_amendment_applies_all_changes_or_none() {
         let (mut catalog, empty) = (Catalog::default(), Catalog::default());
         assert_eq!(amend(&mut catalog, &empty, &[("a", "")]), Amended::Done);
         assert_eq!(catalog.digest(), 0, "nothing has changed");
@@ -277,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_cut_off_or_out_of_order_are_refused() {
+    fn catalog_decode_rejects_truncated_or_unsorted_records() {
         let mut bytes = vec![1; HEADER];
         put_fields(&mut bytes, &[b"b", b"1"]);
         assert!(Catalog::decode(&bytes).is_some());

@@ -1,48 +1,57 @@
-//! The settings of a replica.
+//! The settings of a replica: when to save snapshots, the limits on sessions, and how much one step may do.
 
 use crate::raft::{self, ConfigError};
 
-/// The highest `session_reply_bytes`.
+/// The largest allowed value of `session_reply_bytes`.
 const MAX_REPLY_BYTES: usize = 1 << 30;
 
-/// The settings of a replica. A leader writes its session settings into the log with each session,
-/// so nodes with different settings decide alike.
+/// The settings of a replica.
+///
+/// The leader writes its session settings into the entry that opens a session. All nodes therefore apply the
+/// same limits to that session, even if their own settings differ.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// The settings of the core.
+    /// The settings of the Raft core.
     pub raft: raft::Config,
-    /// Save a snapshot when the log since the last one has this many packed bytes. `None` for
-    /// never.
+    /// The number of bytes by which the encoded log must grow after a snapshot before the next snapshot is
+    /// saved. `None` disables automatic snapshots.
     pub snapshot_log_bytes: Option<u64>,
-    /// … and at least this percentage of the last snapshot's length.
+    /// A second condition for an automatic snapshot: the log must also have grown by this percentage of the
+    /// last snapshot's size. This keeps a large state from being saved too often.
     pub snapshot_growth_percent: u32,
-    /// The most sessions at one time.
+    /// The maximum number of sessions that can be open at the same time.
     pub max_sessions: usize,
-    /// The most replies kept for one session: numbers up to this far above the acknowledged ones
-    /// are accepted.
+    /// The size of a session's window of sequence numbers, counted from the first number that the client has
+    /// not acknowledged. This is also the maximum number of replies that a session stores.
     pub session_window: u64,
-    /// The most bytes of replies kept for one session. The reply that exceeds it is still kept. At
-    /// most 1 GiB.
+    /// The limit on the bytes of replies that one session stores, at most 1 GiB. The reply that crosses the
+    /// limit is still stored, and further commands are refused until the client acknowledges some replies.
     pub session_reply_bytes: usize,
-    /// A session expires after being idle for this long, in milliseconds during which the cluster
-    /// had a leader.
+    /// The idle time in milliseconds after which a session expires. Only time during which the cluster has a
+    /// leader counts.
     pub session_ttl_ms: u64,
-    /// The most requests in progress.
+    /// The maximum number of requests in progress. Further requests are refused as busy.
     pub max_pending: usize,
-    /// The most bytes of replies to reads in one step. The reply that exceeds it is still made, and
-    /// the others follow in later steps. Without this limit, short queries could demand more memory
-    /// than there is.
+    /// The limit on the bytes of read replies that one step produces. The reply that crosses the limit is still
+    /// completed, and the remaining reads are answered in later steps. Without this limit, a few short queries
+    /// with huge replies could exhaust memory.
     pub read_reply_bytes: usize,
-    /// The most [work](super::StateMachine::work) of one step on commands, and again on queries.
-    /// Roughly nanoseconds. The command that exceeds it is still done, and the others follow in
-    /// later steps. Without this limit, costly commands would delay heartbeats.
+    /// The limit on the estimated [work](super::StateMachine::work) of one step, roughly in nanoseconds.
+    /// Commands and queries each have a budget of this size.
+    ///
+    /// The command that crosses the limit is still completed, and the rest follow in later steps. Without this
+    /// limit, expensive commands would delay heartbeats.
     pub step_work: u64,
 }
 
 impl Config {
-    /// The defaults: a snapshot after 64 MiB of log and half of the last snapshot's length; 16,384
-    /// sessions with 256 replies or 256 KiB each that expire after an hour; 65,536 requests in
-    /// progress; 8 MiB of replies to reads and 2 ms of work in a step.
+    /// Creates the default settings:
+    ///
+    /// - A snapshot is saved when the log has grown by 64 MiB and by half of the last snapshot's size.
+    /// - Up to 16,384 sessions can be open. Each stores up to 256 replies or 256 KiB, and expires after an idle
+    ///   hour.
+    /// - Up to 65,536 requests can be in progress.
+    /// - A step produces up to 8 MiB of read replies, and has a work budget of 2 ms.
     pub const fn new(raft: raft::Config) -> Self {
         Self {
             raft,
@@ -58,11 +67,11 @@ impl Config {
         }
     }
 
-    /// Checks the settings, except those of the core.
+    /// Validates the settings, except those of the Raft core.
     ///
     /// # Errors
     ///
-    /// The first setting that cannot work.
+    /// Returns an error that names the first invalid setting.
     pub const fn validate(&self) -> Result<(), ConfigError> {
         if self.session_window == 0 {
             return Err(ConfigError("session_window must not be 0"));

@@ -1,9 +1,9 @@
-//! The data of a [`Command`](crate::raft::EntryKind::Command) entry: an operation code, its fields,
-//! and finally the state machine's own bytes, unchanged.
+//! The encoding of requests in [`Command`](crate::raft::EntryKind::Command) entries. An *envelope* consists of
+//! an opcode and its fields, followed by the state machine's own command bytes, unchanged.
 //!
-//! All numbers are little-endian. The code is also the version: a changed form gets a new code,
-//! which may only be proposed when every member supports it. An entry that cannot be decoded has no
-//! effect, on every node.
+//! All numbers are little-endian. There is no separate format version: a changed layout gets a new opcode,
+//! which may be proposed only when every member supports it. In cluster version 1, every node skips an entry
+//! that it cannot decode. From version 2 on, such an entry halts the node (see `apply.rs`).
 //!
 //! ```text
 //! 1 Write          1 | command
@@ -17,6 +17,10 @@
 //! 9 Part           9 | offset u64 | some bytes of a Write or a Once, with its owner, from cluster version 7 on
 //! 10 Join         10 | length u64 of the parts before it
 //! ```
+//!
+//! `Owned` and `Traced` are prefixes to another envelope. `Owned` names the user who owns the session. `Traced`
+//! names the *origin*: the node process that forwarded the write, which uses it to recognize the write in the
+//! log.
 
 use core::mem;
 
@@ -37,20 +41,21 @@ const TRACED: u8 = 8;
 const PART: u8 = 9;
 const JOIN: u8 = 10;
 
-/// The bytes that an owner adds to an envelope, and so does an origin.
+/// The length in bytes of an owner prefix or an origin prefix: one opcode byte and 16 bytes of data.
 const SENDER_LEN: usize = 17;
 
-/// The most bytes that an envelope adds to a command.
+/// The maximum number of bytes that an envelope adds to a command, not counting the owner and origin prefixes.
+/// A long command with this much spare capacity can become an entry without a new allocation.
 #[doc(hidden)]
 pub const ENVELOPE_ROOM: usize = 25;
 
-/// The most bytes that an entry has besides its command: its packed header and the envelope.
+/// An upper bound on the bytes of a log entry other than its command: the entry header and the envelope.
 pub(crate) const ENTRY_OVERHEAD: usize = PACKED_HEADER + 128;
 
-/// Bytes reserved at a time for the entries of many requests.
+/// The size in bytes of the buffer that is allocated at a time, and then shared by many short entries.
 const BLOCK: usize = 16 << 10;
 
-/// A decoded entry; its bytes are the entry's own.
+/// The decoded data of a command entry. The byte slices borrow from the entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Envelope<'a> {
     Write(&'a [u8]),
@@ -60,7 +65,8 @@ pub(super) enum Envelope<'a> {
         ack: u64,
         command: &'a [u8],
     },
-    /// The entry contains the limits, so that nodes with different settings decide alike.
+    /// Opens a session. The entry carries the leader's session limits, so that nodes with different settings
+    /// reach the same decisions.
     OpenSession {
         max_sessions: u64,
         limits: Limits,
@@ -69,21 +75,23 @@ pub(super) enum Envelope<'a> {
     CloseSession {
         session: SessionId,
     },
-    /// Only the clocks of its entry matter.
+    /// An entry without a command. Its timestamp advances log time, so that keys expire.
     Tick,
     Amend(&'a [u8]),
     Part {
         offset: u64,
         bytes: &'a [u8],
     },
-    /// Runs the request in the [parts](super::parts) before it.
+    /// Runs the request whose [fragments](super::parts) are in the preceding `Part` entries. `len` is their
+    /// total length.
     Join {
         len: u64,
     },
 }
 
 impl<'a> Envelope<'a> {
-    /// What a request asks of the log; `None` for a read.
+    /// Returns the envelope for `request`, or `None` if the request does not become a command entry, as with
+    /// reads and membership changes.
     pub(super) fn of(request: &'a Request, max_sessions: u64, limits: Limits) -> Option<Self> {
         match request {
             Request::Signed(signed) => Self::of(&signed.request, max_sessions, limits),
@@ -110,7 +118,8 @@ impl<'a> Envelope<'a> {
         }
     }
 
-    /// The request that the entry came from.
+    /// Reconstructs the client request that this entry came from. Returns `None` for ticks and for the entries
+    /// of a fragmented request.
     #[cfg(feature = "sim")]
     pub(super) fn to_request(self) -> Option<Request> {
         let bytes = Bytes::copy_from_slice;
@@ -126,7 +135,7 @@ impl<'a> Envelope<'a> {
         })
     }
 
-    /// Bytes that [`encode`](Self::encode) yields.
+    /// Returns the number of bytes that [`encode`](Self::encode) produces.
     pub(super) fn len(&self) -> usize {
         match self {
             Self::Write(bytes) | Self::Amend(bytes) => 1 + bytes.len(),
@@ -138,12 +147,14 @@ impl<'a> Envelope<'a> {
         }
     }
 
-    /// Whether [`decode`](Self::decode) would take it back.
+    /// Returns whether [`decode`](Self::decode) would accept the encoded envelope. Only a nonce that is too
+    /// long makes it invalid.
     pub(super) fn is_well_formed(&self) -> bool {
         !matches!(self, Self::OpenSession { nonce, .. } if nonce.len() > MAX_NONCE)
     }
 
-    /// The entry's data. `space` is kept between calls, so that many small entries share one allocation.
+    /// Encodes the envelope as the data of an entry. The caller reuses the buffer `space` between calls, so
+    /// that many small entries share one allocation.
     pub(super) fn encode(&self, space: &mut BytesMut) -> Bytes {
         make_space(space, self.len());
         self.put(space);
@@ -192,7 +203,8 @@ impl<'a> Envelope<'a> {
         }
     }
 
-    /// The same, behind the sender of `signed`.
+    /// Encodes the envelope like `encode`, prefixed with the origin and the owner of `signed` where it has
+    /// them.
     pub(super) fn encode_signed(&self, signed: &Signed, space: &mut BytesMut) -> Bytes {
         make_space(space, sender_len(signed) + self.len());
         if let Some(Origin { process, tag }) = signed.origin {
@@ -208,6 +220,8 @@ impl<'a> Envelope<'a> {
         space.split().freeze()
     }
 
+    /// Decodes the envelope that follows an owner or origin prefix. Only valid nestings are accepted, which
+    /// also bounds the recursion: an origin may precede an owner, but not another origin.
     #[inline(never)]
     fn decode_signed(data: &'a [u8]) -> Option<Self> {
         let inner = data.get(SENDER_LEN..)?;
@@ -218,7 +232,8 @@ impl<'a> Envelope<'a> {
         Self::decode(Some(inner).filter(|_| fits)?)
     }
 
-    /// Reads an entry's data, without its [owner](owner_of) and [origin](origin_of); `None` when it is not one of ours.
+    /// Decodes an entry's data, skipping the [owner](owner_of) and [origin](origin_of) prefixes. Returns `None`
+    /// if the data is malformed or has an unknown opcode.
     pub(super) fn decode(data: &'a [u8]) -> Option<Self> {
         let (&code, rest) = data.split_first()?;
         match code {
@@ -254,17 +269,20 @@ impl<'a> Envelope<'a> {
 #[inline]
 fn make_space(space: &mut BytesMut, len: usize) {
     if space.capacity() < len {
-        // The rest of a block would stay unused behind a long entry.
+        // A long entry gets an allocation of its exact size. In a shared block, the space after it would be
+        // wasted.
         *space = BytesMut::with_capacity(if len < Packed::LONG { BLOCK } else { len });
     }
 }
 
-/// The bytes that the sender of `signed` adds to its envelope.
+/// Returns the number of bytes that the owner and origin prefixes of `signed` add to its envelope.
 pub(super) fn sender_len(signed: &Signed) -> usize {
     SENDER_LEN * (usize::from(signed.owner.is_some()) + usize::from(signed.origin.is_some()))
 }
 
-/// The data of a write for its parts: what precedes the command, and the command.
+/// Prepares a long write for being split into fragments. Returns the encoded envelope header (with the owner,
+/// but without the origin) and the command, separately, so that the command is not copied. Returns `None` if
+/// the request has no command.
 pub(super) fn head_of(request: &Request) -> Option<(Bytes, Bytes)> {
     let envelope = match *request.bare() {
         Request::Once { session, seq, ack, .. } => Envelope::Once { session, seq, ack, command: &[] },
@@ -274,7 +292,8 @@ pub(super) fn head_of(request: &Request) -> Option<(Bytes, Bytes)> {
     Some((envelope.encode_signed(&sender, &mut BytesMut::new()), request.command()?.clone()))
 }
 
-/// The entry behind the parts of `request`, which have `len` bytes.
+/// Builds the `Join` request that follows the fragments of `request`, which have `len` bytes in total. The
+/// `Join` entry carries the origin, because that is where the write runs and gets its reply.
 pub(super) fn join(request: &Request, len: u64, space: &mut BytesMut) -> Request {
     let mut origin = if let Request::Signed(signed) = request { signed.origin } else { None };
     planted!("joined-request-loses-its-origin" => origin = None);
@@ -282,7 +301,7 @@ pub(super) fn join(request: &Request, len: u64, space: &mut BytesMut) -> Request
     Request::Wrapped(Wrapped(Envelope::Join { len }.encode_signed(&sender, space)))
 }
 
-/// The origin that an entry's data names.
+/// Returns the origin (the forwarding process and its request tag) from an entry's data, if there is one.
 #[inline]
 pub(super) fn origin_of(data: &[u8]) -> Option<Origin> {
     let (process, rest) = take_u64(data.strip_prefix(&[TRACED])?)?;
@@ -294,13 +313,13 @@ fn without_origin(data: &[u8]) -> &[u8] {
     if data.first() == Some(&TRACED) { data.get(SENDER_LEN..).unwrap_or_default() } else { data }
 }
 
-/// The owner that an entry's data names.
+/// Returns the hash of the session's owner from an entry's data, if there is one.
 #[inline]
 pub(super) fn owner_of(data: &[u8]) -> Option<u128> {
     without_origin(data).strip_prefix(&[OWNED])?.first_chunk().copied().map(u128::from_le_bytes)
 }
 
-/// The last of `entries` that amends the catalog.
+/// Returns the id of the last entry in `entries` that is a catalog amendment.
 pub(crate) fn last_amendment(entries: &Entries) -> Option<LogId> {
     let amends = |entry: &Entry| {
         entry.kind == EntryKind::Command && without_origin(&entry.data).first() == Some(&AMEND)
@@ -308,8 +327,13 @@ pub(crate) fn last_amendment(entries: &Entries) -> Option<LogId> {
     entries.iter().fold(None, |last, entry| if amends(entry) { Some(entry.id) } else { last })
 }
 
-/// A copy of a write for the replica. A plain clone would share the memory of a long command, which then could not
-/// be [wrapped in place](wrap_in_place). So that happens here, and `request` keeps its part of the result.
+/// Returns a copy of a write to pass to the replica, while the node keeps `request` in case it must be sent
+/// again.
+///
+/// A plain clone would share the command's buffer, and a shared buffer cannot be [wrapped in
+/// place](wrap_in_place). So a long command is wrapped here, before it is shared, and `request` is left
+/// pointing at the command within the wrapped data. Scripts are never wrapped, because their entry holds their
+/// effects instead.
 #[inline]
 pub(crate) fn share<S: StateMachine>(request: &mut Request) -> Request {
     if let Request::Write(command) | Request::Once { command, .. } = request
@@ -325,9 +349,11 @@ pub(crate) fn share<S: StateMachine>(request: &mut Request) -> Request {
     request.clone()
 }
 
-/// The entry's data for a long command, made in the command's own memory: moving bytes that were just
-/// written is much cheaper than filling new memory. `None`, and `request` is unchanged, if the command is
-/// short, shared, or has no [room](ENVELOPE_ROOM) behind it.
+/// Turns a long command into the data of its entry by inserting the envelope header into the command's own
+/// buffer. Shifting bytes that were just written is much cheaper than filling a new allocation.
+///
+/// On success, the command is moved out of `request`. Returns `None` and leaves `request` unchanged if the
+/// command is short, its buffer is shared, or the buffer lacks [spare capacity](ENVELOPE_ROOM) for the header.
 #[inline]
 pub(super) fn wrap_in_place(request: &mut Request) -> Option<Bytes> {
     let (envelope, command) = match request {
@@ -342,7 +368,8 @@ pub(super) fn wrap_in_place(request: &mut Request) -> Option<Bytes> {
         return None;
     }
     let mut data = BytesMut::from(mem::take(command));
-    // The log counts the bytes of its entries, so an entry must not keep much more alive.
+    // Reuse the buffer only if the header fits and the spare capacity is at most an eighth of the length. The
+    // log's memory limit counts length, not capacity.
     if !(len + head..=len + len / 8).contains(&data.capacity()) {
         *command = data.freeze();
         return None;
@@ -352,7 +379,7 @@ pub(super) fn wrap_in_place(request: &mut Request) -> Option<Bytes> {
     Some(data.freeze())
 }
 
-/// The first eight bytes as a number, and the rest.
+/// Splits a little-endian `u64` off the front of `bytes`, and returns it with the remaining bytes.
 pub(super) fn take_u64(bytes: &[u8]) -> Option<(u64, &[u8])> {
     let (head, rest) = bytes.split_first_chunk()?;
     Some((u64::from_le_bytes(*head), rest))
@@ -379,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn every_form_comes_back_and_its_length_is_known() {
+    fn envelopes_round_trip_and_report_their_encoded_length() {
         let mut space = BytesMut::new();
         for envelope in samples() {
             let data = envelope.encode(&mut space);
@@ -389,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn the_forms_on_disk_do_not_change() {
+    fn envelope_encoding_matches_the_stored_byte_format() {
         let mut space = BytesMut::new();
         assert_eq!(&Envelope::Write(b"x").encode(&mut space)[..], b"\x01x");
         let once = Envelope::Once { session: 1, seq: 2, ack: 3, command: b"x" };
@@ -401,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_encoded_in_a_row_do_not_disturb_each_other() {
+    fn envelopes_encoded_into_one_buffer_do_not_overwrite_each_other() {
         let mut space = BytesMut::new();
         let all: Vec<_> = (0..3).flat_map(|_| samples()).map(|e| (e, e.encode(&mut space))).collect();
         for (envelope, data) in &all {
@@ -410,7 +437,7 @@ mod tests {
     }
 
     #[test]
-    fn a_nonce_that_is_too_long_is_refused_on_both_sides() {
+    fn overlong_session_nonce_fails_both_validation_and_decoding() {
         let long = Envelope::OpenSession { max_sessions: 1, limits: LIMITS, nonce: &[1; MAX_NONCE + 1] };
         assert!(!long.is_well_formed());
         assert_eq!(Envelope::decode(&long.encode(&mut BytesMut::new())), None);

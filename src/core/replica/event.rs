@@ -1,4 +1,4 @@
-//! What can happen to a replica.
+//! The input of a replica's step: client requests, messages from peers, completed I/O and timers.
 
 use alloc::boxed::Box;
 
@@ -7,108 +7,115 @@ use super::{Request, ScriptDone, StateMachine, TaskDone};
 use crate::raft::{Message, NodeId, PersistId, SnapshotId, SnapshotMeta};
 use crate::time::Micros;
 
-/// The embedder's name for a request. Never reused.
+/// An id that the driver chooses for a request, and that comes back with the reply. A tag must never be reused.
 pub type Tag = u64;
 
-/// Something that happened. Events that are not described here are those of the core with the same
-/// name.
+/// An input to a replica's step. Where a variant has the same name as an event of the Raft core, see that event
+/// for details.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Event<S: StateMachine> {
-    /// A message of a member.
+    /// A Raft message has arrived from another member.
     Receive {
-        /// The sender.
+        /// The member that sent the message.
         from: NodeId,
-        /// The message.
+        /// The Raft message that was received.
         message: Message,
     },
-    /// Writes up to `id` are durable.
+    /// All disk writes up to and including `id` are durable.
     Persisted {
         /// The id of the last durable write.
         id: PersistId,
     },
-    /// A request. Answered by exactly one `Action::Reply`, at `deadline` at the latest. A write
-    /// that is still in progress then is undetermined. [Heavy work](super::Replica::defer_heavy_work) moves it.
+    /// A client request. The replica answers it exactly once, with `Action::Reply`, by `deadline` at the
+    /// latest. A write that is still in progress at its deadline ends as undetermined.
+    ///
+    /// The deadline is extended by the time that the request waits for [heavy
+    /// work](super::Replica::defer_heavy_work).
     Request {
-        /// The embedder's name for it.
+        /// The driver's id for the request, which comes back with the reply.
         tag: Tag,
-        /// The client. Reads of one client are answered in order. If they are much work, reads of
-        /// other clients come in between. 0 for all requests is fine.
+        /// The id of the client. The reads of one client are answered in order, but if they are expensive, the
+        /// reads of other clients are served in between. A driver that does not need this fairness can always
+        /// pass 0.
         client: u64,
-        /// The deadline on the monotonic clock.
+        /// The time on the monotonic clock by which the request must end.
         deadline: Micros,
-        /// The request.
+        /// The operation that the client asks for.
         request: Request,
     },
-    /// The script of `Action::RunScript` has ended.
+    /// A script that was started by `Action::RunScript` has finished.
     ScriptDone(Box<ScriptDone>),
-    /// The task of `Action::RunTask` has ended.
+    /// A task that was started by `Action::RunTask` has finished.
     TaskDone(Box<TaskDone<S>>),
-    /// The job of `Action::SaveSnapshot` succeeded.
+    /// The snapshot requested by `Action::SaveSnapshot` has been saved.
     SnapshotSaved {
-        /// The durable file.
+        /// The metadata of the snapshot file, which is durable.
         snapshot: Box<SnapshotMeta>,
     },
-    /// The job of `Action::SaveSnapshot` failed. The replica tries again later.
+    /// The snapshot requested by `Action::SaveSnapshot` could not be saved. The replica tries again later.
     SnapshotNotSaved,
-    /// The job of `Action::InstallSnapshot` succeeded.
+    /// The snapshot named in `Action::InstallSnapshot` has been verified, made durable and loaded.
     SnapshotInstalled {
-        /// The snapshot.
+        /// The snapshot that was installed.
         snapshot: SnapshotId,
-        /// Its state.
+        /// The state that was restored from the snapshot.
         restored: Box<Restored<S>>,
     },
-    /// The job of `Action::InstallSnapshot` failed, or the bytes of a `WriteSnapshotChunk` could not be written.
+    /// `Action::InstallSnapshot` has failed, or the data of an `Action::WriteSnapshotChunk` could not be
+    /// written.
     SnapshotFailed {
-        /// The snapshot.
+        /// The snapshot that could not be written or installed.
         snapshot: SnapshotId,
     },
-    /// The written bytes of a snapshot that is being received may be lost, because a sync found no
-    /// space.
+    /// Chunks of an incoming snapshot that were reported as written may be lost, because an fsync failed for
+    /// lack of disk space.
     SnapshotLost {
-        /// The snapshot.
+        /// The snapshot whose chunks may be lost.
         snapshot: SnapshotId,
     },
-    /// The file of a snapshot that this node saved or installed is missing or damaged. If it is the
-    /// one before the log, a new one is saved.
+    /// The file of a snapshot that this node saved or installed is missing or damaged. If the log starts from
+    /// that snapshot, the replica saves a new snapshot.
     SnapshotUnreadable {
-        /// The snapshot.
+        /// The snapshot whose file cannot be read.
         snapshot: SnapshotId,
     },
-    /// Bytes of a snapshot that is being received are written.
+    /// A chunk of an incoming snapshot has been written to its file.
     SnapshotChunkWritten {
-        /// The snapshot.
+        /// The snapshot that is being received.
         snapshot: SnapshotId,
-        /// All bytes below this offset are written.
+        /// The file offset up to which all bytes have been written.
         written: u64,
     },
     /// The connection to a member broke.
     Unreachable {
-        /// The member.
+        /// The member that cannot be reached.
         peer: NodeId,
     },
-    /// A member was restarted.
+    /// Another member has restarted.
     Restarted {
-        /// The member.
+        /// The member that has restarted.
         peer: NodeId,
     },
-    /// Bytes of an incomplete frame arrived from a member.
+    /// Some bytes of a long message have arrived from a member. The message is still incomplete, but the member
+    /// is evidently alive.
     Contact {
-        /// The member.
+        /// The member that sent the bytes.
         peer: NodeId,
     },
-    /// End a [`Request::Block`] with an empty reply, unless it is about to run.
+    /// Cancel a waiting [`Request::Block`], which then ends with an empty reply. Has no effect if the command
+    /// has already been proposed.
     Unblock {
-        /// The tag of that request.
+        /// The tag of the blocked request.
         tag: Tag,
     },
-    /// Save a snapshot of the applied state now, unless one is being saved.
+    /// Save a snapshot of the applied state immediately, unless a snapshot is already being saved.
     TakeSnapshot,
-    /// Whether the disk has space for the log. Without space writes are refused, and reads
+    /// Reports whether the disk has free space for the log. While it has none, writes are refused, but reads
     /// continue.
     DiskRoom(bool),
-    /// Stop: refuse new requests, and answer those in progress.
+    /// Begin shutting down: refuse new requests, and end those in progress.
     Stop,
-    /// The time of the last `WakeAt` has come. Comes last in a batch.
+    /// The time requested by the last `Action::WakeAt` has come. This event must be the last of its batch.
     Wake,
 }

@@ -1,8 +1,12 @@
-//! The leader's part in evictions.
+//! The leader's role in evicting keys under `maxmemory`.
 //!
-//! Reads are not in the log, so no function of the log can tell which data is in use. Followers report their reads
-//! to the leader, and it *nominates* victims in an entry before the writes that will need the room. A nomination also
-//! evicts what is above the limit already, so a cache shrinks without any write.
+//! All nodes must evict the same keys. But LRU and LFU depend on reads, and reads are not in the log, so the
+//! nodes cannot derive the choice from the log. Instead, followers report their reads to the leader, and the
+//! leader chooses. It *nominates* the keys to evict (the *victims*) in a log entry, which it places before the
+//! writes that will need the space.
+//!
+//! Applying a nomination also evicts data that is already above the limit, so a cache shrinks even if no client
+//! writes.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -12,51 +16,62 @@ use super::envelope::Envelope;
 use super::{ENTRY_OVERHEAD, MemoryLimit, Phase, Replica, Request, StateMachine};
 use crate::raft::{self, LogIndex};
 
-/// The most reads that wait for their report. Further ones are not reported.
+/// The maximum number of key reads that a follower buffers for its next report to the leader. Further reads are
+/// not reported.
 const MAX_UNREPORTED: usize = 16 << 10;
 
-/// What a state machine does for evictions besides applying the log. None of it may change the state or replies.
+/// The hooks through which a state machine tracks key usage and chooses keys to evict.
+///
+/// These methods are called outside the log, and differently on each node, so they must not change the
+/// replicated state or any reply.
 pub trait Evictor {
-    /// Appends hashes of what queries have read since the last call. They are the same on all nodes.
+    /// Appends to `reads` the hashes of the keys that queries have read since the last call. A key must have
+    /// the same hash on all nodes.
     fn take_reads(&mut self, reads: &mut Vec<u32>);
 
-    /// Some node has read these at about this `index`.
+    /// Records that some node has read the keys with the hashes `reads`, at about the log index `index`.
     fn note_reads(&mut self, index: LogIndex, reads: &[u32]);
 
-    /// The nanoseconds that evictions have taken since the last call.
+    /// Returns the nanoseconds spent on evictions since the last call.
     fn take_work(&mut self) -> u64;
 
-    /// About how many bytes a command adds.
+    /// Estimates how many bytes `command` adds to the state.
     fn growth(&self, command: &[u8]) -> u64;
 
-    /// A command that names victims, and their bytes. `None` if none is needed.
+    /// Chooses keys to evict. Returns a command that lists them, which the leader appends to the log, and the
+    /// number of bytes that evicting them frees. Returns `None` if no eviction is needed.
     fn nominate(&mut self, demand: Demand) -> Option<(Vec<u8>, u64)>;
 }
 
-/// What a leader knows when it asks for victims.
+/// The information that the leader passes to the state machine when it asks for keys to evict.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct Demand {
-    /// The last applied entry.
+    /// The index of the last applied entry.
     pub index: LogIndex,
-    /// The growth of all writes that are not applied yet, less the victims of such nominations, in bytes.
+    /// The expected growth of the state from entries that are not yet applied, in bytes: what their writes add,
+    /// minus what their evictions free.
     pub coming: i64,
-    /// Whether all nominations are applied.
+    /// Whether every eviction command that the leader has proposed so far has been applied.
     pub is_settled: bool,
-    /// The most bytes of the command.
+    /// The maximum length, in bytes, of the command that `Evictor::nominate` may return.
     pub max_len: usize,
 }
 
+/// A replica's local bookkeeping for evictions. `coming` is the sum of the bytes in `unapplied`, and
+/// `nominated_by` is the last log index after the latest step that proposed an eviction command.
 #[derive(Debug, Default)]
 pub(super) struct Evictions {
     pub(super) limit: MemoryLimit,
-    /// What this step adds to [`Demand::coming`], and whether it has nominated.
+    /// The bytes that the current step adds to [`Demand::coming`], and whether the step has proposed an
+    /// eviction command.
     step: (i64, bool),
-    /// The same for earlier steps, each with the end of the log after it.
+    /// For each earlier step whose entries are not all applied: the last log index after that step, and the
+    /// bytes that the step added to `coming`.
     unapplied: VecDeque<(LogIndex, i64)>,
     coming: i64,
     nominated_by: LogIndex,
-    /// The applied index when victims were last asked for.
+    /// The applied index when the leader last checked whether keys must be evicted.
     asked_at: LogIndex,
     unreported: Vec<u32>,
 }
@@ -67,7 +82,8 @@ impl<S: StateMachine> Replica<S> {
         self.evictions.limit.is_cache()
     }
 
-    /// Counts what a request will add.
+    /// Adds the estimated growth of a write request to this step's total, so that enough keys can be evicted
+    /// before the write is applied.
     #[inline(never)]
     pub(super) fn foresee(&mut self, request: &Request) {
         if let Some(evictor) = self.machine.state.evictor().filter(|_| request.is_write()) {
@@ -84,7 +100,11 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Proposes victims before the writes of this step, if they or the data need room.
+    /// Asks the state machine for keys to evict, and proposes its eviction command ahead of this step's writes.
+    /// Nothing is proposed if the data and the pending writes fit within `maxmemory`.
+    ///
+    /// The estimate covers all writes that are proposed but not yet applied, because the applied state does not
+    /// reflect them. A node that is not the leader resets the estimate.
     #[inline(never)]
     pub(super) fn nominate(&mut self) {
         let (it, index) = (&mut self.evictions, self.machine.applied.index);
@@ -105,7 +125,8 @@ impl<S: StateMachine> Replica<S> {
             raft::Event::Propose { data, .. } => Some(data.len() + ENTRY_OVERHEAD),
             _ => None,
         };
-        // The writes were admitted without this entry, and must still fit.
+        // This step's writes were admitted without counting the eviction entry, so that entry may use only the
+        // log space that they leave free.
         let space = self.log_space().saturating_sub(self.inbox.iter().filter_map(len_of).sum());
         let most =
             self.config.raft.max_entry_bytes.min(self.config.raft.max_uncommitted_bytes / 8).min(space);
@@ -119,7 +140,9 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Records the entries and the reads of a step.
+    /// Updates the eviction bookkeeping at the end of a step. Records the growth that the step's entries will
+    /// cause, and collects the keys that its queries have read. A follower keeps those keys for its next report
+    /// to the leader.
     #[inline(never)]
     pub(super) fn tend_evictions(&mut self) {
         let (it, end) = (&mut self.evictions, self.raft.last_id().index);
@@ -138,7 +161,8 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Whether the entries of this step have left so much data that the next one should come at once.
+    /// Returns whether the leader should step again at once to evict keys, because newly applied entries have
+    /// left the data well above `maxmemory`.
     #[inline]
     pub(super) fn wants_to_nominate(&self) -> bool {
         self.is_cache()
@@ -147,13 +171,14 @@ impl<S: StateMachine> Replica<S> {
             && self.machine.state.usage().bytes.is_some_and(|used| self.evictions.limit.is_far_below(used))
     }
 
-    /// The reads that the leader should hear of. The caller takes those that it reports.
+    /// Returns the hashes of the keys that were read here and not yet reported to the leader. The caller
+    /// removes the hashes that it reports.
     #[inline]
     pub(crate) fn unreported_reads(&mut self) -> &mut Vec<u32> {
         &mut self.evictions.unreported
     }
 
-    /// Takes the report of a follower.
+    /// Records a follower's report of the keys that it has read, for LRU and LFU eviction.
     pub(crate) fn note_reads(&mut self, reads: &[u32]) {
         if let Some(evictor) = self.machine.state.evictor() {
             evictor.note_reads(self.machine.applied.index, reads.get(..MAX_UNREPORTED).unwrap_or(reads));

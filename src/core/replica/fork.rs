@@ -1,4 +1,9 @@
-//! The leader's fork of its state, which has applied the whole log, committed or not. `scripts.rs` has its rules.
+//! The leader's *fork*: a copy-on-write copy of the state that has applied the whole log, including uncommitted
+//! entries.
+//!
+//! Scripts and blocked writes are evaluated before their entry is appended, so they must see the state that
+//! this entry will find. The fork is created on demand, and catches up with the log within the step's work
+//! budget. `scripts.rs` explains why this is safe, and when the fork must be dropped.
 
 use alloc::boxed::Box;
 
@@ -6,28 +11,35 @@ use super::apply::Machine;
 use super::{Action, Actions, Garbage, Refused, Replica, StateMachine};
 use crate::raft::{LogId, LogIndex};
 
-/// A fork is replaced when the state is this many entries past its origin. The two share less with
-/// each write.
+/// The number of entries that the real state may apply after a fork was created, before that fork is replaced.
+/// Each write reduces the memory that the two share, so an old fork wastes memory.
 const MAX_AGE: u64 = 2048;
 
-/// A fork with more work than this is dropped by the embedder, where that delays nothing. Roughly
-/// nanoseconds.
+/// The accumulated work, roughly in nanoseconds, above which a fork is too expensive to drop within a step. The
+/// driver then drops it in the background.
 const MAX_INLINE_DROP: u64 = 1_000_000;
 
-/// The work of copying the shared memory that one entry changes.
+/// The estimated nanoseconds for copying the copy-on-write memory that one entry changes in the fork.
 const COPY_WORK: u64 = 2_000;
 
-/// The state as of the end of the leader's log.
+/// The leader's fork: a copy of the state that also applies the uncommitted entries of its log.
 pub(super) struct Ahead<S> {
     pub(super) machine: Machine<S>,
-    /// The index at which it was forked, and the work on it since.
+    /// The applied index at which the fork was created. `work` is the estimated nanoseconds spent on the fork
+    /// since then.
     origin: LogIndex,
     pub(super) work: u64,
 }
 
 impl<S: StateMachine> Replica<S> {
-    /// Brings the fork to the entry before `next`. Returns `false` if this step has no time for that, or a heavy entry
-    /// has to be applied first.
+    /// Applies all log entries before `next` to the fork, and creates the fork first if there is none. Returns
+    /// `Ok(true)` once the fork has caught up.
+    ///
+    /// Returns `Ok(false)` if the step's work budget runs out, in which case a later step continues. Also
+    /// returns `Ok(false)` at an entry that is too heavy for a step. The fork is then dropped, and the write
+    /// queue waits until the real state has applied that entry in the background.
+    ///
+    /// Returns an error if the state machine does not support forks, or if an entry causes a fault.
     pub(super) fn follow_log(&mut self, next: LogId, out: &mut Actions<S>) -> Result<bool, Refused> {
         let ahead = match &mut self.scripts.ahead {
             Some(ahead) => ahead,
@@ -49,7 +61,8 @@ impl<S: StateMachine> Replica<S> {
             let work = work.saturating_add(COPY_WORK);
             (ahead.work, self.done.scripting) =
                 (ahead.work.saturating_add(work), self.done.scripting.saturating_add(work));
-            // The real state meets the same fault, and halts.
+            // A fault needs no handling here: the real state will hit the same fault at this entry, and halt
+            // the node.
             ahead.machine.apply(entry, &mut self.scripts.unread).map_err(|_| Refused::Busy)?;
             self.scripts.unread.clear();
             let evicting = ahead.machine.state.evictor().map_or(0, |it| it.take_work());
@@ -66,7 +79,10 @@ impl<S: StateMachine> Replica<S> {
         Ok(true)
     }
 
-    /// Drops a fork that the log does not continue, or that is old. Called after each step.
+    /// Drops the fork if it is stale or too old. Called at the end of each step.
+    ///
+    /// The fork is stale if this node has stopped leading in the term of the fork's last entry, because another
+    /// leader may replace the uncommitted entries. It is useless once the real state has caught up with it.
     #[inline]
     pub(super) fn tend_fork(&mut self, out: &mut Actions<S>) {
         let Some(ahead) = &self.scripts.ahead else { return };
@@ -79,6 +95,8 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
+    /// Drops the fork, if there is one. A fork that would be slow to free is passed to the driver as garbage
+    /// instead.
     pub(super) fn drop_fork(&mut self, out: &mut Actions<S>) {
         let Some(mut ahead) = self.scripts.ahead.take() else { return };
         self.scripts.unread.shrink_to(64 << 10);

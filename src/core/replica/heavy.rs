@@ -1,13 +1,19 @@
-//! Work that is too long for a step. It leaves as a [`Task`], and Raft goes on meanwhile.
+//! Runs *heavy* entries and queries, which are too slow for a step, on another thread. The work is handed to
+//! the driver as a [`Task`], and Raft keeps running meanwhile, so a slow command causes no election.
 //!
-//! The replica *lends* its state to the task of a heavy entry, so nothing is copied, and a state needs no forks. A heavy
-//! query gets a fork if there is one. Where something runs changes no reply and no digest, so each node decides alone.
+//! For a heavy entry, the replica *lends* its state to the task and keeps an empty placeholder. Nothing is
+//! copied, so this also works for a state machine that cannot fork. A heavy query runs on a fork if the state
+//! machine supports forks, and otherwise borrows the state too. The thread on which a command runs affects
+//! neither its reply nor the state, so each node decides for itself what is heavy.
 //!
 //! 1. While the state is lent, no entry is applied, no query is answered, and no snapshot is taken.
-//! 2. A leader's snapshot that arrives meanwhile wins, and the result is dropped.
-//! 3. The leader's fork runs no heavy entry. It is taken anew behind that (`fork.rs`).
-//! 4. The time of such a *pause* does not count for the deadlines of requests.
-//! 5. A leader appends no write behind a heavy entry until that is applied (`lag.rs`).
+//! 2. If a leader's snapshot is installed meanwhile, it replaces the state, and the task's result is discarded.
+//! 3. The leader's fork never applies a heavy entry. A new fork is created after the real state has applied it
+//!    (`fork.rs`).
+//! 4. The time for which requests are stalled by heavy work does not count toward their deadlines.
+//! 5. A leader appends no further write after a heavy entry until that entry is applied (`lag.rs`).
+//!
+//! `heavy/task.rs` defines the task and its result.
 
 mod task;
 
@@ -24,22 +30,27 @@ use super::{Action, Actions, Garbage, Replica, StateMachine, StateSize, Usage};
 use crate::raft::{Entry, EntryKind, Fault};
 use crate::time::Micros;
 
-/// A snapshot is due when heavy entries have taken this much longer than a snapshot of so many bytes a microsecond.
+/// The time, in microseconds, that heavy entries may add to a restart before a snapshot is requested. The
+/// estimated time for saving the snapshot, at `SAVED_PER_MICROSECOND` bytes per microsecond, is added to this
+/// limit.
 const MOST_UNSAVED: Micros = 10_000_000;
 const SAVED_PER_MICROSECOND: u64 = 50;
 
+/// A replica's bookkeeping for background tasks, and for the stalls that they cause.
 #[derive(Debug)]
 pub(super) struct Heavy<S> {
-    /// The least work of a task. `None` if the embedder runs none.
+    /// The estimated nanoseconds of work from which a command or query runs as a background task. `None` if the
+    /// driver does not run tasks.
     pub(super) threshold: Option<u64>,
     pub(super) lag: Lag,
     pub(super) loan: Option<Box<Loan<S>>>,
     last_task: u64,
-    /// When the last step began.
+    /// The monotonic time at which the previous step began.
     counted_at: Micros,
-    /// The time of pauses that deadlines have not been moved by yet.
+    /// The time for which requests have been stalled, and which has not yet been added to their deadlines.
     owed: Micros,
-    /// The time that heavy entries have taken since the last snapshot. A restart takes it again.
+    /// The total time that heavy entries have taken since the last snapshot. A restart would spend this time
+    /// again to replay them.
     pub(super) unsaved: Micros,
 }
 
@@ -57,12 +68,14 @@ impl<S> Default for Heavy<S> {
     }
 }
 
-/// What a replica knows of its state while a task has it.
+/// The record of a state that is lent to a background task. It caches the digest, size and usage, so that the
+/// replica can still report them, and holds the task's result until the state is taken back.
 #[derive(Debug)]
 pub(super) struct Loan<S> {
     task: u64,
     since: Micros,
-    /// The command or query, or its beginning, and its work.
+    /// The command or query that the task runs, or its first fragment. `work` is its estimated cost in
+    /// nanoseconds.
     command: Bytes,
     work: u64,
     pub(super) digest: u128,
@@ -72,21 +85,27 @@ pub(super) struct Loan<S> {
 }
 
 impl<S: StateMachine> Replica<S> {
-    /// From now on an entry or a query with at least `threshold` of [work](StateMachine::work) leaves as
-    /// [`Action::RunTask`], and deadlines move by the time that requests wait for it. Writes that wait get their log
-    /// time afterwards. From cluster version 7 on, a command may also be longer than an entry, up to
-    /// [`MAX_REQUEST`](super::MAX_REQUEST).
+    /// Makes slow commands run in the background. An entry or query whose estimated [work](StateMachine::work)
+    /// is at least `threshold` is handed to the driver as [`Action::RunTask`].
+    ///
+    /// The deadlines of other requests are extended by the time that they wait for such a task. Waiting writes
+    /// get their timestamp only afterwards, so the wait does not shorten their TTLs.
+    ///
+    /// From cluster version 7 on, this also allows commands that are longer than a log entry, up to
+    /// [`MAX_REQUEST`](super::MAX_REQUEST) bytes. Such a command is split across several entries.
     pub fn defer_heavy_work(&mut self, threshold: u64) {
         self.heavy.threshold = Some(threshold);
     }
 
-    /// Whether a [`Task`] has the state. [`state`](Self::state) is empty until it is done.
+    /// Returns whether a background [`Task`] currently holds the state. Until the task is done,
+    /// [`state`](Self::state) returns an empty placeholder.
     #[inline]
     pub fn is_state_lent(&self) -> bool {
         self.heavy.loan.is_some()
     }
 
-    /// Whether long requests travel in parts, and followers hear of this node's pauses.
+    /// Returns whether requests may be longer than a log entry, and are then sent in fragments. This requires
+    /// background tasks and cluster version 7, in which a leader also reports its stalls to the followers.
     #[inline]
     pub(crate) fn takes_long_requests(&self) -> bool {
         self.heavy.threshold.is_some() && self.machine.version.has_parts()
@@ -97,19 +116,24 @@ impl<S: StateMachine> Replica<S> {
         self.heavy.is_heavy(work)
     }
 
-    /// The name of the command that has the state, and since when.
+    /// If a background task holds the state, returns the name of its command (if known) and the time at which
+    /// the task started.
     pub(crate) fn busy_with(&self) -> Option<(Option<Bytes>, Micros)> {
         self.heavy.loan.as_ref().map(|loan| (S::words(&loan.command).into_iter().next(), loan.since))
     }
 
-    /// Starts the task for the next entry.
+    /// Lends the state to a new background task that applies `entry`, the next entry of the log.
     #[cold]
     pub(super) fn start_entry(&mut self, entry: &Entry, is_awaited: bool, work: u64, out: &mut Actions<S>) {
         let machine = self.lend(self.machine.command_of(entry), work);
         self.start(machine, Input::Entry { entry: entry.clone(), is_awaited }, out);
     }
 
-    /// Starts the task for a query, and returns its number.
+    /// Starts a background task for `query`, and returns the task's id. The task gets a fork of the state if
+    /// possible, and otherwise borrows the state itself.
+    ///
+    /// Returns `None` if the state would have to be lent but was only just returned in this step. The caller
+    /// tries again in a later step.
     pub(super) fn start_query(&mut self, query: Bytes, out: &mut Actions<S>) -> Option<u64> {
         let machine = match self.machine.fork() {
             Some(fork) => fork,
@@ -123,6 +147,8 @@ impl<S: StateMachine> Replica<S> {
         ))
     }
 
+    /// Takes the machine out of the replica for the next task. The placeholder that is left behind has an empty
+    /// application state, but the same position, sessions and catalog.
     fn lend(&mut self, command: Bytes, work: u64) -> Machine<S> {
         let (digest, size, usage) = (self.digest(), self.size(), self.usage());
         let (task, since) = (self.heavy.last_task + 1, self.mono);
@@ -138,6 +164,9 @@ impl<S: StateMachine> Replica<S> {
         self.heavy.last_task
     }
 
+    /// Handles a finished task. A query's result goes to the read that waits for it. If the task borrowed the
+    /// state, the task is kept until `end_loan` takes the state back. Otherwise its copy of the state is
+    /// garbage.
     #[cold]
     pub(super) fn task_done(&mut self, mut done: Box<TaskDone<S>>, out: &mut Actions<S>) {
         if let (Input::Query { .. }, Ok(effect)) = (&done.task.input, &mut done.effect) {
@@ -149,7 +178,11 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Takes the state back if its task is done, and answers the request of its entry.
+    /// Takes the state back if the task that borrowed it has finished. If the task applied an entry, also
+    /// answers the request that waits for that entry.
+    ///
+    /// Requests a snapshot once heavy entries have taken so long in total that replaying them would make a
+    /// restart slow.
     #[cold]
     pub(super) fn end_loan(&mut self, out: &mut Actions<S>) -> Result<(), Fault> {
         let loan = self.heavy.loan.take_if(|loan| loan.done.is_some());
@@ -168,7 +201,8 @@ impl<S: StateMachine> Replica<S> {
             self.snapshot_asked |= self.heavy.unsaved > most && self.config.snapshot_log_bytes.is_some();
             self.conclude(entry, self.forwarded_for(entry), self.replies.mark(), effect?, out);
         }
-        // Meanwhile the stand-in has had these calls.
+        // While the state was lent, changes to these node-local settings reached only the placeholder. Repeat
+        // them on the real state.
         self.machine.see_time(stand_in.read_time);
         self.machine.listen(stand_in.has_subscribers);
         self.machine.state.keep_invalidated(self.scripts.invalidated.is_some());
@@ -176,27 +210,35 @@ impl<S: StateMachine> Replica<S> {
         Ok(())
     }
 
-    /// Forgets the lent state, because a snapshot replaces it.
+    /// Gives up the lent state, because a leader's snapshot replaces it. The task's result is discarded when it
+    /// arrives.
     pub(super) fn write_off_loan(&mut self, out: &mut Actions<S>) {
         if let Some(loan) = self.heavy.loan.take_if(|_| !planted!("task-outlives-a-snapshot")) {
             out.push(Action::Discard(Garbage::Leftovers(loan)));
         }
     }
 
-    /// Whether requests wait for long work that makes progress.
+    /// Returns whether requests are stalled by a background task, or by a long write that is still making
+    /// progress. Such time does not count toward their deadlines.
     #[inline]
     fn is_paused(&self) -> bool {
         self.is_state_lent() || (self.has_long_write() && self.is_long_write_advancing())
     }
 
-    /// Requests have waited for so long behind work elsewhere.
+    /// Records that requests were stalled for `time` by work outside this replica, such as a heavy entry at the
+    /// leader. Their deadlines will be extended by that time.
+    ///
+    /// The report is ignored while this replica is stalled itself, because that time is already being counted.
     pub(crate) fn note_pause(&mut self, time: Micros) {
         if self.heavy.threshold.is_some() && !self.is_paused() {
             self.heavy.owed = self.heavy.owed.saturating_add(time);
         }
     }
 
-    /// Moves all deadlines once pauses add up to a heartbeat interval, and returns by how much.
+    /// Adds the time since the previous step to the stall time, if requests are stalled. Once the total reaches
+    /// a heartbeat interval, extends all deadlines by it and returns it.
+    ///
+    /// Extending deadlines visits every request, which is why it is not done at every step.
     #[inline]
     pub(super) fn count_pause(&mut self, now: Micros) -> Option<Micros> {
         let since = mem::replace(&mut self.heavy.counted_at, now);
@@ -221,7 +263,7 @@ impl<S> Heavy<S> {
         self.threshold.is_some_and(|least| work >= least)
     }
 
-    /// Whether an entry with this work is applied by a task.
+    /// Returns whether `entry`, whose estimated cost is `work`, must be applied by a background task.
     #[inline]
     pub(super) fn defers(&self, entry: &Entry, work: u64) -> bool {
         self.is_heavy(work) && entry.kind == EntryKind::Command

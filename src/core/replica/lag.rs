@@ -1,28 +1,37 @@
-//! Keeps the time of a write close to the moment at which it runs.
+//! Keeps the timestamp of a write close to the moment at which the write runs.
 //!
-//! An entry gets its time when the leader appends it, and a TTL counts from that time. Suppose that the leader
-//! appended writes behind an entry that takes 5 s. Three workers that send `SET lock NX PX 1000` 2 s apart would then
-//! all get `OK` at the end of that entry, each for a lock that has already expired. So a leader keeps writes in its
-//! [queue](super::scripts), where they have no time yet, in these cases:
+//! An entry gets its timestamp when the leader appends it, and a TTL counts from that timestamp. Suppose that
+//! the leader appended writes after an entry that takes 5 s to apply. Three workers that send
+//! `SET lock NX PX 1000` 2 s apart would then all get `OK` when that entry finishes, each for a lock that has
+//! already expired.
 //!
-//! 1. A [task](super::heavy) has the state.
-//! 2. It has appended a heavy entry, and has not applied that yet.
-//! 3. It has appended light entries with the work of [`MOST_AHEAD`] heavy ones, and has applied none of them.
-//! 4. It is new, and has not applied the entries of earlier leaders, whose work it has not estimated.
+//! To prevent this, a leader keeps writes in its [write queue](super::scripts), where they have no timestamp
+//! yet, in these cases:
 //!
-//! Cases 2 and 3 estimate by the applied state. If an entry turns out to be heavy only because of those just before
-//! it, the writes that were appended within its round of commits keep their early time. Case 1 holds all later ones.
+//! 1. A background [task](super::heavy) holds the state.
+//! 2. The leader has appended a heavy entry, and has not applied it yet.
+//! 3. The leader has appended light entries whose work adds up to [`MOST_AHEAD`] heavy entries, and has applied
+//!    none of them.
+//! 4. The leader is new, and has not applied the entries of earlier leaders, whose work it has not estimated.
 //!
-//! All this applies only if the embedder [defers heavy work](Replica::defer_heavy_work).
+//! In cases 2 and 3, work is estimated against the applied state. An entry may turn out to be heavy only
+//! because of the entries just before it. The writes that were appended before it committed then keep their
+//! early timestamps, and case 1 holds back all later writes.
+//!
+//! These rules apply only if the driver [defers heavy work](Replica::defer_heavy_work).
 
 use super::envelope::Envelope;
 use super::{Replica, Request, StateMachine};
 use crate::raft::LogIndex;
 
-/// About 100 ms in a server. That is far more than a round of commits, so waiting for one costs little throughput.
+/// The limit on the estimated work of unapplied writes, as a multiple of the threshold for heavy work.
+///
+/// In a server this is about 100 ms. A commit takes far less, so waiting for a commit at this limit costs
+/// little throughput.
 const MOST_AHEAD: u64 = 16;
 
-/// The estimated work of the writes that were proposed for the index `first` or later ones.
+/// The total estimated `work`, in nanoseconds, of the writes that were proposed at the log index `first` or
+/// later.
 #[derive(Debug, Default)]
 pub(super) struct Lag {
     first: LogIndex,
@@ -30,8 +39,8 @@ pub(super) struct Lag {
 }
 
 impl<S: StateMachine> Replica<S> {
-    /// Counts the work of a write that is about to be proposed. Returns whether later writes must wait until it
-    /// is applied.
+    /// Adds the estimated work of a write that is about to be proposed to the total of unapplied work. Returns
+    /// whether later writes must wait until this write is applied.
     #[inline]
     pub(super) fn count_lag(&mut self, request: &Request) -> bool {
         let Some(threshold) = self.heavy.threshold else { return false };
@@ -45,8 +54,9 @@ impl<S: StateMachine> Replica<S> {
             },
             _ => return false,
         };
-        // A new count forgets entries that are not applied yet, so the real lag can be twice the bound. In return,
-        // no entry needs a record.
+        // Restart the total as soon as its first entry is applied. This forgets the other entries that are
+        // still unapplied, so the real lag can be twice the limit, but it avoids storing the work of each
+        // entry.
         let lag = &mut self.heavy.lag;
         if self.machine.applied.index >= lag.first {
             *lag = Lag { first: self.raft.last_id().index + 1, work: 0 };
@@ -55,7 +65,8 @@ impl<S: StateMachine> Replica<S> {
         work >= threshold || lag.work >= threshold.saturating_mul(MOST_AHEAD)
     }
 
-    /// Called when this node has become the leader, and has appended its first entry.
+    /// Makes writes wait until the entries inherited from earlier leaders are applied, because those entries
+    /// may be slow. Called when this node has become the leader and has appended its no-op entry.
     #[cold]
     pub(super) fn await_inherited_entries(&mut self) {
         if self.heavy.threshold.is_some() && self.machine.applied.index + 1 < self.raft.last_id().index {

@@ -1,26 +1,72 @@
-//! A replicated state machine: sessions that run commands exactly once, linearizable reads,
-//! snapshots.
+//! A replicated state machine on top of Raft, with exactly-once sessions, linearizable reads and snapshots.
 //!
-//! A [`Replica`] puts your [`StateMachine`] on top of a [`Raft`] core. It is stepped like the core:
-//! events in, actions out.
+//! The Raft core only agrees on a log. A service must also apply that log, match entries to the clients that
+//! wait for them, deduplicate retries, and compact the log. A [`Replica`] does all this for your
+//! [`StateMachine`], on top of a [`Raft`] core. Like the core, it does no I/O: the driver passes events to a
+//! *step*, and performs the actions that the step returns.
 //!
-//! - A **write** is proposed, and answered when its own entry is applied. If another entry is
-//!   applied at its index, or one of a later term before it, the write was not done. If its deadline
-//!   passes or a snapshot covers its index, it is [undetermined](Outcome::Undetermined). A loss of
-//!   leadership decides nothing: the entry may still be committed.
-//! - A **command of a session** ([`Request::Once`]) runs once, however often it is sent (see
-//!   `session.rs`).
-//! - A **linearizable read** waits for a round of heartbeats that began after it arrived
-//!   (ReadIndex, dissertation §6.4), and until the commit index of that time is applied. All reads
-//!   of a batch share one round.
-//! - A **script** runs at the leader only, and the log gets its effects (see [`Runner`]).
-//! - A **blocked command** waits at the leader until it is ready (see [`Request::Block`]).
-//! - A **heavy** command or query runs beside the steps (see [`Replica::defer_heavy_work`]).
-//! - A **snapshot** contains the state, the sessions with their replies, and the clocks of the log.
-//!   It is a view of the state between two commands. It is written while commands continue.
+//! # Kinds of requests
 //!
-//! All requests of a batch reach the core in one step, so they share one write to disk and one
-//! message for each peer.
+//! - A **write** is proposed, and answered when its own entry is applied. If another entry is applied at its
+//!   index, or an entry of a later term is applied before that index, the write did not happen. If its deadline
+//!   passes or a snapshot covers its index, the outcome is [undetermined](Outcome::Undetermined). Losing
+//!   leadership does not end a write, because its entry may still be committed.
+//! - A **session command** ([`Request::Once`]) runs once, however often the client sends it (see `session.rs`).
+//! - A **linearizable read** waits for a heartbeat round that began after the read arrived (ReadIndex,
+//!   dissertation §6.4), and then until the commit index of that moment is applied. The reads of a batch share
+//!   one round.
+//! - A **script** runs only at the leader, and its effects are what gets replicated (see [`Runner`]).
+//! - A **blocked command**, such as `BLPOP`, waits at the leader until it can run (see [`Request::Block`]).
+//! - A **heavy** command or query is too slow for a step, and runs on another thread (see
+//!   [`Replica::defer_heavy_work`]).
+//!
+//! All requests of a batch reach the core in one step, so they share one disk write and one message to each
+//! peer.
+//!
+//! A **snapshot** contains the state, the sessions with their stored replies, and the clocks of the log. It is
+//! written from an immutable view that is taken between two commands, so commands continue meanwhile.
+//!
+//! # Work budgets
+//!
+//! A slow step would delay heartbeats and cause elections. The state machine therefore estimates the *work* of
+//! each command, roughly in nanoseconds. A step has three budgets of `Config::step_work` each: for applying
+//! entries, for answering queries, and for scripts. When a budget is used up, the replica leaves the rest for
+//! the next step and asks to be woken at once.
+//!
+//! # Files
+//!
+//! Start with `step.rs`, and then read `work.rs`, `apply.rs` and `pending.rs`.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `state_machine.rs` | the traits that an application implements |
+//! | `event.rs`, `action.rs` | the input and the output of a step |
+//! | `request.rs` | client requests and their outcomes |
+//! | `config.rs` | the settings |
+//! | `step.rs` | one step: admits requests, steps the core, and handles the core's actions |
+//! | `work.rs` | applies entries and answers reads within the work budgets |
+//! | `backlog.rs` | committed entries that wait to be applied |
+//! | `pending.rs` | requests in progress and their deadlines |
+//! | `reply.rs` | the buffer for the replies of a step |
+//! | `apply.rs` | the replicated state, and how one entry changes it |
+//! | `envelope.rs` | the encoding of requests in log entries |
+//! | `parts.rs` | requests that span several entries |
+//! | `session.rs`, `session/` | exactly-once sessions |
+//! | `owner.rs` | binds a session to a user |
+//! | `catalog.rs` | replicated cluster metadata, such as users and `maxmemory` |
+//! | `memory_limit.rs`, `eviction.rs` | `maxmemory`, and how the leader chooses keys to evict |
+//! | `tick.rs` | entries that only advance time, so that keys expire |
+//! | `unix_time.rs` | converts log time to Unix time |
+//! | `scripts.rs`, `scripts/` | scripts, and the leader's queue of writes that cannot be proposed yet |
+//! | `fork.rs` | the leader's copy of the state that also reflects uncommitted entries |
+//! | `blocked.rs`, `blocked/` | blocked commands |
+//! | `heavy.rs`, `heavy/` | commands and queries that run on another thread |
+//! | `lag.rs` | holds writes back behind slow entries, so that their TTLs start on time |
+//! | `snapshot.rs` | the snapshot format |
+//! | `policy.rs` | decides when to save a snapshot |
+//! | `replay.rs` | applies a log without a Raft core |
+//! | `testing.rs` | `Tape`, a small state machine for tests |
+//! | `tests/` | tests of whole replicas |
 
 mod action;
 mod apply;
@@ -109,16 +155,18 @@ use policy::SnapshotPolicy;
 use reply::Replies;
 use tick::Tick;
 
-/// The longest nonce of a session in bytes.
+/// The maximum length of a session's nonce, in bytes.
 pub const MAX_NONCE: usize = 64;
 
-/// The request in a command entry of the log, if a client sent it.
+/// Decodes the client request in the data of a command entry. Returns `None` if the entry holds no complete
+/// client request.
 #[cfg(feature = "sim")]
 pub fn request_of(data: &[u8]) -> Option<Request> {
     envelope::Envelope::decode(data).and_then(envelope::Envelope::to_request)
 }
 
-/// The same for the entries of a log in their order, which may have [parts](Replica::defer_heavy_work).
+/// Like `request_of`, but also reassembles requests that span [several entries](Replica::defer_heavy_work).
+/// Call it for each entry in log order, with the same `parts` buffer.
 #[cfg(feature = "sim")]
 #[doc(hidden)]
 pub fn joined_request_of(data: &[u8], parts: &mut Vec<u8>) -> Option<Request> {
@@ -133,9 +181,11 @@ pub fn joined_request_of(data: &[u8], parts: &mut Vec<u8>) -> Option<Request> {
     }
 }
 
-/// A core, a state machine, its sessions, and the requests in progress.
+/// A node's copy of a replicated state machine. A replica combines the Raft core, the application's state, the
+/// client sessions, and the requests in progress.
 ///
-/// A cluster of one node runs a command. Any state machine can take the place of the tape:
+/// This example runs one command on a single-node cluster. `Tape` is a test state machine, and any other state
+/// machine can replace it:
 ///
 /// ```
 /// use quorate_core::raft::{self, DiskId, NodeId, Recovered, Role, testing::configuration};
@@ -170,83 +220,96 @@ pub struct Replica<S: StateMachine> {
     config: Config,
     raft: Raft,
     machine: Machine<S>,
-    /// The counters of states that snapshots have replaced.
+    /// The usage counters of earlier states that a leader's snapshot has replaced. They are added to the
+    /// current state's counters, so that metrics never go down.
     retired: Usage,
-    /// Entries that are committed and not applied.
+    /// The entries that are committed but not yet applied.
     backlog: Backlog,
-    /// Entries up to this index were committed before the start.
+    /// The commit index that was read from disk at startup.
     recovered_commit: LogIndex,
     pending: Pending,
-    /// The oldest write that this node has forwarded and still waits for, and the term that it was sent for.
+    /// The origin of the oldest write that this node has forwarded to a leader and still waits for, and the
+    /// term in which it was sent.
     awaited: Option<(Origin, Term)>,
-    /// See [`busy_reading_until`](Self::busy_reading_until).
+    /// The last time at which local work delayed reads, or `Micros::MAX` if that work lasts until the next
+    /// step. See [`busy_reading_until`](Self::busy_reading_until).
     read_until: Micros,
     scripts: scripts::Scripts<S>,
     heavy: heavy::Heavy<S>,
     blocked: blocked::Blocked,
     evictions: eviction::Evictions,
-    /// How often a snapshot has replaced the state.
+    /// The number of times that a leader's snapshot has replaced the state.
     switches: u64,
     policy: SnapshotPolicy,
-    /// Loaded snapshots that the core has not decided about.
+    /// States restored from received snapshots. Each is kept until the core decides to switch to it or to drop
+    /// it.
     aside: BTreeMap<SnapshotId, Box<Restored<S>>>,
     /// The leader of the current term, if known.
     leader: Option<NodeId>,
-    /// The last change of the catalog whose priorities the core has.
+    /// The catalog version (the entry that last changed it) whose member priorities were passed to the core.
     priorities_of: LogId,
-    /// The core's count of configuration changes at the last report.
+    /// The core's count of configuration changes when `Action::ConfigurationChanged` was last emitted.
     configuration_changes: u64,
     phase: Phase,
     disk_room: bool,
     snapshot_asked: bool,
     is_snapshot_unreadable: bool,
-    /// Whether the embedder knows [`Action::LongReply`].
+    /// Whether the driver has opted in to streamed replies ([`Action::LongReply`]).
     replies_in_chunks: bool,
     tick: Tick,
-    /// The monotonic clock of the current step. It never goes back.
+    /// The monotonic time of the current step. The value never decreases.
     mono: Micros,
-    /// This node's wall clock at the current step.
+    /// This node's wall-clock time at the current step.
     wall: Millis,
-    /// The wake-up time of the core.
+    /// The time at which the Raft core has asked to be woken.
     core_wake: Option<Micros>,
     done: Done,
-    /// The times by which reads are judged once their indexes are applied, in ascending order.
+    /// Log times at which reads may evaluate expiry, in ascending order. Each takes effect once its index is
+    /// applied.
     read_times: VecDeque<ReadTime>,
-    /// The last `WakeAt`.
+    /// The wake-up time that was last requested from the driver with `Action::WakeAt`.
     wake: Option<Micros>,
-    /// The round that further reads of this batch may use.
+    /// The open ReadIndex round, which further reads of the current batch may join.
     round: Option<ReadId>,
-    // Empty between steps. Kept for its memory.
+    // The events for the core's next step. The vector is empty between steps, and is kept only to reuse its
+    // allocation.
     inbox: Vec<raft::Event>,
-    /// Taken out while the actions of the core are performed. Boxed, because they are large.
+    /// A reusable buffer for the core's actions, boxed because it is large. It is `None` while the replica
+    /// handles those actions.
     outbox: Option<Box<raft::Actions>>,
     replies: Replies,
     entries: BytesMut,
     ended: Vec<(Tag, Outcome)>,
 }
 
-/// The work of one step.
+/// The work that the current step has done so far, which is checked against the step's budgets.
 #[derive(Debug, Clone, Copy, Default)]
 struct Done {
-    /// Work on commands.
+    /// The estimated nanoseconds spent on applying entries.
     applying: Work,
-    /// Work on scripts, and on the fork for them.
+    /// The estimated nanoseconds spent on running scripts, and on updating the leader's fork of the state for
+    /// them.
     scripting: u64,
-    /// Work on queries.
+    /// The estimated nanoseconds spent on answering queries.
     reading: Work,
-    /// The part of it that scripts took.
+    /// The share of `reading` that was spent on read-only scripts.
     reading_scripts: u64,
-    /// Bytes of replies to queries.
+    /// The total length of the replies to queries, in bytes.
     read_bytes: usize,
-    /// Whether the step had an [`Event::Wake`].
+    /// Whether the step included an [`Event::Wake`].
     was_woken: bool,
-    /// Whether a task has returned the state. It is not lent again in this step, so that snapshots get their turn.
+    /// Whether a background task has returned the state in this step. If so, the state is not lent again until
+    /// the next step. Otherwise back-to-back tasks could prevent every snapshot.
     has_regained_state: bool,
 }
 
 impl Done {
-    /// Begins the next step. The work of scripts carries over unless that `is_later`: an embedder may divide a batch
-    /// into many steps and send nothing in between, and each script may take much of an election timeout.
+    /// Resets the work counters for a new step. `is_later` says whether the clock has advanced since the
+    /// previous step.
+    ///
+    /// The work of scripts is reset only if the clock has advanced or the previous step had a `Wake`. A driver
+    /// may split one batch into many steps and send no messages in between. If each of those steps got a fresh
+    /// budget, a few slow scripts could add up to an election timeout.
     #[inline]
     fn begin_step(&mut self, is_later: bool) {
         if core::mem::take(&mut self.was_woken) || is_later {
@@ -258,26 +321,26 @@ impl Done {
     }
 }
 
-/// The phase of a replica.
+/// The lifecycle phase of a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
     Running,
-    /// It accepts no requests, and its core continues.
+    /// The replica refuses all requests, but its Raft core keeps running.
     Stopping,
-    /// It does nothing.
+    /// The replica has stopped after a fault. It refuses all requests and does not step its core.
     Halted,
 }
 
 impl<S: StateMachine> Replica<S> {
-    /// The newest version that this build and its state machine support.
+    /// The newest version that both this build and the state machine `S` support.
     pub const NEWEST: Version = Version::new(raft::CLUSTER_VERSION, S::LEVEL);
 
-    /// A replica with the contents of its disk. `restored` is the state of `recovered.snapshot`, if
-    /// there is one.
+    /// Creates a replica from the data that was recovered from disk. `restored` is the state loaded from
+    /// `recovered.snapshot`, if there is a snapshot.
     ///
     /// # Errors
     ///
-    /// A setting cannot work, or `restored` is not the state of `recovered.snapshot`.
+    /// Fails if a setting is invalid, or if `restored` does not match `recovered.snapshot`.
     pub fn new(
         config: Config,
         recovered: Recovered,
@@ -288,7 +351,8 @@ impl<S: StateMachine> Replica<S> {
         Self::with_machine(config, recovered, machine, None, now)
     }
 
-    /// Starts behind what was `replayed`, where the recovered entries begin.
+    /// Creates a replica from a state that has already replayed a prefix of the log. The entries in `recovered`
+    /// must directly follow that prefix.
     pub(crate) fn resume(
         config: Config,
         recovered: Recovered,
@@ -364,118 +428,147 @@ impl<S: StateMachine> Replica<S> {
         Ok(replica)
     }
 
+    /// Sets the process's memory budget, which determines how much of the log stays in memory and when a
+    /// snapshot becomes urgent.
     pub(crate) fn set_allowance(&mut self, memory_budget: MemoryBudget) {
         self.policy.memory_budget = memory_budget;
     }
 
-    /// Drops the entries up to `index` from memory, because all members have them.
+    /// Drops applied entries up to `index` from memory, because all members have them. A short tail of the log
+    /// is kept. Returns the dropped entries, so that the caller can free them off the hot path.
+    ///
+    /// Does nothing unless `measure_log_by_restart` is in effect.
     pub(crate) fn release_log(&mut self, index: LogIndex) -> Option<raft::Discarded> {
         self.policy.held_bytes(false)?;
         self.raft.shorten_log(index.min(self.machine.applied.index), self.config.raft.trailing_bytes / 8)
     }
 
-    /// The state of saving snapshots.
+    /// Returns whether a snapshot is being saved, and whether the last attempt failed.
     pub fn saves(&self) -> Saves {
         self.policy.saves()
     }
 
-    /// Whether the next snapshot is due while one is still being saved, or a follower waits for one.
+    /// Returns whether the driver should speed up saving the snapshot. This is the case if the next snapshot is
+    /// already due, if the current one keeps too much memory alive, or if a follower is waiting for a snapshot.
     pub fn is_snapshot_pressing(&self) -> bool {
         self.policy.is_pressing() || self.raft.is_snapshot_awaited()
     }
 
-    /// From now on [`Config::snapshot_log_bytes`] limits what a restart takes, not the length of the log
-    /// on disk. An entry counts as `entry_cost` bytes and an eighth of its length, or as its length if
-    /// that is less. So the log may grow to eight times the limit, if [the disk has
-    /// space](Self::set_free_disk_bytes) and the state has a quarter of that. Memory holds no more of it than
-    /// the limit, and up to 192 MiB more while a follower is slow. A follower that needs older entries gets a
-    /// snapshot, which is then taken for it.
+    /// Makes [`Config::snapshot_log_bytes`] limit the time that a restart takes, instead of the length of the
+    /// log on disk. Long entries replay faster per byte, so this saves snapshots when values are large.
+    ///
+    /// An entry then counts as `entry_cost` bytes plus an eighth of its length, but never as more than its
+    /// length. The log on disk may therefore grow to eight times the limit, provided that [the disk has
+    /// space](Self::set_free_disk_bytes) and the state is at least a quarter as large as the log.
+    ///
+    /// Memory holds at most the limit of that log, and up to 192 MiB more while a follower is slow. If a
+    /// follower needs older entries, the leader takes a new snapshot and sends that instead.
     pub fn measure_log_by_restart(&mut self, entry_cost: u64) {
         self.policy.measure_by_restart(entry_cost);
     }
 
-    /// Reports the free bytes of the disk. While they would not hold the next snapshot and as much log
-    /// again, entries count by their length, whatever [a restart takes](Self::measure_log_by_restart).
-    /// Without a report, the disk is taken to be large enough.
+    /// Reports the free space on the disk, in bytes. Until the first report, the disk is assumed to be large
+    /// enough.
+    ///
+    /// If the space could not hold the next snapshot plus another log of the current length, entries count by
+    /// their full length instead of their [restart cost](Self::measure_log_by_restart), so that the log is
+    /// compacted sooner.
     pub fn set_free_disk_bytes(&mut self, bytes: u64) {
         self.policy.set_free_bytes(bytes);
     }
 
-    /// See [`Raft::set_thrifty`]. As a follower, a thrifty replica also stores before it applies: committed
-    /// entries of 32 KiB or more wait for an [`Event::Wake`], which it asks for at once.
+    /// Lets a leader batch its messages to the followers that it does not need for a majority. See
+    /// [`Raft::set_thrifty`].
+    ///
+    /// A thrifty follower also gives storing entries priority over applying them. When 32 KiB or more are
+    /// committed at once, it applies them at the next [`Event::Wake`], which it requests immediately.
     pub fn set_thrifty(&mut self, is_thrifty: bool) {
         self.raft.set_thrifty(is_thrifty);
     }
 
-    /// From now on a read may end with [`Action::LongReply`]: see [`StateMachine::query_in_pieces`]. Replies
-    /// that are written at once then count as [work](Config::step_work), by their length.
+    /// Enables streamed replies: a read with a long reply may then end with [`Action::LongReply`]. See
+    /// [`StateMachine::query_in_pieces`].
+    ///
+    /// Replies that are not streamed then count against the step's [work budget](Config::step_work), in
+    /// proportion to their length.
     pub fn reply_in_pieces(&mut self) {
         self.replies_in_chunks = true;
     }
 
-    /// From now on an entry of this term or a later one is answered under its tag, if it has the origin `oldest` or a
-    /// later one of that process.
+    /// Tells the replica which forwarded writes to look for in the log. `oldest` holds the origin of the oldest
+    /// unanswered one, and the term in which it was sent.
+    ///
+    /// When the replica applies an entry of that term or later whose origin names the same process and the same
+    /// or a higher tag, it emits the entry's reply under that tag.
     #[inline]
     pub(crate) fn await_forwarded(&mut self, oldest: Option<(Origin, Term)>) {
         self.awaited = oldest;
     }
 
-    /// How often a snapshot has replaced the state, so that entries were skipped.
+    /// Returns how often a leader's snapshot has replaced the state. Each replacement skips entries that this
+    /// node never applies.
     #[doc(hidden)]
     pub fn switches(&self) -> u64 {
         self.switches
     }
 
-    /// The work on commands, and that on queries.
+    /// Returns the work counters for applying entries and for answering queries, in that order.
     pub(crate) fn work(&self) -> [Work; 2] {
         [self.done.applying, self.done.reading]
     }
 
-    /// Whether the log has grown so much during a snapshot that it should wait for its end. It may always grow by
-    /// `least` bytes.
+    /// Returns whether new writes should wait for the current snapshot to finish, because the log is growing
+    /// faster than the snapshot is saved, or because memory is nearly exhausted. Log growth below `least` bytes
+    /// is always tolerated.
     #[inline]
     pub(crate) fn is_snapshot_behind(&self, least: u64) -> bool {
         self.policy.is_behind(least)
     }
 
-    /// The settings.
+    /// Returns the replica's settings.
     #[doc(hidden)]
     pub fn config(&self) -> &Config {
         &self.config
     }
 
-    /// The core, for its status and configuration.
+    /// Returns the Raft core, for reading its status and membership configuration.
     pub fn raft(&self) -> &Raft {
         &self.raft
     }
 
-    /// The status of the core. `applied` is what this state machine has applied, not what the core
-    /// has emitted.
+    /// Returns the status of the Raft core. The field `applied` is the index that the state machine has really
+    /// applied, which may be lower than the index that the core has handed out.
     pub fn status(&self) -> raft::Status {
         raft::Status { applied: self.machine.applied.index, ..self.raft.status() }
     }
 
-    /// The state machine, for its digest and for queries of this node's own state. Empty before the
-    /// founding entry or a snapshot is applied, and while it [is lent](Self::is_state_lent).
+    /// Returns the state machine, for reading its digest or querying this node's local state.
+    ///
+    /// The state is an empty placeholder until the cluster's first entry or a snapshot is applied, and while
+    /// the real state [is lent](Self::is_state_lent) to a background task.
     pub fn state(&self) -> &S {
         &self.machine.state
     }
 
-    /// The cluster's own records at the last applied entry.
+    /// Returns the catalog (cluster metadata such as users and `maxmemory`) as of the last applied entry.
     pub fn catalog(&self) -> &Catalog {
         &self.machine.catalog
     }
 
-    /// The digest of the state machine and the catalog. Without a catalog, that of the state machine.
+    /// Returns a hash of the state machine and the catalog, by which nodes check that their states are equal.
+    /// While the catalog has never been changed, this is the state machine's own digest.
     pub fn digest(&self) -> u128 {
         self.heavy.loan.as_ref().map_or_else(|| self.machine.digest(), |loan| loan.digest)
     }
 
+    /// Returns the number of keys in the state. While a background task holds the state, returns the size from
+    /// before the task began.
     pub(crate) fn size(&self) -> StateSize {
         self.heavy.loan.as_ref().map_or_else(|| self.machine.state.size(), |loan| loan.size)
     }
 
-    /// What the state machine uses. Its counters continue when a snapshot replaces it.
+    /// Returns the state machine's memory usage and counters. The counters keep counting when a snapshot
+    /// replaces the state.
     pub fn usage(&self) -> Usage {
         self.heavy
             .loan
@@ -483,12 +576,13 @@ impl<S: StateMachine> Replica<S> {
             .map_or_else(|| self.machine.state.usage().after(&self.retired), |loan| loan.usage)
     }
 
-    /// The last applied entry.
+    /// Returns the term and index of the last applied entry.
     pub fn applied(&self) -> LogId {
         self.machine.applied
     }
 
-    /// A view of all that is applied, and its position. `None` before the first entry, and while the state is lent.
+    /// Returns an immutable view of the applied state, together with its log position. Returns `None` before
+    /// the first entry is applied, and while the state is lent to a background task.
     pub(crate) fn view(&self) -> Option<(raft::SnapshotPoint, ReplicaView<S>)> {
         let Machine { applied: last, stamp, .. } = self.machine;
         let configuration = self.raft.configurations(last.index).next()?.clone();
@@ -496,22 +590,22 @@ impl<S: StateMachine> Replica<S> {
             .then(|| (raft::SnapshotPoint { last, stamp, configuration }, self.machine.view()))
     }
 
-    /// The context of the last applied entry, for queries of [`state`](Self::state).
+    /// Returns the index and time of the last applied entry, for querying [`state`](Self::state) directly.
     pub fn context(&self) -> Context {
         self.machine.context()
     }
 
-    /// The version to which the applied log has raised the cluster.
+    /// Returns the cluster version as of the last applied entry.
     pub fn version(&self) -> Version {
         self.machine.version
     }
 
-    /// The bytes of the replies that sessions keep.
+    /// Returns the total length, in bytes, of the replies that sessions store for retries.
     pub fn session_bytes(&self) -> u64 {
         self.machine.sessions.bytes()
     }
 
-    /// The number of open sessions, and of requests in progress.
+    /// Returns the number of open sessions and the number of requests in progress, in that order.
     pub fn load(&self) -> (usize, usize) {
         (self.machine.sessions.len(), self.pending.len() + self.scripts.queue.len() + self.held_reads())
     }

@@ -1,15 +1,17 @@
-//! Binds a session to the user who opened it. Session ids are log indexes and easy to guess. Without an
-//! owner, one user could read the kept replies of another, or use up its numbers.
+//! Binds a session to the user who opened it. Session ids are log indexes, and so are easy to guess. Without an
+//! owner, one user could read the stored replies of another user, or use up that user's sequence numbers.
 //!
-//! An owner is a hash of the user's name and [identity](super::Catalog::identity). The gateway names it when
-//! a session is opened, and whenever it is used:
+//! An owner is a hash of the user's name and [identity](super::Catalog::identity). The gateway puts the hash
+//! into the nonce when it opens a session, and into every request that uses the session. The hash has a short
+//! form and a long form:
 //!
-//! | from cluster version | bits | in the nonce | in a request |
+//! | from cluster version | hash | position in the nonce | position in a request |
 //! | --- | --- | --- | --- |
-//! | 4 | 16 | `MARK`, the owner, a hash of the client's nonce | the highest bits of the id |
-//! | 6 | 128 more | behind all that | [`Signed`] |
+//! | 4 | 16 bits | after `MARK`, and before a hash of the client's nonce | the highest bits of the session id |
+//! | 6 | 128 more bits | at the end | [`Signed`] |
 //!
-//! The long form is compared where both session and request have it, so sessions outlast the upgrade.
+//! The long hashes are compared only if both the session and the request have one, so sessions survive the
+//! upgrade to version 6.
 
 use alloc::boxed::Box;
 
@@ -19,14 +21,17 @@ use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128, xxh3_128_with_seed};
 use super::{Request, SessionId, Signed};
 use crate::raft::LogIndex;
 
-/// Begins the nonce of a session that has an owner.
+/// The prefix that marks the nonce of a session that has an owner.
 const MARK: &[u8] = b"\xffowned by\xff";
-/// The length of such a nonce without the long form.
+/// The length of an owned session's nonce without the 128-bit owner hash: the prefix, the 16-bit owner hash,
+/// and a hash of the client's nonce.
 const SHORT_NONCE: usize = MARK.len() + 2 + 16;
-/// The bits of a log index in a session id.
+/// The number of low bits of a session id that hold the log index. The remaining 16 bits hold the short owner
+/// hash.
 const INDEX_BITS: u32 = 48;
 
-/// The owner of a session. The default one stands for the default user.
+/// The user who owns a session, as a 16-bit hash and, from cluster version 6 on, a 128-bit hash.
+/// `Owner::default()` stands for the default user.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[doc(hidden)]
 pub struct Owner {
@@ -35,29 +40,34 @@ pub struct Owner {
 }
 
 impl Owner {
-    /// An administrator, who may close the sessions of all owners.
+    /// The special owner used for an administrator, who may close the sessions of any user.
     pub const ANYBODY: Self = Self { short: 0, long: Some(0) };
 
-    /// In a request to close a session, this id stands for all of its owner.
+    /// A wildcard session id. A request to close it closes all sessions of the request's owner.
     pub const EVERY: SessionId = (1 << INDEX_BITS) - 1;
 
-    /// What both forms of an owner have in common. Few other owners share it.
+    /// Returns the 16-bit owner hash, by which sessions are counted per user. Every owner has this hash in all
+    /// cluster versions, but different users may collide on it.
     pub(super) fn group(self) -> u16 {
         self.short
     }
 
-    /// A user before cluster version 6.
+    /// Returns the owner for the user `name` before cluster version 6, with only the 16-bit hash.
     pub fn named(name: &[u8]) -> Self {
         Self { long: None, ..Self::identified(name, 0) }
     }
 
-    /// A user from then on.
+    /// Returns the owner for the user `name` from cluster version 6 on, with both hashes. `identity`
+    /// distinguishes the user from a deleted user of the same name.
     pub fn identified(name: &[u8], identity: LogIndex) -> Self {
         let long = Some(xxh3_128_with_seed(name, identity));
         Self { short: (xxh3_64_with_seed(name, identity) as u16).max(1), long }
     }
 
-    /// The nonce that opens a session of this owner. `unique` stands in for an empty one.
+    /// Builds the nonce that opens a session for this owner, from the nonce `chosen` by the client. The default
+    /// user's nonce is passed through unchanged.
+    ///
+    /// An empty `chosen` asks for a new session each time, so it is replaced by a value from `unique`.
     pub fn nonce(self, chosen: &[u8], unique: impl FnOnce() -> u128) -> Bytes {
         if self == Self::default() {
             return Bytes::copy_from_slice(chosen);
@@ -68,12 +78,16 @@ impl Owner {
         nonce.into()
     }
 
-    /// The id by which this owner uses a session. An id that names an owner already names no session.
+    /// Returns the session id `id` with this owner's 16-bit hash in its highest bits, for use in a request.
+    ///
+    /// If those bits are already set, returns 0, which matches no session. A client therefore cannot forge the
+    /// hash of another user.
     pub fn claim(self, id: SessionId) -> SessionId {
         if id >> INDEX_BITS == 0 { id | u64::from(self.short) << INDEX_BITS } else { 0 }
     }
 
-    /// Adds the long form to a request that has a [`claim`](Self::claim).
+    /// Attaches the 128-bit owner hash, if there is one, to a request whose session id came from
+    /// [`claim`](Self::claim).
     pub fn sign(self, request: Request) -> Request {
         match self.long {
             Some(owner) => Request::Signed(Box::new(Signed { owner: Some(owner), origin: None, request })),
@@ -81,11 +95,14 @@ impl Owner {
         }
     }
 
-    /// The owner and the session of a request.
+    /// Splits the session id of a request into the owner and the plain session id. `long` is the request's
+    /// 128-bit owner hash, if it has one.
     pub(super) fn of_claim(claim: SessionId, long: Option<u128>) -> (Self, SessionId) {
         (Self { short: (claim >> INDEX_BITS) as u16, long }, claim & ((1 << INDEX_BITS) - 1))
     }
 
+    /// Extracts the owner from a session's nonce. A nonce without the `MARK` prefix belongs to the default
+    /// user.
     pub(super) fn of_nonce(nonce: &[u8]) -> Self {
         let Some(short) = nonce.strip_prefix(MARK).and_then(<[u8]>::first_chunk) else {
             return Self::default();
@@ -94,12 +111,14 @@ impl Owner {
         Self { short: u16::from_le_bytes(*short), long }
     }
 
-    /// The nonce that the same user and name had before cluster version 6.
+    /// Strips the 128-bit owner hash from `nonce`, which yields the nonce that the same client would have had
+    /// before cluster version 6. Returns `None` if `nonce` has no such hash.
     pub(super) fn short_nonce(nonce: &[u8]) -> Option<&[u8]> {
         Self::of_nonce(nonce).long.and(nonce.get(..SHORT_NONCE))
     }
 
-    /// Whether a request of `other` may use a session of this owner.
+    /// Returns whether a request from `other` may use a session of this owner. The 128-bit hashes are compared
+    /// only if both sides have one.
     pub(super) fn admits(self, other: Self) -> bool {
         self.short == other.short && self.long.zip(other.long).is_none_or(|(ours, theirs)| ours == theirs)
     }

@@ -1,7 +1,10 @@
-//! A request that is longer than an entry stands in the log in parts, and runs at the entry that joins them.
+//! Requests that are too long for one log entry. Such a request is stored as a series of fragments (`Part`
+//! entries), and runs when the final `Join` entry is applied.
 //!
-//! The parts of one request follow each other, and any other entry ends them. So they end with their term, and there
-//! is only one request to keep. They are state: a snapshot between two parts contains the earlier ones.
+//! The fragments of a request must be consecutive in the log, and any other entry discards them. A new leader's
+//! no-op therefore discards an unfinished request, and at most one request is ever being reassembled. The
+//! collected fragments are part of the replicated state: a snapshot that is taken between two fragments
+//! contains the earlier fragments.
 
 use alloc::vec::Vec;
 
@@ -9,24 +12,26 @@ use bytes::Bytes;
 
 use crate::raft;
 
-/// The most bytes of a command that [travels in parts](super::Replica::defer_heavy_work).
+/// The maximum length in bytes (1.5 GiB) of a command that is [split across several
+/// entries](super::Replica::defer_heavy_work).
 pub const MAX_REQUEST: usize = 3 << 29;
 
-/// So many parts may be under way.
+/// The maximum number of fragments that may be in flight at the same time.
 pub(crate) const WINDOW: usize = 4;
 
-/// Whether a command of this length does not fit into an entry.
+/// Returns whether a command of `len` bytes is too long for one log entry.
 #[inline]
 pub(crate) const fn is_long(len: usize, config: &raft::Config) -> bool {
     len + super::ENTRY_OVERHEAD > config.max_entry_bytes
 }
 
-/// The bytes of a part. A heartbeat may wait behind a few of them.
+/// Returns the length of a fragment in bytes. Fragments are at most 1 MiB, because a heartbeat may be queued
+/// behind several of them.
 pub(crate) fn part_len(config: &raft::Config) -> usize {
     (config.max_entry_bytes / 2).min(config.max_uncommitted_bytes / (2 * WINDOW)).clamp(1, 1 << 20)
 }
 
-/// The parts so far. They share the memory of their entries.
+/// The fragments of a long request that have been applied so far. They share the buffers of their log entries.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Parts {
     pub(super) list: Vec<Bytes>,
@@ -34,7 +39,10 @@ pub(super) struct Parts {
 }
 
 impl Parts {
-    /// Adds a part. One that does not continue the others ends them, and at offset 0 another request begins.
+    /// Adds the fragment that starts at byte `offset` of its request.
+    ///
+    /// A fragment that does not continue the collected fragments discards them. It then starts a new request if
+    /// its offset is 0, and is ignored otherwise.
     pub(super) fn add(&mut self, offset: u64, part: Bytes) {
         if offset != self.len as u64 && !planted!("new-request-continues-old-parts") {
             *self = Self::default();

@@ -1,4 +1,5 @@
-//! Requests in progress. Each gets exactly one result, which is certainly true.
+//! Tracks the requests in progress, so that each gets exactly one outcome, and never a wrong one. Where the
+//! replica cannot know whether a write happened, it reports the outcome as unknown.
 //!
 //! ```text
 //! propose ─► appended (index, term) ─► applied with this term ........ its reply
@@ -10,8 +11,12 @@
 //!                                   └► aborted, or deadline .......... not done
 //! ```
 //!
-//! A loss of leadership decides nothing: the entry may still be committed, and the request then
-//! gets its real reply.
+//! A write is identified by the index and term of its entry. The index alone is not enough, because another
+//! leader may put a different entry there. A read first waits for its *round*, the ReadIndex exchange that
+//! confirms leadership and yields a commit index, and then waits until that index is applied.
+//!
+//! Losing leadership does not end a write. Its entry may still be committed, and the request then gets its real
+//! reply.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -23,11 +28,11 @@ use super::{Outcome, Refused, Tag};
 use crate::raft::{LogIndex, ProposalId, ReadId, Term, TransferId};
 use crate::time::Micros;
 
-/// The least time between two sweeps for deadlines, so that many different deadlines cost no more
-/// than equal ones.
+/// The minimum time, in microseconds, between two scans for expired deadlines. Each scan visits every request,
+/// so without this limit many distinct deadlines would cause as many scans.
 const SWEEP_INTERVAL: Micros = 1_000;
 
-/// A waiting request: its tag, its client and its deadline.
+/// The identity of a waiting request: its tag, its client and its deadline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Waiter {
     pub(super) tag: Tag,
@@ -35,7 +40,7 @@ pub(super) struct Waiter {
     pub(super) deadline: Micros,
 }
 
-/// An appended write.
+/// A write whose entry has been appended to the log, and that waits for the entry to be applied.
 #[derive(Debug)]
 struct Write {
     index: LogIndex,
@@ -43,69 +48,73 @@ struct Write {
     waiter: Waiter,
 }
 
-/// A read. `at` is the id of its round until the round ends, and then the index to wait for.
+/// A waiting read. In `Pending::reads`, `at` is the id of the read's ReadIndex round. In `Pending::ready`, `at`
+/// is the log index that must be applied before the read is answered.
 #[derive(Debug)]
 struct Read {
     at: u64,
     waiter: Waiter,
-    /// `None` for a barrier.
+    /// The query to run, or `None` for a `Request::Barrier`, which only waits.
     query: Option<Bytes>,
 }
 
-/// The result for a request that waited at the index of an applied entry.
+/// The effect of an applied entry on a write that was waiting at or below the entry's index.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Applied {
-    /// The entry's reply belongs to this request.
+    /// The applied entry is this request's own, so the entry's reply belongs to the request.
     Own(Tag),
-    /// The entry of this request was replaced, so it was not done.
+    /// An entry of another term was applied at this request's index, so the write did not happen.
     Replaced(Tag),
-    /// A snapshot covers the entry of this request.
+    /// A snapshot skipped over this request's index, so it is unknown whether the write happened.
     Passed(Tag),
 }
 
-/// Requests in progress.
+/// The requests in progress, with one queue for each stage that a request can be in.
 #[derive(Debug, Default)]
 pub(super) struct Pending {
-    /// Proposals that the core has not yet appended or refused, in order of their ids. It does
-    /// either within the step.
+    /// Proposals that the Raft core has neither appended nor refused yet, in the order of their ids. The core
+    /// answers every proposal within the same step.
     proposed: VecDeque<(ProposalId, Waiter)>,
-    /// In order of (index, term).
+    /// Writes that are in the log and wait to be applied, sorted by index and then by term.
     writes: VecDeque<Write>,
-    /// Reads that wait for their round, in order of the rounds. The reads of one batch share a
-    /// round.
+    /// Reads that wait for their ReadIndex round to confirm leadership, sorted by round. The reads of one batch
+    /// share a round.
     reads: VecDeque<Read>,
-    /// Reads that wait for an index to be applied, in order of that index.
+    /// Reads that only wait for a log index to be applied, sorted by that index.
     ready: VecDeque<Read>,
-    /// Requests for a read index, in order of their rounds. They do not wait until it is applied.
+    /// `Request::ReadIndex` requests, sorted by round. They are answered as soon as the round ends, without
+    /// waiting for the index to be applied.
     indexes: VecDeque<(ReadId, Waiter)>,
-    /// Leadership transfers in progress. There are few, and the core ends each within about an
-    /// election timeout.
+    /// Leadership transfers in progress. The list stays short, because the core ends each transfer within about
+    /// an election timeout.
     transfers: VecDeque<(TransferId, Waiter)>,
-    /// No deadline is earlier than this. It is exact after a sweep, and only ever too early.
+    /// A lower bound on the deadlines of all requests. It is exact after a scan by `expire`, and may become too
+    /// early as requests finish.
     soonest: Option<Micros>,
     swept: Micros,
     last_id: u64,
 }
 
 impl Pending {
-    /// The number of waiting requests.
+    /// Returns the number of requests in progress.
     pub(super) fn len(&self) -> usize {
         let reads = self.reads.len() + self.ready.len() + self.indexes.len();
         self.proposed.len() + self.writes.len() + reads + self.transfers.len()
     }
 
-    /// The requests that may wait for the state. Their deadlines may only be moved to a later time.
+    /// Returns the writes and reads that a stalled state machine can delay, so that their deadlines can be
+    /// extended. The caller must not shorten a deadline, because `soonest` is not updated.
     pub(super) fn waiters(&mut self) -> impl Iterator<Item = &mut Waiter> {
         let reads = self.reads.iter_mut().chain(&mut self.ready).map(|read| &mut read.waiter);
         self.writes.iter_mut().map(|write| &mut write.waiter).chain(reads)
     }
 
-    /// When [`expire`](Self::expire) should be called.
+    /// Returns the time at which [`expire`](Self::expire) should next be called.
     pub(super) fn wake_at(&self) -> Option<Micros> {
         self.soonest.map(|at| at.max(self.swept.saturating_add(SWEEP_INTERVAL)))
     }
 
-    /// A write that is about to be proposed under the returned id.
+    /// Registers a write that is about to be proposed, and returns the proposal id to pass to the core.
     pub(super) fn propose(&mut self, waiter: Waiter) -> ProposalId {
         let id = self.fresh_id();
         self.note(waiter.deadline);
@@ -113,11 +122,13 @@ impl Pending {
         id
     }
 
-    /// The core appended a proposal.
+    /// Records that the core has appended the proposal `id` at `index` in `term`. Ignores a proposal that no
+    /// request waits for, such as a tick.
     pub(super) fn appended(&mut self, id: ProposalId, index: LogIndex, term: Term) {
         let Some(waiter) = self.take_proposed(id) else { return };
         let write = Write { index, term, waiter };
-        // Indexes grow while a leader leads; only after a truncation do they start again lower.
+        // A new write normally belongs at the end. Only if the log was truncated and this node leads again can
+        // its index be lower than that of a write still waiting from the earlier term.
         let at = match self.writes.back() {
             Some(last) if (last.index, last.term) > (index, term) => {
                 self.writes.partition_point(|w| (w.index, w.term) < (index, term))
@@ -127,26 +138,28 @@ impl Pending {
         self.writes.insert(at, write);
     }
 
-    /// Removes a proposal that the core has answered, and returns its request.
+    /// Removes the proposal `id`, which the core has appended or refused, and returns the request that waits
+    /// for it.
     pub(super) fn take_proposed(&mut self, id: ProposalId) -> Option<Waiter> {
-        // Answers come in the order of the proposals, so the first is nearly always the one.
+        // The core answers proposals in order, so this linear search nearly always stops at the first element.
         let at = self.proposed.iter().position(|&(other, _)| other == id)?;
         self.proposed.remove(at).map(|(_, waiter)| waiter)
     }
 
-    /// Proposals that the core did not answer within their step.
+    /// Removes one proposal that the core left unanswered at the end of a step, and returns its tag.
     pub(super) fn take_unanswered(&mut self) -> Option<Tag> {
         self.proposed.pop_front().map(|(_, waiter)| waiter.tag)
     }
 
-    /// Whether a write may wait for the entry at `index`, which is applied next.
+    /// Returns whether a client may be waiting for the reply of the entry at `index`, which is the next entry
+    /// to apply.
     #[inline]
     pub(super) fn awaits(&self, index: LogIndex) -> bool {
         self.writes.front().is_some_and(|write| write.index <= index)
     }
 
-    /// Removes the next write that the applied entry (`index`, `term`) decides. Call it until it
-    /// returns `None`.
+    /// Removes one write whose outcome is decided by applying the entry at `index` with `term`. Call this until
+    /// it returns `None`, because writes from several terms can wait at the same index.
     pub(super) fn applied(&mut self, index: LogIndex, term: Term) -> Option<Applied> {
         if self.writes.front()?.index > index {
             return None;
@@ -162,7 +175,7 @@ impl Pending {
         })
     }
 
-    /// Removes the next write that a snapshot up to `index` covers. Call it until it returns
+    /// Removes one write whose entry is covered by a snapshot that ends at `index`. Call this until it returns
     /// `None`.
     pub(super) fn passed(&mut self, index: LogIndex) -> Option<Tag> {
         if self.writes.front()?.index > index {
@@ -171,7 +184,7 @@ impl Pending {
         self.writes.pop_front().map(|write| write.waiter.tag)
     }
 
-    /// Removes the writes of terms before `term`.
+    /// Removes all writes that were appended in a term before `term`, and calls `end` with the tag of each.
     pub(super) fn overtaken(&mut self, term: Term, mut end: impl FnMut(Tag)) {
         self.writes.retain(|write| {
             if write.term < term {
@@ -181,7 +194,7 @@ impl Pending {
         });
     }
 
-    /// A transfer of leadership that is about to be asked for under the returned id.
+    /// Registers a request to transfer leadership, and returns the transfer id to pass to the core.
     pub(super) fn transfer(&mut self, waiter: Waiter) -> TransferId {
         let id = self.fresh_id();
         self.note(waiter.deadline);
@@ -189,55 +202,62 @@ impl Pending {
         id
     }
 
-    /// Removes a transfer that has ended, and returns its request.
+    /// Removes the finished leadership transfer `id`, and returns the tag of its request.
     pub(super) fn transfer_ended(&mut self, id: TransferId) -> Option<Tag> {
         let at = self.transfers.iter().position(|&(other, _)| other == id)?;
         self.transfers.remove(at).map(|(_, waiter)| waiter.tag)
     }
 
-    /// A new round for reads: its id, for the core.
+    /// Allocates the id of a new ReadIndex round.
     pub(super) fn open_round(&mut self) -> ReadId {
         self.fresh_id()
     }
 
-    /// A read that shares `round`, the last one opened.
+    /// Registers a linearizable read in `round`, which must be the most recently opened round so that the queue
+    /// stays sorted.
     pub(super) fn read(&mut self, round: ReadId, waiter: Waiter, query: impl Into<Option<Bytes>>) {
         self.note(waiter.deadline);
         self.reads.push_back(Read { at: round, waiter, query: query.into() });
     }
 
-    /// A request for the index of `round`, the last one opened.
+    /// Registers a `Request::ReadIndex` in `round`, which must be the most recently opened round so that the
+    /// queue stays sorted.
     pub(super) fn ask_index(&mut self, round: ReadId, waiter: Waiter) {
         self.note(waiter.deadline);
         self.indexes.push_back((round, waiter));
     }
 
-    /// The next request for the index of `round`, which has ended; to be called until `None`.
+    /// Removes one `Request::ReadIndex` of the finished `round`, and returns its tag. Call this until it
+    /// returns `None`.
     #[inline]
     pub(super) fn index_ended(&mut self, round: ReadId) -> Option<Tag> {
         let at = self.indexes.binary_search_by_key(&round, |&(round, _)| round).ok()?;
         self.indexes.remove(at).map(|(_, waiter)| waiter.tag)
     }
 
-    /// A read of whatever is applied.
+    /// Queues a local read, which may be answered from any applied state. It is placed after the other reads
+    /// that wait for no index, to preserve their order.
     pub(super) fn read_local(&mut self, waiter: Waiter, query: Bytes) {
         self.note(waiter.deadline);
         let at = self.ready.partition_point(|read| read.at == 0);
         self.ready.insert(at, Read { at: 0, waiter, query: Some(query) });
     }
 
-    /// A read that was answerable before all that are now.
+    /// Returns a read to the front of the queue. The read was taken out earlier and then held back, so it
+    /// precedes all reads that are still queued.
     pub(super) fn put_back(&mut self, waiter: Waiter, query: Bytes) {
         self.note(waiter.deadline);
         self.ready.push_front(Read { at: 0, waiter, query: Some(query) });
     }
 
-    /// The round is over: its reads may be answered once `index` is applied.
+    /// Records that `round` has confirmed leadership. Its reads move to the `ready` queue, and may be answered
+    /// once `index` is applied.
     pub(super) fn round_ready(&mut self, round: ReadId, index: LogIndex) {
         let start = self.reads.partition_point(|read| read.at < round);
         let end = self.reads.partition_point(|read| read.at <= round);
         if self.ready.is_empty() && end - start == self.reads.len() {
-            // Usually all waiting reads share one round.
+            // Fast path: all waiting reads belong to this round, so swap the queues instead of moving each
+            // read.
             mem::swap(&mut self.ready, &mut self.reads);
             self.ready.iter_mut().for_each(|read| read.at = index);
             return;
@@ -248,7 +268,8 @@ impl Pending {
         self.ready.append(&mut later);
     }
 
-    /// The next read of a round that the core gave up; to be called until `None`.
+    /// Removes one request of a `round` that the core has aborted, and returns its tag. Call this until it
+    /// returns `None`.
     pub(super) fn round_aborted(&mut self, round: ReadId) -> Option<Tag> {
         let Ok(at) = self.reads.binary_search_by_key(&round, |read| read.at) else {
             return self.index_ended(round);
@@ -256,7 +277,8 @@ impl Pending {
         self.reads.remove(at).map(|read| read.waiter.tag)
     }
 
-    /// The next read that may be answered from a state in which `applied` is applied; to be called until `None`.
+    /// Removes the next read that may be answered once the log is applied up to `applied`, and returns it with
+    /// its query. Call this until it returns `None`.
     pub(super) fn answerable(&mut self, applied: LogIndex) -> Option<(Waiter, Option<Bytes>)> {
         if self.ready.front()?.at > applied {
             return None;
@@ -264,31 +286,37 @@ impl Pending {
         self.ready.pop_front().map(|read| (read.waiter, read.query))
     }
 
-    /// The index that the next read waits for, or 0 if any will do.
+    /// Returns the log index that the first read in the `ready` queue waits for. 0 means that any applied state
+    /// will do.
     pub(super) fn next_read_index(&self) -> Option<LogIndex> {
         self.ready.front().map(|read| read.at)
     }
 
-    /// The queries that [`answerable`](Self::answerable) will give, in their order.
+    /// Returns the queries that [`answerable`](Self::answerable) will return next, in order, without removing
+    /// them. Used for prefetching.
     pub(super) fn queries(&self, applied: LogIndex) -> impl Iterator<Item = &[u8]> {
         self.ready.iter().take_while(move |read| read.at <= applied).filter_map(|read| read.query.as_deref())
     }
 
-    /// Moves the answerable reads of `client` behind all others, because it has used up a step.
+    /// Moves the answerable reads of `client` behind those of all other clients. Called when a read of that
+    /// client has used up the step's budget, so that one client cannot starve the others.
     pub(super) fn give_way(&mut self, client: u64, applied: LogIndex) {
         let end = self.ready.partition_point(|read| read.at <= applied);
         let answerable = self.ready.make_contiguous().get_mut(..end).unwrap_or_default();
-        // What may be answered now may be answered from any later state.
+        // Clear the indexes, so that the queue is still sorted after the reordering. This is safe because these
+        // indexes are applied already. The sort is stable, so each client's reads keep their order.
         answerable.iter_mut().for_each(|read| read.at = 0);
         answerable.sort_by_key(|read| read.waiter.client == client);
     }
 
-    /// Whether there is an [`answerable`](Self::answerable) read.
+    /// Returns whether [`answerable`](Self::answerable) would return a read.
     pub(super) fn has_answerable(&self, applied: LogIndex) -> bool {
         self.ready.front().is_some_and(|read| read.at <= applied)
     }
 
-    /// Removes all requests whose deadline has passed, each with its outcome.
+    /// Removes all requests whose deadline has passed, and appends their tags and outcomes to `ended`. Writes
+    /// and leadership transfers end as undetermined, because they may still take effect. Reads are refused as
+    /// timed out.
     pub(super) fn expire(&mut self, now: Micros, ended: &mut Vec<(Tag, Outcome)>) {
         if self.wake_at().is_none_or(|at| at > now) {
             return;
@@ -312,8 +340,8 @@ impl Pending {
         self.swept = now;
     }
 
-    /// Removes all requests, each with the outcome that is certain when nothing more will be
-    /// learned.
+    /// Removes all requests because the replica is stopping, and appends their tags and outcomes to `ended`.
+    /// Writes and leadership transfers end as undetermined, and reads are refused.
     pub(super) fn stop(&mut self, ended: &mut Vec<(Tag, Outcome)>) {
         let unknown = self.proposed.drain(..).map(|(_, waiter)| waiter);
         let unknown = unknown.chain(self.writes.drain(..).map(|write| write.waiter));
@@ -325,12 +353,14 @@ impl Pending {
         self.soonest = None;
     }
 
-    /// A new id. Used directly for a proposal that no request waits for.
+    /// Allocates a new id for a proposal, a round or a transfer. Other modules call this directly for a
+    /// proposal that no request waits for, such as a tick.
     pub(super) fn fresh_id(&mut self) -> u64 {
         self.last_id += 1;
         self.last_id
     }
 
+    /// Lowers `soonest` to `deadline` if that deadline is earlier.
     fn note(&mut self, deadline: Micros) {
         self.soonest = Some(self.soonest.map_or(deadline, |at| at.min(deadline)));
     }
@@ -368,7 +398,7 @@ mod tests {
     const TIMED_OUT: Outcome = Outcome::Refused(Refused::TimedOut);
 
     #[test]
-    fn a_write_gets_the_reply_of_its_own_index_and_term() {
+    fn write_gets_the_reply_only_if_both_index_and_term_match() {
         let mut pending = Pending::default();
         append(&mut pending, 1, 100, 5, 2);
         append(&mut pending, 2, 100, 6, 2);
@@ -380,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn two_leaderships_of_one_node_may_wait_at_one_index() {
+    fn writes_from_two_terms_can_wait_at_the_same_index() {
         let mut pending = Pending::default();
         append(&mut pending, 1, 100, 5, 2);
         append(&mut pending, 2, 100, 6, 2);
@@ -391,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_that_passes_an_index_leaves_it_unknown() {
+    fn write_covered_by_a_snapshot_has_an_unknown_outcome() {
         let mut pending = Pending::default();
         append(&mut pending, 1, 100, 5, 2);
         append(&mut pending, 2, 100, 6, 2);
@@ -401,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_proposal_is_given_back_once() {
+    fn refused_proposal_is_removed_only_once() {
         let mut pending = Pending::default();
         let (first, second) = (pending.propose(waiter(1, 100)), pending.propose(waiter(2, 100)));
         assert_eq!(pending.take_proposed(second).map(|w| w.tag), Some(2));
@@ -415,14 +445,14 @@ mod tests {
     }
 
     #[test]
-    fn reads_of_a_round_wait_for_its_index() {
+    fn reads_wait_until_their_read_index_is_applied() {
         let mut pending = Pending::default();
         let early = pending.open_round();
         pending.read(early, waiter(1, 100), Bytes::from_static(b"a"));
         let late = pending.open_round();
         pending.read(late, waiter(2, 100), Bytes::from_static(b"b"));
         pending.read(late, waiter(3, 100), Bytes::from_static(b"c"));
-        // Rounds need not end in order.
+        // The later round ends first here, because rounds may end in any order.
         pending.round_ready(late, 9);
         assert_eq!(answered(&mut pending, 8), None);
         pending.round_ready(early, 7);
@@ -454,7 +484,7 @@ mod tests {
     }
 
     #[test]
-    fn an_aborted_round_gives_all_its_reads_back_and_no_other() {
+    fn aborting_a_read_round_removes_only_the_reads_of_that_round() {
         let mut pending = Pending::default();
         let (first, second) = (pending.open_round(), pending.open_round());
         pending.read(first, waiter(1, 100), Bytes::new());
@@ -467,7 +497,7 @@ mod tests {
     }
 
     #[test]
-    fn timeout_outcome_by_request_kind() {
+    fn timed_out_writes_are_undetermined_and_timed_out_reads_are_refused() {
         let mut pending = Pending::default();
         assert_eq!(pending.wake_at(), None);
         append(&mut pending, 1, 5_000, 5, 2);
@@ -489,7 +519,7 @@ mod tests {
     }
 
     #[test]
-    fn many_different_deadlines_do_not_wake_more_often_than_the_pause() {
+    fn deadlines_are_scanned_at_most_once_per_sweep_interval() {
         let mut pending = Pending::default();
         for tag in 0..1000 {
             append(&mut pending, tag, 10_000 + tag, tag, 1);
@@ -501,7 +531,7 @@ mod tests {
     }
 
     #[test]
-    fn stop_outcome_by_request_kind() {
+    fn stop_ends_writes_as_undetermined_and_refuses_reads() {
         let mut pending = Pending::default();
         append(&mut pending, 1, 100, 5, 2);
         let round = pending.open_round();
@@ -515,9 +545,10 @@ mod tests {
         assert_eq!((pending.len(), pending.wake_at()), (0, None));
     }
 
-    /// Random histories: whatever happens, each request ends exactly once.
+    /// Runs random sequences of writes, reads, term changes and timeouts, and checks that every request ends
+    /// exactly once.
     #[test]
-    fn no_request_is_forgotten_and_none_ends_twice() {
+    fn every_pending_request_ends_exactly_once() {
         for seed in 0..200 {
             let mut rng = Rng::new(seed);
             let mut pending = Pending::default();
@@ -563,7 +594,7 @@ mod tests {
                         ended.extend(answered.map(|(waiter, _)| waiter.tag));
                     }
                     7 => ended.extend(expired(&mut pending, now).into_iter().map(|(tag, _)| tag)),
-                    // A new leadership over a log that was cut.
+                    // The log is truncated, and this node becomes the leader again in a later term.
                     8 => {
                         term += 2;
                         last = done + rng.below(last - done + 1);

@@ -1,53 +1,62 @@
-//! Decides when to save a snapshot: when the log has grown enough, and no other snapshot is being
-//! saved.
+//! Decides when to save a snapshot. Frequent snapshots waste disk bandwidth, and rare snapshots make the log
+//! long and restarts slow.
+//!
+//! Only one snapshot is saved at a time. The next snapshot is due when the log has grown by a fixed limit and
+//! by a share of the last snapshot's size, or when most of the data has been deleted. The limit can count the
+//! estimated cost of a restart instead of bytes (see `Replica::measure_log_by_restart`).
+//!
+//! The policy also decides when a running snapshot must speed up (`is_pressing`), when writes must wait for it
+//! (`is_behind`), and how much of the log stays in memory (`held_bytes`).
 
 use crate::budget::{self, MemoryBudget, Pressure};
 
-/// The state of saving snapshots.
+/// The status of snapshot saving on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Saves {
-    /// A snapshot is being saved.
+    /// Whether a snapshot is currently being saved.
     pub under_way: bool,
-    /// The last attempt failed, and none has succeeded since.
+    /// Whether the most recent attempt to save a snapshot failed.
     pub last_failed: bool,
 }
 
-/// A restart reads and applies long entries about eight times as fast, per byte, as short ones.
+/// The factor by which a restart reads and applies long entries faster, per byte, than short entries.
 const LONG_ENTRY_SPEEDUP: u64 = 8;
 
-/// A log that is so many times as long as the state calls for a snapshot, however quick a restart would be. So does
-/// a state that has shrunk by this factor.
+/// The size ratio that triggers a snapshot even if a restart would be quick. It applies when the log has become
+/// this many times as large as the state, and when the state has shrunk by this factor.
 const DISPROPORTION: u64 = 4;
 
-/// Decides when a snapshot is due. Bytes are packed bytes of applied entries.
+/// Decides when a snapshot is due. Log sizes are the encoded bytes of applied entries.
 #[derive(Debug)]
 pub(super) struct SnapshotPolicy {
     log_bytes: Option<u64>,
     growth_percent: u32,
-    /// The fixed restart cost of an entry, however short. `Some` if `log_bytes` limits the restart
-    /// cost and not the length.
+    /// The fixed cost of replaying one entry at a restart, expressed in bytes. If this is `Some`, `log_bytes`
+    /// limits the restart cost instead of the log's length.
     entry_cost: Option<u64>,
-    /// Free bytes of the disk at the last report.
+    /// The free space on the disk at the last report, in bytes.
     free_bytes: u64,
-    /// Length of the last snapshot's file.
+    /// The length of the last snapshot's file, in bytes.
     last_len: u64,
-    /// The bytes of the state if it counts them, and the most that it has had since the last snapshot.
+    /// The size of the state in bytes, if the state machine reports it. `peak` is the largest size since the
+    /// last snapshot was started.
     size: Option<u64>,
     peak: u64,
-    /// The log that was applied since the last snapshot.
+    /// The amount of log that has been applied since the last snapshot.
     grown: Log,
-    /// After a failure, the next attempt waits until `grown` has this many bytes, so that a full
-    /// disk is not tried again at once.
+    /// The value that `grown.bytes` must reach before a failed snapshot is retried, or 0 if the last attempt
+    /// did not fail. This backoff keeps a full disk from being retried at once.
     retry_at: u64,
     saving: Saving,
     pub(super) memory_budget: MemoryBudget,
 }
 
-/// A part of the log.
+/// The size of a range of the log, both in bytes and as a restart cost.
 #[derive(Debug, Clone, Copy, Default)]
 struct Log {
     bytes: u64,
-    /// Its restart cost, in bytes of short entries.
+    /// The estimated cost of replaying the range at a restart, expressed as the equivalent bytes of short
+    /// entries.
     cost: u64,
 }
 
@@ -57,19 +66,20 @@ impl Log {
     }
 }
 
-/// The snapshot that is being saved.
+/// Whether a snapshot is being saved, and how much of the log it covers.
 #[derive(Debug)]
 enum Saving {
     None,
-    /// It was started when the log had grown by this much.
+    /// A snapshot is being saved. The value is what `grown` was when it started, and is subtracted from `grown`
+    /// when it succeeds.
     Since(Log),
-    /// A leader's snapshot has replaced the state that is being saved.
+    /// A snapshot is still being saved, but is obsolete because a leader's snapshot has replaced the state.
     Superseded,
 }
 
 impl SnapshotPolicy {
-    /// With `log_bytes` of `None`, no snapshot is ever due. `last_len` is the length of the
-    /// snapshot that the log follows.
+    /// Creates a policy. If `log_bytes` is `None`, no snapshot ever becomes due. `last_len` is the length of
+    /// the snapshot from which the log starts.
     pub(super) fn new(log_bytes: Option<u64>, growth_percent: u32, last_len: u64) -> Self {
         let (grown, saving, free_bytes) = (Log::default(), Saving::None, u64::MAX);
         Self {
@@ -87,17 +97,19 @@ impl SnapshotPolicy {
         }
     }
 
-    /// Makes `log_bytes` limit the restart cost: see `Replica::measure_log_by_restart`.
+    /// Makes `log_bytes` limit the estimated restart cost instead of the log's length. See
+    /// `Replica::measure_log_by_restart`.
     pub(super) fn measure_by_restart(&mut self, entry_cost: u64) {
         self.entry_cost = Some(entry_cost);
     }
 
-    /// Records the free bytes of the disk.
+    /// Records the free space on the disk, in bytes.
     pub(super) fn set_free_bytes(&mut self, bytes: u64) {
         self.free_bytes = bytes;
     }
 
-    /// Whether it needs [`set_size`](Self::set_size) after each step, and not only before a snapshot.
+    /// Returns whether the policy needs a call of [`set_size`](Self::set_size) after every step, and not only
+    /// before a snapshot.
     #[inline]
     pub(super) fn follows_size(&self) -> bool {
         self.entry_cost.is_some()
@@ -107,17 +119,19 @@ impl SnapshotPolicy {
         (self.size, self.peak) = (bytes, self.peak.max(bytes.unwrap_or(0)));
     }
 
-    /// A state that has neither a count nor a snapshot may have any size.
+    /// Returns the best estimate of the state's size in bytes: the reported size, or else the length of the
+    /// last snapshot. If neither is known, returns `u64::MAX`, because the state could have any size.
     fn size(&self) -> u64 {
         self.size.unwrap_or(if self.last_len == 0 { u64::MAX } else { self.last_len })
     }
 
-    /// Whether most of the data is gone. A snapshot is cheap then, and frees the log in memory and on disk.
+    /// Returns whether a large state has shrunk to less than a quarter of its peak size. A snapshot is then
+    /// cheap, and frees the log both in memory and on disk.
     fn has_shrunk(&self) -> bool {
         self.log_bytes.is_some_and(|limit| self.peak >= limit) && self.size() < self.peak / DISPROPORTION
     }
 
-    /// Records that an entry of this length was applied.
+    /// Records that an entry with an encoded length of `bytes` has been applied.
     pub(super) fn applied(&mut self, bytes: usize) {
         let bytes = bytes as u64;
         let cost = self.entry_cost.map_or(bytes, |cost| bytes.min(cost + bytes / LONG_ENTRY_SPEEDUP));
@@ -125,26 +139,34 @@ impl SnapshotPolicy {
         self.grown.cost = self.grown.cost.saturating_add(cost);
     }
 
-    /// Whether a snapshot is due. The log must also grow by a share of the last snapshot's length.
-    /// That keeps the cost of snapshots in proportion to the writes, however large the state
-    /// becomes.
+    /// Returns whether an automatic snapshot should start.
+    ///
+    /// Besides reaching `log_bytes`, the log must grow by a share of the last snapshot's length. This keeps the
+    /// cost of snapshots proportional to the volume of writes, however large the state becomes.
     pub(super) fn is_due(&self) -> bool {
         self.is_free() && self.grown.bytes >= self.retry_at && (self.has_grown() || self.has_shrunk())
     }
 
-    /// Whether a requested snapshot can start: it would hold something new, and no other is being
-    /// saved.
+    /// Returns whether an explicitly requested snapshot can start: no other snapshot is being saved, and an
+    /// entry has been applied since the last snapshot.
     pub(super) fn could_take(&self) -> bool {
         self.is_free() && self.grown.bytes > 0
     }
 
-    /// Whether the log has grown by the threshold while the current snapshot is being saved. It cannot be
-    /// compacted until that ends. A snapshot that takes too much memory is pressing too.
+    /// Returns whether the snapshot that is being saved should be sped up.
+    ///
+    /// This is the case if the log has already grown enough for the next snapshot, because the log cannot be
+    /// compacted until the current snapshot ends. It is also the case if the snapshot keeps too much memory
+    /// alive.
     pub(super) fn is_pressing(&self) -> bool {
         self.excess().is_some() || self.keeps_much()
     }
 
-    /// A view keeps the old values of the keys that are written meanwhile. They leave holes in the heap.
+    /// Returns whether the running snapshot probably keeps too much memory alive. Its view retains the old
+    /// value of every key that is overwritten meanwhile, and freeing those values later fragments the heap.
+    ///
+    /// The growth of the log since the snapshot began serves as an estimate of those old values. Under memory
+    /// pressure, any running snapshot counts as too much.
     fn keeps_much(&self) -> bool {
         let Saving::Since(covered) = self.saving else { return false };
         self.memory_budget.pressure > Pressure::Low
@@ -152,37 +174,43 @@ impl SnapshotPolicy {
                 && self.grown.without(covered).bytes >= (self.peak / 32).max(2 << 20))
     }
 
-    /// Whether a pressing snapshot does not keep pace: the log has grown by as much as the whole state since, and by
-    /// at least `least` bytes. Or memory has no room for further old values.
+    /// Returns whether writes must wait for the snapshot that is being saved. There are two reasons:
+    ///
+    /// - Since the next snapshot became due, the log has grown by the size of the whole state, and by at least
+    ///   `least` bytes.
+    /// - Memory is nearly exhausted, so the snapshot's view cannot retain further overwritten values.
     #[inline]
     pub(super) fn is_behind(&self, least: u64) -> bool {
         self.excess().is_some_and(|bytes| bytes >= self.peak.max(self.last_len).max(least))
             || (self.memory_budget.pressure == Pressure::Critical && !self.is_free())
     }
 
-    /// The growth of the log since the snapshot became pressing.
+    /// Returns the bytes by which the log has grown beyond the threshold for the next snapshot while the
+    /// current snapshot is being saved. Returns `None` if no snapshot is being saved, or the threshold has not
+    /// been reached.
     #[inline]
     fn excess(&self) -> Option<u64> {
         let Saving::Since(covered) = self.saving else { return None };
         self.grown.without(covered).bytes.checked_sub(self.threshold()?)
     }
 
-    /// The state of saving, for the status.
+    /// Returns the status of snapshot saving, for status reports.
     pub(super) fn saves(&self) -> Saves {
         Saves { under_way: !self.is_free(), last_failed: self.retry_at > 0 }
     }
 
-    /// Whether no snapshot is being saved.
+    /// Returns `true` if no snapshot is being saved.
     pub(super) fn is_free(&self) -> bool {
         matches!(self.saving, Saving::None)
     }
 
-    /// A snapshot of the current state has started.
+    /// Records that saving a snapshot of the current state has started.
     pub(super) fn taken(&mut self) {
         (self.saving, self.peak) = (Saving::Since(self.grown), self.size.unwrap_or(0));
     }
 
-    /// The snapshot is saved, in a file of this length.
+    /// Records that the snapshot was saved in a file of `len` bytes. Entries that were applied during the save
+    /// count toward the next snapshot.
     pub(super) fn saved(&mut self, len: u64) {
         if let Saving::Since(covered) = self.saving {
             self.grown = self.grown.without(covered);
@@ -192,8 +220,8 @@ impl SnapshotPolicy {
         self.saving = Saving::None;
     }
 
-    /// The snapshot could not be saved. The next attempt waits for another quarter of the
-    /// threshold.
+    /// Records that the snapshot could not be saved. The next attempt waits until the log has grown by another
+    /// quarter of the snapshot threshold.
     pub(super) fn not_saved(&mut self) {
         if let Saving::Since(_) = self.saving {
             let pause = self.threshold().unwrap_or(0) / 4;
@@ -202,8 +230,8 @@ impl SnapshotPolicy {
         self.saving = Saving::None;
     }
 
-    /// A leader's snapshot has replaced the state. A snapshot that is being saved is older, so its
-    /// result is ignored.
+    /// Records that a leader's snapshot of `len` bytes has replaced the state. A local snapshot that is still
+    /// being saved is older, so its result will be ignored.
     pub(super) fn switched(&mut self, len: u64) {
         (self.grown, self.peak) = (Log::default(), 0);
         self.retry_at = 0;
@@ -213,7 +241,11 @@ impl SnapshotPolicy {
         }
     }
 
-    /// Whether the growth of the log calls for a snapshot.
+    /// Returns whether the log has grown enough for a snapshot.
+    ///
+    /// The log's length must have reached both `log_bytes` and the required share of the last snapshot. A log
+    /// that is cheap to replay may grow further, until its restart cost reaches `log_bytes`, the disk runs
+    /// short of space, or it is four times as large as the state.
     fn has_grown(&self) -> bool {
         let Log { bytes, cost } = self.grown;
         self.log_bytes.is_some_and(|limit| {
@@ -223,16 +255,18 @@ impl SnapshotPolicy {
         })
     }
 
-    /// Whether the disk may be too small for the next snapshot and as much log again. That snapshot
-    /// is at most about as long as the last one plus the log since.
+    /// Returns whether the free disk space might not hold the next snapshot plus another log of the current
+    /// length. The next snapshot is assumed to be at most as long as the last snapshot plus the log since then.
     fn is_disk_short(&self) -> bool {
         self.free_bytes <= self.last_len.saturating_add(self.grown.bytes.saturating_mul(2))
     }
 
-    /// The bytes of the log that memory keeps for lagging followers. `None` unless the log on disk
-    /// may grow beyond that.
+    /// Returns how many bytes of the log to keep in memory for lagging followers. The amount shrinks under
+    /// memory pressure. Returns `None`, meaning no limit, unless the log is measured by restart cost and so may
+    /// outgrow memory.
     ///
-    /// A snapshot that `is_awaited` by a follower is useless without the entries behind it.
+    /// `is_awaited` says that a follower is waiting for a snapshot. More is kept in that case, because the
+    /// snapshot is useless to the follower without the entries that follow it.
     #[inline]
     pub(super) fn held_bytes(&self, is_awaited: bool) -> Option<usize> {
         let (most, least) =
@@ -245,10 +279,13 @@ impl SnapshotPolicy {
         Some(usize::try_from(bytes.min(most)).unwrap_or(usize::MAX))
     }
 
+    /// Returns the minimum log growth in bytes between two automatic snapshots, or `None` if they are disabled.
     fn threshold(&self) -> Option<u64> {
         self.log_bytes.map(|bytes| bytes.max(self.min_growth()).max(1))
     }
 
+    /// Returns `growth_percent` of the last snapshot's length. Requiring this much log growth keeps a large
+    /// state from being saved again after every few entries (trap 24).
     fn min_growth(&self) -> u64 {
         let share = u128::from(self.last_len) * u128::from(self.growth_percent) / 100;
         let share = u64::try_from(share).unwrap_or(u64::MAX);
@@ -261,7 +298,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn due_when_the_log_has_grown_by_the_threshold_and_not_before() {
+    fn snapshot_is_due_exactly_when_log_growth_reaches_the_threshold() {
         let mut policy = SnapshotPolicy::new(Some(100), 0, 0);
         policy.applied(99);
         assert!(!policy.is_due());
@@ -270,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn disabled_policy_allows_a_requested_snapshot() {
+    fn disabling_automatic_snapshots_still_allows_a_manual_snapshot() {
         let mut policy = SnapshotPolicy::new(None, 0, 0);
         policy.applied(usize::MAX);
         assert!(!policy.is_due());
@@ -278,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn trap_24_the_log_must_grow_by_a_share_of_the_last_snapshot() {
+    fn trap_24_snapshot_waits_for_log_growth_proportional_to_last_snapshot_size() {
         let mut policy = SnapshotPolicy::new(Some(100), 50, 1000);
         policy.applied(499);
         assert!(!policy.is_due());
@@ -295,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_of_long_entries_may_grow_as_long_as_a_restart_takes_no_longer() {
+    fn restart_cost_limit_allows_a_longer_log_when_entries_are_large() {
         let grown = |entry: usize, entry_cost: Option<u64>| {
             let mut policy = SnapshotPolicy::new(Some(1 << 20), 0, 0);
             entry_cost.into_iter().for_each(|cost| policy.measure_by_restart(cost));
@@ -310,9 +347,9 @@ mod tests {
         assert_eq!([100, 1_000, 10_000, 100_000].map(|entry| grown(entry, Some(128))), [10, 39, 72, 80]);
     }
 
-    /// Counterexample: long values filled a disk of 512 MiB before their first snapshot was due.
+    /// Regression test: with long values, the log filled a 512 MiB disk before the first snapshot was due.
     #[test]
-    fn the_log_grows_beyond_its_limit_only_while_the_disk_can_spare_the_space() {
+    fn log_may_exceed_its_size_limit_only_while_the_disk_has_free_space() {
         let grown = |space: u64, last_len: u64| {
             let mut policy = SnapshotPolicy::new(Some(1_000), 0, last_len);
             policy.measure_by_restart(0);
@@ -327,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn a_small_state_has_a_short_log_however_long_its_entries() {
+    fn snapshot_is_due_early_when_the_log_is_much_larger_than_the_state() {
         let grown = [0, 1_000, 9_000].map(|size| {
             let mut policy = SnapshotPolicy::new(Some(1_000), 0, 0);
             policy.measure_by_restart(0);
@@ -341,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn a_state_that_has_shrunk_is_saved_once() {
+    fn state_shrinking_below_a_quarter_triggers_one_snapshot() {
         let mut policy = SnapshotPolicy::new(Some(100), 50, 4_000);
         policy.applied(1);
         let due = [4_000, 1_000, 999].map(|size| {
@@ -355,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_hurries_first_and_then_holds_the_log() {
+    fn slow_snapshot_first_becomes_urgent_and_then_blocks_writes() {
         let mut policy = SnapshotPolicy::new(Some(100), 0, 0);
         policy.measure_by_restart(0);
         policy.set_size(Some(300));
@@ -370,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn however_long_its_entries_the_log_grows_by_the_share_of_the_snapshot() {
+    fn snapshot_growth_percent_also_applies_when_measuring_restart_cost() {
         let mut policy = SnapshotPolicy::new(Some(100), 50, 10_000);
         policy.measure_by_restart(0);
         policy.applied(4_999);
@@ -386,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_applied_during_a_save_count_for_the_next() {
+    fn entries_applied_during_a_save_count_toward_the_next_snapshot() {
         let mut policy = SnapshotPolicy::new(Some(100), 0, 0);
         policy.applied(100);
         policy.taken();
@@ -400,7 +437,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_is_still_being_saved_when_the_next_is_due_is_pressing() {
+    fn running_snapshot_becomes_urgent_when_the_next_snapshot_is_due() {
         let mut policy = SnapshotPolicy::new(Some(100), 50, 240);
         policy.applied(500);
         assert!(!policy.is_pressing(), "none is being saved");
@@ -411,12 +448,13 @@ mod tests {
         assert!(policy.is_pressing());
         policy.saved(10);
         assert!(!policy.is_pressing());
-        // With automatic snapshots off, no next one is due, so none is urgent.
+        // With automatic snapshots disabled, no further snapshot becomes due, so the running snapshot never
+        // becomes urgent.
         let mut never = SnapshotPolicy::new(None, 50, 240);
         never.taken();
         never.applied(usize::MAX);
         assert!(!never.is_pressing());
-        // A superseded snapshot is not urgent either.
+        // A running snapshot does not become urgent once a leader's snapshot has made it obsolete.
         policy.taken();
         policy.switched(10);
         policy.applied(1000);
@@ -424,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_is_tried_again_later_not_at_once() {
+    fn failed_snapshot_is_retried_only_after_further_log_growth() {
         let mut policy = SnapshotPolicy::new(Some(100), 0, 0);
         policy.applied(100);
         policy.taken();
@@ -439,7 +477,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_of_one_that_was_asked_for_does_not_disturb_a_policy_of_never() {
+    fn failed_manual_snapshot_is_not_retried_if_automatic_snapshots_are_off() {
         let mut policy = SnapshotPolicy::new(None, 0, 0);
         policy.taken();
         policy.not_saved();
@@ -460,10 +498,10 @@ mod tests {
     }
 
     #[test]
-    fn trap_24_test_fails_without_its_guard() {
+    fn trap_24_snapshot_growth_test_fails_when_its_bug_is_planted() {
         crate::planted::assert_fails(
             "snapshots-ignore-their-size",
-            trap_24_the_log_must_grow_by_a_share_of_the_last_snapshot,
+            trap_24_snapshot_waits_for_log_growth_proportional_to_last_snapshot_size,
         );
     }
 }

@@ -1,4 +1,5 @@
-//! Applies a log without a core, for a node that does not run, or not yet.
+//! Applies a log to a state machine without a Raft core. This serves tools that read the data of a stopped
+//! node, and a node that replays its log during startup.
 
 use alloc::vec::Vec;
 
@@ -7,52 +8,55 @@ use super::apply::Machine;
 use super::snapshot::{ReplicaView, Restored};
 use crate::raft::{ConfigError, Configuration, Entries, Fault, LogId, SnapshotMeta, Stamp, Version};
 
-/// A state machine with sessions and clocks that follows a log.
+/// A state machine, with its sessions and clocks, to which log entries are applied without running Raft.
 ///
-/// It does not know what is committed, and applies everything that it is given.
+/// A `Replay` does not know which entries are committed, and applies every entry that it is given.
 #[derive(Debug)]
 pub struct Replay<S: StateMachine> {
     pub(super) machine: Machine<S>,
-    /// Replies, which are discarded.
+    /// A scratch buffer for the replies of commands, which are discarded.
     replies: Vec<u8>,
 }
 
-/// A state that has applied committed entries behind its snapshot.
+/// The result of replaying committed entries on top of a snapshot at startup. `Replica::resume` continues from
+/// it.
 pub(crate) struct Replayed<S: StateMachine> {
     pub(crate) replay: Replay<S>,
-    /// As of the last of them.
+    /// The membership configuration as of the last replayed entry.
     pub(crate) configuration: Configuration,
-    /// Their packed bytes.
+    /// The total encoded length of the replayed entries, in bytes.
     pub(crate) bytes: u64,
 }
 
 impl<S: StateMachine> Replay<S> {
-    /// Starts from the state before the log. `restored` is the state of `snapshot`, if there is
-    /// one.
+    /// Creates a replay that starts from a snapshot, or from the empty state if `snapshot` is `None`.
+    /// `restored` is the state that was loaded from `snapshot`.
     ///
     /// # Errors
     ///
-    /// `restored` is not the state of `snapshot`.
+    /// Fails if `restored` does not match `snapshot`.
     pub fn new(snapshot: Option<&SnapshotMeta>, restored: Option<Restored<S>>) -> Result<Self, ConfigError> {
         Ok(Self { machine: Machine::recovered(snapshot, restored)?, replies: Vec::new() })
     }
 
-    /// Applies the next entries.
+    /// Applies `entries`, which must directly follow the last applied entry.
     ///
     /// # Errors
     ///
-    /// They do not follow the applied ones, or the founding entry is not valid.
+    /// Fails if there is a gap before an entry, if the cluster's first entry is invalid, or if an entry
+    /// requires a newer build.
     pub fn apply(&mut self, entries: &Entries) -> Result<(), Fault> {
         for entry in entries.iter() {
             self.machine.apply(entry, &mut self.replies)?;
             self.replies.clear();
-            // A replay delays no client, so the garbage is dropped at once.
+            // No client is waiting during a replay, so garbage can be freed right here instead of in the
+            // background.
             drop(self.machine.state.take_garbage());
         }
         Ok(())
     }
 
-    /// Applies the next entry, and returns its effect and its reply as golden files hash them.
+    /// Applies the next entry, and returns its effect and reply as text. The golden-file tests hash this text.
     #[cfg(feature = "sim")]
     #[doc(hidden)]
     pub fn apply_and_describe(&mut self, entry: &crate::raft::Entry) -> Result<alloc::string::String, Fault> {
@@ -61,42 +65,44 @@ impl<S: StateMachine> Replay<S> {
         Ok(alloc::format!("{effect:?} {reply:?}"))
     }
 
-    /// The last applied entry.
+    /// Returns the term and index of the last applied entry.
     pub fn applied(&self) -> LogId {
         self.machine.applied
     }
 
-    /// The clocks of that entry.
+    /// Returns the timestamps of the last applied entry.
     pub fn stamp(&self) -> Stamp {
         self.machine.stamp
     }
 
-    /// The Unix time of the last applied entry or of the next one, in milliseconds.
+    /// Converts the timestamp `of` to Unix time in milliseconds. The result is valid for the last applied entry
+    /// and for the entry after it.
     pub fn unix_ms(&self, of: Stamp) -> crate::time::Millis {
         self.machine.unix.at(of.unix_ms)
     }
 
-    /// The version of the cluster at that entry.
+    /// Returns the cluster version as of the last applied entry.
     pub fn version(&self) -> Version {
         self.machine.version
     }
 
-    /// The state machine.
+    /// Returns the application's state machine.
     pub fn state(&self) -> &S {
         &self.machine.state
     }
 
-    /// See [`Replica::digest`](super::Replica::digest).
+    /// Returns a hash of the state machine and the catalog, as [`Replica::digest`](super::Replica::digest)
+    /// does.
     pub fn digest(&self) -> u128 {
         self.machine.digest()
     }
 
-    /// The number of sessions.
+    /// Returns the number of open sessions.
     pub fn sessions(&self) -> usize {
         self.machine.sessions.len()
     }
 
-    /// A view of everything, as a snapshot contains it.
+    /// Returns an immutable view of the whole replicated state, from which a snapshot can be written.
     pub fn view(&self) -> ReplicaView<S> {
         self.machine.view()
     }
@@ -143,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_state_that_is_not_its_snapshots_is_refused() {
+    fn replay_rejects_a_restored_state_that_does_not_match_the_snapshot() {
         let mut replay = Replay::<Tape>::new(None, None).expect("there is no snapshot");
         replay.apply(&entries(1, &[Envelope::Write(b"x"), Envelope::Write(b"y")])).expect("no gap");
         let begin = |meta: Option<LogId>, state: bool| {
@@ -158,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replayed_log_is_the_state_of_a_replica_and_its_sessions_go_on() {
+    fn replay_deduplicates_session_commands_before_and_after_a_snapshot() {
         let open = Envelope::OpenSession { max_sessions: 9, limits: LIMITS, nonce: b"" };
         let once = |seq| Envelope::Once { session: 1, seq, ack: 0, command: b"x" };
         let mut replay = Replay::<Tape>::new(None, None).expect("there is no snapshot");

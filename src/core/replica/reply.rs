@@ -1,5 +1,8 @@
-//! The replies of one step. They are written one after the other and sent as slices of a few
-//! allocations.
+//! Collects the replies of one step without an allocation for each reply.
+//!
+//! The state machine appends its replies to one reusable buffer. When the buffer is flushed, it is copied once,
+//! and each reply is emitted as a slice of that copy. A long reply takes over the buffer instead, which avoids
+//! the copy.
 
 use alloc::vec::Vec;
 use core::mem;
@@ -9,16 +12,18 @@ use bytes::Bytes;
 
 use super::{Action, Actions, Outcome, StateMachine, Tag};
 
-/// Replies share an allocation up to this many bytes, so that a slow client's small reply keeps no more alive.
+/// The buffer size, in bytes, at which the collected replies are flushed. Replies share one allocation, so this
+/// limits the memory that a small reply to a slow client can keep alive.
 const SHARED: usize = 64 << 10;
 
-/// A reply of this many bytes takes its allocation along, which is cheaper than a copy.
+/// The length, in bytes, from which a reply takes over the buffer's allocation, which is cheaper than copying
+/// it.
 const LONG: usize = 8 << 10;
 
-/// Replies in the order in which they were decided, not yet handed out.
+/// The replies that have not yet been emitted as actions, in the order in which they were produced.
 #[derive(Debug, Default)]
 pub(super) struct Replies {
-    /// Kept from step to step.
+    /// The buffer to which reply bytes are appended. Its allocation is reused from step to step.
     space: Vec<u8>,
     drafts: Vec<(Tag, Draft)>,
 }
@@ -30,22 +35,23 @@ enum Draft {
 }
 
 impl Replies {
-    /// Where the next reply is to be appended.
+    /// Returns the buffer to which the state machine appends the next reply.
     pub(super) fn space(&mut self) -> &mut Vec<u8> {
         &mut self.space
     }
 
-    /// The length of the space now: the start of the reply that is appended next.
+    /// Returns the current length of the buffer, which is the offset at which the next reply will start.
     pub(super) fn mark(&self) -> usize {
         self.space.len()
     }
 
-    /// Drops what was appended since `start`, because no request waits for it.
+    /// Discards the bytes that were appended from the offset `start` on, because no request needs them.
     pub(super) fn forget(&mut self, start: usize) {
         self.space.truncate(start);
     }
 
-    /// What was appended since `start` is the reply to `tag`.
+    /// Records the bytes from the offset `start` on as the reply to the request `tag`. Flushes the collected
+    /// replies to `out` if this reply is long or the buffer is full.
     pub(super) fn written<S: StateMachine>(&mut self, tag: Tag, start: usize, out: &mut Actions<S>) {
         let end = self.space.len();
         if end - start >= LONG {
@@ -58,14 +64,14 @@ impl Replies {
         }
     }
 
-    /// A request's end that needs no space.
+    /// Records an outcome for the request `tag` that has no bytes in the buffer, such as a refusal.
     pub(super) fn ended(&mut self, tag: Tag, outcome: Outcome) {
         self.drafts.push((tag, Draft::Ended(outcome)));
     }
 
-    /// Hands out all of them.
+    /// Emits all collected replies to `out` as `Action::Reply`, in order.
     pub(super) fn flush<S: StateMachine>(&mut self, out: &mut Actions<S>) {
-        // A long reply that was dropped must not keep the buffer large.
+        // Release excess capacity, which is left over if a long reply was written and then discarded.
         self.space.shrink_to(2 * SHARED);
         if self.drafts.is_empty() {
             return;
@@ -81,7 +87,8 @@ impl Replies {
         }
     }
 
-    /// A long reply: what is before it is copied, it itself is not.
+    /// Emits the long reply that begins at `start` without copying it: the reply takes over the whole buffer.
+    /// The earlier replies are copied out and emitted first, which preserves the order.
     fn alone<S: StateMachine>(&mut self, tag: Tag, start: usize, out: &mut Actions<S>) {
         let before = self.space.get(..start).unwrap_or_default().to_vec();
         let whole = mem::replace(&mut self.space, before);
@@ -137,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_reply_keeps_its_place_and_pins_no_short_one() {
+    fn long_reply_between_short_replies_keeps_the_reply_order() {
         let (mut replies, mut out) = (Replies::default(), Actions::new());
         let long = vec![7; SHARED];
         write(&mut replies, 1, b"short", &mut out);
@@ -151,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn shared_space_is_handed_out_before_it_grows_past_its_bound() {
+    fn reply_buffer_is_flushed_when_it_reaches_its_size_limit() {
         let (mut replies, mut out) = (Replies::default(), Actions::new());
         for tag in 0..17 {
             write(&mut replies, tag, &vec![1; SHARED / 16], &mut out);

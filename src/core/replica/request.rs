@@ -1,4 +1,7 @@
-//! What a client asks of a replica, and how it ends.
+//! The requests that a client can send to a replica, and the outcomes with which they end.
+//!
+//! An outcome always tells the client which of three cases applies: the request succeeded, it was refused
+//! without any effect, or it is unknown whether it took effect.
 
 use alloc::boxed::Box;
 
@@ -11,114 +14,130 @@ use crate::time::Micros;
 /// The id of a session: the log index of the entry that opened it.
 pub type SessionId = u64;
 
-/// A request of a client.
+/// An operation that a client asks a replica or node to perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Request {
-    /// A command. It runs at most once: the replica never repeats it.
+    /// Run a command that changes the state. The command runs at most once, because the replica never retries
+    /// it.
     Write(Bytes),
-    /// A command of a session. It runs exactly once, however often it is sent.
+    /// Run a command within a session. The command runs exactly once, however often the client sends it.
     Once {
-        /// The session.
+        /// The session that deduplicates the command.
         session: SessionId,
-        /// The number of the command in its session.
+        /// The command's sequence number within its session. A retry uses the same number.
         seq: u64,
-        /// The client has the replies to all lower numbers.
+        /// The client's acknowledgement: it has received the replies to all sequence numbers below `ack`, so
+        /// the session may discard those replies.
         ack: u64,
-        /// The command.
+        /// The command for the state machine.
         command: Bytes,
     },
-    /// Open a session. The same nonce returns the same session.
+    /// Open a session. A retry with the same nonce returns the same session.
     OpenSession {
-        /// Chosen by the client, at most [`MAX_NONCE`](crate::replica::MAX_NONCE) bytes. Empty for
-        /// none.
+        /// A unique value that the client chooses, of at most [`MAX_NONCE`](crate::replica::MAX_NONCE) bytes.
+        /// An empty nonce always opens a new session.
         nonce: Bytes,
     },
-    /// Close a session and drop its replies.
+    /// Close a session and discard its stored replies.
     CloseSession {
-        /// The session.
+        /// The session to close.
         session: SessionId,
     },
-    /// A linearizable query.
+    /// Run a linearizable query, which sees every write that was acknowledged before it.
     Read(Bytes),
-    /// A query of this node's own state, however old it is.
+    /// Run a query on this node's local state, which may be arbitrarily stale.
     ReadLocal(Bytes),
-    /// Change the membership. Only at the leader.
+    /// Change the cluster's membership. Only the leader accepts this request.
     Reconfigure(Change),
-    /// Transfer leadership to this node, or to the best successor. Only at the leader.
+    /// Transfer leadership to the given node, or to the best successor if `None`. Only the leader accepts this
+    /// request.
     Transfer(Option<NodeId>),
-    /// Raise the cluster to this version, or as far as all members support. Only at the leader.
+    /// Upgrade the cluster to this version, or to the highest version that all members support. Only the leader
+    /// accepts this request.
     Raise(Version),
-    /// Change the cluster's own records: an [`Amendment`](super::Amendment).
-    /// [`Amended::decode`](super::Amended::decode) reads the reply.
+    /// Change the catalog (cluster metadata such as users) by an encoded [`Amendment`](super::Amendment).
+    /// Decode the reply with [`Amended::decode`](super::Amended::decode).
     Amend(Bytes),
-    /// Wait until this very node has applied everything that was acknowledged before the request: a
+    /// Wait until this node has applied every write that was acknowledged before the request. This is a
     /// linearizable read without a query (dissertation, section 6.4).
     Barrier,
-    /// Ask the leader for an index that covers everything that was acknowledged before the request. Unlike
-    /// a [`Barrier`](Self::Barrier), it does not wait until this node has applied that.
+    /// Ask the leader for a log index that covers every write that was acknowledged before the request. Unlike
+    /// a [`Barrier`](Self::Barrier), this does not wait until this node has applied that index.
     ReadIndex,
-    /// A write whose entry names its sender. Only connections and
-    /// [nodes](crate::node::Node) make these, from cluster version 6 on.
+    /// A write whose log entry also records the user or node that sent it. Only client connections and
+    /// [nodes](crate::node::Node) create this variant, from cluster version 6 on.
     Signed(Box<Signed>),
-    /// A long write in the form of its entry. Only nodes make these.
+    /// A long write that is already encoded as the data of its log entry, which saves a copy. Only nodes create
+    /// this variant.
     Wrapped(Wrapped),
-    /// Ask a node for what follows a [piece](Outcome::Piece). This request has the id of the read.
+    /// Ask a node for the next [chunk](Outcome::Piece) of a streamed reply. Send this with the request id of
+    /// the original read.
     NextPiece,
-    /// Give up the rest of a reply in pieces. This request has the id of the read, and its reply is empty.
+    /// Cancel the rest of a streamed reply. Send this with the request id of the original read. The reply is
+    /// empty.
     DropPieces,
-    /// A command that waits at the leader until it [is ready](super::StateMachine::is_ready), and then runs as a
-    /// write. Its deadline begins only then. An empty reply says that it has stopped waiting and did not run: it was
-    /// unblocked, the catalog has changed, or it is a query. A node sends it again after a failover. From cluster
-    /// version 6 on.
+    /// A blocking command, such as `BLPOP`. It waits at the leader until it [is
+    /// ready](super::StateMachine::is_ready), and then runs as a write. The request's timeout starts only at
+    /// that point. Requires cluster version 6.
+    ///
+    /// An empty reply means that the command stopped waiting without running. That happens if it was unblocked,
+    /// if the catalog has changed, or if it is a query that must be sent as a read. After a failover, the node
+    /// sends the command to the new leader.
     Block {
-        /// The command.
+        /// The blocking command for the state machine.
         command: Bytes,
-        /// Whether it changes nothing. It then gets its reply from the state that makes it ready, or else an empty
-        /// one, after which the caller sends it as a read.
+        /// Whether the command only reads, like `XREAD`. Such a command is answered from the state that makes
+        /// it ready. If the leader cannot do that, the reply is empty, and the caller sends the command again
+        /// as an ordinary read.
         is_query: bool,
-        /// How long its client has waited already. The longest wait is served first.
+        /// How long the client has already waited, in microseconds. The command that has waited longest is
+        /// served first.
         waited: Micros,
     },
-    /// Ask a node to end a [`Block`](Self::Block), unless that is about to run. This request has the id of that one,
-    /// and no outcome of its own.
+    /// Ask a node to cancel a waiting [`Block`](Self::Block) request, unless its command is about to run. Send
+    /// this with the request id of the blocked request. It has no outcome of its own.
     Unblock,
-    /// A part of a long command on its way to the leader. Only nodes make these, from cluster version 7 on.
+    /// A fragment of a long command that a follower forwards to the leader. Only nodes create this variant,
+    /// from cluster version 7 on.
     Part {
-        /// Where it begins.
+        /// The byte offset of this fragment within the command.
         offset: u64,
-        /// The length of the command.
+        /// The length of the whole command, in bytes.
         len: u64,
-        /// Its bytes.
+        /// The contents of this fragment.
         bytes: Bytes,
     },
 }
 
-/// A write with its sender: a user, a node, or both.
+/// A write together with the identity of its sender: the user who owns the session, the node that forwarded the
+/// write, or both.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Signed {
-    /// The long form of the owner of its session.
+    /// The 128-bit hash of the user who owns the write's session.
     pub(crate) owner: Option<u128>,
     pub(crate) origin: Option<Origin>,
     #[doc(hidden)]
     pub request: Request,
 }
 
-/// The node that has forwarded a write. It finds the write in the log by this.
+/// Identifies a forwarded write. The origin is stored in the write's log entry, so that the forwarding node can
+/// recognize the write when it applies the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Origin {
-    /// A number that no other process of any node has.
+    /// A number that identifies the forwarding process. No other process of any node has the same number.
     pub(crate) process: u64,
-    /// The tag of the write there. Each sending has a higher one.
+    /// The tag under which that process sent the write. Each retry gets a higher tag.
     pub(crate) tag: Tag,
 }
 
-/// The data of a write's entry.
+/// A write that is already encoded as the data of its log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Wrapped(pub(crate) Bytes);
 
 impl Request {
-    /// The command or query in it.
+    /// Returns the bytes that the request carries, such as its command, query or nonce. Returns an empty slice
+    /// if it carries none.
     #[inline]
     pub(crate) fn payload(&self) -> &[u8] {
         match self.bare() {
@@ -139,13 +158,14 @@ impl Request {
         }
     }
 
-    /// The command of a plain write, or of one in a session.
+    /// Returns the command of a `Write` or `Once` request, and `None` for any other request.
     #[inline]
     pub(crate) fn command(&self) -> Option<&Bytes> {
         if let Self::Write(command) | Self::Once { command, .. } = self.bare() { Some(command) } else { None }
     }
 
-    /// The same or the query of a read, to change it.
+    /// Returns a mutable reference to the command of a `Write` or `Once` request, or to the query of a `Read`
+    /// or `ReadLocal` request.
     #[doc(hidden)]
     pub fn command_mut(&mut self) -> Option<&mut Bytes> {
         match self.bare_mut() {
@@ -156,11 +176,12 @@ impl Request {
         }
     }
 
-    /// A write without effect. Its outcome shows that the log has reached it.
+    /// A write that has no effect, because no session has the id 0. A node sends it as a marker: once the
+    /// marker is applied, the node knows that the log has passed its earlier writes.
     #[doc(hidden)]
     pub const MARKER: Self = Self::CloseSession { session: 0 };
 
-    /// Whether it is done by an entry that the replica proposes.
+    /// Returns whether the request is carried out by appending a command entry to the log.
     pub(crate) fn is_write(&self) -> bool {
         match self {
             Self::Write(_)
@@ -190,7 +211,7 @@ impl Request {
         matches!(self.bare(), Self::Block { .. })
     }
 
-    /// Lets the entry of this write name its origin.
+    /// Attaches `origin` to this write, so that the forwarding node can recognize the write's entry in the log.
     #[inline]
     pub(crate) fn traced(self, origin: Origin) -> Self {
         let (owner, request) = match self {
@@ -200,112 +221,121 @@ impl Request {
         Self::Signed(Box::new(Signed { owner, origin: Some(origin), request }))
     }
 
-    /// The request without its sender.
+    /// Returns the inner request of a `Signed` request, and any other request unchanged.
     #[inline]
     #[doc(hidden)]
     pub fn bare(&self) -> &Self {
         if let Self::Signed(signed) = self { &signed.request } else { self }
     }
 
-    /// The same, to change it.
+    /// Returns a mutable reference to the inner request of a `Signed` request, or to `self` for any other
+    /// request.
     #[inline]
     #[doc(hidden)]
     pub fn bare_mut(&mut self) -> &mut Self {
         if let Self::Signed(signed) = self { &mut signed.request } else { self }
     }
 
-    /// The [identity](Signed::owner) of its user, if it names one.
+    /// Returns the [hash](Signed::owner) of the user who sent the request, if the request carries one.
     #[inline]
     pub(crate) fn owner(&self) -> Option<u128> {
         if let Self::Signed(signed) = self { signed.owner } else { None }
     }
 }
 
-/// How a request ended. Each request gets exactly one outcome.
+/// The final result of a request. Each request gets exactly one outcome.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Outcome {
-    /// Done, with the state machine's reply.
+    /// The request succeeded, and this is the state machine's reply.
     Reply(Bytes),
-    /// Done, with a part of a long reply. The outcome of the read itself has no bytes. Each
-    /// [`Request::NextPiece`] brings more, and the last part is a [`Reply`](Self::Reply). After any other
-    /// outcome the rest is lost. Only after [`Node::reply_in_pieces`](crate::node::Node::reply_in_pieces), or for
-    /// a write into which a connection has put reads.
+    /// The request succeeded, and this is one chunk of its streamed reply.
+    ///
+    /// The first chunk, which answers the read itself, is empty. Each [`Request::NextPiece`] fetches the next
+    /// chunk, and the last chunk arrives as a [`Reply`](Self::Reply). After any other outcome, the rest of the
+    /// reply is lost.
+    ///
+    /// This outcome occurs only if the driver has called
+    /// [`Node::reply_in_pieces`](crate::node::Node::reply_in_pieces), or for a write into which a client
+    /// connection has packed reads.
     Piece(Bytes),
-    /// Done: the session is open.
+    /// The session is open, and has this id.
     SessionOpened(SessionId),
-    /// Done: the session is closed, or did not exist.
+    /// The session has been closed, or did not exist.
     SessionClosed,
-    /// Done: the change is committed at this index. If it led to a joint configuration, that one is
-    /// left later.
+    /// The membership change is committed at this index. If the change entered a joint configuration, the
+    /// leader leaves that configuration later.
     Reconfigured(LogIndex),
-    /// Done: this node does not lead any more.
+    /// The leadership transfer succeeded: this node has stopped being the leader.
     Transferred,
-    /// Done: the cluster has this version.
+    /// The upgrade succeeded, and the cluster has this version.
     Raised(Version),
-    /// Done: this node has passed the barrier, and applied the log at least up to this index.
+    /// The result of `Request::Barrier`: this node has applied the log at least up to this index.
     Applied(LogIndex),
-    /// Done: everything that was acknowledged before the request has this index at most.
+    /// The result of `Request::ReadIndex`: every write that was acknowledged before the request is at or below
+    /// this index.
     ReadIndex(LogIndex),
-    /// The rules of sessions refused the command. It did not run this time.
+    /// The session refused the request. The command did not run in this attempt, although an earlier attempt
+    /// may have run it.
     Session(SessionError),
-    /// Not done.
+    /// The request was refused, and had no effect.
     Refused(Refused),
-    /// Unknown: the deadline passed, a snapshot covered its entry, or this node stopped while the request
-    /// was in progress. Before cluster version 6 also: a forwarded write has lost its leader.
+    /// The request may or may not have taken effect. Its deadline passed, a snapshot covered its entry, or this
+    /// node stopped while it was in progress. Before cluster version 6, a forwarded write also ends this way
+    /// when its leader is lost.
     Undetermined,
 }
 
-/// Why a session refuses a command.
+/// The reason why a session command was refused, or why a session could not be opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SessionError {
     /// There is no such session: it was never opened, was closed, or was idle for too long.
     Expired,
-    /// The client has acknowledged the reply to this number.
+    /// The client has already acknowledged the reply to this sequence number, so the reply has been discarded.
     Stale,
-    /// The number is too far above the acknowledged ones.
+    /// The sequence number is too far ahead of the last number that the client has acknowledged.
     BeyondWindow,
-    /// The kept replies use all the space of the session. Acknowledge some.
+    /// The session cannot store more replies. The client must acknowledge some replies first.
     RepliesFull,
-    /// All sessions are in use.
+    /// No session can be opened, because the limit on open sessions has been reached.
     TooMany,
-    /// The command has run before, and its reply was dropped because all sessions together kept too much. From
-    /// cluster version 6 on.
+    /// The command has already run, but its stored reply was discarded because all sessions together exceeded
+    /// their memory budget. Occurs from cluster version 6 on.
     ReplyDropped,
 }
 
-/// Why a request was refused. Nothing was done.
+/// The reason why a request was refused. A refused request has had no effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Refused {
-    /// Another node leads, and this node does not forward.
+    /// The given node is the leader, and this node does not forward requests to it.
     NotLeader(NodeId),
     /// No leader is known.
     NoLeader,
     /// Too many requests are in progress. Try again.
     Busy,
-    /// The command is longer than an entry of the log may be.
+    /// The command exceeds the maximum size of a log entry.
     TooLarge,
-    /// The disk has no space for the log. Reads continue.
+    /// The disk has no free space for the log. Reads are still served.
     DiskFull,
     /// An earlier request of the same pipeline was refused.
     AfterRefusal,
     /// The node is stopping or has halted.
     Stopping,
-    /// A read had no answer before its deadline.
+    /// The deadline passed before a read was answered, or before the request was admitted.
     TimedOut,
-    /// This leader transfers its leadership.
+    /// This leader is transferring leadership to another node.
     Transferring,
-    /// The change of the membership is not possible, or not now.
+    /// The membership change is invalid, or cannot be made at the moment.
     Change(ChangeRefused),
-    /// Leadership was not transferred. This node continues to lead.
+    /// The leadership transfer failed, and this node remains the leader.
     Transfer(TransferFailed),
-    /// The cluster cannot be raised now.
+    /// The cluster version cannot be upgraded at the moment.
     Raise(RaiseRefused),
-    /// The request needs a higher cluster version than the applied log has.
+    /// The request requires a higher cluster version than this node has applied.
     NotRaised,
-    /// The blocked commands of the cluster take 64 MiB.
+    /// The blocked commands at the leader have used up their memory budget, which is at most 64 MiB.
     TooManyBlocked,
 }
 
@@ -332,15 +362,15 @@ impl core::fmt::Display for Refused {
     }
 }
 
-/// Why a cluster is not raised to another version.
+/// The reason why the cluster version cannot be upgraded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RaiseRefused {
-    /// It has this version, and no member supports a higher one.
+    /// The cluster already has this version, and its members support no higher version.
     Newest(Version),
-    /// This member supports only this version.
+    /// The given member runs an older build, which supports only the given version.
     Outdated(NodeId, Version),
-    /// This member is not connected, so its version is unknown.
+    /// The given member is not connected, so the versions that it supports are unknown.
     Absent(NodeId),
 }
 

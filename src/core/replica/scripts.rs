@@ -1,26 +1,41 @@
-//! Scripts: commands that only the leader runs. The log gets their effects.
+//! Scripts, and the leader's queue of writes that cannot be proposed yet.
 //!
-//! Term and index of an entry fix all entries before it (Log Matching, §5.3). So effects that are computed
-//! from the leader's whole log, committed or not, are right wherever their entry is applied. The leader
-//! forks its state, applies the rest of its log to the fork, and runs the script there. Three rules hold:
+//! A script need not be deterministic, so only the leader runs it. The log gets the script's *effects*: a
+//! deterministic command that makes the same changes and returns the same reply.
 //!
-//! 1. The fork follows the log itself, after the core has taken every earlier event. So it sees entries of
-//!    the core's own and no refused proposal, and the script knows its index and time.
-//! 2. A fork is dropped if what a script did to it does not enter the log.
-//! 3. A fork is dropped if the log does not continue it: in another term, or once the state has passed it.
+//! The term and index of an entry determine all entries before it (Log Matching, §5.3). Effects that were
+//! computed from the leader's whole log, committed or not, are therefore correct wherever their entry is
+//! applied. The leader makes a *fork* (a copy-on-write copy) of its state, applies the rest of its log to the
+//! fork, and runs the script there. Three rules keep the fork correct:
 //!
-//! Scripts wait in a queue, because a step has time for only so many. Later writes wait behind them.
-//! Effects may be much longer than their request, so the log's space is checked when the queue is left.
+//! 1. The fork reads the core's log itself, after the core has processed every earlier event. It therefore sees
+//!    the entries that the core appends on its own, it never sees a refused proposal, and the script knows the
+//!    index and time of its entry.
+//! 2. The fork is dropped if a script has changed it and those changes do not enter the log.
+//! 3. The fork is dropped when the term changes, or once the real state has caught up with it.
 //!
-//! A script that is too long for a step is abandoned, and begun again on a thread of the embedder.
+//! # The write queue
 //!
-//! | file | job |
+//! A step has time for only a limited number of scripts, so scripts wait in a queue. Later writes wait behind
+//! them, which preserves the order of each client's requests. Writes also pass through this queue while heavy
+//! work is pending (`lag.rs`), and while blocked writes are due for a check (`blocked.rs`).
+//!
+//! Effects may be much longer than their script, so the free space of the log is checked when a request leaves
+//! the queue.
+//!
+//! # Long scripts
+//!
+//! A script that takes too long for a step is aborted, and started again from the beginning on a thread of the
+//! driver.
+//!
+//! | file in `scripts/` | content |
 //! | --- | --- |
-//! | `job` | what that thread gets and returns |
-//! | `long_write`, `long_reads` | what waits meanwhile, and what becomes of the result |
-//! | `queries` | scripts that only read, and those that kill a long one |
-//! | `sending` | appends what is longer than an entry |
-//! | `turns` | the order of clients in the queue |
+//! | `job.rs` | the input and the result of a script that runs on another thread |
+//! | `long_write.rs` | a long script that may write, and how its effects enter the log |
+//! | `long_reads.rs` | long read-only scripts and heavy queries |
+//! | `queries.rs` | read-only scripts, and queries that kill a long script |
+//! | `sending.rs` | splits a request that is longer than an entry into fragments |
+//! | `turns.rs` | fairness between the clients in the queue |
 
 mod job;
 mod long_reads;
@@ -52,9 +67,11 @@ use crate::pubsub::{Audience, Message};
 use crate::raft::{self, LogId, LogIndex, Stamp};
 use crate::time::{Micros, Now};
 
-/// Runs the [scripts](StateMachine::is_script) of a state machine. It need not be deterministic.
+/// An interpreter for the [scripts](StateMachine::is_script) of a state machine. A runner need not be
+/// deterministic, because only a script's effects are replicated.
 pub trait Runner<S>: Send {
-    /// Runs `script` on `fork`, and appends its reply to `out`. A script that is a query changes nothing.
+    /// Runs `script` on `fork`, a copy of the state, and appends the script's reply to `out`. A script that was
+    /// sent as a query must not change the state.
     fn run(
         &mut self,
         fork: &mut S,
@@ -64,68 +81,80 @@ pub trait Runner<S>: Send {
         out: &mut Vec<u8>,
     ) -> Ran;
 
-    /// The effects of a script that does not look at the state, which saves the fork.
+    /// Returns the effects of a script that does not depend on the state, which avoids creating a fork. Returns
+    /// `None` if the script needs the state.
     fn run_stateless(&mut self, audience: &Audience, script: &Bytes) -> Option<Ran> {
         let _ = (audience, script);
         None
     }
 
-    /// Whether the last [`run`](Self::run) was aborted only because a step is too short for it. The script then
-    /// comes back as [`Action::RunScript`](super::Action::RunScript), which the embedder must know. The later
-    /// reads of its client wait for it, and if it may write, all writes do.
+    /// Returns whether the last [`run`](Self::run) was aborted only because the script takes too long for a
+    /// step.
+    ///
+    /// The replica then emits the script as [`Action::RunScript`](super::Action::RunScript), which the driver
+    /// must support. Later reads of the same client wait for that script. If the script may write, all other
+    /// writes wait for it too.
     fn needs_more_time(&self) -> bool {
         false
     }
 
-    /// `Some` if `query` asks to kill a long script. While none runs, it is a query like any other.
+    /// Returns `Some` if `query` asks to kill a long-running script, as `SCRIPT KILL` does. If no long script
+    /// is running, the query is then run like any other read-only script.
     fn kill(&self, query: &Bytes) -> Option<Kill> {
         let _ = query;
         None
     }
 }
 
-/// The result of a script.
+/// The result of running a script.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ran {
-    /// A command that changes the state as the script has changed the fork, and has the same reply.
+    /// A deterministic command that changes the state in the same way as the script changed the fork, and
+    /// returns the same reply.
     pub effects: Bytes,
-    /// Whether the script was aborted. `effects` then only replies, and the fork is spoilt.
+    /// Whether the script was aborted. If so, `effects` only produces the reply, and the fork must be dropped
+    /// because it may hold partial writes.
     pub is_aborted: bool,
-    /// How long it took, roughly in nanoseconds.
+    /// The time that the script took, roughly in nanoseconds.
     pub work: u64,
 }
 
-/// The space that the log has on its disk.
+/// The disk space that is available for new log entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct LogSpace {
-    /// For the entries of one step.
+    /// The number of bytes that the entries of the next step may use.
     pub(crate) bytes: u64,
-    /// Whether more is being allocated. Otherwise the disk is full when these are used.
+    /// Whether more space is being allocated. If not, the disk is full once `bytes` are used.
     pub(crate) grows: bool,
 }
 
+/// The leader's write queue and fork, the long scripts in progress, and the Pub/Sub messages and cache
+/// invalidations that wait for the node.
 pub(super) struct Scripts<S> {
     runner: Option<Box<dyn Runner<S>>>,
     audience: Audience,
-    /// The messages of the entries that were applied since the embedder last took them.
+    /// The Pub/Sub messages that applied entries have published, by log index, until the node collects them.
     pub(super) messages: Vec<(LogIndex, Vec<Message>)>,
-    /// The same for keys that clients may have cached, each with the request that has written it.
+    /// The changed keys that clients may have cached, until the node collects them. Each has the tag of the
+    /// local request that wrote it, if any, and a key of `None` means all keys. The whole field is `None` while
+    /// no client uses client-side caching.
     pub(super) invalidated: Option<Vec<(Option<Bytes>, Option<super::Tag>)>>,
     pub(super) queue: VecDeque<(Waiter, Request)>,
     queued_bytes: usize,
     space: LogSpace,
-    /// Whether the first of the queue waits until the log's space has grown.
+    /// Whether the request at the front of the queue is waiting for more log space to be allocated.
     awaits_space: bool,
     pub(super) ahead: Option<Box<Ahead<S>>>,
     turns: Turns,
     long_write: Option<LongWrite>,
     pub(super) long_reads: LongReads,
-    /// The queue waits until this entry is applied: a heavy one, behind which a new fork is taken, or one at which
-    /// the log is [too far ahead](super::lag) of the state.
+    /// The entry that must be applied before the write queue continues. This is either a heavy entry, after
+    /// which a new fork is created, or the entry at which the log got [too far ahead](super::lag) of the
+    /// applied state.
     pub(super) awaits_entry: LogId,
-    /// All writes pass the queue until this index is applied.
+    /// Until this log index is applied, every write goes through the queue instead of being proposed directly.
     queues_until: LogIndex,
-    /// Replies of the fork, which are discarded.
+    /// A scratch buffer for the replies that the fork produces, which are discarded.
     pub(super) unread: Vec<u8>,
 }
 
@@ -167,47 +196,57 @@ fn command_of(request: &Request) -> &[u8] {
     request.command().map_or(&[], |command| command)
 }
 
-/// What a request counts in the queue. A node sends only one long request at a time, and that must not displace others.
+/// Returns the number of bytes that `request` counts against the size limit of the write queue.
+///
+/// A request that is longer than an entry counts as only one fragment. At its full length it would push all
+/// other requests out of the queue. The discount is safe because each node sends only one such request at a
+/// time.
 fn counted(request: &Request, config: &raft::Config) -> usize {
     let len = command_of(request).len();
     if is_long(len, config) { part_len(config) } else { len }
 }
 
 impl<S: StateMachine> Replica<S> {
-    /// Lets `runner` run scripts. Without one they are commands like any other.
+    /// Installs `runner` as the interpreter for scripts. Without a runner, a script is treated like any other
+    /// command.
     pub fn run_scripts(&mut self, runner: Box<dyn Runner<S>>) {
         self.scripts.runner = Some(runner);
-        // The first writes of a new cluster wait for its first commit. Its raise then finds an empty state.
+        // Queue the first writes of a new cluster until its first commit. The initial version upgrade then
+        // finds an empty state, which the store requires in order to switch to its newer key layout.
         self.scripts.queues_until = 2;
     }
 
-    /// Sets the subscribers of the whole cluster. While this node `has_own`, the caller must take the
-    /// messages.
+    /// Sets the Pub/Sub subscriptions of the whole cluster. `has_own` says whether this node has subscribers
+    /// itself. While it does, the caller must collect the messages with `take_messages`.
     pub(crate) fn set_audience(&mut self, audience: Audience, has_own: bool) {
         self.machine.listen(has_own);
-        // The subscribers of followers wait for the commit index.
+        // A follower can deliver a message only after it learns that the entry is committed. So while there are
+        // subscribers, send the commit index without delay.
         self.raft.set_commit_delay(if audience.is_empty() { self.config.raft.commit_delay } else { 0 });
         self.scripts.audience = audience;
     }
 
-    /// Reports the log's space before a step.
+    /// Reports the disk space that is available for the log. Called before each step. A queue that waits for
+    /// space resumes if the space has grown or has stopped growing.
     #[inline]
     pub(crate) fn set_log_space(&mut self, space: LogSpace) {
         self.scripts.awaits_space &= space.grows && space.bytes <= self.scripts.space.bytes;
         self.scripts.space = space;
     }
 
-    /// The bytes that the entries of this step may have.
+    /// Returns the number of bytes that the entries of this step may use on disk.
     pub(super) fn log_space(&self) -> usize {
         usize::try_from(self.scripts.space.bytes).unwrap_or(usize::MAX)
     }
 
-    /// Whether it needs a step when the log's space changes.
+    /// Returns whether the write queue is waiting for log space, so that the replica must be stepped when that
+    /// space changes.
     pub(crate) fn awaits_log_space(&self) -> bool {
         self.scripts.awaits_space
     }
 
-    /// Call it before each step while clients cache values, because a snapshot may have replaced the state.
+    /// Switches on or off the recording of changed keys for client-side caching. While clients cache values,
+    /// call this before every step, because a snapshot may have replaced the state and reset the setting.
     pub(crate) fn keep_invalidated(&mut self, keeps: bool) {
         self.machine.state.keep_invalidated(keeps);
         self.scripts.invalidated = keeps.then(Vec::new);
@@ -221,6 +260,11 @@ impl<S: StateMachine> Replica<S> {
         mem::take(&mut self.scripts.messages)
     }
 
+    /// Returns whether a write must go through the write queue instead of being proposed directly. Once any
+    /// request is queued, all later writes are queued too, so that they cannot overtake it.
+    ///
+    /// If no other reason applies, this also adds the write's estimated work to the total of unapplied work
+    /// (see `count_lag`).
     #[inline]
     pub(super) fn must_queue(&mut self, request: &Request) -> bool {
         !self.scripts.queue.is_empty()
@@ -229,11 +273,12 @@ impl<S: StateMachine> Replica<S> {
             || (S::is_script(command_of(request)) && self.scripts.runner.is_some())
             || self.needs_parts(request)
             || self.is_state_lent()
-            // Only the queue learns the index of an entry before it takes the next request.
+            // A write that makes later writes wait must go through the queue too. Only there is the index of
+            // its entry known before the next request is handled.
             || self.count_lag(request)
     }
 
-    /// Makes all writes wait in the queue until the log, as it is now, has been applied.
+    /// Makes all writes wait in the queue until every entry that is currently in the log has been applied.
     pub(super) fn hold_queue_behind_log(&mut self) {
         let last = self.raft.last_id();
         self.scripts.awaits_entry = last;
@@ -245,18 +290,21 @@ impl<S: StateMachine> Replica<S> {
         self.scripts.queue.push_back((waiter, request));
     }
 
-    /// Whether a long script has the next entry of the log, or its entry is not applied yet.
+    /// Returns whether a long script or a fragmented request has reserved the next log entry, or has been
+    /// appended but not yet applied.
     #[inline]
     pub(super) fn has_long_write(&self) -> bool {
         self.scripts.long_write.is_some()
     }
 
-    /// Whether nothing may be proposed, except the effects of a long script.
+    /// Returns whether ordinary writes must wait. While a long write is in progress, only its own entries may
+    /// be proposed.
     pub(super) fn is_queue_held(&self) -> bool {
         self.has_long_write() || self.is_log_held()
     }
 
-    /// Whether the first request of the queue has to wait.
+    /// Returns whether the request at the front of the write queue must wait. A long write that is ready to be
+    /// proposed is itself that request, so it waits only for the conditions of `is_log_held`.
     fn is_first_held(&self) -> bool {
         let is_ready = matches!(
             self.scripts.long_write,
@@ -265,8 +313,15 @@ impl<S: StateMachine> Replica<S> {
         if is_ready { self.is_log_held() } else { self.is_queue_held() || self.awaits_tries() }
     }
 
-    /// Whether a new leader has yet to apply what earlier ones have left, or a heavy entry, or the log's next segment is being
-    /// created. Only a leader holds the queue, so no request outlives its term here.
+    /// Returns whether the leader must not append any write at the moment. The possible reasons are:
+    ///
+    /// - The leader is new, and has not yet applied the entries of earlier terms.
+    /// - A background task holds the state, or the entry `awaits_entry` has not been applied.
+    /// - The next segment of the log is still being allocated.
+    ///
+    /// Always returns `false` on a node that is not the leader, so its queue drains and the core refuses the
+    /// requests. A queued write must not survive into a later term, because its sender may have sent it again
+    /// by then.
     fn is_log_held(&self) -> bool {
         planted!("waiting-write-outlives-its-term" => if self.raft.next_entry().is_none() { return true });
         let (applied, heavy) = (self.machine.applied, self.scripts.awaits_entry);
@@ -275,7 +330,8 @@ impl<S: StateMachine> Replica<S> {
         self.phase == Phase::Running && self.raft.next_entry().is_some_and(|(next, _)| waits(next))
     }
 
-    /// When the queue or a long script needs a step.
+    /// Returns the time at which the write queue or a long script next needs a step: at once if progress is
+    /// possible, and otherwise at the earliest deadline.
     #[inline]
     pub(super) fn wake_for_scripts(&self) -> Option<Micros> {
         if !self.has_long_write() && self.held_reads() == 0 {
@@ -297,7 +353,15 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Proposes what is queued, as far as the work of this step goes.
+    /// Proposes the requests in the write queue, in order, until one has to wait or the step's work budget is
+    /// used up.
+    ///
+    /// A script is first run on the fork and replaced by its effects. Each proposal is then passed to the core
+    /// at once, so that the next script sees the entry in the log and knows its own index and time.
+    ///
+    /// If a request is not appended, the fork is dropped, because it may contain changes that the log does not.
+    /// The same client's later requests in the queue are refused too, so that its pipeline does not continue
+    /// after a gap.
     #[inline(never)]
     pub(super) fn work_off_queue(&mut self, now: Now, core: &mut raft::Actions, out: &mut Actions<S>) {
         if !planted!("script-overlooks-its-step") {
@@ -316,13 +380,16 @@ impl<S: StateMachine> Replica<S> {
             }
             taken += 1;
             let bytes = counted(&request, &self.config.raft);
+            // Keep the original, because `prepare` replaces a script by its effects and the request may have to
+            // go back into the queue.
             let as_sent = request.clone();
             let mut prepared = self.prepare(&waiter, &mut request, &mut served, out);
             if prepared == Ok(true) && self.needs_parts(&request) {
                 self.drop_fork(out);
                 prepared = self.begin_sending(waiter, &request).map(|()| false);
             } else if prepared == Ok(true) && !self.has_space_for(&request) {
-                // The script runs again when there is space.
+                // The effects do not fit on the disk, so discard them together with the fork that contains
+                // them. If more space is being allocated, the script stays queued and runs again then.
                 self.drop_fork(out);
                 self.scripts.awaits_space = self.scripts.space.grows;
                 prepared = if self.scripts.space.grows { Ok(false) } else { Err(Refused::DiskFull) };
@@ -354,6 +421,8 @@ impl<S: StateMachine> Replica<S> {
             } else if holds_later_writes {
                 self.hold_queue_behind_log();
             }
+            // The new entry may satisfy blocked writes. Serve them before the next queued write, so that a
+            // waiting `BLPOP` gets a pushed element before a later `LPOP` does.
             if !had_turns && self.blocked.has_turns() {
                 self.blocked.hold_writes();
                 self.serve_blocked(now, core, out);
@@ -365,8 +434,8 @@ impl<S: StateMachine> Replica<S> {
         self.bound_queue();
     }
 
-    /// Whether the log can take the entry of `request` besides those of this step. A core that does not
-    /// lead appends nothing.
+    /// Returns whether the disk has space for the entry of `request`, in addition to the entries that this step
+    /// has already appended. Always true on a node that is not the leader, because it appends nothing.
     fn has_space_for(&self, request: &Request) -> bool {
         let bytes = self.raft.staged_bytes() + command_of(request).len() + ENTRY_OVERHEAD;
         bytes as u64 <= self.scripts.space.bytes
@@ -374,19 +443,25 @@ impl<S: StateMachine> Replica<S> {
             || planted!("effects-need-no-space")
     }
 
-    /// Refuses a write that the log has no space for.
+    /// Checks that the log has disk space for `request`. If not, fails with `Busy` while more space is being
+    /// allocated, and with `DiskFull` otherwise.
     pub(super) fn check_space(&self, request: &Request) -> Result<(), Refused> {
         let refused = if self.scripts.space.grows { Refused::Busy } else { Refused::DiskFull };
         self.has_space_for(request).then_some(()).ok_or(refused)
     }
 
+    /// Passes the events in the inbox to the Raft core without ending its step. Afterwards the core's log
+    /// contains every proposal that it has accepted, and `next_entry` is exact.
     pub(super) fn feed_core(&mut self, now: Now, core: &mut raft::Actions) {
         self.raft.feed(now, &mut self.inbox, core);
         self.inbox.clear();
     }
 
-    /// Refuses each late request with the rest of its pipeline, and the newest ones if the queue is
-    /// too long.
+    /// Enforces the deadlines and the size limits of the write queue.
+    ///
+    /// A request whose deadline has passed is refused together with all later requests of its client, so that a
+    /// pipeline does not continue after a gap. If the queue is still too large, the newest requests are
+    /// refused.
     fn bound_queue(&mut self) {
         let (now, mut late) = (self.mono, alloc::collections::BTreeSet::new());
         self.refuse_queued(Refused::Busy, |waiter| {
@@ -405,6 +480,7 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
+    /// Removes the queued requests that `which` selects, and ends each with the refusal `refused`.
     pub(super) fn refuse_queued(&mut self, refused: Refused, mut which: impl FnMut(&Waiter) -> bool) {
         self.scripts.queue.retain(|(waiter, request)| {
             let goes = which(waiter);
@@ -416,8 +492,14 @@ impl<S: StateMachine> Replica<S> {
         });
     }
 
-    /// Replaces the script of a request by its effects. Returns `false` if this step has no time for that.
-    /// `served` becomes the client whose script has used up the step.
+    /// Makes a queued request ready to be proposed. A script is run and replaced by its effects, and a request
+    /// whose fragments have all been appended is replaced by its `Join` entry. Other requests stay as they are.
+    ///
+    /// Returns `Ok(true)` if the request can be proposed. Returns `Ok(false)` if it must stay queued, because
+    /// the step's budget is used up, the fork has not caught up, or the script turned out to be long.
+    ///
+    /// If the script is long or uses up the step's budget, sets `served` to its client, so that the caller can
+    /// let other clients go first.
     fn prepare(
         &mut self,
         waiter: &Waiter,
@@ -441,7 +523,8 @@ impl<S: StateMachine> Replica<S> {
             }
             _ => return Ok(true),
         };
-        // A core that does not lead refuses the unchanged request.
+        // Pass the request on unchanged if it is not a script, or if this node is not the leader. In the second
+        // case the core refuses it.
         let Some((id, stamp)) = self.raft.next_entry().filter(|_| S::is_script(script)) else {
             return Ok(true);
         };
@@ -477,8 +560,13 @@ impl<S: StateMachine> Replica<S> {
         Ok(!is_long)
     }
 
-    /// Runs a script as the entry `id` of the fork, or begins it as a long one. `None` if the cluster's version has
-    /// no scripts. With `true` the script is long, and has no effects yet.
+    /// Runs `script` on the fork as if it were the log entry `id`. Returns the result and whether the script is
+    /// long, in which case it has no effects yet. Returns `None` if there is no runner, or the cluster version
+    /// does not support scripts.
+    ///
+    /// A long script passes through here twice. The first run is aborted when it exceeds the time for a step,
+    /// and the request is only marked as long. When its turn comes again, the script is started on another
+    /// thread, with a fork of its own.
     fn run_ahead(
         &mut self,
         waiter: Waiter,
@@ -490,7 +578,8 @@ impl<S: StateMachine> Replica<S> {
         let Scripts { runner, ahead, audience, unread, turns, .. } = &mut self.scripts;
         let (runner, ahead) =
             (runner.as_mut()?, ahead.as_mut().filter(|it| it.machine.version.has_scripts())?);
-        // If its session does not let it run here, it does not on any node, and the entry needs no command.
+        // The effects stay empty if the session rejects the command or has already run it. Every node will make
+        // the same decision when it applies the entry, so the entry needs no command.
         let mut ran = Ran { effects: Bytes::new(), is_aborted: false, work: 0 };
         let (mut is_long, mut run) = (false, None);
         ahead.machine.rehearse(id, stamp, once, unread, |fork, context, out| {
@@ -522,7 +611,7 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Called at the end of each step.
+    /// Advances the long write and the long reads, if there are any. Called at the end of each step.
     #[inline]
     pub(super) fn tend_long_scripts(&mut self, out: &mut Actions<S>) {
         if self.has_long_write() {

@@ -1,13 +1,18 @@
-//! Exactly-once sessions (§8; dissertation §6.3). If a client repeats a command, it gets the stored
-//! reply, and the command does not run again.
+//! Exactly-once sessions (§8; dissertation §6.3). A client numbers its commands within a session. If it retries
+//! a command, it gets the stored reply, and the command does not run again.
 //!
-//! The id of a session is the log index of the entry that opened it. A session has a *floor*, below
-//! which the client has received every reply, and it stores the replies above the floor. Everything
-//! here is a function of the log alone: time is the log's `cluster_ms`, and the opening entry
-//! contains the limits. So every node decides alike, whatever its own settings are.
+//! The id of a session is the log index of the entry that opened it. Each session has a *floor*: the client has
+//! acknowledged the replies to all sequence numbers below it. The session stores the replies from the floor
+//! upward, and rejects numbers below the floor.
 //!
-//! The limit is a window of numbers, not a number of replies. With "the last five replies", a
-//! client could send 1 to 7 and lose the reply to 1, and the retry of 1 would run a second time.
+//! Sessions are a deterministic function of the log. Time is the `cluster_ms` of the entries, and the opening
+//! entry contains the limits. Every node therefore makes the same decisions, whatever its own settings are.
+//!
+//! A session accepts a window of sequence numbers above the floor, instead of remembering its last few replies.
+//! If it kept only the last five replies, a client could send commands 1 to 7 and lose the reply to 1, and the
+//! retry of 1 would run a second time.
+//!
+//! `session/sharing.rs` has the limits that apply to all sessions together.
 
 mod sharing;
 
@@ -21,46 +26,50 @@ use crate::cow_map::CowMap;
 use crate::raft::LogIndex;
 use crate::time::Millis;
 
-/// The most sessions that one entry ends, which bounds its work. A session that is due but not yet
-/// removed counts as ended wherever it is named.
+/// The maximum number of expired sessions that are removed at one log entry, which bounds the work per entry.
+/// An expired session that has not been removed yet is still treated as expired when a request names it.
 const EXPIRED_PER_ENTRY: usize = 64;
 
-/// What one session may hold, and for how long.
+/// The limits of one session, which are fixed by the entry that opened it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Limits {
-    /// Numbers from the floor on that may be used.
+    /// The number of sequence numbers that the client may use, counted from the lowest unacknowledged number.
     pub(super) window: u64,
-    /// Bytes of replies kept; the reply that passes it is still kept.
+    /// The limit on the bytes of stored replies. The reply that crosses the limit is still stored.
     pub(super) reply_bytes: u64,
-    /// Idle milliseconds with a leader after which the session has expired.
+    /// The idle time, in milliseconds, after which the session expires. Only time during which the cluster has
+    /// a leader counts.
     pub(super) ttl_ms: u64,
 }
 
-/// The bytes and the number of replies.
+/// The total bytes and the total number of the replies that all sessions store.
 type Kept = (u64, usize);
 
-/// One client's session.
+/// The session of one client, with the replies that the client has not yet acknowledged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Session {
     pub(super) limits: Limits,
-    /// Chosen by the client; empty for none.
+    /// The unique value with which the session was opened, so that a retry finds the same session. Empty if the
+    /// client gave none.
     pub(super) nonce: Arc<[u8]>,
-    /// The client has the replies to all numbers below.
+    /// The lowest unacknowledged sequence number. The client has received the replies to all lower numbers.
     pub(super) floor: u64,
-    /// `cluster_ms` when the session was last named.
+    /// The cluster time (`cluster_ms`) of the last entry that used this session.
     pub(super) used_ms: Millis,
-    /// Replies to numbers from the floor on, ascending.
+    /// The stored replies with their sequence numbers, in ascending order. All numbers are at least `floor`.
     pub(super) replies: Vec<(u64, Bytes)>,
-    /// Their bytes together.
+    /// The total length of `replies`, in bytes.
     pub(super) kept_bytes: u64,
 }
 
 impl Session {
+    /// Returns the cluster time after which the session has expired, unless it is used again.
     fn due(&self) -> Millis {
         self.used_ms.saturating_add(self.limits.ttl_ms)
     }
 
-    /// Also takes what it frees off the sums of all sessions.
+    /// Raises the floor to `floor`, and discards the stored replies below it. The freed bytes and replies are
+    /// also subtracted from `kept`, the totals of all sessions.
     fn raise_floor(&mut self, floor: u64, kept: &mut Kept) {
         if floor <= self.floor {
             return;
@@ -75,47 +84,52 @@ impl Session {
     }
 }
 
-/// What the rules say about a command.
+/// A session's decision on whether a command may run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Admission {
-    /// Run it, then store the reply with [`keep`](Sessions::keep).
+    /// The command is new. The caller runs it, and then stores its reply with [`keep`](Sessions::keep).
     Run,
-    /// It has run before. This was its reply.
+    /// The command has already run, and this is its stored reply.
     Ran(Bytes),
-    /// It does not run.
+    /// The command must not run, for the given reason.
     Refused(SessionError),
 }
 
-/// All live sessions. A clone shares them until one changes.
+/// All open sessions. Cloning is cheap, because the maps and the sessions are copy-on-write.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Sessions {
     live: CowMap<SessionId, Arc<Session>>,
     by_nonce: CowMap<Arc<[u8]>, SessionId>,
-    /// When each expires.
+    /// An index of the sessions, sorted by expiry time.
     by_due: CowMap<(Millis, SessionId), ()>,
-    /// How many each [group](Owner::group) of owners has.
+    /// The number of open sessions for each [16-bit owner hash](Owner::group).
     counts: CowMap<u16, u64>,
     kept: Kept,
-    /// Whether the rules of [`sharing`] apply.
+    /// Whether the limits on all sessions together ([`sharing`]) are enforced, which they are from cluster
+    /// version 6 on.
     pub(super) has_budget: bool,
-    /// The `maxmemory` that the budget follows, or 0.
+    /// The `maxmemory` setting from which the memory budget for stored replies is derived. 0 selects the
+    /// default budget.
     pub(super) maxmemory: u64,
 }
 
 impl Sessions {
-    /// How many there are, those that are due but not yet ended included.
+    /// Returns the number of sessions, including those that have expired but have not been removed yet.
     pub(super) fn len(&self) -> usize {
         self.live.len()
     }
 
-    /// The session that an [`Owner`] claims. If it is another's: 0, which no session has.
+    /// Checks that the session named in a request belongs to the request's [`Owner`], and returns its plain id.
+    /// Returns 0, which no session has, if the session does not exist or belongs to another user.
     pub(super) fn claimed(&self, claim: SessionId, owner: Option<u128>) -> SessionId {
         let (owner, id) = Owner::of_claim(claim, owner);
         let is_owned = self.live.get(&id).is_some_and(|live| Owner::of_nonce(&live.nonce).admits(owner));
         if is_owned { id } else { 0 }
     }
 
-    /// Gives `nonce` to the session that its user opened by the same name before cluster version 6.
+    /// Migrates a session that was opened before cluster version 6, when its client opens it again. `nonce` is
+    /// the new form of the nonce, which includes the 128-bit owner hash. If a session has the old form, it gets
+    /// the new form, so that the client finds the same session.
     pub(super) fn upgrade(&mut self, nonce: &[u8]) {
         let Some(&id) = Owner::short_nonce(nonce).and_then(|short| self.by_nonce.get(short)) else { return };
         if let Some(old) = self.live.get(&id).filter(|_| self.by_nonce.get(nonce).is_none()) {
@@ -125,7 +139,8 @@ impl Sessions {
         }
     }
 
-    /// Ends sessions that are idle for too long at `now`, some at a time. Called for every entry before it is applied.
+    /// Removes up to `EXPIRED_PER_ENTRY` sessions that have expired by `now`, earliest first. Called before
+    /// each entry is applied.
     pub(super) fn expire(&mut self, now: Millis) {
         for _ in 0..EXPIRED_PER_ENTRY {
             match self.by_due.first() {
@@ -135,7 +150,8 @@ impl Sessions {
         }
     }
 
-    /// Opens the session of entry `index`, or finds the one that the same nonce opened.
+    /// Opens a session whose id is the log index `index`, and returns that id. If a live session has the same
+    /// nonce, the request is a retry, and that session's id is returned instead.
     pub(super) fn open(
         &mut self,
         index: LogIndex,
@@ -149,7 +165,8 @@ impl Sessions {
         {
             return Ok(id);
         }
-        // A live client is never evicted for a new one: its retries would run twice.
+        // Never evict a live session to make space for a new one. Its stored replies are all that keeps its
+        // client's retries from running twice.
         if planted!("session-is-evicted") && self.live.len() as u64 >= max_sessions {
             self.by_due.first().copied().into_iter().for_each(|((_, id), ())| self.remove(id));
         }
@@ -160,7 +177,7 @@ impl Sessions {
         }
         let session = Session {
             limits,
-            // Copied, since a slice would keep the whole entry alive.
+            // Copy the nonce, because a slice would keep the whole log entry in memory.
             nonce: Arc::from(nonce),
             floor: 0,
             used_ms: now,
@@ -171,13 +188,16 @@ impl Sessions {
         Ok(index)
     }
 
-    /// Ends a session; harmless if there is none.
+    /// Closes the session `id`. Does nothing if there is no such session.
     pub(super) fn close(&mut self, id: SessionId) {
         self.remove(id);
     }
 
-    /// Decides whether command `seq` of a session runs. `ack` is applied before the window is
-    /// checked, so a client can free a full window with the command that acknowledges.
+    /// Decides whether the command with the sequence number `seq` may run in the session `id`, and restarts the
+    /// session's idle timer.
+    ///
+    /// The acknowledgement `ack` is applied before the limits are checked. A client whose window is full can
+    /// therefore free it with the very command that it wants to run.
     pub(super) fn admit(&mut self, id: SessionId, seq: u64, ack: u64, now: Millis) -> Admission {
         let most_replies = self.most_replies();
         let Some((session, kept)) = self.touch(id, now) else {
@@ -201,12 +221,14 @@ impl Sessions {
                 Admission::Ran(reply)
             };
         }
-        // A command cannot be acknowledged before it has run. `keep` applies the full `ack`.
+        // Do not raise the floor above `seq` yet, because this command has not run. `keep` applies the full
+        // `ack` after it has run.
         session.raise_floor(ack.min(seq), kept);
         if seq.saturating_sub(session.floor) >= session.limits.window {
             return Admission::Refused(SessionError::BeyondWindow);
         }
-        // The client cannot acknowledge later replies before it has this one.
+        // Count only the replies before `seq`. Acknowledgements are cumulative, so the client cannot free later
+        // replies until this command has run, and counting them could block it forever.
         let earlier = session.replies.partition_point(|&(other, _)| other < seq);
         if session.kept_bytes >= session.limits.reply_bytes || earlier >= most_replies {
             return Admission::Refused(SessionError::RepliesFull);
@@ -214,7 +236,8 @@ impl Sessions {
         Admission::Run
     }
 
-    /// Keeps the reply of a command that was admitted and has run, then raises the floor to `ack`.
+    /// Stores the reply of a command that `admit` has let run, and then raises the session's floor to `ack`. If
+    /// all sessions together exceed their memory budget, long replies are discarded.
     pub(super) fn keep(&mut self, id: SessionId, seq: u64, ack: u64, reply: &[u8]) {
         planted!("session-forgets-a-refusal" => if reply.starts_with(b"-") { return });
         let Some(session) = self.live.get_mut(&id) else { return };
@@ -223,7 +246,7 @@ impl Sessions {
             session.replies.clear();
         }
         let at = session.replies.partition_point(|&(other, _)| other < seq);
-        // Copied, since a slice would keep the replies of a whole step alive.
+        // Copy the reply, because a slice would keep the reply buffer of the whole step in memory.
         session.replies.insert(at, (seq, Bytes::copy_from_slice(reply)));
         session.kept_bytes = session.kept_bytes.saturating_add(reply.len() as u64);
         self.kept = (self.kept.0 + reply.len() as u64, self.kept.1 + 1);
@@ -233,12 +256,14 @@ impl Sessions {
         }
     }
 
-    /// A view of all sessions in ascending order. They are shared, not copied.
+    /// Returns all sessions in ascending order of their ids, for a snapshot. The sessions are shared, not
+    /// copied.
     pub(super) fn view(&self) -> Vec<(SessionId, Arc<Session>)> {
         self.live.iter().cloned().collect()
     }
 
-    /// Adds a session; `false` if its id or its nonce is taken.
+    /// Adds a session, and updates the indexes and totals. Returns `false` without adding it if its id or its
+    /// nonce is already in use.
     pub(super) fn insert(&mut self, id: SessionId, session: Session) -> bool {
         if self.live.contains_key(&id) {
             return false;
@@ -257,7 +282,8 @@ impl Sessions {
         true
     }
 
-    /// The session, marked as used at `now`; `None` if there is none, or it is due.
+    /// Marks the session `id` as used at `now`, and returns it together with the totals of all stored replies.
+    /// Returns `None` if the session does not exist. An expired session is removed, and also yields `None`.
     fn touch(&mut self, id: SessionId, now: Millis) -> Option<(&mut Session, &mut Kept)> {
         let due = self.live.get(&id)?.due();
         if due < now {
@@ -302,7 +328,8 @@ mod tests {
         (sessions, id)
     }
 
-    /// Runs a command whose reply is `reply`, as the machine does. `None` when it did not run.
+    /// Submits a command to a session as `Machine` does, and stores `reply` if the command is admitted. Returns
+    /// the session's decision.
     pub(super) fn send(
         sessions: &mut Sessions,
         id: SessionId,
@@ -322,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn the_id_is_the_index_of_the_opening_entry_and_the_nonce_finds_it_again() {
+    fn session_id_is_its_log_index_and_the_same_nonce_returns_the_same_session() {
         let (mut sessions, id) = one(LIMITS);
         assert_eq!(id, 7);
         assert_eq!(sessions.open(8, 10, LIMITS, b"nonce", 0), Ok(7));
@@ -333,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_session_a_command_is_expired_and_does_not_run() {
+    fn command_for_an_unknown_or_closed_session_is_refused_as_expired() {
         let (mut sessions, id) = one(LIMITS);
         assert_eq!(send(&mut sessions, 6, 1, 0, b""), Admission::Refused(SessionError::Expired));
         sessions.close(id);
@@ -343,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_below_the_floor_is_stale() {
+    fn acknowledged_sequence_number_is_refused_as_stale() {
         let (mut sessions, id) = one(LIMITS);
         assert_eq!(send(&mut sessions, id, 1, 0, b"a"), Admission::Run);
         assert_eq!(send(&mut sessions, id, 2, 2, b"b"), Admission::Run);
@@ -352,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn a_retry_gets_the_kept_reply_in_whatever_order_numbers_come() {
+    fn retry_gets_the_stored_reply_even_if_commands_arrived_out_of_order() {
         let (mut sessions, id) = one(Limits { reply_bytes: 100, ..LIMITS });
         for (seq, reply) in [(3, b"three"), (1, b"first"), (2, b"secnd")] {
             assert_eq!(send(&mut sessions, id, seq, 0, reply), Admission::Run);
@@ -363,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_beyond_the_window_is_refused_and_leaves_no_trace() {
+    fn sequence_number_beyond_the_window_is_refused_and_stores_no_reply() {
         let (mut sessions, id) = one(LIMITS);
         assert_eq!(send(&mut sessions, id, 4, 0, b""), Admission::Refused(SessionError::BeyondWindow));
         assert_eq!(send(&mut sessions, id, u64::MAX, 0, b""), Admission::Refused(SessionError::BeyondWindow));
@@ -372,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_window_is_freed_by_the_command_that_acknowledges() {
+    fn command_can_free_a_full_session_window_with_its_own_ack() {
         let (mut sessions, id) = one(LIMITS);
         for seq in 0..4 {
             assert_eq!(send(&mut sessions, id, seq, 0, b""), Admission::Run);
@@ -384,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn full_reply_space_refuses_before_running_and_an_ack_frees_it() {
+    fn session_at_its_reply_limit_refuses_commands_until_replies_are_acked() {
         let (mut sessions, id) = one(LIMITS);
         assert_eq!(send(&mut sessions, id, 1, 0, &[0; 10]), Admission::Run);
         assert_eq!(send(&mut sessions, id, 2, 0, b"b"), Admission::Refused(SessionError::RepliesFull));
@@ -394,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ack_past_its_own_number_gives_the_reply_once_and_never_runs_again() {
+    fn command_that_acks_its_own_sequence_number_runs_once_and_is_then_stale() {
         let (mut sessions, id) = one(LIMITS);
         assert_eq!(send(&mut sessions, id, 1, 9, b"a"), Admission::Run);
         let session = &sessions.view()[0].1;
@@ -404,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn keep_the_last_five_request_ids_loses_send_1_to_7_lose_the_reply_to_1_retry_of_1_runs_twice() {
+    fn retry_of_oldest_unacked_command_is_deduplicated_after_six_later_commands() {
         let limits = Limits { window: 256, reply_bytes: 1 << 20, ttl_ms: 1000 };
         let (mut sessions, id) = one(limits);
         let mut runs = [0; 8];
@@ -413,7 +440,7 @@ mod tests {
             runs[seq as usize] += usize::from(admission == Admission::Run);
             admission
         };
-        // The client never got the reply to 1, so it acknowledges nothing.
+        // The client never received the reply to command 1, so it cannot acknowledge any reply.
         for seq in 1..=7 {
             assert_eq!(submit(&mut sessions, seq, 1), Admission::Run);
         }
@@ -422,7 +449,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_expires_when_it_is_idle_for_longer_than_its_time() {
+    fn session_expires_when_idle_for_longer_than_its_ttl() {
         let (mut sessions, id) = one(LIMITS);
         sessions.expire(1000);
         assert_eq!(sessions.len(), 1, "not before its time is over");
@@ -434,7 +461,7 @@ mod tests {
     }
 
     #[test]
-    fn a_due_session_counts_as_ended_even_before_it_is_taken_out() {
+    fn expired_session_is_unusable_even_before_it_is_removed() {
         let (mut sessions, id) = one(LIMITS);
         assert_eq!(sessions.admit(id, 1, 0, 1001), Admission::Refused(SessionError::Expired));
         let (mut sessions, _) = one(LIMITS);
@@ -443,7 +470,7 @@ mod tests {
     }
 
     #[test]
-    fn expiry_takes_the_oldest_first_and_some_at_a_time() {
+    fn expired_sessions_are_removed_oldest_first_in_bounded_batches() {
         let mut sessions = Sessions::default();
         let count = EXPIRED_PER_ENTRY as u64 + 10;
         for index in 1..=count {
@@ -457,7 +484,7 @@ mod tests {
     }
 
     #[test]
-    fn when_all_are_taken_a_new_one_is_refused_and_no_live_one_evicted() {
+    fn session_limit_refuses_new_sessions_instead_of_evicting_live_ones() {
         let (mut sessions, id) = one(LIMITS);
         assert_eq!(sessions.open(8, 1, LIMITS, b"other", 0), Err(SessionError::TooMany));
         assert_eq!(sessions.open(9, 1, LIMITS, b"nonce", 0), Ok(id), "the old one is still found");
@@ -466,7 +493,7 @@ mod tests {
     }
 
     #[test]
-    fn a_view_does_not_change_while_commands_go_on() {
+    fn snapshot_view_of_sessions_is_unaffected_by_later_commands() {
         let (mut sessions, id) = one(LIMITS);
         send(&mut sessions, id, 1, 0, b"a");
         let view = sessions.view();

@@ -1,7 +1,12 @@
-//! What a snapshot holds besides the user's state: the sessions with their replies, and the position and clocks of the
-//! log (`storage_rows` 15). Membership is in the file's own header, by [`SnapshotMeta`](crate::raft::SnapshotMeta).
+//! The format of a replica's snapshot, with the view that writes it and the restorer that reads it. Both work
+//! in chunks, so a snapshot never has to fit into one buffer.
 //!
-//! All numbers are little-endian.
+//! Besides the application's state, a snapshot holds the sessions with their stored replies, the log position
+//! and the clocks (row 15 of `storage_rows`), the cluster version and the catalog. The membership is not here:
+//! it is in the header of the snapshot file, see [`SnapshotMeta`](crate::raft::SnapshotMeta).
+//!
+//! Each format extends the header of the previous format. The writer uses the oldest format that can hold the
+//! state, so that older builds in the cluster can still read it. All numbers are little-endian.
 //!
 //! ```text
 //! header     version u32 = 1 | term u64 | index u64 | unix_ms u64 | cluster_ms u64 | sessions u64
@@ -28,29 +33,30 @@ use super::{Catalog, MAX_NONCE, RestoreError, Restorer, SessionId, StateMachine,
 use crate::raft::{CLUSTER_VERSION, LogId, Stamp, Version};
 use crate::time::Millis;
 
-/// The format for a cluster that was never raised.
+/// The snapshot format of a cluster whose version has never been upgraded.
 const FIRST: u32 = 1;
-/// The format that adds the cluster version.
+/// The snapshot format that adds the cluster version to the header.
 const RAISED: u32 = 2;
-/// The format that adds the offset of Unix time.
+/// The snapshot format that adds the offset between log time and Unix time.
 const TIMED: u32 = 3;
-/// The format that adds the catalog.
+/// The snapshot format that adds the catalog.
 const WITH_CATALOG: u32 = 4;
-/// The format that adds the parts of a request.
+/// The snapshot format that adds the fragments of an unfinished long request.
 const WITH_PARTS: u32 = 5;
 
 const HEADER: usize = 44;
 const RAISED_HEADER: usize = HEADER + 12;
 const TIMED_HEADER: usize = RAISED_HEADER + 24;
 
-/// The clocks at an entry.
+/// The timestamps of a log entry, and the mapping from log time to Unix time that holds at that entry.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Clocks {
     pub(super) stamp: Stamp,
     pub(super) unix: UnixTime,
 }
 
-/// A view of a replica: its sessions, then its state machine's view.
+/// An immutable view of a replica's state, from which a snapshot is written. It yields the header, then the
+/// sessions, and then the bytes of the state machine's own view.
 pub struct ReplicaView<S: StateMachine> {
     header: Option<Vec<u8>>,
     parts: vec::IntoIter<Bytes>,
@@ -103,6 +109,8 @@ impl<S: StateMachine> ReplicaView<S> {
         }
     }
 
+    /// Adds the fragments of an unfinished long request to the view. The header switches to the format
+    /// `WITH_PARTS` only if there are any fragments.
     pub(super) fn with_parts(mut self, parts: Parts) -> Self {
         if let Some(header) = self.header.as_mut().filter(|_| parts.len > 0) {
             header[..4].copy_from_slice(&WITH_PARTS.to_le_bytes());
@@ -111,7 +119,7 @@ impl<S: StateMachine> ReplicaView<S> {
         Self { parts: parts.list.into_iter(), ..self }
     }
 
-    /// The version to which the log had raised the cluster.
+    /// Returns the cluster version at the time when the view was taken.
     pub fn version(&self) -> Version {
         self.version
     }
@@ -153,7 +161,7 @@ fn write_session(id: SessionId, session: &Session, out: &mut Vec<u8>) {
     out.put_u64_le(session.limits.window);
     out.put_u64_le(session.limits.reply_bytes);
     out.put_u64_le(session.limits.ttl_ms);
-    // At most MAX_NONCE, checked when the session was opened.
+    // The length fits into a byte: it was checked against `MAX_NONCE` when the session was opened.
     out.put_u8(session.nonce.len() as u8);
     out.put_slice(&session.nonce);
     out.put_u32_le(session.replies.len() as u32);
@@ -168,41 +176,46 @@ fn write_session(id: SessionId, session: &Session, out: &mut Vec<u8>) {
     }
 }
 
-/// Restores what a [`ReplicaView`] wrote.
+/// Rebuilds a replica's state from the bytes that a [`ReplicaView`] has written. The bytes may arrive in chunks
+/// of any length.
 pub struct ReplicaRestorer<S: StateMachine> {
     stage: Stage,
-    /// Bytes of a header or session that is not yet whole.
+    /// The bytes received so far of a header, catalog or session that is split across chunks.
     partial: Vec<u8>,
     applied: LogId,
     stamp: Stamp,
     version: Version,
     unix: UnixTime,
     catalog: Catalog,
-    /// `None` in a format without them.
+    /// The fragments of an unfinished long request, or `None` if the snapshot's format has no fragments.
     parts: Option<Parts>,
     sessions: Sessions,
     last_session: SessionId,
     state: S::Restorer,
 }
 
+/// The section of the snapshot that the restorer expects next.
 #[derive(Debug, Clone, Copy)]
 enum Stage {
     Header,
-    /// The catalog is next, followed by this many sessions.
+    /// The catalog comes next. The value is the number of sessions that follow later.
     Catalog(u64),
-    /// The same for the length of the parts.
+    /// The total length of the request fragments comes next. The value is the number of sessions that follow
+    /// later.
     PartsLength(u64),
-    /// The same for so many more bytes of them.
+    /// The request fragments are being read. The values are the number of sessions that follow, and the number
+    /// of fragment bytes still to read.
     Parts(u64, usize),
-    /// This many sessions are still to come.
+    /// The sessions are being read. The value is the number of sessions still to read.
     Sessions(u64),
     State,
 }
 
-/// A restored replica with sessions and state, ready for use.
+/// The complete state that was restored from a snapshot: the application's state, the sessions, the catalog and
+/// the log position.
 #[derive(Debug)]
 pub struct Restored<S: StateMachine> {
-    /// The user's state.
+    /// The application's state machine.
     pub state: S,
     pub(super) sessions: Sessions,
     pub(super) catalog: Catalog,
@@ -213,26 +226,27 @@ pub struct Restored<S: StateMachine> {
     pub(super) unix: UnixTime,
 }
 
-/// What a snapshot contains, for people.
+/// An overview of a snapshot's contents, for display to an operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Summary {
-    /// The Unix time of its last entry, in milliseconds.
+    /// The Unix time of the snapshot's last entry, in milliseconds.
     pub unix_ms: Millis,
-    /// The version of the cluster.
+    /// The cluster version at the snapshot's last entry.
     pub version: Version,
-    /// What [`Replica::digest`](super::Replica::digest) was.
+    /// The hash of the state, as [`Replica::digest`](super::Replica::digest) returned it at the snapshot's last
+    /// entry.
     pub digest: u128,
-    /// The number of keys.
+    /// The number of keys in the state.
     pub keys: u64,
     /// The number of open sessions.
     pub sessions: usize,
-    /// The cluster's own records.
+    /// The cluster's metadata, such as users and `maxmemory`.
     pub catalog: Catalog,
 }
 
 impl<S: StateMachine> Restored<S> {
-    /// What it contains.
+    /// Returns an overview of the restored state.
     pub fn summary(&self) -> Summary {
         Summary {
             unix_ms: self.unix.at(self.stamp.unix_ms),
@@ -244,19 +258,20 @@ impl<S: StateMachine> Restored<S> {
         }
     }
 
-    /// The last applied entry, which must match the snapshot's name.
+    /// Returns the term and index of the last entry that the state includes. They must match those in the
+    /// snapshot's id.
     pub fn applied(&self) -> LogId {
         self.applied
     }
 
-    /// The version to which the log had raised the cluster.
+    /// Returns the cluster version at the snapshot's last entry.
     pub fn version(&self) -> Version {
         self.version
     }
 }
 
 impl<S: StateMachine> ReplicaRestorer<S> {
-    /// A restorer without any data.
+    /// Creates a restorer that has not received any bytes yet.
     pub fn new() -> Self {
         Self {
             stage: Stage::Header,
@@ -273,7 +288,8 @@ impl<S: StateMachine> ReplicaRestorer<S> {
         }
     }
 
-    /// Fills `partial` to `len` bytes from `chunk`, and says whether it is full.
+    /// Moves bytes from the front of `chunk` to `partial` until `partial` has `len` bytes. Returns whether it
+    /// has reached that length.
     fn gather(&mut self, len: usize, chunk: &mut &[u8]) -> bool {
         let missing = len.saturating_sub(self.partial.len()).min(chunk.len());
         let (taken, rest) = chunk.split_at(missing);
@@ -282,7 +298,8 @@ impl<S: StateMachine> ReplicaRestorer<S> {
         self.partial.len() >= len
     }
 
-    /// The same for a part that begins with its length.
+    /// Moves bytes from `chunk` to `partial` until `partial` holds a whole record that is prefixed with its
+    /// `u32` length. Returns whether the record is complete.
     fn gather_sized(&mut self, chunk: &mut &[u8]) -> bool {
         self.gather(4, chunk)
             && Fields(&self.partial)
@@ -295,12 +312,15 @@ impl<S: StateMachine> ReplicaRestorer<S> {
         &mut self.state
     }
 
-    /// Log time, and by how much Unix time is ahead of it, once the header was read.
+    /// Returns the snapshot's log time, and the milliseconds by which Unix time is ahead of it. Both are 0
+    /// until the header has been read.
     #[doc(hidden)]
     pub fn time(&self) -> (Millis, i64) {
         (self.stamp.unix_ms, self.unix.offset)
     }
 
+    /// Parses the complete header in `partial`. Fails if this build does not support the snapshot's format,
+    /// cluster version or state machine feature level.
     fn header(&mut self) -> Result<(), RestoreError> {
         let mut fields = Fields(&self.partial);
         let form = fields.u32()?;
@@ -327,7 +347,7 @@ impl<S: StateMachine> ReplicaRestorer<S> {
         Ok(())
     }
 
-    /// The length of the header, which depends on the format in its first four bytes.
+    /// Returns the length of the header, which depends on the format number in its first four bytes.
     fn header_len(&self) -> usize {
         match Fields(&self.partial).u32() {
             Ok(RAISED) => RAISED_HEADER,
@@ -336,6 +356,8 @@ impl<S: StateMachine> ReplicaRestorer<S> {
         }
     }
 
+    /// Parses the complete session record in `partial`, checks it against the header and the earlier sessions,
+    /// and adds it.
     fn session(&mut self) -> Result<(), RestoreError> {
         let (id, session) = read_session(self.partial.get(4..).unwrap_or_default())?;
         if id <= self.last_session || id > self.applied.index {
@@ -467,7 +489,8 @@ fn read_session(record: &[u8]) -> Result<(SessionId, Session), RestoreError> {
     Ok((id, session))
 }
 
-/// Reads fields off the front of a record.
+/// A cursor that reads little-endian fields from the front of a record, and returns an error if the record is
+/// too short.
 struct Fields<'a>(&'a [u8]);
 
 impl<'a> Fields<'a> {
@@ -506,7 +529,8 @@ mod tests {
 
     const LIMITS: Limits = Limits { window: 256, reply_bytes: 1 << 20, ttl_ms: 1000 };
 
-    /// A machine with items, sessions with and without nonce and replies, and a session that was closed.
+    /// Builds a machine for the snapshot tests. It has some items, a session with a nonce, a session without a
+    /// nonce, stored replies, and one session that was closed again.
     fn machine() -> Machine<Tape> {
         use super::super::envelope::Envelope;
         let open = |nonce| Envelope::OpenSession { max_sessions: 9, limits: LIMITS, nonce };
@@ -558,7 +582,7 @@ mod tests {
     }
 
     #[test]
-    fn row_15_all_of_it_comes_back_in_any_division() {
+    fn row_15_snapshot_restores_state_and_sessions_from_any_chunking() {
         let machine = machine();
         assert_eq!(machine.sessions.len(), 2);
         let whole = written(&machine, 1 << 20);
@@ -575,7 +599,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_that_ends_too_early_is_refused_or_is_a_shorter_state() {
+    fn snapshot_truncated_within_header_or_sessions_is_rejected() {
         let machine = machine();
         let whole = written(&machine, 1 << 20);
         let state_at = whole.len() - {
@@ -590,14 +614,14 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_version_is_refused_by_name() {
+    fn unknown_snapshot_format_is_rejected_with_its_version_number() {
         let mut whole = written(&machine(), 1 << 20);
         whole[0] = 9;
         assert_eq!(restore(&[&whole]).err(), Some(RestoreError::Version(9)));
     }
 
     #[test]
-    fn any_mutation_is_refused_or_restores_without_panic() {
+    fn randomly_corrupted_snapshot_is_rejected_or_restored_without_panic() {
         let whole = written(&machine(), 1 << 20);
         let mut rng = Rng::new(3);
         let mut refused = 0;
@@ -619,7 +643,7 @@ mod tests {
     }
 
     #[test]
-    fn sessions_that_contradict_each_other_are_refused() {
+    fn snapshot_with_inconsistent_session_records_is_rejected() {
         let image = |records: &[(SessionId, Session)]| {
             let shared = records.iter().map(|(id, s)| (*id, Arc::new(s.clone()))).collect();
             let clocks = Clocks { stamp: Stamp { unix_ms: 5, cluster_ms: 50 }, unix: UnixTime::default() };
@@ -661,7 +685,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restored_session_expires_at_the_same_entry() {
+    fn restored_sessions_expire_at_the_same_time_as_the_originals() {
         let machine = machine();
         let restored = restore(&[&written(&machine, 64)]).expect("a whole snapshot");
         let (mut a, mut b) = (machine.sessions, restored.sessions);

@@ -1,4 +1,6 @@
-//! The state machine that a cluster replicates: your own, or `kv`.
+//! The interface between a replica and the application that it replicates. An application implements
+//! `StateMachine` to apply commands and answer queries, `View` to write snapshots, and `Restorer` to load them.
+//! The key-value store (`kv`) is one such application.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -11,68 +13,76 @@ use super::{Evictor, MemoryLimit};
 use crate::raft::LogIndex;
 use crate::time::Millis;
 
-/// The position of a command in the log.
+/// The log index and the time at which a command or query runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Context {
-    /// The index of the entry. A version number for everything that the command writes.
+    /// The index of the command's log entry. It can serve as a version number for everything that the command
+    /// writes.
     pub index: LogIndex,
-    /// Log time at the entry, in milliseconds of Unix time. It never goes back.
+    /// The timestamp of the entry, in milliseconds since the Unix epoch. It is the same on all nodes and never
+    /// decreases.
     pub unix_ms: Millis,
-    /// For a query, the clock of the asked node, but never below `unix_ms`. Use it to say how long
-    /// something will last, and decide nothing by it, because the clocks of nodes differ. For a
-    /// command, `unix_ms`.
+    /// For a query, the clock of the node that answers it, but never less than `unix_ms`. For a command, equal
+    /// to `unix_ms`.
+    ///
+    /// Use this to report remaining time, such as a TTL. Do not base decisions on it, because the clocks of
+    /// nodes differ.
     pub now_ms: Millis,
 }
 
 impl Context {
-    /// The context of a command at `index`.
+    /// Creates the context of a command at the log index `index` and the time `unix_ms`.
     pub const fn at(index: LogIndex, unix_ms: Millis) -> Self {
         Self { index, unix_ms, now_ms: unix_ms }
     }
 }
 
-/// The size of a state machine.
+/// The number of keys in a state machine, for status reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct StateSize {
-    /// Keys.
+    /// The total number of keys.
     pub keys: u64,
-    /// Keys with a deadline.
+    /// The number of keys that have a TTL.
     pub mortal: u64,
 }
 
-/// What a state machine uses and has done, for INFO and metrics. The counters are no part of the state.
+/// A state machine's memory usage and statistics, for `INFO` and metrics. The counters are local to a node, and
+/// not part of the replicated state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct Usage {
-    /// The size of the data in bytes, the same on all nodes. `None` if the machine does not count it.
+    /// The size of the data in bytes, which must be the same on all nodes. `None` if the state machine does not
+    /// track its size.
     pub bytes: Option<u64>,
-    /// Keys that reads have found.
+    /// The number of key lookups by reads that found the key.
     pub hits: u64,
-    /// Keys that reads have not found.
+    /// The number of key lookups by reads that did not find the key.
     pub misses: u64,
-    /// Keys that were removed after their deadline.
+    /// The number of keys that were removed because their TTL ran out.
     pub expired: u64,
-    /// Keys that were removed to make room.
+    /// The number of keys that were evicted to free memory.
     pub evicted: u64,
-    /// The sizes of the store's databases from 1 on. Database 0 has the rest of [`StateMachine::size`].
+    /// The key counts of the store's databases 1 to 15. Database 0 holds the remaining keys of
+    /// [`StateMachine::size`].
     #[doc(hidden)]
     pub other_databases: [StateSize; 15],
-    /// The number of scripts that the store keeps.
+    /// The number of scripts in the store's script cache.
     #[doc(hidden)]
     pub scripts: usize,
-    /// The number of function libraries that the store keeps.
+    /// The number of function libraries that are loaded in the store.
     #[doc(hidden)]
     pub libraries: usize,
-    /// The number of functions in those libraries.
+    /// The total number of functions in the loaded function libraries.
     #[doc(hidden)]
     pub functions: usize,
-    /// Whether the store refuses writes that add data.
+    /// Whether the store is out of memory, and so refuses writes that add data.
     #[doc(hidden)]
     pub is_full: bool,
 }
 
 impl Usage {
-    /// Adds the counters of an `earlier` state.
+    /// Returns this usage with the event counters of an `earlier` state added, so that the counters continue
+    /// after a snapshot has replaced that state.
     pub(super) fn after(self, earlier: &Self) -> Self {
         Self {
             bytes: self.bytes,
@@ -89,26 +99,28 @@ impl Usage {
     }
 }
 
-/// A deterministic state machine: the same commands in the same order lead to the same state and
-/// the same replies on every node. It must not read a clock or draw random numbers.
+/// A deterministic state machine: the same commands in the same order must lead to the same state and the same
+/// replies on every node. An implementation must not read a clock or draw random numbers.
 ///
 /// Five methods are required: [`empty`](Self::empty), [`apply`](Self::apply), [`query`](Self::query),
-/// [`view`](Self::view) and [`restorer`](Self::restorer). Implement others only for these purposes:
+/// [`view`](Self::view) and [`restorer`](Self::restorer). The other items are optional, and serve these
+/// purposes:
 ///
-/// | purpose | methods |
+/// | purpose | items |
 /// | --- | --- |
-/// | find nodes that differ | `digest` |
-/// | upgrades | `LEVEL`, `raised`, `understands`, `cluster_raised` |
-/// | deadlines | `next_deadline`, `expire`, `LOG_TIME`, `correct_unix_time`, `prolongs` |
-/// | short steps with much data | `work`, `prefetch`, `take_garbage` |
+/// | detecting nodes whose states differ | `digest` |
+/// | rolling upgrades | `LEVEL`, `raised`, `understands`, `cluster_raised` |
+/// | TTLs and timers | `next_deadline`, `expire`, `LOG_TIME`, `correct_unix_time`, `prolongs` |
+/// | keeping steps short with a large state | `work`, `prefetch`, `take_garbage` |
 /// | long replies | `query_or_share`, `query_in_pieces`, `apply_in_pieces` |
-/// | reports, and a limit of memory | `size`, `usage`, `argv`, `limit_memory`, `evictor` |
+/// | statistics and `maxmemory` | `size`, `usage`, `words`, `limit_memory`, `evictor` |
 /// | scripts | `is_script`, `fork_state` |
-/// | messages, and caches in clients | `keep_published`, `take_published`, `keep_invalidated`, `take_invalidated` |
-/// | commands that block | `is_ready`, `awaits`, `feeds`, `keep_changes`, `take_changes` |
+/// | Pub/Sub and client-side caching | `keep_published`, `take_published`, `keep_invalidated`, `take_invalidated` |
+/// | blocking commands | `is_ready`, `awaits`, `feeds`, `keep_changes`, `take_changes` |
 ///
-/// For a small state, a [`Model`](crate::Model) is shorter. The [test cluster](crate::node::testing) and
-/// `quorate::sim::check_machine` test the rules.
+/// For a small state, implementing [`Model`](crate::Model) takes less code. The [test
+/// cluster](crate::node::testing) and `quorate::sim::check_machine` check that an implementation follows the
+/// rules.
 ///
 /// ```
 /// use quorate_core::replica::{Context, RestoreError, StateMachine, Whole};
@@ -151,88 +163,102 @@ impl Usage {
 /// }
 /// ```
 pub trait StateMachine: Sized + Send + 'static {
-    /// An immutable view of the state at one index.
+    /// An immutable view of the state at one log index, from which a snapshot is written.
     type View: View;
-    /// Builds a state from the chunks of a view.
+    /// The type that rebuilds a state from the bytes of a snapshot.
     type Restorer: Restorer<State = Self>;
 
-    /// The commands and snapshots that this build supports. Raise this number when you add a
-    /// command that earlier builds do not know. Propose the new command only after
-    /// [`raised`](Self::raised) was called with the new level: until then, members may run the
-    /// earlier build and would do something else.
+    /// The feature level of this build: a version number for the commands and snapshots that it supports.
+    /// Increase it when you add a command that earlier builds do not know.
+    ///
+    /// Propose the new command only after [`raised`](Self::raised) has been called with the new level. Until
+    /// then, some members may still run the earlier build, and would apply the command differently.
     const LEVEL: u64 = 0;
 
-    /// Whether this machine counts in *log time*. From cluster version 3 on,
-    /// [`Context::unix_ms`], [`Context::now_ms`] and [`next_deadline`](Self::next_deadline) are then
-    /// log time: it began as Unix time, and grows as time passes, whatever wall clocks do. So a
-    /// lifetime is as long as it was asked to be.
-    /// [`correct_unix_time`](Self::correct_unix_time) tells how to get Unix time from it.
+    /// Whether this state machine measures time in *log time*. Log time starts out as Unix time and then
+    /// advances with elapsed time, whatever happens to wall clocks. A TTL therefore lasts exactly as long as
+    /// was requested.
     ///
-    /// A linearizable query may have a later time than the last command, even if nothing can be
-    /// committed. What is over by that time must be over for the query. Before queries,
-    /// [`expire`](Self::expire) is called with `most` 0: it must change nothing then but the time that
-    /// the machine remembers.
+    /// If this is `true`, then from cluster version 3 on, [`Context::unix_ms`], [`Context::now_ms`] and
+    /// [`next_deadline`](Self::next_deadline) are in log time. [`correct_unix_time`](Self::correct_unix_time)
+    /// provides the offset for converting it to Unix time.
     ///
-    /// Otherwise these times are Unix time that never goes back.
+    /// A linearizable query may then run at a later time than the last command, even while nothing can be
+    /// committed. The query must treat everything that has expired by that time as gone. To announce the time,
+    /// the replica calls [`expire`](Self::expire) with `most` set to 0 before the query. That call must change
+    /// nothing except the time that the state machine remembers.
+    ///
+    /// If this is `false`, all these times are Unix time that never decreases.
     const LOG_TIME: bool = false;
 
-    /// Unix time is log time plus `offset` milliseconds from now on. Called only for machines that
-    /// count in [log time](Self::LOG_TIME), on every node at the same entry, and after a machine was
-    /// restored from a snapshot.
+    /// Announces that Unix time equals log time plus `offset` milliseconds from this entry on. Called only for
+    /// state machines that use [log time](Self::LOG_TIME): on every node at the same entry, and after a restore
+    /// from a snapshot.
     ///
-    /// Return `false` to keep the offset as it was, because something was over at a date that would
-    /// lie in the future again. The cluster tries again about a second later.
+    /// Return `false` to keep the previous offset. Do so if the new offset would move the expiry date of an
+    /// already expired key back into the future. The cluster tries again about a second later.
     fn correct_unix_time(&mut self, offset: i64) -> bool {
         let _ = offset;
         true
     }
 
-    /// Whether `command` may let something live on past the time at which it would have ended, if it
-    /// still lives when the command is applied: such as a command that removes a deadline. While such
-    /// a command is not committed, queries are judged by its time at most. Only asked of machines that
-    /// count in [log time](Self::LOG_TIME).
+    /// Returns whether `command` may extend the life of a key that has not yet expired, as `PERSIST` does.
+    /// Called only for state machines that use [log time](Self::LOG_TIME).
+    ///
+    /// While such a command is uncommitted, the time at which queries run does not advance past the command's
+    /// timestamp. Otherwise a query could find a key expired that the command then keeps alive.
     fn prolongs(command: &[u8]) -> bool {
         let _ = command;
         true
     }
 
-    /// All members support `level` from the next command on, so it may be used. Called on every
-    /// node at the same entry of the log, with a level that never falls. A machine that is restored
-    /// from a snapshot does not get this call: the level must be part of its state.
+    /// Announces that all members support the feature level `level`, so its features may be used from the next
+    /// command on. Called on every node at the same log entry. The level never decreases.
+    ///
+    /// This is not called after a restore from a snapshot, so the state machine must store the level in its own
+    /// state.
     fn raised(&mut self, level: u64) {
         let _ = level;
     }
 
-    /// Whether this build knows `command`. Asked before each command is applied. If it returns `false`,
-    /// the node halts before that command, and says that it needs a newer build. It must not skip one
-    /// that other nodes run: its state would differ for ever. A last guard behind
-    /// [`LEVEL`](Self::LEVEL), and free where it is not overridden.
+    /// Returns whether this build knows `command`. Called before each command is applied.
+    ///
+    /// If this returns `false`, the node halts before the command and reports that it needs a newer build.
+    /// Skipping a command that other nodes run would make its state diverge permanently. This is a last line of
+    /// defense after [`LEVEL`](Self::LEVEL), and costs nothing unless it is overridden.
     fn understands(&self, command: &[u8]) -> bool {
         let _ = command;
         true
     }
 
-    /// A command or query as the words that a client would send, for people: the gateway shows slow ones.
+    /// Returns the name and arguments of an encoded command or query, as a client would send them. Used only
+    /// for display, for example in the gateway's slow log.
     fn words(command: &[u8]) -> Vec<Bytes> {
         let _ = command;
         Vec::new()
     }
 
-    /// The empty state of a new cluster. `seed` is random and the same on every node, for keyed
-    /// hashes.
+    /// Creates the empty state of a new cluster. `seed` is random but the same on every node, so it can seed
+    /// hash functions.
     fn empty(seed: u128) -> Self;
 
-    /// Applies `command` and appends the reply to `out`. A command that makes no sense is in the
-    /// log too: it must get an error as its reply, on every node the same, and must not panic.
+    /// Applies `command` to the state, and appends the reply to `out`.
+    ///
+    /// Invalid commands reach the log too. This method must not panic on them, and must reply with the same
+    /// error on every node.
     fn apply(&mut self, context: Context, command: &[u8], out: &mut Vec<u8>);
 
-    /// Like [`apply`](Self::apply), which a replica calls by way of this method. Implement it if commands contain
-    /// queries. The change of the state must not depend on `is_awaited`. The commands of sessions always go to `apply`,
-    /// which may refuse those whose replies are too long to keep.
+    /// Applies a command like [`apply`](Self::apply), but may skip or stream its reply. The replica calls this
+    /// method, whose default calls `apply`. Override it if commands can contain queries, as a transaction can.
     ///
-    /// Unless the command `is_awaited`, this node discards the reply, so the queries can be skipped. A reply that
-    /// would take too long to write at once may be a [view](Answer::Pieces). Only a
-    /// connection is sure to take that.
+    /// If `is_awaited` is false, this node discards the reply, so the queries can be skipped. The change to the
+    /// state must not depend on `is_awaited`.
+    ///
+    /// A reply that would take too long to write at once may be returned as a [view](Answer::Pieces). Only
+    /// client connections are guaranteed to accept such a reply.
+    ///
+    /// Session commands always go directly to `apply`, which may refuse those whose replies are too long to
+    /// store.
     fn apply_in_pieces(
         &mut self,
         context: Context,
@@ -245,189 +271,227 @@ pub trait StateMachine: Sized + Send + 'static {
         Answer::Appended
     }
 
-    /// When the state has to do something without a command, in log time. `None` for never. If no
-    /// client's entry comes first, the leader appends one at that time.
+    /// Returns the next time at which the state must change without a command, such as the earliest expiry time
+    /// of a key. The time is on the clock of `Context::unix_ms`, and `None` means never.
+    ///
+    /// If no client write arrives by then, the leader appends an empty entry at that time, so that `expire` is
+    /// called.
     fn next_deadline(&self) -> Option<Millis> {
         None
     }
 
-    /// Does what is due at `context`, before the next command is applied. `most` limits the number
-    /// of pieces, so that a step stays short. The rest follows at later entries.
+    /// Processes what is due at the time in `context`, for example by removing expired keys. Called before each
+    /// entry is applied.
+    ///
+    /// Process at most `most` items, so that the step stays short. The remaining items are handled at later
+    /// entries.
     fn expire(&mut self, context: Context, most: usize) {
         let _ = (context, most);
     }
 
-    /// Answers `query` from the current state, and appends the reply to `out`. `context` is that of
-    /// the last applied entry.
+    /// Answers `query` from the current state, and appends the reply to `out`. `context` has the index of the
+    /// last applied entry.
     fn query(&self, context: Context, query: &[u8], out: &mut Vec<u8>);
 
-    /// Like [`query`](Self::query), but may return the whole reply instead of appending it. Implement it
-    /// if the state contains long replies as they are sent: they then reach the socket without a copy.
+    /// Answers a query like [`query`](Self::query), but may return the whole reply instead of appending it to
+    /// `out`. Override this if the state stores long replies in their wire format: they then reach the socket
+    /// without a copy.
     fn query_or_share(&self, context: Context, query: &[u8], out: &mut Vec<u8>) -> Option<Bytes> {
         self.query(context, query, out);
         None
     }
 
-    /// Like [`query_or_share`](Self::query_or_share), but may return a [view](Answer::Pieces) of a reply
-    /// that would take too long to write at once. It is called in place of that method if the driver
-    /// [takes replies in pieces](crate::node::Node::reply_in_pieces).
+    /// Answers a query like [`query_or_share`](Self::query_or_share), but may return a [view](Answer::Pieces)
+    /// from which a long reply is streamed. The replica calls this method instead if the driver has [enabled
+    /// streamed replies](crate::node::Node::reply_in_pieces).
     ///
-    /// Members pass pieces to each other. So return views only from a [level](Self::LEVEL) on whose builds
-    /// all take them.
+    /// Members forward the chunks of a reply to each other. Return views only from a [feature
+    /// level](Self::LEVEL) at which every build can handle them.
     fn query_in_pieces(&self, context: Context, query: &[u8], out: &mut Vec<u8>) -> Answer {
         self.query_or_share(context, query, out).into()
     }
 
-    /// The estimated nanoseconds for applying `command` or answering it as a query, besides the
-    /// cost of its bytes and its reply. The order of magnitude is enough. After [much
-    /// work](super::Config::step_work), a step leaves the rest to the next one. Called before each
-    /// command and query, and by a leader also before it proposes a command. Implement it if some
-    /// commands take long: those then run
-    /// [beside the steps](super::Replica::defer_heavy_work), and cost no election.
+    /// Estimates the nanoseconds needed to apply `command`, or to answer it as a query, excluding the cost of
+    /// handling its bytes and its reply. The right order of magnitude is enough.
+    ///
+    /// The replica calls this before each command and query, and a leader also calls it before proposing a
+    /// command. Once a step has used its [work budget](super::Config::step_work), it leaves the remaining
+    /// commands to the next step.
+    ///
+    /// Override this if some commands are slow. They can then run [on another
+    /// thread](super::Replica::defer_heavy_work), where they do not delay heartbeats and cause an election.
     fn work(&self, command: &[u8]) -> u64 {
         let _ = command;
         0
     }
 
-    /// These commands or queries come next. If the state is larger than the processor's caches,
-    /// look up what they need all at once, so that they do not wait for memory one after the other.
-    /// Must not change anything. Optional.
+    /// An optional hint that `commands` will be applied or queried next. This method must not change the state.
+    ///
+    /// If the state is larger than the CPU caches, look up the data for all these commands at once. Their cache
+    /// misses then overlap instead of occurring one after the other.
     fn prefetch<'a>(&self, commands: impl Iterator<Item = &'a [u8]>) {
         let _ = commands;
     }
 
-    /// A view of the current state, at a cost that hardly grows with the state. Another thread
-    /// reads it while commands continue.
+    /// Returns an immutable view of the current state, which another thread reads to write a snapshot while
+    /// commands continue. Creating the view should be cheap even for a large state.
     fn view(&self) -> Self::View;
 
-    /// An empty restorer. A view must also contain the seed that [`empty`](Self::empty) was given.
+    /// Creates a restorer that rebuilds a state from the bytes of a view. Those bytes must include the seed
+    /// that was passed to [`empty`](Self::empty), because the restorer is not given it.
     fn restorer() -> Self::Restorer;
 
-    /// A digest of the whole state, updated with each command. Equal states have equal digests, and
-    /// nodes compare them after each step, so it must be cheap. By default 0: nodes whose states differ
-    /// are then not found.
+    /// Returns a hash of the whole state. Equal states must have equal digests. Nodes compare digests to detect
+    /// divergence and read them after each step, so maintain the hash incrementally with each command.
+    ///
+    /// The default returns 0, in which case diverged nodes go undetected.
     fn digest(&self) -> u128 {
         0
     }
 
-    /// Takes what commands left behind and what takes long to drop. It is dropped later, where it
-    /// delays nothing. Called after every batch of commands. Optional.
+    /// Takes data that commands have removed and that is slow to free, such as a large deleted value. The
+    /// driver drops it in the background. Called after every batch of commands, and optional.
     fn take_garbage(&mut self) -> Option<Box<dyn Any + Send>> {
         None
     }
 
-    /// The size of the state, for people. Zero if it has no keys.
+    /// Returns the number of keys, for status reports. A state machine that has no notion of keys returns zero.
     fn size(&self) -> StateSize {
         StateSize::default()
     }
 
-    /// The size of the data, and counters. Must be cheap. Operators can set `maxmemory` only for a machine
-    /// that reports [`Usage::bytes`].
+    /// Returns the size of the data and the usage counters. This method must be cheap. Operators can set
+    /// `maxmemory` only if it reports [`Usage::bytes`].
     fn usage(&self) -> Usage {
         Usage::default()
     }
 
-    /// From the next command on, refuse commands that add data while [`Usage::bytes`] exceeds `limit`.
-    /// Called on every node at the same entry, and after a machine was restored from a snapshot.
+    /// Sets the memory limit. From the next command on, the state machine should refuse commands that add data
+    /// while [`Usage::bytes`] exceeds `limit`. Called on every node at the same entry, and after a restore from
+    /// a snapshot.
     fn limit_memory(&mut self, limit: MemoryLimit) {
         let _ = limit;
     }
 
-    /// What chooses victims at the leader, while the limit has a policy that evicts. Optional.
+    /// Returns the object with which the leader chooses keys to evict, if the state machine supports eviction.
+    /// Used while the memory limit has an eviction policy.
     fn evictor(&mut self) -> Option<&mut dyn Evictor> {
         None
     }
 
-    /// The cluster has [version](crate::raft::Version::cluster) `cluster` from the next command on. From
-    /// version 5 on, `secret` is random and unknown to clients. Called as [`raised`](Self::raised) is.
+    /// Announces that the [cluster version](crate::raft::Version::cluster) is `cluster` from the next command
+    /// on. From version 5 on, `secret` is a random value that clients do not know.
+    ///
+    /// Like [`raised`](Self::raised), this is called on every node at the same entry, and not after a restore
+    /// from a snapshot.
     fn cluster_raised(&mut self, cluster: u16, secret: u128) {
         let _ = (cluster, secret);
     }
 
-    /// Whether a command or query is for the [`Runner`](super::Runner). A machine with scripts must
-    /// implement [`fork_state`](Self::fork_state).
+    /// Returns whether a command or query is a script, which the [`Runner`](super::Runner) executes. A state
+    /// machine with scripts must also implement [`fork_state`](Self::fork_state).
     fn is_script(command: &[u8]) -> bool {
         let _ = command;
         false
     }
 
-    /// A copy that behaves exactly as this state does, and publishes nothing. Its cost must not grow with
-    /// the state.
+    /// Returns an independent copy that behaves exactly like this state, except that it publishes no Pub/Sub
+    /// messages. The cost must not grow with the size of the state, so use copy-on-write. The default `None`
+    /// means that forks are not supported.
     fn fork_state(&self) -> Option<Self> {
         None
     }
 
-    /// With `Some`, somebody listens: keep messages for [`take_published`](Self::take_published). It contains
-    /// the cluster's `notify-keyspace-events`. Nodes get this call at different times, so it must change
-    /// neither the state nor replies.
+    /// Switches the collection of Pub/Sub messages for [`take_published`](Self::take_published) on or off.
+    /// `events` is `Some` while this node has subscribers, and then holds the cluster's
+    /// `notify-keyspace-events` flags.
+    ///
+    /// Nodes get this call at different times, so it must affect neither the replicated state nor any reply.
     fn keep_published(&mut self, events: Option<&[u8]>) {
         let _ = events;
     }
 
-    /// Takes the messages of the last entry. Called after each one while somebody listens.
+    /// Takes the Pub/Sub messages that the last applied entry has published. Called after each entry while this
+    /// node has subscribers.
     fn take_published(&mut self) -> Vec<crate::pubsub::Message> {
         Vec::new()
     }
 
-    /// With `true`, clients of this node cache values: keep the keys that change. It must change neither the state nor
-    /// replies.
+    /// Switches the recording of changed keys on or off. `keeps` is `true` while clients of this node use
+    /// client-side caching. The setting must affect neither the replicated state nor any reply.
     fn keep_invalidated(&mut self, keeps: bool) {
         let _ = keeps;
     }
 
-    /// Visits the keys that the last entry has changed. `None` stands for all. The flag says that its command has
-    /// written the key, and no expiry or eviction.
+    /// Calls `visit` for each key that the last entry has changed, so that client caches can be invalidated. A
+    /// key of `None` means all keys. The flag is `true` if the entry's command wrote the key, and `false` if
+    /// the key expired or was evicted.
     fn take_invalidated(&mut self, visit: &mut dyn FnMut(Option<Bytes>, bool)) {
         let _ = visit;
     }
 
-    /// Whether a [blocked](super::Request::Block) command or query has something to do, or would fail. `is_new`
-    /// says that it has just arrived. A machine whose commands block implements [`fork_state`](Self::fork_state)
-    /// and the next three functions too.
+    /// Returns whether a [blocked](super::Request::Block) command or query should stop waiting, because it
+    /// would either do something or fail with an error. `is_new` is `true` for the first check after the
+    /// command has arrived.
+    ///
+    /// A state machine with blocking commands must also implement [`fork_state`](Self::fork_state), `awaits`,
+    /// `keep_changes` and `take_changes`.
     fn is_ready(&self, command: &[u8], is_new: bool) -> bool {
         let _ = (command, is_new);
         true
     }
 
-    /// Visits the topics whose change can make a blocked command ready, such as its keys. Each comes with the number
-    /// of a line: if one command of a line is not ready, the topic must have nothing for the others.
+    /// Calls `visit` for each topic whose change can make the blocked `command` ready. In a key-value store,
+    /// the topics are the command's keys.
+    ///
+    /// Each topic comes with a queue id. If the first command of a queue is not ready, the leader skips the
+    /// rest of that queue. So share an id only among commands that need the same thing, such as all pops that
+    /// wait for a list.
     fn awaits(command: &[u8], visit: &mut dyn FnMut(&[u8], u64)) {
         let _ = (command, visit);
     }
 
-    /// With `true`, commands are blocked: keep the topics that change. Only a leader gets this call, so it must
-    /// change neither the state nor replies.
+    /// Switches the recording of changed topics (keys) for `take_changes` on or off. `keeps` is `true` while
+    /// any command is blocked. Only a leader gets this call, so it must affect neither the replicated state nor
+    /// any reply.
     fn keep_changes(&mut self, keeps: bool) {
         let _ = keeps;
     }
 
-    /// Visits the topics that have changed since the last call. `None` stands for all.
+    /// Calls `visit` for each topic (key) that has changed since the last call, so that the commands blocked on
+    /// it are checked again. `None` means all topics.
     fn take_changes(&mut self, visit: &mut dyn FnMut(Option<&[u8]>)) {
         let _ = visit;
     }
 
-    /// Visits the topics that a command will probably feed. Commands that wait for these share its commit, and
-    /// others need a second one. Optional.
+    /// Calls `visit` for each topic (key) on which `command` will probably unblock a waiting command, such as
+    /// the key of an `LPUSH`.
+    ///
+    /// This is an optional optimization. Commands that wait for these topics are committed together with
+    /// `command`. Without the hint they are woken only after it has been applied, and need a second commit.
     fn feeds(command: &[u8], visit: &mut dyn FnMut(&[u8])) {
         let _ = (command, visit);
     }
 }
 
-/// Where the reply to a query is.
+/// The form in which a state machine returns the reply to a query or command.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Answer {
-    /// It was appended to the buffer.
+    /// The reply was appended to the output buffer.
     Appended,
-    /// These bytes are the reply.
+    /// The reply is these bytes, which can be shared with the state instead of being copied.
     Shared(Bytes),
-    /// The chunks of this view are the reply, as of the query. A node reads them between other work, as fast
-    /// as the client takes them, so each must be quick. A chunk may be empty. For the
-    /// gateway, each ends with a whole element of RESP3, with the head of an aggregate, or within a bulk string.
+    /// The reply is streamed from this view, which reflects the state at the time of the query.
+    ///
+    /// A node reads the chunks between other work, as fast as the client accepts them, so producing a chunk
+    /// must be quick. A chunk may be empty. For the gateway, a chunk must end after a whole RESP3 element,
+    /// after the header of an aggregate, or within a bulk string.
     Pieces(Box<dyn View>),
 }
 
-/// The result of [`StateMachine::query_or_share`].
+/// Converts the result of [`StateMachine::query_or_share`], where `None` means that the reply was appended to
+/// the buffer.
 impl From<Option<Bytes>> for Answer {
     #[inline]
     fn from(shared: Option<Bytes>) -> Self {
@@ -435,15 +499,20 @@ impl From<Option<Bytes>> for Answer {
     }
 }
 
-/// An immutable view of a state. Dropping it may be slow, and happens on the thread that read it.
+/// An immutable view of a state or of a long reply, which is read as a sequence of byte chunks. Dropping a view
+/// may be slow, and happens on the thread that read it.
 pub trait View: Send + 'static {
-    /// Appends the next chunk, of about `target` bytes, to `out`. Returns `false` if there was
-    /// nothing more. [`Restorer::push`] gets the same bytes in chunks of any length.
+    /// Appends the next chunk, of about `target` bytes, to `out`. Returns `false` if no data was left.
+    ///
+    /// [`Restorer::push`] later receives the same bytes, but possibly split at different positions.
     fn read(&mut self, target: usize, out: &mut Vec<u8>) -> bool;
 
-    /// About how many bytes it keeps in memory. An upper bound will do: all that it refers to. It is better to
-    /// divide bytes that it shares with the state or with other views by the number of their owners. A node gives
-    /// up the oldest [long replies](Answer::Pieces) to queries when they keep more than the state has.
+    /// Estimates how many bytes of memory this view keeps alive. When the views of [long
+    /// replies](Answer::Pieces) to queries retain more than the size of the state, a node aborts the oldest of
+    /// those replies.
+    ///
+    /// An upper bound is acceptable, such as the size of everything that the view refers to. A better estimate
+    /// divides bytes that are shared with the state or other views by the number of their owners.
     fn retained_bytes(&self) -> u64 {
         0
     }
@@ -455,19 +524,20 @@ impl fmt::Debug for dyn View {
     }
 }
 
-/// Builds a state from chunks of any length.
+/// Rebuilds a state from the bytes of a snapshot, which arrive in chunks of any length.
 pub trait Restorer: Send + 'static {
-    /// The state that is built.
+    /// The type of the state that is restored.
     type State;
 
-    /// Adds the next bytes. They come from a verified file. Check them nevertheless.
+    /// Consumes the next chunk of the snapshot. The file's checksum has been verified, but an implementation
+    /// should still validate the bytes.
     fn push(&mut self, chunk: &[u8]) -> Result<(), RestoreError>;
 
-    /// The state, after all bytes were added.
+    /// Returns the restored state. Called after the last chunk has been pushed.
     fn finish(self) -> Result<Self::State, RestoreError>;
 }
 
-/// A view of a state that is small enough to be written at once.
+/// Lets a `Vec<u8>` serve as the view of a state that is small enough to be serialized at once.
 impl View for Vec<u8> {
     fn read(&mut self, target: usize, out: &mut Vec<u8>) -> bool {
         let rest = self.split_off(target.max(1).min(self.len()));
@@ -478,7 +548,8 @@ impl View for Vec<u8> {
     }
 }
 
-/// The restorer for a view that is a `Vec<u8>`: builds the state from all bytes at once.
+/// A restorer for small states whose view is a `Vec<u8>`. It collects all chunks, and then builds the state
+/// from the complete bytes.
 #[derive(Debug)]
 pub struct Whole<S> {
     bytes: Vec<u8>,
@@ -491,8 +562,8 @@ impl<S> Default for Whole<S> {
     }
 }
 
-/// A state that can be built from the bytes of its view. Every type with
-/// `TryFrom<Vec<u8>, Error = RestoreError>` is one.
+/// A state that can be built from the complete bytes of its view. This trait is implemented for every type that
+/// implements `TryFrom<Vec<u8>, Error = RestoreError>`.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be restored from the bytes of its view",
     label = "needs `impl TryFrom<Vec<u8>> for {Self}`",
@@ -500,11 +571,11 @@ impl<S> Default for Whole<S> {
     note = "it gets the bytes that `view` returned"
 )]
 pub trait FromView: Sized + 'static {
-    /// Builds the state.
+    /// Builds the state from the bytes of a view.
     ///
     /// # Errors
     ///
-    /// No view of this state has such bytes.
+    /// Fails if `bytes` is not a valid view of this type of state.
     fn from_view(bytes: Vec<u8>) -> Result<Self, RestoreError>;
 }
 
@@ -528,15 +599,15 @@ impl<S: FromView> Restorer for Whole<S> {
     }
 }
 
-/// Why a snapshot cannot be restored.
+/// The reason why a snapshot cannot be restored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RestoreError {
-    /// There are too few or too many bytes.
+    /// The snapshot has too few or too many bytes.
     Length,
-    /// This build does not know the version.
+    /// The snapshot has this version, which this build does not support.
     Version(u32),
-    /// No view of this state machine writes such bytes.
+    /// The snapshot's contents are invalid. The text says what is wrong.
     Malformed(&'static str),
 }
 
@@ -557,7 +628,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_small_state_comes_back_from_pieces_of_any_length() {
+    fn vec_view_round_trips_through_its_restorer_with_any_chunk_size() {
         #[derive(Debug, PartialEq)]
         struct Three([u8; 3]);
         impl TryFrom<Vec<u8>> for Three {

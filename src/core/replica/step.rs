@@ -1,5 +1,15 @@
-//! The step of a replica: processes each event with the core, and turns each action of the core
-//! into results and actions.
+//! The step function of a replica, which turns a batch of events into actions.
+//!
+//! A step goes through these phases:
+//!
+//! 1. It answers the reads that earlier steps had no budget for.
+//! 2. It handles the events. Requests are admitted or refused, and events for the Raft core are collected in an
+//!    inbox.
+//! 3. It proposes what it can from the write queue and the blocked writes, steps the core once with the inbox,
+//!    and handles the core's actions.
+//! 4. It applies committed entries and answers reads within the work budgets (`work.rs`).
+//! 5. It ends the requests whose deadline has passed, emits the replies, starts a snapshot if that is due, and
+//!    requests the next wake-up.
 
 use alloc::boxed::Box;
 use core::mem;
@@ -18,20 +28,22 @@ use crate::replica::apply::Machine;
 use crate::time::{Micros, Now};
 
 impl<S: StateMachine> Replica<S> {
-    /// Steps a batch of events and adds the actions to `out`.
+    /// Processes a batch of events in one step, and appends the resulting actions to `out`.
     pub fn step_into(&mut self, now: Now, events: impl IntoIterator<Item = Event<S>>, out: &mut Actions<S>) {
         self.begin_step(now);
         self.continue_step(now, events, out);
     }
 
-    /// Steps one event, and returns its actions. A driver saves writes and messages by [`step_into`](Self::step_into).
+    /// Processes one event, and returns the resulting actions. Prefer [`step_into`](Self::step_into) for
+    /// several events, because a batch needs fewer disk writes and messages.
     pub fn step(&mut self, now: Now, event: Event<S>) -> Actions<S> {
         let mut out = Actions::new();
         self.step_into(now, [event], &mut out);
         out
     }
 
-    /// Grants the work of a step. Returns the time by which it has moved all deadlines.
+    /// Begins a step by resetting the work budgets. If request deadlines were extended to make up for a stall,
+    /// returns the length of that extension.
     #[inline]
     pub(crate) fn begin_step(&mut self, now: Now) -> Option<Micros> {
         self.done.begin_step(now.mono > self.mono);
@@ -39,7 +51,8 @@ impl<S: StateMachine> Replica<S> {
         self.count_pause(now.mono)
     }
 
-    /// Steps events with the work that is left. A node may need many of these for one step of its own.
+    /// Processes events with what remains of the budgets that `begin_step` has granted. A node may call this
+    /// many times within one step of its own, and all those calls share the same budgets.
     pub(crate) fn continue_step(
         &mut self,
         now: Now,
@@ -51,7 +64,8 @@ impl<S: StateMachine> Replica<S> {
         self.wall = now.wall;
         self.shorten_log(out);
         if self.phase == Phase::Running {
-            // Reads that earlier steps had no work or bytes left for come before new requests.
+            // Reads that exceeded the budget of an earlier step are answered first, so that new requests cannot
+            // overtake them.
             self.answer_reads(out);
         }
         let mut woken = false;
@@ -59,13 +73,15 @@ impl<S: StateMachine> Replica<S> {
             woken |= matches!(event, Event::Wake);
             self.take(event, out);
         }
+        // Close the ReadIndex round at the end of the batch. A later read must not join it, because its
+        // heartbeats would predate the read, which could then miss writes of a newer leader.
         self.round = self.round.filter(|_| planted!("round-outlives-its-batch"));
         if self.phase == Phase::Halted {
             self.replies.flush(out);
             return;
         }
         if woken {
-            // This timer has fired. The core asks again if it has another one.
+            // Forget the core's wake-up time if it has passed. The core requests a new wake-up if it needs one.
             self.core_wake = self.core_wake.filter(|&at| at > self.mono);
             self.propose_tick(now);
             self.inbox.push(raft::Event::Wake);
@@ -74,7 +90,8 @@ impl<S: StateMachine> Replica<S> {
         if is_cache {
             self.nominate();
         }
-        // The backlog continues only after the core's step, because peers wait for its messages.
+        // Step the core before applying the backlog, because peers are waiting for the core's messages and
+        // applying can be slow.
         let fault = self.step_core(now, out);
         self.backlog.is_postponed &= !woken;
         let fault = fault.or_else(|| self.apply_backlog(out).err());
@@ -113,7 +130,8 @@ impl<S: StateMachine> Replica<S> {
         self.done.was_woken |= woken;
     }
 
-    /// Takes the priorities of the members and the limit of memory from the catalog.
+    /// If the catalog has changed, passes its member priorities to the Raft core and updates the memory limit
+    /// used for evictions.
     #[inline]
     pub(super) fn follow_catalog(&mut self) {
         let catalog = &self.machine.catalog;
@@ -130,7 +148,8 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Handles one event. Events for the core go into its inbox.
+    /// Handles one event of a batch. An event for the Raft core is only added to the inbox, which the core
+    /// processes later in the step.
     pub(super) fn take(&mut self, event: Event<S>, out: &mut Actions<S>) {
         match event {
             Event::Receive { from, message } => self.notify_core(raft::Event::Receive { from, message }),
@@ -172,12 +191,13 @@ impl<S: StateMachine> Replica<S> {
             Event::Stop => {
                 self.phase = if self.phase == Phase::Halted { Phase::Halted } else { Phase::Stopping }
             }
-            // The caller puts it last.
+            // `continue_step` handles the wake-up itself, after all other events of the batch.
             Event::Wake => {}
         }
     }
 
-    /// Queues an event for the core. It may move the commit index, so later reads need a new round.
+    /// Queues an event for the Raft core, and closes the open ReadIndex round. The event may advance the commit
+    /// index, so reads that arrive after it need a new round.
     fn notify_core(&mut self, event: raft::Event) {
         if self.phase != Phase::Halted {
             self.round = None;
@@ -185,7 +205,8 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Accepts a request, or returns why it is refused.
+    /// Admits a client request by answering it, queueing it or passing it to the Raft core. Returns the reason
+    /// if the request is refused, in which case the caller sends the reply.
     fn admit(&mut self, waiter: Waiter, request: Request, out: &mut Actions<S>) -> Result<(), Refused> {
         if self.phase != Phase::Running {
             return Err(Refused::Stopping);
@@ -248,7 +269,8 @@ impl<S: StateMachine> Replica<S> {
         Ok(())
     }
 
-    /// Admits a request to the batch's round of reads.
+    /// Admits a read, and returns the ReadIndex round that it joins. The first read opens a round, and later
+    /// reads of the batch share it.
     #[inline]
     fn join_round(&mut self, deadline: Micros) -> Result<raft::ReadId, Refused> {
         self.check_admission(deadline)?;
@@ -259,6 +281,8 @@ impl<S: StateMachine> Replica<S> {
         Ok(round)
     }
 
+    /// Refuses a request whose `deadline` has passed. Also refuses it as busy if `max_pending` requests are in
+    /// progress, or as many committed entries are waiting to be applied.
     pub(super) fn check_admission(&self, deadline: Micros) -> Result<(), Refused> {
         if deadline <= self.mono {
             return Err(Refused::TimedOut);
@@ -269,6 +293,8 @@ impl<S: StateMachine> Replica<S> {
         Ok(())
     }
 
+    /// Refuses a write while this node's disk is full. If another node is the leader, the client is redirected
+    /// there instead, because the leader's disk may have space.
     fn check_room(&self) -> Result<(), Refused> {
         if self.disk_room {
             return Ok(());
@@ -277,6 +303,8 @@ impl<S: StateMachine> Replica<S> {
         Err(elsewhere.map_or(Refused::DiskFull, Refused::NotLeader))
     }
 
+    /// Encodes a write as the data of a log entry, registers it as pending, and adds the proposal to the core's
+    /// inbox. Fails if the request is late or too large, the replica is busy, or the disk is full.
     pub(super) fn propose(&mut self, waiter: Waiter, mut request: Request) -> Result<(), Refused> {
         self.check_admission(waiter.deadline)?;
         let limits = Limits {
@@ -310,13 +338,15 @@ impl<S: StateMachine> Replica<S> {
         Ok(())
     }
 
-    /// A received snapshot is loaded: it is kept aside until the core has decided about it.
+    /// Handles a received snapshot whose state the driver has loaded. The state is kept aside until the Raft
+    /// core decides whether to switch to it, because the log may have overtaken the snapshot meanwhile.
     #[cold]
     fn installed(&mut self, snapshot: SnapshotId, restored: Box<Restored<S>>, out: &mut Actions<S>) {
         if self.phase == Phase::Halted {
             out.push(Action::Discard(Garbage::State(restored)));
         } else if restored.applied != snapshot.last {
-            // The file's name and its contents disagree.
+            // The restored state ends at a different entry than the snapshot's id says, so the snapshot is
+            // unusable.
             out.push(Action::Discard(Garbage::State(restored)));
             self.notify_core(raft::Event::SnapshotFailed { snapshot });
         } else {
@@ -327,8 +357,11 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Steps the core with the whole batch, and performs its actions. After a fault, only its
-    /// refusals are performed.
+    /// Proposes the queued and blocked writes that can proceed, steps the Raft core with the whole inbox, and
+    /// handles the core's actions. Returns the first fault, if any.
+    ///
+    /// After a fault, the remaining actions are ignored, except for refusals. Those are still delivered, so
+    /// that clients learn that their requests had no effect.
     fn step_core(&mut self, now: Now, out: &mut Actions<S>) -> Option<Fault> {
         let mut outbox = self.outbox.take().unwrap_or_default();
         if !self.scripts.queue.is_empty() {
@@ -354,14 +387,16 @@ impl<S: StateMachine> Replica<S> {
             }
         }
         self.outbox = Some(outbox);
-        // The core answers each proposal within its step. If it did not, the outcome is unknown.
+        // The core answers every proposal within the same step. A proposal is left over only if something went
+        // wrong, such as a fault, and its outcome is then unknown.
         while let Some(tag) = self.pending.take_unanswered() {
             self.replies.ended(tag, Outcome::Undetermined);
         }
         fault
     }
 
-    /// Performs an action of the core, or passes it on.
+    /// Handles one action of the Raft core. Actions that concern requests or the state machine are handled
+    /// here, and I/O actions are passed on to the driver through `out`.
     pub(super) fn perform(&mut self, action: raft::Action, out: &mut Actions<S>) -> Result<(), Fault> {
         match action {
             raft::Action::Persist(persist) => out.push(Action::Persist(persist)),
@@ -439,7 +474,12 @@ impl<S: StateMachine> Replica<S> {
         Ok(())
     }
 
-    /// Replaces the running state by a leader's.
+    /// Replaces the whole replicated state with a snapshot received from the leader, which `installed` has kept
+    /// aside.
+    ///
+    /// The snapshot is newer than the backlog and than any running task, so both are discarded. Writes whose
+    /// index the snapshot covers end as undetermined, because a snapshot does not show whether their entries
+    /// were committed or replaced.
     fn switch(&mut self, snapshot: &SnapshotMeta, out: &mut Actions<S>) -> Result<(), Fault> {
         let restored = self.aside.remove(&snapshot.id);
         let restored = restored.ok_or(Fault::Invariant("a snapshot to switch to was never loaded"))?;
@@ -464,14 +504,15 @@ impl<S: StateMachine> Replica<S> {
         Ok(())
     }
 
-    /// Passes the garbage of this step's commands to the embedder.
+    /// Passes the data that this step's commands have removed to the driver, which frees it in the background.
     fn discard_leftovers(&mut self, out: &mut Actions<S>) {
         if let Some(leftovers) = self.machine.state.take_garbage() {
             out.push(Action::Discard(Garbage::Leftovers(leftovers)));
         }
     }
 
-    /// Drops old entries from memory. They stay on the disk.
+    /// Drops old applied entries from memory, down to the amount that the snapshot policy wants to keep. The
+    /// entries stay on disk.
     fn shorten_log(&mut self, out: &mut Actions<S>) {
         if let Some(keep) = self.policy.held_bytes(self.raft.is_snapshot_awaited())
             && let Some(gone) = self.raft.shorten_log(self.machine.applied.index, keep)
@@ -480,7 +521,9 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Takes a view of the state for a snapshot, if the policy or the embedder wants one.
+    /// Emits `Action::SaveSnapshot` with a view of the current state if a snapshot is needed. That is the case
+    /// if a snapshot was requested or is due, if the last snapshot is unreadable, or if a follower is waiting
+    /// for a new snapshot.
     fn take_snapshot(&mut self, out: &mut Actions<S>) {
         if self.is_state_lent() && !planted!("snapshot-of-a-lent-state") {
             return;
@@ -489,10 +532,10 @@ impl<S: StateMachine> Replica<S> {
             self.policy.set_size(self.machine.state.usage().bytes);
         }
         let asked = core::mem::take(&mut self.snapshot_asked) && self.policy.could_take();
-        // Clients wait for a starting node. It applies its recovered log first, because a view
-        // makes each write copy.
+        // After a restart, finish applying the recovered log before an automatic snapshot. Clients are waiting
+        // for the node, and an open view would slow every write down with copy-on-write.
         let is_due = self.policy.is_due() && self.machine.applied.index >= self.recovered_commit;
-        // Replace an unreadable snapshot, even if nothing was applied since.
+        // Replace an unreadable snapshot even if no entry has been applied since it was taken.
         let renews = mem::take(&mut self.is_snapshot_unreadable)
             && self.raft.needs_snapshot()
             && self.policy.is_free();
@@ -509,8 +552,11 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Emits `WakeAt` for the earliest time that the core or a deadline needs, unless that was
-    /// asked for already.
+    /// Emits `Action::WakeAt` for the earliest time at which the replica needs another step. If work was left
+    /// over from this step, that time is the current time.
+    ///
+    /// Nothing is emitted if the same time has been requested already, unless `woken` says that the driver's
+    /// timer has fired and must be set again.
     pub(super) fn ask_for_wake(&mut self, now: Now, woken: bool, out: &mut Actions<S>) {
         let left = self.phase == Phase::Running
             && !self.is_state_lent()
@@ -534,10 +580,10 @@ impl<S: StateMachine> Replica<S> {
         self.wake = at;
     }
 
-    /// Why the core refused, in a client's terms.
+    /// Translates a refusal by the Raft core into the error that the client sees.
     pub(super) fn refused(&self, reason: Refusal) -> Refused {
         match reason {
-            // A leader that refuses must not redirect the client to itself.
+            // Redirect the client only to another node. A redirect to this node would make the client loop.
             Refusal::NotLeader(Some(leader)) if leader != self.config.raft.id => Refused::NotLeader(leader),
             Refusal::NotLeader(_) => Refused::NoLeader,
             Refusal::UncommittedFull | Refusal::ReadsFull => Refused::Busy,
@@ -548,7 +594,7 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Why leadership was not handed over, in a client's terms.
+    /// Translates a failed leadership transfer into the error that the client sees.
     #[cold]
     fn transfer_failed(&self, reason: TransferFailed) -> Refused {
         match reason {

@@ -1,4 +1,4 @@
-//! A small state machine for tests: a tape to which every command is appended.
+//! `Tape`, a small state machine for tests, which records every command in a list.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
@@ -10,27 +10,36 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::{Answer, Context, RestoreError, Restorer, StateMachine, View};
 use crate::time::Millis;
 
-/// A tape. A command is appended, and its reply is its position. The query `all` returns all items,
-/// each followed by a comma, `long` the same in pieces, and any other query their number. The command `alarm N` appends `rang
-/// N` when log time reaches `N`, unless there was a command `jam`. `toil N`, as a command or a query, counts as this much work.
-/// Those that begin with `script ` are for the runner, if there is one. `never` stays blocked, and the command
-/// `long` has its reply in pieces.
+/// A state machine for tests that appends every command to a list of items. The reply to a command is its
+/// position in the list, counted from 1. The reply to a query is the number of items.
+///
+/// Some commands and queries have a special meaning:
+///
+/// | text | meaning |
+/// | --- | --- |
+/// | `all` | replies with all items, each followed by a comma |
+/// | `long` | streams its reply; as a query, the reply is that of `all` |
+/// | `alarm N` | appends the item `rang N` when log time reaches `N` |
+/// | `jam` | as the first item, keeps all alarms from ringing |
+/// | `toil N` | counts as `N` nanoseconds of work |
+/// | `script …` | is run by the script runner, if there is one |
+/// | `never…` | never becomes ready when it is sent as a blocking command |
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tape {
     seed: u128,
     digest: u128,
     items: Vec<Vec<u8>>,
-    /// Those that have not rung.
+    /// The times of the alarms that are set and have not fired yet.
     alarms: BTreeSet<Millis>,
 }
 
 impl Tape {
-    /// The appended items, in order.
+    /// Returns the items that have been appended, in order.
     pub fn items(&self) -> &[Vec<u8>] {
         &self.items
     }
 
-    /// The argument of [`empty`](StateMachine::empty).
+    /// Returns the seed that was passed to [`empty`](StateMachine::empty).
     pub fn seed(&self) -> u128 {
         self.seed
     }
@@ -139,7 +148,7 @@ impl StateMachine for Tape {
     }
 }
 
-/// The view of a [`Tape`].
+/// The snapshot view of a [`Tape`]. It yields the seed, and then each item prefixed with its length.
 #[derive(Debug)]
 pub struct TapeView {
     tape: Tape,
@@ -164,7 +173,7 @@ impl View for TapeView {
     }
 }
 
-/// Builds a [`Tape`].
+/// Rebuilds a [`Tape`] from the bytes of a snapshot.
 #[derive(Debug)]
 pub struct TapeRestorer(Vec<u8>);
 

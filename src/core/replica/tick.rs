@@ -1,52 +1,62 @@
-//! Ticks: entries that a leader appends only for their clocks, if the state machine has something
-//! to do at a certain time and no client's entry has carried that time.
+//! Ticks: empty entries that the leader appends only to advance log time.
 //!
-//! There is at most one tick in progress. Only the leader appends them. All nodes apply them.
+//! The state machine learns the time only from the timestamps of entries. If a key is due to expire and no
+//! client writes, nothing would remove the key. So the leader appends a tick when the state machine's
+//! `next_deadline` arrives. Every node applies the tick like any other entry, and so expires the same keys.
+//!
+//! At most one tick is in progress at a time.
 
 use super::envelope::Envelope;
 use super::{Phase, Replica, StateMachine};
 use crate::raft::{self, LogIndex, ProposalId, Term};
 use crate::time::{Micros, Millis, Now};
 
-/// The least time between two ticks, in microseconds. It also applies after a refused one.
+/// The minimum time between two ticks, in microseconds. The delay also applies after the core has refused a
+/// tick.
 const PAUSE: Micros = 1_000;
 
-/// After this many ticks that change nothing, the pause doubles with each, up to about a second.
-/// Otherwise a state machine that has a deadline and does nothing at it would fill the log.
+/// The number of consecutive ticks without any effect after which the leader backs off. The delay between ticks
+/// then doubles each time, up to about a second.
+///
+/// Without the backoff, a state machine that reports an expiry time but never acts on it would fill the log
+/// with ticks.
 const IDLE_TICKS_BEFORE_BACKOFF: u32 = 16;
 const MAX_DOUBLINGS: u32 = 10;
 
-/// The tick in progress, if any.
+/// The leader's record of its latest tick, and the timing of the next tick.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Tick {
     proposal: Option<ProposalId>,
     appended: Option<(LogIndex, Term)>,
-    /// No other tick is proposed before this time.
+    /// The earliest monotonic time at which the next tick may be proposed.
     not_before: Micros,
-    /// The wake-up time that was asked for.
+    /// The wake-up time that has been requested for the next tick.
     asked: Option<Micros>,
-    /// The next deadline and the digest when the last tick was proposed.
+    /// The state machine's next expiry time and its digest when the last tick was proposed. If both are
+    /// unchanged later, that tick had no effect.
     found: Option<(Millis, u128)>,
-    /// How many ticks in a row were applied and changed neither.
+    /// The number of consecutive ticks that were applied and had no effect.
     idle_ticks: u32,
 }
 
 impl Tick {
-    /// The core appended a proposal.
+    /// Records the log position of the pending tick if `proposal`, which the core has just appended, is that
+    /// tick.
     pub(super) fn appended(&mut self, proposal: ProposalId, index: LogIndex, term: Term) {
         if self.proposal == Some(proposal) {
             (self.proposal, self.appended) = (None, Some((index, term)));
         }
     }
 
-    /// The core refused a proposal.
+    /// Forgets the pending tick if `proposal`, which the core has just refused, is that tick.
     pub(super) fn refused(&mut self, proposal: ProposalId) {
         self.proposal = self.proposal.filter(|own| *own != proposal);
     }
 }
 
 impl<S: StateMachine> Replica<S> {
-    /// Proposes a tick if one is due. Like all timed work, this runs only when the timer has fired.
+    /// Proposes a tick if the state machine's next expiry time has come. Like all timed work, this runs only in
+    /// a step with `Event::Wake`.
     pub(super) fn propose_tick(&mut self, now: Now) {
         self.tick.asked = None;
         if self.tick_at(now).is_none_or(|at| at > self.mono) {
@@ -66,14 +76,17 @@ impl<S: StateMachine> Replica<S> {
         self.inbox.push(raft::Event::Propose { proposal, data });
     }
 
-    /// How many [ticks](StateMachine::next_deadline) in a row have changed nothing. If there are many, the
-    /// state machine has a deadline, and does nothing at it.
+    /// Returns the number of consecutive ticks (entries appended for
+    /// [`next_deadline`](StateMachine::next_deadline)) that had no effect. A high number means that the state
+    /// machine reports an expiry time, but does nothing when it arrives.
     pub fn ticks_in_vain(&self) -> u32 {
         self.tick.idle_ticks
     }
 
-    /// The wake-up time for the next tick. Between two wake-ups it only moves earlier: the two
-    /// clocks drift apart, and not every step should ask for another time.
+    /// Returns the time at which the replica must wake up for the next tick.
+    ///
+    /// Between two wake-ups, the result only ever moves earlier. Log time and the monotonic clock drift apart
+    /// slightly, and following that drift would reset the driver's timer at every step.
     pub(super) fn wake_for_tick(&mut self, now: Now) -> Option<Micros> {
         let at = self.tick_at(now);
         let asked = self.tick.asked.filter(|_| at.is_some());
@@ -81,8 +94,10 @@ impl<S: StateMachine> Replica<S> {
         self.tick.asked
     }
 
-    /// When to propose the next tick, on the monotonic clock. `None` if there is no deadline, this
-    /// node does not lead, a tick or a long script is in progress, or the disk is full.
+    /// Returns the monotonic time at which to propose the next tick.
+    ///
+    /// Returns `None` if nothing is due to expire, this node is not the leader, or the disk is full. Also
+    /// returns `None` while a tick, a long write or a background task is in progress.
     fn tick_at(&self, now: Now) -> Option<Micros> {
         let deadline = self.machine.state.next_deadline()?;
         let (term, stamp) =

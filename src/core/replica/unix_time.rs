@@ -1,33 +1,38 @@
-//! Unix time as a function of the log, from cluster version 3 on: log time plus an offset that
-//! entries set.
+//! Derives Unix time from the log, so that all nodes agree on it. From cluster version 3 on, Unix time is log
+//! time plus an offset, which the leader sets with log entries.
 //!
-//! A machine that counts in log time gets the offset itself. All others get Unix time that never
-//! goes back: after the clocks were set back, it runs at half speed until they catch up, as it did
-//! before version 3.
+//! A state machine that uses log time is given the offset itself. Any other state machine is given a Unix time
+//! that never decreases: after the wall clocks have been turned back, that time runs at half speed until they
+//! catch up. This is also how time behaves before version 3.
 
 use crate::time::Millis;
 
-/// How Unix time follows from log time.
+/// The mapping from log time to a Unix time that never decreases.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[doc(hidden)]
 pub struct UnixTime {
-    /// By how many milliseconds it is ahead of log time.
+    /// The number of milliseconds by which Unix time is ahead of log time.
     pub(super) offset: i64,
     /// The log time at which the offset was set.
     pub(super) since: Millis,
-    /// The Unix time at `since`, by the previous offset.
+    /// The Unix time at the log time `since`, computed with the previous offset. Later results never fall below
+    /// this value.
     pub(super) from: Millis,
 }
 
 impl UnixTime {
-    /// Unix time at a log time that is not before `since`.
+    /// Returns the Unix time at the log time `log_ms`, which must not be before `since`.
+    ///
+    /// If the last correction lowered the offset, the result does not jump back. It advances at half speed
+    /// instead, until log time plus the new offset catches up. For example, after the offset drops by 500 ms,
+    /// catching up takes 1,000 ms.
     #[doc(hidden)]
     pub fn at(&self, log_ms: Millis) -> Millis {
         let slow = self.from.saturating_add(log_ms.saturating_sub(self.since) / 2);
         log_ms.saturating_add_signed(self.offset).max(slow)
     }
 
-    /// Sets the offset from the log time `log_ms` on.
+    /// Sets a new offset, which applies from the log time `log_ms` on.
     #[doc(hidden)]
     pub fn correct(&mut self, log_ms: Millis, offset: i64) {
         *self = Self { offset, since: log_ms, from: self.at(log_ms) };
@@ -39,12 +44,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn without_a_correction_it_is_log_time() {
+    fn unix_time_equals_log_time_until_the_first_correction() {
         assert_eq!(UnixTime::default().at(1_700_000_000_000), 1_700_000_000_000);
     }
 
     #[test]
-    fn it_follows_clocks_that_are_ahead_and_never_goes_back() {
+    fn unix_time_jumps_forward_but_slows_down_instead_of_going_back() {
         let mut unix = UnixTime::default();
         unix.correct(1_000_000, 500);
         assert_eq!(unix.at(1_000_000), 1_000_500);
@@ -54,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn no_offset_and_no_time_overflow() {
+    fn unix_time_does_not_overflow_with_extreme_offsets() {
         for offset in [i64::MIN, i64::MAX] {
             let mut unix = UnixTime::default();
             unix.correct(u64::MAX, offset);

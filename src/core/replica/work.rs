@@ -1,5 +1,7 @@
-//! The state machine's share of a step: applies committed entries and answers reads, as far as
-//! [`Config::step_work`](super::Config::step_work) allows. The rest waits for the next step.
+//! The part of a step that runs the state machine: applies committed entries and answers reads.
+//!
+//! Both are limited by [`Config::step_work`](super::Config::step_work), so that a step never delays heartbeats
+//! for long. Entries and reads that exceed the budget wait for the next step.
 
 use alloc::boxed::Box;
 
@@ -12,17 +14,22 @@ use super::{Action, Actions, Answer, Outcome, Phase, Replica, StateMachine, Tag,
 use crate::raft::{Entries, Entry, EntryKind, Fault, Refusal};
 use crate::time::Micros;
 
-/// The number of commands or queries that the state machine may prefetch at once.
+/// The maximum number of commands or queries that are passed to the state machine's `prefetch` at once.
 pub(super) const AHEAD: usize = 32;
 
-/// A thrifty follower postpones a run of this many bytes. Shorter runs are not worth another step.
+/// The size in bytes from which a thrifty follower defers applying a batch of committed entries to the next
+/// step. A smaller batch is not worth an extra step.
 const LONG_RUN: usize = 32 << 10;
 
-/// The nanoseconds for writing a byte of a reply that consists of many short elements.
+/// The estimated nanoseconds for writing one byte of a reply that consists of many short elements.
 const WORK_OF_BYTE: u64 = 2;
 
 impl<S: StateMachine> Replica<S> {
-    /// Applies committed entries within this step's work limit, and answers their requests.
+    /// Applies committed entries until the step's work budget is used up, and answers the writes and reads that
+    /// were waiting for them.
+    ///
+    /// If a background task has finished, the state is taken back first. A heavy entry is not applied here: it
+    /// starts a new task, and later entries wait until that task returns the state.
     pub(super) fn apply_backlog(&mut self, out: &mut Actions<S>) -> Result<(), Fault> {
         if self.is_state_lent() {
             self.end_loan(out)?;
@@ -39,6 +46,8 @@ impl<S: StateMachine> Replica<S> {
                 }
                 let work = self.machine.work(entry);
                 let is_heavy = self.heavy.defers(entry, work);
+                // Start no task while shutting down, or in the step in which the state was returned. The end of
+                // that step is the only chance to take a snapshot between two heavy entries.
                 if is_heavy && (self.done.has_regained_state || self.phase != Phase::Running) {
                     break 'runs;
                 }
@@ -61,27 +70,34 @@ impl<S: StateMachine> Replica<S> {
         Ok(())
     }
 
-    /// Whether this step may apply another entry.
+    /// Returns whether this step may apply another entry.
     ///
-    /// A node that falls far behind applies before it does other work. Its peers then notice that
-    /// it is slow, and send no more than it can take. Entries that were committed before its start
-    /// do not count: while it applies those, it must still vote, store entries and forward
-    /// requests.
+    /// A node whose backlog is large and still growing ignores the work budget, and applies entries before it
+    /// does anything else. This is backpressure: its peers notice that it is slow, and send no more than it can
+    /// handle. Entries that were committed before the node started do not count as falling behind, because the
+    /// node must still vote, store entries and forward requests while it replays them.
     pub(super) fn may_apply(&self) -> bool {
         let has_time = self.done.applying.spent() < self.config.step_work && !self.backlog.is_postponed;
         (has_time || self.backlog.has_outgrown(self.config.max_pending))
             && (!self.is_state_lent() || planted!("entry-overtakes-a-task"))
     }
 
-    /// Whether these committed entries wait for the next `Wake`. A follower usually learns of them
-    /// together with newer entries, and the leader waits until it has stored those.
+    /// Returns whether applying these committed entries should wait for the next `Event::Wake`, which a thrifty
+    /// follower does for large batches.
+    ///
+    /// A follower usually learns of a commit from a message that also carries new entries. The leader is
+    /// waiting for those to be stored, so storing takes priority over applying.
     pub(super) fn may_postpone(&self, entries: &Entries) -> bool {
         self.raft.is_thrifty()
             && self.leader.is_some_and(|leader| leader != self.config.raft.id)
             && entries.packed_len() >= LONG_RUN
     }
 
-    /// Does what follows from an entry that was just applied. Its reply, if it wrote one, begins at `start`.
+    /// Finishes an entry that has just been applied: counts its work, collects its Pub/Sub messages, updates
+    /// the snapshot policy, and answers the waiting request.
+    ///
+    /// If the entry wrote a reply, that reply begins at the offset `start` of the reply buffer. `forwarded` is
+    /// the tag of the write, if this node forwarded it to the leader.
     #[inline(always)]
     pub(super) fn conclude(
         &mut self,
@@ -108,7 +124,8 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Refuses the writes whose entries have an earlier term than the applied one. No log has them behind it.
+    /// Refuses the pending writes whose term is lower than that of the last applied entry. Terms never decrease
+    /// along a log, so their entries can never be committed after that entry.
     #[cold]
     pub(super) fn end_earlier_terms(&mut self) {
         let refused = self.refused(Refusal::NotLeader(self.leader));
@@ -116,8 +133,10 @@ impl<S: StateMachine> Replica<S> {
             .overtaken(self.machine.applied.term, |tag| self.replies.ended(tag, Outcome::Refused(refused)));
     }
 
-    /// The work of the reply that was appended from `start` on. A machine may not know a reply's length
-    /// before it has written it. Only an embedder that takes pieces has asked for this bound.
+    /// Returns the estimated work for writing the reply that begins at the offset `start` of the reply buffer.
+    /// This is counted afterwards, because a state machine may not know the length of a reply in advance.
+    ///
+    /// Returns 0 unless the driver has enabled streamed replies, which is how it opts in to this accounting.
     #[inline]
     pub(super) fn work_of_reply(&self, start: usize) -> u64 {
         if self.replies_in_chunks {
@@ -127,7 +146,7 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Passes the core the offset of Unix time that the applied log has set.
+    /// Tells the Raft core the offset between log time and Unix time as of the last applied entry.
     #[cold]
     pub(super) fn settle_offset(&mut self) {
         if let Some(offset) = self.machine.offset() {
@@ -135,7 +154,8 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Advances the time of queries to the latest one whose index is applied.
+    /// Advances the time at which queries evaluate expiry. The core pairs each such time with a log index, and
+    /// the time may be used only once that index is applied.
     pub(super) fn see_time(&mut self) {
         let applied = self.machine.applied.index;
         while let Some(at) = self.read_times.front().copied().filter(|at| at.index <= applied) {
@@ -148,7 +168,8 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// The write that this node has forwarded for `entry`, if that may still be open.
+    /// Returns the tag of the write in `entry` if this node forwarded that write to the leader and may still be
+    /// waiting for it.
     #[inline]
     pub(super) fn forwarded_for(&self, entry: &Entry) -> Option<Tag> {
         let (oldest, _) =
@@ -157,8 +178,11 @@ impl<S: StateMachine> Replica<S> {
         (origin.process == oldest.process && origin.tag >= oldest.tag).then_some(origin.tag)
     }
 
-    /// Answers the requests that waited at the position of an applied entry, or the write `own` that this node has
-    /// forwarded for it. The entry's reply, if it wrote one, begins at `start`.
+    /// Answers the writes whose outcome is decided by applying `entry`.
+    ///
+    /// The entry's reply, which begins at the offset `start` of the reply buffer, goes to the request that
+    /// proposed the entry here, or to `own` if this node forwarded the write. If no request waits for it, the
+    /// reply is discarded. Writes whose entries `entry` has replaced are refused.
     #[inline(always)]
     fn resolve(
         &mut self,
@@ -199,6 +223,8 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
+    /// Emits a streamed reply. The replies collected so far are flushed first, so that this reply does not
+    /// overtake them.
     #[cold]
     fn reply_with_view(&mut self, tag: Tag, start: usize, view: Box<dyn View>, out: &mut Actions<S>) {
         self.replies.forget(start);
@@ -206,7 +232,11 @@ impl<S: StateMachine> Replica<S> {
         out.push(Action::LongReply { tag, view });
     }
 
-    /// When a task last had the state, or linearizable reads used up a step. Their work lasts until the next one, which is `now`.
+    /// Returns the last time at which local work delayed reads: a background task held the state, or
+    /// linearizable reads used up a step's budget. Returns `now` if that is still going on.
+    ///
+    /// A follower uses this to avoid forwarding reads that are slow only because of their own cost, and would
+    /// be just as slow at the leader.
     pub(crate) fn busy_reading_until(&self, now: Micros) -> Micros {
         if self.is_state_lent() && !planted!("paused-follower-forwards-its-reads") {
             now
@@ -215,15 +245,17 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Whether this step has work and bytes left for another query.
+    /// Returns whether this step may answer another query: the state is available, and the budgets for work and
+    /// for reply bytes are not used up.
     pub(super) fn may_answer(&self) -> bool {
         self.done.read_bytes < self.config.read_reply_bytes
             && self.done.reading.spent() < self.config.step_work
             && (!self.is_state_lent() || planted!("read-overtakes-a-task"))
     }
 
-    /// Answers the reads whose index is applied, within this step's limits of work and bytes. The
-    /// others can be answered from a later state.
+    /// Answers the reads whose read index has been applied, until the step's budget for work or for reply bytes
+    /// is used up. The remaining reads wait for the next step, which is safe because a read may see a later
+    /// state.
     pub(super) fn answer_reads(&mut self, out: &mut Actions<S>) {
         let applied = self.machine.applied.index;
         if !self.pending.has_answerable(applied) {
@@ -241,7 +273,7 @@ impl<S: StateMachine> Replica<S> {
             };
             if prefetched == 0 {
                 prefetched = AHEAD;
-                // A single query gains nothing from a prefetch.
+                // Prefetch only if more queries follow, because a single query gains nothing from it.
                 if self.pending.has_answerable(applied) {
                     let ahead = self.pending.queries(applied).take(AHEAD - 1);
                     self.machine.state.prefetch(core::iter::once(&query[..]).chain(ahead));
@@ -256,6 +288,10 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
+    /// Runs one query on the applied state, and records its reply.
+    ///
+    /// The query is deferred to `scripts/long_reads.rs` instead if it is heavy, if it is a script that needs
+    /// more time, or if an earlier read of the same client is still waiting there.
     pub(super) fn answer(&mut self, waiter: Waiter, query: &Bytes, out: &mut Actions<S>) {
         if self.hold_behind_script(waiter, query) {
             return;

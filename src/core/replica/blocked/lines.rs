@@ -1,4 +1,8 @@
-//! Blocked commands, by what they wait for and in order of arrival.
+//! The wait queues of blocked commands, which determine the command that is checked next.
+//!
+//! A command waits for one or more *topics* (keys). Each topic has one or more wait queues, called *lines*,
+//! which are sorted by how long their commands have waited. A *turn* is one check of whether a command is
+//! ready.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
@@ -9,42 +13,50 @@ use bytes::Bytes;
 
 use crate::replica::Tag;
 
-/// About what a command or a topic takes besides its bytes, and what a place in a line takes.
+/// The approximate memory overhead, in bytes, of one blocked command or one topic. `PLACE` is the overhead of
+/// each position that a command has in a wait queue.
 const OVERHEAD: usize = 256;
 const PLACE: usize = 64;
 
-/// When a command began to wait, by this node's clock, and its tag. The time may precede this process.
+/// The sort key of a blocked command: the time at which it began to wait, on this node's monotonic clock, and
+/// then its tag. The time is signed because the wait may have begun before this process started.
 type Rank = (i64, Tag);
 
-/// All commands that wait for a topic share its name.
+/// The name of something that commands wait for, such as a key. All commands that wait for a topic share one
+/// allocation of its name.
 type Topic = Arc<[u8]>;
 
 #[derive(Debug)]
 struct LineEntry<T> {
     command: T,
     since: i64,
-    /// Its topics, each with its line there.
+    /// The topics that the command waits for, each with the id of the command's wait queue for that topic.
     topics: Vec<(Topic, u64)>,
     bytes: usize,
 }
 
-/// The next command to try.
+/// The next blocked command to check for readiness.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Turn {
     pub(super) tag: Tag,
-    /// The line that it heads. `None` for its first try.
+    /// The id of the wait queue in which the command is first. `None` if the command has just arrived and this
+    /// is its first check.
     pub(super) line: Option<u64>,
 }
 
-/// Commands wait in *lines*, of which a topic may have several. If the first of a line is not ready, the topic has
-/// nothing for the others. So a change costs one try for each line, however many commands wait.
+/// Blocked commands, indexed by the topics (keys) that they wait for.
+///
+/// A topic can have several wait queues, called *lines*. All commands in a line need the same thing, so if the
+/// first is not ready, the others are not checked. A change to a topic therefore costs one failed check per
+/// line, however many commands are waiting.
 #[derive(Debug)]
 pub(super) struct Lines<T> {
     places: BTreeMap<Tag, LineEntry<T>>,
     topics: BTreeMap<Topic, BTreeSet<(u64, Rank)>>,
-    /// The topics that have changed, each with its first line that was not tried since.
+    /// The topics that have changed, each with the lowest id of a wait queue that has not been checked since
+    /// the change.
     changed: BTreeMap<Topic, u64>,
-    /// The commands that were not tried yet.
+    /// The tags of newly arrived commands that have not had their first check.
     untried: VecDeque<Tag>,
     pub(super) bytes: usize,
 }
@@ -70,7 +82,7 @@ impl<T> Lines<T> {
         self.places.len()
     }
 
-    /// Whether there may be a [`Turn`].
+    /// Returns whether any command may be due for a readiness check ([`Turn`]).
     pub(super) fn has_turns(&self) -> bool {
         !self.changed.is_empty() || !self.untried.is_empty()
     }
@@ -79,7 +91,9 @@ impl<T> Lines<T> {
         self.places.get(&tag).map(|place| &place.command)
     }
 
-    /// Adds a command of `len` bytes. Returns `false` if it takes more than `room`.
+    /// Adds a command of `len` bytes to the wait queue of each of its `topics`, and schedules its first check.
+    /// Returns `false` without adding it if it would need more than `room` bytes of memory, or if its tag is in
+    /// use.
     pub(super) fn add(
         &mut self,
         (since, tag): Rank,
@@ -132,7 +146,7 @@ impl<T> Lines<T> {
         mem::take(self).places.into_keys()
     }
 
-    /// Gives the lines of a topic a turn. `None` stands for all topics.
+    /// Marks `topic` as changed, so that all its wait queues are checked again. `None` marks all topics.
     pub(super) fn change(&mut self, topic: Option<&[u8]>) {
         match topic {
             Some(topic) => {
@@ -142,8 +156,10 @@ impl<T> Lines<T> {
         }
     }
 
-    /// The same turn is returned until its command is removed, or [passes](Self::pass). Those that wait come before
-    /// those that have just arrived.
+    /// Returns the next command to check. Commands that wait for a changed topic come before those that have
+    /// just arrived, so that a newcomer cannot take their data.
+    ///
+    /// Repeated calls return the same command until the caller removes it or calls [`pass`](Self::pass).
     pub(super) fn turn(&mut self) -> Option<Turn> {
         while let Some((topic, from)) = self.changed.first_key_value() {
             let first = self.topics.get(topic).and_then(|lines| lines.range((*from, (i64::MIN, 0))..).next());
@@ -161,7 +177,8 @@ impl<T> Lines<T> {
         None
     }
 
-    /// The command of the last turn is not ready.
+    /// Records that the command of `turn`, the most recent turn, is not ready. The rest of its wait queue is
+    /// skipped.
     pub(super) fn pass(&mut self, turn: &Turn) {
         match (turn.line.map(|line| line.checked_add(1)), self.changed.first_entry()) {
             (Some(Some(next)), Some(mut topic)) => _ = topic.insert(next),
@@ -185,7 +202,8 @@ mod tests {
         ));
     }
 
-    /// The tags that get a turn, if only those in `ready` are served.
+    /// Checks all due commands, treating only the tags in `ready` as ready. Returns the tags in the order in
+    /// which they were checked.
     fn turns(lines: &mut Lines<()>, ready: &[Tag]) -> Vec<Tag> {
         let next = || {
             let turn = lines.turn()?;
@@ -200,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_costs_one_try_for_each_line_and_the_oldest_comes_first() {
+    fn changed_key_checks_each_wait_queue_oldest_first_until_one_is_not_ready() {
         let mut lines = Lines::default();
         add(&mut lines, (5, 1), &[("a", 0), ("b", 0), ("a", 0)]);
         add(&mut lines, (5, 2), &[("a", 0)]);
@@ -216,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_bounded() {
+    fn blocked_command_is_rejected_when_the_memory_budget_is_used_up() {
         let mut lines = Lines::default();
         let added = [1, 2, 3].map(|tag| lines.add((0, tag), (), 3_000, Vec::new(), 9_000 - lines.bytes));
         assert_eq!(added, [true, true, false]);

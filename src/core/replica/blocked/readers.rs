@@ -1,7 +1,9 @@
-//! Blocked queries, such as `XREAD`.
+//! Blocked queries, such as `XREAD`, which this module calls *readers*.
 //!
-//! They are tried on the applied state, between one entry and the next. So a reader is answered from the state that
-//! has made it ready, even if the next entry removes what it reads. A reader that gets an empty reply asks again.
+//! The leader checks readers against the applied state, between one entry and the next. A reader is therefore
+//! answered from the state that made it ready, even if the very next entry deletes the data. If the leader
+//! cannot answer a ready reader directly, it sends an empty reply, and the client's node then repeats the query
+//! as an ordinary read.
 
 use bytes::Bytes;
 
@@ -14,14 +16,15 @@ use crate::replica::{Actions, Outcome, Replica, StateMachine, Tag};
 #[derive(Debug)]
 pub(super) struct Reader {
     query: Bytes,
-    /// The commit index at its arrival. Its client may have seen that state at a follower.
+    /// The commit index when the query arrived. The client may already have seen that state at a follower, so
+    /// the reply must not come from an older state.
     seen: LogIndex,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Readers {
     pub(super) lines: Lines<Reader>,
-    /// The bytes of the replies from the current state.
+    /// The total bytes of the replies that blocked queries have received since the last entry was applied.
     answered_bytes: usize,
 }
 
@@ -30,7 +33,8 @@ impl<S: StateMachine> Replica<S> {
         Reader { query, seen: self.raft.status().commit }
     }
 
-    /// Serves the readers of the current state. Returns whether this step may then apply the next entry.
+    /// Serves the blocked queries that the current state has made ready, before the next entry changes that
+    /// state. Returns whether the step may still apply that entry.
     #[inline(never)]
     pub(in crate::replica) fn leave_state(&mut self, out: &mut Actions<S>) -> bool {
         if self.blocked.readers.lines.is_empty() || planted!("reader-sees-a-later-state") {
@@ -45,7 +49,8 @@ impl<S: StateMachine> Replica<S> {
         may_apply
     }
 
-    /// Tries readers as far as the work of this step goes.
+    /// Checks the blocked queries that are due, and answers those that are ready, until the step's budget for
+    /// applying entries is used up.
     pub(super) fn serve_readers(&mut self, out: &mut Actions<S>) {
         while self.may_apply()
             && let lines = &mut self.blocked.readers.lines
@@ -62,8 +67,14 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
+    /// Answers a blocked query that has become ready.
+    ///
+    /// The reply is empty, which tells the caller to repeat the query as an ordinary read, if the state might
+    /// be stale, if the query is heavy or a script, or if this state has already produced too many bytes of
+    /// such replies.
     fn answer_reader(&mut self, tag: Tag, Reader { query, seen }: &Reader, out: &mut Actions<S>) {
-        // An entry that this leader has committed since the arrival shows that the state is not stale.
+        // No ReadIndex round is needed if this leader has committed an entry of its own term since the query
+        // arrived. The applied state then contains every write that was acknowledged before the query.
         let is_fresh = self.machine.applied.index > *seen && self.machine.applied.term == self.blocked.term;
         let work = self.machine.state.work(query);
         if !is_fresh

@@ -1,4 +1,5 @@
-//! A heavy entry or query on its way to another thread and back.
+//! The task that applies a heavy entry or answers a heavy query on another thread, and the result that it
+//! returns to the replica.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -11,8 +12,11 @@ use crate::replica::apply::{Effect, Machine};
 use crate::replica::{Outcome, StateMachine};
 use crate::time::Millis;
 
-/// An entry or a query that is [too much work for a step](crate::replica::Replica::defer_heavy_work), with the state
-/// for it. The replica may be waiting for that state, so a task must not be dropped.
+/// An entry or query that is [too slow for a step](crate::replica::Replica::defer_heavy_work), together with
+/// the state to run it on.
+///
+/// The driver must run every task and return its result. The task may hold the replica's only copy of the
+/// state, so dropping it would stall the replica.
 pub struct Task<S> {
     pub(super) number: u64,
     pub(super) machine: Machine<S>,
@@ -25,15 +29,17 @@ pub(super) enum Input {
     Query { query: Bytes, wall: Millis, in_chunks: bool },
 }
 
-/// The result of a [`Task`].
+/// The result of a [`Task`], which also carries the state back to the replica.
 pub struct TaskDone<S> {
     pub(super) task: Task<S>,
-    /// Never [`Effect::Written`].
+    /// The result of the entry or query. This is never [`Effect::Written`], because a task cannot write to the
+    /// replica's reply buffer and returns its reply as an outcome instead.
     pub(super) effect: Result<Effect, Fault>,
 }
 
 impl<S: StateMachine> Task<S> {
-    /// Does the work, however long that takes.
+    /// Applies the entry or answers the query. This may block for a long time, so call it on a background
+    /// thread.
     pub fn run(mut self) -> Box<TaskDone<S>> {
         let mut reply = Vec::new();
         let effect = match &self.input {

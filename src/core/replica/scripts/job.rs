@@ -1,4 +1,4 @@
-//! A long script on its way to another thread and back.
+//! The job that runs a long script on another thread, its result, and the flag that cancels it.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -12,7 +12,8 @@ use super::Runner;
 use crate::pubsub::Audience;
 use crate::replica::{Action, Actions, Context, StateMachine};
 
-/// A script that [needs more time](Runner::needs_more_time) than a step has, with its own fork of the state.
+/// A script that [needs more time](Runner::needs_more_time) than a step allows, together with its own copy of
+/// the state. The driver runs it on another thread.
 pub struct LongScript<S> {
     fork: S,
     context: Context,
@@ -22,17 +23,19 @@ pub struct LongScript<S> {
 }
 
 impl<S> LongScript<S> {
-    /// Tells the runner when nobody waits for the script any more.
+    /// Returns a flag that is set when the script's result is not needed any more. The runner can poll it to
+    /// stop early.
     pub fn stop_flag(&self) -> StopFlag {
         self.stop.clone()
     }
 
-    /// The script as it was sent.
+    /// Returns the script command as the client sent it.
     pub fn command(&self) -> &Bytes {
         &self.script
     }
 
-    /// Runs it from its beginning, and drops the fork. `runner` has the limits of long scripts.
+    /// Runs the script from its beginning, and then drops its copy of the state. `runner` should be configured
+    /// with the limits for long scripts, not those for a step.
     pub fn run(mut self, runner: &mut dyn Runner<S>) -> Box<ScriptDone> {
         let mut reply = Vec::new();
         let ran = runner.run(&mut self.fork, self.context, &self.audience, &self.script, &mut reply);
@@ -46,7 +49,7 @@ impl<S> fmt::Debug for LongScript<S> {
     }
 }
 
-/// The result of a [`LongScript`].
+/// The result of a [`LongScript`], which the driver passes back in `Event::ScriptDone`.
 #[derive(Debug)]
 pub struct ScriptDone {
     stop: StopFlag,
@@ -54,29 +57,32 @@ pub struct ScriptDone {
     pub(super) reply: Bytes,
 }
 
-/// Set once the result of a long script will be ignored. To stop then only saves time.
+/// A cancellation flag for a long script. It is set once the replica will ignore the script's result. Stopping
+/// the script then saves time, but is not needed for correctness.
 #[derive(Debug, Clone, Default)]
 pub struct StopFlag(Arc<AtomicBool>);
 
 impl StopFlag {
-    /// Whether the script should end.
+    /// Returns whether the script has been cancelled and should stop.
     pub fn is_set(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
 }
 
-/// What follows from a [query that kills](Runner::kill) a long script.
+/// The replies and the log entry that result when a [query kills](Runner::kill) a long script.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Kill {
-    /// The reply to that query.
+    /// The reply to the query that killed the script.
     pub reply: Bytes,
-    /// The reply to the script.
+    /// The error reply for the client whose script was killed.
     pub error: Bytes,
-    /// A command that changes nothing, and has `error` as its reply.
+    /// The command that is logged in place of the killed script's effects. It changes nothing, and replies with
+    /// `error`.
     pub effects: Bytes,
 }
 
-/// The replica's hold on a running script. To drop it stops the script.
+/// The replica's handle to a script that runs on another thread. Dropping the handle sets the script's
+/// cancellation flag.
 pub(super) struct Run(StopFlag);
 
 impl Run {
@@ -97,7 +103,8 @@ impl Run {
         Self(stop)
     }
 
-    /// Whether this is its result, and not that of a run which was given up.
+    /// Returns whether `done` is the result of this run, and not of an earlier run that was cancelled. A run is
+    /// identified by the address of its cancellation flag.
     pub(super) fn has_ended_with(&self, done: &ScriptDone) -> bool {
         Arc::ptr_eq(&self.0.0, &done.stop.0)
     }

@@ -1,8 +1,11 @@
-//! Long scripts that only read, and heavy queries. One of each kind at a time runs beside the steps, on a fork of the
-//! applied state. They delay no write, and no short read of another client.
+//! *Long reads*: read-only scripts that take too long for a step, and heavy queries.
 //!
-//! The later reads of the same client wait. If they were answered first and a node then asked for the long one
-//! again, it would see a newer state than they did.
+//! They run on other threads, on a fork of the applied state, so they delay neither writes nor the short reads
+//! of other clients. At most one script and one query run at a time, and further long reads wait for their
+//! turn.
+//!
+//! The later reads of the same client wait until its long read has ended. If they were answered first and the
+//! node then had to retry the long read, the earlier read would see a newer state than the later reads did.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -16,18 +19,21 @@ use crate::replica::pending::Waiter;
 use crate::replica::{Actions, Outcome, Phase, Refused, Replica, StateMachine};
 use crate::time::Micros;
 
-/// The long reads in the order of their turns. A client has at most one.
+/// The long reads that are running or waiting, in arrival order. Each client has at most one, and its later
+/// reads wait behind that read.
 #[derive(Default)]
 pub(in crate::replica) struct LongReads {
     line: VecDeque<LongRead>,
-    /// The number of them, with the reads behind them.
+    /// The number of long reads, plus the number of reads that wait behind them.
     len: usize,
 }
 
 struct LongRead {
-    /// With the earliest deadline of all these reads.
+    /// The request of the long read. Its deadline is the earliest among this read and the reads that wait
+    /// behind it.
     waiter: Waiter,
-    /// Since when time has not counted for them.
+    /// The time since which the deadlines of this read and the reads behind it have been suspended. `None`
+    /// while the deadlines are in force.
     paused_at: Option<Micros>,
     query: Bytes,
     is_script: bool,
@@ -38,7 +44,7 @@ struct LongRead {
 enum Stage {
     Waiting,
     Script(Run),
-    /// With the number of its task.
+    /// The heavy query is running as the background task with this id.
     Task(u64),
     Ended(Effect),
 }
@@ -73,14 +79,16 @@ impl LongReads {
             .flat_map(|long| long.behind.iter_mut().map(|it| &mut it.0).chain([&mut long.waiter]))
     }
 
-    /// A script that waits for its turn keeps its deadline, because the one before it may be endless.
+    /// Queues a long read. The deadline of a heavy query is suspended at once. A script keeps its deadline
+    /// while it waits for its turn, because the script ahead of it may never end.
     pub(in crate::replica) fn push(&mut self, waiter: Waiter, query: Bytes, is_script: bool, now: Micros) {
         let (paused_at, stage) = ((!is_script).then_some(now), Stage::Waiting);
         self.line.push_back(LongRead { waiter, paused_at, query, is_script, stage, behind: Vec::new() });
         self.len += 1;
     }
 
-    /// Keeps a read if its client has a long one. Returns whether it did.
+    /// If the client of `waiter` has a long read in progress, queues `query` behind that read. Returns whether
+    /// the query was queued.
     pub(super) fn hold(&mut self, waiter: Waiter, query: &Bytes) -> bool {
         let Some(long) = self.line.iter_mut().find(|long| long.waiter.client == waiter.client) else {
             return false;
@@ -98,7 +106,8 @@ impl LongReads {
         }
     }
 
-    /// Takes the result of a task, if a read still waits for it.
+    /// Moves `effect`, the result of the background task `task`, to the read that waits for it. Does nothing if
+    /// that read has already ended.
     pub(in crate::replica) fn take_answer(&mut self, task: u64, effect: &mut Effect) {
         if let Some(long) =
             self.line.iter_mut().find(|long| matches!(long.stage, Stage::Task(it) if it == task))
@@ -107,7 +116,7 @@ impl LongReads {
         }
     }
 
-    /// Gives the running script this reply. Returns whether there is one.
+    /// Ends the running read-only script with `reply`. Returns `false` if no such script is running.
     pub(super) fn end_run(&mut self, reply: &Bytes) -> bool {
         let running = self.line.iter_mut().find(|long| matches!(long.stage, Stage::Script(_)));
         running
@@ -115,7 +124,8 @@ impl LongReads {
             .is_some()
     }
 
-    /// The place of the script, or of the query, whose turn has come.
+    /// Returns the queue position of the next long script (if `is_script`) or heavy query to start. Returns
+    /// `None` if none is waiting, or if an earlier read of the same kind has not been answered yet.
     pub(super) fn next(&self, is_script: bool) -> Option<usize> {
         let first = self.line.iter().position(|long| long.is_script == is_script);
         first.filter(|at| matches!(self.line[*at].stage, Stage::Waiting))
@@ -123,7 +133,10 @@ impl LongReads {
 }
 
 impl<S: StateMachine> Replica<S> {
-    /// Ends the long reads that have a reply or no time left, and starts the next ones.
+    /// Answers the long reads that have finished or timed out, and starts the next long reads.
+    ///
+    /// The reads that waited behind an ended read return to the front of the normal read queue. Their deadlines
+    /// are extended by the time for which they were suspended.
     pub(super) fn tend_long_reads(&mut self, out: &mut Actions<S>) {
         let (now, is_stopping) = (self.mono, self.phase != Phase::Running);
         let has_ended = |long: &LongRead| {
@@ -151,6 +164,8 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
+    /// Starts the next long script and the next heavy query, each unless a read of the same kind is still
+    /// running.
     fn start_long_reads(&mut self, out: &mut Actions<S>) {
         if let Some(at) = self.scripts.long_reads.next(true)
             && let context = self.machine.context_of_query(self.wall)

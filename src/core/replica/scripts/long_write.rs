@@ -1,19 +1,26 @@
-//! A long script that may write, or a request that is longer than an entry. It has the next entries of the log, and
-//! stays first in the queue meanwhile. So every other write waits.
+//! A *long write*: a long script that may write, or a request that is longer than one log entry.
+//!
+//! A long write takes many steps. During that time it reserves the next entries of the log and stays at the
+//! front of the write queue, so all other writes wait. It goes through these stages:
 //!
 //! ```text
 //!  Running ──► Ended ──► Sending ──► Sent ──► Appended ──► applied
 //!     └──────────┴──────────┴─────────┴─► given up: the request is refused, or begins again
 //! ```
 //!
-//! Only a script has the first two stages, and only what is [sent in parts](super::sending) the next two.
+//! Only a script goes through `Running` and `Ended`. Only a request that is [sent in fragments](super::sending)
+//! goes through `Sending` and `Sent`.
 //!
-//! 1. Its effects enter the log only at the term and index for which they were computed. Ticks and corrections
-//!    of the clock wait for that. After any other entry of the core, the script runs again.
-//! 2. The entry has the time at which the script began. Otherwise its effects could miss a key that it saw.
-//! 3. Reads are judged by that time meanwhile. Otherwise the script could prolong a key that one has found dead.
-//! 4. A query that kills it is answered when the entry with its error is applied. Before that, the next leader
-//!    could run the script again.
+//! Four rules keep a long script correct:
+//!
+//! 1. Its effects enter the log only at the term and index for which they were computed. Ticks and clock
+//!    corrections wait until then. If the core appends any other entry first, the script runs again.
+//! 2. Its entry gets the timestamp at which the script began. With a later timestamp, a key that the script saw
+//!    could expire before the effects are applied.
+//! 3. Meanwhile, reads evaluate expiry no later than that timestamp. Otherwise the script could extend the TTL
+//!    of a key that a read has already found expired.
+//! 4. A query that kills the script is answered only when the entry with the script's error has been applied.
+//!    Until then, the next leader could still run the script again.
 
 use bytes::Bytes;
 
@@ -24,31 +31,34 @@ use crate::replica::pending::Waiter;
 use crate::replica::{Outcome, Phase, Refused, Replica, StateMachine};
 use crate::time::Micros;
 
-/// A part may take so many election timeouts.
+/// The number of election timeouts after which a long write that has appended no further fragment counts as
+/// stuck. The deadlines of the requests behind it then stop being extended.
 const PATIENCE: u64 = 8;
 
 pub(super) struct LongWrite {
     pub(super) waiter: Waiter,
-    /// Its next entry.
+    /// The term and index at which the next entry of this write must be appended.
     pub(super) entry: LogId,
     pub(super) stage: Stage,
-    /// The query that has killed it, and the reply to that.
+    /// The query that killed the script, and the reply that this query gets once the script's entry is applied.
     killer: Option<(Waiter, Bytes)>,
 }
 
 pub(super) enum Stage {
     Running(Run),
-    /// With its effects.
+    /// The script has finished, and these effects wait to be proposed.
     Ended(Bytes),
     Sending(Sending),
-    /// With the length of its parts, which the next entry joins.
+    /// All fragments have been appended, and the `Join` entry comes next. The value is their total length in
+    /// bytes.
     Sent(u64),
-    /// The queue waits on until the entry is applied: a new fork would have to apply it, too.
+    /// The final entry is in the log. The write queue keeps waiting until that entry is applied, because a new
+    /// fork would otherwise have to apply it too.
     Appended,
 }
 
 impl LongWrite {
-    /// Its effects, if they wait to be proposed.
+    /// Returns the script's effects if the script has finished and they have not been proposed yet.
     pub(super) fn effects(&self) -> Option<&Bytes> {
         if let Stage::Ended(effects) = &self.stage { Some(effects) } else { None }
     }
@@ -59,7 +69,8 @@ impl LongWrite {
         }
     }
 
-    /// Returns whether it was running.
+    /// Cancels the script if it is still running, and replaces its effects with the error from `kill`. Returns
+    /// whether it was running.
     pub(super) fn kill(&mut self, killer: Waiter, kill: &Kill) -> bool {
         let is_running = matches!(self.stage, Stage::Running(_));
         if is_running {
@@ -75,13 +86,16 @@ impl LongWrite {
 }
 
 impl<S: StateMachine> Replica<S> {
-    /// The first request of the queue runs as the core's next entry.
+    /// Starts a long write for the request at the front of the queue, which is to become the log entry `entry`.
+    /// Reserves `stamp` in the core as the timestamp of that entry.
     pub(super) fn begin_long_write(&mut self, waiter: Waiter, (entry, stamp): (LogId, Stamp), stage: Stage) {
         self.raft.reserve_stamp(Some(stamp));
         self.scripts.long_write = Some(LongWrite { waiter, entry, stage, killer: None });
     }
 
-    /// Whether the requests behind it lose no time. That ends if its parts are not committed.
+    /// Returns whether the long write is making progress, in which case the deadlines of the requests behind it
+    /// are extended. A write whose fragments stop being committed does not count as making progress, so those
+    /// requests eventually time out.
     pub(in crate::replica) fn is_long_write_advancing(&self) -> bool {
         match self.scripts.long_write.as_ref().map(|long| &long.stage) {
             Some(Stage::Running(_)) => self.takes_long_requests(),
@@ -92,7 +106,8 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// The request has left the queue, and the core has had its proposal unless it was refused.
+    /// Updates the long write after its request has left the queue and has been proposed or refused. Releases
+    /// the reserved timestamp, and moves to the stage `Appended` if the entry is in the log.
     pub(super) fn long_write_proposed(&mut self) {
         self.raft.reserve_stamp(None);
         if let Some(long) =
@@ -103,7 +118,14 @@ impl<S: StateMachine> Replica<S> {
         self.tend_long_write();
     }
 
-    /// Ends the long write if it is applied, or cannot enter the log any more.
+    /// Ends the long write if its entry has been applied, or if the write cannot continue.
+    ///
+    /// Before its entry is appended, a write is abandoned if its request has left the front of the queue,
+    /// another entry has taken its index, or leadership is being transferred. In any stage, it is abandoned if
+    /// the term changes or the replica stops. A request that is still queued then starts again or is refused.
+    ///
+    /// If a query has killed the script, that query is answered here. It succeeds only if the entry was
+    /// applied.
     pub(super) fn tend_long_write(&mut self) {
         let Some(long) = &mut self.scripts.long_write else { return };
         if let Some((killer, _)) = long.killer.take_if(|(killer, _)| killer.deadline <= self.mono) {
@@ -125,7 +147,8 @@ impl<S: StateMachine> Replica<S> {
         let Some(long) = self.scripts.long_write.take_if(|_| !goes_on) else { return };
         self.raft.reserve_stamp(None);
         if let Some((killer, reply)) = long.killer {
-            // A node asks again after this refusal.
+            // If the kill did not take effect, refuse it with `NoLeader`, which makes the node send the query
+            // again.
             let refused = if self.phase == Phase::Running { Refused::NoLeader } else { Refused::Stopping };
             self.replies.ended(
                 killer.tag,

@@ -1,4 +1,5 @@
-//! Scripts that are queries: those that only read, and those that kill a long one.
+//! Scripts that are sent as queries: read-only scripts, and requests to kill a long script. They run on a
+//! temporary fork of the applied state, and need no log entry of their own.
 
 use bytes::Bytes;
 
@@ -6,7 +7,11 @@ use crate::replica::pending::Waiter;
 use crate::replica::{Replica, StateMachine};
 
 impl<S: StateMachine> Replica<S> {
-    /// Appends the reply to a query and returns `true`, or keeps it for later. Returns `None` without a runner.
+    /// Runs a read-only script, or handles a request to kill a long script.
+    ///
+    /// Returns `Some(true)` if the reply was appended to the reply buffer. Returns `Some(false)` if the reply
+    /// comes later, because the script needs more time or the kill must first be committed. Returns `None` if
+    /// there is no runner or the state cannot be forked.
     #[inline(never)]
     pub(in crate::replica) fn answer_script(&mut self, waiter: Waiter, script: &Bytes) -> Option<bool> {
         let (scripts, start) = (&mut self.scripts, self.replies.mark());
@@ -33,24 +38,27 @@ impl<S: StateMachine> Replica<S> {
         Some(!is_long)
     }
 
-    /// Keeps a read until the long script of its client has ended. Returns whether there is one.
+    /// If the client of `waiter` has a long script or heavy query in progress, queues this read behind it.
+    /// Returns whether the read was queued.
     #[inline]
     pub(in crate::replica) fn hold_behind_script(&mut self, waiter: Waiter, query: &Bytes) -> bool {
         self.scripts.long_reads.len() > 0 && self.scripts.long_reads.hold(waiter, query)
     }
 
-    /// The number of reads that are long scripts, or wait behind one.
+    /// Returns the number of long read-only scripts and heavy queries, plus the reads that wait behind them.
     #[inline]
     pub(in crate::replica) fn held_reads(&self) -> usize {
         self.scripts.long_reads.len()
     }
 
-    /// Whether the reads of `client` wait for a long script of its own.
+    /// Returns whether `client` has a long read-only script or a heavy query in progress, for which its other
+    /// reads must wait.
     pub(crate) fn has_long_read(&self, client: u64) -> bool {
         self.scripts.long_reads.has_client(client)
     }
 
-    /// Whether `query` kills a long script, and this follower runs none.
+    /// Returns whether a follower should forward `query` to the leader because it asks to kill a long script,
+    /// and no such script is running on this node.
     pub(crate) fn is_kill_for_leader(&self, query: &Bytes) -> bool {
         !self.scripts.long_reads.is_running()
             && self.scripts.runner.as_ref().is_some_and(|runner| runner.kill(query).is_some())

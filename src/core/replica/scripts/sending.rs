@@ -1,5 +1,8 @@
-//! Appends a long request, or long effects, in [parts](crate::replica::parts). This is a stage of a
-//! [long write](super::long_write), so all parts have one time, and other writes wait.
+//! Appends a request, or the effects of a script, that is too long for one log entry as a series of
+//! [fragments](crate::replica::parts).
+//!
+//! This is a stage of a [long write](super::long_write), so all fragments get the same timestamp, and other
+//! writes wait. Only a few fragments are in flight at a time, so that heartbeats are not delayed for long.
 
 use bytes::Bytes;
 
@@ -13,21 +16,24 @@ use crate::replica::{ENTRY_OVERHEAD, MAX_REQUEST, Refused, Replica, Request, Sta
 use crate::time::{Micros, Now};
 
 pub(super) struct Sending {
-    /// What is left of the envelope, and of its command.
+    /// The bytes that have not been appended yet: first those of the envelope header, and then those of the
+    /// command.
     rest: [Bytes; 2],
     sent: u64,
-    /// When the last part was appended.
+    /// The monotonic time at which the last fragment was appended.
     pub(super) sent_at: Micros,
 }
 
 impl<S: StateMachine> Replica<S> {
+    /// Returns whether `request` is too long for one log entry, and can be split into fragments instead.
     #[inline]
     pub(super) fn needs_parts(&self, request: &Request) -> bool {
         let len = command_of(request).len();
         is_long(len, &self.config.raft) && len <= MAX_REQUEST && self.takes_long_requests()
     }
 
-    /// Begins to send the first request of the queue, whose script was replaced by its effects.
+    /// Starts appending `request`, the request at the front of the queue, in fragments. If it was a script, it
+    /// must already have been replaced by its effects.
     pub(super) fn begin_sending(&mut self, waiter: Waiter, request: &Request) -> Result<(), Refused> {
         let (next, (head, command)) =
             self.raft.next_entry().zip(head_of(request)).ok_or(Refused::NoLeader)?;
@@ -42,6 +48,8 @@ impl<S: StateMachine> Replica<S> {
         Ok(())
     }
 
+    /// Returns whether the next fragment may be appended. The bytes that are uncommitted or not yet on this
+    /// node's disk must amount to fewer than `WINDOW` fragments.
     pub(super) fn may_send_part(&self) -> bool {
         let under_way = self.raft.uncommitted_bytes().max(self.raft.unwritten_bytes());
         matches!(self.scripts.long_write, Some(LongWrite { stage: Stage::Sending(_), .. }))
@@ -49,7 +57,11 @@ impl<S: StateMachine> Replica<S> {
             && !self.is_log_held()
     }
 
-    /// Appends as many parts as may be under way.
+    /// Appends further fragments of the long write until the in-flight limit is reached. After the last
+    /// fragment, the write moves to the stage `Sent`, and `work_off_queue` proposes its `Join` entry.
+    ///
+    /// If the log has no space, the write waits while more is being allocated. If the disk is full, the request
+    /// is refused, together with the later requests of its client.
     pub(super) fn send_parts(&mut self, now: Now, core: &mut raft::Actions) {
         let len = part_len(&self.config.raft);
         while self.may_send_part() {

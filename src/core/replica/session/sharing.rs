@@ -1,7 +1,9 @@
-//! What keeps some sessions from taking the room of all others, from cluster version 6 on.
+//! Limits on all sessions together, so that a few clients cannot use up the memory or the session slots of the
+//! others. The limits apply from cluster version 6 on.
 //!
-//! The length of a reply is known only when its command has run. So the budget cannot refuse that command. It
-//! drops older replies instead, and keeps their numbers: a retry does not run again, and learns that it is too late.
+//! The length of a reply is known only after its command has run, so the memory budget cannot be enforced by
+//! refusing the command. Instead, older replies are discarded and only their sequence numbers are kept. A retry
+//! of such a command does not run again, and gets `SessionError::ReplyDropped`.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -11,22 +13,24 @@ use bytes::Bytes;
 use super::{Owner, SessionId, Sessions};
 use crate::budget::{SESSION_BYTES, SESSION_REPLIES};
 
-/// Stands for a reply that was dropped, in snapshots too.
+/// The placeholder that is stored in place of a discarded reply, both in memory and in snapshots.
 pub(super) const DROPPED: &[u8] = b"\xffthis reply was dropped\xff";
 
-/// A reply of at most so many bytes is never dropped.
+/// The length in bytes up to which a stored reply is never discarded.
 const SHORT: usize = 64;
 
-/// A session may always keep so many replies.
+/// The number of unacknowledged replies that a session may store even when all sessions together have reached
+/// their limit.
 const FEW: usize = 16;
 
 impl Sessions {
-    /// The bytes of all kept replies.
+    /// Returns the total length, in bytes, of the replies that all sessions store.
     pub(in crate::replica) fn bytes(&self) -> u64 {
         self.kept.0
     }
 
-    /// The most bytes of all kept replies.
+    /// Returns the memory budget for the stored replies of all sessions, in bytes. It is a quarter of
+    /// `maxmemory`, clamped to between 16 and 64 MiB, or 64 MiB if there is no `maxmemory`.
     pub(super) fn budget(&self) -> u64 {
         if self.maxmemory == 0 {
             SESSION_BYTES
@@ -35,12 +39,14 @@ impl Sessions {
         }
     }
 
-    /// The most replies that a session may have before its next command.
+    /// Returns the number of stored replies at which a session refuses its next command. There is no such limit
+    /// until all sessions together store `SESSION_REPLIES` replies.
     pub(super) fn most_replies(&self) -> usize {
         if self.has_budget && self.kept.1 >= SESSION_REPLIES { FEW } else { usize::MAX }
     }
 
-    /// Whether a named user has to leave the last tenth of the sessions to those who have few.
+    /// Returns whether `owner` must be refused a new session for the sake of fairness. The last 10% of
+    /// `max_sessions` are reserved for users who hold at most 1% of `max_sessions`. The default user is exempt.
     pub(super) fn has_had_its_share(&self, owner: Owner, max_sessions: u64) -> bool {
         self.has_budget
             && owner != Owner::default()
@@ -48,7 +54,9 @@ impl Sessions {
             && self.counts.get(&owner.group()).is_some_and(|count| *count > max_sessions / 100)
     }
 
-    /// Frees a quarter of the budget, beginning with the sessions that would expire first.
+    /// Discards long stored replies until at most three quarters of the budget are in use, starting with the
+    /// sessions that would expire first. A session that stores no more than a quarter of its equal share of the
+    /// budget is left alone.
     #[cold]
     pub(super) fn drop_replies(&mut self) {
         let modest = self.budget() / 4 / self.len().max(1) as u64;
@@ -67,7 +75,8 @@ impl Sessions {
         }
     }
 
-    /// Ends what a request names: one session, or [every](Owner::EVERY) one of its owner.
+    /// Closes the session that a request names, if the request's owner may do so. The id
+    /// [`EVERY`](Owner::EVERY) closes all sessions of that owner, and an administrator may close any session.
     pub(in crate::replica) fn end(&mut self, claim: SessionId, long: Option<u128>) {
         match Owner::of_claim(claim, long) {
             (owner, Owner::EVERY) => self.end_all_of(owner),
@@ -76,6 +85,7 @@ impl Sessions {
         }
     }
 
+    /// Closes all sessions of `owner`, or the sessions of all users if `owner` is `Owner::ANYBODY`.
     #[cold]
     pub(in crate::replica) fn end_all_of(&mut self, owner: Owner) {
         if owner == Owner::ANYBODY || self.counts.contains_key(&owner.group()) {
@@ -102,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn old_long_replies_are_dropped_and_their_commands_do_not_run_again() {
+    fn reply_budget_drops_old_long_replies_without_rerunning_their_commands() {
         let long = vec![7; 1 << 20];
         for has_budget in [false, true] {
             let mut sessions = opened(70, has_budget);
@@ -122,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn reply_limit_refuses_only_large_sessions() {
+    fn global_reply_limit_still_lets_each_session_store_a_few_replies() {
         let mut sessions = opened(1025, true);
         (0..SESSION_REPLIES as u64).for_each(|n| _ = send(&mut sessions, 1 + n / 256, n % 256, 0, b""));
         let admitted = (0..256).filter(|seq| send(&mut sessions, 1025, *seq, 0, b"") == Admission::Run);

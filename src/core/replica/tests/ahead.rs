@@ -1,4 +1,4 @@
-//! What a state machine is told of before it has to do it.
+//! Tests that the replica announces upcoming commands and queries to the state machine through `prefetch`.
 
 use core::cell::{Cell, RefCell};
 
@@ -7,7 +7,8 @@ use super::seams::{apply, entry, replica};
 use crate::raft;
 use crate::replica::{Actions, Context, Event, Replica, Request, RestoreError, StateMachine, Whole};
 
-/// A state machine that remembers what it was told of, and counts what it then had to do without having been told.
+/// A state machine that records the commands passed to `prefetch`, and counts the commands and queries that run
+/// without having been prefetched.
 #[derive(Debug, Default)]
 struct Listener {
     told: RefCell<Vec<Vec<u8>>>,
@@ -70,13 +71,14 @@ impl StateMachine for Listener {
     }
 }
 
-/// How many commands came untold, and how many it was told of at once.
+/// Returns the number of commands and queries that ran without a prefetch, and the size of the largest prefetch
+/// batch.
 fn heard(replica: &Replica<Listener>) -> (usize, usize) {
     (replica.state().surprises.get(), replica.state().most.get())
 }
 
 #[test]
-fn commands_are_prefetched_in_groups() {
+fn commands_are_prefetched_in_batches_of_32() {
     let mut replica = replica::<Listener>(config(1));
     let run = (1..=100).map(|index| entry(1, index, &[index as u8]));
     replica.perform(apply(run), &mut Actions::new()).expect("no fault");
@@ -84,7 +86,7 @@ fn commands_are_prefetched_in_groups() {
 }
 
 #[test]
-fn queries_are_prefetched_in_groups_unless_alone() {
+fn queries_are_prefetched_in_batches_but_a_single_query_is_not() {
     let mut replica = replica::<Listener>(config(1));
     let read = |replica: &mut Replica<Listener>, queries: core::ops::Range<u8>| {
         for tag in queries {

@@ -1,4 +1,5 @@
-//! A cluster in memory: messages in a queue, disks and snapshot files as values, time as a number.
+//! An in-memory cluster for the replica tests. Messages travel through a queue, disks and snapshot files are
+//! plain values, and time advances only when a test says so.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -16,10 +17,10 @@ use crate::replica::{
 use crate::rng::Rng;
 use crate::time::{Micros, Now};
 
-/// How long a request may take.
+/// The timeout of every test request, in microseconds.
 pub(super) const TIMEOUT: Micros = 5_000_000;
 
-/// One node: its disk outlives its replica.
+/// A simulated node. Its disk and snapshot files survive when its replica is killed.
 #[derive(Debug)]
 pub(super) struct Machine {
     pub(super) replica: Option<Replica<Tape>>,
@@ -28,11 +29,11 @@ pub(super) struct Machine {
     inbox: Vec<Event<Tape>>,
     incoming: BTreeMap<SnapshotId, Vec<u8>>,
     wake: Option<Micros>,
-    /// While `false`, writes stay unconfirmed.
+    /// Whether the disk completes writes. While this is `false`, writes are neither stored nor confirmed.
     pub(super) disk_answers: bool,
-    /// Names of the actions of interest, in order.
+    /// The names of selected actions that the replica has emitted, such as `"persist"` and `"save"`, in order.
     pub(super) seen: Vec<&'static str>,
-    /// Heavy work that has begun. It ends when the test says so.
+    /// The background tasks that the replica has started. They run only when the test calls `finish_tasks`.
     tasks: Vec<Task<Tape>>,
 }
 
@@ -40,19 +41,19 @@ pub(super) struct Cluster {
     config: fn(u64) -> Config,
     pub(super) nodes: BTreeMap<u64, Machine>,
     pub(super) now: Micros,
-    /// So many milliseconds are all wall clocks ahead.
+    /// The number of milliseconds by which the wall clocks of all nodes are ahead.
     pub(super) ahead: u64,
     queue: VecDeque<(u64, u64, Message)>,
-    /// Copies that arrive a second time, when time has passed.
+    /// Duplicated messages, which are delivered a second time when the test next advances the clock.
     late: Vec<(u64, u64, Message)>,
     cut: BTreeSet<u64>,
-    /// Loses, doubles and delays messages.
+    /// If set, this random generator drops some messages, and delivers others a second time after a delay.
     pub(super) chaos: Option<Rng>,
     pub(super) ends: BTreeMap<Tag, Vec<Outcome>>,
     last_tag: Tag,
 }
 
-/// The default settings of a test.
+/// Returns the default test settings for the node `id`, with automatic snapshots disabled.
 pub(super) fn config(id: u64) -> Config {
     let mut raft = raft::Config::new(NodeId(id), 7);
     raft.trailing_bytes = 0;
@@ -99,7 +100,7 @@ impl Cluster {
         cluster
     }
 
-    /// Starts a node from its disk.
+    /// Starts or restarts the node `id` from the contents of its disk.
     pub(super) fn start(&mut self, id: u64) {
         let now = Now::new(self.now, self.ahead + self.now / 1_000);
         let node = self.nodes.get_mut(&id).expect("a node");
@@ -116,12 +117,12 @@ impl Cluster {
         self.step(id, Vec::new());
     }
 
-    /// Ends a node's process; requests that wait there never end.
+    /// Simulates a crash of the node `id`. Requests that are waiting at that node never get an outcome.
     pub(super) fn kill(&mut self, id: u64) {
         self.nodes.get_mut(&id).expect("a node").replica = None;
     }
 
-    /// Cuts a node off from the others.
+    /// Drops all messages to and from the node `id`, until `heal` is called.
     pub(super) fn isolate(&mut self, id: u64) {
         self.cut.insert(id);
     }
@@ -138,7 +139,8 @@ impl Cluster {
         self.nodes[&id].disk.entries.len()
     }
 
-    /// Steps one node with a batch and performs what it asks for.
+    /// Steps the node `id` with a batch of events, checks the Raft invariants, and performs the resulting
+    /// actions.
     pub(super) fn step(&mut self, id: u64, events: Vec<Event<Tape>>) {
         let now = Now::new(self.now, self.ahead + self.now / 1_000);
         let Some(node) = self.nodes.get_mut(&id) else { return };
@@ -219,7 +221,7 @@ impl Cluster {
         }
     }
 
-    /// Ends the heavy work that has begun on any node.
+    /// Runs the pending background tasks of all nodes, and delivers their results and all messages that follow.
     pub(super) fn finish_tasks(&mut self) {
         for node in self.nodes.values_mut() {
             node.inbox.extend(node.tasks.drain(..).map(|task| Event::TaskDone(task.run())));
@@ -227,12 +229,13 @@ impl Cluster {
         self.settle();
     }
 
-    /// Delivers all that is under way, without time passing.
+    /// Delivers messages and disk completions until none is left, without advancing the clock.
     pub(super) fn settle(&mut self) {
         self.settle_until(|_| false);
     }
 
-    /// The same, but it stops early between two rounds of messages if `is_done` holds.
+    /// Delivers messages like `settle`, but stops between two rounds of messages as soon as `is_done` returns
+    /// `true`.
     fn settle_until(&mut self, is_done: fn(&Self) -> bool) {
         for _ in 0..10_000 {
             if is_done(self) {
@@ -264,12 +267,12 @@ impl Cluster {
         panic!("the cluster never comes to rest");
     }
 
-    /// Lets time pass; each node is woken when it asked for it.
+    /// Advances the clock by `time`, and wakes each node at the times that it has requested.
     pub(super) fn advance(&mut self, time: Micros) {
         self.advance_until(time, |_| false);
     }
 
-    /// The same, but no more messages are delivered once `is_done` holds.
+    /// Advances the clock like `advance`, but stops delivering messages once `is_done` returns `true`.
     pub(super) fn advance_until(&mut self, time: Micros, is_done: fn(&Self) -> bool) {
         let end = self.now + time;
         self.queue.extend(self.late.drain(..));
@@ -286,7 +289,7 @@ impl Cluster {
         self.now = end;
     }
 
-    /// Who leads in the highest term and is not cut off.
+    /// Returns the id of the leader with the highest term, ignoring isolated nodes.
     pub(super) fn leader(&self) -> Option<u64> {
         let status = |id: u64| self.nodes[&id].replica.as_ref().map(|replica| replica.raft().status());
         let reached = self.nodes.keys().copied().filter(|id| !self.cut.contains(id));
@@ -294,7 +297,8 @@ impl Cluster {
         leaders.max_by_key(|s| s.term).map(|s| s.id.0)
     }
 
-    /// Lets time pass until somebody leads and has committed in its term.
+    /// Advances the clock until a node is the leader and has had time to commit an entry of its term. Returns
+    /// that node's id.
     pub(super) fn elect(&mut self) -> u64 {
         for _ in 0..1_000 {
             self.advance(10_000);
@@ -314,21 +318,23 @@ impl Cluster {
         (tag, Event::Request { tag, client: 1, deadline: self.now + TIMEOUT, request })
     }
 
-    /// Steps a request at a node, and delivers nothing.
+    /// Submits `request` to the node `id`, and returns its tag. No messages are delivered yet.
     pub(super) fn request(&mut self, id: u64, request: Request) -> Tag {
         let (tag, event) = self.event(request);
         self.step(id, [event].into());
         tag
     }
 
-    /// How a request ended, if it did; it may not have ended twice.
+    /// Returns the outcome of the request `tag`, or `None` if it is still in progress. Panics if the request
+    /// has ended more than once.
     pub(super) fn end(&self, tag: Tag) -> Option<&Outcome> {
         let ends = self.ends.get(&tag)?;
         assert_eq!(ends.len(), 1, "request {tag} ended {ends:?}");
         ends.first()
     }
 
-    /// A request at a node and its end, all messages delivered.
+    /// Submits `request` to the node `id`, delivers all messages, and returns the outcome. Panics if the
+    /// request has not ended by then.
     pub(super) fn ask(&mut self, id: u64, request: Request) -> Outcome {
         let tag = self.request(id, request);
         self.settle();

@@ -1,4 +1,5 @@
-//! A write that waits behind slow entries gets the time at which it runs, so its TTL starts then.
+//! Tests that a write that waits behind slow entries gets its timestamp only when it can run, so that the wait
+//! does not shorten its TTL.
 
 use bytes::BytesMut;
 
@@ -10,7 +11,8 @@ use crate::time::Micros;
 const HEAVY: &str = "toil 1000";
 const PAUSE: Micros = 2_000_000;
 
-/// Three nodes that run [`HEAVY`] as a task, and their leader.
+/// Creates a three-node cluster in which the command [`HEAVY`] runs as a background task. Returns the cluster
+/// and its leader.
 fn cluster() -> (Cluster, u64) {
     let mut cluster = Cluster::new(3, |id| Config { step_work: 300, ..config(id) });
     let replicas = cluster.nodes.values_mut().flat_map(|node| &mut node.replica);
@@ -19,13 +21,15 @@ fn cluster() -> (Cluster, u64) {
     (cluster, leader)
 }
 
-/// A write that its node has already packed as the data of an entry.
+/// Returns a write request that is already encoded as the data of a log entry, as a node does for long
+/// commands.
 fn wrapped(command: &str) -> Request {
     Request::Wrapped(Wrapped(Envelope::Write(command.as_bytes()).encode(&mut BytesMut::new())))
 }
 
-/// Lets so many heavy entries take a [`PAUSE`] each. Then the write `tag`, which is the last entry, must be
-/// answered, and its time must not be older than the end of the pauses.
+/// Lets `pauses` heavy entries finish, each after [`PAUSE`] microseconds. Then asserts that the write `tag`,
+/// which is the last entry, has been answered, and that its timestamp is not earlier than the end of the last
+/// heavy entry.
 fn assert_fresh_after(pauses: usize, cluster: &mut Cluster, leader: u64, tag: Tag) {
     let mut end = 0;
     for _ in 0..pauses {
@@ -42,7 +46,7 @@ fn assert_fresh_after(pauses: usize, cluster: &mut Cluster, leader: u64, tag: Ta
 }
 
 #[test]
-fn a_write_that_arrives_during_a_pause_gets_its_time_afterwards() {
+fn write_arriving_during_a_heavy_entry_is_timestamped_after_it_finishes() {
     for lock in [write("lock"), wrapped("lock")] {
         let (mut cluster, leader) = cluster();
         cluster.request(leader, write(HEAVY));
@@ -54,8 +58,9 @@ fn a_write_that_arrives_during_a_pause_gets_its_time_afterwards() {
 }
 
 #[test]
-fn a_write_that_arrives_before_heavy_entries_are_committed_waits_for_all_of_them() {
-    // Together the pauses are longer than the timeout of a request.
+fn write_behind_uncommitted_heavy_entries_is_timestamped_after_they_finish() {
+    // The three heavy entries together take longer than the request timeout, so this also checks that deadlines
+    // are extended.
     for heavy in [write(HEAVY), wrapped(HEAVY)] {
         let (mut cluster, leader) = cluster();
         let requests = [heavy.clone(), heavy.clone(), heavy, write("lock")];
@@ -66,13 +71,15 @@ fn a_write_that_arrives_before_heavy_entries_are_committed_waits_for_all_of_them
 }
 
 #[test]
-fn a_new_leader_holds_writes_behind_a_heavy_entry_of_the_old_one() {
+fn new_leader_delays_writes_until_an_inherited_heavy_entry_is_applied() {
     let (mut cluster, old) = cluster();
-    // The followers get the entry, and never hear that it is committed.
+    // The followers receive the entry, but the leader crashes before it can tell them that the entry is
+    // committed.
     cluster.request(old, write(HEAVY));
     cluster.kill(old);
     cluster.settle();
-    // The write arrives before the new leader has committed anything.
+    // Stop as soon as there is a new leader, so that the write arrives before that leader has committed
+    // anything.
     let leader = loop {
         cluster.advance_until(10_000, |cluster| cluster.leader().is_some());
         if let Some(leader) = cluster.leader() {
@@ -85,7 +92,7 @@ fn a_new_leader_holds_writes_behind_a_heavy_entry_of_the_old_one() {
 }
 
 #[test]
-fn light_entries_get_their_time_only_a_bounded_amount_of_work_ahead() {
+fn leader_limits_the_total_work_of_appended_but_unapplied_writes() {
     let (mut cluster, leader) = cluster();
     let (tags, events): (Vec<_>, _) = (0..100).map(|_| cluster.event(write("toil 500"))).unzip();
     cluster.step(leader, events);

@@ -1,4 +1,4 @@
-//! One replica: what a batch becomes, and each way for a request to end.
+//! Tests of a single-node cluster: batching, sessions, snapshots, and every way in which a request can end.
 
 use bytes::Bytes;
 
@@ -12,7 +12,7 @@ fn alone(config: fn(u64) -> Config) -> Cluster {
 }
 
 #[test]
-fn a_write_is_answered_after_its_own_sync_and_not_before() {
+fn write_is_answered_only_after_its_entry_is_persisted() {
     let mut cluster = alone(config);
     let tag = cluster.request(1, write("a"));
     assert_eq!(cluster.end(tag), None);
@@ -37,7 +37,7 @@ fn all_requests_of_a_batch_share_one_write_to_disk() {
 }
 
 #[test]
-fn a_batch_gives_the_same_replies_as_its_events_one_by_one() {
+fn batched_requests_get_the_same_replies_as_requests_stepped_one_by_one() {
     let script = || {
         vec![
             open("n"),
@@ -66,12 +66,12 @@ fn a_batch_gives_the_same_replies_as_its_events_one_by_one() {
 }
 
 #[test]
-fn the_state_is_seeded_by_the_founding_entry() {
+fn first_log_entry_gives_the_state_machine_a_nonzero_seed() {
     assert_ne!(alone(config).replica(1).state().seed(), 0);
 }
 
 #[test]
-fn reads_see_every_write_that_was_answered_before() {
+fn reads_see_all_previously_acknowledged_writes() {
     let mut cluster = alone(config);
     assert_eq!(cluster.ask(1, read()), reply(""));
     cluster.ask(1, write("a"));
@@ -81,10 +81,10 @@ fn reads_see_every_write_that_was_answered_before() {
     assert_eq!(cluster.end(tag), Some(&reply("a,")), "from the state as it is, at once");
 }
 
-/// A few bytes of queries ask for gigabytes of replies: they are made one step after the other, and their reader can be
-/// written to, or closed, in between.
+/// A few short queries can ask for gigabytes of replies. The replica spreads such replies over several steps,
+/// so that the driver can send them, or close the connection, in between.
 #[test]
-fn one_step_makes_no_more_replies_to_reads_than_its_bytes() {
+fn read_replies_over_the_byte_limit_are_deferred_to_later_steps() {
     fn sparing(id: u64) -> Config {
         Config { read_reply_bytes: 8, ..config(id) }
     }
@@ -105,7 +105,8 @@ fn one_step_makes_no_more_replies_to_reads_than_its_bytes() {
         assert_eq!(seen, [2, 4, 5], "local: {local}");
         assert!(tags.iter().all(|tag| cluster.end(*tag) == Some(&reply("four,"))));
     }
-    // It asks for those steps itself.
+    // The replica requests the extra steps itself with `WakeAt`, so the reads finish without explicit `Wake`
+    // events from the test.
     let (tags, events): (Vec<_>, Vec<_>) = (0..5).map(|_| cluster.event(read())).unzip();
     cluster.step(1, events);
     cluster.advance(0);
@@ -113,7 +114,7 @@ fn one_step_makes_no_more_replies_to_reads_than_its_bytes() {
 }
 
 #[test]
-fn a_write_that_the_disk_never_confirms_is_undetermined_at_its_deadline() {
+fn write_that_is_never_persisted_times_out_with_an_unknown_outcome() {
     let mut cluster = alone(config);
     cluster.nodes.get_mut(&1).unwrap().disk_answers = false;
     let tag = cluster.request(1, write("a"));
@@ -124,7 +125,7 @@ fn a_write_that_the_disk_never_confirms_is_undetermined_at_its_deadline() {
 }
 
 #[test]
-fn requests_past_their_deadline_too_long_or_too_many_are_refused() {
+fn late_oversized_and_excess_requests_are_refused() {
     fn small(id: u64) -> Config {
         let mut config = Config { max_pending: 2, ..config(id) };
         config.raft.max_entry_bytes = 40;
@@ -147,7 +148,7 @@ fn requests_past_their_deadline_too_long_or_too_many_are_refused() {
 }
 
 #[test]
-fn without_room_on_disk_writes_are_refused_and_reads_go_on() {
+fn full_disk_refuses_writes_but_still_serves_reads() {
     let mut cluster = alone(config);
     cluster.ask(1, write("a"));
     cluster.step(1, vec![Event::DiskRoom(false)]);
@@ -174,7 +175,7 @@ fn stop_ends_pending_requests_and_refuses_new_ones() {
 }
 
 #[test]
-fn sessions_open_run_and_close() {
+fn session_deduplicates_commands_until_it_is_closed() {
     let mut cluster = alone(config);
     let Outcome::SessionOpened(id) = cluster.ask(1, open("n")) else { panic!("no session") };
     assert_eq!(cluster.ask(1, open("n")), Outcome::SessionOpened(id));
@@ -189,7 +190,7 @@ fn sessions_open_run_and_close() {
 }
 
 #[test]
-fn sessions_expire_by_the_time_of_the_log() {
+fn idle_session_expires_while_a_recently_used_session_survives() {
     let mut cluster = alone(|id| Config { session_ttl_ms: 10_000, ..config(id) });
     let Outcome::SessionOpened(idle) = cluster.ask(1, open("idle")) else { panic!("no session") };
     let Outcome::SessionOpened(used) = cluster.ask(1, open("used")) else { panic!("no session") };
@@ -206,7 +207,7 @@ fn eager(id: u64) -> Config {
 }
 
 #[test]
-fn a_snapshot_taken_while_an_apply_is_handled_shortens_the_log_and_survives_a_restart() {
+fn automatic_snapshot_compacts_the_log_and_restores_sessions_after_restart() {
     let mut cluster = alone(eager);
     let Outcome::SessionOpened(id) = cluster.ask(1, open("n")) else { panic!("no session") };
     for seq in 1..=40 {
@@ -228,7 +229,7 @@ fn a_snapshot_taken_while_an_apply_is_handled_shortens_the_log_and_survives_a_re
 }
 
 #[test]
-fn a_snapshot_that_is_asked_for_is_taken_once() {
+fn repeated_snapshot_requests_without_new_writes_save_only_one_snapshot() {
     let mut cluster = alone(config);
     cluster.ask(1, write("a"));
     cluster.nodes.get_mut(&1).unwrap().seen.clear();
@@ -244,7 +245,7 @@ fn a_snapshot_that_is_asked_for_is_taken_once() {
 }
 
 #[test]
-fn replies_keep_the_order_of_the_log() {
+fn batched_writes_are_applied_and_answered_in_submission_order() {
     let mut cluster = alone(config);
     let (tags, events): (Vec<_>, Vec<_>) =
         (0..500).map(|_| cluster.event(Request::Write(Bytes::from(vec![b'x'; 300])))).unzip();

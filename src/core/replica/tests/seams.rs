@@ -1,4 +1,5 @@
-//! The seam to the core, by actions that a test makes up: what a well-behaved core seldom or never does to a leader alone.
+//! Tests of the interface between the replica and the Raft core. The tests inject handcrafted core actions, to
+//! reach cases that a real single-node core rarely or never produces.
 
 use core::any::Any;
 
@@ -41,7 +42,7 @@ pub(super) fn apply(entries: impl IntoIterator<Item = Entry>) -> raft::Action {
     raft::Action::Apply(entries.into_iter().collect())
 }
 
-/// A write that is appended at (`index`, `term`).
+/// Submits a write with `tag`, and simulates that the core has appended it at `index` in `term`.
 pub(super) fn appended(replica: &mut Replica<Tape>, tag: Tag, index: u64, term: u64) {
     let event = Event::Request { tag, client: 1, deadline: 9_000_000, request: write("w") };
     replica.take(event, &mut Actions::new());
@@ -64,7 +65,7 @@ pub(super) fn ends(actions: Vec<Action<Tape>>) -> Vec<(Tag, Outcome)> {
     actions.into_iter().filter_map(end).collect()
 }
 
-/// A snapshot of a tape with one item, at (3, 7).
+/// Returns the metadata and the restored state of a snapshot at term 3 and index 7, whose `Tape` has one item.
 pub(super) fn snapshot() -> (SnapshotMeta, crate::replica::Restored<Tape>) {
     let last = LogId::new(3, 7);
     let mut machine = Machine::<Tape>::empty();
@@ -85,7 +86,7 @@ pub(super) fn snapshot() -> (SnapshotMeta, crate::replica::Restored<Tape>) {
 }
 
 #[test]
-fn entries_that_nobody_waits_for_leave_no_reply_behind() {
+fn entries_without_a_waiting_request_produce_no_reply() {
     let mut replica = replica::<Tape>(config(1));
     assert!(perform(&mut replica, apply([entry(1, 1, b"a"), entry(1, 2, b"b")])).is_empty());
     assert_eq!(replica.replies.mark(), 0);
@@ -93,7 +94,7 @@ fn entries_that_nobody_waits_for_leave_no_reply_behind() {
 }
 
 #[test]
-fn a_read_waits_until_its_index_is_applied() {
+fn read_is_answered_only_after_its_read_index_is_applied() {
     let mut replica = replica::<Tape>(config(1));
     let event = Event::Request { tag: 1, client: 1, deadline: 9_000_000, request: read() };
     replica.take(event, &mut Actions::new());
@@ -105,7 +106,7 @@ fn a_read_waits_until_its_index_is_applied() {
 }
 
 #[test]
-fn linearizable_batch_reads_between_the_same_events_share_a_round() {
+fn reads_share_a_read_index_round_until_a_raft_event_intervenes() {
     let mut replica = replica::<Tape>(config(1));
     let ask = |replica: &mut Replica<Tape>, tag| {
         let event = Event::Request { tag, client: 1, deadline: 9_000_000, request: read() };
@@ -117,7 +118,8 @@ fn linearizable_batch_reads_between_the_same_events_share_a_round() {
         &mut Actions::new(),
     );
     ask(&mut replica, 3);
-    // What comes after may commit an entry that the first two must not see by chance alone.
+    // This event may advance the commit index, so the reads after it must not share a ReadIndex round with the
+    // two reads before it.
     replica.take(Event::Persisted { id: 1 }, &mut Actions::new());
     ask(&mut replica, 4);
     ask(&mut replica, 5);
@@ -126,7 +128,7 @@ fn linearizable_batch_reads_between_the_same_events_share_a_round() {
 }
 
 #[test]
-fn a_round_does_not_outlive_its_batch() {
+fn read_index_round_is_not_reused_by_the_next_batch() {
     let mut replica = replica::<Tape>(config(1));
     for tag in 1..=2 {
         let event = Event::Request { tag, client: 1, deadline: 9_000_000, request: read() };
@@ -136,7 +138,7 @@ fn a_round_does_not_outlive_its_batch() {
 }
 
 #[test]
-fn a_switch_replaces_all_and_leaves_the_writes_that_it_passes_unknown() {
+fn installed_snapshot_replaces_state_and_leaves_covered_writes_undetermined() {
     let mut config = config(1);
     config.snapshot_log_bytes = Some(60);
     config.snapshot_growth_percent = 0;
@@ -151,7 +153,8 @@ fn a_switch_replaces_all_and_leaves_the_writes_that_it_passes_unknown() {
     assert!(out.is_empty());
     let actions = perform(&mut replica, raft::Action::SwitchSnapshot { snapshot: Box::new(meta) });
     assert!(matches!(&actions[0], Action::Discard(Garbage::State(old)) if old.state.items().len() == 2));
-    // The second one would follow an entry of a later term.
+    // The snapshot covers write 1, so its outcome is unknown. Write 2 is refused, because its entry of term 1
+    // cannot follow the snapshot's entry of term 3.
     assert_eq!(ends(actions), [(1, Outcome::Undetermined), (2, Outcome::Refused(Refused::NoLeader))]);
     assert!(!replica.policy.is_due(), "the log starts again");
     assert_eq!((replica.state().items(), replica.context().index), (&[b"s".to_vec()][..], 7));
@@ -182,7 +185,7 @@ fn fault_halts_and_ends_pending_requests() {
     let event = Event::Request { tag: 2, client: 1, deadline: 9_000_000, request: read() };
     replica.take(event, &mut Actions::new());
     replica.inbox.clear();
-    // The core never asked for this snapshot to be loaded; to switch to it is a defect.
+    // Provoke a fault: make the core switch to a snapshot that was never loaded.
     let (meta, _) = snapshot();
     let outbox = replica.outbox.get_or_insert_default();
     outbox.push(raft::Action::SwitchSnapshot { snapshot: Box::new(meta) });
@@ -200,7 +203,7 @@ fn fault_halts_and_ends_pending_requests() {
 }
 
 #[test]
-fn each_refusal_of_the_core_has_a_client_s_term() {
+fn raft_refusals_map_to_the_matching_client_errors() {
     let mut replica = replica::<Tape>(config(1));
     let cases = [
         (Refusal::NotLeader(Some(NodeId(2))), Refused::NotLeader(NodeId(2))),
@@ -222,7 +225,7 @@ fn each_refusal_of_the_core_has_a_client_s_term() {
 }
 
 #[test]
-fn the_earlier_of_the_core_s_and_the_requests_wake_up_times_is_asked_for_when_it_changes() {
+fn wake_at_is_emitted_when_the_earliest_timer_or_deadline_changes() {
     let mut replica = replica::<Tape>(config(1));
     let wake = |replica: &mut Replica<Tape>, woken| {
         let mut out = Actions::new();
@@ -241,7 +244,7 @@ fn the_earlier_of_the_core_s_and_the_requests_wake_up_times_is_asked_for_when_it
 }
 
 #[test]
-fn a_restored_state_must_be_that_of_the_recovered_snapshot() {
+fn replica_rejects_a_restored_state_that_does_not_match_the_snapshot() {
     let (meta, restored) = snapshot();
     let recovered = |snapshot| Recovered {
         disk: raft::DiskId(1),
@@ -262,7 +265,7 @@ fn a_restored_state_must_be_that_of_the_recovered_snapshot() {
 }
 
 #[test]
-fn trap_16_a_configuration_that_is_in_force_or_rolled_back_is_reported_once() {
+fn trap_16_configuration_change_or_rollback_is_reported_exactly_once() {
     let mut replica = replica::<Tape>(config(1));
     let changes = |replica: &mut Replica<Tape>| {
         let mut out = Actions::new();
@@ -270,14 +273,15 @@ fn trap_16_a_configuration_that_is_in_force_or_rolled_back_is_reported_once() {
         out.drain().filter(|action| matches!(action, Action::ConfigurationChanged)).count()
     };
     assert_eq!(changes(&mut replica), 0);
-    // As if another one had been in force until the log was cut.
+    // Make the counters differ, as if a configuration had taken effect and had then been rolled back by a log
+    // truncation.
     replica.configuration_changes += 1;
     assert_eq!(changes(&mut replica), 1);
     assert_eq!(changes(&mut replica), 0);
 }
 
 #[test]
-fn settings_that_cannot_work_are_refused() {
+fn config_validation_rejects_zero_and_oversized_limits() {
     let refused = |change: fn(&mut Config)| {
         let mut config = config(1);
         change(&mut config);
@@ -293,7 +297,7 @@ fn settings_that_cannot_work_are_refused() {
 }
 
 #[test]
-fn a_command_without_reply_bytes_is_still_answered() {
+fn write_whose_entry_is_malformed_is_answered_as_undetermined() {
     let mut replica = replica::<Tape>(config(1));
     appended(&mut replica, 1, 1, 1);
     let malformed = Entry { data: Bytes::from_static(&[0xff]), ..entry(1, 1, b"") };
@@ -301,7 +305,7 @@ fn a_command_without_reply_bytes_is_still_answered() {
     assert_eq!(ends(actions), [(1, Outcome::Undetermined)]);
 }
 
-/// Holds the last command, and sheds the one before.
+/// A state machine that keeps only its latest command, and returns the earlier commands from `take_garbage`.
 #[derive(Debug, Default)]
 struct Shedder {
     held: Vec<u8>,
@@ -348,7 +352,7 @@ impl StateMachine for Shedder {
 }
 
 #[test]
-fn garbage_is_discarded_once_per_step() {
+fn state_machine_garbage_is_handed_to_the_driver_once_per_step() {
     let mut replica = replica::<Shedder>(config(1));
     let mut out = Actions::new();
     replica.perform(apply([entry(1, 1, b"a"), entry(1, 2, b"b")]), &mut out).expect("no fault");

@@ -1,4 +1,5 @@
-//! Three replicas: leader changes, retries, and a follower that catches up by a snapshot.
+//! Tests of a three-node cluster: leader changes, client retries, and a follower that catches up from a
+//! snapshot.
 
 use bytes::Bytes;
 
@@ -14,7 +15,7 @@ fn session(cluster: &mut Cluster, leader: u64) -> u64 {
     }
 }
 
-/// All running nodes have the same state and sessions at the same index.
+/// Asserts that all three nodes have applied the same index, and have the same state and sessions.
 fn assert_equal(cluster: &Cluster) {
     let view = |id: u64| {
         let machine = &cluster.replica(id).machine;
@@ -26,7 +27,7 @@ fn assert_equal(cluster: &Cluster) {
 }
 
 #[test]
-fn a_write_is_applied_by_all_and_answered_by_the_leader() {
+fn write_is_applied_on_all_nodes_and_answered_by_the_leader() {
     let mut cluster = Cluster::new(3, config);
     let leader = cluster.elect();
     assert_eq!(cluster.ask(leader, write("a")), reply("1"));
@@ -37,7 +38,7 @@ fn a_write_is_applied_by_all_and_answered_by_the_leader() {
 }
 
 #[test]
-fn follower_redirects_writes_serves_reads_or_reports_no_leader() {
+fn follower_redirects_writes_and_serves_reads_once_a_leader_is_known() {
     let mut cluster = Cluster::new(3, config);
     assert_eq!(cluster.ask(1, write("a")), Outcome::Refused(Refused::NoLeader));
     assert_eq!(cluster.ask(1, read()), Outcome::Refused(Refused::NoLeader));
@@ -46,7 +47,8 @@ fn follower_redirects_writes_serves_reads_or_reports_no_leader() {
     let refused = Outcome::Refused(Refused::NotLeader(NodeId(leader)));
     assert_eq!(cluster.ask(follower, write("a")), refused);
     assert_eq!(cluster.ask(follower, open("n")), refused);
-    // From where on its own state serves, it asks the leader.
+    // A follower serves a linearizable read from its own state, after it has asked the leader for the read
+    // index.
     assert_eq!(cluster.ask(leader, write("a")), reply("1"));
     assert_eq!(cluster.ask(follower, read()), reply("a,"));
     let local = Request::ReadLocal(Bytes::from_static(b"all"));
@@ -54,12 +56,13 @@ fn follower_redirects_writes_serves_reads_or_reports_no_leader() {
 }
 
 #[test]
-fn exactly_once_append_under_duplicated_retries_through_a_leader_change() {
+fn session_command_runs_once_despite_retries_across_a_leader_change() {
     let mut cluster = Cluster::new(3, config);
     let leader = cluster.elect();
     let id = session(&mut cluster, leader);
     assert_eq!(cluster.ask(leader, once(id, 1, 1, "a")), reply("1"));
-    // Committed by the others, but the leader's reply is lost with the leader.
+    // Send the command twice and let it commit. The leader then crashes, and the client retries as if it had
+    // lost the reply.
     let lost = cluster.request(leader, once(id, 2, 2, "b"));
     let doubled = cluster.request(leader, once(id, 2, 2, "b"));
     cluster.settle();
@@ -81,7 +84,7 @@ fn exactly_once_append_under_duplicated_retries_through_a_leader_change() {
 }
 
 #[test]
-fn overwritten_write_is_refused_and_lost_leadership_decides_nothing() {
+fn write_at_a_deposed_leader_stays_pending_until_its_entry_is_overwritten() {
     let mut cluster = Cluster::new(3, config);
     let old = cluster.elect();
     cluster.isolate(old);
@@ -105,7 +108,7 @@ fn overwritten_write_is_refused_and_lost_leadership_decides_nothing() {
 }
 
 #[test]
-fn unresolved_request_ends_at_its_deadline() {
+fn requests_at_an_isolated_leader_end_by_their_deadline() {
     let mut cluster = Cluster::new(3, config);
     let old = cluster.elect();
     cluster.isolate(old);
@@ -144,7 +147,7 @@ fn a_follower_catches_up_by_a_snapshot_with_equal_digest_and_sessions() {
     let digests: Vec<u128> =
         (1..=3).map(|id| crate::replica::StateMachine::digest(cluster.replica(id).state())).collect();
     assert!(digests.iter().all(|&digest| digest == digests[0]));
-    // The one that caught up leads, and knows what has run.
+    // Replace the leader unless it is the node that caught up. A retry must still get its stored reply.
     let others: Vec<u64> = (1..=3).filter(|&other| other != behind).collect();
     let leader = cluster.leader().expect("a leader");
     if leader != behind {
@@ -154,7 +157,7 @@ fn a_follower_catches_up_by_a_snapshot_with_equal_digest_and_sessions() {
     let leader = cluster.leader().expect("a leader");
     assert_eq!(cluster.ask(leader, once(id, 60, 59, "60")), reply("60"));
     assert_eq!(others.len(), 2);
-    // A restart from the received snapshot gives the same.
+    // Restarting the follower from the snapshot that it received must restore the same state.
     cluster.heal();
     cluster.advance(1_000_000);
     let before = cluster.replica(behind).state().clone();
@@ -165,10 +168,10 @@ fn a_follower_catches_up_by_a_snapshot_with_equal_digest_and_sessions() {
     assert_equal(&cluster);
 }
 
-/// A client that retries without mercy while leaders come and go and messages are lost and doubled: each command runs
-/// exactly once, in order, and no read misses what was answered.
+/// A client retries aggressively while nodes restart, leaders change, and messages are lost or duplicated. Each
+/// command must run exactly once and in order, and no read may miss an acknowledged write.
 #[test]
-fn a_storm_of_retries_and_restarts_runs_each_command_once() {
+fn session_commands_run_exactly_once_under_random_retries_and_restarts() {
     for seed in 0..20 {
         storm(seed);
     }
@@ -205,7 +208,8 @@ fn storm(seed: u64) {
     assert!((1..=3).all(|node| cluster.replica(node).load() == (1, 0)), "seed {seed}: a request still waits");
 }
 
-/// Sends a command again and again, to whomever, until one of its requests ends with `expected`.
+/// Sends `request` to random nodes, with random partitions and restarts in between, until one attempt gets a
+/// reply. Asserts that this reply is `expected`.
 fn run_once(cluster: &mut Cluster, rng: &mut Rng, request: Request, expected: &Outcome) {
     let mut tags = Vec::new();
     for _ in 0..500 {

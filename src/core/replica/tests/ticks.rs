@@ -1,9 +1,10 @@
-//! What time alone brings about: ticks, and what is due at entries.
+//! Tests of expiry: the leader appends ticks (empty entries) when something is due, and due items expire before
+//! an entry's command runs.
 
 use super::cluster::{Cluster, config, read, reply, write};
 use crate::replica::Request;
 
-/// The log's clock in a cluster whose nodes' clocks agree.
+/// Returns the current log time in milliseconds, assuming that the clocks of all nodes agree.
 fn clock(cluster: &Cluster) -> u64 {
     cluster.now / 1_000
 }
@@ -17,7 +18,7 @@ fn last_item(cluster: &Cluster, id: u64) -> &[u8] {
 }
 
 #[test]
-fn a_leader_appends_an_entry_when_something_is_due_and_nobody_writes() {
+fn idle_leader_appends_a_tick_entry_when_an_item_expires() {
     let mut cluster = Cluster::new(3, config);
     let leader = cluster.elect();
     let (at, later) = (clock(&cluster) + 500, clock(&cluster) + 900);
@@ -42,7 +43,8 @@ fn expiry_runs_before_the_command_of_an_entry() {
     let leader = cluster.elect();
     let at = clock(&cluster) + 5;
     cluster.ask(leader, alarm(at));
-    // The clock goes on, and the leader is not woken. What the others' clocks show is known to a millisecond.
+    // Advance the clock past the alarm without waking the leader, so that no tick is appended. The extra
+    // millisecond allows for the leader's imprecise knowledge of the other nodes' clocks.
     cluster.now += 6_000;
     assert_eq!(cluster.ask(leader, write("a")), reply("3"));
     assert_eq!(cluster.ask(leader, read()), reply(&format!("alarm {at},rang {at},a,")));
@@ -62,7 +64,7 @@ fn next_leader_expires_overdue_items() {
 }
 
 #[test]
-fn simultaneous_deadlines_expire_in_chunks() {
+fn many_overdue_items_expire_in_bounded_batches() {
     let mut cluster = Cluster::new(1, config);
     let leader = cluster.elect();
     let at = clock(&cluster) + 10;
@@ -84,9 +86,10 @@ fn simultaneous_deadlines_expire_in_chunks() {
     assert_eq!(seen.last(), Some(&1_500));
 }
 
-/// Counterexample: a thousand entries a second, for ever.
+/// Regression test: without a backoff, an alarm that never fires made the leader append a thousand ticks per
+/// second, forever.
 #[test]
-fn a_deadline_at_which_nothing_is_done_does_not_fill_the_log() {
+fn leader_backs_off_when_tick_entries_expire_nothing() {
     let mut cluster = Cluster::new(1, config);
     let leader = cluster.elect();
     let at = clock(&cluster) + 10;
@@ -100,7 +103,7 @@ fn a_deadline_at_which_nothing_is_done_does_not_fill_the_log() {
 }
 
 #[test]
-fn full_disk_suppresses_ticks_and_their_timer() {
+fn expiry_ticks_stop_while_the_disk_is_full_and_resume_afterwards() {
     let mut cluster = Cluster::new(1, config);
     let leader = cluster.elect();
     let at = clock(&cluster) + 10;
@@ -113,9 +116,10 @@ fn full_disk_suppresses_ticks_and_their_timer() {
     assert_eq!(last_item(&cluster, leader), format!("rang {at}").as_bytes());
 }
 
-/// All clocks were an hour ahead, and are set right. What is to last 100 ms lasts 200, not an hour.
+/// All wall clocks are an hour ahead, and are then corrected. Time runs at half speed until they catch up, so a
+/// TTL of 100 ms lasts 200 ms instead of an hour.
 #[test]
-fn log_time_goes_on_when_clocks_are_set_back() {
+fn log_time_keeps_advancing_after_wall_clocks_jump_backward() {
     let mut cluster = Cluster::new(3, config);
     cluster.ahead = 3_600_000;
     let leader = cluster.elect();
@@ -123,7 +127,7 @@ fn log_time_goes_on_when_clocks_are_set_back() {
     cluster.ahead = 0;
     cluster.advance(1_000_000);
     cluster.ask(leader, write("b"));
-    // As `SET k v PX 100` does: from the clock of its own entry on.
+    // Set the alarm 100 ms after the timestamp of the last entry, as `SET k v PX 100` would in that entry.
     let at = cluster.replica(leader).context().unix_ms + 100;
     let entries = cluster.entries_on_disk(leader);
     cluster.ask(leader, alarm(at));

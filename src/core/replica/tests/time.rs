@@ -1,4 +1,5 @@
-//! Time at a replica, from cluster version 3 on.
+//! Tests of the time that a state machine sees from cluster version 3 on: either log time with an offset, or
+//! Unix time that never decreases.
 
 use bytes::{Bytes, BytesMut};
 
@@ -8,10 +9,11 @@ use crate::replica::envelope::Envelope;
 use crate::replica::{Context, ReplicaRestorer, RestoreError, Restorer, StateMachine, View, Whole};
 use crate::time::Millis;
 
-/// Answers with the time that it is told. `LOG` says which.
+/// A state machine that replies with the time that the replica has passed to it. `LOG` selects log time
+/// (`true`) or Unix time (`false`).
 #[derive(Debug, Default)]
 struct Watch<const LOG: bool> {
-    /// By the last entry, query or correction.
+    /// The time of the last call of `expire`, which precedes each entry and each query at a new time.
     now: Millis,
     offset: i64,
 }
@@ -39,7 +41,7 @@ impl<const LOG: bool> StateMachine for Watch<LOG> {
     }
 
     fn correct_unix_time(&mut self, offset: i64) -> bool {
-        // Something is over by the old offset.
+        // Reject the offset -13, to simulate a correction that would bring an expired key back to life.
         if offset == -13 {
             return false;
         }
@@ -113,7 +115,7 @@ fn restored<const LOG: bool>(machine: &Machine<Watch<LOG>>) -> Machine<Watch<LOG
 }
 
 #[test]
-fn a_machine_gets_unix_time_that_follows_the_clocks_and_never_goes_back() {
+fn state_machine_sees_unix_time_that_follows_corrections_but_never_decreases() {
     let mut machine = raised::<false>();
     assert_eq!(write(&mut machine, 2_000), 2_000);
     correct(&mut machine, 2_000, 500);
@@ -128,7 +130,7 @@ fn a_machine_gets_unix_time_that_follows_the_clocks_and_never_goes_back() {
 }
 
 #[test]
-fn a_machine_that_counts_in_log_time_gets_it_with_the_offset() {
+fn log_time_state_machine_receives_log_time_and_the_unix_offset() {
     let mut machine = raised::<true>();
     correct(&mut machine, 2_000, 500);
     assert_eq!((write(&mut machine, 2_100), machine.state.offset), (2_100, 500));
@@ -142,7 +144,7 @@ fn a_machine_that_counts_in_log_time_gets_it_with_the_offset() {
 }
 
 #[test]
-fn a_correction_that_this_build_cannot_read_stops_it() {
+fn undecodable_clock_correction_halts_the_node_as_outdated() {
     let mut machine = raised::<true>();
     let longer = push(&mut machine, 2_000, EntryKind::Clock, Bytes::from_static(&[0; 9]));
     assert_eq!(longer, Err(Fault::Outdated { version: None }));

@@ -1,4 +1,5 @@
-//! A state machine of one's own that learns a command.
+//! Tests of version upgrades with a custom state machine: when it learns of a new feature level, and how
+//! unknown entries are treated.
 
 use bytes::{Bytes, BytesMut};
 
@@ -7,7 +8,7 @@ use crate::replica::apply::{Effect, Machine};
 use crate::replica::envelope::Envelope;
 use crate::replica::{Context, Outcome, ReplicaRestorer, RestoreError, Restorer, StateMachine, View, Whole};
 
-/// Notes the level at which it runs each command.
+/// A state machine that replies to every command with its current feature level.
 #[derive(Debug, Default)]
 struct Learner {
     level: u64,
@@ -71,16 +72,16 @@ fn write(machine: &mut Machine<Learner>) -> Vec<u8> {
 }
 
 #[test]
-fn machine_is_raised_at_the_entry_of_the_raise() {
+fn feature_level_changes_at_the_upgrade_entry_and_survives_a_snapshot() {
     let mut machine = Machine::<Learner>::empty();
     assert_eq!(write(&mut machine), b"0");
     let second = Version::new(2, 2);
     assert_eq!(raise(&mut machine, second), Ok(Effect::Outcome(Outcome::Raised(second))));
     assert_eq!(write(&mut machine), b"2");
-    // The cluster's own version may rise without the machine's.
+    // The cluster version can be upgraded while the state machine's feature level stays the same.
     assert!(raise(&mut machine, Version::new(CLUSTER_VERSION, 2)).is_ok());
 
-    // Behind a snapshot it goes on at the level that it had.
+    // A machine that is restored from a snapshot keeps its version and feature level.
     let (mut view, mut bytes, mut restorer) = (machine.view(), Vec::new(), ReplicaRestorer::<Learner>::new());
     while view.read(1, &mut bytes) {}
     bytes.chunks(5).for_each(|chunk| restorer.push(chunk).unwrap());
@@ -93,7 +94,7 @@ fn machine_is_raised_at_the_entry_of_the_raise() {
 }
 
 #[test]
-fn entry_of_a_raised_log_is_never_skipped() {
+fn unknown_entry_is_skipped_in_version_1_but_is_a_fault_from_version_2() {
     let unknown = || Bytes::from_static(b"\xeenew");
     let mut machine = Machine::<Learner>::empty();
     assert_eq!(push(&mut machine, EntryKind::Command, unknown()), Ok((Effect::Nothing, Vec::new())));

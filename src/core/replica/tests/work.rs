@@ -1,4 +1,5 @@
-//! What one step does of what there is to do: so much, and the rest later, and in order.
+//! Tests of the work budgets: a step applies entries and answers reads only up to its budget, and later steps
+//! do the rest in order.
 
 use super::cluster::{config, read, reply, write};
 use super::seams::{NOW, appended, apply, ends, entry, perform, replica, snapshot};
@@ -6,7 +7,7 @@ use crate::raft;
 use crate::replica::testing::Tape;
 use crate::replica::{Action, Actions, Config, Event, Outcome, Refused, Replica, Request, Tag};
 
-/// A replica whose steps do 10 of work.
+/// Creates a replica with a work budget of only 10 per step.
 fn sparing() -> Replica<Tape> {
     replica(Config { step_work: 10, ..config(1) })
 }
@@ -30,7 +31,7 @@ fn apply_stops_at_the_work_budget() {
     let run = (1..=5).map(|index| entry(1, index, b"toil 4"));
     let first = ends(perform(&mut replica, apply(run)));
     assert_eq!(first, [(1, reply("1")), (2, reply("2")), (3, reply("3"))]);
-    // What is committed next comes after what is left.
+    // A newly committed entry must wait behind the entries that are still in the backlog.
     let second = ends(perform(&mut replica, apply([entry(1, 6, b"quick")])));
     assert_eq!((second, replica.state().items().len()), (vec![], 3));
     let actions = step(&mut replica, vec![]);
@@ -41,7 +42,7 @@ fn apply_stops_at_the_work_budget() {
 }
 
 #[test]
-fn backlog_resumes_at_once_and_a_costly_command_has_its_own_step() {
+fn expensive_commands_are_applied_one_per_step_with_immediate_wakeups() {
     let mut replica = sparing();
     perform(&mut replica, apply((1..=4).map(|index| entry(1, index, b"toil 1000"))));
     let mut seen = vec![replica.state().items().len()];
@@ -53,7 +54,7 @@ fn backlog_resumes_at_once_and_a_costly_command_has_its_own_step() {
 }
 
 #[test]
-fn only_a_thrifty_follower_leaves_long_entries_to_the_next_wake() {
+fn only_a_thrifty_follower_defers_applying_large_entries_to_the_next_wake() {
     let long = 32 << 10;
     for (is_thrifty, leader, len, waits) in
         [(true, 2, long, true), (false, 2, long, false), (true, 1, long, false), (true, 2, long / 2, false)]
@@ -62,7 +63,8 @@ fn only_a_thrifty_follower_leaves_long_entries_to_the_next_wake() {
         replica.set_thrifty(is_thrifty);
         replica.leader = Some(raft::NodeId(leader));
         perform(&mut replica, apply([entry(1, 1, &vec![b'x'; len])]));
-        // A step without `Wake`, like the one that acknowledges an append, does not apply them.
+        // Postponed entries are not applied by a step without `Wake`, such as the step that acknowledges an
+        // append. That step only requests a wake-up.
         assert_eq!(asks_for_the_next(&step(&mut replica, vec![])), waits);
         assert_eq!(replica.state().items().len(), usize::from(!waits));
         step(&mut replica, vec![Event::Wake]);
@@ -72,7 +74,7 @@ fn only_a_thrifty_follower_leaves_long_entries_to_the_next_wake() {
 }
 
 #[test]
-fn read_waits_for_the_backlog() {
+fn read_waits_until_the_backlog_of_committed_entries_is_applied() {
     let mut replica = sparing();
     let ask = Event::Request { tag: 1, client: 1, deadline: 9_000_000, request: read() };
     replica.take(ask, &mut Actions::new());
@@ -112,7 +114,7 @@ fn queries_stop_at_the_work_budget() {
 }
 
 #[test]
-fn with_pieces_the_bytes_of_replies_are_work_and_a_view_keeps_its_place() {
+fn streaming_mode_counts_reply_bytes_as_work_and_keeps_reply_order() {
     let mut replica = sparing();
     replica.reply_in_pieces();
     perform(&mut replica, apply((1..=7).map(|index| entry(1, index, b"a"))));
@@ -138,7 +140,7 @@ fn with_pieces_the_bytes_of_replies_are_work_and_a_view_keeps_its_place() {
 }
 
 #[test]
-fn snapshot_replaces_the_backlog() {
+fn installed_snapshot_discards_the_backlog_of_unapplied_entries() {
     let mut replica = sparing();
     appended(&mut replica, 1, 3, 1);
     perform(&mut replica, apply((1..=3).map(|index| entry(1, index, b"toil 100"))));
@@ -154,7 +156,7 @@ fn snapshot_replaces_the_backlog() {
 }
 
 #[test]
-fn a_node_that_has_fallen_far_behind_does_no_other_work_first() {
+fn backlog_above_max_pending_is_applied_regardless_of_the_work_budget() {
     let mut replica: Replica<Tape> = replica(Config { step_work: 10, max_pending: 3, ..config(1) });
     perform(&mut replica, apply((1..=9).map(|index| entry(1, index, b"toil 100"))));
     assert_eq!(replica.state().items().len(), 6, "no more than 3 are left");
@@ -162,7 +164,8 @@ fn a_node_that_has_fallen_far_behind_does_no_other_work_first() {
     assert_eq!(replica.state().items().len(), 7);
 }
 
-/// A node that is started over nine entries of work 100 each, of which it knows so many to be committed.
+/// Creates a replica that restarts with nine entries on disk, each with a work of 100. The first `commit`
+/// entries are known to be committed.
 fn restarted(commit: u64, config: Config) -> Replica<Tape> {
     let recovered = raft::Recovered {
         disk: raft::DiskId(1),
@@ -176,14 +179,16 @@ fn restarted(commit: u64, config: Config) -> Replica<Tape> {
 }
 
 #[test]
-fn recovered_entries_are_applied_beside_other_work() {
-    // Counterexample: a node that was restarted neither voted nor answered until it had applied all of a long log.
+fn restarted_node_applies_recovered_entries_within_the_work_budget() {
+    // Regression test: a restarted node neither voted nor answered requests until it had applied the whole of a
+    // long log.
     let mut replica = restarted(9, Config { step_work: 10, max_pending: 3, ..config(1) });
     assert!(asks_for_the_next(&step(&mut replica, vec![])));
     assert_eq!(replica.state().items().len(), 1);
     step(&mut replica, vec![Event::Wake]);
     assert_eq!(replica.state().items().len(), 2);
-    // More than that must not be left.
+    // The backlog may stay as long as it was at the end of the last step, but must not grow. Two new entries
+    // therefore force two more to be applied.
     perform(&mut replica, apply((10..=11).map(|index| entry(1, index, b"toil 100"))));
     assert_eq!(replica.state().items().len(), 4);
 }
@@ -204,18 +209,18 @@ fn no_snapshot_before_recovered_entries_are_applied() {
 }
 
 #[test]
-fn long_backlog_admits_no_more() {
+fn writes_are_refused_as_busy_while_the_apply_backlog_is_full() {
     let mut replica: Replica<Tape> = replica(Config { step_work: 10, max_pending: 3, ..config(1) });
     let ask = |tag: Tag| Event::Request { tag, client: 1, deadline: 9_000_000, request: write("w") };
     perform(&mut replica, apply((1..=3).map(|index| entry(1, index, b"toil 100"))));
     perform(&mut replica, apply([entry(1, 4, b"toil 100")]));
     let busy = (7, Outcome::Refused(Refused::Busy));
     assert!(ends(step(&mut replica, vec![ask(7)])).contains(&busy));
-    // That step has applied one of them.
+    // The previous step applied one entry, which brought the backlog below `max_pending`.
     assert!(!ends(step(&mut replica, vec![ask(7)])).contains(&busy));
 }
 
-/// What `client` asks, by a query of so much work.
+/// Returns a read request from `client` whose query has a work of 10, which uses up the budget of one step.
 fn ask(tag: Tag, client: u64, local: bool) -> Event<Tape> {
     let query = b"toil 10"[..].into();
     let request = if local { Request::ReadLocal(query) } else { Request::Read(query) };
@@ -227,7 +232,7 @@ fn answered(actions: Vec<Action<Tape>>) -> Vec<Tag> {
 }
 
 #[test]
-fn costly_queries_yield_to_other_clients_and_keep_their_order() {
+fn expensive_queries_alternate_between_clients_and_keep_per_client_order() {
     let mut replica = sparing();
     let mut seen = vec![];
     let first = (1..=4).map(|tag| ask(tag, 1, true)).chain((5..=6).map(|tag| ask(tag, 2, true)));
@@ -239,7 +244,7 @@ fn costly_queries_yield_to_other_clients_and_keep_their_order() {
     assert_eq!(seen, [1, 2, 5, 3, 7, 6, 4, 8], "one a step, and nobody twice while another waits");
 }
 
-/// What is asked later would be answered from an older state than what was asked before.
+/// If a later read overtook a deferred read, the later read could see an older state than the earlier read.
 #[test]
 fn local_read_does_not_overtake_a_deferred_one() {
     let mut replica = sparing();
