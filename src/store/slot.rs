@@ -1,10 +1,13 @@
 //! The hash slots of Redis Cluster: CRC16 of the key, or of its hash tag, modulo 16,384.
 
-/// The number of slots.
+/// The number of hash slots in a Redis Cluster.
 pub(crate) const SLOTS: u16 = 16384;
 
-/// CRC16/XMODEM (polynomial 0x1021, not reflected, initial value 0) of each byte, followed by 0 to 7 zeros.
-/// Above its 16 bits, each table has a bit of its own for `{`.
+/// Lookup tables for computing CRC16/XMODEM (polynomial 0x1021, not reflected, initial value 0) eight bytes at
+/// a time.
+///
+/// The low 16 bits of `TABLES[n][b]` are the CRC of the byte `b` followed by `n` zero bytes. Bit `16 + n` is
+/// set if `b` is `{`, so the same pass also detects whether a key may have a hash tag.
 static TABLES: [[u32; 256]; 8] = {
     let (mut tables, mut byte) = ([[0; 256]; 8], 0);
     while byte < 256 {
@@ -19,7 +22,9 @@ static TABLES: [[u32; 256]; 8] = {
     tables
 };
 
-/// The checksum, and whether there is a `{`. Eight bytes at a time: the store asks for each key that it touches.
+/// Returns the CRC16 of `bytes`, and whether they contain a `{`.
+///
+/// Processes eight bytes per iteration, because the store computes the slot of every key that it touches.
 #[inline(always)]
 fn scan(bytes: &[u8]) -> (u16, bool) {
     let of = |zeros: usize, byte: u8| TABLES[zeros][usize::from(byte)];
@@ -39,15 +44,16 @@ fn crc16(bytes: &[u8]) -> u16 {
     scan(bytes).0
 }
 
-/// The slot of a key. If the text between the first `{` and the next `}` is not empty, only that
-/// text counts.
+/// Returns the hash slot of `key`. If the key has a hash tag (non-empty text between the first `{` and the next
+/// `}`), only the tag is hashed.
 #[inline]
 pub fn of_key(key: &[u8]) -> u16 {
     let (whole, has_brace) = scan(key);
     (if has_brace { hash_tag(key).map_or(whole, crc16) } else { whole }) % SLOTS
 }
 
-/// The slot of all keys that begin so, if that is one.
+/// Returns the hash slot shared by all keys that begin with `start`, or `None` if `start` does not contain a
+/// complete hash tag.
 pub(crate) fn of_tag(start: &[u8]) -> Option<u16> {
     hash_tag(start).map(|tag| crc16(tag) % SLOTS)
 }
@@ -64,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slots_are_those_of_redis() {
+    fn hash_slots_match_redis_cluster() {
         assert_eq!(crc16(b"123456789"), 0x31c3);
         for (key, slot) in [
             (&b"foo"[..], 12182),
@@ -80,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tag_is_found_at_any_position() {
+    fn hash_tag_is_found_at_any_offset_in_the_key() {
         for at in 0..20 {
             assert_eq!(of_key(&[&b"x".repeat(at)[..], b"{123456789}{{"].concat()), 0x31c3);
         }

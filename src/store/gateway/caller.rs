@@ -1,6 +1,8 @@
-//! Admits the commands that a script calls.
+//! Checks the commands that a script calls with `redis.call`: their arity, whether scripts may use them, and
+//! the user's permissions.
 //!
-//! The rules of a restricted user travel with the script: the leader may not know the users of this node's file.
+//! The ACL rules of a restricted user are sent along with the script. The leader that runs the script may not
+//! know the user, who can be defined in the `aclfile` of another node.
 
 use alloc::vec::Vec;
 
@@ -16,12 +18,12 @@ use crate::kv::Draft;
 
 const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
 
-/// The user of a script.
+/// The user on whose behalf a script runs, and what is needed to check the script's commands.
 #[derive(Debug)]
 pub(crate) struct Caller {
     commands: &'static Commands,
     settings: Settings,
-    /// `None` for a user who may do everything.
+    /// The encoded ACL rules and the user parsed from them, or `None` for an unrestricted user.
     user: Option<(Vec<u8>, User)>,
     pub(crate) terms: Terms,
     pub(crate) is_standalone: bool,
@@ -32,7 +34,8 @@ impl Caller {
         Self { commands, settings, user: None, terms: Terms::default(), is_standalone: false }
     }
 
-    /// Becomes the user with these rules.
+    /// Switches to the user described by `rules`, or to an unrestricted user for `None`. The rules are parsed
+    /// only if they differ from those of the previous script.
     pub(crate) fn assume(&mut self, rules: Option<&[u8]>) {
         if self.user.as_ref().map(|(known, _)| &known[..]) != rules {
             let (terms, name, grants) = Terms::decode(rules.unwrap_or_default());
@@ -41,14 +44,17 @@ impl Caller {
         }
     }
 
-    /// Whether the user has the rights for a command. `None` if there is no such command.
+    /// Returns whether the user has permission to run the command `argv`, or `None` if the command is unknown.
     pub(crate) fn may(&self, argv: &[Bytes]) -> Option<bool> {
         let spec = self.commands.resolve(argv)?;
         Some(self.user.as_ref().is_none_or(|(_, user)| user.authorize(spec.info(), argv).is_ok()))
     }
 
-    /// Returns the row of SELECT, or of a command that the script may encode and run. For an error or another
-    /// server command, appends the reply instead.
+    /// Checks a command that a script calls, and returns its spec if it is a data command or SELECT, which the
+    /// caller then runs.
+    ///
+    /// Returns `None` if the command was refused or was another server command. Its reply has then been
+    /// appended to `out`.
     pub(crate) fn admit(
         &self,
         argv: &[Bytes],
@@ -70,7 +76,8 @@ impl Caller {
         None
     }
 
-    /// Checks a command in Redis's order: name, arity, kind, rights.
+    /// Checks a command in the same order as Redis: its name, its arity, whether scripts may call it, and the
+    /// user's permissions.
     fn check(&self, argv: &[Bytes], report: &mut Report) -> Result<CommandSpec, Reply> {
         let missing = |name: &[Bytes]| {
             let is_known = is_of_redis(&name.join(&b'|').to_ascii_lowercase());
@@ -107,7 +114,7 @@ impl Caller {
         Ok(spec)
     }
 
-    /// Checks the limits that the settings have for keys and values.
+    /// Checks that the keys and values of a command do not exceed the configured maximum lengths.
     pub(crate) fn check_lengths(
         &self,
         info: &CommandInfo,

@@ -1,4 +1,6 @@
-//! What a write would meet, and what else is wrong with the cluster. INFO, the probes and the page all say this.
+//! Diagnoses the cluster: whether a write would be refused at the moment, and what else is wrong.
+//!
+//! INFO, the health probes and the status page all use this diagnosis, so that they agree with each other.
 
 use alloc::format;
 use alloc::string::String;
@@ -9,23 +11,26 @@ use crate::node::{Phase, Status};
 use crate::raft::NodeId;
 use crate::time::Micros;
 
-/// A connected node is silent after it has missed two reports.
+/// The time after which a connected node counts as silent. Nodes report once a second, so this is about two
+/// missed health reports.
 pub(super) const SILENT: Micros = 1_900_000;
 
 const SLOW_SYNC: Micros = 50_000;
 
-/// A link is slow from this round trip on, or from a fifth of the election timeout if that is less.
+/// The round-trip time above which a link between two nodes is reported as slow. A fifth of the election
+/// timeout is used instead if that is less.
 const SLOW_LINK: Micros = 100_000;
 
-/// The cluster as one node sees it. The texts name no key, value or user.
+/// The health of the cluster as one node sees it. The messages never contain a key, a value or a user name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Health {
-    /// Why a write that adds data would fail: one of [`REASONS`](Self::REASONS), and a sentence with the cure.
+    /// Why a write that adds data would fail: one of [`REASONS`](Self::REASONS), and a sentence that describes
+    /// the cause and the fix. `None` if writes are accepted.
     pub refusal: Option<(&'static str, String)>,
-    /// Everything else that is wrong, a sentence each.
+    /// All other problems of the cluster, one sentence per problem.
     pub warnings: Vec<String>,
-    /// The members that this node hears, with itself.
+    /// The members that are connected and not silent, including this node.
     pub heard: Vec<NodeId>,
 }
 
@@ -33,7 +38,8 @@ impl Health {
     /// The reasons for which writes are refused.
     pub const REASONS: [&str; 3] = ["no-leader", "disk-full", "maxmemory"];
 
-    /// Judges a node by its present state, and the others by their last [reports](crate::node::Reports).
+    /// Diagnoses the cluster from this node's current status and the latest health
+    /// [reports](crate::node::Reports) of the other nodes.
     pub fn of(node: &Status, process: &Process) -> Self {
         let (mut health, reports) = (Self::default(), &process.reports);
         for &id in node.members.keys() {
@@ -63,7 +69,8 @@ impl Health {
         health
     }
 
-    /// Warns of disks and memory that do not refuse every write yet. The disks of `full` do.
+    /// Adds warnings for disks and memory that are running out but do not refuse all writes yet. Skips the
+    /// nodes in `full`, whose disks already have a warning.
     fn warn_of_space(&mut self, own: NodeId, process: &Process, full: &[NodeId]) {
         let lacks_segment = |id: &&NodeId| process.reports.vitals.get(id).is_some_and(|it| it.lacks_segment);
         for id in self.heard.iter().filter(lacks_segment).filter(|id| !full.contains(id)) {
@@ -80,6 +87,7 @@ impl Health {
         }
     }
 
+    /// Adds warnings for long-running commands, slow disks, slow links and lagging followers.
     fn warn_of_delays(&mut self, process: &Process) {
         let Self { heard, warnings, .. } = self;
         let slow_link = SLOW_LINK.min(process.reports.election_timeout / 5);
@@ -111,6 +119,8 @@ impl Health {
         }
     }
 
+    /// Returns why a write that adds data would be refused, and a message for the operator. `full` lists the
+    /// nodes whose disks are full.
     fn find_refusal(
         &self,
         node: &Status,

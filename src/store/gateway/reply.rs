@@ -1,11 +1,11 @@
-//! How the outcome of a request is reported to the client.
+//! Converts the outcome of a request into a RESP reply. The error code tells the client whether to retry:
 //!
 //! | outcome | error | what the client does |
 //! | --- | --- | --- |
-//! | not done | `MOVED`, `CLUSTERDOWN`, `TRYAGAIN` | retries by itself |
-//! | not done, and a retry does not help before somebody acts | `ERR`, `MISCONF` | reports it |
-//! | unknown | `UNDETERMINED` | reports it. The connection stays open, because clients resend after a lost one |
-//! | refused by the session | `SESSIONEXPIRED`, `STALESEQ`, `SESSIONWINDOW`, `SESSIONFULL`, `SESSIONLIMIT` | the clerk handles it |
+//! | not executed | `MOVED`, `CLUSTERDOWN`, `TRYAGAIN` | retries automatically |
+//! | not executed, and a retry does not help until someone fixes the cause | `ERR`, `MISCONF` | reports the error |
+//! | unknown | `UNDETERMINED` | reports the error. The connection stays open, because clients resend commands after a lost connection |
+//! | refused by the session | `SESSIONEXPIRED`, `STALESEQ`, `SESSIONWINDOW`, `SESSIONFULL`, `SESSIONLIMIT` | leaves it to its session code (the clerk) |
 
 use alloc::vec::Vec;
 
@@ -34,16 +34,17 @@ impl Protocol {
     }
 }
 
-/// A reply, encoded as RESP3.
+/// A reply to a command. Replies are encoded as RESP3, and converted for RESP2 clients when they are written.
 #[derive(Debug)]
 pub(super) enum Reply {
     /// The bytes that the state machine returned.
     Canonical(Bytes),
-    /// Bytes that were written here.
+    /// A reply that the gateway built itself.
     Own(Vec<u8>),
-    /// Pushes for a subscriber, already in its version of the protocol.
+    /// Bytes that are already in the client's protocol version, such as pub/sub messages. They are written
+    /// without conversion.
     Encoded(Bytes),
-    /// A long reply, whose pieces the node has.
+    /// A placeholder for a long reply, which is fetched from the node chunk by chunk.
     InChunks,
 }
 
@@ -55,17 +56,19 @@ impl Reply {
         Self::Own(out)
     }
 
-    /// Creates an error.
+    /// Creates an error reply. `text` begins with the error code.
     pub(super) fn error(text: &str) -> Self {
         Self::of(|out| write::error(out, text))
     }
 
-    /// Creates an error that repeats the beginning of a client's argument.
+    /// Creates an error reply that quotes the first 256 bytes of a client's argument between `before` and
+    /// `after`.
     pub(super) fn quoting(before: &str, argument: &[u8], after: &str) -> Self {
         Self::quoting_all(before, argument.get(..256).unwrap_or(argument), after)
     }
 
-    /// The same with the whole argument, where Redis repeats it.
+    /// Creates an error reply that quotes a client's argument without a length limit, for errors where Redis
+    /// does so.
     pub(super) fn quoting_all(before: &str, argument: &[u8], after: &str) -> Self {
         Self::of(|out| write::error_bytes(out, &[before.as_bytes(), c_string(argument), after.as_bytes()]))
     }
@@ -74,22 +77,22 @@ impl Reply {
         Outcome::Reply(Bytes::copy_from_slice(self.bytes()))
     }
 
-    /// `+OK`.
+    /// Creates the reply `+OK`.
     pub(super) fn ok() -> Self {
         Self::of(|out| write::simple(out, "OK"))
     }
 
-    /// An integer.
+    /// Creates an integer reply.
     pub(super) fn number(value: u64) -> Self {
         Self::of(|out| number(out, value))
     }
 
-    /// A string.
+    /// Creates a bulk string reply.
     pub(super) fn bulk(text: &[u8]) -> Self {
         Self::of(|out| write::bulk(out, text))
     }
 
-    /// An array of strings.
+    /// Creates a reply that is an array of bulk strings.
     pub(super) fn list(items: impl IntoIterator<Item: AsRef<[u8]>>) -> Self {
         let items: Vec<_> = items.into_iter().collect();
         Self::of(|out| write::request(out, &items))
@@ -107,18 +110,19 @@ impl Reply {
         self.bytes().len()
     }
 
-    /// Whether it is an error.
+    /// Returns whether this is an error reply.
     pub(super) fn is_error(&self) -> bool {
         self.bytes().first() == Some(&b'-')
     }
 
-    /// The text of an error, from its code on. Bytes of a client that are not UTF-8 end it early.
+    /// Returns the text of an error reply, starting with its code. The text ends early if it quotes client
+    /// bytes that are not valid UTF-8.
     pub(super) fn error_text(&self) -> &str {
         let bytes = self.bytes().get(1..).unwrap_or_default();
         bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid().trim_end())
     }
 
-    /// Appends the reply in the version `protocol`.
+    /// Appends the reply to `out`, converting it to RESP2 if `protocol` requires that.
     pub(super) fn render(&self, protocol: Protocol, out: &mut Vec<u8>) {
         match protocol {
             Protocol::Resp3 => out.extend_from_slice(self.bytes()),
@@ -134,12 +138,12 @@ impl Reply {
     }
 }
 
-/// Appends an integer. RESP integers are signed, so larger values become the largest one.
+/// Appends an integer reply. RESP integers are signed, so values above `i64::MAX` are clamped.
 pub(super) fn number(out: &mut Vec<u8>, number: u64) {
     write::integer(out, i64::try_from(number).unwrap_or(i64::MAX));
 }
 
-/// Appends key-value pairs of a map.
+/// Appends the given key-value pairs as bulk strings, for use inside a map reply.
 pub(super) fn fields<'a>(out: &mut Vec<u8>, pairs: impl IntoIterator<Item = (&'a str, &'a str)>) {
     for (key, value) in pairs {
         write::bulk(out, key.as_bytes());
@@ -147,8 +151,8 @@ pub(super) fn fields<'a>(out: &mut Vec<u8>, pairs: impl IntoIterator<Item = (&'a
     }
 }
 
-/// The reply for a request that ended with `outcome`. `slot` is the hash slot of its first key, for
-/// `MOVED`.
+/// Returns the reply for a request that ended with `outcome`. `slot` is the hash slot of the request's first
+/// key, which a `MOVED` error needs.
 #[deny(clippy::wildcard_enum_match_arm)]
 pub(super) fn of_outcome(outcome: Outcome, slot: u16, redirect: bool, node: &Look<'_>) -> Reply {
     match outcome {
@@ -183,9 +187,9 @@ pub(super) fn of_outcome(outcome: Outcome, slot: u16, redirect: bool, node: &Loo
     }
 }
 
-/// Redirects the client to the leader.
+/// Returns a `MOVED` error that redirects the client to the leader at `address`.
 pub(super) fn moved(slot: u16, address: &str) -> Reply {
-    // As Redis writes it: an IPv6 host without its brackets, the port behind the last colon.
+    // Use Redis's format: an IPv6 host has no brackets, and the port follows the last colon.
     let (host, port) = split_address(address);
     Reply::of(|out| write::error(out, &alloc::format!("MOVED {slot} {host}:{port}")))
 }
@@ -194,7 +198,7 @@ fn refused_because(code: &str, reason: &impl core::fmt::Display) -> Reply {
     Reply::of(|out| write::error(out, &alloc::format!("{code} {reason}; nothing was done")))
 }
 
-/// The error code, which says whether a retry can help.
+/// Returns the error code for a refused membership change. The code tells the client whether a retry can help.
 fn change_code(reason: &ChangeRefused) -> &'static str {
     match reason {
         ChangeRefused::UnderWay { .. } | ChangeRefused::TooEarly => "TRYAGAIN",
@@ -204,17 +208,18 @@ fn change_code(reason: &ChangeRefused) -> &'static str {
     }
 }
 
-/// Refuses a command that needs a driver with orders or messages.
+/// The error for a command that needs a feature which the driver lacks, such as driver requests or pub/sub
+/// delivery.
 pub(super) const NO_DRIVER: &str = "ERR the driver of this server does not support the command";
 
-/// Refuses a command between MULTI and EXEC.
+/// The error for a command that is not allowed between MULTI and EXEC.
 pub(super) const NOT_IN_TRANSACTION: &str = "ERR Command not allowed inside a transaction";
 
-/// The reply of a node that is still reading its disk. Clients know Redis's code `LOADING`, and
+/// The error of a node that is still loading its data from disk. Clients recognize Redis's code `LOADING`, and
 /// retry.
 pub(super) const LOADING: &str = "LOADING this node is loading its data; nothing was done";
 
-/// Refuses a command that followed a refused write in the same pipeline.
+/// Returns the error for a command that followed a refused write in the same pipeline.
 pub(super) fn after_refusal() -> Reply {
     Reply::error(refusal(Refused::AfterRefusal))
 }
@@ -272,7 +277,7 @@ fn session_error(error: SessionError) -> &'static str {
     }
 }
 
-/// The reply to malformed bytes.
+/// Returns the error reply for input that violates the protocol or exceeds its size limits.
 pub(super) fn of_protocol_error(error: ProtocolError, is_logged_in: bool) -> Reply {
     Reply::of(|out| match error {
         ProtocolError::MultibulkLength if !is_logged_in => {
@@ -281,7 +286,7 @@ pub(super) fn of_protocol_error(error: ProtocolError, is_logged_in: bool) -> Rep
         ProtocolError::BulkLength | ProtocolError::TooBigRequest if !is_logged_in => {
             write::error(out, "ERR Protocol error: unauthenticated bulk length")
         }
-        // Redis sends the byte itself, which need not be text.
+        // Redis quotes the unexpected byte verbatim, even if it is not valid UTF-8.
         ProtocolError::ExpectedDollar(got) => {
             write::error_bytes(out, &[b"ERR Protocol error: expected '$', got '", &[got], b"'"]);
         }
@@ -289,7 +294,7 @@ pub(super) fn of_protocol_error(error: ProtocolError, is_logged_in: bool) -> Rep
     })
 }
 
-/// `text` up to the first NUL, because Redis formats errors as C strings.
+/// Returns `text` up to the first NUL byte, to match Redis, which formats errors as C strings.
 fn c_string(text: &[u8]) -> &[u8] {
     text.split(|&byte| byte == 0).next().unwrap_or_default()
 }

@@ -1,4 +1,4 @@
-//! The limits and deadlines of a connection.
+//! The size limits and timeouts of a connection.
 
 use bytes::Bytes;
 
@@ -6,27 +6,29 @@ use crate::command::{CommandError, CommandInfo, MAX_KEY, MAX_VALUE};
 use crate::slot;
 use crate::time::Micros;
 
-/// Limits of a connection.
+/// The limits of a client connection.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// Longest value, in bytes. If this and `max_command` have their defaults, and the node
-    /// [defers heavy work](crate::node::Node::defer_heavy_work), the store follows `proto-max-bulk-len` instead.
+    /// The maximum length of a value, in bytes.
+    ///
+    /// If this field and `max_command` have their defaults, and the node [defers heavy
+    /// work](crate::node::Node::defer_heavy_work), the cluster's `proto-max-bulk-len` setting applies instead.
     pub max_value: usize,
-    /// Longest key, in bytes.
+    /// The maximum length of a key, in bytes.
     pub max_key: usize,
-    /// Longest command, in bytes. Also the limit for all pending commands of a connection together.
+    /// The maximum length of a command, in bytes. This also limits the total size of a connection's pending
+    /// commands.
     pub max_command: usize,
-    /// Highest number of pending commands of a connection.
+    /// The maximum number of pending commands on one connection.
     pub max_pipeline: usize,
-    /// Consecutive short commands are sent to the node as one request of at most this many bytes.
-    /// Must be at least 256 less than `max_entry_bytes`. With 0, each command is a request of its
-    /// own.
+    /// The maximum size, in bytes, of a request that joins consecutive short commands. Must be at least 256
+    /// less than `max_entry_bytes`. With 0, each command is sent as a separate request.
     pub max_joined: usize,
-    /// While more output than this is waiting, in bytes, no input is read.
+    /// The connection stops reading input while more than this many bytes of output are buffered.
     pub output_soft_limit: usize,
-    /// If more output than this is waiting, in bytes, the connection is closed.
+    /// The connection is closed if more than this many bytes of output are buffered.
     pub output_hard_limit: usize,
-    /// Whether to answer `MOVED` instead of forwarding to the leader.
+    /// Whether a follower redirects clients with `MOVED`, instead of forwarding their commands to the leader.
     pub redirect: bool,
 }
 
@@ -50,8 +52,8 @@ impl Settings {
         (self.max_value, self.max_command) == (MAX_VALUE, Self::default().max_command)
     }
 
-    /// Checks the keys and values of a command against the limits. Returns the hash slot of its first key, if
-    /// redirects need it.
+    /// Checks the keys and values of a command against the length limits. Returns the hash slot of the first
+    /// key for `MOVED` redirects. Without redirects the slot is not needed, and may be 0.
     #[inline(always)]
     pub(super) fn check(
         &self,
@@ -77,26 +79,27 @@ impl Settings {
     }
 }
 
-/// When to close a silent connection. Times are in microseconds; `None` means never.
+/// The timeouts after which a silent connection is closed, in microseconds. `None` disables a timeout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Deadlines {
-    /// From the start of the connection to the end of its first command.
+    /// The time allowed between opening the connection and receiving its first complete command.
     pub first_command: Option<Micros>,
-    /// After the last byte, while a command has arrived only in part.
+    /// The time allowed without new input while a command has been received only in part.
     pub stalled_command: Option<Micros>,
-    /// Between commands (Redis's `timeout`).
+    /// The idle time allowed between commands (Redis's `timeout` setting).
     pub idle: Option<Micros>,
 }
 
 impl Default for Deadlines {
-    /// Silent connections stay open, as in Redis, because many clients connect long before they
-    /// send a command. Half a command uses memory, so its connection is closed after a minute.
+    /// By default, idle connections stay open, as in Redis, because many clients connect long before they send
+    /// a command. An incomplete command uses memory, so its connection is closed after a minute of silence.
     fn default() -> Self {
         Self { first_command: None, stalled_command: Some(60_000_000), idle: None }
     }
 }
 
-/// Reads a number of bytes: digits, with `k`, `m` or `g` for powers of 1,024, also as in `kb` or `KiB`.
+/// Parses a size in bytes: digits with an optional unit `k`, `m` or `g` for powers of 1,024. Units may also be
+/// written like `kb` or `KiB`.
 pub fn parse_size(text: &str) -> Option<u64> {
     let (digits, unit) = text.split_at(text.trim_end_matches(|c: char| c.is_ascii_alphabetic()).len());
     let shift = match unit.to_ascii_lowercase().as_str() {

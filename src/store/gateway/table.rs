@@ -1,4 +1,7 @@
-//! The commands of a server: those of its state machine, and those that every server has.
+//! The command table of a server, which finds the spec of a command by its name.
+//!
+//! The table combines the commands of the replicated state machine, those of the script runner, and the server
+//! commands that every server has, such as `INFO`.
 
 use alloc::vec::Vec;
 use core::ops::Deref;
@@ -15,10 +18,10 @@ use crate::replica::StateMachine;
 /// Every [`App`](crate::app::App) is one, and so is [`KvStore`]. Implement it for a state machine of
 /// your own to serve that as well.
 pub trait Service: 'static {
-    /// What the nodes replicate.
+    /// The state machine that the nodes replicate.
     type Machine: StateMachine;
 
-    /// The commands for clients.
+    /// Returns the commands that clients can send to this service.
     fn commands() -> &'static Commands;
 }
 
@@ -35,9 +38,9 @@ impl Service for KvStore {
 #[derive(Debug, Clone, Copy)]
 pub struct Commands {
     specs: Rows,
-    /// The commands for the runner of scripts, sorted by name. Only the key-value store has any.
+    /// The commands that the script runner handles, sorted by name. Empty except for the key-value store.
     scripts: &'static [CommandInfo],
-    /// Only the key-value store has more than one.
+    /// The number of databases that SELECT accepts. Only the key-value store has more than one.
     pub(super) databases: usize,
     pub(super) joining: Option<&'static Joining>,
     pub(super) transactions: Option<&'static Transactions>,
@@ -45,7 +48,7 @@ pub struct Commands {
 
 #[derive(Debug, Clone, Copy)]
 enum Rows {
-    /// In the order of their names, which are in lower case.
+    /// Specs sorted by their lower-case names, which allows a faster lookup.
     Sorted(&'static [CommandInfo]),
     Any(&'static [CommandInfo]),
     Each {
@@ -54,32 +57,34 @@ enum Rows {
     },
 }
 
-/// Sends consecutive short commands as one.
+/// The functions with which a service joins consecutive short commands into one request.
 #[derive(Debug)]
 pub(super) struct Joining {
     /// Whether an encoded command may be joined with others.
     pub(super) may_join: fn(&[u8]) -> bool,
-    /// Joins reads into a read, or with `true` any commands into a write.
+    /// Joins commands into one request. If the flag is `true`, the result is a write and may contain any
+    /// commands. Otherwise all commands are reads, and so is the result.
     pub(super) join: fn(&[Bytes], bool, &mut BytesMut) -> Bytes,
-    /// The commands of a joined write.
+    /// Splits a joined write back into its commands.
     pub(super) split: fn(&[u8]) -> Option<Vec<Bytes>>,
-    /// Joined reads without the first ones, which are answered already.
+    /// Removes the given number of commands, which are already answered, from the start of a joined read.
     pub(super) unanswered: fn(&[u8], usize) -> Option<Bytes>,
 }
 
-/// Joins commands, which run if all watched keys still have their versions.
+/// A function that joins commands into a transaction, which runs only if all watched keys still have the given
+/// versions.
 type Join = fn(&[(Bytes, u64)], &[Call]) -> Call;
 
-/// Runs several commands as one, all or none.
+/// The functions with which a service supports MULTI, EXEC and WATCH.
 #[derive(Debug)]
 pub(super) struct Transactions {
     pub(super) join: Join,
-    /// Asks for the versions of keys.
+    /// Builds the query with which WATCH fetches the current versions of keys.
     pub(super) versions: fn(&[Bytes]) -> Result<Call, CommandError>,
 }
 
 impl Commands {
-    /// Those of the key-value store.
+    /// The commands of the key-value store.
     pub const KEY_VALUE: Self = Self {
         specs: Rows::Sorted(kv::COMMANDS),
         scripts: RUNNER_COMMANDS,
@@ -93,12 +98,12 @@ impl Commands {
         transactions: Some(&Transactions { join: kv::transaction, versions: kv::versions }),
     };
 
-    /// These commands, in any order.
+    /// Creates a command table from `specs`, which may be in any order.
     ///
     /// # Panics
     ///
-    /// Two rows have the same name, or one has that of a command that every server has, such as `INFO`.
-    /// In a constant this is an error of the compiler.
+    /// Panics if two specs have the same name, or if a spec has the name of a command that every server has,
+    /// such as `INFO`. In a constant, this is a compile-time error.
     pub const fn new(specs: &'static [CommandInfo]) -> Self {
         let mut at = 0;
         while at < specs.len() {
@@ -113,7 +118,8 @@ impl Commands {
         Self { specs: Rows::Any(specs), scripts: &[], databases: 1, joining: None, transactions: None }
     }
 
-    /// `len` commands, each found by its position. Their names were checked.
+    /// Creates a table of `len` commands, where `spec(i)` returns the command at index `i`. The caller must
+    /// have checked the names for duplicates and reserved names.
     pub(crate) const fn each(len: usize, spec: fn(usize) -> Option<&'static CommandInfo>) -> Self {
         Self {
             specs: Rows::Each { len, spec },
@@ -124,7 +130,7 @@ impl Commands {
         }
     }
 
-    /// The number of commands.
+    /// Returns the number of commands.
     pub fn len(&self) -> usize {
         match self.specs {
             Rows::Sorted(specs) | Rows::Any(specs) => specs.len(),
@@ -132,23 +138,23 @@ impl Commands {
         }
     }
 
-    /// Whether there are none.
+    /// Returns whether the table has no commands.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// All commands.
+    /// Returns an iterator over all commands.
     pub fn iter(&self) -> impl Iterator<Item = &'static CommandInfo> + use<> {
         let all = *self;
         (0..all.len()).filter_map(move |at| all.get(at))
     }
 
-    /// Finds a command by its name, in any case.
+    /// Finds a command by its name, ignoring case.
     pub fn find(&self, name: &[u8]) -> Option<&'static CommandInfo> {
         self.get(self.position(name)?)
     }
 
-    /// The command at this position.
+    /// Returns the command at index `at`.
     fn get(&self, at: usize) -> Option<&'static CommandInfo> {
         match self.specs {
             Rows::Sorted(specs) | Rows::Any(specs) => specs.get(at),
@@ -156,7 +162,7 @@ impl Commands {
         }
     }
 
-    /// Where a command stands.
+    /// Returns the index of the command called `name`, ignoring case.
     fn position(&self, name: &[u8]) -> Option<usize> {
         match self.specs {
             Rows::Sorted(specs) => position_by_name(specs, name, |info| info.name),
@@ -166,22 +172,23 @@ impl Commands {
         }
     }
 
-    /// Checks a command as a client would send it, and encodes it. `draw` is asked for a random number if
-    /// the command has to choose something. For the key-value store, see [`kv::parse`].
+    /// Validates and encodes a command, given its name and arguments as a client would send them. `draw` is
+    /// called for a random number if the command makes a random choice. For the key-value store, see
+    /// [`kv::parse`].
     ///
     /// # Errors
     ///
-    /// There is no such command, or it does not accept these arguments.
+    /// Returns an error if the command is unknown or does not accept these arguments.
     pub fn parse(&self, arguments: &[Bytes], draw: impl FnOnce() -> u64) -> Result<Call, CommandError> {
         self.parse_by(arguments, draw, |info| info.encode_oldest(arguments))
     }
 
-    /// Like [`parse`](Self::parse), for a cluster at this [level](StateMachine::LEVEL). FLUSHALL and COPY with
-    /// DB have another encoding from level 1 on.
+    /// Like [`parse`](Self::parse), but for a cluster at the given feature [level](StateMachine::LEVEL).
+    /// FLUSHALL and COPY with DB are encoded differently from level 1 on.
     ///
     /// # Errors
     ///
-    /// As `parse`, or the command needs a higher level.
+    /// Fails in the same cases as `parse`, and if the command needs a higher feature level.
     pub fn parse_at(
         &self,
         level: u64,
@@ -191,7 +198,7 @@ impl Commands {
         self.parse_by(arguments, draw, |info| info.encode(arguments, level, &mut BytesMut::new()))
     }
 
-    /// Whether the command with this name may have another encoding at level 0 than at higher ones.
+    /// Returns whether the command `name` may be encoded differently at feature level 0 than at higher levels.
     pub fn has_old_encoding(&self, name: &[u8]) -> bool {
         self.find(name).is_some_and(|info| info.old_pack.is_some())
     }
@@ -210,10 +217,11 @@ impl Commands {
     }
 }
 
-/// All rows of a server: the state machine's, then the runner's, then the gateway's own.
+/// Lookups across all commands of a server. They are numbered in this order: the state machine's commands, the
+/// script runner's commands, and the gateway's server commands.
 impl Commands {
-    /// Finds a command by its name, in any case. MULTI and its relatives are found even without transactions,
-    /// so that their error can say why.
+    /// Returns the id of the command `name`, ignoring case. Transaction commands such as MULTI are found even
+    /// if the service has no transactions, so that their error can explain this.
     pub(super) fn id_of(&self, name: &[u8]) -> Option<CommandId> {
         let runner = || Some(self.len() + position_by_name(self.scripts, name, |info| info.name)?);
         let server = || {
@@ -238,7 +246,7 @@ impl Commands {
         self.get(id.index()).map(CommandSpec::Data).or_else(rest)
     }
 
-    /// The row of each [`CommandId`], in their order.
+    /// Returns the specs of all commands, in the order of their [`CommandId`].
     pub(super) fn specs(&self) -> impl Iterator<Item = CommandSpec> + use<> {
         self.iter()
             .chain(self.scripts)
@@ -246,7 +254,7 @@ impl Commands {
             .chain(SERVER_COMMANDS.iter().map(CommandSpec::Server))
     }
 
-    /// The commands that clients can use, without subcommands.
+    /// Returns the commands that clients of this service can use, not including subcommands.
     pub(super) fn offered(&self) -> impl Iterator<Item = CommandSpec> + use<> {
         let all = *self;
         self.specs().filter(move |spec| match spec {
@@ -257,7 +265,7 @@ impl Commands {
         })
     }
 
-    /// The same, each followed by its subcommands.
+    /// Returns the commands that clients of this service can use, each followed by its subcommands.
     pub(super) fn offered_with_subcommands(&self) -> impl Iterator<Item = CommandSpec> + use<> {
         self.offered().flat_map(|spec| [spec].into_iter().chain(spec.subcommands()))
     }
@@ -274,7 +282,7 @@ impl Commands {
         !self.scripts.is_empty()
     }
 
-    /// The database that the arguments of SELECT name.
+    /// Parses the arguments of SELECT, and checks that the service has that database.
     pub(super) fn database_in(&self, arguments: &[Bytes]) -> Result<Prefix, CommandError> {
         let prefix = Prefix::select(arguments)?;
         if usize::from(prefix.number()) < self.databases { Ok(prefix) } else { Err(CommandError::Database) }
@@ -284,7 +292,8 @@ impl Commands {
         self.spec(self.id_of(name)?)
     }
 
-    /// The command or subcommand that `arguments` call. For an unknown subcommand it is the container.
+    /// Returns the spec of the command or subcommand that `arguments` invoke. For an unknown subcommand,
+    /// returns the container command, such as `CLIENT`.
     pub(super) fn resolve(&self, arguments: &[Bytes]) -> Option<CommandSpec> {
         let spec = self.spec_of(arguments.first()?)?;
         Some(arguments.get(1).and_then(|name| spec.subcommand(name)).unwrap_or(spec))
@@ -294,7 +303,8 @@ impl Commands {
         self.resolve(arguments).map(CommandSpec::info)
     }
 
-    /// The command within a ONCE, with its arguments.
+    /// Returns the spec and arguments of the command wrapped in `ONCE session seq ack command…`, or `None` if
+    /// `spec` wraps no known command.
     #[inline]
     pub(super) fn carried<'a>(
         &self,
@@ -306,7 +316,7 @@ impl Commands {
     }
 }
 
-/// The position of a command among [`Commands::specs`].
+/// The index of a command in [`Commands::specs`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct CommandId(u16);
 
@@ -316,12 +326,12 @@ impl CommandId {
     }
 }
 
-/// A command or a subcommand.
+/// The spec of a command or a subcommand.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum CommandSpec {
-    /// It is encoded, and sent to the node.
+    /// A data command, which is encoded and sent to the node.
     Data(&'static CommandInfo),
-    /// Its handler decides what happens.
+    /// A server command, which a handler function in the gateway runs.
     Server(&'static ServerCommand),
 }
 
@@ -359,7 +369,7 @@ impl CommandSpec {
         self.info().subcommands.iter().map(Self::Data).chain(of_server.iter().map(Self::Server))
     }
 
-    /// Finds a subcommand by its own name, in any case.
+    /// Finds a subcommand by its own name (`list` for `CLIENT LIST`), ignoring case.
     pub(super) fn subcommand(self, name: &[u8]) -> Option<Self> {
         self.subcommands()
             .find(|spec| spec.names().1.is_some_and(|own| name.eq_ignore_ascii_case(own.as_bytes())))
@@ -375,7 +385,8 @@ impl Deref for CommandSpec {
     }
 }
 
-/// Whether a service must not have a command of this name.
+/// Returns whether `name` is reserved for a server command, so that a service cannot define a command with this
+/// name.
 pub(crate) const fn is_reserved(name: &str) -> bool {
     let mut at = 0;
     while at < SERVER_COMMANDS.len() {

@@ -1,4 +1,5 @@
-//! The leader and the addresses of the cluster, as clients see them.
+//! Helpers that read the leader, its client address and the number of replicas from a node's status, for
+//! replies to clients.
 
 use alloc::string::String;
 
@@ -9,24 +10,27 @@ use crate::raft::{NodeId, Role};
 /// [`LazyCell`](core::cell::LazyCell) that computes it on demand, because few commands need it.
 pub type Look<'a> = dyn core::ops::Deref<Target = Status> + 'a;
 
-/// Whether this node is the leader.
+/// Returns whether this node is the leader.
 pub(super) fn leads(node: &Status) -> bool {
     node.raft.as_ref().is_some_and(|raft| raft.role == Role::Leader)
 }
 
-/// The leader, if one is known.
+/// Returns the id of the leader, if a leader is known.
 pub(super) fn leader(node: &Status) -> Option<NodeId> {
     node.raft.as_ref().and_then(|raft| raft.leader)
 }
 
-/// The client address of the leader, if it is another node.
+/// Returns the leader's client address, or `None` if this node is the leader or knows no leader.
 pub(super) fn leader_address(node: &Status) -> Option<String> {
     let leader = leader(node).filter(|leader| *leader != node.id)?;
     node.members.get(&leader).map(|member| member.client.clone())
 }
 
-/// On how many other members the acknowledged writes are durable, for WAIT. That is at least a majority
-/// without the leader. The leader also counts members that have acknowledged them since.
+/// Returns the reply to WAIT: the number of members, besides the leader, that have stored all acknowledged
+/// writes.
+///
+/// The result is at least a majority minus one, because a write is acknowledged only after it commits. On the
+/// leader it can be higher, since the leader knows which other members have caught up since.
 pub(super) fn durable_replicas(node: &Status) -> u64 {
     let majority = node.members.len() / 2;
     let count = match &node.raft {

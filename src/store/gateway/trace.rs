@@ -1,8 +1,12 @@
-//! What a connection and the runner of its script tell each other, from level 2 on. They may be on different nodes.
+//! The data that a connection exchanges with the node that runs its script, from feature level 2 on. The script
+//! may run on a different node than the connection.
+//!
+//! The connection sends `Terms` with the script: the user's ACL rules and a few flags. The script runner
+//! returns a `Report` of the commands that the script called, for MONITOR, ACL LOG and CLIENT TRACKING.
 //!
 //! ```text
-//! terms  = 0 · flags u8 · user · space · rules                    in place of the rules of a restricted script
-//! report = | · an array of arrays, in RESP                        before its reply, if there is anything to report
+//! terms  = 0 · flags u8 · user · space · rules       sent in place of the plain rules of a restricted script
+//! report = | · an array of arrays, in RESP           prepended to the script's reply, unless it is empty
 //! ```
 
 use alloc::string::ToString;
@@ -12,14 +16,16 @@ use bytes::Bytes;
 
 use crate::codec::resp::{Value, reply_length, write};
 
-/// The most bytes of a report, and of one word in it.
+/// The maximum size of a report, and of each argument in a report, in bytes.
 const MAX_REPORT: usize = 1 << 20;
 const MAX_ARG_BYTES: usize = 16 << 10;
 
-/// The facts about its client's node that a script runs with.
+/// Flags that a connection sends along with a script: which calls to report, and whether the client's node
+/// currently refuses writes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Terms {
-    /// Whether denied commands are reported, and whether the others are.
+    /// Whether to report the commands that ACL rules denied. `reports_calls` does the same for allowed
+    /// commands.
     pub(super) reports_denials: bool,
     pub(super) reports_calls: bool,
     pub(crate) lacks_replicas: bool,
@@ -35,7 +41,8 @@ impl Terms {
         [&[0, flags], user, b" ", rules].concat()
     }
 
-    /// Also returns the user and its rules. Plain rules have no name.
+    /// Decodes the terms, the user's name and the user's ACL rules. If `bytes` are plain rules without terms,
+    /// returns default terms and an empty name.
     pub(super) fn decode(bytes: &[u8]) -> (Self, &[u8], &[u8]) {
         let [0, flags, rest @ ..] = bytes else { return (Self::default(), b"", bytes) };
         let (user, rules) = rest.split_at(rest.iter().position(|byte| *byte == b' ').unwrap_or(0));
@@ -52,12 +59,14 @@ impl Terms {
     }
 }
 
-/// The commands of a script, each behind its database. A denied one has an empty word there.
+/// The list of commands that a script has called. Each command is an array of its database number and its
+/// arguments. A denied command has an empty string in place of the database.
 #[derive(Debug, Default)]
 pub(crate) struct Report {
     calls: Vec<u8>,
     count: usize,
-    /// Whether something is left out. An empty array says so.
+    /// Whether commands or arguments were left out because of the size limits. An empty array in `calls` tells
+    /// the receiver so.
     is_cut: bool,
 }
 
@@ -79,14 +88,15 @@ impl Report {
         }
     }
 
-    /// Puts it before the reply that begins at `start`.
+    /// Inserts the report into `out`, in front of the script's reply, which begins at offset `start`.
     pub(crate) fn insert(self, out: &mut Vec<u8>, start: usize) {
         if self.count > 0 {
             out.splice(start..start, alloc::format!("|*{}\r\n", self.count).bytes().chain(self.calls));
         }
     }
 
-    /// Removes it from a reply, and returns its arrays.
+    /// Strips the report from the front of `reply`, and returns the reported commands. Returns `None` if the
+    /// reply has no report.
     pub(super) fn take(reply: &mut Bytes) -> Option<Vec<Vec<Bytes>>> {
         let len = reply_length(reply.strip_prefix(b"|")?).ok()??;
         let items = |value| if let Value::Array(items) = value { items } else { Vec::new() };

@@ -1,4 +1,4 @@
-//! Redis's `aclfile`: a line `user NAME RULES…` for each user.
+//! Parses Redis's `aclfile` format, which has one line `user NAME RULES…` for each user.
 
 use alloc::format;
 use alloc::string::String;
@@ -11,11 +11,11 @@ use super::rule::{BY_DATABASE, Rule, RuleError, is_word, words};
 use super::user::User;
 use crate::gateway::table::Commands;
 
-/// The users of one node's file.
+/// The users defined in one node's `aclfile`.
 #[derive(Debug, Clone, Default)]
 pub struct UserFile(pub(super) Users);
 
-/// What is wrong with a file of users. It contains no password.
+/// An error in an `aclfile`, with its line number. The message never contains a password.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UserFileError {
     line: usize,
@@ -31,11 +31,12 @@ impl fmt::Display for UserFileError {
 impl core::error::Error for UserFileError {}
 
 impl UserFile {
-    /// Reads the text of a file for a server with these commands. Lines that begin with `#` are comments.
+    /// Parses the text of an `aclfile`. Command names in rules are checked against `commands`. Lines that begin
+    /// with `#` are comments.
     ///
     /// # Errors
     ///
-    /// A line is not a user, has a wrong rule, or repeats a name.
+    /// Returns an error if a line does not define a user, contains an invalid rule, or repeats a user name.
     pub fn parse(text: &str, commands: &Commands) -> Result<Self, UserFileError> {
         let mut users = Users::new();
         for (line, text) in (1..).zip(text.lines().map(str::trim)) {
@@ -66,7 +67,7 @@ fn user(line: &str, commands: &Commands) -> Result<User, String> {
         (Some(sign), Some(why)) if b"+-~%&(<#!".contains(sign) => {
             format!("'{}': {why}", shown.escape_ascii())
         }
-        // It may be a password, or a part of one.
+        // Do not quote the unrecognized text in the error: it may be a password, or part of a password.
         (_, Some(_)) => "a word is not a rule; a password begins with > and has no spaces".into(),
     })
 }

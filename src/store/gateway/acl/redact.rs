@@ -1,9 +1,10 @@
-//! A client's words for logs. They are escaped and shortened, so that they cannot forge a line or a field.
+//! Prepares a client's arguments for log lines. Arguments are escaped and truncated, so that a client cannot
+//! forge a line or a field, and possible passwords are redacted.
 
 use alloc::format;
 use alloc::string::String;
 
-/// The most bytes that are shown of a word.
+/// The maximum number of bytes of an argument that appear in a log line.
 pub(crate) const MAX_ARG_BYTES: usize = 128;
 
 pub(crate) const REDACTED: &str = "(redacted)";
@@ -13,8 +14,10 @@ pub(crate) fn escaped(arg: &[u8]) -> String {
     format!("{}{rest}", arg.get(..MAX_ARG_BYTES).unwrap_or(arg).escape_ascii())
 }
 
-/// A name or another single word, up to where a password may begin: at the sign of a password's rule, or
-/// after a space, if several arguments were quoted as one.
+/// Escapes an argument for a log line, and redacts everything from the point where a password may begin.
+///
+/// A password may follow the prefix of a password rule (`>`, `<`, `#` or `!`). It may also follow a space, if
+/// the client quoted several arguments as one by mistake.
 pub(crate) fn before_password(arg: &[u8]) -> String {
     let end = match arg {
         [b'#' | b'!', ..] => Some(0),

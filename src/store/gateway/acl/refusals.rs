@@ -1,4 +1,4 @@
-//! ACL LOG: the last refused logins and commands of this node.
+//! Implements ACL LOG: a bounded list of the most recent logins and commands that this node has denied.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -7,13 +7,13 @@ use crate::codec::resp::write;
 use crate::gateway::reply::{fields, number};
 use crate::time::{Micros, Millis, Now};
 
-/// So many of the newest entries are searched for an equal refusal.
+/// The number of most recent entries that are searched for a duplicate of a new denial.
 const SEARCHED: usize = 128;
 
-/// The most bytes that are kept of a name or a key.
+/// The maximum number of bytes of a user name, command or key that an entry stores.
 const MAX_TEXT: usize = 256;
 
-/// Equal refusals within this time share an entry.
+/// Identical denials within this interval are merged into one entry with a count.
 const SIMILAR: Micros = 60_000_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,11 +35,11 @@ impl Reason {
     }
 }
 
-/// What was refused to whom.
+/// A denied login or command: the reason, the denied command, key or channel, and the user.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Refusal {
     reason: Reason,
-    /// `toplevel`, `multi` or `lua`.
+    /// Where the command was issued: `toplevel`, `multi` or `lua`.
     context: &'static str,
     object: Vec<u8>,
     user: Vec<u8>,
@@ -64,7 +64,7 @@ struct Entry {
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Refusals {
-    /// The newest first.
+    /// The log entries, newest first.
     entries: VecDeque<Entry>,
     totals: [u64; 4],
     next_id: u64,

@@ -1,4 +1,5 @@
-//! The grammar of ACL rules. A password is hashed as it is parsed, and no error repeats one.
+//! Parses ACL rules, such as `+@read` or `~cache:*`. Passwords are hashed during parsing, and never appear in
+//! error messages.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -38,7 +39,7 @@ impl Hash {
         )
     }
 
-    /// Compares all bytes, so that the time reveals nothing.
+    /// Compares two hashes in constant time, to prevent timing attacks.
     pub(super) fn is(&self, other: &Self) -> bool {
         self.0.iter().zip(other.0).fold(0, |differs, (a, b)| core::hint::black_box(differs | (a ^ b))) == 0
     }
@@ -54,7 +55,7 @@ impl fmt::Debug for Hash {
     }
 }
 
-/// A rule, and its text without a password.
+/// A parsed ACL rule, with its original text for error messages. Passwords in the text are redacted.
 #[derive(Debug, Clone)]
 pub(crate) struct Rule {
     pub(super) change: Change,
@@ -66,7 +67,8 @@ pub(crate) struct Rule {
 pub(super) enum Change {
     Nothing,
     Enable(bool),
-    /// Removes all passwords. Then every password is accepted, or none.
+    /// Removes all passwords. Afterwards the user accepts any password if `accepts_any` is set (`nopass`), and
+    /// no password otherwise (`resetpass`).
     ClearPasswords {
         accepts_any: bool,
     },
@@ -78,10 +80,10 @@ pub(super) enum Change {
     Reset,
 }
 
-/// What a rule changes about a selector.
+/// A change to the commands, keys or channels that an ACL selector allows.
 #[derive(Debug, Clone)]
 pub(super) enum Grant {
-    /// All keys, or none.
+    /// Allows all keys (`allkeys`) if `true`, or no keys (`resetkeys`) if `false`.
     AllKeys(bool),
     Keys(Permissions, Vec<u8>),
     AllChannels(bool),
@@ -90,26 +92,26 @@ pub(super) enum Grant {
     Commands(bool, Target),
 }
 
-/// The commands that a rule names, in lower case.
+/// The commands that a `+` or `-` rule refers to. Names are in lower case.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Target {
     Category(Categories),
     Command(Vec<u8>),
-    /// A command with this subcommand, or this first argument.
+    /// A command restricted to one subcommand or first argument, as in `+config|get` or `+select|0`.
     Subcommand(Vec<u8>, Vec<u8>),
 }
 
-/// Why rules cannot be applied.
+/// An error from parsing or applying an ACL rule.
 #[derive(Debug)]
 pub(crate) struct RuleError {
-    /// The rule, without a password.
+    /// The text of the offending rule, with any password redacted.
     pub(super) shown: Vec<u8>,
-    /// `None` for a selector that does not end.
+    /// The reason for the error, or `None` if a selector lacks its closing parenthesis.
     pub(super) why: Option<&'static str>,
 }
 
 impl RuleError {
-    /// The error of ACL SETUSER.
+    /// Formats the error as ACL SETUSER reports it.
     pub(crate) fn text(&self) -> String {
         let shown = String::from_utf8_lossy(&self.shown);
         match self.why {
@@ -120,11 +122,14 @@ impl RuleError {
 }
 
 impl Rule {
-    /// The most words of one user's rules. Applying them takes time quadratic in their number.
+    /// The maximum number of space-separated tokens in one user's rules. The limit exists because applying
+    /// rules takes quadratic time.
     pub(crate) const MAX: usize = 1024;
 
-    /// Parses rules. The words of a selector are one rule. Names are checked against `commands`, which stored
-    /// rules go without: a newer build may have written them.
+    /// Parses a list of ACL rules. A selector in parentheses may span several arguments, and becomes one rule.
+    ///
+    /// Command names are validated if `commands` is given. Rules loaded from the catalog are parsed without it,
+    /// because a newer build may have stored names that this build does not know.
     pub(crate) fn parse_all<'a>(
         mut argv: impl Iterator<Item = &'a [u8]>,
         commands: Option<&Commands>,
@@ -145,7 +150,8 @@ impl Rule {
         Ok(rules)
     }
 
-    /// The same rules, if a user that `is_new`, one that is reset, and each selector begin with all channels.
+    /// Returns `rules` adjusted for `acl-pubsub-default allchannels`. An `allchannels` rule is inserted at the
+    /// start if the user `is_new`, after each `reset`, and at the start of each selector.
     pub(crate) fn with_open_channels(rules: &[Self], is_new: bool) -> Vec<Self> {
         let open = || Self { change: Change::Grant(Grant::AllChannels(true)), shown: Vec::new() };
         let mut all = Vec::from_iter(is_new.then(open));
@@ -159,7 +165,8 @@ impl Rule {
         all
     }
 
-    /// What `CONFIG SET requirepass` does to the default user.
+    /// Returns the rules that `CONFIG SET requirepass` applies to the default user. An empty `password` means
+    /// `nopass`.
     pub(crate) fn require(password: &[u8]) -> Vec<Self> {
         let add = (!password.is_empty()).then(|| Change::AddPassword(Hash::of(password)));
         let clear = Change::ClearPasswords { accepts_any: add.is_none() };
@@ -167,14 +174,16 @@ impl Rule {
     }
 }
 
-/// `rule` up to where a password may begin. A wrong hash may be a password, too.
+/// Returns `rule` with everything redacted from the point where a password may begin. Hashes are redacted too,
+/// because a malformed hash may be a plaintext password.
 fn redacted(rule: &[u8]) -> Vec<u8> {
     let before = b" ".iter().chain(rule);
     let start = before.zip(rule).position(|(before, sign)| b" (".contains(before) && b"><#!".contains(sign));
     start.and_then(|at| rule.get(..=at)).map_or_else(|| rule.to_vec(), |kept| [kept, b"(redacted)"].concat())
 }
 
-/// Whether `text` stays one word in a list of rules.
+/// Returns whether `text` contains no whitespace or NUL byte, so that it remains a single token when rules are
+/// stored as text.
 pub(crate) fn is_word(text: &[u8]) -> bool {
     !text.iter().any(|byte| matches!(byte, 0 | b'\t'..=b'\r' | b' '))
 }
@@ -188,8 +197,8 @@ pub(crate) fn words(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     text.split(u8::is_ascii_whitespace).filter(|arg| !arg.is_empty())
 }
 
-/// Whether a rule of a later Redis or Valkey changes nothing here: every user has all databases, and there are
-/// no commands for arrays.
+/// Returns whether `rule` is a rule of a newer Redis or Valkey that has no effect here. Every user has access
+/// to all databases, and this server has no array commands.
 fn is_always_so(rule: &[u8]) -> bool {
     ["alldbs", "+@array", "-@array"].iter().any(|known| rule.eq_ignore_ascii_case(known.as_bytes()))
 }
@@ -210,7 +219,8 @@ impl Change {
             (_, [b'#', hex @ ..]) => Self::AddPassword(Hash::parse(hex)?),
             (_, [b'!', hex @ ..]) => Self::RemovePassword(Hash::parse(hex)?),
             (_, [b'(', inner @ .., b')']) => {
-                // Such a word would end the selector when its stored rules are read.
+                // Reject a rule that ends in `)` inside a selector. When the stored rules are parsed again,
+                // that parenthesis would close the selector early.
                 let grant = |arg: &[u8]| {
                     if arg.ends_with(b")") { Err(SYNTAX) } else { Grant::parse(arg, commands) }
                 };
@@ -277,7 +287,8 @@ impl Target {
         }
     }
 
-    /// A first argument can be allowed, but only a real subcommand can be taken away.
+    /// Returns whether a `+` rule (`allows`) or a `-` rule may name this target. `+command|arg` accepts any
+    /// first argument of a plain command, whereas `-command|arg` requires a real subcommand.
     fn exists(&self, allows: bool, commands: &Commands) -> bool {
         match self {
             Self::Category(_) => true,
@@ -292,7 +303,7 @@ impl Target {
         }
     }
 
-    /// Whether it names `command`, whose first argument is `argument`.
+    /// Returns whether this target matches `command` when it is called with `argument` as its first argument.
     pub(super) fn covers(&self, command: &CommandInfo, argument: &[u8]) -> bool {
         let is = |name: &[u8]| name.eq_ignore_ascii_case(command.names().0.as_bytes());
         match self {
@@ -313,7 +324,7 @@ impl Target {
     }
 }
 
-/// What stands before and after the first `sign`.
+/// Splits `text` at the first occurrence of `sign`, or returns `None` if there is none.
 fn split(text: &[u8], sign: u8) -> Option<(&[u8], &[u8])> {
     let mut parts = text.splitn(2, |byte| *byte == sign);
     parts.next().zip(parts.next())

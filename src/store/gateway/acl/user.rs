@@ -1,4 +1,5 @@
-//! A user: what rules make of it, what it may do, and the rules that describe it.
+//! An ACL user: applies rules to it, checks commands against its permissions, and converts it back to rules for
+//! storage and for ACL LIST.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -14,26 +15,30 @@ use crate::gateway::table::Commands;
 use crate::glob;
 use crate::pubsub::{Scope, Topic};
 
-/// The most steps for matching the keys of one command, some milliseconds. After them, keys are refused.
+/// The budget of glob-matching steps for checking one command's keys, which amounts to a few milliseconds. Keys
+/// that cannot be matched within the budget are denied.
 const MATCHING_STEPS: u64 = 4_000_000;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct User {
     pub(crate) name: Vec<u8>,
-    /// Distinguishes it from earlier and later users of that name: see `Catalog::identity`. 0 for a user of a file.
+    /// Distinguishes this user from earlier and later users with the same name (see `Catalog::identity`). It is
+    /// 0 for a user from the `aclfile`.
     pub(crate) identity: u64,
     is_on: bool,
     accepts_any: bool,
     passwords: Vec<Hash>,
     root: Selector,
-    /// Further rights. One selector must allow a command and all of its keys.
+    /// Additional sets of permissions besides `root`. A command is allowed only if a single selector allows
+    /// both the command and all of its keys.
     selectors: Vec<Selector>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Selector {
     all_commands: bool,
-    /// Exceptions. The last one that covers a command decides.
+    /// The `+` (`true`) and `-` (`false`) rules that override `all_commands`. The last rule that matches a
+    /// command decides.
     commands: Vec<(bool, Target)>,
     all_keys: bool,
     keys: Vec<(Permissions, Vec<u8>)>,
@@ -41,16 +46,17 @@ struct Selector {
     channels: Vec<Vec<u8>>,
 }
 
-/// What a user may not do.
+/// The result of a failed permission check: the command, and the key or channel that the user may not access.
 #[derive(Debug)]
 pub(crate) struct Denial<'a> {
     pub(crate) command: &'static CommandInfo,
-    /// A key, a pattern of keys or a channel. `None` if it is the command itself.
+    /// The denied key, key pattern or channel. `None` if the command itself was denied.
     pub(crate) key: Option<&'a Bytes>,
 }
 
 impl Denial<'_> {
-    /// The error for the client. It omits the key, because a script may have found a name that the user must not see.
+    /// Returns the error message for the client. The message omits the key, because a script may have
+    /// discovered a key name that the user must not see.
     pub(crate) fn text(&self, user: &[u8]) -> String {
         match self.key {
             Some(_) if self.command.channels.is_some() => "No permissions to access a channel".into(),
@@ -63,24 +69,30 @@ impl Denial<'_> {
         }
     }
 
-    /// The command's own error, if what was denied is a pattern among these `arguments`.
+    /// Returns the command's own error message if the denied argument is a key pattern, such as the `BY`
+    /// pattern of SORT. Otherwise returns `None`.
     pub(crate) fn error_of_pattern(&self, arguments: &[Bytes]) -> Option<&'static str> {
         let (pattern, error) = self.command.key_specs().find_map(|spec| spec.pattern_among(arguments))?;
-        // A key may be spelled as the pattern is.
+        // Compare addresses, not contents, because an ordinary key argument may have the same text as the
+        // pattern.
         core::ptr::eq(self.key?, pattern).then_some(error)
     }
 }
 
 impl User {
-    /// Redis shows this flag for every user. Payloads are always checked here.
+    /// A flag that Redis lists for every user. This server always validates payloads, so the flag cannot be
+    /// turned off.
     pub(crate) const SANITIZES: &[u8] = b"sanitize-payload";
 
-    /// A user who may do nothing.
+    /// Creates a disabled user without passwords or permissions.
     pub(crate) fn new(name: &[u8]) -> Self {
         Self { name: name.into(), ..Self::default() }
     }
 
-    /// The user of a record in the catalog. If this build cannot read its rules, it may do nothing.
+    /// Parses a user from its record in the catalog. An empty record means that the user does not exist, except
+    /// for the default user, who then has all permissions.
+    ///
+    /// If this build cannot parse the rules, the user gets no permissions.
     pub(crate) fn stored(name: &[u8], record: &[u8]) -> Option<Self> {
         let text: &[u8] = match (name, record) {
             (DEFAULT, []) => b"on nopass ~* &* +@all",
@@ -91,7 +103,7 @@ impl User {
         Some(user.unwrap_or_else(|_| Self::new(name)))
     }
 
-    /// The user after these rules.
+    /// Applies `rules` in order, and returns the resulting user.
     pub(crate) fn with(mut self, rules: &[Rule]) -> Result<Self, RuleError> {
         for Rule { change, shown } in rules {
             self.apply(change).map_err(|why| RuleError { shown: shown.clone(), why: Some(why) })?;
@@ -132,7 +144,8 @@ impl User {
         !self.accepts_any
     }
 
-    /// Whether it can log in with this password, or without one.
+    /// Returns whether the user is enabled and can log in with `password`. `None` stands for a login without a
+    /// password.
     pub(crate) fn accepts(&self, password: Option<&Hash>) -> bool {
         self.is_on
             && (self.accepts_any || password.is_some_and(|hash| self.passwords.iter().any(|it| it.is(hash))))
@@ -146,13 +159,14 @@ impl User {
         self.root.all_channels
     }
 
-    /// Whether it may stay subscribed to `topic`.
+    /// Returns whether the user's channel permissions allow a subscription to `topic`.
     pub(crate) fn may_subscribe(&self, topic: &Topic) -> bool {
         let mut steps = MATCHING_STEPS;
         self.all_selectors().any(|selector| selector.allows_channel(topic.scope, &topic.name, &mut steps))
     }
 
-    /// Whether it gets a message of `channel` by the pattern `*`, which a user for Sentinels may subscribe to.
+    /// Returns whether a subscription to the pattern `*` may deliver messages of `channel` to this user. A user
+    /// that is restricted to Sentinel channels may subscribe to `*`, but receives only those channels.
     pub(crate) fn may_overhear(&self, channel: &[u8]) -> bool {
         is_sentinel_channel(channel) || self.all_selectors().any(|selector| selector.all_channels)
     }
@@ -163,7 +177,7 @@ impl User {
             .any(|selector| selector.allows_key(key, KeyAccess::RO_ACCESS.permissions, &mut steps))
     }
 
-    /// Whether it may run any command of `@admin`.
+    /// Returns whether the user may run at least one command of the `@admin` category.
     pub(crate) fn is_admin(&self, commands: &Commands) -> bool {
         commands.offered_with_subcommands().filter(|row| row.has(Flag::Admin)).any(|row| {
             let argument = row.names().1.unwrap_or_default().as_bytes();
@@ -171,8 +185,9 @@ impl User {
         })
     }
 
-    /// Whether it may run a command of `@admin` as an administrator: by `@admin`, `@dangerous`, `@all` or the
-    /// command's full name. A right that it has only by a rule such as `+@write` or `+session` does not count.
+    /// Returns whether the user was explicitly granted the admin command `command`, through `@admin`,
+    /// `@dangerous`, `@all` or the subcommand's full name. Permission that comes only from a broader rule such
+    /// as `+@write` or `+session` does not count.
     pub(crate) fn administers(&self, command: &CommandInfo) -> bool {
         let argument = command.names().1.unwrap_or_default().as_bytes();
         let is_deliberate = |target: &Target| match target {
@@ -191,7 +206,10 @@ impl User {
         core::iter::once(&self.root).chain(&self.selectors)
     }
 
-    /// Whether it may run a command. As in Redis, the selector that got furthest gives the reason.
+    /// Checks that the user may run a command, including all of its keys or channels.
+    ///
+    /// If several selectors deny the command, the error comes from the selector that accepted the most keys
+    /// before it failed, as in Redis.
     pub(crate) fn authorize<'a>(
         &self,
         command: &'static CommandInfo,
@@ -229,19 +247,20 @@ impl User {
         [state].into_iter().chain(self.accepts_any.then_some("nopass")).map(str::as_bytes)
     }
 
-    /// Rules that make this user of a new one, for ACL LIST and the catalog.
+    /// Returns the ACL rules that recreate this user when they are applied to a new user. ACL LIST shows this
+    /// text, and the catalog stores it.
     pub(crate) fn rules(&self) -> Vec<u8> {
         let passwords = self.passwords.iter().map(|hash| [b"#", hash.hex().as_bytes()].concat());
         joined(self.flags().map(Vec::from).chain(passwords).chain([self.grants()]))
     }
 
-    /// Those of its rules that say what it may do.
+    /// Returns the user's rules for commands, keys and channels, without the flags and passwords.
     pub(crate) fn grants(&self) -> Vec<u8> {
         let selectors = self.selectors.iter().map(|selector| [b"(", &selector.rules()[..], b")"].concat());
         joined([self.root.rules()].into_iter().chain(selectors))
     }
 
-    /// The reply to ACL GETUSER.
+    /// Appends the reply to ACL GETUSER.
     pub(crate) fn describe(&self, out: &mut Vec<u8>) {
         write::map(out, 6);
         write::bulk(out, b"flags");
@@ -313,7 +332,8 @@ impl Selector {
         self.all_keys || self.keys.iter().any(grants)
     }
 
-    /// A pattern among `arguments`, unless its rights hold for all keys. As in Redis, only `*` grants that.
+    /// Returns the key pattern in `arguments` (such as the `BY` pattern of SORT) if this selector denies it. A
+    /// pattern can reach any key, so as in Redis it requires access to all keys (`*`).
     fn refused_pattern<'a>(&self, command: &CommandInfo, arguments: &'a [Bytes]) -> Option<&'a Bytes> {
         command.key_specs().find_map(|spec| {
             let (pattern, _) = spec.pattern_among(arguments)?;
@@ -324,7 +344,8 @@ impl Selector {
         })
     }
 
-    /// As in Redis, a client's pattern must be one of the user's, letter by letter.
+    /// Returns whether this selector allows the channel or pattern `name`. As in Redis, a pattern for
+    /// PSUBSCRIBE must be literally equal to one of the user's patterns.
     fn allows_channel(&self, scope: Scope, name: &[u8], steps: &mut u64) -> bool {
         let grants = |pattern: &Vec<u8>| {
             if scope == Scope::Pattern {
@@ -333,7 +354,8 @@ impl Selector {
                 glob::matches(pattern, name, steps) == Some(true)
             }
         };
-        // Libraries ask a Sentinel for more than the one channel that they need.
+        // Permission for `+switch-master` extends to all Sentinel channels and to the pattern `*`, because
+        // client libraries subscribe to more than the one channel that they need.
         let is_of_sentinel = match scope {
             Scope::Channel => is_sentinel_channel(name),
             Scope::Pattern => name == b"*",
@@ -344,14 +366,15 @@ impl Selector {
             || (is_of_sentinel && self.channels.iter().any(|it| it == SWITCH_MASTER))
     }
 
-    /// The rules for commands, keys and channels.
+    /// Returns this selector's rules as three strings: for commands, for keys and for channels.
     fn parts(&self) -> [Vec<u8>; 3] {
         let rule = |start: &str, rest: &[u8]| [start.as_bytes(), rest].concat();
         let sign = |allows| if allows { "+" } else { "-" };
         let commands = self.commands.iter().map(|(allows, target)| rule(sign(*allows), &target.text()));
         let keys =
             self.keys.iter().map(|(permissions, pattern)| match (permissions.read, permissions.write) {
-                // `~*` would be read back as `allkeys`, which no pattern may follow.
+                // Write `%RW~*`, because `~*` would be parsed back as `allkeys`, after which further patterns
+                // are an error.
                 (true, true) if pattern == b"*" => rule("%RW~", pattern),
                 (true, true) => rule("~", pattern),
                 (true, false) => rule("%R~", pattern),
@@ -395,7 +418,7 @@ mod tests {
     use crate::rng::Rng;
 
     #[test]
-    fn every_user_comes_back_from_its_stored_rules() {
+    fn random_acl_users_round_trip_through_their_stored_rules() {
         let chunks: Vec<_> =
             "on,nopass,>p,~,%R~,%W~,&,*,*,a,(,),+get,-@slow,+@all,|,+config|get, ,\n".split(',').collect();
         let (mut rng, mut applied) = (Rng::new(1), 0);
@@ -415,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn stored_rules_may_name_new_commands_and_allow_nothing_if_unreadable() {
+    fn stored_acl_rules_accept_unknown_commands_and_deny_all_if_unparsable() {
         assert!(User::stored(b"u", b"on nopass +@all -newer").unwrap().accepts(None));
         assert_eq!(User::stored(DEFAULT, b"on nopass +@all ?newer"), Some(User::new(DEFAULT)));
     }

@@ -1,4 +1,7 @@
-//! What a connection asks of its driver.
+//! The actions that a connection asks its driver to perform.
+//!
+//! A connection does no I/O, and cannot reach the node or other connections. It queues an `Action` instead, and
+//! the driver passes any result back as an `Event`.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -15,126 +18,139 @@ use crate::gateway::reply::{NO_DRIVER, Reply, number};
 use crate::node::RequestId;
 use crate::replica::Request;
 
-/// A request of a connection to its driver.
+/// An action that a connection asks its driver to perform.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Action {
-    /// Step `node::Event::Request` with these values.
+    /// Submit a request to the node, by stepping `node::Event::Request` with these values.
     Request {
         /// The id of the request.
         id: RequestId,
-        /// The epoch of the connection.
+        /// The connection's epoch. After refusing a write, the node refuses the connection's later requests
+        /// with the same epoch, so that the rest of the pipeline does not run.
         epoch: u32,
-        /// The request.
+        /// The request to submit.
         request: Request,
     },
-    /// Collect [`Connection::describe`](super::Connection::describe) of all connections, and step
-    /// `Event::Clients` with it.
+    /// Call [`Connection::describe`](super::Connection::describe) on all connections, and pass the collected
+    /// lines to this connection as `Event::Clients`.
     ListClients,
-    /// Step `node::Event::TakeSnapshot`.
+    /// Make the node take a snapshot, by stepping `node::Event::TakeSnapshot`.
     TakeSnapshot,
-    /// Close the connection once its output is written.
+    /// Close the socket once the connection's remaining output is written.
     Close,
-    /// Perform the order, and step `Event::Reply` with the client's reply in RESP3 as
-    /// [`Outcome::Reply`](crate::replica::Outcome::Reply). Only if
+    /// Perform a driver request, then step `Event::Reply` with the client's reply, in RESP3, as
+    /// [`Outcome::Reply`](crate::replica::Outcome::Reply). Emitted only if
     /// [`Process::takes_orders`](crate::gateway::Process::takes_orders) is set.
     Order {
-        /// The connection, and the number for the reply.
+        /// The id of the connection, and the request number to use in `Event::Reply`.
         id: RequestId,
-        /// What to do.
+        /// The request that the driver must perform.
         order: Box<DriverRequest>,
     },
-    /// Step `node::Event::Listen` for this connection. Only if [`Process::delivers`](crate::gateway::Process::delivers)
-    /// is set.
+    /// Subscribe or unsubscribe this connection at the node, by stepping `node::Event::Listen`. Emitted only if
+    /// [`Process::delivers`](crate::gateway::Process::delivers) is set.
     Listen {
-        /// The topic.
+        /// The channel, pattern or shard channel.
         topic: crate::pubsub::Topic,
-        /// Whether it subscribes.
+        /// `true` to subscribe, `false` to unsubscribe.
         listens: bool,
     },
-    /// Step `node::Event::Observe` for this connection. Only if [`Process::relays`](crate::gateway::Process::relays) is
-    /// set.
+    /// Tell the node which keys or topics this connection is interested in, by stepping `node::Event::Observe`.
+    /// Emitted only if [`Process::relays`](crate::gateway::Process::relays) is set.
     Observe(crate::pubsub::Interest),
-    /// Step `Event::Notice` on another connection, or else `Event::Missing` on this one. Only if
+    /// Deliver a message to another connection, by stepping `Event::Notice` on it. If that connection does not
+    /// exist, step `Event::Missing` on the sender instead. Emitted only if
     /// [`Process::relays`](crate::gateway::Process::relays) is set.
     Tell {
-        /// The other connection.
+        /// The id of the receiving connection.
         to: u64,
-        /// For the event.
+        /// The message to pass in `Event::Notice`.
         notice: super::Notice,
     },
-    /// Log a refused login or an administrative command. Only if
+    /// Write a line to the audit log, for a denied login or an administrative command. Emitted only if
     /// [`Process::takes_orders`](crate::gateway::Process::takes_orders) is set.
     Audit {
-        /// Who, from where, and what. Printable ASCII without passwords.
+        /// The log line, with the user, the client address and the command. It is printable ASCII and contains
+        /// no passwords.
         line: String,
-        /// Whether it is an allowed command that changes nothing, such as those of monitoring.
+        /// Whether the command was allowed and changes nothing, like the commands that monitoring tools send.
         is_routine: bool,
     },
 }
 
-/// What [`Action::Order`] asks for, and the reply that the client expects.
+/// The work that [`Action::Order`] asks the driver to do. Each variant also describes the reply that the driver
+/// must return.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum DriverRequest {
-    /// CLIENT KILL: step `Event::Kill` on the victims. The reply is [`Victims::reply`].
+    /// CLIENT KILL: step `Event::Kill` on each matching connection. The reply comes from [`Victims::reply`].
     Kill(Victims),
-    /// CLIENT UNBLOCK: step `Event::Unblock` on a connection if it [waits](Connection::is_waiting). `:1` if it
-    /// does, and `:0` otherwise.
+    /// CLIENT UNBLOCK: step `Event::Unblock` on a connection if it is [waiting](Connection::is_waiting) in a
+    /// blocking command. The reply is `:1` if it was waiting, and `:0` otherwise.
     Unblock {
-        /// The connection.
+        /// The id of the connection to unblock.
         connection: u64,
-        /// For the event.
+        /// The value to pass in `Event::Unblock`: whether the blocked command ends with an error.
         is_error: bool,
     },
-    /// ACL LOAD: read the file of users again. `+OK`.
+    /// ACL LOAD: reload the `aclfile`. The reply is `+OK`.
     LoadUsers,
-    /// ACL GENPASS: a string of so many hexadecimal digits that cannot be guessed.
+    /// ACL GENPASS: reply with a string of this many cryptographically random hexadecimal digits.
     RandomDigits(usize),
-    /// CONFIG SET: change these of [`Process::settings`](crate::gateway::Process::settings), all or none. `+OK`.
+    /// CONFIG SET: change the given entries of [`Process::settings`](crate::gateway::Process::settings)
+    /// atomically. The reply is `+OK`.
     Configure(Vec<(&'static str, String)>),
-    /// SNAPSHOT OPEN: begin a [backup](crate::node::Node::backup). A map with `id`, `index`, `term` and `digest`.
+    /// SNAPSHOT OPEN: begin a [backup](crate::node::Node::backup). The reply is a map with `id`, `index`,
+    /// `term` and `digest`.
     OpenBackup,
-    /// SNAPSHOT READ: a string with bytes of a backup, which is empty at its end.
+    /// SNAPSHOT READ: reply with the next chunk of a backup as a string. An empty string marks the end of the
+    /// backup.
     ReadBackup {
-        /// The backup.
+        /// The id that SNAPSHOT OPEN returned.
         id: u64,
-        /// Where the last piece ended, or where it began if it was lost.
+        /// The byte offset to read from: the end of the previous chunk, or its start if the client did not
+        /// receive it.
         offset: u64,
-        /// The most bytes, at least 1.
+        /// The maximum number of bytes to return, at least 1.
         count: u64,
     },
-    /// SNAPSHOT CLOSE: release the backup with this id. `+OK`.
+    /// SNAPSHOT CLOSE: release the backup with this id. The reply is `+OK`.
     CloseBackup(u64),
-    /// CLIENT TRACKING with REDIRECT: `:1` if there is a connection with this id, and `:0` otherwise.
+    /// CLIENT TRACKING with REDIRECT: reply `:1` if a connection with this id exists, and `:0` otherwise.
     Find(u64),
-    /// SYNC: begin an RDB file of the store. The outcome is an empty [`Piece`](crate::replica::Outcome::Piece).
+    /// SYNC: begin to dump the store as an RDB file. The outcome is an empty first chunk
+    /// ([`Piece`](crate::replica::Outcome::Piece)).
     OpenDump {
-        /// Whether it has the keys too, and not only the functions.
+        /// Whether the dump includes the keys. Otherwise it contains only the function libraries.
         has_keys: bool,
     },
-    /// The next bytes for that client as a `Piece`, or the last ones as a `Reply`.
+    /// Return the next chunk of this client's RDB dump as `Outcome::Piece`, or the last chunk as
+    /// `Outcome::Reply`.
     ReadDump,
-    /// SHUTDOWN: stop the node cleanly. The reply is empty.
+    /// SHUTDOWN: stop the node gracefully. The reply is empty.
     Stop,
-    /// [Run](super::Encoding::run) this on another thread, which gives the outcome. Only if the node
-    /// [defers heavy work](crate::node::Node::defer_heavy_work).
+    /// [Run](super::Encoding::run) this encoding job on another thread, and reply with the outcome that it
+    /// returns. Requested only if the node [defers heavy work](crate::node::Node::defer_heavy_work).
     Encode(super::Encoding),
 }
 
-/// The connections that CLIENT KILL names: those that match all of its filters.
+/// Selects the connections that a CLIENT KILL closes: those that match all of its filters.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Victims {
     pub(in crate::gateway) filter: Filter,
     pub(in crate::gateway) now: crate::time::Micros,
-    /// `CLIENT KILL address`, which has other replies.
+    /// Whether the command has the old form `CLIENT KILL address`, which replies with `+OK` or an error instead
+    /// of a count.
     pub(in crate::gateway) is_old_form: bool,
 }
 
 impl Victims {
-    /// Whether `connection` is one. `local_address` returns the server's end of its socket, as `host:port`.
+    /// Returns whether `connection` is to be killed. `local_address` returns the local address of its socket as
+    /// `host:port`, and is called only if the connection does not know that address.
     pub fn include(&self, connection: &Connection, local_address: impl FnOnce() -> String) -> bool {
-        // The first field of a name counts.
+        // The filter uses the first field with a given name, so this `laddr` overrides the empty field that
+        // `describe` appends.
         let mut line = if connection.client.local.is_empty() {
             alloc::format!("laddr={} ", local_address()).into()
         } else {
@@ -144,7 +160,7 @@ impl Victims {
         self.filter.selects(&line)
     }
 
-    /// The reply after so many connections were killed.
+    /// Returns the reply to CLIENT KILL, given the number of connections that were killed.
     pub fn reply(&self, killed: usize) -> Vec<u8> {
         let mut out = Vec::new();
         match (self.is_old_form, killed) {
@@ -157,7 +173,8 @@ impl Victims {
 }
 
 impl Connection {
-    /// Gives an order to the driver. No later command runs before its reply.
+    /// Sends a request to the driver, and blocks later commands until its reply arrives. `then` says how to
+    /// handle that reply.
     pub(super) fn order(&mut self, order: DriverRequest, then: Continuation, step: &mut Step<'_>) {
         if !step.context.process.takes_orders {
             return self.answer_now(Reply::error(NO_DRIVER));
@@ -175,22 +192,22 @@ impl Connection {
     }
 }
 
-/// Commands of at most this many bytes share an allocation.
+/// Commands that encode to at most this many bytes are written into a shared buffer, to save allocations.
 const SHORT: usize = 2 << 10;
 
-/// The most bytes that the encoding adds to an argument.
+/// The maximum overhead of the encoding per argument, in bytes.
 const EACH: usize = 10;
 
-/// The size of a shared allocation. A small command that waits keeps at most this much memory in
-/// use.
+/// The size of a shared buffer for encoded commands, in bytes. A pending short command keeps its whole buffer
+/// alive, so this bounds the memory that it can pin.
 const BLOCK: usize = 16 << 10;
 
-/// The actions of connections, in order, and the memory for their commands. If many connections are
-/// stepped with the same `Actions`, one allocation serves many commands.
+/// A queue of the actions that connections have emitted, together with a buffer for encoding their commands.
+/// Stepping many connections with the same `Actions` lets one allocation serve many commands.
 #[derive(Debug, Default)]
 pub struct Actions {
     list: VecDeque<Action>,
-    /// Empty between steps.
+    /// The short commands collected during the current step, to be sent as one request. Empty between steps.
     pub(in crate::gateway) batch: Batch,
     pub(in crate::gateway) space: BytesMut,
 }
@@ -215,8 +232,8 @@ impl Actions {
         self.list.push_back(action);
     }
 
-    /// Memory for a short command with these arguments, shared with others. `None` for a long one,
-    /// or one with very many arguments.
+    /// Returns the shared buffer in which to encode a short command. Returns `None` if the command is too long
+    /// or has too many arguments, and so needs its own allocation.
     pub(super) fn space_for(&mut self, arguments: &[Bytes]) -> Option<&mut BytesMut> {
         if arguments.iter().map(|argument| argument.len() + EACH).sum::<usize>() > SHORT {
             return None;

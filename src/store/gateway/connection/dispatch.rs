@@ -1,4 +1,12 @@
-//! Takes one parsed command to its response. Every command of a client passes the same checks here.
+//! Dispatches one parsed command: checks it, and turns it into a reply or a request.
+//!
+//! Every command of a client enters through `Connection::run`. An ordinary data command takes a fast path that
+//! only encodes and submits it. All other commands go through `admit_and_run`, which applies the checks of the
+//! `admission` folder.
+//!
+//! Some checks depend on replicated state, such as the cluster's feature level, and this node may lag behind.
+//! Before such a check rejects a command, `catch_up` waits for a read barrier and then dispatches the command a
+//! second time, with `is_caught_up` set.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -24,8 +32,10 @@ use crate::rng::Rng;
 use crate::time::Now;
 
 impl Connection {
-    /// Runs the current command, or queues it after MULTI. `is_caught_up` says that this node has just learned
-    /// the cluster's level.
+    /// Runs the current command, or queues it if a transaction is open.
+    ///
+    /// `is_caught_up` is set when the command is dispatched again after a read barrier (see `catch_up`). This
+    /// node then knows the cluster's current feature level, so a failed check is final.
     #[inline]
     pub(super) fn run(&mut self, arguments: &[Bytes], is_caught_up: bool, step: &mut Step<'_>) {
         match self.current.command.and_then(|id| self.commands.spec(id)) {
@@ -48,7 +58,10 @@ impl Connection {
         }
     }
 
-    /// Whether [`admit`](Self::admit) has nothing to check that encoding does not: the usual command.
+    /// Returns whether a data command can take the fast path, which skips [`admit`](Self::admit).
+    ///
+    /// That is the case if encoding the command already checks everything that applies to it. A new admission
+    /// check must make this function return `false` whenever the check could refuse a command.
     #[inline]
     fn is_plain(&self, info: &CommandInfo, step: &Step<'_>) -> bool {
         self.login.passes(info)
@@ -63,6 +76,19 @@ impl Connection {
             && !step.context.process.is_watched(step.now.mono)
     }
 
+    /// Runs a command through all checks, and then queues or executes it. This is the slow path of `run`.
+    ///
+    /// The stages are:
+    ///
+    /// 1. Resolve the subcommand.
+    /// 2. Hold the command back during startup or CLIENT PAUSE.
+    /// 3. Check the arity, the login, the permissions and the hash slots (`admit`).
+    /// 4. Check the feature level, and catch up first if this node's view may be outdated.
+    /// 5. Show the command to monitors, and register its keys for client-side caching.
+    /// 6. Queue the command if a transaction is open, and otherwise call its handler or encode it.
+    ///
+    /// A command that is held back or catches up passes the first four stages again later. In the body,
+    /// `innermost` is the command inside a `ONCE` wrapper, and `executes` says whether that command is EXEC.
     #[inline(never)]
     fn admit_and_run(
         &mut self,
@@ -103,19 +129,23 @@ impl Connection {
         }
         match self.check_level(innermost, its_arguments, step) {
             Ok(()) if is_caught_up || !takes_old_form(&innermost, its_arguments, step) => {}
-            // The level never falls, so no earlier attempt has run either.
+            // This node is up to date, and the feature level never decreases. No earlier attempt of this
+            // command can have run either, so the error is final even for a `ONCE` retry.
             Err(error) if is_caught_up => {
                 self.mark_invalid();
                 return self.refuse(spec, arguments, executes, &error.to_string(), step);
             }
             Ok(()) | Err(_) => return self.catch_up(arguments, step),
         }
+        // EXEC changes subscriptions immediately and cannot wait for the leader halfway, so a transaction with
+        // SUBSCRIBE or UNSUBSCRIBE passes a read barrier first.
         if executes && !is_caught_up && self.transaction.as_ref().is_some_and(|it| it.subscribes()) {
             return self.catch_up(arguments, step);
         }
         let is_queued = self.transaction.is_some() && in_multi(spec) != InMulti::Runs && !executes;
         let lacks_room = is_queued && step.context.process.usage.is_full && spec.has(Flag::DenyOom);
-        // This node may not have applied the removals that its client has seen.
+        // Catch up before replying `OOM`. The client may already have freed memory through deletions that this
+        // node has not applied yet.
         if lacks_room
             && !is_caught_up
             && self.transaction.as_ref().is_some_and(|it| it.failure.is_none() && !it.lacks_room)
@@ -141,7 +171,9 @@ impl Connection {
         self.act_on(response, spec, step);
     }
 
-    /// Answers a command that was not admitted. If it `executes` a transaction, that ends.
+    /// Replies with `error` to a command that failed admission. If the command is EXEC (`executes`), the
+    /// transaction is discarded. A refused `ONCE` may have to be answered by its session instead (see
+    /// `once.rs`).
     #[cold]
     fn refuse(
         &mut self,
@@ -164,12 +196,15 @@ impl Connection {
         }
     }
 
+    /// Carries out the response to a command: queues its reply, or passes its request to the node or the
+    /// driver.
     #[inline(always)]
     fn act_on(&mut self, response: Result<Response, Reply>, spec: CommandSpec, step: &mut Step<'_>) {
         match (response, spec) {
             (Ok(Response::Reply(reply)), _) | (Err(reply), CommandSpec::Server(_)) => self.answer_now(reply),
             (Err(error), CommandSpec::Data(_)) => self.reject(error),
-            // Joined with the next command, its reply might be part of one long reply.
+            // CLIENT REPLY SKIP suppresses only this reply, so send the command on its own. If it were joined
+            // with the next command, both replies might arrive as one chunked reply that cannot be split.
             (Ok(Response::Request(request @ NodeRequest { continuation: Continuation::Pass, .. })), _)
                 if self.is_skipped() =>
             {
@@ -188,7 +223,8 @@ impl Connection {
         }
     }
 
-    /// Holds back a command of an application that would fail because the node has just started.
+    /// Holds back an application's command while the node is starting, if it would fail with `LOADING` or
+    /// depends on users that are not loaded yet. Returns whether the command was held back.
     fn await_start(&mut self, spec: CommandSpec, arguments: &[Bytes], step: &Step<'_>) -> bool {
         let process = step.context.process;
         let would_fail = || match spec.name {
@@ -202,7 +238,9 @@ impl Connection {
         waits
     }
 
-    /// Checks a command in Redis's order: arity, login, rights, the state of the connection.
+    /// Checks a command in the same order as Redis: the arity, the login, the permissions, and the state of the
+    /// connection. Then applies the checks for hash slots and for the node's options. Returns the error text if
+    /// a check fails.
     fn admit(
         &mut self,
         spec: CommandSpec,
@@ -248,7 +286,8 @@ impl Connection {
         self.check_guards(self.commands.carried(spec, arguments).map_or(spec, |(inner, _)| inner), step)
     }
 
-    /// Checks that the cluster has the level for a command, as far as this node knows it.
+    /// Checks that the cluster's feature level, as far as this node knows it, supports the command and the
+    /// selected database.
     fn check_level(
         &mut self,
         spec: CommandSpec,
@@ -258,8 +297,9 @@ impl Connection {
         let level = step.context.process.version.machine;
         spec.check_level(level)?;
         if spec.needs == Needs::Selection {
-            // Clients send SELECT once, as they connect, and some go on after its error. A node that cannot
-            // learn the level yet accepts it, because each command for that database is checked again.
+            // Accept SELECT if this node cannot learn the feature level yet. Clients send SELECT only once,
+            // when they connect, and some ignore its error. Accepting is safe, because each later command for
+            // that database is checked again.
             let can_learn = || !step.context.process.loading && topology::leader(step.context.node).is_some();
             if self.commands.database_in(arguments).is_ok_and(|database| database.level() > level)
                 && can_learn()
@@ -273,12 +313,14 @@ impl Connection {
         Ok(())
     }
 
-    /// Whether replies and messages could be confused, so that few commands are allowed.
+    /// Returns whether the connection is a RESP2 subscriber. RESP2 cannot distinguish replies from pub/sub
+    /// messages, so only a few commands are allowed in this mode.
     pub(in crate::gateway) fn is_in_subscriber_mode(&self) -> bool {
         self.subscriber.is_some() && self.protocol == Protocol::Resp2
     }
 
-    /// Answers a command that did not run. A transaction that lacks it must not run either.
+    /// Replies with `error` to a command that did not run. If a transaction is open, its EXEC will fail too,
+    /// because it must not run without this command.
     #[cold]
     pub(super) fn reject(&mut self, error: Reply) {
         self.fail_transaction(&error);
@@ -286,28 +328,36 @@ impl Connection {
         self.answer_now(error);
     }
 
-    /// The same for a command that no node can ever have run.
+    /// Rejects a command that no node can ever have run, such as an unknown command. The error is final even
+    /// for a `ONCE` retry.
     #[cold]
     pub(super) fn reject_invalid(&mut self, error: Reply) {
         self.mark_invalid();
         self.reject(error);
     }
 
-    /// Notes that no node can ever have run the current command, so its error is final also within `ONCE`.
+    /// Marks the current command as invalid: no node can ever have run it. Its error is then final even for a
+    /// `ONCE` retry, and is not turned into `TRYAGAIN`.
     pub(in crate::gateway) fn mark_invalid(&mut self) {
         self.current.marks |= Stamp::INVALID;
     }
 
-    /// A node that has just started, or whose cluster has, may not have applied the raise of the level yet.
+    /// Postpones the current command until this node has caught up with the leader.
+    ///
+    /// Sends a read barrier, and dispatches the command again when the barrier completes. This prevents
+    /// spurious errors: for example, a node that has just started may not yet have applied the log entry that
+    /// upgrades the feature level.
     #[cold]
     pub(super) fn catch_up(&mut self, arguments: &[Bytes], step: &mut Step<'_>) {
-        // The statistics count the command when it runs again.
+        // Move the command's stamp out of `current`, so that the statistics count the command only once, when
+        // it runs again.
         let catch_up = CatchUp::new(core::mem::take(&mut self.current), arguments);
         let barrier = NodeRequest::new(Kind::Write, Request::Barrier, 0);
         self.submit(barrier.then(Continuation::CatchUp(Box::new(catch_up))), step);
     }
 
-    /// Calls the handler of an admitted command, or encodes it.
+    /// Produces the response to an admitted command: calls the handler of a server command, or encodes a data
+    /// command as a request.
     pub(super) fn respond(
         &mut self,
         spec: CommandSpec,
@@ -331,6 +381,8 @@ impl Connection {
         }
     }
 
+    /// Encodes a data command as a request for the node. Adds whatever else the command's spec needs, such as a
+    /// random seed, or the continuation of a blocking command or of KEYS.
     #[inline(always)]
     pub(super) fn request_of(
         &self,
@@ -344,7 +396,8 @@ impl Connection {
             Needs::Nothing | Needs::Help | Needs::Selection => NodeRequest::of(call, slot, is_local),
             Needs::RandomNumber => NodeRequest::of(call.drawing(|| self.draw(step.now)), slot, is_local),
             Needs::Waiting(at) => match kv::timeout(at, arguments) {
-                // Nothing blocks in a transaction, or for a client that has sent its last byte.
+                // A command such as BLPOP does not block inside a transaction, or after the client has closed
+                // its sending side.
                 Some(timeout) if self.transaction.is_none() && !self.inbound.has_ended => {
                     let tries_first = at == TimeoutAt::Block
                         && step.context.process.version.machine >= kv::level::REDIS_7_4;
@@ -360,7 +413,8 @@ impl Connection {
         })
     }
 
-    /// Encodes a command. Also returns the hash slot of its first key, if redirects need it.
+    /// Checks the lengths of a command's arguments, and encodes it. Also returns the hash slot of the first
+    /// key, if `MOVED` redirects need it.
     #[inline(always)]
     pub(in crate::gateway) fn encode(
         &self,
@@ -372,7 +426,8 @@ impl Connection {
         if let Some(Some(call)) = self.encoded.as_deref() {
             return Ok((call.clone(), slot));
         }
-        // A queued command may wait for long, and must not keep the memory of others alive.
+        // Do not encode a queued command in the buffer shared by all connections: it may wait a long time for
+        // EXEC, and would keep the whole buffer alive. A large transaction has swapped in its own buffer.
         let shared = if self.transaction.as_ref().is_none_or(|it| it.has_own_space()) {
             step.out.space_for(arguments)
         } else {
@@ -388,19 +443,23 @@ impl Connection {
         Ok((self.prefix(info).wrap(call, space), slot))
     }
 
-    /// The prefix of the next command.
+    /// Returns the prefix with which the next command is encoded: the selected database and, if the reply
+    /// depends on it, the client's protocol version.
     #[inline]
     pub(super) fn prefix(&self, info: &CommandInfo) -> Prefix {
         let database = self.database();
         if info.is_by_protocol { database.with_resp2(self.protocol == Protocol::Resp2) } else { database }
     }
 
-    /// A random number that differs for each command of each connection.
+    /// Returns a pseudo-random number for commands such as SPOP. It is derived from the time, the connection id
+    /// and the input offset, so it differs for each command.
     pub(in crate::gateway) fn draw(&self, now: Now) -> u64 {
         Rng::stream(now.mono ^ self.id.rotate_left(32), self.inbound.consumed).next_u64()
     }
 
-    /// EVAL_RO passes the log if its text is new, so that EVALSHA finds that on every node.
+    /// Turns an EVAL_RO into a write if the cluster does not know the script's text yet. The text then goes
+    /// through the Raft log, so that a later EVALSHA finds it on every node. Otherwise returns `call`
+    /// unchanged.
     #[inline(never)]
     fn keeping_text(&self, call: Call, arguments: &[Bytes], step: &Step<'_>) -> Call {
         let process = step.context.process;
@@ -417,10 +476,12 @@ impl Connection {
         self.database().wrap(scripted::pack(arguments, true, &mut BytesMut::new()), &mut BytesMut::new())
     }
 
-    /// Adds the rules of this connection's user to a script.
+    /// Attaches the ACL rules of this connection's user to a request that runs a script, so that the node that
+    /// runs it can enforce them. Leaves other requests unchanged.
     #[cold]
     pub(super) fn restrict(&self, request: &mut Request, step: &Step<'_>) {
-        // A session would keep the report as a part of the reply.
+        // Ask for no report of the script's calls within `ONCE`, because the session would store the report as
+        // part of the reply.
         let (process, reports) = (step.context.process, !matches!(request.bare(), Request::Once { .. }));
         if let Request::Write(command)
         | Request::Once { command, .. }
@@ -445,8 +506,10 @@ impl Connection {
     }
 }
 
-/// Whether a command would be encoded for level 0, and otherwise for a higher one. The old form is right only
-/// while there is one database: FLUSHALL has the opcode of FLUSHDB then.
+/// Returns whether the command would be encoded in a form that is valid only at feature level 0.
+///
+/// For example, FLUSHALL is encoded as FLUSHDB at level 0, which is correct only while there is a single
+/// database.
 pub(super) fn takes_old_form(info: &CommandInfo, arguments: &[Bytes], step: &Step<'_>) -> bool {
     let encoded = |level| info.encode(arguments, level, &mut BytesMut::new());
     info.old_pack.is_some() && step.context.process.version.machine == 0 && encoded(0) != encoded(1)
@@ -457,9 +520,10 @@ fn unknown_subcommand(container: &CommandInfo, name: &[u8]) -> Reply {
     Reply::quoting("ERR unknown subcommand '", name.get(..128).unwrap_or(name), &end)
 }
 
-/// Whether these words are the first line or the `Host:` line of an HTTP request. A web page can make a browser
-/// send commands in the body of one, to an address that only the browser's machine reaches. So nothing after
-/// this line may run. Redis does the same.
+/// Returns whether the command is really the first line or the `Host:` line of an HTTP request.
+///
+/// A malicious web page can make a browser POST commands to a server that only the browser's machine can reach.
+/// To prevent that attack, nothing after such a line may run. Redis does the same.
 fn is_http(arguments: &[Bytes]) -> bool {
     let is = |name: &[u8]| arguments.first().is_some_and(|first| first.eq_ignore_ascii_case(name));
     is(b"POST") || is(b"Host:")

@@ -1,29 +1,45 @@
-//! One client connection.
+//! A client connection, as a state machine without I/O.
 //!
-//! The path of a command:
+//! The driver (the code that owns the sockets) feeds the connection with input bytes and with the node's
+//! replies. The connection produces output bytes, and `Action`s for the driver to perform.
 //!
-//! * `step` parses input, submits requests and writes replies in order. `timer` says when to wake it.
-//! * `dispatch` admits one command. It asks `login` who may run it, `guards` what the node's options refuse, and
-//!   `slots` what a sharded cluster refuses. `audit` records denials.
-//! * `pipeline` joins short commands, and `mixed` lets reads travel with the writes beside them.
-//! * `continuation` has the commands that take several requests, and `chunks` the replies that do.
-//! * `transaction`, `watch` and `assembly` implement `MULTI`, `WATCH` and the reply to `EXEC`.
+//! # The path of a command
 //!
-//! Rules that hold for every command:
+//! 1. `step.rs` parses the command from the input buffer.
+//! 2. `dispatch.rs` runs the admission checks. It then calls the handler of a server command, or encodes a data
+//!    command as a request for the node.
+//! 3. `step.rs` sends the request, joined with neighbouring commands if possible. If the request must wait for
+//!    earlier requests, it is stored in `Connection::held`.
+//! 4. Each command gets a numbered entry in the reply queue. The node's reply carries that number, and may
+//!    arrive out of order. If the command needs further requests, its `Continuation` says how to go on.
+//! 5. `step.rs` moves the replies at the front of the queue to the output buffer.
 //!
-//! * `closing`: the reply to a write is not dropped. `reservation` holds a write until its reply has memory.
-//! * `once`: no guard gives a final answer to a retry that may have run.
-//! * `refusal`: nothing in a pipeline overtakes a refused write.
-//! * `readonly`: when reads may be stale.
-//! * `memory` counts what one connection holds, and `budget` bounds all connections together.
+//! Parsing stops while a command is held back (`held`), while a pending command blocks later commands
+//! (`is_blocked`), while a long reply is streamed (`long`), and while too many commands or too much output are
+//! pending.
 //!
-//! Dealings with other connections and nodes:
+//! # Rules that hold for every command
 //!
-//! * `tracking` invalidates what the client caches, and `monitor` has `MONITOR`, `SLOWLOG` and `CLIENT PAUSE`.
-//! * `notice` is what connections tell each other, and `filter` selects connections.
-//! * `drain` sends the client to another node.
+//! * The reply to a write is not dropped while the client is reading (`lifecycle/closing.rs`). To bound such
+//!   replies, a write waits until there is memory for its reply (`admission/reservation.rs`).
+//! * No admission check gives a final error to a `ONCE` retry that may already have run (`admission/once.rs`).
+//! * After a refused write, no later data command of the same pipeline runs (`admission/refusal.rs`).
+//! * Reads are linearizable unless the client has sent `READONLY` (`admission/readonly.rs`).
 //!
-//! `queue`, `output` and `client_info` are the connection's state. `action` is what it asks of the driver.
+//! # The files
+//!
+//! | file | purpose |
+//! | --- | --- |
+//! | `mod.rs` | the `Connection` type, its events and its public interface |
+//! | `action.rs` | the actions that a connection asks its driver to perform |
+//! | `step.rs` | the main loop: parses commands, sends requests and writes replies |
+//! | `dispatch.rs` | admits one command, and turns it into a reply or a request |
+//! | `admission/` | the checks before a command runs: login, limits, hash slots, memory for the reply |
+//! | `batching/` | sends several commands as one request: pipelines and transactions |
+//! | `continuation/` | commands that need several requests, such as BLPOP, KEYS and SUBSCRIBE |
+//! | `replies/` | the reply queue, the output buffer, chunked replies and push messages |
+//! | `lifecycle/` | timeouts, memory accounting, draining and closing |
+//! | `inspection/` | CLIENT LIST, MONITOR, SLOWLOG and CLIENT PAUSE |
 
 mod action;
 mod admission;
@@ -68,7 +84,7 @@ use continuation::{blocking, edit, encoding, listing, subscriber};
 use replies::output::Output;
 use replies::queue::{Queue, Stamp};
 
-/// An input of a connection.
+/// An input event that the driver passes to `Connection::step`.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Event {
@@ -80,34 +96,37 @@ pub enum Event {
     Reply {
         /// `RequestId::number` of the request.
         number: u64,
-        /// The outcome.
+        /// The result of the request.
         outcome: Outcome,
     },
-    /// The answer to `Action::ListClients`: [`Connection::describe`] of every connection.
+    /// The answer to `Action::ListClients`: the concatenated lines that [`Connection::describe`] wrote for all
+    /// connections.
     Clients(Vec<u8>),
-    /// The time of [`Connection::wake_at`] has come.
+    /// The time returned by [`Connection::wake_at`] has been reached.
     Wake,
-    /// The keys of `node::Action::Invalidate`.
+    /// Keys that the client may have cached have changed. Carries the keys of `node::Action::Invalidate`;
+    /// `None` stands for all keys.
     Invalidate(Option<Vec<Bytes>>),
-    /// What another connection has sent with [`Action::Tell`].
+    /// A message that another connection has sent to this connection with [`Action::Tell`].
     Notice(Notice),
-    /// The connection that an [`Action::Tell`] of this one has named is gone.
+    /// An [`Action::Tell`] from this connection could not be delivered, because no connection with this id
+    /// exists.
     Missing(u64),
-    /// Run no more commands, and close after the pending replies. A long reply is cut short, unless the
-    /// connection [owes the reply to a write](Connection::owes_reply) with it.
+    /// Stops running commands, and closes the connection after the pending replies. A long reply that is being
+    /// streamed is cut off, unless the connection also [owes the reply to a write](Connection::owes_reply).
     Kill,
-    /// End the command that [waits](Connection::is_waiting), as CLIENT UNBLOCK does.
+    /// Ends a blocking command that is [waiting](Connection::is_waiting), for CLIENT UNBLOCK.
     Unblock {
-        /// Whether its reply is an error. Otherwise it is that of a timeout.
+        /// Whether the command fails with an `UNBLOCKED` error. Otherwise it replies as if it had timed out.
         is_error: bool,
     },
 }
 
-/// What a connection can read while it answers: the status of the node and of the process.
+/// The shared state that a connection can read during a step: the status of the node and of the process.
 pub struct Context<'a> {
-    /// The node.
+    /// The status of the node, which may be computed on demand.
     pub node: &'a Look<'a>,
-    /// The process.
+    /// The state that all connections of this server share.
     pub process: &'a Process,
 }
 
@@ -117,72 +136,80 @@ impl core::fmt::Debug for Context<'_> {
     }
 }
 
-/// The input and output of one step.
+/// The arguments of one call of `Connection::step`, bundled to pass them around: the time, the shared state and
+/// the queue for actions.
 pub(super) struct Step<'a> {
     pub(super) now: Now,
     pub(super) context: &'a Context<'a>,
     pub(super) out: &'a mut Actions,
 }
 
-/// The kinds of commands. Those that pass the log are not pending together with those that do not.
+/// The kind of a pending command, which determines what the command must wait for.
+///
+/// Commands that go through the Raft log (`Write`, `LoggedRead`) are never pending at the same time as plain
+/// reads, because the node could reorder them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     Write,
-    /// A read that travels as a write, because it stands beside one.
+    /// A read that goes through the Raft log like a write, so that it stays in order with the writes next to it
+    /// in the pipeline.
     LoggedRead,
     Read,
-    /// CLIENT LIST, which the driver answers.
+    /// CLIENT LIST, which the driver answers instead of the node.
     List,
 }
 
 impl Kind {
-    /// The kind of the request that carries such a command.
+    /// Returns the kind of request that carries a command of this kind. A logged read is sent as a write.
     #[inline]
     fn of_request(self) -> Self {
         if self == Self::LoggedRead { Self::Write } else { self }
     }
 }
 
-/// What a command comes to.
+/// The result of dispatching a command: either its reply, or the way to obtain the reply.
 #[derive(Debug)]
 pub(super) enum Response {
-    /// The reply is known.
+    /// The reply is available immediately.
     Reply(Reply),
-    /// The node answers.
+    /// A request that must be sent to the node, which produces the reply.
     Request(NodeRequest),
-    /// The driver answers, and no later command runs meanwhile.
+    /// A request that the driver answers. No later command runs until its reply arrives.
     Order(DriverRequest),
-    /// The node answers, once the driver has encoded the transaction.
+    /// A long transaction. The driver first encodes it on another thread, and the request is then sent to the
+    /// node.
     Encode(Box<(Encoding, NodeRequest)>),
-    /// CLIENT LIST, for which the driver describes all connections.
+    /// CLIENT LIST. The driver collects a description of every connection, to which this filter is applied.
     ListClients(Filter),
-    /// WAIT or a relative, which is answered after all earlier commands.
+    /// WAIT or a similar command. The function computes the reply once all earlier commands are answered.
     Wait(fn(&Look<'_>) -> Reply),
-    /// CLIENT TRACKING, which begins if the driver has the connection with this id.
+    /// CLIENT TRACKING with REDIRECT. Tracking starts once the driver confirms that a connection with this id
+    /// exists.
     Redirect(u64, Box<Tracking>),
 }
 
-/// A request for the node.
+/// A request for the node, with what the connection needs to track it.
 #[derive(Debug)]
 pub(super) struct NodeRequest {
     pub(super) kind: Kind,
     pub(super) request: Request,
-    /// The hash slot of its first key, if redirects need it.
+    /// The hash slot of the first key, for a `MOVED` redirect. May be 0 if redirects are off.
     pub(super) slot: u16,
-    /// The memory that it uses while it is pending, in bytes.
+    /// The memory that the request uses while it is pending, in bytes.
     pub(super) bytes: usize,
-    /// What to do with its reply.
+    /// What to do when the reply to the request arrives.
     pub(super) continuation: Continuation,
 }
 
 impl NodeRequest {
-    /// A request without keys, whose reply goes to the client.
+    /// Creates a request without keys, whose reply is passed to the client unchanged.
     #[inline]
     pub(super) fn new(kind: Kind, request: Request, bytes: usize) -> Self {
         Self { kind, request, slot: 0, bytes, continuation: Continuation::Pass }
     }
 
-    /// An encoded command. If it `is_local`, a read is answered from this node's own state.
+    /// Creates the request for an encoded command. If `is_local` is set, a read is answered from this node's
+    /// own state, which may be stale.
     #[inline]
     pub(super) fn of(call: Call, slot: u16, is_local: bool) -> Self {
         let (Call::Write(packed) | Call::Read(packed)) = &call;
@@ -200,40 +227,43 @@ impl NodeRequest {
     }
 }
 
-/// What to do with the reply to a request.
+/// The state of a pending command that says what to do when its reply arrives: pass the reply to the client,
+/// transform it, or send another request.
 #[derive(Debug, Default)]
 pub(super) enum Continuation {
-    /// Pass it on unchanged.
+    /// Pass the reply to the client unchanged.
     #[default]
     Pass,
-    /// The same, and later commands wait for it.
+    /// Pass the reply to the client unchanged, and run no later command until it has arrived.
     Resume,
-    /// It contains the versions of watched keys.
+    /// The reply contains the versions of the keys of a WATCH. Store them for the next EXEC.
     Watch(Box<batching::watch::Watch>),
-    /// It belongs to EXEC.
+    /// The reply is the node's part of an EXEC. Merge it with the replies to the transaction's server commands.
     Exec(batching::assembly::Assembly),
-    /// It belongs to KEYS, and may be only a part of the list.
+    /// The reply belongs to KEYS, which may need further requests to list all keys.
     List(Box<listing::Listing>),
-    /// It belongs to a change of the catalog.
+    /// The reply belongs to a change of the replicated users or settings (the catalog), which is retried after
+    /// a conflict.
     Edit(Box<edit::Editing>),
-    /// It belongs to the barrier before the driver opens a backup or a dump.
+    /// The reply ends the read barrier that precedes a backup or a dump. Send this request to the driver next.
     Open(Box<DriverRequest>),
-    /// It says whether the connection exists that is to get the invalidations.
+    /// The reply says whether the target connection of CLIENT TRACKING REDIRECT exists. If so, start tracking.
     Redirect(Box<Tracking>),
-    /// It belongs to a barrier of SUBSCRIBE or UNSUBSCRIBE.
+    /// The reply ends a barrier or read-index request of SUBSCRIBE or UNSUBSCRIBE. Continue this change.
     Subscribe(Box<subscriber::Change>),
-    /// It paces RESET, which has yet to end these subscriptions.
+    /// RESET is removing these subscriptions in batches. The reply is only the signal to remove the next batch.
     Leave(Box<subscriber::Subscriber>),
-    /// It belongs to the barrier before a command that seems too new for the cluster.
+    /// The reply ends a read barrier, so this node is up to date. Dispatch the stored command again: the first
+    /// attempt may have seen an outdated feature level or memory usage.
     CatchUp(Box<continuation::CatchUp>),
-    /// It is the encoding of a long command.
+    /// The reply contains a long command or transaction that the driver has encoded on another thread.
     Encode(Box<(Stamp, encoding::Awaiting)>),
-    /// It belongs to a command that may block.
+    /// The reply belongs to a blocking command such as BLPOP, which may need further requests.
     Block(Box<blocking::Blocking>),
 }
 
 impl Continuation {
-    /// Whether no later command is parsed before the reply.
+    /// Returns whether the connection must stop parsing commands until the reply has arrived.
     fn blocks(&self) -> bool {
         match self {
             Self::Resume
@@ -252,117 +282,128 @@ impl Continuation {
     }
 }
 
-/// A client connection. See [the module](super).
+/// The state machine of one client connection. See [the module](super) for how it orders commands.
 #[derive(Debug)]
 pub struct Connection {
-    // The client.
+    // The client's identity and settings.
     pub(super) id: u64,
     pub(super) client: inspection::client_info::ClientInfo,
     pub(super) login: admission::login::Login,
     pub(super) settings: Settings,
     pub(super) commands: &'static Commands,
-    /// The longest value, by the settings or by `proto-max-bulk-len`.
+    /// The maximum length of a value in bytes, from `settings` or from the cluster's `proto-max-bulk-len`.
     pub(super) max_value: usize,
-    /// The longest request by that, or 0 if only the settings count.
+    /// The maximum length of a request in bytes, as derived from `proto-max-bulk-len`. It is 0 if this
+    /// connection does not follow that setting.
     pub(super) max_long_request: usize,
     limits: admission::guards::Limits,
     deadlines: Deadlines,
     pub(super) protocol: Protocol,
     pub(super) modes: Modes,
 
-    // The way of a command, from input to output.
+    // The state of commands on their way from the input buffer to the output buffer.
     inbound: Inbound,
-    /// The command that was parsed last, which is also the one that may be held back.
+    /// The metadata of the most recently parsed command. If a command is held back, it is this command.
     current: Stamp,
-    /// What the driver has made of that command, if it is long.
+    /// The driver's encoding of the current command, if the command is long. The inner `None` means that
+    /// encoding failed.
     encoded: Option<Box<Option<Call>>>,
-    /// A command that waits for earlier ones. No more commands are parsed meanwhile.
+    /// A command that cannot start yet, for example because it must wait for earlier commands. No further
+    /// commands are parsed while this is set.
     held: Option<step::Held>,
-    /// Whether later commands wait for the reply to a pending one, such as WATCH.
+    /// Whether parsing is suspended until the reply to a pending command, such as WATCH, arrives.
     is_blocked: bool,
     queue: Queue,
-    /// What to do with replies that are not passed on unchanged, by request number.
+    /// The continuations of pending commands, by request number. A command whose reply is simply passed on has
+    /// no entry.
     continuations: BTreeMap<u64, Continuation>,
-    /// Pending requests that consist of several commands.
+    /// The pending requests that contain several joined commands.
     pipelines: batching::pipeline::Pipelines,
-    /// How many reads have passed the log since a write was last pending.
+    /// The number of reads that were candidates for the Raft log since a write was last pending. See
+    /// `MAX_LONE_READS`.
     lone_reads: u16,
     pub(super) refusals: admission::refusal::Refusals,
-    /// The replies in pieces that are not complete. No more commands are parsed meanwhile.
+    /// The state of long replies that are still being streamed in chunks. No further commands are parsed while
+    /// this is set.
     long: Option<Box<replies::chunks::LongReplies>>,
-    /// While the next reply waits for a slot to move: when to look again.
+    /// When to check again whether a hash slot has finished migrating. Set while the next reply waits for that
+    /// migration.
     redirect_due: Option<Micros>,
     output: Output,
-    /// While so many bytes of output wait, no input is read. Small before the login.
+    /// No input is read while at least this many bytes of output are buffered. The limit is small until the
+    /// client logs in.
     output_limit: usize,
-    /// Whether parsing stopped only because too much output was waiting.
+    /// Whether commands have stopped running only because too much output was buffered.
     stopped_by_output: bool,
-    /// Whether output was written since the last step, which also shows that the client is alive.
+    /// Whether the driver has written output since the last step. That counts as client activity for timeouts.
     has_written: bool,
 
-    // What single commands begin.
-    /// The transaction since MULTI.
+    // State that individual commands set up: transactions, subscriptions and client-side caching.
+    /// The open transaction, between MULTI and EXEC.
     transaction: Option<batching::transaction::Transaction>,
     /// The watched keys of all databases, with their versions at the time of WATCH.
     watched: BTreeMap<(Prefix, Bytes), u64>,
     watched_bytes: usize,
-    /// Counts it among the connections that watch.
+    /// A clone of `Counters::watching`, held while keys are watched. INFO derives the number of watching
+    /// clients from the reference count.
     watching: Option<alloc::sync::Arc<()>>,
     subscriber: Option<Box<subscriber::Subscriber>>,
     pub(super) tracking: Option<Box<Tracking>>,
     reads: Option<Box<replies::tracking::Reads>>,
-    /// The filter of a pending CLIENT LIST. Its reply may be long, so later commands wait for it.
+    /// The filter of a pending CLIENT LIST. The reply may be long, so later commands wait for it.
     filter: Filter,
 
-    // Its accounts, and its end.
+    // Statistics, memory accounting, and the state of closing.
     answered: u64,
-    /// Its share of the [`ClientMemory`].
+    /// The memory that is currently charged to this connection in the [`ClientMemory`] budget.
     counted: lifecycle::budget::Share,
-    /// `None` unless a [`ClientMemory`] manages the connection.
+    /// The memory reservations for replies to writes. `None` unless a [`ClientMemory`] manages the connection.
     reservations: Option<Box<admission::reservation::Reservations>>,
-    /// Whether it has ever sent a write to the node.
+    /// Whether this connection has ever sent a write to the node.
     has_sent_writes: bool,
     timing: inspection::monitor::Timing,
-    /// Whether it has asked the node for more than a barrier, which handshakes and tools may need.
+    /// Whether this connection has sent the node any request other than a barrier. Such connections are closed
+    /// when the node is cut off. Barriers do not count, because handshakes and admin tools may need them too.
     uses_data: bool,
     phase: step::Phase,
     drain: Option<Box<lifecycle::drain::Drain>>,
 }
 
-/// The input, and how far it is parsed.
+/// The input buffer of a connection, and the state of its parser.
 #[derive(Debug)]
 struct Inbound {
     input: Input,
     parser: RequestParser,
     arguments: Vec<Bytes>,
-    /// How many bytes of input were parsed.
+    /// The total number of input bytes that have been parsed.
     consumed: u64,
-    /// The position in the input at which the current command starts.
+    /// The offset in the input stream at which the current command starts.
     command_start: u64,
-    /// Whether a complete command has arrived.
+    /// Whether the client has sent at least one complete command.
     has_sent_command: bool,
     has_ended: bool,
-    /// Whether parsing has failed at bytes that are not RESP.
+    /// Whether parsing failed because the input is not RESP at all.
     is_garbage: bool,
 }
 
-/// What the client has switched on.
+/// The per-connection modes, most of which the client switches on with commands.
 #[derive(Debug, Default)]
 pub(super) struct Modes {
     readonly: admission::readonly::ReadOnly,
-    /// After SHARD LOCAL.
+    /// Set by SHARD LOCAL: a command may use keys from several hash slots of this shard group.
     pub(super) crosses_slots: bool,
-    /// Set by CLIENT NO-EVICT: it has no share of the [`ClientMemory`].
+    /// Set by CLIENT NO-EVICT: the connection is exempt from the [`ClientMemory`] budget.
     pub(super) is_exempt: bool,
     pub(super) is_monitor: bool,
-    /// Set by the driver: it has come to the port of a Sentinel.
+    /// Set by the driver if the client connected to the port on which this node acts as a Redis Sentinel.
     pub(super) is_sentinel: bool,
-    /// Set by CLIENT CAPA. No node redirects such a client, because each serves it.
+    /// Set by CLIENT CAPA REDIRECT. The flag only appears in CLIENT LIST: every node can serve the client, so
+    /// no redirect is needed.
     pub(super) takes_redirects: bool,
     replies: Replies,
-    /// Set by REPLCONF: SYNC sends only a file.
+    /// Set by REPLCONF: SYNC sends only an RDB file.
     pub(super) rdb_only: bool,
-    /// Set by REPLCONF: that file has only the functions.
+    /// Set by REPLCONF: the RDB file that SYNC sends contains only the function libraries, and no keys.
     pub(super) functions_only: bool,
     pub(super) signs: super::server::Signs,
 }
@@ -382,75 +423,78 @@ impl Connection {
         Self::serving(id, peer, now, settings, &Commands::KEY_VALUE)
     }
 
-    /// Like [`new`](Self::new), for another state machine than the key-value store.
-    /// [`Process::command_stats`] must be for the same commands.
+    /// Like [`new`](Self::new), but for a state machine other than the key-value store.
+    /// [`Process::command_stats`] must have been created for the same `commands`.
     pub fn serving(id: u64, peer: &str, now: Now, settings: &Settings, commands: &'static Commands) -> Self {
         Self::open(id, peer, now, settings, commands)
     }
 
-    /// Replaces the default deadlines.
+    /// Replaces the default timeouts for silent connections.
     pub fn with_deadlines(self, deadlines: Deadlines) -> Self {
         Self { deadlines, ..self }
     }
 
-    /// Lets [`output`](Self::output) return only the first part of what waits, so that long replies are not copied.
-    /// The driver must then write until it is empty.
+    /// Allows [`output`](Self::output) to return only the first chunk of the buffered output, which avoids
+    /// copying long replies into one buffer. The driver must then keep writing until `output` returns an empty
+    /// slice.
     pub fn write_in_pieces(&mut self) {
         self.output.allow_chunks();
     }
 
-    /// Whether it closes because the client does not speak RESP. Unlike a command that is too long, the rest of such
-    /// input is not worth reading.
+    /// Returns whether the connection is closing because the input is not RESP. The driver need not read the
+    /// rest of such input, as it would for a command that is merely too long.
     pub fn has_read_garbage(&self) -> bool {
         self.inbound.is_garbage
     }
 
-    /// Names the server's end of the socket, `host:port`, for CLIENT LIST.
+    /// Sets the local address of the socket (`host:port`), which CLIENT LIST shows as `laddr`.
     pub fn set_local_address(&mut self, address: &str) {
         self.client.local = address.into();
     }
 
-    /// Changes [`Deadlines::idle`].
+    /// Changes the idle timeout, [`Deadlines::idle`].
     pub fn set_idle_timeout(&mut self, idle: Option<Micros>) {
         self.deadlines.idle = idle;
     }
 
-    /// Marks a new connection as above the limit of clients. It is closed unless it logs in within two seconds,
-    /// as a user who may run a command of `@admin`.
+    /// Marks a new connection as exceeding the maximum number of clients. The connection is closed unless it
+    /// logs in within two seconds as a user who may run an `@admin` command.
     pub fn reserve_for_admins(&mut self) {
         self.login.is_in_reserve = true;
     }
 
-    /// Makes a new connection one to a Sentinel, which has only the commands and the channels of that.
+    /// Makes a new connection behave like a connection to a Redis Sentinel, which offers only the Sentinel
+    /// commands and channels.
     pub fn serve_as_sentinel(&mut self) {
         self.modes.is_sentinel = true;
     }
 
-    /// Whether it has a user. The default one counts from the first step on, if it needs no password.
+    /// Returns whether the connection is logged in. If the default user needs no password, this is true from
+    /// the first step on.
     pub fn is_logged_in(&self) -> bool {
         self.login.user().is_some()
     }
 
-    /// Takes one of the driver's spare read buffers if the connection has none. Idle connections
-    /// need no buffer, so that there can be many of them.
+    /// Takes a read buffer from the driver's pool `spares` if the connection has none. Pooling keeps idle
+    /// connections cheap, because they hold no buffer.
     pub fn lend(&mut self, spares: &mut Vec<BytesMut>) {
         self.inbound.input.lend(spares);
     }
 
-    /// Returns the read buffer to `spares` if it is empty. `spares` grows to at most `most`
+    /// Returns the read buffer to the pool `spares` if the buffer is empty. The pool grows to at most `most`
     /// buffers.
     pub fn give_back(&mut self, spares: &mut Vec<BytesMut>, most: usize) {
         self.inbound.input.give_back(spares, most);
         self.queue.shrink();
     }
 
-    /// Space for at least `min` bytes of input. Read into it, then call [`advance`](Self::advance)
+    /// Returns a buffer for at least `min` bytes of input. Read into it, then call [`advance`](Self::advance)
     /// and step `Event::Input`.
     pub fn space(&mut self, min: usize) -> &mut [u8] {
         self.inbound.input.space(min, self.inbound.parser.needed_of(&self.inbound.input))
     }
 
-    /// Marks the first `n` bytes of the last [`space`](Self::space) as read.
+    /// Records that `n` bytes were read into the buffer that [`space`](Self::space) last returned.
     pub fn advance(&mut self, n: usize) {
         self.inbound.input.advance(n);
     }
@@ -468,33 +512,35 @@ impl Connection {
         }
     }
 
-    /// Bytes that have to be written to the client. For a subscriber, more may follow once they are.
+    /// Returns the bytes that must be written to the client next. A subscriber may have more output once these
+    /// bytes are written.
     pub fn output(&self) -> &[u8] {
         if self.is_output_held() { &[] } else { self.output.waiting() }
     }
 
-    /// Removes the first `n` bytes of [`output`](Self::output) after they were written. If commands
-    /// were waiting for that, [`wake_at`](Self::wake_at) returns 0 afterwards, which means
+    /// Removes the first `n` bytes of [`output`](Self::output) after the driver has written them. If commands
+    /// were waiting for the output buffer to drain, [`wake_at`](Self::wake_at) then returns 0, which means
     /// immediately.
     pub fn written(&mut self, n: usize) {
         self.output.written(n);
         self.has_written = true;
     }
 
-    /// Removes and returns all of [`output`](Self::output), which counts as written. For callers
-    /// without a socket.
+    /// Removes and returns all of the [`output`](Self::output), which then counts as written. This is meant for
+    /// callers without a socket.
     pub fn take_output(&mut self) -> Vec<u8> {
         self.has_written = true;
         if self.is_output_held() { Vec::new() } else { self.output.take() }
     }
 
-    /// Whether to read more input. `false` while too much output or too many requests are pending.
+    /// Returns whether the driver should read more input. Returns `false` as backpressure while too much output
+    /// or too many requests are pending.
     pub fn wants_input(&self) -> bool {
         self.takes_input()
     }
 
-    /// When to step `Event::Wake`, if at all. Ask again after each step and each call of
-    /// [`written`](Self::written).
+    /// Returns the time at which the driver must step `Event::Wake`, if any. Call this again after each step
+    /// and each call of [`written`](Self::written).
     pub fn wake_at(&self) -> Option<Micros> {
         let own = if self.drain.is_none() { self.deadline() } else { self.wake_for_drain() };
         let earlier = |one: Option<Micros>, other: Option<Micros>| match (one, other) {
@@ -505,12 +551,12 @@ impl Connection {
         earlier(earlier(own, limit), self.reservation_due())
     }
 
-    /// Appends the line of this connection in CLIENT LIST.
+    /// Appends this connection's line of the CLIENT LIST reply to `out`.
     pub fn describe(&self, now: Now, out: &mut Vec<u8>) {
         self.describe_line(now, out);
     }
 
-    /// The number of commands answered on this connection.
+    /// Returns the number of commands answered on this connection.
     pub fn commands_answered(&self) -> u64 {
         self.answered
     }

@@ -1,4 +1,9 @@
-//! The steps of a connection: parse, send to the node or hold back, and answer in order.
+//! The main loop of a connection.
+//!
+//! `on_event` applies one event, and then calls `pump`, which writes finished replies and parses further
+//! commands until it cannot make progress. `submit` decides whether a request is sent at once, joined with its
+//! neighbours, or held back to keep the commands in order. `on_reply` stores a reply in the queue, and `flush`
+//! moves replies from the queue to the output buffer.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -27,41 +32,44 @@ use crate::node::RequestId;
 use crate::replica::{Outcome, Refused, Request};
 use crate::time::{Micros, Now};
 
-/// Bytes that are read at a time.
+/// The size of a read from the socket, in bytes.
 const CHUNK: usize = 16 * 1024;
 
-/// Bytes that are read behind a command that blocks.
+/// The maximum number of input bytes that are buffered while a blocking command such as BLPOP waits.
 const BEHIND_BLOCKED: usize = 1 << 20;
 
-/// Memory for this many arguments is kept between commands.
+/// The capacity, in arguments, that the argument vector keeps between commands.
 const ARGUMENTS_KEPT: usize = 64;
 
-/// An empty buffer for input.
+/// Creates an empty input buffer.
 pub(super) fn new_input() -> Input {
     Input::new(CHUNK)
 }
 
-/// The phase of a connection.
+/// The lifecycle phase of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// Accepts commands.
+    /// The connection accepts commands.
     Open,
-    /// Accepts no more commands, after QUIT, malformed bytes or the end of the input. Pending
-    /// commands are answered.
+    /// The connection accepts no more commands, for example after QUIT, a protocol error or the end of the
+    /// input. Pending commands are still answered.
     Closing,
-    /// `Action::Close` was returned.
+    /// The connection has emitted `Action::Close`.
     Closed,
 }
 
-/// A command that waits for earlier ones.
+/// A parsed command that cannot start yet. A connection holds at most one, and parses nothing more until it has
+/// started.
 #[derive(Debug)]
 pub(super) enum Held {
     Request(NodeRequest),
-    /// WAIT or a relative.
+    /// WAIT or a similar command, which is answered by this function once no earlier command is pending.
     Wait(fn(&Look<'_>) -> Reply),
-    /// A command that CLIENT PAUSE, or the start of the node, holds until this time. It is admitted afterwards.
+    /// A command that is delayed until the given time, by CLIENT PAUSE or because the node is starting. The
+    /// admission checks run when the command resumes.
     Paused(Micros, Stamp, Vec<Bytes>),
-    /// A command that runs again, now that this node knows the cluster's level.
+    /// A command that is dispatched a second time, after this node has caught up with the leader or after the
+    /// driver has encoded the command.
     Retry(Stamp, Vec<Bytes>),
 }
 
@@ -129,6 +137,12 @@ impl Connection {
         }
     }
 
+    /// Performs one step of the connection.
+    ///
+    /// Applies the event, picks up changes of users and limits, and makes all possible progress in `pump`.
+    /// Afterwards sends the batch that was collected, enforces the output limits, and closes the connection if
+    /// it has finished. The batch must be sent before the step ends, because all connections share its storage
+    /// in `Actions`.
     pub(super) fn on_event(&mut self, event: Event, step: &mut Step<'_>) {
         self.note_progress(step.now);
         self.review_readonly(step);
@@ -187,14 +201,18 @@ impl Connection {
         }
     }
 
-    /// Accepts no more input. Commands that have arrived completely still run.
+    /// Handles the end of the client's input. Commands that have arrived completely still run.
     fn end_input(&mut self) {
         if self.phase == Phase::Open {
             self.inbound.has_ended = true;
         }
     }
 
-    /// Answers, sends and parses until no progress is possible.
+    /// Writes finished replies and runs further commands until no more progress is possible.
+    ///
+    /// Each iteration handles the oldest work first: it flushes replies, continues a chunked reply, and retries
+    /// the held command. A new command is parsed only if none of these is outstanding, so commands start in the
+    /// order in which the client sent them.
     fn pump(&mut self, step: &mut Step<'_>) {
         self.stopped_by_output = false;
         loop {
@@ -234,7 +252,8 @@ impl Connection {
         }
     }
 
-    /// Answers input that is malformed or too long. Nothing behind it runs.
+    /// Replies with an error to input that is malformed or too long, and starts closing the connection. No
+    /// later input is parsed.
     #[cold]
     fn on_protocol_error(&mut self, error: ProtocolError, step: &mut Step<'_>) {
         self.inbound.is_garbage = self.inbound.parser.has_found_garbage(&self.inbound.input);
@@ -246,6 +265,8 @@ impl Connection {
         self.phase = Phase::Closing;
     }
 
+    /// Parses the next command into `inbound.arguments`, and returns whether it is complete. Also tracks the
+    /// command's offset in the input stream, which decides whether a refusal covers it.
     fn parse(&mut self) -> Result<bool, ProtocolError> {
         if self.inbound.input.filled().is_empty() {
             return Ok(false);
@@ -260,6 +281,8 @@ impl Connection {
         result
     }
 
+    /// Makes the command that was just parsed the current command, applies the CLIENT REPLY mode to it, and
+    /// dispatches it.
     fn on_command(&mut self, step: &mut Step<'_>) {
         let mut arguments = mem::take(&mut self.inbound.arguments);
         self.inbound.has_sent_command = true;
@@ -279,7 +302,7 @@ impl Connection {
         self.inbound.arguments = arguments;
     }
 
-    /// CLIENT REPLY, whose own reply is sent only for ON.
+    /// Sets the CLIENT REPLY mode. The CLIENT REPLY command itself gets a reply only for `ON`.
     pub(in crate::gateway) fn set_replies(&mut self, mode: Replies) {
         self.current.marks =
             self.current.marks & !Stamp::SILENT | if mode == Replies::On { 0 } else { Stamp::SILENT };
@@ -288,13 +311,20 @@ impl Connection {
         }
     }
 
-    /// Whether only the current command goes without a reply.
+    /// Returns whether CLIENT REPLY SKIP suppresses the reply to the current command, while later commands get
+    /// replies again.
     pub(super) fn is_skipped(&self) -> bool {
         self.current.marks & Stamp::SILENT != 0 && self.modes.replies == Replies::On
     }
 
-    /// Sends a request to the node, or holds it back until earlier ones allow it.
+    /// Sends a request to the node, or holds it back until earlier requests allow it to start.
+    ///
+    /// The request is rejected if an earlier command of its pipeline was refused (see `refusal.rs`). As a fast
+    /// path, a short command that fits is appended to the current batch. Everything else goes to
+    /// `start_or_hold`. A held request passes through this function again each time it is retried.
     pub(super) fn submit(&mut self, mut data: NodeRequest, step: &mut Step<'_>) {
+        // Refuse a write that was pipelined after a failed read. In `GET k`, `DEL k`, the write would destroy
+        // the value that the client has not received.
         if self.inbound.command_start < self.refusals.read_up_to && data.kind == Kind::Write {
             self.begin_refusal();
         }
@@ -317,7 +347,17 @@ impl Connection {
         self.start_or_hold(data, joins, step);
     }
 
-    /// Has the checks that the usual command does not need.
+    /// Starts a request or holds it back. This is the slow path of `submit`.
+    ///
+    /// A request is held back in four cases:
+    ///
+    /// * Pending requests of the other kind (reads or writes) must finish first.
+    /// * It is a blocking command, and any earlier request is pending.
+    /// * Its reply may be long, and too many such requests are pending.
+    /// * It is a write that waits for a memory reservation for its reply.
+    ///
+    /// `joins` says whether the command can be part of a batch. If it cannot be added to the current batch,
+    /// that batch is sent first, to keep the requests in order.
     #[inline(never)]
     fn start_or_hold(&mut self, data: NodeRequest, joins: bool, step: &mut Step<'_>) {
         if !joins || !step.out.batch.admits(self.queue.next(), &data, self.settings.max_joined) {
@@ -349,7 +389,11 @@ impl Connection {
         }
     }
 
-    /// Whether a request has to wait for the pending ones.
+    /// Returns whether a request of this kind must wait for pending requests.
+    ///
+    /// Reads and writes take different paths through the node and could overtake each other, so each kind waits
+    /// for the other. A read also waits for a pending batch of reads, because part of that batch may have to be
+    /// sent again.
     fn has_to_wait(&self, kind: Kind) -> bool {
         let pending = self.queue.pending();
         match kind {
@@ -360,11 +404,11 @@ impl Connection {
         }
     }
 
-    /// Runs the command that was held back, if that is allowed. Returns whether none is held back
-    /// any more.
+    /// Tries to start the command that is held back. Returns `true` if no command is held back afterwards.
     fn release(&mut self, step: &mut Step<'_>) -> bool {
         match self.held.take() {
-            // The reply to a write would make all output before it impossible to drop.
+            // Keep a write waiting while the output buffer is full. The reply to a write must not be dropped,
+            // so all output before it could not be dropped either, and eviction could not free that memory.
             Some(Held::Request(data)) if data.kind == Kind::Write && self.has_much_output() => {
                 self.cancel_reservation();
                 (self.held, self.stopped_by_output) = (Some(Held::Request(data)), true);
@@ -388,8 +432,8 @@ impl Connection {
         self.held.is_none()
     }
 
-    /// Sends a request to the node. If it `joins`, it leaves together with the collected ones at
-    /// the end of the step.
+    /// Adds a request to the reply queue, and sends it to the node. If `joins` is set, the request is added to
+    /// the current batch instead, which is sent by the end of the step.
     pub(super) fn start(&mut self, mut data: NodeRequest, joins: bool, step: &mut Step<'_>) {
         if joins {
             self.collect(&data, step);
@@ -399,7 +443,8 @@ impl Connection {
         let writes_end = self.queue.writes_end;
         let number = self.queue.wait(data.kind, self.protocol, self.current, data.bytes, data.slot);
         if !matches!(data.continuation, Continuation::Pass) {
-            // A barrier and a blocking read are ordered like writes, but change nothing.
+            // A barrier or a blocking read has `Kind::Write` only for ordering, and changes no data. Restore
+            // `writes_end`, so that it does not count as a write whose reply must be delivered.
             let is_query = matches!(&data.continuation, Continuation::Block(it) if it.is_query());
             if is_query || matches!(data.request, Request::Barrier) {
                 self.queue.writes_end = writes_end;
@@ -421,6 +466,7 @@ impl Connection {
         self.send_request(number, data.request, step);
     }
 
+    /// Adds a short command to the reply queue and to the current batch.
     #[inline(always)]
     fn collect(&mut self, data: &NodeRequest, step: &mut Step<'_>) {
         let number = self.queue.wait(data.kind, self.protocol, self.current, data.bytes, data.slot);
@@ -435,7 +481,8 @@ impl Connection {
         step.out.push(Action::Request { id, epoch: self.refusals.epoch, request });
     }
 
-    /// Adds the reply to a command that did not need the node.
+    /// Queues the reply to the current command, which needed no request to the node. The reply is written after
+    /// those of earlier commands.
     pub(super) fn answer_now(&mut self, reply: Reply) {
         self.queue.answered(self.protocol, self.current, reply);
     }
@@ -446,6 +493,11 @@ impl Connection {
         step.out.push(Action::ListClients);
     }
 
+    /// Completes the command `number` with its final outcome, and stores the reply in the queue.
+    ///
+    /// If the node refused a write or a WATCH, the rest of the pipeline is refused too. If a read failed, only
+    /// the writes that have already arrived are affected (see `Refusals::read_up_to`). An outcome for a command
+    /// that is not pending is ignored.
     pub(super) fn on_reply(&mut self, number: u64, mut outcome: Outcome, step: &Step<'_>) {
         let Some(waiting) = self.queue.waiting(number) else { return };
         let continuation =
@@ -455,7 +507,8 @@ impl Connection {
         if continuation.blocks() {
             self.is_blocked = false;
         }
-        // An EXEC that was sent behind a WATCH relies on it as on a write.
+        // Treat a failed WATCH like a refused write: an EXEC later in the pipeline must not run as if no keys
+        // had been watched.
         let is_refusal = match outcome {
             Outcome::Refused(_) => waiting.kind.of_request() == Kind::Write || is_watch,
             Outcome::Undetermined => is_watch,
@@ -465,6 +518,8 @@ impl Connection {
             self.begin_refusal();
         }
         if matches!(outcome, Outcome::Refused(_) | Outcome::Undetermined) {
+            // A failed read starts no refusal by itself. The first write that had already arrived behind it
+            // does, in `submit`, and that refusal then covers the rest of the pipeline, including its reads.
             if waiting.kind == Kind::Read {
                 self.refusals.read_up_to = self.received();
             }
@@ -498,7 +553,12 @@ impl Connection {
         self.queue.answer(number, reply);
     }
 
-    /// Moves the replies that are next in order to the output.
+    /// Moves the finished replies at the front of the queue to the output buffer, and updates the command
+    /// statistics.
+    ///
+    /// Every error reply passes two filters here. `keep_once_open` makes sure that a `ONCE` gets no final error
+    /// from the gateway. `settle_redirect` turns the error for a migrating hash slot into a redirect, or leaves
+    /// it in the queue until the migration ends.
     fn flush(&mut self, step: &mut Step<'_>) {
         while let Some((protocol, mut stamp, mut reply)) = self.queue.pop() {
             if reply.is_error() {
@@ -519,7 +579,8 @@ impl Connection {
                 self.add_marked(reply, protocol, stamp, step)
             }
             self.answered = self.answered.wrapping_add(1);
-            // Up to here the queue has shown that a reply is owed. The replies that follow may be dropped.
+            // The reply to the last write has left the queue, so the output buffer must remember that its
+            // current contents cannot be dropped. Replies that are appended later may be dropped.
             if self.queue.has_popped_last_write() {
                 self.output.mark_owed();
             }
@@ -539,7 +600,8 @@ impl Connection {
         }
     }
 
-    /// Whether too much is pending to accept another command.
+    /// Returns whether the connection must stop parsing, because it has too many pending commands, too many
+    /// pending request bytes, or too much buffered output.
     fn is_full(&self) -> bool {
         self.queue.len() >= self.settings.max_pipeline.max(1)
             || self.queue.pending().bytes >= self.settings.max_command
@@ -555,7 +617,8 @@ impl Connection {
             return false;
         }
         let waits = self.held.is_some() || self.long.is_some() || self.is_blocked || self.is_full();
-        // Only the end of the input shows that a blocked client is gone.
+        // Keep reading up to a limit while commands cannot run. The limit is higher during a blocking command,
+        // because only reaching the end of the input reveals that the client has disconnected.
         !waits || self.inbound.input.filled().len() < if self.is_waiting() { BEHIND_BLOCKED } else { CHUNK }
     }
 }

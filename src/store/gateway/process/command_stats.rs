@@ -16,43 +16,46 @@ use core::cell::RefCell;
 use crate::gateway::table::{CommandId, Commands};
 use crate::time::Micros;
 
-/// The calls of one command since the start of the process. CONFIG RESETSTAT does not reset them.
+/// The call statistics of one command since the process started. CONFIG RESETSTAT does not reset them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Totals {
-    /// Calls that were answered, also with an error.
+    /// The number of calls that were answered, including those answered with an error.
     pub calls: u64,
-    /// Their latencies together, in microseconds.
+    /// The sum of the latencies of all answered calls, in microseconds.
     pub micros: u64,
-    /// Those of them that ended with an error.
+    /// The number of answered calls that ended with an error.
     pub failed: u64,
-    /// Calls that were refused before they reached the state machine.
+    /// The number of calls that were refused before they reached the state machine.
     pub rejected: u64,
-    /// How many of `calls` took at most each of [`BOUNDS`](Self::BOUNDS), with an error of 1/32 in the bound.
+    /// A cumulative latency histogram: element `i` counts the calls that took at most the `i`-th value of
+    /// [`BOUNDS`](Self::BOUNDS). The bounds are accurate to 1/32.
     pub within: [u64; 12],
 }
 
 impl Totals {
-    /// The upper bounds of latencies, in microseconds.
+    /// The upper bounds of the latency buckets in `within`, in microseconds.
     pub const BOUNDS: [Micros; 12] =
         [100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 100_000, 250_000, 1_000_000, 5_000_000];
 }
 
-/// The statistics of all commands. They are counted through a shared reference, because connections
-/// only borrow the process.
+/// The call statistics of all commands. Uses interior mutability, because connections have only a shared
+/// reference to the `Process`.
 #[derive(Debug, Clone)]
 pub struct CommandStats {
     commands: &'static Commands,
-    /// In the order of [`CommandId`].
+    /// The statistics of each command, indexed by [`CommandId`].
     all: Vec<Stats>,
-    /// The error replies, by their first word.
+    /// The number of error replies for each error code, such as `ERR` or `WRONGTYPE`.
     errors: RefCell<BTreeMap<Vec<u8>, u64>>,
-    /// The time and the total of the last sample, and the calls a second before it.
+    /// The time and the total call count at the last call of `sample`. `per_second` is the call rate in the
+    /// interval before that.
     sample: (Micros, u64),
     pub(in crate::gateway) per_second: u64,
 }
 
-/// Scripts can make up codes of errors. Further ones count as `ERR`.
+/// The maximum number of distinct error codes that are counted, because scripts can invent codes. Further codes
+/// count as `ERR`.
 const MAX_CODES: usize = 128;
 
 #[derive(Debug, Clone, Default)]
@@ -63,11 +66,11 @@ struct Stats {
     rejected: Cell<u64>,
     /// Calls that ended with an error.
     failed: Cell<u64>,
-    /// Created by the first call.
+    /// The latency histogram, allocated at the command's first call.
     latencies: OnceCell<Histogram>,
-    /// The totals at the last reset.
+    /// The totals accumulated before the last CONFIG RESETSTAT.
     before: Cell<Totals>,
-    /// Those of its subcommands, whose calls it counts too.
+    /// The statistics of the command's subcommands. Their calls are also counted in this entry.
     parts: Vec<Stats>,
 }
 
@@ -99,7 +102,7 @@ impl Stats {
 }
 
 impl Default for CommandStats {
-    /// For the commands of the key-value store.
+    /// Creates empty statistics for the commands of the key-value store.
     fn default() -> Self {
         Self::new(&Commands::KEY_VALUE)
     }
@@ -110,7 +113,7 @@ fn add(to: &Cell<u64>, n: u64) {
 }
 
 impl CommandStats {
-    /// For these commands, and those of the gateway.
+    /// Creates empty statistics for `commands` and for the gateway's server commands.
     pub fn new(commands: &'static Commands) -> Self {
         let all = commands
             .specs()
@@ -148,7 +151,7 @@ impl CommandStats {
         self.errors.borrow().values().sum()
     }
 
-    /// Writes the lines of the section `errorstats`.
+    /// Writes the lines of the `errorstats` section of INFO.
     pub(in crate::gateway) fn describe_errors(&self, to: &mut impl Write) -> fmt::Result {
         let errors = self.errors.borrow();
         errors
@@ -156,7 +159,8 @@ impl CommandStats {
             .try_for_each(|(code, count)| write!(to, "errorstat_{}:count={count}\r\n", code.escape_ascii()))
     }
 
-    /// For each command that was called: how many calls took at most each power of two of microseconds.
+    /// Returns a cumulative latency histogram for each command that was called. Each histogram maps a power of
+    /// two, in microseconds, to the number of calls that took at most that long.
     pub(in crate::gateway) fn histograms(&self) -> impl Iterator<Item = (&'static str, BTreeMap<u64, u64>)> {
         self.leaves().filter(|(_, stats)| stats.calls.get() > 0).filter_map(|(name, stats)| {
             let used =
@@ -169,14 +173,15 @@ impl CommandStats {
         })
     }
 
-    /// Counts a call that was answered `micros` after it was parsed.
+    /// Counts a call that was answered `micros` microseconds after it was parsed.
     pub(in crate::gateway) fn answered(&self, command: CommandId, micros: Micros, failed: bool) {
         if let Some(stats) = self.all.get(command.index()) {
             stats.count(Some(micros), failed);
         }
     }
 
-    /// Counts a call for a subcommand too. A refused one has no time.
+    /// Counts a call of the subcommand with index `part`. `micros` is its latency, or `None` if the call was
+    /// refused.
     #[cold]
     pub(in crate::gateway) fn count_part(
         &self,
@@ -190,25 +195,27 @@ impl CommandStats {
         }
     }
 
-    /// Turns a call that was counted when it was queued into a failed one.
+    /// Records that a queued command failed during EXEC. The call itself was already counted when it was
+    /// queued.
     pub(in crate::gateway) fn failed_in_exec(&self, name: &str, reply: &[u8]) {
         self.leaves().filter(|(it, _)| *it == name).for_each(|(_, stats)| add(&stats.failed, 1));
         self.count_error(reply);
     }
 
-    /// Counts a call that was refused.
+    /// Counts a call that was refused before it reached the state machine.
     pub(in crate::gateway) fn rejected(&self, command: CommandId) {
         if let Some(stats) = self.all.get(command.index()) {
             add(&stats.rejected, 1);
         }
     }
 
-    /// The number of calls of all commands.
+    /// Returns the total number of calls of all commands since the last reset.
     pub(in crate::gateway) fn total(&self) -> u64 {
         self.all.iter().fold(0, |sum, stats| sum.saturating_add(stats.calls.get()))
     }
 
-    /// Since the start: all answered calls, those of commands that never block, and the microseconds of the latter.
+    /// Returns three totals since the process started: the number of answered calls, the number of calls of
+    /// non-blocking commands, and the total latency of those non-blocking calls in microseconds.
     pub fn sums(&self) -> [u64; 3] {
         self.commands.specs().zip(&self.all).fold([0; 3], |[all, prompt, micros], (spec, stats)| {
             let calls = stats.before.get().calls + stats.calls.get();
@@ -219,7 +226,8 @@ impl CommandStats {
         })
     }
 
-    /// Sets all counters to 0.
+    /// Resets the counters that INFO shows, for CONFIG RESETSTAT. The totals since the process started are
+    /// kept.
     pub(in crate::gateway) fn reset(&self) {
         self.errors.take();
         for stats in self.all.iter().flat_map(|it| it.parts.iter().chain([it])) {
@@ -233,7 +241,7 @@ impl CommandStats {
         }
     }
 
-    /// The names and totals of the commands that were sent at least once.
+    /// Returns the name and totals of each command that was sent at least once.
     pub fn totals(&self) -> impl Iterator<Item = (&'static str, Totals)> {
         self.each()
             .map(|(name, stats)| (name, stats.totals()))
@@ -244,7 +252,8 @@ impl CommandStats {
         self.commands.specs().map(|spec| spec.info().name).zip(&self.all)
     }
 
-    /// The same with subcommands in place of their containers.
+    /// Returns the name and statistics of each command, with subcommands such as `client|list` in place of
+    /// their container command.
     fn leaves(&self) -> impl Iterator<Item = (&'static str, &Stats)> {
         self.commands.specs().zip(&self.all).flat_map(|(spec, stats)| {
             let own = (!spec.is_container() || spec.takes(1)).then_some((spec.info().name, stats));
@@ -252,7 +261,7 @@ impl CommandStats {
         })
     }
 
-    /// Writes the lines of the section `commandstats`.
+    /// Writes the lines of the `commandstats` section of INFO.
     pub(in crate::gateway) fn describe_counts(&self, to: &mut impl Write) -> fmt::Result {
         for (name, stats) in self.leaves() {
             let [calls, micros] = [&stats.calls, &stats.micros].map(Cell::get);
@@ -269,7 +278,7 @@ impl CommandStats {
         Ok(())
     }
 
-    /// Writes the lines of the section `latencystats`.
+    /// Writes the lines of the `latencystats` section of INFO.
     pub(in crate::gateway) fn describe_latencies(
         &self,
         percentiles: &[f64],
@@ -287,11 +296,13 @@ impl CommandStats {
     }
 }
 
-/// Values below this have a bucket each. Above it, each power of two has this many buckets.
+/// The resolution of the histogram. Each value below `FINE` has its own bucket, and each higher power-of-two
+/// range is divided into `FINE` buckets.
 const FINE: usize = 1 << FINE_BITS;
 const FINE_BITS: u32 = 5;
 
-/// Values with more bits share the last bucket. 2^36 microseconds are 19 hours.
+/// The number of bits of the largest value that the histogram distinguishes. Larger values share the last
+/// bucket; 2^36 microseconds are 19 hours.
 const MAX_BITS: u32 = 36;
 
 const BUCKETS: usize = FINE * (MAX_BITS - FINE_BITS + 1) as usize;
@@ -313,7 +324,8 @@ impl Histogram {
         }
     }
 
-    /// The quantile of `share` millionths: the largest value of its bucket.
+    /// Returns the quantile given by `share` in millionths (990,000 for p99), rounded up to the largest value
+    /// of its bucket.
     fn quantile(&self, share: u64) -> u64 {
         let total = self.0.iter().fold(0u64, |sum, bucket| sum.saturating_add(bucket.get()));
         let rank = (u128::from(total) * u128::from(share)).div_ceil(1_000_000).max(1);
@@ -332,7 +344,7 @@ fn bucket_of(value: u64) -> usize {
     shift as usize * FINE + (value >> shift) as usize
 }
 
-/// The largest value of a bucket.
+/// Returns the largest value that falls into `bucket`.
 fn largest_of(bucket: usize) -> u64 {
     let shift = (bucket / FINE).saturating_sub(1);
     let leading = (bucket - shift * FINE) as u64;
@@ -344,7 +356,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn buckets_follow_each_other_and_are_narrow() {
+    fn histogram_buckets_are_contiguous_with_at_most_one_32nd_relative_width() {
         assert_eq!(bucket_of(u64::MAX), BUCKETS - 1);
         let mut next = 0;
         for bucket in 0..BUCKETS {
@@ -357,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn only_commands_that_were_called_have_counts_and_quantiles() {
+    fn commandstats_and_latencystats_list_only_commands_that_were_called() {
         let stats = CommandStats::default();
         let [get, ping] =
             [&b"GET"[..], b"ping"].map(|name| Commands::KEY_VALUE.id_of(name).expect("a command"));

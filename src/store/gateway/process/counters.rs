@@ -1,12 +1,15 @@
-//! The statistics of INFO that connections keep themselves. The driver keeps the others, in `Process`.
+//! The INFO statistics that the gateway updates itself. The driver updates the other statistics, which are
+//! fields of `Process`.
 
 use alloc::sync::Arc;
 use core::cell::Cell;
 
-/// Statistics that only the gateway updates. Connections share the process immutably, hence the cells.
+/// Statistics that only the gateway updates. Some are in cells, because connections have only a shared
+/// reference to the `Process`.
 #[derive(Debug, Clone, Default)]
 pub(in crate::gateway) struct Counters {
-    /// Counts the connections that WATCH keys: each of them holds a clone.
+    /// Counts the connections that WATCH keys. Each such connection holds a clone of this `Arc`, so the
+    /// reference count gives their number.
     pub(crate) watching: Arc<()>,
     /// The number of hash fields that have expired.
     pub(crate) expired_fields: u64,

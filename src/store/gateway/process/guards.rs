@@ -8,7 +8,7 @@ use crate::budget::{MemoryBudget, Pressure};
 use crate::raft::{LogId, NodeId};
 use crate::time::Micros;
 
-/// What connections consult before they admit a command.
+/// The state that connections consult to decide whether to refuse a command.
 #[derive(Debug, Clone, Default)]
 pub(in crate::gateway) struct Guards {
     /// The settings that may change while the node runs.
@@ -17,14 +17,17 @@ pub(in crate::gateway) struct Guards {
     pub(crate) is_guarded: Cell<bool>,
     /// The memory that this node may use, and how close to the limit it is.
     pub(crate) memory_budget: MemoryBudget,
-    /// A node that is at its memory limit. Commands that add data are refused meanwhile.
+    /// The id of a member that has reached its memory limit, if any. While there is such a member, commands
+    /// that add data are refused.
     pub(crate) lacks_memory: Option<NodeId>,
-    /// The change of the catalog from which [`Process::command_limits`] was computed.
+    /// The log id of the catalog version from which [`Process::command_limits`] was computed. The limits are
+    /// recomputed when the catalog changes.
     pub(crate) command_limits_at: LogId,
 }
 
 impl Process {
-    /// Changes the options. Then step [`Event::Wake`](crate::gateway::Event::Wake) on all connections, as after a change of users.
+    /// Replaces the options. Afterwards, step [`Event::Wake`](crate::gateway::Event::Wake) on all connections
+    /// so that they apply the change, as after a change of users.
     pub fn set_options(&mut self, options: Options) {
         if core::mem::replace(&mut self.guards.options, options) != self.guards.options {
             self.access.changed();
@@ -32,7 +35,8 @@ impl Process {
         self.update_guard();
     }
 
-    /// Takes the memory of the node `own`. While that or another one has none left, commands that add data get `OOM`.
+    /// Updates the memory budget of this node, whose id is `own`. While this node or another responsive member
+    /// is out of memory, commands that add data get `OOM`.
     pub fn set_allowance(&mut self, own: NodeId, memory_budget: MemoryBudget) {
         let reports = &self.reports;
         let is_heard = |id| {
@@ -53,7 +57,8 @@ impl Process {
         self.guards.is_guarded.set(is_guarded);
     }
 
-    /// Whether `min-replicas-to-write` refuses writes. Nodes report once a second.
+    /// Returns whether `min-replicas-to-write` requires refusing writes. A replica counts if it is connected
+    /// and its last health report, sent once a second, is within `min-replicas-max-lag`.
     pub(in crate::gateway) fn lacks_replicas(&self, node: &crate::gateway::Look<'_>, now: Micros) -> bool {
         let Options { min_replicas, max_lag_seconds, .. } = self.guards.options;
         let is_recent = |at: &Micros| now.saturating_sub(*at) / 1_000_000 <= max_lag_seconds;

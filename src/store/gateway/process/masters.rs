@@ -1,4 +1,5 @@
-//! The names under which a node answers as a Sentinel, and the channels on which clients believe it.
+//! Support for Redis Sentinel clients: the master names under which this node answers, and the channels on
+//! which such clients expect announcements.
 
 use alloc::collections::BTreeSet;
 use alloc::string::String;
@@ -9,7 +10,8 @@ use crate::node::Reports;
 
 pub(in crate::gateway) const SWITCH_MASTER: &[u8] = b"+switch-master";
 
-/// Whether libraries take a message of this channel for the word of a Sentinel. Only nodes may publish there.
+/// Returns whether client libraries treat messages on this channel as Sentinel announcements. Only nodes may
+/// publish to these channels.
 pub(crate) fn is_sentinel_channel(name: &[u8]) -> bool {
     matches!(
         name,
@@ -25,20 +27,24 @@ pub(crate) fn is_sentinel_channel(name: &[u8]) -> bool {
     )
 }
 
-/// The most names of masters that a node learns from its clients, and the length of one.
+/// The maximum number of master names that a node learns from its clients. `MAX_NAME` is the maximum length of
+/// each name, in bytes.
 const MAX_NAMES: usize = 64;
 const MAX_NAME: usize = 256;
 
-/// The names for which clients have asked, besides those of the settings. They last until the process ends.
+/// The master names that Sentinel clients have asked about, in addition to the configured names. They are kept
+/// until the process exits.
 #[derive(Debug, Clone, Default)]
 pub(in crate::gateway) struct AskedNames {
     here: RefCell<BTreeSet<String>>,
-    /// A client may ask one node, and listen at another.
+    /// The names that clients have asked other nodes about. A client may query one node and subscribe to
+    /// announcements at another.
     at_peers: BTreeSet<String>,
 }
 
 impl AskedNames {
-    /// Returns whether the name is announced from now on.
+    /// Remembers a master name that a client has asked about. Returns whether the name will be included in
+    /// announcements.
     pub(in crate::gateway) fn add(&self, name: &str) -> bool {
         add_name(&mut self.here.borrow_mut(), name, MAX_NAMES)
     }
@@ -60,7 +66,8 @@ impl AskedNames {
     }
 }
 
-/// Returns whether `names` has it afterwards. The words of an announcement are separated by spaces.
+/// Adds `name` to `names` if it is valid and the set has fewer than `most` names. Returns whether the set then
+/// contains it. A name must not contain whitespace, which separates the fields of an announcement.
 fn add_name(names: &mut BTreeSet<String>, name: &str, most: usize) -> bool {
     let is_word = (1..=MAX_NAME).contains(&name.len())
         && !name.contains(|it: char| it.is_whitespace() || it.is_control());

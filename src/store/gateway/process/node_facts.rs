@@ -1,4 +1,5 @@
-//! Copies from the node what connections need to know, so that stepping a connection does not need the node.
+//! Copies the facts that connections need from the node into the `Process`, so that a connection can be stepped
+//! without access to the node.
 
 use super::{Process, masters};
 use crate::kv::CommandLimits;
@@ -12,21 +13,22 @@ pub(in crate::gateway) struct NodeFacts {
     pub(crate) lacks_users: bool,
     /// Whether the node is the leader.
     pub(crate) leads: bool,
-    /// Whether long replies that cannot be aborted keep more old data than their budget allows.
+    /// Whether long replies that cannot be aborted are keeping more old versions of data in memory than their
+    /// budget allows.
     pub(crate) keeps_old_data: bool,
     /// The number of connections that have subscriptions.
     pub(crate) subscribers: usize,
-    /// The number of keys for which blocking commands wait at this leader.
+    /// The number of keys on which blocking commands are waiting at this node, if it is the leader.
     pub(crate) awaited_keys: usize,
-    /// The numbers of connections, keys and prefixes of CLIENT TRACKING.
+    /// The numbers of connections, keys and prefixes that CLIENT TRACKING has registered.
     pub(crate) tracked: Tracked,
     /// The master names for which Sentinel clients have asked.
     pub(in crate::gateway) asked_names: masters::AskedNames,
 }
 
 impl Process {
-    /// Takes over what connections need to know of the node: its versions, its users and whether it is
-    /// loading. Call it after each step of the node, before any connection is stepped.
+    /// Copies the facts that connections need from the node, such as its versions, its users and whether it is
+    /// loading. Call this after each step of the node, before any connection is stepped.
     #[inline]
     pub fn follow<S: StateMachine>(&mut self, node: &Node<S>) {
         (self.version, self.can_do, self.disk_full) = (node.version(), node.can_do(), node.looks_full());

@@ -1,4 +1,5 @@
-//! The settings of a node that shape what its clients see. Most are those of Redis, with its names and errors.
+//! The node-local settings that affect what clients see. Most are Redis settings, with the same names and error
+//! messages.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -26,20 +27,22 @@ pub struct Options {
     pub(in crate::gateway) min_replicas: usize,
     pub(in crate::gateway) max_lag_seconds: u64,
     pub(in crate::gateway) max_request: usize,
-    /// In the order of [`CLASSES`].
+    /// The output buffer limits for each class of client, in the order of [`CLASSES`].
     pub(in crate::gateway) output_limits: [OutputLimit; 3],
 }
 
-/// When a cluster without a slot table refuses keys, because it is meant to be a group of a sharded cluster.
+/// The `sharded` setting, which determines when a cluster without a shard table refuses commands with keys
+/// because it is meant to be a group of a sharded cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::gateway) enum Sharded {
-    /// Once another group has called the node.
+    /// Refuse keys once another group has contacted this node.
     Auto,
-    /// Always.
+    /// Always refuse keys until the cluster has a shard table.
     Yes,
-    /// As `Auto`, and also if it has no keys. A cluster with data goes on serving until it becomes the first group.
+    /// Refuse keys as with `Auto`, and also if the store has had no keys. A cluster with data keeps serving
+    /// until it becomes the first group.
     First,
-    /// Never.
+    /// Never refuse keys for lack of a shard table.
     No,
 }
 
@@ -48,7 +51,8 @@ const SHARDED: [(&str, Sharded); 4] =
 
 const CLASSES: [&str; 3] = ["normal", "slave", "pubsub"];
 
-/// A client is closed if more than `hard` bytes wait for it, or more than `soft` for so many seconds. 0 is no limit.
+/// The `client-output-buffer-limit` of a class of clients. A client is closed if its buffered output exceeds
+/// `hard` bytes, or exceeds `soft` bytes for `seconds` seconds. A size of 0 disables that limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(in crate::gateway) struct OutputLimit {
     hard: usize,
@@ -57,12 +61,16 @@ pub(in crate::gateway) struct OutputLimit {
 }
 
 impl OutputLimit {
-    /// Up to so many waiting bytes nothing has to be checked.
+    /// Returns the smaller of the enabled limits, in bytes. Output up to this size needs no check.
     pub(in crate::gateway) fn least(self) -> usize {
         [self.hard, self.soft].into_iter().filter(|it| *it > 0).min().unwrap_or(usize::MAX)
     }
 
-    /// Whether a client may stay. The `added` ones among the `waiting` bytes say nothing about its speed.
+    /// Returns whether a client with `waiting` bytes of buffered output may stay connected, and updates
+    /// `slow_since`.
+    ///
+    /// The last `added` bytes do not count towards the soft limit, because the client has had no chance to read
+    /// them.
     #[inline]
     pub(in crate::gateway) fn allows(
         self,
@@ -100,13 +108,14 @@ impl Default for Options {
     }
 }
 
-/// The words for `false` and `true`.
+/// The textual values of the boolean settings. Each pair lists the value for `false`, then the value for
+/// `true`.
 const MODES: [&str; 2] = ["cluster", "standalone"];
 const CHANNELS: [&str; 2] = ["resetchannels", "allchannels"];
 const SWITCH: [&str; 2] = ["no", "yes"];
 
 impl Options {
-    /// Lowers `client-query-buffer-limit` to `bytes`, unless it was changed.
+    /// Lowers `client-query-buffer-limit` to at most `bytes`, unless the setting was changed from its default.
     #[must_use]
     pub fn within(mut self, bytes: usize) -> Self {
         if self.max_request == Self::default().max_request {
@@ -115,7 +124,7 @@ impl Options {
         self
     }
 
-    /// Whether `redis-mode` is `standalone`.
+    /// Returns whether `redis-mode` is `standalone`.
     pub fn is_standalone(&self) -> bool {
         self.is_standalone
     }
@@ -124,7 +133,7 @@ impl Options {
         MODES[usize::from(self.is_standalone)]
     }
 
-    /// The value of a setting, as CONFIG GET shows it.
+    /// Returns the value of a setting as CONFIG GET shows it, or `None` if there is no such setting.
     pub fn get(&self, name: &str) -> Option<String> {
         let limit =
             |(class, it): (&str, OutputLimit)| format!("{class} {} {} {}", it.hard, it.soft, it.seconds);
@@ -148,11 +157,12 @@ impl Options {
         })
     }
 
-    /// Changes a setting.
+    /// Changes the setting `name` to `value`.
     ///
     /// # Errors
     ///
-    /// The text says what is wrong with the name or the value. Nothing has changed then.
+    /// Returns a message if the name is unknown or the value is invalid. The options are unchanged in that
+    /// case.
     pub fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
         let value = value.trim().to_ascii_lowercase();
         let choice = |[no, yes]: [&str; 2]| {
@@ -204,7 +214,8 @@ fn size(text: &str) -> Option<usize> {
     parse_size(text).map(|it| it.try_into().unwrap_or(usize::MAX))
 }
 
-/// Applies `class hard soft seconds …`.
+/// Parses a `client-output-buffer-limit` value of the form `class hard soft seconds …`, and returns `all` with
+/// those classes updated.
 fn with_limits(mut all: [OutputLimit; 3], text: &str) -> Result<[OutputLimit; 3], &'static str> {
     let argv: Vec<_> = text.split_whitespace().collect();
     let (groups, []) = argv.as_chunks() else {

@@ -1,4 +1,5 @@
-//! What connections know of scripts: the texts that this node has applied, and the long ones that it runs.
+//! The information about scripts that connections need: the script texts that this node has applied, and the
+//! long scripts that it is running.
 
 use alloc::vec::Vec;
 use core::cell::RefCell;
@@ -12,7 +13,7 @@ use crate::time::Micros;
 
 #[derive(Debug, Clone, Default)]
 pub(in crate::gateway) struct Scripts {
-    /// `None` if the driver does not show them.
+    /// The script texts in the store, or `None` if the driver does not call `Process::follow_store`.
     pub(in crate::gateway) sources: Option<Sources>,
     running: RefCell<Vec<Running>>,
 }
@@ -20,20 +21,22 @@ pub(in crate::gateway) struct Scripts {
 #[derive(Debug, Clone)]
 pub(in crate::gateway) struct Running {
     pub(in crate::gateway) since: Micros,
-    /// Its first words, if it is a function.
+    /// The first arguments of the FCALL command, or `None` if the script is not a function.
     pub(in crate::gateway) function: Option<Vec<Bytes>>,
     stop: StopFlag,
 }
 
 impl Scripts {
-    /// The oldest long script.
+    /// Returns the oldest long script that is still running.
     pub(in crate::gateway) fn running(&self) -> Option<Running> {
         self.running.borrow().iter().find(|it| !it.stop.is_set()).cloned()
     }
 }
 
 impl Process {
-    /// Takes over what only the key-value store knows. Call it after [`follow`](Self::follow), unless the state is lent.
+    /// Copies the facts that are specific to the key-value store: its script texts and its count of expired
+    /// hash fields. Call this after [`follow`](Self::follow), except while the store is lent to a background
+    /// task.
     #[inline]
     pub fn follow_store(&mut self, store: &KvStore) {
         self.counters.expired_fields = store.expired_fields;
@@ -42,7 +45,7 @@ impl Process {
         }
     }
 
-    /// Notes the start of a long script, for `busy-reply-threshold` and FUNCTION STATS.
+    /// Records the start of a long-running script, for `busy-reply-threshold` and FUNCTION STATS.
     pub fn note_long_script<S>(&self, script: &LongScript<S>, now: Micros) {
         let is_function = |argv: &Vec<Bytes>| {
             argv.first().is_some_and(|name| name.to_ascii_lowercase().starts_with(b"fcall"))

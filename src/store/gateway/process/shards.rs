@@ -1,11 +1,12 @@
-//! What a node knows of its place in a sharded cluster, and when it therefore refuses keys.
+//! Tracks the role of this node's Raft group in a sharded cluster, and decides when the node must refuse
+//! commands with keys.
 //!
-//! | the cluster | refuses keys |
+//! | this cluster | refuses |
 //! | --- | --- |
-//! | is a group | of other groups, by `MOVED` |
-//! | is a restored copy of a group | all, until a repair names it |
-//! | was given up or replaced | all, for good |
-//! | has no table | all, if the setting `sharded` or a call of another group shows that it should have one |
+//! | is a group | the keys of other groups, with `MOVED` |
+//! | is a restored copy of a group | all keys, until a repair names it |
+//! | was given up or replaced | all keys, permanently |
+//! | has no shard table | all keys, if the `sharded` setting or a call from another group shows that it should have a table |
 
 use alloc::format;
 use alloc::string::String;
@@ -19,7 +20,9 @@ use crate::replica::StateMachine;
 use crate::shard_table::{Callers, Group, GroupId, Table};
 use crate::time::Micros;
 
-/// The sender of longer news is noted only while this node refuses keys, because decoding them twice takes time.
+/// The maximum size, in bytes, of a `SHARD LEARN` gossip message whose sender is always recorded. Recording
+/// decodes the message a second time, so for longer messages it is done only while this node has no table or is
+/// a stray copy.
 const SHORT_NEWS: usize = 16 << 10;
 
 const RESTORED: &str = "this group was restored, and another copy may hold its slots: run 'quorate shard repair' with \
@@ -33,29 +36,34 @@ const NOT_ADDED: &str = "this cluster is meant to be a group, and has no slot ta
     shard create' or 'add'. If it has lost its data, 'quorate shard status' at another group shows that";
 const STANDALONE: &str = "this node belongs to a sharded cluster: start it with --redis-mode cluster";
 
-/// What a server knows of its group's place in a sharded cluster.
+/// What a server knows about its group's role in a sharded cluster.
 #[derive(Debug, Clone, Default)]
 pub(in crate::gateway) struct Sharding {
     /// The shard table, or `None` if the cluster is not sharded.
     pub(crate) table: Option<alloc::sync::Arc<Table>>,
-    /// Whether this cluster is a restored or a replaced copy of its group.
+    /// Whether this cluster is a copy of its group that was restored from a backup or has been replaced.
     pub(crate) is_stray: bool,
-    /// Whether the group is such a copy, or was removed. Other groups exchange no messages with it.
+    /// Whether this cluster is a stray copy (`is_stray`) or its group was removed. Other groups exchange no
+    /// pub/sub messages with it.
     pub(crate) is_retired: bool,
-    /// The groups that have called this node.
+    /// The other groups that have contacted this node with `SHARD LEARN`.
     pub(crate) callers: core::cell::RefCell<Callers>,
-    /// Whether the store has had a key since the start, while it had no table.
+    /// Whether the store has contained a key at any time since the process started, while it had no shard
+    /// table.
     pub(crate) has_had_keys: bool,
-    /// The commit index with which the node started.
+    /// The commit index at the time when the node started. The node is replaying its log until it has applied
+    /// this index.
     pub(crate) replay_end: Option<crate::raft::LogIndex>,
-    /// Whether the table is from before that index. It may then name groups that are long gone.
+    /// Whether the node is still replaying its log up to `replay_end`. Its shard table may then be outdated,
+    /// and name groups that were removed long ago.
     pub(crate) has_old_table: bool,
 }
 
 impl Process {
-    /// Takes over the table of shards. Call it with [`follow_store`](Self::follow_store). Returns whether
-    /// all connections need [`Event::Wake`](crate::gateway::Event::Wake), because the loading may have ended, shard
-    /// channels may have left, or the group may have been removed.
+    /// Copies the shard table from the store. Call this together with [`follow_store`](Self::follow_store).
+    ///
+    /// Returns whether the driver must step [`Event::Wake`](crate::gateway::Event::Wake) on all connections,
+    /// because loading may have ended, shard channels may have moved, or the group may have been removed.
     #[inline]
     pub fn follow_shards<S: StateMachine>(&mut self, node: &Node<S>, store: &KvStore) -> bool {
         let Some(replica) = node.replica() else { return false };
@@ -68,7 +76,8 @@ impl Process {
         {
             self.update_guard();
         }
-        // The table of a group that restarts may lie ahead in its log.
+        // After a restart, the current shard table may be in log entries that have not been replayed yet. The
+        // node counts as loading until the replay ends.
         let is_old = replica.applied().index < replay_end && (table.is_some() || self.awaits_table());
         let mut wakes = core::mem::replace(&mut self.sharding.has_old_table, is_old) && !is_old;
         self.follow_loading(node);
@@ -88,7 +97,7 @@ impl Process {
         wakes
     }
 
-    /// The table, if the node belongs to a group of a sharded cluster.
+    /// Returns the shard table, or `None` if the node does not belong to a sharded cluster.
     pub fn shard_table(&self) -> Option<&Table> {
         self.sharding.table.as_deref()
     }
@@ -97,7 +106,8 @@ impl Process {
         self.sharding.table.as_ref().map_or(0, |it| it.own)
     }
 
-    /// Why this node of a sharded cluster serves no data, with the cure.
+    /// Returns the reason why this node of a sharded cluster serves no data, including advice on the fix.
+    /// Returns `None` if it serves data.
     pub fn shard_refusal(&self) -> Option<&'static str> {
         match &self.sharding.table {
             Some(table) if table.is_of(0) => Some(REPLACED),
@@ -110,7 +120,8 @@ impl Process {
         }
     }
 
-    /// Whether the cluster should be a group, but has no table. It has no slots then.
+    /// Returns whether this cluster is meant to be a group of a sharded cluster but has no shard table, and
+    /// therefore holds no hash slots.
     pub(in crate::gateway) fn awaits_table(&self) -> bool {
         let is_called = || !self.guards.options.is_standalone && !self.sharding.callers.borrow().is_empty();
         self.sharding.table.is_none()
@@ -122,7 +133,7 @@ impl Process {
             }
     }
 
-    /// Notes the sender of `SHARD LEARN`, whether or not the command runs.
+    /// Records which group has sent a `SHARD LEARN` gossip message, whether or not the command then runs.
     #[cold]
     pub(in crate::gateway) fn note_caller(&self, now: Micros, news: &[u8]) {
         if news.len() <= SHORT_NEWS || self.sharding.table.is_none() || self.sharding.is_stray {
@@ -131,7 +142,8 @@ impl Process {
         }
     }
 
-    /// A warning if a group that this one has never heard of calls it.
+    /// Returns a warning if a group of the same sharded cluster has contacted this node but is unknown to its
+    /// shard table. A repair has then missed that group, and two groups serve the same slots.
     pub(in crate::gateway) fn stranger_warning(&self) -> Option<String> {
         let (table, callers) =
             (self.shard_table().filter(|_| !self.sharding.is_retired)?, self.sharding.callers.borrow());
@@ -144,10 +156,10 @@ impl Process {
         ))
     }
 
-    /// Completes the row of a group from [`Group::led_by`] with the users that are in force on this node.
+    /// Fills in the checksum of this node's ACL users in a shard table row that [`Group::led_by`] has created.
     ///
-    /// A move needs the same users in both groups. The log alone does not show them, because a user in the
-    /// `aclfile` hides the one in the log.
+    /// A slot migration requires the same users in both groups. The Raft log alone does not determine the
+    /// users, because a user in the `aclfile` overrides a user of the same name in the log.
     pub fn complete_row(&self, row: &mut Group) {
         if self.version.machine >= level::SAFE_REPAIRS {
             row.digests[0] = self.access.digest();

@@ -1,4 +1,5 @@
-//! SLOWLOG: the commands for which clients of this node have waited long, and what they waited for.
+//! Implements SLOWLOG: records the commands for which clients of this node have waited a long time, and the
+//! cause of each wait.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -12,23 +13,24 @@ use crate::gateway::reply::number;
 use crate::kv;
 use crate::time::{Micros, Millis, Now};
 
-/// On an overloaded node every command is slow. So within this time, only a much slower one gets another entry.
+/// Rate-limits the slow log, because every command is slow on an overloaded node. Within this interval after an
+/// entry, only a command that is at least twice as slow gets another entry.
 const SPACING: Micros = 1_000;
 
-/// Decodes a command of the state machine.
+/// A function that decodes an encoded command back into its name and arguments.
 type DecodeArgs = fn(&[u8]) -> Vec<Bytes>;
 
-/// The most arguments of a command that are kept, and the most bytes of each. These are Redis's
-/// limits.
+/// The maximum number of arguments that a slow log entry keeps. `MAX_ARG_BYTES` limits the length of each. Both
+/// match Redis.
 const MAX_ARGS: usize = 32;
 const MAX_ARG_BYTES: usize = 128;
 
-/// A slow command, shortened.
+/// A command in the slow log, with its duration and its truncated arguments.
 #[derive(Debug, Clone)]
 pub struct SlowCommand {
     spent: Micros,
     argv: Vec<Vec<u8>>,
-    /// The address and the name of its client.
+    /// The address and the name of the client that sent the command.
     client: [Vec<u8>; 2],
 }
 
@@ -38,7 +40,7 @@ impl SlowCommand {
         Self::of(&kv::words(packed), spent)
     }
 
-    /// Creates an entry for a command with these words that took `spent` microseconds.
+    /// Creates an entry for the command `argv` (its name and arguments) that took `spent` microseconds.
     pub fn of(argv: &[Bytes], spent: Micros) -> Self {
         Self { spent, argv: cut(argv), client: Default::default() }
     }
@@ -52,7 +54,7 @@ fn is_script(name: &[u8]) -> bool {
     ["EVAL", "EVALSHA", "FCALL"].iter().any(|it| name.eq_ignore_ascii_case(it.as_bytes()))
 }
 
-/// Shortens a command, and marks what was left out as Redis does.
+/// Truncates a command's arguments for the slow log, and marks the omissions as Redis does.
 fn cut(argv: &[Bytes]) -> Vec<Vec<u8>> {
     let kept = if argv.len() > MAX_ARGS { MAX_ARGS - 1 } else { argv.len() };
     let mut all: Vec<_> = argv.iter().take(kept).map(|arg| cut_arg(arg)).collect();
@@ -77,34 +79,37 @@ struct SlowEntry {
     command: SlowCommand,
 }
 
-/// The last slow commands, at most [`SlowLog::MAX`]. It can be changed through a shared reference,
-/// because connections only borrow the process, and SLOWLOG RESET clears it.
+/// The most recent slow commands, by default at most [`SlowLog::MAX`]. Uses interior mutability, because
+/// connections add entries and run SLOWLOG RESET through a shared reference to the `Process`.
 #[derive(Debug, Clone, Default)]
 pub struct SlowLog {
-    /// The newest first.
+    /// The log entries, newest first.
     entries: RefCell<VecDeque<SlowEntry>>,
     next: Cell<u64>,
     max_len: Option<usize>,
     threshold: Option<Micros>,
     decode: Option<DecodeArgs>,
-    /// When the last wait was entered, and its length.
+    /// The time and the duration of the last entry that a connection added, for rate limiting.
     last: Cell<(Micros, Micros)>,
-    /// The last commands that have kept the state machine busy, each with its end.
+    /// The most recent commands that kept the state machine busy for long, each with the time at which it
+    /// finished.
     work: VecDeque<(Micros, SlowCommand)>,
-    /// See [`note_leader_work`](Self::note_leader_work).
+    /// The total time that other nodes, as leader, have spent on long commands. See
+    /// [`note_leader_work`](Self::note_leader_work).
     pub(super) leader_work: Micros,
-    /// By [`Cause`].
+    /// The history of waits for the LATENCY command, indexed by [`Cause`].
     pub(in crate::gateway) histories: RefCell<[History; 4]>,
 }
 
 impl SlowLog {
-    /// The highest number of entries, by default.
+    /// The default maximum number of entries.
     pub const MAX: usize = 128;
 
-    /// A command that takes at least this long is slow. In microseconds.
+    /// The duration, in microseconds, from which a command counts as slow.
     pub const THRESHOLD: Micros = 10_000;
 
-    /// Adds a command that ended at `wall`. If the log is full, the oldest entry is removed.
+    /// Adds a command that finished at the wall-clock time `wall`. If the log is full, the oldest entry is
+    /// removed.
     pub fn add(&self, wall: Millis, command: SlowCommand) {
         let id = self.next.get();
         let mut entries = self.entries.borrow_mut();
@@ -113,19 +118,22 @@ impl SlowLog {
         self.next.set(id.wrapping_add(1));
     }
 
-    /// Lets connections enter each command whose client has waited for `threshold` microseconds. By default they enter
-    /// none. `decode` is [that of the state machine](crate::replica::StateMachine::words).
+    /// Makes connections log each command whose client has waited at least `threshold` microseconds. By default
+    /// they log nothing. `decode` is the [state machine's function](crate::replica::StateMachine::words) for
+    /// turning an encoded command back into arguments.
     pub fn time_clients(&mut self, threshold: Option<Micros>, decode: fn(&[u8]) -> Vec<Bytes>) {
         (self.threshold, self.decode) = (threshold, Some(decode));
     }
 
-    /// Notes that a command has kept the state machine busy until `now`, which explains its client's wait.
+    /// Records that a command kept the state machine busy until `now`. This is later used to find the cause of
+    /// a client's wait.
     pub fn note_work(&mut self, now: Micros, command: SlowCommand) {
         self.work.truncate(16);
         self.work.push_front((now, command));
     }
 
-    /// Notes for how long, in sum, other nodes have run long commands as this node's leader.
+    /// Records the total time, in microseconds, that other nodes have spent on long commands while they were
+    /// this node's leader.
     #[doc(hidden)]
     #[inline]
     pub fn note_leader_work(&mut self, total: Micros) {
@@ -151,6 +159,11 @@ impl SlowLog {
         self.decode.map_or_else(Vec::new, |decode| decode(packed))
     }
 
+    /// Determines why the command `argv` took `waited` microseconds.
+    ///
+    /// If a long command ran in the state machine during the wait, the cause is the command's own work if it
+    /// was the same command, and queueing otherwise. Failing that, the cause is estimated from the process's
+    /// clocks at the start and the end of the request.
     pub(in crate::gateway) fn cause(
         &self,
         argv: &[Bytes],
@@ -162,8 +175,9 @@ impl SlowLog {
         match meanwhile.map(|(_, it)| it.argv == cut(argv)).max() {
             Some(true) => Cause::Command,
             Some(false) => Cause::Queue,
-            // Only the leader runs a script that may write, so this node has not measured it. The leader does not
-            // say which script it runs: one that has waited behind another is taken for the long one.
+            // Only the leader runs a script that may write, so this node has not measured it. The leader does
+            // not report which script was slow, so a script that merely waited behind another script is also
+            // blamed for its own wait.
             None if start.was_leader_busy(end, waited) => match argv.first() {
                 Some(name) if is_script(name) => Cause::Command,
                 _ => Cause::Queue,
@@ -172,7 +186,8 @@ impl SlowLog {
         }
     }
 
-    /// Clients expect six fields in an entry, so the cause stands behind the client's name.
+    /// Adds a slow command to the log and to the latency history of its cause. The cause is appended to the
+    /// client's name, because clients expect exactly six fields in a SLOWLOG entry.
     pub(in crate::gateway) fn add_wait(&self, now: Now, cause: Cause, mut command: SlowCommand) {
         let [_, name] = &mut command.client;
         name.extend((!name.is_empty()).then_some(b' '));
@@ -182,13 +197,13 @@ impl SlowLog {
         self.add(now.wall, command);
     }
 
-    /// Keeps at most so many entries from now on.
+    /// Sets the maximum number of entries, and drops the oldest entries beyond it.
     pub fn set_max_len(&mut self, entries: usize) {
         self.max_len = Some(entries);
         self.entries.get_mut().truncate(entries);
     }
 
-    /// Removes all entries. Their ids are not used again.
+    /// Removes all entries. Entry ids keep increasing, and are not reused.
     pub(in crate::gateway) fn reset(&self) {
         self.entries.borrow_mut().clear();
     }
@@ -197,7 +212,7 @@ impl SlowLog {
         self.entries.borrow().len()
     }
 
-    /// Writes the newest `count` entries.
+    /// Appends the reply to SLOWLOG GET, with the newest `count` entries.
     pub(in crate::gateway) fn get(&self, count: usize, out: &mut Vec<u8>) {
         let entries = self.entries.borrow();
         let count = count.min(entries.len());
@@ -226,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_script_at_the_leader_is_not_blamed_on_the_peers() {
+    fn slowlog_attributes_long_script_on_leader_to_command_or_queue_not_peers() {
         let cause = |name: &'static str, leader_work| {
             let mut process = super::super::Process::default();
             let start = Clocks::of(0, &process);
@@ -239,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn long_commands_are_cut_as_redis_cuts_them() {
+    fn slowlog_truncates_long_arguments_and_argument_lists_like_redis() {
         let keys: Vec<_> = (0..40).map(|n| format!("k{n}")).collect();
         let command = SlowCommand::new(&packed(&format!("mget {}", keys.join(" "))), 1);
         assert_eq!(command.argv.len(), 32);
@@ -252,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_last_entries_are_kept_and_numbers_go_on() {
+    fn slowlog_keeps_newest_entries_and_ids_keep_increasing_after_reset() {
         let log = SlowLog::default();
         for _ in 0..200 {
             log.add(5_000, SlowCommand::new(&packed("dbsize"), 10_000));

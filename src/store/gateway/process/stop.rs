@@ -1,51 +1,54 @@
-//! The stages of a planned stop: a server sends its clients away before it refuses anything.
+//! The stages of a graceful shutdown, in which a server moves its clients to other nodes before it refuses any
+//! request.
 //!
-//! This file decides when a stage ends. The driver and the simulator perform what each stage begins with.
-//! Each stage has a time limit, but the last three also last while a client is reading the replies to its
-//! writes: the end of the process would drop those.
+//! This file only decides when each stage ends. The driver, or the simulator, performs the action with which
+//! each stage begins. Each stage has a time limit. The last three stages are extended while a client is still
+//! reading the replies to its writes, because exiting the process would drop those replies.
 
 use crate::time::Micros;
 
-/// Clients that have just been told this node's address get so long to connect, and those that were just closed
-/// to read their last reply.
+/// The grace period for network traffic in flight. It lets clients that have just learned this node's address
+/// connect, and lets clients that were just closed read their last reply.
 const IN_TRANSIT: Micros = 100_000;
 
-/// How long the node itself may take to stop.
+/// The maximum time that the node may take to stop after `Event::Stop`.
 const STOP_TIMEOUT: Micros = 3_000_000;
 
-/// A stage of a stop.
+/// A stage of a graceful shutdown. The stages are passed in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum StopStage {
-    /// The node has got `Event::Drain`: `/readyz` fails, and a leader transfers its leadership.
+    /// The node has received `Event::Drain`: `/readyz` fails, and a leader transfers its leadership.
     HandingOver,
-    /// Clients learn of the new leader.
+    /// The server waits briefly, so that clients can learn about the new leader.
     Announcing,
-    /// The listeners are closed, and each connection ends at a harmless moment.
+    /// The listening sockets are closed, and each connection closes at a moment when its client loses no reply.
     Draining,
-    /// The remaining connections have got `Event::Kill`, and get the replies to what has begun.
+    /// The remaining connections have received `Event::Kill`, and finish the replies to commands that have
+    /// started.
     Closing,
-    /// The end of the process would reset sockets that still get input, which destroys their last replies.
+    /// The server waits for clients to close their sockets. Exiting while a socket still receives input would
+    /// cause a TCP reset, which destroys its last replies.
     Lingering,
-    /// The node has got `Event::Stop`.
+    /// The node has received `Event::Stop`, and is shutting down.
     Stopping,
-    /// The process may end.
+    /// The shutdown is complete, and the process may exit.
     Ended,
 }
 
-/// What a stage may wait for.
+/// The conditions that the stages of a shutdown wait for, as the driver observes them.
 #[derive(Debug, Clone, Copy)]
 pub struct StopFacts {
     /// Whether clients are connected, and the node can serve them.
     pub has_clients: bool,
-    /// See `Node::is_handing_over`.
+    /// Whether the node is still waiting for another node to take over as leader (`Node::is_handing_over`).
     pub is_handing_over: bool,
-    /// Whether clients have yet to close their ends of sockets.
+    /// Whether any client has not yet closed its end of a closing socket.
     pub is_lingering: bool,
     /// Whether the node has emitted `Action::Stopped`, and all output is written.
     pub is_stopped: bool,
 }
 
-/// A stop in progress.
+/// The state of a graceful shutdown in progress.
 #[derive(Debug, Clone, Copy)]
 pub struct Stop {
     stage: StopStage,
@@ -54,27 +57,31 @@ pub struct Stop {
 }
 
 impl Stop {
-    /// A stop waits for a client that takes no bytes for this many microseconds. With the other stages, that fits
-    /// into the 30 seconds after which Kubernetes kills a pod.
+    /// The time, in microseconds, for which a shutdown waits for a client that accepts no bytes. Together with
+    /// the other stages, this fits into the 30 seconds after which Kubernetes kills a pod.
     pub const PATIENCE: Micros = 15_000_000;
 
-    /// Begins with [`StopStage::HandingOver`]. `drain` is the setting `drain-ms`, in microseconds.
+    /// Starts a shutdown in the stage [`StopStage::HandingOver`]. `drain` is the `drain-ms` setting, converted
+    /// to microseconds.
     pub const fn new(now: Micros, drain: Micros) -> Self {
         Self { stage: StopStage::HandingOver, until: now.saturating_add(drain), drain }
     }
 
-    /// Skips all stages that are left.
+    /// Skips all remaining stages, so that the process may exit immediately.
     pub const fn force(&mut self) {
         self.stage = StopStage::Ended;
     }
 
-    /// When to call [`advance`](Self::advance) at the latest.
+    /// Returns the latest time at which [`advance`](Self::advance) must be called again.
     pub const fn wake_at(&self) -> Micros {
         self.until
     }
 
-    /// Returns the next stage if that begins now. `is_delivering` says whether the reply to a write is on its
-    /// way to a client that has read within [`PATIENCE`](Self::PATIENCE).
+    /// Moves to the next stage if the current stage is finished or has timed out, and returns the new stage.
+    /// Returns `None` if the current stage continues.
+    ///
+    /// `is_delivering` returns whether the reply to a write is still being sent to a client that has read
+    /// within [`PATIENCE`](Self::PATIENCE).
     pub fn advance(
         &mut self,
         now: Micros,

@@ -1,4 +1,5 @@
-//! What a slow command has waited for, and the history of each such cause, for LATENCY.
+//! Attributes the wait of a slow command to a cause, and keeps a history of the waits for each cause for the
+//! LATENCY command.
 
 use alloc::collections::VecDeque;
 
@@ -7,13 +8,13 @@ use crate::time::Micros;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::gateway) enum Cause {
-    /// Its own work in the state machine.
+    /// The command's own execution in the state machine took long.
     Command,
-    /// Syncs of this node's log.
+    /// The command waited for fsyncs of this node's log.
     Disk,
-    /// Other nodes: their disks, the links to them, or an election.
+    /// The command waited for other nodes: their disks, the network, or an election.
     Peers,
-    /// Other commands, of its own connection or of a busy node.
+    /// The command waited behind other commands, of its own connection or of a busy node.
     Queue,
 }
 
@@ -21,7 +22,8 @@ impl Cause {
     pub(crate) const NAMES: [&str; 4] = ["command", "disk", "peers", "queue"];
 }
 
-/// The time, and how much of it the process has spent on what.
+/// A reading of the current time and of the process's cumulative time counters. The difference between two
+/// readings shows where the time went.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::gateway) struct Clocks {
     pub(super) at: Micros,
@@ -43,15 +45,18 @@ impl Clocks {
         }
     }
 
-    /// Whether another node, as the leader, ran long commands for most of a wait from these clocks to `end`.
+    /// Returns whether a remote leader spent more than half of the time `waited` on long commands, between this
+    /// reading and `end`.
     pub(super) fn was_leader_busy(self, end: Self, waited: Micros) -> bool {
         end.leader_work.saturating_sub(self.leader_work) > waited / 2
     }
 
-    /// The cause for a request that lasted from these clocks to `end`, unless that is its own work.
+    /// Estimates the cause of a wait of `waited` microseconds, for a request that was sent at this reading and
+    /// answered at `end`. The caller has already ruled out the command's own work.
     pub(super) fn blame(self, end: Self, may_write: bool, waited: Micros) -> Cause {
         let held = waited.saturating_sub(end.at.saturating_sub(self.at));
-        // A busy disk syncs all the time, so the length of one sync counts. A write waits for up to two.
+        // Use the average duration of one fsync, because a busy disk is syncing all the time and the total
+        // would say nothing. A write waits for up to two fsyncs.
         let sync = end.syncing.saturating_sub(self.syncing).checked_div(end.syncs.saturating_sub(self.syncs));
         if may_write && held < waited / 2 && sync > Some(waited / 3) {
             Cause::Disk
@@ -63,10 +68,11 @@ impl Clocks {
     }
 }
 
-/// The waits for one cause, in milliseconds.
+/// The history of the waits that had one cause, with durations in milliseconds.
 #[derive(Debug, Clone, Default)]
 pub(in crate::gateway) struct History {
-    /// The last seconds of Unix time that had any, each with its longest.
+    /// The most recent samples, oldest first. Each is a Unix time in seconds and the longest wait within that
+    /// second.
     pub(crate) samples: VecDeque<[u64; 2]>,
     pub(crate) longest: u64,
 }
@@ -89,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wait_is_blamed_on_what_took_most_of_it() {
+    fn slow_command_is_attributed_to_disk_queue_or_peers_by_time_spent() {
         let blame = |at, busy, syncing, syncs, may_write| {
             let start = Clocks { at: 0, busy: 0, syncing: 0, syncs: 0, leader_work: 0 };
             start.blame(Clocks { at, busy, syncing, syncs, ..start }, may_write, 260)

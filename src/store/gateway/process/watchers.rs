@@ -1,4 +1,4 @@
-//! The monitors of a node, and the pause of its clients.
+//! Tracks the connections of a node that run MONITOR, and the state of CLIENT PAUSE.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -6,17 +6,19 @@ use core::cell::{Cell, RefCell};
 
 use crate::time::Micros;
 
-/// Each command is copied for each monitor.
+/// The maximum number of MONITOR clients. The limit exists because every command is copied to each of them.
 const MAX_MONITORS: usize = 32;
 
 #[derive(Debug, Clone, Default)]
 pub(in crate::gateway) struct Watchers {
-    /// Those that are gone stay until a notice misses them.
+    /// The ids of the MONITOR connections. A closed connection stays in the set until a message to it cannot be
+    /// delivered.
     monitors: RefCell<BTreeSet<u64>>,
-    /// Until when writes are paused, and whether other commands are too.
+    /// The time until which CLIENT PAUSE delays writes, and whether it delays all other commands too.
     pause: Cell<(Micros, bool)>,
     paused: RefCell<BTreeSet<u64>>,
-    /// Until when there is a monitor or a pause. The usual command reads only this.
+    /// The time until which a monitor or CLIENT PAUSE is active. It is cached so that the fast path needs only
+    /// one comparison.
     active_until: Cell<Micros>,
 }
 
@@ -38,7 +40,7 @@ impl Watchers {
         self.monitors.borrow().iter().copied().collect()
     }
 
-    /// Returns whether there was room.
+    /// Registers a MONITOR connection. Returns `false` if the maximum number of monitors is reached.
     pub(crate) fn add_monitor(&self, connection: u64) -> bool {
         let has_room = self.monitors.borrow().len() < MAX_MONITORS;
         self.monitors.borrow_mut().extend(has_room.then_some(connection));
@@ -51,7 +53,8 @@ impl Watchers {
         self.update();
     }
 
-    /// A pause that is under way only gets longer and stricter.
+    /// Starts CLIENT PAUSE until `until`, for all commands if `holds_all` is set and otherwise for writes. If
+    /// CLIENT PAUSE is already active, the later end time and the stricter mode apply.
     pub(crate) fn pause(&self, now: Micros, until: Micros, holds_all: bool) {
         if !self.is_paused(now) {
             self.unpause();
@@ -61,7 +64,7 @@ impl Watchers {
         self.update();
     }
 
-    /// Returns the connections that have waited.
+    /// Ends CLIENT PAUSE, and returns the ids of the connections that it has delayed.
     pub(crate) fn unpause(&self) -> BTreeSet<u64> {
         self.pause.take();
         self.update();
@@ -72,7 +75,8 @@ impl Watchers {
         now < self.pause.get().0
     }
 
-    /// Until when a command of this connection has to wait, if at all.
+    /// Returns the time until which CLIENT PAUSE delays a command of `connection`, and records that the
+    /// connection is waiting. Returns `None` if the command may run.
     pub(crate) fn hold(&self, connection: u64, writes: bool, now: Micros) -> Option<Micros> {
         let (until, holds_all) = self.pause.get();
         (now < until && (writes || holds_all))
@@ -80,7 +84,7 @@ impl Watchers {
             .map(|_| until)
     }
 
-    /// How many connections wait.
+    /// Returns the number of connections that CLIENT PAUSE is delaying.
     pub(crate) fn waiting(&self, now: Micros) -> usize {
         if self.is_paused(now) { self.paused.borrow().len() } else { 0 }
     }

@@ -1,4 +1,5 @@
-//! Audit lines: who did what, from where.
+//! Formats the lines of the audit log, which record which user ran an administrative command or failed to log
+//! in, and from which address.
 
 use alloc::format;
 
@@ -10,11 +11,12 @@ use crate::gateway::connection::action::Action;
 use crate::gateway::connection::{Connection, Step};
 use crate::gateway::table::CommandSpec;
 
-/// The most arguments in a line.
+/// The maximum number of command arguments shown in an audit line.
 const MAX_ARGS: usize = 64;
 
 impl Connection {
-    /// Logs a command if it is administrative, or changes the whole database.
+    /// Writes an audit line if the command is administrative or changes a whole database, as FLUSHALL does.
+    /// Passwords in the arguments are redacted.
     pub(in crate::gateway::connection) fn audit_command(
         &self,
         spec: CommandSpec,
@@ -49,7 +51,8 @@ impl Connection {
     ) {
         if step.context.process.takes_orders {
             let verdict = if is_allowed { "allowed" } else { "denied" };
-            // An unknown name may be a password: the arguments of AUTH are easily swapped.
+            // Redact an unknown user name. It may be a password, because the arguments of AUTH are easily
+            // swapped.
             let known = step.context.process.access.user(user);
             let user = known.map_or_else(|| REDACTED.into(), |_| before_password(user));
             let (peer, after) =

@@ -1,4 +1,7 @@
-//! What the options of a node refuse: commands beside a busy script or without replicas, and too much output.
+//! Enforces the node's options on a connection.
+//!
+//! Commands are refused while a script has been running for too long, while a node is out of memory, or while
+//! too few replicas are connected. A connection is closed if its buffered output exceeds the limits.
 
 use alloc::format;
 use alloc::string::String;
@@ -13,17 +16,19 @@ use crate::gateway::table::CommandSpec;
 use crate::kv::script_flags;
 use crate::time::Micros;
 
-/// A connection's copy of the options that limit it.
+/// A connection's copy of the node's input and output buffer limits, with the state for enforcing them.
 #[derive(Debug)]
 pub(in crate::gateway::connection) struct Limits {
     pub(in crate::gateway::connection) request: usize,
-    /// With more waiting output than this, the limits have to be checked.
+    /// The amount of buffered output, in bytes, below which no limit can be exceeded, so that `check_output`
+    /// can be skipped.
     pub(in crate::gateway::connection) unchecked_output: usize,
     normal: OutputLimit,
     pub(in crate::gateway::connection) pubsub: OutputLimit,
-    /// Since when more than the soft limit waits.
+    /// The time since which the buffered output has exceeded the soft limit.
     slow_since: Option<Micros>,
-    /// Whether the connection was counted as a slow reader. It stays until it owes no reply.
+    /// Whether the connection has exceeded a limit and was counted as a slow reader. It stays open until the
+    /// replies to its writes are delivered, and must not be counted again.
     is_exceeded: bool,
 }
 
@@ -42,7 +47,7 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// When the soft limit ends the connection.
+    /// Returns the time at which the connection is closed if its output stays above the soft limit.
     pub(in crate::gateway::connection) fn due(&self) -> Option<Micros> {
         self.slow_since.filter(|_| !self.is_exceeded).map(|since| self.normal.due(since))
     }
@@ -55,7 +60,7 @@ impl Connection {
             Limits { request: options.max_request, unchecked_output: 0, normal, pubsub, ..self.limits };
     }
 
-    /// Evicts the connection if more output waits than its limits allow.
+    /// Evicts the connection if its buffered output (`waiting` bytes) exceeds the output limits.
     #[cold]
     pub(in crate::gateway::connection) fn check_output(&mut self, waiting: usize, step: &mut Step<'_>) {
         let (it, most) = (&mut self.limits, self.settings.output_hard_limit);
@@ -70,7 +75,8 @@ impl Connection {
         }
     }
 
-    /// Whether a command may change data or publish, for CLIENT PAUSE.
+    /// Returns whether a command may change data or publish a message, so that CLIENT PAUSE WRITE must delay
+    /// it.
     pub(in crate::gateway::connection) fn may_write(
         &self,
         spec: CommandSpec,
@@ -87,15 +93,16 @@ impl Connection {
         }
     }
 
-    /// Applies `busy-reply-threshold`, the limit of memory and `min-replicas-to-write`. A script learns the last two
-    /// with its terms.
+    /// Refuses a command because of `busy-reply-threshold`, the memory limit or `min-replicas-to-write`. A
+    /// script is told about the last two conditions through its `Terms` instead.
     pub(in crate::gateway::connection) fn check_guards(
         &self,
         spec: CommandSpec,
         step: &Step<'_>,
     ) -> Result<(), String> {
         let (process, now) = (step.context.process, step.now.mono);
-        // The client of the script itself has a pending request, and its later commands just wait.
+        // Reply `BUSY` only if this connection has no pending request. A pending request may be the long script
+        // itself, and its client's later commands should simply wait.
         if let Some(running) =
             process.scripts.running().filter(|_| self.queue.pending().is_empty() && !self.modes.is_sentinel)
             && (1..=now.saturating_sub(running.since) / 1000).contains(&process.guards.options.busy_after)
@@ -105,7 +112,7 @@ impl Connection {
             } else {
                 ("SCRIPT", "function|kill")
             };
-            // Our commands for operators need INFO.
+            // INFO is allowed while a script is busy, because the `quorate` admin commands depend on it.
             if spec.name == other || !(spec.flags.contains(&"allow_busy") || spec.name == "info") {
                 return Err(format!(
                     "BUSY Redis is busy running a script. You can only call {kind} KILL or SHUTDOWN NOSAVE."

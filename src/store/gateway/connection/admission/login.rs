@@ -1,4 +1,8 @@
-//! Who a connection is, and whether its commands may run.
+//! Authenticates a connection, and checks its commands against the user's ACL permissions.
+//!
+//! Users are replicated through the Raft log, so they can change at any time, and a node that has just started
+//! may not know them yet. Each connection caches its user, and looks it up again when `Access::generation`
+//! changes.
 
 use alloc::format;
 use alloc::string::String;
@@ -20,35 +24,41 @@ use crate::gateway::table::CommandSpec;
 use crate::replica::Owner;
 use crate::time::Micros;
 
-/// How long a connection may take to log in, and how long one above the limit of clients may.
+/// The time that a connection may take to log in. A connection above the maximum number of clients gets only
+/// `TIMEOUT_IN_RESERVE`.
 const TIMEOUT: Micros = 60_000_000;
 const TIMEOUT_IN_RESERVE: Micros = 2_000_000;
 
-/// A connection is closed after so many wrong passwords.
+/// The number of failed login attempts after which a connection is closed.
 const MAX_FAILURES: u8 = 32;
 
 #[derive(Debug, Default)]
 pub(crate) struct Login {
     user: Option<Arc<User>>,
-    /// What it logged in with, to check that again.
+    /// The hash of the password used to log in, kept so that the login can be verified again after the node
+    /// catches up.
     password: Option<Hash>,
-    /// The generation and the catch-ups of the [`Access`] when `user` was looked up.
+    /// The generation of the [`Access`] at the time when `user` was looked up. `catch_ups` is its catch-up
+    /// count at that time.
     generation: Option<u64>,
     catch_ups: u64,
     failures: u8,
-    /// Whether it may run all commands on all keys, and whether also on all channels.
+    /// Whether the user may run all commands on all keys. `is_unrestricted` additionally requires access to all
+    /// channels.
     has_all_data: bool,
     pub(crate) is_unrestricted: bool,
-    /// Whether its subscriptions have yet to be checked against new rules.
+    /// Whether the user has changed since the connection's subscriptions were last checked against its
+    /// permissions.
     pub(crate) has_changed: bool,
-    /// When the connection is closed unless it has logged in.
+    /// The time at which the connection is closed if it has not logged in.
     pub(crate) deadline: Option<Micros>,
-    /// Whether the connection is above the limit of clients, and only for administrators.
+    /// Whether the connection exceeds the maximum number of clients, so that only an administrator may log in
+    /// on it.
     pub(crate) is_in_reserve: bool,
 }
 
 impl Login {
-    /// The limits of a request before the login. Those of Redis.
+    /// The size limits for a request from a client that has not logged in. They match those of Redis.
     pub(crate) const LIMITS: RequestLimits = RequestLimits { line: 16 << 10, arguments: 10, bytes: 16 << 10 };
 
     pub(crate) fn user(&self) -> Option<&Arc<User>> {
@@ -64,13 +74,14 @@ impl Login {
         self.generation != Some(access.generation())
     }
 
-    /// Whether a command for the node needs neither a check of rights nor an audit line.
+    /// Returns whether a data command can skip both the permission check and the audit log.
     #[inline]
     pub(in crate::gateway::connection) fn passes(&self, info: &CommandInfo) -> bool {
         self.has_all_data && !matches!(info.group, Group::Server | Group::Pubsub)
     }
 
-    /// The owner of this connection's sessions.
+    /// Returns the owner under which this connection opens and uses `ONCE` sessions. It is derived from the
+    /// user, so that users cannot use each other's sessions.
     pub(crate) fn owner(&self, process: &Process) -> Owner {
         Self::owner_for(self.user.as_deref(), process)
     }
@@ -87,13 +98,18 @@ impl Login {
 }
 
 impl Connection {
-    /// Looks the user up again after users have changed. As in Redis, a login outlasts a new password and `off`.
+    /// Reloads the node's options and the connection's user after either has changed.
+    ///
+    /// As in Redis, a connection stays logged in if its user gets a new password or is switched `off`. The
+    /// connection closes if its user was deleted. The password is verified again only if the node has caught up
+    /// since the last lookup, because the login may then have been checked against outdated users.
     #[cold]
     pub(in crate::gateway::connection) fn renew_login(&mut self, step: &Step<'_>) {
         self.follow_options(&step.context.process.guards.options);
         let access = &step.context.process.access;
         let Some(old) = &self.login.user else { return self.log_out(step) };
-        // One step may apply both the deletion of a user and the creation of a namesake.
+        // Compare identities, not only names: the user may have been deleted and created again under the same
+        // name since the last step.
         let is_same = |new: &Arc<User>| new.identity == old.identity || planted!("namesake-inherits-logins");
         let Some(new) = access.user(&old.name).filter(is_same) else {
             self.set_user(None, step);
@@ -103,21 +119,23 @@ impl Connection {
             return self.set_user(Some(new), step);
         }
         self.set_user(None, step);
-        // A client with a password does not expect to be asked for it again, but it reconnects. A command that
-        // is held back was admitted by the old users.
+        // Close the connection in two cases. A client that sent a password would not expect `NOAUTH`, but it
+        // does reconnect and log in again. A held command was admitted under the outdated users, and must not
+        // run.
         if self.login.password.is_some() || !matches!(self.held, None | Some(Held::Paused(..))) {
             self.close_after_replies();
         }
     }
 
-    /// Becomes the default user if that needs no password, and logs out otherwise.
+    /// Resets the connection to the default user if that user needs no password, and to no user otherwise.
     pub(in crate::gateway) fn log_out(&mut self, step: &Step<'_>) {
         let default = step.context.process.access.user(DEFAULT);
         self.login.password = None;
         self.set_user(default.filter(|user| user.accepts(None) && !self.login.is_in_reserve), step);
     }
 
-    /// The longest command or transaction.
+    /// Returns the maximum size and number of arguments of a command. The same limits apply to a whole
+    /// transaction.
     pub(in crate::gateway::connection) fn request_limits(&self) -> RequestLimits {
         let (usual, long) = (RequestLimits::default(), self.max_long_request);
         RequestLimits {
@@ -127,7 +145,8 @@ impl Connection {
         }
     }
 
-    /// Takes over `proto-max-bulk-len`.
+    /// Adopts the cluster's `proto-max-bulk-len` as this connection's size limit, unless its settings specify
+    /// their own limits.
     #[cold]
     pub(in crate::gateway::connection) fn follow_command_limits(
         &mut self,
@@ -141,6 +160,8 @@ impl Connection {
         }
     }
 
+    /// Sets or clears the connection's user, and updates everything that depends on it: the parser's limits,
+    /// the login deadline, the cached permission flags and the output limit.
     fn set_user(&mut self, user: Option<Arc<User>>, step: &Step<'_>) {
         let full = self.request_limits();
         let (login, access) = (&mut self.login, &step.context.process.access);
@@ -157,7 +178,8 @@ impl Connection {
         self.output_limit = self.usual_output_limit();
     }
 
-    /// The bytes of waiting output from which no command starts, unless memory is short.
+    /// Returns the amount of buffered output, in bytes, at which the connection stops starting commands.
+    /// `ClientMemory` lowers this limit when memory is short.
     pub(in crate::gateway::connection) fn usual_output_limit(&self) -> usize {
         if self.is_logged_in() { self.settings.output_soft_limit.max(1) } else { Login::LIMITS.bytes }
     }
@@ -170,10 +192,11 @@ impl Connection {
     ) -> Result<(), Reply> {
         let (process, password) = (step.context.process, Hash::of(password));
         let Some(user) = process.access.user(name).filter(|user| user.accepts(Some(&password))) else {
-            // The password may be in what is still to be applied, and clients do not retry a WRONGPASS.
+            // The user or the password may be in log entries that this node has not applied yet. Reply
+            // `LOADING` in that case, because clients do not retry after `WRONGPASS`.
             let may_be_right = process.may_miss_users() && !process.access.is_in_file(name);
-            // A user that has yet to be loaded was not denied. But a password that was tried against a known user may
-            // be a guess, and must leave a trace.
+            // Do not log a denial for a user who may simply not be loaded yet. A wrong password for a known
+            // user is always logged, because it may be a guessing attack.
             if !may_be_right || process.access.user(name).is_some() {
                 self.record(Refusal::new(Reason::Auth, "toplevel", b"AUTH", name), step);
                 self.audit(name, "AUTH", false, false, step);
@@ -193,14 +216,17 @@ impl Connection {
         Ok(())
     }
 
-    /// Closes a connection in the reserve, and returns its error.
+    /// Starts closing a connection that exceeds the maximum number of clients, and returns the error to send.
     pub(in crate::gateway) fn close_over_limit(&mut self) -> &'static str {
         self.close_after_replies();
         "ERR max number of clients reached"
     }
 
-    /// Checks the login and the rights for a command, and writes its audit line. A command that
-    /// `was_allowed` before it waited for the level gets no second one, unless it is denied now.
+    /// Checks that the client is logged in and has permission for a command, and writes the command's audit
+    /// line.
+    ///
+    /// `was_allowed` is set if the command passed this check before and is being dispatched a second time. It
+    /// then gets a second audit line only if it is denied.
     pub(in crate::gateway::connection) fn authorize(
         &mut self,
         spec: CommandSpec,
@@ -216,8 +242,9 @@ impl Connection {
         let verdict = match &self.login.user {
             None if self.login.is_in_reserve => return Err(self.close_over_limit().into()),
             None => return Err("NOAUTH Authentication required.".into()),
-            // Its rights may be outdated, so they are not judged, and there is no denial to audit. Requests for the node
-            // are refused elsewhere.
+            // The user's permissions may be outdated while the node is loading, so reply `LOADING` to an admin
+            // command without checking or auditing it. Data commands are refused later, when they are
+            // submitted.
             Some(user)
                 if process.may_miss_users()
                     && spec.has(Flag::Admin)
@@ -236,7 +263,7 @@ impl Connection {
         verdict
     }
 
-    /// Whether `user` may run a command, and the one within it.
+    /// Checks that `user` may run a command and, for `ONCE`, also the command that it wraps.
     pub(in crate::gateway) fn check_permissions<'a>(
         &self,
         user: &User,
@@ -251,7 +278,8 @@ impl Connection {
         inner.map_or(Ok(()), |(spec, arguments)| user.authorize(spec.info(), arguments))
     }
 
-    /// The error for the first of these commands, in RESP, that the user may not run any more.
+    /// Checks stored commands against the user's current permissions, after the users have changed. `commands`
+    /// is a sequence of RESP arrays. Returns the error for the first command that is denied.
     pub(in crate::gateway::connection) fn check_permissions_again(
         &self,
         mut commands: &[u8],
@@ -274,7 +302,7 @@ impl Connection {
         None
     }
 
-    /// Records a denial, and returns its error.
+    /// Records a denial in ACL LOG, and returns the error for the client.
     #[cold]
     fn denied(&self, denial: &Denial<'_>, arguments: &[Bytes], step: &Step<'_>) -> String {
         self.record_denial(denial, false, step);

@@ -1,23 +1,25 @@
-//! Refusals of `ONCE`. This file keeps one rule for all guards of the gateway:
+//! Decides how the gateway refuses a `ONCE` command. This file enforces one rule for all admission checks:
 //!
-//! **A `ONCE` either reaches its session, or gets an error that means "ask again".**
+//! **A `ONCE` either reaches its session, or gets an error that tells the client to retry.**
 //!
-//! Each `ONCE` may be the retry of a write that has run, and only its session knows. If the gateway answered
-//! a retry with `OOM`, the client would conclude that its payment has failed, and pay again under a new
-//! number. So a refusal takes one of three ways:
+//! `ONCE session seq ack command…` runs a write exactly once. Any `ONCE` may be the retry of a write that has
+//! already run, and only the replicated session knows whether it is. If the gateway answered a retry with
+//! `OOM`, the client would conclude that its payment has failed, and pay again under a new sequence number. A
+//! refusal is therefore handled in one of three ways:
 //!
 //! | the refusal | example | the client gets |
 //! | --- | --- | --- |
-//! | holds for these words on every node, at any time | a wrong number of arguments | the error: no attempt can have run |
-//! | tells the client to ask again | `LOADING`, `MOVED`, `NOPERM` | the error |
-//! | depends on the moment or on the node | `OOM`, `NOREPLICAS`, a limit | what the session says |
+//! | applies to these arguments on every node, at any time | a wrong number of arguments | the error, because no attempt can have run |
+//! | tells the client to retry | `LOADING`, `MOVED`, `NOPERM` | the error |
+//! | depends on the moment or on the node | `OOM`, `NOREPLICAS`, a limit | the session's answer |
 //!
-//! In the last case the gateway sends the error to the session *in place of the command*. A session that has
-//! the reply of an earlier attempt returns that. Otherwise it keeps the error as the reply of this number, so
-//! that an earlier attempt that is still under way cannot run later.
+//! In the last case the gateway sends the error to the session *in place of the command*. If the session has
+//! the reply of an earlier attempt, it returns that reply. Otherwise it stores the error as the reply for this
+//! sequence number, so that an earlier attempt that is still in flight cannot run later.
 //!
-//! [`Connection::keep_once_open`] sees every error on its way out. It turns any that has taken none of these
-//! ways into `TRYAGAIN`, so a new guard is safe without knowing about this file.
+//! As a safety net, [`Connection::keep_once_open`] inspects every error before it is written, and turns any
+//! error that took none of these ways into `TRYAGAIN`. A new admission check is therefore safe even if its
+//! author does not know about this file.
 
 use bytes::Bytes;
 
@@ -27,7 +29,7 @@ use crate::gateway::reply::Reply;
 use crate::gateway::server::once_numbers;
 use crate::kv;
 
-/// The beginnings of the errors after which the manual tells a client to send the same number again.
+/// The prefixes of the errors after which the manual tells a client to retry with the same sequence number.
 const ASK_AGAIN: [&str; 13] = [
     "TRYAGAIN ",
     "UNDETERMINED ",
@@ -44,32 +46,36 @@ const ASK_AGAIN: [&str; 13] = [
     "SESSIONFULL ",
 ];
 
-/// The beginnings of the errors with which a session itself ends a write.
+/// The prefixes of the final errors that come from the session itself.
 const OF_SESSION: [&str; 2] = ["SESSIONEXPIRED ", "STALESEQ "];
 
 fn begins_with(error: &str, beginnings: &[&str]) -> bool {
     beginnings.iter().any(|beginning| error.starts_with(beginning))
 }
 
-/// Whether an error leaves the write open: it says "ask again", or it will be turned into `TRYAGAIN`.
-/// `BUSY` is not sent to the session, where it would wait for the very script that it reports.
+/// Returns whether `error` leaves a `ONCE` write open for a retry, so that the error need not be sent to the
+/// session.
+///
+/// `BUSY` is included, and is later turned into `TRYAGAIN`. A request to the session would have to wait for the
+/// very script that `BUSY` reports.
 pub(in crate::gateway::connection) fn leaves_open(error: &str) -> bool {
     begins_with(error, &ASK_AGAIN) || error.starts_with("BUSY ")
 }
 
 impl Connection {
-    /// Whether a command is `ONCE`.
+    /// Returns whether `stamp` belongs to a `ONCE` command.
     pub(in crate::gateway::connection) fn is_once(&self, stamp: Stamp) -> bool {
         stamp.command.and_then(|id| self.commands.spec(id)).is_some_and(|spec| spec.name == "once")
     }
 
-    /// Whether a session can keep an error of the gateway. Only the key-value store has a command that does
-    /// nothing but reply: the effects of a script without writes.
+    /// Returns whether an error of the gateway can be stored in a session. That requires a command that does
+    /// nothing but reply. Only the key-value store has such a command: the effects of a script without writes.
     pub(in crate::gateway) fn can_record_refusals(&self, step: &Step<'_>) -> bool {
         self.commands.has_scripts() && step.context.process.version.has_scripts()
     }
 
-    /// The command that changes nothing and replies with `error`, if there is one.
+    /// Returns an encoded command that changes nothing and replies with `error`, or `None` if the cluster has
+    /// no such command.
     pub(in crate::gateway::connection) fn recorded_refusal(
         &self,
         error: &Reply,
@@ -78,8 +84,10 @@ impl Connection {
         (self.can_record_refusals(step)).then(|| kv::Effects::default().finish(error.bytes()))
     }
 
-    /// Decides what becomes of the current `ONCE`, which the gateway refuses with `error`. `ONCE … EXEC` ends
-    /// its transaction whatever the answer is, as `EXEC` does.
+    /// Handles a `ONCE` that the gateway refuses with `error`. Returns either a request that sends the error to
+    /// the session, or the error for the client.
+    ///
+    /// `ONCE … EXEC` ends its transaction in both cases, as a plain `EXEC` does.
     #[cold]
     pub(in crate::gateway::connection) fn refuse_once(
         &mut self,
@@ -98,6 +106,11 @@ impl Connection {
         response
     }
 
+    /// Builds the request that sends `error` to the session in place of the refused command.
+    ///
+    /// Returns the error itself if the session need not or cannot be asked: the command is invalid everywhere,
+    /// the error already tells the client to retry, a transaction is still open, or the cluster cannot store
+    /// errors.
     fn ask_session(
         &mut self,
         arguments: &[Bytes],
@@ -106,7 +119,7 @@ impl Connection {
         step: &mut Step<'_>,
     ) -> Result<Response, Reply> {
         planted!("guard-answers-a-retry" => self.mark_invalid());
-        // Within MULTI, nothing may run before EXEC.
+        // A `ONCE` between MULTI and EXEC cannot ask its session, because nothing may run before EXEC.
         let is_queued = self.transaction.is_some() && !executes;
         if self.current.marks & Stamp::INVALID != 0 || leaves_open(error.error_text()) || is_queued {
             return Err(error);
@@ -119,8 +132,12 @@ impl Connection {
         }
     }
 
-    /// Answers a `ONCE` that is too long for this node, of which only the first words were parsed. Another
-    /// node may have a higher `client-query-buffer-limit`. Returns the error if the request is no such `ONCE`.
+    /// Handles a protocol error that may come from a `ONCE` which is too long for this node, and of which only
+    /// the first arguments were parsed.
+    ///
+    /// An earlier attempt may have run on a node with a higher `client-query-buffer-limit`, so the session must
+    /// decide the reply. Returns `error` unchanged if the input is not such a `ONCE`, and `None` if it was
+    /// handled.
     #[cold]
     pub(in crate::gateway::connection) fn refuse_long_once(
         &mut self,
@@ -148,7 +165,8 @@ impl Connection {
         None
     }
 
-    /// Turns an error of the gateway into `TRYAGAIN` if it would end a `ONCE` without its session.
+    /// Replaces an error of the gateway with `TRYAGAIN` if the client would otherwise take it for the final
+    /// result of a `ONCE`. Only the session knows whether an earlier attempt has run.
     #[cold]
     pub(in crate::gateway::connection) fn keep_once_open(&self, stamp: Stamp, reply: &mut Reply) {
         let text = reply.error_text();

@@ -1,19 +1,20 @@
-//! Holds a write back until there is memory for its reply.
+//! Delays a write until there is memory for its reply.
 //!
-//! The reply to a write that has run is never dropped (see `closing.rs`), so the only way to bound such
-//! replies is to delay the write. A reply's length is known only afterwards. The connection therefore
-//! predicts it from its own last replies, and reserves that much in the [`ClientMemory`](crate::gateway::connection::ClientMemory)
-//! of the node before it sends the write.
+//! The reply to a write that has run is never dropped (see `lifecycle/closing.rs`), so the only way to bound
+//! the memory of such replies is to delay the write. A reply's length is known only afterwards. The connection
+//! therefore predicts the length from its own recent replies, and reserves that much in the node's
+//! [`ClientMemory`](crate::gateway::connection::ClientMemory) before it sends the write.
 //!
-//! For example, four consumers send `LPOP jobs 1000` to a node whose budget has room for two replies.
-//! Two pops run at once. The other two wait in line, and each runs when an earlier reply has been read.
+//! For example, four consumers send `LPOP jobs 1000` to a node whose budget has space for two replies. Two pops
+//! run at once. The other two wait in a FIFO queue (called `line` in the code), and each runs when an earlier
+//! reply has been read.
 //!
-//! Most writes reserve nothing, and so never wait for another client: those that return no data, and all
-//! writes of a connection whose recent replies were short.
+//! Most writes reserve nothing, and so never wait for another client. These are the writes that return no data,
+//! and all writes of a connection whose recent replies were short.
 //!
-//! A new connection has no last replies. Its prediction is what the same command has returned to other new
-//! connections ([`FirstReplies`]). Without such a reply it can only guess, and a guess delays a write for a second
-//! at most. Otherwise a pool of 500 connections would run its first scripts four at a time.
+//! A new connection has no recent replies. Its prediction is what the same command has returned to other new
+//! connections ([`FirstReplies`]). Without such a reply the connection can only guess, and a guess delays a
+//! write for at most a second. Otherwise a pool of 500 connections would run its first scripts four at a time.
 
 use alloc::collections::BTreeMap;
 
@@ -28,46 +29,52 @@ use crate::time::Micros;
 /// A reply that is predicted to have at most this many bytes needs no reservation.
 const SHORT: usize = 16 << 10;
 
-/// The guesses, in bytes, for a reply with one element and for a reply with many.
+/// The assumed reply size in bytes when there is no prediction: `FIRST_ELEMENT` for a command that returns one
+/// element, and `FIRST_MANY` for a command that returns many.
 const FIRST_ELEMENT: usize = 256 << 10;
 const FIRST_MANY: usize = 4 << 20;
 
-/// The longest that a guess delays a write, and the time for which a short first reply replaces the guess.
+/// The maximum time that a write waits for a reservation whose size is only a guess. It is also how long a
+/// short reply on another new connection stays valid as a prediction.
 const GUESS_LASTS: Micros = 1_000_000;
 
-/// The time for which a long first reply replaces the guess.
+/// How long a long reply on another new connection stays valid as a prediction.
 const LONG_REPLY_LASTS: Micros = 60_000_000;
 
-/// A write is refused if the line has not moved for this long: the clients that hold the memory are not reading.
+/// A waiting write is refused if no reservation has been granted for this long, which means that the clients
+/// that hold the memory are not reading.
 const STANDSTILL: Micros = 5_000_000;
 
-/// How often a waiting connection checks whether the line has moved.
+/// How often a connection that waits for a reservation checks whether the wait queue has advanced.
 const CHECK_INTERVAL: Micros = 250_000;
 
-/// A blocking command that has no reply after this long has found its queue empty. It releases its
-/// reservation, or idle workers would use up the budget.
+/// The time after which a blocking command releases its reservation. Without a reply by then, it has evidently
+/// found nothing to pop, and idle workers must not use up the budget.
 const BLOCKED_AFTER: Micros = 50_000;
 
 const NO_MEMORY: &str = "TRYAGAIN there is no memory for the reply until earlier ones are complete and read \
     (maxmemory-clients); nothing was done";
 
-/// What a connection knows about the replies to its writes that return data.
+/// Predicts the reply size of a connection's next write that returns data, from the sizes of its earlier
+/// replies.
 #[derive(Debug, Default)]
 pub(in crate::gateway::connection) struct Forecast {
     /// The predicted length of the next reply in bytes, or `None` before the first one.
     expected: Option<usize>,
-    /// The bytes that are reserved for pending writes.
+    /// The number of bytes currently reserved for the replies to pending writes.
     pub(in crate::gateway::connection) reserved: usize,
     has_replied: bool,
-    /// Whether a reply was too long to be built at once. A missing prediction is then no mere guess.
+    /// Whether a reply was so long that it was streamed in chunks. The default size is then treated as a real
+    /// prediction, not as a guess that stops delaying the write after `GUESS_LASTS`.
     was_in_chunks: bool,
-    /// News for the budget: the command and the length of the first reply, and whether the last write that had
-    /// reserved memory was refused or has an unknown outcome.
+    /// The command and length of the connection's first reply, until `ClientMemory` collects them. `has_failed`
+    /// likewise reports whether the last write with a reservation was refused or has an unknown outcome.
     pub(in crate::gateway::connection) first_reply: Option<(CommandId, usize)>,
     pub(in crate::gateway::connection) has_failed: Option<bool>,
 }
 
-/// The length of the first reply that each command has given to recent connections, and when the last one came.
+/// Predicts reply sizes for new connections. For each command, stores the length of its first reply on recent
+/// connections, and the time of the latest such reply.
 #[derive(Debug, Clone)]
 pub(in crate::gateway::connection) struct FirstReplies(BTreeMap<CommandId, (usize, Micros)>);
 
@@ -79,10 +86,12 @@ impl FirstReplies {
         (*known, *at) = (bytes.max(*known / 2), now.max(*at));
     }
 
-    /// Replaces the guess of a reservation. Returns the bytes if the reply is expected to be short.
+    /// Replaces the guessed size of `reservation` with the size that other new connections have seen, if that
+    /// is recent enough. Returns the predicted size if the reply is short enough to need no reservation.
     pub(in crate::gateway::connection) fn inform(&self, reservation: &mut Reservation) -> Option<usize> {
         let &(bytes, at) = self.0.get(&reservation.first_of?)?;
-        // A queue that was empty a while ago may be full now.
+        // A short reply stays valid only briefly as a prediction, because a list that was empty a moment ago
+        // may be full by now.
         if at + if bytes <= SHORT { GUESS_LASTS } else { LONG_REPLY_LASTS } < reservation.asked_at {
             return None;
         }
@@ -92,7 +101,10 @@ impl FirstReplies {
 }
 
 impl Forecast {
-    /// The prediction rises at once and falls slowly, because a worker mixes pops with short acknowledgements.
+    /// Releases the reservation of an answered write, and updates the prediction from its reply.
+    ///
+    /// The prediction rises immediately but falls by only a quarter per reply, because a worker typically
+    /// alternates between large pops and short acknowledgements.
     pub(in crate::gateway::connection) fn answered(
         &mut self,
         command: Option<CommandId>,
@@ -116,7 +128,8 @@ impl Forecast {
         }
     }
 
-    /// Adopts the prediction of other connections, so that the rest of a pipeline does not ask again.
+    /// Adopts a prediction from other connections if this connection has none, so that its next writes need not
+    /// ask the budget again.
     pub(in crate::gateway::connection) fn adopt(&mut self, bytes: usize) {
         self.expected.get_or_insert(bytes);
     }
@@ -131,28 +144,31 @@ impl Forecast {
     }
 }
 
-/// The state of a connection's reservations. Only one that a `ClientMemory` manages has it.
+/// The state of a connection's memory reservations. Exists only if a `ClientMemory` manages the connection.
 #[derive(Debug, Default)]
 pub(in crate::gateway::connection) struct Reservations {
-    /// The reservation for the write that is held back.
+    /// The reservation requested for the write that is held back.
     pub(in crate::gateway::connection) next: Option<Reservation>,
-    /// While its pending writes have reserved this many bytes, the connection asks for no more.
+    /// The reservation limit of this connection, in bytes. No further reservation is requested while its
+    /// pending writes have reserved this much.
     pub(in crate::gateway::connection) most: usize,
-    /// When a blocking command releases its reservation.
+    /// The time at which a blocking command releases its reservation.
     pub(in crate::gateway::connection) releases_at: Option<Micros>,
 }
 
-/// A request for memory.
+/// A request to reserve memory for the reply to one write.
 #[derive(Debug)]
 pub(in crate::gateway::connection) struct Reservation {
     pub(in crate::gateway::connection) bytes: usize,
-    /// The command, if its connection has no prediction of its own.
+    /// The command by which to look up a prediction in `FirstReplies`. Set only if the connection has no
+    /// prediction of its own.
     first_of: Option<CommandId>,
     is_guess: bool,
     pub(in crate::gateway::connection) is_granted: bool,
-    /// The connection's number in the line, once it stands there.
+    /// The connection's ticket number in the queue for reservations, once it has joined that queue.
     pub(in crate::gateway::connection) ticket: Option<u64>,
-    /// How many reservations the node had granted when the connection last looked.
+    /// The total number of reservations that the node had granted at the last check. A change shows that the
+    /// wait queue is advancing.
     grants: u64,
     asked_at: Micros,
     moved_at: Micros,
@@ -160,7 +176,8 @@ pub(in crate::gateway::connection) struct Reservation {
 }
 
 impl Reservation {
-    /// Takes note of the number of reservations that the node has granted so far.
+    /// Records the number of reservations that the node has granted so far. If the number has changed, the wait
+    /// queue has advanced, and the `STANDSTILL` timeout restarts.
     pub(in crate::gateway::connection) fn follow_line(&mut self, grants: u64) {
         if core::mem::replace(&mut self.grants, grants) != grants {
             self.moved_at = self.checked_at;
@@ -168,16 +185,22 @@ impl Reservation {
     }
 }
 
-/// Whether a request may be sent to the node.
+/// The result of asking for reply memory: whether the request may be sent now, must wait, or is refused.
 pub(in crate::gateway::connection) enum Admission {
-    /// It may, with these bytes reserved. `None` if it returns no data.
+    /// The request may be sent now, with this many bytes reserved. `None` if the request needs no prediction,
+    /// like a write that returns no data.
     Now(Option<u32>),
     Later,
     Refused,
 }
 
 impl Connection {
-    /// Reserves memory for the reply to a request, as far as that is needed.
+    /// Reserves memory for the reply to a request if necessary, and returns whether the request may be sent.
+    ///
+    /// A connection cannot access the shared budget during a step, so a reservation takes several calls. The
+    /// first call stores a `Reservation` and returns `Later`, and the write is held back. The driver then calls
+    /// `ClientMemory::count`, which grants the reservation or puts it into the wait queue. The write is retried
+    /// at later steps until this function returns `Now` or `Refused`.
     pub(in crate::gateway::connection) fn reserve(&mut self, data: &NodeRequest, now: Micros) -> Admission {
         let Some(reservations) = self.reservations.as_deref_mut().filter(|_| data.kind == Kind::Write) else {
             return Admission::Now(None);
@@ -187,7 +210,8 @@ impl Connection {
             (_, Request::Write(command) | Request::Once { command, .. }) if self.commands.has_scripts() => {
                 kv::returns(command)
             }
-            // The commands of another service do not say what they return.
+            // Services other than the key-value store do not declare what their commands return, so assume a
+            // single element.
             (_, Request::Write(_) | Request::Once { .. }) => Returns::Element,
             _ => Returns::Status,
         };
@@ -214,7 +238,8 @@ impl Connection {
             });
             return Admission::Later;
         };
-        // A client that has closed its connection during the wait would not get what the write takes.
+        // Refuse the write if the client has closed its connection during the wait. A pop would remove data
+        // that the client never receives.
         let is_abandoned = self.inbound.has_ended && now - next.asked_at >= CHECK_INTERVAL;
         if is_abandoned || (!next.is_granted && now - next.moved_at >= STANDSTILL) {
             return Admission::Refused;
@@ -231,28 +256,32 @@ impl Connection {
         Admission::Now(reservations.next.take().map(|it| it.bytes.try_into().unwrap_or(u32::MAX)))
     }
 
-    /// Notes that a reply was too long to be built at once. Its length is not known.
+    /// Records that a reply was so long that it is streamed in chunks. Its length is unknown, so the connection
+    /// discards its prediction and allows only one pending command with a potentially long reply.
     pub(in crate::gateway) fn note_reply_in_chunks(&mut self) {
         self.queue.narrow_window();
         (self.queue.forecast.expected, self.queue.forecast.was_in_chunks) = (None, true);
     }
 
-    /// Refuses a write that got no reservation, and the rest of its pipeline.
+    /// Refuses a write that got no memory reservation, together with the rest of its pipeline.
     #[cold]
     pub(in crate::gateway::connection) fn refuse_for_memory(&mut self, data: &NodeRequest) {
         self.begin_refusal();
         self.reject(Reply::error(NO_MEMORY));
-        // The subscriptions of a transaction cannot be taken back.
+        // Close the connection if the refused transaction has already changed subscriptions, because that
+        // cannot be undone.
         if matches!(&data.continuation, Continuation::Exec(assembly) if assembly.subscribes) {
             self.close_after_replies();
         }
     }
 
-    /// Gives up the reservations that are not needed any more. Called at the end of each step.
+    /// Releases reservations that are not needed any more: that of a write which is not held back any more, and
+    /// that of a blocking command which has started to wait. Called at the end of each step.
     #[inline]
     pub(in crate::gateway::connection) fn tend_reservations(&mut self, step: &Step<'_>) {
         let Some(it) = self.reservations.as_deref_mut() else { return };
-        // No held write is tried during a long reply. Its reservation would ask for steps without end.
+        // Cancel the reservation while a long reply is streamed. The held write is not retried during that
+        // time, so a granted reservation would request immediate wake-ups in a busy loop.
         let is_behind_chunks = || self.long.is_some() && !planted!("reservation-outlasts-a-long-reply");
         if it.next.is_some() && (is_behind_chunks() || !matches!(self.held, Some(Held::Request(_)))) {
             it.next = None;
@@ -263,7 +292,8 @@ impl Connection {
         }
     }
 
-    /// When a reservation needs a step: at once if it was granted.
+    /// Returns when the connection must be woken because of a reservation. Returns 0 (immediately) once the
+    /// reservation is granted.
     #[inline]
     pub(in crate::gateway::connection) fn reservation_due(&self) -> Option<Micros> {
         let it = self.reservations.as_deref()?;
@@ -271,7 +301,8 @@ impl Connection {
         next.or(it.releases_at)
     }
 
-    /// Leaves the line, because the held write has to wait for something else first.
+    /// Cancels the requested reservation, because the held write was dropped or must first wait for something
+    /// else.
     pub(in crate::gateway::connection) fn cancel_reservation(&mut self) {
         if let Some(it) = self.reservations.as_deref_mut() {
             it.next = None;

@@ -1,4 +1,8 @@
-//! The rules of Redis Cluster, in a group of a sharded cluster. Whether the group holds a key decides the store.
+//! Applies the hash slot rules of Redis Cluster when this Raft group is one shard of a sharded cluster.
+//!
+//! The gateway checks what it can before a command is sent, for example that all keys are in one slot. Whether
+//! this group holds a key's slot is usually decided by the store, when the command runs. `settle_redirect`
+//! turns the store's refusal into a redirect for the client.
 
 use alloc::format;
 use alloc::string::String;
@@ -21,10 +25,15 @@ pub(in crate::gateway::connection) const CROSSSLOT: &str =
 const RETIRED: &str = "CLUSTERDOWN this group is not part of the cluster any more, and exchanges no messages with \
     it: use another group; nothing was done";
 
-/// The longest that a command waits for its slot to arrive elsewhere.
+/// The maximum time that a command waits for the migration of its hash slot to finish.
 const LONGEST_WAIT: Micros = 10_000_000;
 
 impl Connection {
+    /// Checks a command against the rules of a sharded cluster, and returns the error if it breaks one.
+    ///
+    /// The group must be serving data, only database 0 exists, and all keys of a command must be in the same
+    /// hash slot. Within a transaction, differing slots across commands are only recorded here, and make EXEC
+    /// fail.
     pub(in crate::gateway::connection) fn check_slots(
         &mut self,
         table: &Table,
@@ -63,7 +72,9 @@ impl Connection {
         if let Some(it) = &mut self.transaction {
             it.crosses_slots |= *it.first_slot.get_or_insert(slot) != slot;
         }
-        // The store sees these too late, or never. A session may have the reply from before a move.
+        // Redirect here only pub/sub commands and commands within MULTI, which the store sees too late or
+        // never. Do not redirect a `ONCE`, because its session may hold the reply to an attempt from before the
+        // migration.
         planted!("slot-is-checked-before-the-session" => if let Some(moved) = carried.and(table.redirect(slot)) {
             self.mark_invalid();
             return Err(elsewhere(&moved));
@@ -76,8 +87,9 @@ impl Connection {
         redirect.map_or(Ok(()), Err)
     }
 
-    /// Refuses keys and messages at a cluster that should be a group, but has no table. Commands without keys pass,
-    /// so that an operator can look at the cluster, save it, empty it and add it.
+    /// Refuses commands with keys, and pub/sub commands, if this cluster is meant to be a shard group but has
+    /// no shard table. Other commands pass, so that an operator can inspect the cluster, back it up, empty it
+    /// and add it as a group.
     pub(in crate::gateway::connection) fn check_missing_table(
         &self,
         spec: CommandSpec,
@@ -97,11 +109,15 @@ impl Connection {
         }
     }
 
-    /// Turns the store's refusal into a redirect. Returns `false` while the slot is still on its way: libraries fail
-    /// on TRYAGAIN, and the target would send them back. A move that is stuck gets TRYAGAIN at once, because the
-    /// replies for healthy slots wait behind this one.
+    /// Turns the store's error for a migrating or moved hash slot into a redirect. Returns `false` if the reply
+    /// must stay in the queue because the migration has not finished.
     ///
-    /// A new member forwards commands before it has the table of its group. Its clients wait in the same way.
+    /// Waiting is better than replying at once: client libraries fail on `TRYAGAIN`, and a `MOVED` would send
+    /// the client to a group that does not hold the slot yet and redirects it back. If the migration is
+    /// stalled, the client does get `TRYAGAIN` immediately, because replies for healthy slots are queued behind
+    /// this reply.
+    ///
+    /// A new member forwards commands before it has its group's shard table. Its clients wait in the same way.
     #[cold]
     pub(in crate::gateway::connection) fn settle_redirect(
         &mut self,
@@ -120,7 +136,8 @@ impl Connection {
                 table.moved(slot, table.holder(slot))
             }
             (Some(_), _) if may_wait && !planted!("redirect-does-not-wait") => {
-                // Few connections wait, so this costs less than waking all after each move.
+                // Poll with a backoff of 1 to 50 ms. Few connections wait for a migration, so polling is
+                // cheaper than waking all connections after each migration.
                 self.redirect_due = Some(now + (waited / 16).clamp(1_000, 50_000));
                 return false;
             }
@@ -132,12 +149,14 @@ impl Connection {
     }
 }
 
-/// A session keeps a refusal, so the same write must not be sent on.
+/// Converts a `MOVED` error into `ELSEWHERE` for a `ONCE`. The session has stored the refusal as the final
+/// reply, so the client must not automatically resend the same command to the other group.
 fn elsewhere(moved: &str) -> String {
     moved.replacen("MOVED", "ELSEWHERE", 1)
 }
 
-/// Whether a command subscribes or may publish, and has no key for which it would be redirected.
+/// Returns whether a command subscribes or may publish, and has no key by which it could be redirected to
+/// another group.
 fn uses_messages(spec: CommandSpec, arguments: &[Bytes]) -> bool {
     let is_script = spec.name.starts_with("eval") || spec.name.starts_with("fcall");
     matches!(spec.name, "publish" | "subscribe" | "psubscribe")

@@ -1,7 +1,8 @@
 //! Builds the reply to `EXEC`.
 //!
-//! The node answers the commands for data, and the gateway answers the server commands between them. For example,
-//! after `MULTI`, `SET k v`, `PING` and `GET k` the node replies with two elements, and `PONG` is inserted between them.
+//! The node answers the data commands of a transaction, and the gateway answers the server commands between
+//! them. For example, after `MULTI`, `SET k v`, `PING` and `GET k`, the node replies with two elements, and the
+//! gateway inserts `PONG` between them.
 
 use alloc::vec::Vec;
 
@@ -11,19 +12,22 @@ use crate::codec::resp::{reply_length, write};
 use crate::gateway::reply::{Protocol, Reply};
 use crate::kv::{self, Prefix};
 
-/// The parts of the reply to EXEC, and the protocol version for it.
+/// What is needed to build the reply to EXEC once the node has answered: the gateway's own replies, their
+/// positions and the protocol version.
 #[derive(Debug)]
 pub(crate) struct Assembly {
-    /// The number of the node's replies, and the others, each behind so many of those.
+    /// The number of commands that the node answers. `parts` holds the gateway's own replies, each with the
+    /// number of node replies that precede it.
     pub(in crate::gateway::connection) calls: usize,
     pub(in crate::gateway::connection) parts: Vec<(usize, Reply)>,
     pub(in crate::gateway::connection) protocol: Protocol,
     pub(in crate::gateway::connection) is_once: bool,
-    /// The database after the transaction, if that is another one.
+    /// The database that is selected after the transaction, if a SELECT within it changes the database.
     pub(in crate::gateway::connection) selects: Option<Prefix>,
-    /// Whether the subscriptions of the connection were changed.
+    /// Whether the transaction contains pub/sub commands, which have already changed the connection's
+    /// subscriptions.
     pub(in crate::gateway::connection) subscribes: bool,
-    /// The bytes of `parts`.
+    /// The memory that `parts` uses, in bytes.
     pub(in crate::gateway::connection) memory: usize,
 }
 
@@ -31,7 +35,8 @@ impl Assembly {
     /// Builds the reply to EXEC from the node's reply.
     pub(in crate::gateway::connection) fn assemble(self, node: &Bytes) -> Reply {
         match node.first() {
-            // A watched key has changed. In RESP2, Redis sends the null of arrays here.
+            // The transaction was aborted because a watched key changed. In RESP2, Redis replies with a null
+            // array, not a null string.
             Some(b'_') if self.protocol == Protocol::Resp2 => {
                 Reply::of(|out| out.extend_from_slice(b"*-1\r\n"))
             }
@@ -43,10 +48,13 @@ impl Assembly {
         }
     }
 
+    /// Merges the elements of the node's array reply with the gateway's own replies, in the order of the queued
+    /// commands.
     pub(in crate::gateway::connection) fn interleave(&self, node: &[u8]) -> Reply {
         let head = node.iter().position(|byte| *byte == b'\n').map_or(node.len(), |at| at + 1);
         let mut rest = node.get(head..).unwrap_or_default();
-        // A SUBSCRIBE has a confirmation for each channel, so the whole is not one value that could be converted.
+        // A SUBSCRIBE produces one confirmation per channel, so the EXEC reply is then not a single RESP value
+        // that could be converted to RESP2 later. Convert each part here instead.
         let protocol = if self.subscribes { self.protocol } else { Protocol::Resp3 };
         let whole = Reply::of(|out| {
             write::array(out, self.calls + self.parts.len());
@@ -76,7 +84,7 @@ impl Assembly {
     }
 }
 
-/// Splits off the first reply. `None` if there is none.
+/// Splits `replies` into the first RESP value and the rest. Returns `None` if there is no complete value.
 pub(in crate::gateway::connection) fn split_reply(replies: &[u8]) -> Option<(&[u8], &[u8])> {
     replies.split_at_checked(reply_length(replies).ok()??)
 }

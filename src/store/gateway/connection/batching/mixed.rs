@@ -1,9 +1,11 @@
-//! Reads that stand beside a write of their connection.
+//! Speeds up pipelines that mix reads and writes, by sending the reads through the Raft log.
 //!
-//! Reads and writes take different ways through a node, so to keep their order each would have to wait for the other
-//! kind. Instead such a read passes the log with the writes, and a mixed pipeline costs one round.
+//! Reads and writes take different paths through a node, so to keep their order each kind must wait for the
+//! other. `SET a 1`, `GET a`, `SET b 2` would need three round trips. Instead, a read next to a write becomes a
+//! *logged read*, which is sent as a write. The log keeps the order, and the pipeline needs one round trip.
 //!
-//! Only cheap reads and transactions go that way. Others wait, and so does a write behind reads that have left.
+//! Only cheap reads and read-only transactions are logged. Other reads wait, and so does a write that follows
+//! reads which were already sent.
 
 use core::mem;
 
@@ -11,12 +13,18 @@ use crate::gateway::connection::{Connection, Continuation, Kind, NodeRequest, St
 use crate::kv::scripted::is_script;
 use crate::replica::{Outcome, Refused, Request};
 
-/// A read behind a logged read is logged too, so that neither waits. After this many without a write, the next one
-/// does wait. Otherwise a busy connection would never return to reads that need no disk.
+/// The maximum number of consecutive logged reads while no write is pending.
+///
+/// A read that follows a pending logged read is logged too, so that it need not wait. Without this limit, a
+/// busy connection would never return to plain reads, which need no disk write.
 const MAX_LONE_READS: u16 = 256;
 
 impl Connection {
-    /// Spares a command the wait for those of the other kind, if it can. It `joins` if it is short and cheap.
+    /// Tries to spare a request the wait for pending requests of the other kind, by using logged reads.
+    ///
+    /// A read that follows pending writes is turned into a logged read. For a write that follows reads, those
+    /// reads are turned into logged reads, provided that all of them are still in the unsent batch. `joins`
+    /// says whether the command is short and cheap enough for batching.
     #[inline(never)]
     pub(in crate::gateway::connection) fn mix(
         &mut self,
@@ -25,8 +33,8 @@ impl Connection {
         step: &mut Step<'_>,
     ) {
         let process = step.context.process;
-        // The long reply to a logged read cannot be given up, so none is added while such replies keep too
-        // much old data.
+        // A long reply to a logged read cannot be aborted, and keeps an old version of the data in memory. Do
+        // not log more reads while such replies exceed their memory budget.
         if !crate::kv::level::has_logged_reads(process.version)
             || self.commands.joining.is_none()
             || process.node.keeps_old_data
@@ -48,7 +56,10 @@ impl Connection {
         }
     }
 
-    /// Gives a logged read the error that it would have had as a read, and the write behind it the true cause.
+    /// Corrects the error of a failed logged read, and of the write that follows it.
+    ///
+    /// An unknown outcome becomes a timeout, because a read changes nothing and can be retried. A read is not
+    /// told that the disk is full. That error goes to the next write instead.
     #[cold]
     pub(in crate::gateway::connection) fn explain_failure(&mut self, kind: Kind, outcome: &mut Outcome) {
         let refused = match (kind, &*outcome) {

@@ -1,9 +1,13 @@
-//! Pipelines: sends consecutive short commands to the node as one request.
+//! Sends consecutive short commands of a pipeline to the node as one request.
 //!
-//! A client that does not wait for replies mostly sends many short commands. Commands that are read
-//! together and follow each other become [one command](kv::pipeline) for the node, whose reply
-//! contains theirs one after the other. They are all reads, or all pass the log. No command waits for
-//! others to arrive: what was collected is sent at the end of the step.
+//! A client that pipelines usually sends many short commands. Consecutive commands that arrive together are
+//! collected in a `Batch`, and become [one command](kv::pipeline) for the node. Either all of them are plain
+//! reads, or all go through the Raft log. Batching adds no delay: the batch is sent by the end of the step.
+//!
+//! Each command keeps its own entry in the reply queue, and the request carries the number of the first
+//! command. The node's reply is the concatenation of the individual replies, which `on_replies` splits again.
+//! If the replies to a batch of reads are too long together, the node answers only the first reads, and the
+//! rest are sent again.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -19,16 +23,17 @@ use crate::gateway::table::Joining;
 use crate::kv;
 use crate::replica::{Outcome, Refused, Request};
 
-/// The most commands in one write, because an entry is applied as one piece of work.
+/// The maximum number of commands in a batch of writes. The batch becomes one log entry, which is applied
+/// without interruption.
 const MAX_WRITES: usize = 64;
 
-/// A longer command is sent alone. Joining it would save little.
+/// The maximum length of a command that is batched, in bytes. Batching a longer command would save little.
 const SHORT: usize = 2 << 10;
 
-/// The bytes for the length of a short command.
+/// The size of the length prefix of each command in a batch, in bytes.
 const LENGTH: usize = 2;
 
-/// The kinds of requests that can be joined.
+/// The kinds of requests that can be batched. All commands of a batch have the same mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Mode {
     Write,
@@ -37,7 +42,8 @@ enum Mode {
 }
 
 impl Mode {
-    /// The kind and the command of a request, if it can be joined.
+    /// Returns the mode and the encoded command of a request, or `None` if this kind of request cannot be
+    /// batched.
     fn of(request: &Request) -> Option<(Self, &Bytes)> {
         match request {
             Request::Write(command) => Some((Self::Write, command)),
@@ -63,16 +69,19 @@ impl Mode {
     }
 }
 
-/// Commands of one kind that are sent at the end of the step. No other request is between them.
+/// Consecutive commands of one mode, collected during a step to be sent as one request. No other request lies
+/// between them.
 #[derive(Debug)]
 pub(crate) struct Batch {
     mode: Mode,
     first: u64,
     commands: Vec<Bytes>,
     bytes: usize,
-    /// Whether it is a write with reads or pops. Its commands are adjacent then, so that one long reply can answer all.
+    /// Whether this write batch contains logged reads or pops, so that its reply may be long. Its commands must
+    /// then be adjacent in the reply queue, so that one chunked reply can answer all of them.
     pub(in crate::gateway::connection) may_be_long: bool,
-    /// How many reads stand at its start and follow no pending write.
+    /// The number of reads at the start of this write batch that follow no pending write. They can be sent
+    /// again as plain reads if the disk is full.
     leading: usize,
 }
 
@@ -83,7 +92,11 @@ impl Default for Batch {
 }
 
 impl Batch {
-    /// Whether the command `number` can be added without exceeding `most` bytes.
+    /// Returns whether the command with queue number `number` can be added to the batch, keeping it within
+    /// `most` bytes.
+    ///
+    /// A command that may remove stream entries which the batch adds is not accepted. Blocked readers see only
+    /// the states between log entries, and would miss those stream entries.
     #[inline(always)]
     pub(in crate::gateway::connection) fn admits(
         &self,
@@ -96,7 +109,8 @@ impl Batch {
         !hides && self.has_room(number, data, most)
     }
 
-    /// The same for a command that [removes](removes_items) nothing.
+    /// Returns whether the command with queue number `number` has the batch's mode and fits within `most`
+    /// bytes. This is the cheaper form of `admits`, for a command that [removes](removes_items) no items.
     #[inline(always)]
     pub(in crate::gateway::connection) fn has_room(
         &self,
@@ -117,12 +131,14 @@ impl Batch {
                 && (number.wrapping_sub(self.first) == self.commands.len() as u64 || !may_be_long()))
     }
 
-    /// The number of the first one and their count, if the commands are linearizable reads.
+    /// Returns the queue number of the first command and the number of commands, if the batch consists of
+    /// linearizable reads.
     pub(in crate::gateway::connection) fn reads(&self) -> Option<(u64, usize)> {
         (self.mode == Mode::Read && !self.is_empty()).then_some((self.first, self.commands.len()))
     }
 
-    /// Makes the reads the start of a write.
+    /// Converts a batch of reads into a write batch that starts with these reads, so that a write can be
+    /// appended.
     pub(in crate::gateway::connection) fn log_reads(&mut self) {
         (self.mode, self.may_be_long, self.leading) = (Mode::Write, true, self.commands.len());
     }
@@ -131,7 +147,7 @@ impl Batch {
         self.commands.is_empty()
     }
 
-    /// Adds the command of a request.
+    /// Adds the command of a request to the batch. `number` is its number in the reply queue.
     #[inline(always)]
     pub(in crate::gateway::connection) fn add(&mut self, number: u64, data: &NodeRequest) {
         let Some((mode, command)) = Mode::of(&data.request) else { return };
@@ -143,7 +159,8 @@ impl Batch {
         self.commands.push(command.clone());
     }
 
-    /// Empties the collection, and returns what has to be sent, if anything.
+    /// Empties the batch, and returns its commands joined into one request. Returns `None` if the batch was
+    /// empty.
     fn take(&mut self, joining: &Joining, space: &mut BytesMut) -> Option<Sent> {
         let len = self.commands.len();
         let command = match &self.commands[..] {
@@ -157,26 +174,28 @@ impl Batch {
     }
 }
 
-/// Joined commands that were sent to the node.
+/// A batch that was sent to the node. It is kept to split the reply among its commands, and to resend
+/// unanswered reads.
 #[derive(Debug)]
 pub(in crate::gateway::connection) struct Sent {
-    /// The number of its first command, which is also that of the request.
+    /// The queue number of the first command, which is also the number of the request.
     first: u64,
-    /// The number of commands: the next ones from `first` on that wait for a reply of this kind.
+    /// The number of commands in the batch. They are the next `len` queue entries, starting at `first`, that
+    /// await a reply of this kind.
     len: usize,
     mode: Mode,
-    /// As in [`Batch`].
+    /// The number of reads at the start of a write batch that follow no pending write, as in [`Batch`].
     leading: usize,
     command: Bytes,
 }
 
-/// The pending pipelines of a connection, oldest first.
+/// The batches of a connection that the node has not answered yet, oldest first.
 #[derive(Debug, Default)]
 pub(in crate::gateway::connection) struct Pipelines(VecDeque<Sent>);
 
 impl Pipelines {
-    /// Whether joined reads are pending. Some of them may have to be sent again, and a later read
-    /// must not have seen an older state. So no read is sent after them.
+    /// Returns whether a batch of reads is pending. Later reads must wait for it: part of the batch may have to
+    /// be sent again, and would then see a newer state than a read that comes later in the pipeline.
     pub(in crate::gateway::connection) fn has_reads(&self) -> bool {
         self.0.front().is_some_and(|sent| sent.mode != Mode::Write)
     }
@@ -185,14 +204,15 @@ impl Pipelines {
         let at = self.0.iter().position(|sent| sent.first == first)?;
         let sent = self.0.remove(at);
         if self.0.is_empty() {
-            // Most connections are idle most of the time, and there may be many.
+            // Free the allocation, because there may be many connections and most are idle most of the time.
             self.0 = VecDeque::new();
         }
         sent
     }
 }
 
-/// Whether a request can be joined with others.
+/// Returns whether a request can be batched: it is a short, cheap read or write whose reply goes to the client
+/// unchanged.
 pub(in crate::gateway::connection) fn may_join(data: &NodeRequest, joining: Option<&Joining>) -> bool {
     let Some(joining) = joining else { return false };
     let is_short = |command: &Bytes| command.len() <= SHORT && (joining.may_join)(command);
@@ -200,19 +220,20 @@ pub(in crate::gateway::connection) fn may_join(data: &NodeRequest, joining: Opti
         && Mode::of(&data.request).is_some_and(|(_, command)| is_short(command))
 }
 
-/// Whether a request that can be joined may take items from a list or a stream.
+/// Returns whether a batchable request may remove items from a list or a stream.
 #[inline(always)]
 pub(in crate::gateway::connection) fn removes_items(data: &NodeRequest) -> bool {
     matches!(&data.request, Request::Write(command) if kv::removes_items(command))
 }
 
-/// Whether a request that can be joined pops an element. That is lost if the connection has no space for it.
+/// Returns whether a batchable request pops an element. The reply may then be long and need reserved memory,
+/// because the element is lost if the reply cannot be delivered.
 #[inline]
 pub(in crate::gateway::connection) fn pops(data: &NodeRequest) -> bool {
     matches!(&data.request, Request::Write(command) if kv::is_pop(command))
 }
 
-/// Whether the reply to a request that is not joined may be much longer than the request.
+/// Returns whether the reply to an unbatched request may be much longer than the request itself.
 pub(in crate::gateway::connection) fn may_have_long_reply(
     data: &NodeRequest,
     joining: Option<&Joining>,
@@ -226,7 +247,7 @@ pub(in crate::gateway::connection) fn may_have_long_reply(
 }
 
 impl Connection {
-    /// Sends the collected commands.
+    /// Sends the commands collected in the current batch, if there are any.
     pub(in crate::gateway::connection) fn send_batch(&mut self, step: &mut Step<'_>) {
         if let Some(joining) = self.commands.joining
             && let Some(sent) = step.out.batch.take(joining, &mut step.out.space)
@@ -242,7 +263,11 @@ impl Connection {
         self.send_request(sent.first, sent.mode.request(sent.command), step);
     }
 
-    /// Handles the outcome of a request, which may answer several commands.
+    /// Handles an outcome from the node or the driver. This is the entry point for `Event::Reply`.
+    ///
+    /// A chunk of a long reply goes to `on_chunk`. The outcome of a batch is split among its commands, or
+    /// applied to all of them if it is a failure. The outcome of a single command first goes to its
+    /// continuation, which may send a further request, and otherwise completes the command.
     pub(in crate::gateway::connection) fn on_outcome(
         &mut self,
         number: u64,
@@ -275,8 +300,11 @@ impl Connection {
         }
     }
 
-    /// A full disk does not stop reads. So those before the first write are sent again, once the node has refused
-    /// the later writes too. Returns the other commands.
+    /// Rescues the reads at the start of a write batch that was refused because the disk is full.
+    ///
+    /// A full disk must not stop reads. The reads before the first write are therefore stored, and sent again
+    /// as plain reads once the node has refused the connection's other pending writes too. Returns the rest of
+    /// the batch, which gets the error.
     #[cold]
     fn spare_leading_reads(&mut self, sent: Sent, step: &mut Step<'_>) -> Sent {
         let Some(joining) = self.commands.joining else { return sent };
@@ -294,7 +322,8 @@ impl Connection {
         Sent { len: sent.len - reads.len(), ..sent }
     }
 
-    /// The first of joined commands is answered in pieces. Returns the reads that have to be sent again.
+    /// Handles a batch whose reply turns out to be streamed in chunks. For a batch of reads, the chunks answer
+    /// only the first command, and the remaining reads are returned to be sent again.
     #[cold]
     pub(in crate::gateway::connection) fn after_long_reply(
         &mut self,
@@ -304,7 +333,8 @@ impl Connection {
         if sent.mode != Mode::Write {
             return self.unanswered(sent, 1, step);
         }
-        // The pieces contain the replies to all commands of a write.
+        // The chunks of a write batch contain the replies to all of its commands, so complete the later
+        // commands with empty replies.
         for later in 1..sent.len as u64 {
             self.queue.answer(sent.first.wrapping_add(later), Reply::Encoded(Bytes::new()));
         }
@@ -312,8 +342,9 @@ impl Connection {
         None
     }
 
-    /// Splits the reply among the commands. If it did not have space for all reads, the others are
-    /// sent again when the output has space, each with a new request timeout.
+    /// Splits the reply to a batch among its commands. If the node answered only the first reads because of the
+    /// reply's size, the remaining reads are sent again once the output buffer has space, with a new request
+    /// timeout.
     fn on_replies(&mut self, mut sent: Sent, mut replies: Bytes, step: &mut Step<'_>) {
         let mut answered = 0;
         while answered < sent.len
@@ -331,7 +362,8 @@ impl Connection {
         }
     }
 
-    /// The reads that have to be sent again after the first `answered` commands got their replies.
+    /// Returns the reads that must be sent again after the first `answered` commands of a batch got their
+    /// replies.
     #[cold]
     fn unanswered(&mut self, mut sent: Sent, answered: usize, step: &mut Step<'_>) -> Option<Sent> {
         sent.len -= answered;
@@ -339,14 +371,15 @@ impl Connection {
         let may_continue = answered > 0 && sent.mode != Mode::Write;
         let rest = self.commands.joining.and_then(|joining| (joining.unanswered)(&sent.command, answered));
         let Some(command) = rest.filter(|_| may_continue) else {
-            // The reply has too few parts, so the outcome of the other commands is unknown.
+            // The reply has too few parts and the rest cannot be resent, so the outcome of the remaining
+            // commands is unknown.
             self.on_end(&sent, &Outcome::Undetermined, step);
             return None;
         };
         Some(Sent { first, command, ..sent })
     }
 
-    /// Gives all commands the same outcome.
+    /// Completes every command of a batch with the same outcome, such as a refusal.
     fn on_end(&mut self, sent: &Sent, outcome: &Outcome, step: &mut Step<'_>) {
         let mut from = sent.first;
         for _ in 0..sent.len {
@@ -356,7 +389,7 @@ impl Connection {
         }
     }
 
-    /// The number of the next command that waits.
+    /// Returns the queue number of the batch's next command that has no reply yet.
     #[inline]
     fn next_of(&self, sent: &Sent) -> Option<u64> {
         self.queue.next_waiting(sent.first, sent.mode.kind())

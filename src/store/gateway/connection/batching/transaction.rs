@@ -1,11 +1,11 @@
-//! Collects the commands between MULTI and EXEC, and sends them as one request.
+//! Queues the commands between MULTI and EXEC, and sends them to the node as one request.
 //!
-//! EXEC becomes one entry of the log, or one query if none of its commands writes. Server commands
-//! may stand between them. They are answered here, and their replies are inserted when the node's
-//! reply arrives.
+//! EXEC becomes one log entry, or one query if none of its commands writes. A transaction may also contain
+//! server commands such as PING. The gateway runs those itself at EXEC, and inserts their replies when the
+//! node's reply arrives (see `assembly.rs`).
 //!
-//! SELECT within MULTI applies to the commands that are queued after it. It outlasts EXEC only if the
-//! transaction runs, so later commands wait for that reply.
+//! SELECT within MULTI applies to the commands that are queued after it. The selection persists after EXEC only
+//! if the transaction runs, so later commands wait for the reply to EXEC.
 //!
 //! `ONCE session seq ack EXEC` runs the transaction exactly once, however often it is sent.
 
@@ -32,80 +32,91 @@ use crate::gateway::topology;
 use crate::kv::{self, Prefix};
 use crate::replica::{Outcome, Request};
 
-/// From so many commands on, a transaction has blocks of memory for them.
+/// The number of queued commands from which a transaction encodes them in its own shared buffers, instead of
+/// allocating for each command.
 const MANY: usize = 64;
 
-/// So much of a word is kept for a second check of rights. No key and no channel is longer.
+/// The maximum number of bytes of each argument that are kept for checking permissions again at EXEC. No key or
+/// channel name is longer.
 const CHECKED_BYTES: usize = 128 << 10;
 
-/// After this many bytes of replies to server commands, EXEC answers no more of them. A few bytes
-/// can ask for half a megabyte, and all other clients wait meanwhile.
+/// The maximum total size of the replies to server commands within one EXEC, in bytes. Further server commands
+/// get an error. A short command can produce half a megabyte, and all other clients wait while it is built.
 const MAX_SERVER_REPLIES: usize = 1 << 20;
 
-/// The commands since MULTI.
+/// An open transaction: the commands queued since MULTI.
 #[derive(Debug, Default)]
 pub(in crate::gateway::connection) struct Transaction {
-    /// The commands for the node, and the hash slot of the first one.
+    /// The encoded data commands, which the node runs. `slot` is the hash slot of the first of them.
     calls: Vec<Call>,
     slot: Option<u16>,
     writes: bool,
-    /// In a sharded cluster: the slot of the first key, and whether a later one has another.
+    /// The hash slot of the transaction's first key, in a sharded cluster. `crosses_slots` records whether a
+    /// later key is in a different slot.
     pub(in crate::gateway::connection) first_slot: Option<u16>,
     pub(in crate::gateway::connection) crosses_slots: bool,
-    /// The others, each behind so many of those.
+    /// The queued commands that the gateway answers itself, each with the number of `calls` that precede it.
     others: Vec<(usize, Queued)>,
     space: BytesMut,
-    /// Bytes of the commands.
+    /// The total size of the queued commands, in bytes.
     bytes: usize,
-    /// Why a command could not be queued. EXEC then fails.
+    /// The reason why a command could not be queued, if any. EXEC then fails.
     pub(in crate::gateway::connection) failure: Option<Failure>,
-    /// Whether a command got `OOM`. That fails EXEC too, but not within ONCE, whose first attempt may have run.
+    /// Whether a queued command was answered with `OOM`. A plain EXEC then fails. `ONCE … EXEC` is still sent
+    /// to its session, because an earlier attempt may have run.
     pub(in crate::gateway::connection) lacks_room: bool,
-    /// Whether CLIENT PAUSE WRITE holds its EXEC.
+    /// Whether a queued command may write, so that CLIENT PAUSE WRITE delays the EXEC.
     pub(in crate::gateway::connection) is_paused: bool,
-    /// The user at MULTI, and the commands as RESP: they are checked again if users change before EXEC.
+    /// The user at the time of MULTI. If the user has changed by EXEC, the queued commands, kept as RESP in
+    /// `argv`, are checked against the new permissions.
     user: Option<Arc<User>>,
     argv: Vec<Vec<u8>>,
     word_bytes: usize,
-    /// The database of the next command.
+    /// The database that the next queued command uses.
     database: Prefix,
-    /// Whether a command was encoded in a form that is right only at level 0.
+    /// Whether a queued command was encoded in a form that is valid only at feature level 0. EXEC fails if the
+    /// cluster has been upgraded since.
     has_old_form: bool,
 }
 
-/// Why a transaction does not run.
+/// The reason why EXEC will discard a transaction.
 #[derive(Debug)]
 pub(in crate::gateway::connection) enum Failure {
-    /// One of its commands can never have run, so no earlier attempt of a ONCE has run either.
+    /// A command was invalid on every node, such as an unknown command. No earlier attempt of a `ONCE … EXEC`
+    /// can have run either.
     Invalid,
-    /// The error of the first command that was refused for another reason.
+    /// A command was refused for a reason that may be temporary or specific to this node. Contains the first
+    /// such error.
     Refused(String),
 }
 
 const ABORTED: &str = "EXECABORT Transaction discarded because of previous errors.";
 
-/// The reply to a `ONCE … EXEC` that is refused with `error`. `EXECABORT` would hide an error that means "ask
-/// again". Clients are told to look for missing rights within it.
+/// Returns the reply to a `ONCE … EXEC` that is refused with `error`.
+///
+/// An error that tells the client to retry is returned as it is, because wrapping it in `EXECABORT` would hide
+/// it. `NOPERM` and `NOAUTH` are wrapped anyway, since the manual tells clients to look for them inside
+/// `EXECABORT`.
 pub(in crate::gateway::connection) fn error_of_once(error: &str) -> Reply {
     let is_denial = error.starts_with("NOPERM ") || error.starts_with("NOAUTH ");
     if leaves_open(error) && !is_denial { Reply::error(error) } else { Reply::error(&kv::discarded(error)) }
 }
 
-/// A command that waits for EXEC.
+/// A command that is queued until EXEC.
 #[derive(Debug)]
 enum Queued {
-    /// A command for the node, with the hash slot of its first key.
+    /// A data command for the node, with the hash slot of its first key.
     Call(Call, u16),
-    /// SELECT, with the database that it names.
+    /// A SELECT, with the database that it names or the error that it will return.
     Select(Result<Prefix, CommandError>),
-    /// A server command, which is answered here.
+    /// A server command with its arguments, which the gateway runs at EXEC.
     Server(&'static ServerCommand, Vec<Bytes>),
-    /// A reply that is known already: mostly an error that Redis reports only when the command
-    /// runs.
+    /// A command whose reply is already known. Usually this is an argument error, which Redis reports only at
+    /// EXEC.
     Answer(Reply),
 }
 
-/// The numbers of a ONCE that contains EXEC.
+/// The numeric arguments of a `ONCE`: the session id, the sequence number and the acknowledgement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct OnceNumbers {
     pub(crate) session: u64,
@@ -114,7 +125,7 @@ pub(crate) struct OnceNumbers {
 }
 
 impl Transaction {
-    /// The number of queued commands.
+    /// Returns the number of queued commands.
     pub(in crate::gateway::connection) fn len(&self) -> usize {
         self.calls.len() + self.others.len()
     }
@@ -129,7 +140,8 @@ impl Transaction {
             .any(|(_, queued)| matches!(queued, Queued::Server(it, _) if it.info.has(Flag::Pubsub)))
     }
 
-    /// Each command is kept as words, and encoded.
+    /// Returns the approximate memory of the transaction, in bytes. Each command counts twice, because it is
+    /// kept both as RESP arguments and in encoded form.
     pub(in crate::gateway::connection) fn memory(&self) -> usize {
         self.word_bytes
             + self.bytes
@@ -137,7 +149,8 @@ impl Transaction {
             + self.others.capacity() * size_of::<(usize, Queued)>()
     }
 
-    /// Keeps the words of a command in blocks, none of which takes long to grow.
+    /// Stores a command's arguments as RESP, for checking permissions again at EXEC. They are kept in blocks of
+    /// about 60 KiB, so that growing a buffer never copies much.
     fn keep_args(&mut self, argv: &[Bytes]) {
         let mut block = self.argv.pop_if(|last| last.len() < 60 << 10).unwrap_or_default();
         let before = block.len();
@@ -147,7 +160,8 @@ impl Transaction {
         self.argv.push(block);
     }
 
-    /// Queues a command of `bytes` bytes, unless all queued ones together would exceed `most`.
+    /// Queues a command of `bytes` bytes. Fails if the transaction would exceed the size or the number of
+    /// commands that `most` allows.
     fn push(&mut self, queued: Queued, bytes: usize, most: RequestLimits) -> Result<(), Reply> {
         let together = self.bytes.saturating_add(bytes);
         if self.len() >= most.arguments || together > most.bytes {
@@ -175,7 +189,8 @@ impl Connection {
         self.transaction.is_some()
     }
 
-    /// The database of the next command. After MULTI, that is the one of the last queued SELECT.
+    /// Returns the database that the next command uses. Within a transaction, this reflects the last queued
+    /// SELECT.
     #[inline]
     pub(in crate::gateway::connection) fn database(&self) -> Prefix {
         self.transaction.as_ref().map_or(self.client.database, |transaction| transaction.database)
@@ -186,12 +201,13 @@ impl Connection {
         self.transaction = Some(Transaction { user, database, ..Transaction::default() });
     }
 
-    /// Drops the queued commands. The keys stay watched.
+    /// Drops the open transaction and its queued commands. Watched keys stay watched.
     pub(in crate::gateway) fn discard_transaction(&mut self) {
         self.transaction = None;
     }
 
-    /// Makes EXEC fail, because the current command was refused with `error` and not queued.
+    /// Makes the EXEC of the open transaction fail, because the current command was refused with `error`
+    /// instead of being queued.
     pub(in crate::gateway::connection) fn fail_transaction(&mut self, error: &Reply) {
         let most = self.request_limits();
         let Some(transaction) = &mut self.transaction else { return };
@@ -200,25 +216,27 @@ impl Connection {
             return;
         }
         transaction.failure.get_or_insert_with(|| Failure::Refused(error.error_text().into()));
-        // The reply to an earlier attempt of a ONCE has a part for this command.
+        // Queue a placeholder for the refused command. A `ONCE … EXEC` may return the stored reply of an
+        // earlier attempt, which has an element for this command, and the positions must match.
         _ = transaction.push(Queued::Call(Call::Write(Bytes::new()), 0), 0, most);
     }
 
-    /// Whether a command is EXEC, or a ONCE that contains it.
+    /// Returns whether a command is EXEC or `ONCE … EXEC`.
     pub(in crate::gateway::connection) fn executes(&self, arguments: &[Bytes]) -> bool {
         let Some(spec) = self.commands.resolve(arguments) else { return false };
         let innermost = self.commands.carried(spec, arguments).map_or(spec, |(inner, _)| inner);
         innermost.server().is_some_and(|command| command.in_multi == InMulti::Executes)
     }
 
-    /// Discards the transaction of an EXEC that is refused with `error`.
+    /// Discards the transaction and the watched keys because EXEC is refused with `error`. Returns the
+    /// `EXECABORT` reply.
     pub(in crate::gateway::connection) fn abort_transaction(&mut self, error: &str) -> Reply {
         self.discard_transaction();
         self.unwatch();
         Reply::error(&kv::discarded(error))
     }
 
-    /// The error for the first queued command whose right was taken away since.
+    /// Returns the error for the first queued command whose permission has been revoked since MULTI, if any.
     fn revoked(&self, step: &Step<'_>) -> Option<String> {
         let has_changed =
             |it: &&Transaction| it.user.as_ref().map(Arc::as_ptr) != self.login.user().map(Arc::as_ptr);
@@ -234,7 +252,10 @@ impl Connection {
         self.commands.transactions.ok_or_else(|| Reply::error("ERR this server has no transactions"))
     }
 
-    /// Queues an admitted command, and answers it.
+    /// Queues an admitted command in the open transaction, and replies `QUEUED` or an error.
+    ///
+    /// If `lacks_room` is set, the store is over `maxmemory`, and the command is queued but answered with
+    /// `OOM`. CLIENT LIST is evaluated immediately, because EXEC cannot wait for the driver.
     pub(in crate::gateway::connection) fn enqueue(
         &mut self,
         spec: CommandSpec,
@@ -269,7 +290,9 @@ impl Connection {
         }
     }
 
-    /// Keeps a reply of the driver for EXEC, which cannot wait for one. Returns the reply for now.
+    /// Stores the driver's reply to a command within MULTI, so that EXEC can return it without waiting for the
+    /// driver. Returns the reply to send now: `QUEUED` or an error within a transaction, and otherwise `reply`
+    /// itself.
     pub(in crate::gateway::connection) fn queue_answer(&mut self, reply: Reply) -> Reply {
         let (bytes, most) = (reply.len(), self.request_limits());
         let Some(transaction) = &mut self.transaction else { return reply };
@@ -278,12 +301,16 @@ impl Connection {
         error.unwrap_or_else(|| Reply::of(|out| write::simple(out, "QUEUED")))
     }
 
+    /// Swaps a large transaction's own encoding buffer with the buffer that all connections share. Called
+    /// before and after a command is encoded, so that queued commands do not keep shared memory alive.
     fn swap_space(&mut self, step: &mut Step<'_>) {
         if let Some(it) = self.transaction.as_mut().filter(|it| it.has_own_space()) {
             core::mem::swap(&mut it.space, &mut step.out.space);
         }
     }
 
+    /// Converts an admitted command into its queued form. An `Err` is reported immediately and makes EXEC fail,
+    /// whereas an error stored in `Queued::Answer` becomes one element of the EXEC reply.
     fn queued(
         &mut self,
         spec: CommandSpec,
@@ -295,13 +322,15 @@ impl Connection {
         }
         if let CommandSpec::Server(command) = spec {
             if command.in_multi != InMulti::Queued {
-                // A ONCE may have run outside a transaction.
+                // A command that is forbidden within MULTI fails on every node. `ONCE` is the exception: an
+                // earlier attempt may have run outside a transaction, so its error must not be final.
                 if spec.name != "once" {
                     self.mark_invalid();
                 }
                 return Err(Reply::error(NOT_IN_TRANSACTION));
             }
-            // The arguments share the memory of the whole input, and may wait for long.
+            // Copy the arguments. They are slices of the input buffer, and would keep all of it alive until
+            // EXEC.
             let arguments = arguments.iter().map(|argument| Bytes::copy_from_slice(argument)).collect();
             return Ok(Queued::Server(command, arguments));
         }
@@ -325,7 +354,7 @@ impl Connection {
                 slot,
                 ..
             })) => (Call::Read(query), slot),
-            // Redis reports a wrong argument only when the command runs.
+            // Like Redis, queue a command with an invalid argument, and report the error in the reply to EXEC.
             Ok(Response::Reply(reply)) | Err(reply) => return Ok(Queued::Answer(reply)),
             Ok(_) => return Err(Reply::error(NOT_IN_TRANSACTION)),
         };
@@ -339,7 +368,11 @@ impl Connection {
         }
     }
 
-    /// EXEC, which ends the transaction and the watch of all keys whatever its reply is.
+    /// Handles EXEC, or `ONCE … EXEC` if `once` is given. Runs the transaction unless a command failed to
+    /// queue, a permission was revoked, the keys span several hash slots, or the cluster upgrade has made an
+    /// encoding invalid.
+    ///
+    /// EXEC ends the transaction and unwatches all keys, whatever its reply is.
     pub(in crate::gateway) fn exec(
         &mut self,
         once: Option<OnceNumbers>,
@@ -355,7 +388,9 @@ impl Connection {
                 self.mark_invalid();
                 Reply::error(ABORTED)
             }
-            // The slot of a queued command has moved. The session is still here, and its refusal becomes ELSEWHERE.
+            // The hash slot of a queued command has moved to another group, but the session is still here and
+            // may hold an earlier reply. Send the `MOVED` error to the session; the client receives it as
+            // `ELSEWHERE`.
             (Some(Failure::Refused(error)), Some(numbers))
                 if error.starts_with("MOVED ") && step.context.process.sharding.table.is_some() =>
             {
@@ -380,7 +415,8 @@ impl Connection {
             }
             _ => return self.run_transaction(once, None, step),
         };
-        // The refusal of a ONCE still needs the transaction, and ends it afterwards.
+        // For `ONCE … EXEC`, keep the transaction: `refuse_once` needs it to ask the session, and discards it
+        // afterwards.
         if once.is_none() {
             self.discard_transaction();
             self.unwatch();
@@ -388,10 +424,16 @@ impl Connection {
         Err(error)
     }
 
-    /// Runs the queued server commands, and joins the others into one request.
+    /// Runs the queued server commands, and joins the queued data commands into one request for the node.
     ///
-    /// A `refusal` goes to the session in place of that request. Server commands that change something
-    /// do not run then, because the session may answer that the transaction was discarded.
+    /// The server commands run immediately, before the node has run the data commands. Their replies are stored
+    /// in an `Assembly` until the node answers. A SELECT is applied here and then undone, and
+    /// `select_after_exec` makes it permanent if the transaction has run. A long transaction gets an empty
+    /// placeholder command, which the driver's encoding replaces.
+    ///
+    /// If `refusal` is given, it is sent to the session in place of the data commands (see `once.rs`). Server
+    /// commands other than PING, ECHO and TIME then do not run, because the session may answer that the
+    /// transaction was discarded.
     pub(in crate::gateway::connection) fn run_transaction(
         &mut self,
         once: Option<OnceNumbers>,
@@ -442,7 +484,8 @@ impl Connection {
             };
             parts.push((place, reply));
         }
-        // With this, the whole transaction is refused when it is submitted.
+        // If a write was queued while a failed SELECT was in effect, keep the flag set even if a later SELECT
+        // has succeeded. `submit` then refuses the whole transaction.
         self.refusals.has_missing_database |= has_stray_write;
         let selects = Some(self.client.database).filter(|database| *database != database_before);
         let memory = size_of_val(&parts[..]) + reply_bytes;
@@ -479,7 +522,10 @@ impl Connection {
         })
     }
 
-    /// A SELECT within a transaction lasts only if the transaction has run. Subscriptions cannot be taken back.
+    /// Finishes the effects of a transaction on the connection when `event` is the reply to EXEC.
+    ///
+    /// A SELECT within the transaction takes effect only if the transaction has run. If a transaction that
+    /// changed subscriptions has not run, the connection is closed, because those changes cannot be undone.
     #[cold]
     pub(in crate::gateway::connection) fn select_after_exec(&mut self, event: &Event) {
         if let Event::Reply { number, outcome } = event
@@ -490,14 +536,16 @@ impl Connection {
                     self.client.database = assembly.selects.unwrap_or(self.client.database);
                 }
                 _ if assembly.subscribes => self.close_after_replies(),
-                // The client cannot know its database either.
+                // If the outcome is unknown, the client cannot know which database is selected. Refuse writes
+                // until its next SELECT.
                 Outcome::Undetermined => self.refusals.has_missing_database |= assembly.selects.is_some(),
                 _ => {}
             }
         }
     }
 
-    /// The reply to a queued server command. Nothing may be waited for within EXEC.
+    /// Runs a queued server command during EXEC, and returns its reply. EXEC cannot wait, so a command that
+    /// needs the node or the driver gets an error.
     fn run_in_exec(&mut self, command: &ServerCommand, arguments: &[Bytes], step: &mut Step<'_>) -> Reply {
         match (command.handler)(self, arguments, step) {
             Ok(Response::Reply(reply)) | Err(reply) => reply,
@@ -515,7 +563,8 @@ impl Connection {
         }
     }
 
-    /// The request that runs an encoded command once in a session of this connection's user.
+    /// Builds the request that runs an encoded command exactly once, in a session that belongs to this
+    /// connection's user.
     pub(in crate::gateway) fn once(
         &self,
         numbers: OnceNumbers,

@@ -1,9 +1,9 @@
 //! `WATCH`: optimistic locking for the next transaction.
 //!
-//! WATCH asks the node for the versions of its keys, and EXEC sends them along. So the node does
-//! not have to know who watches which keys. No command of the connection runs between WATCH and its
-//! answer. While keys are watched, reads are linearizable even after READONLY, so that the client
-//! never reads a state older than the watched one.
+//! WATCH asks the node for the current versions of its keys, and EXEC sends those versions along with the
+//! transaction. The node therefore does not need to know which client watches which keys. No command of the
+//! connection runs between WATCH and its reply. While keys are watched, reads are linearizable even after
+//! READONLY, so that the client never reads a state older than the watched versions.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -17,22 +17,29 @@ use crate::gateway::connection::{Connection, Continuation, NodeRequest, Step};
 use crate::gateway::reply::Reply;
 use crate::kv;
 
-/// The most keys that a connection can watch. A step sorts them.
+/// The maximum number of keys that a connection can watch. The keys are sorted within a single step, which must
+/// stay short.
 const MAX_WATCHED: usize = 100_000;
 
-/// A WATCH that waits for its versions.
+/// A WATCH command that is waiting for the versions of its keys.
 #[derive(Debug)]
 pub(crate) struct Watch {
     pub(in crate::gateway::connection) keys: Vec<Bytes>,
-    /// Its query, while that has the form for a store without tombstones.
+    /// The version query in its old form, for a store without tombstones (records of deleted keys). `None` once
+    /// the new form has been sent.
     old_query: Option<Call>,
-    /// The reply to that form, while the new one is tried.
+    /// The reply to the old form of the query, kept as a fallback in case the store rejects the new form.
     old_reply: Option<Bytes>,
 }
 
 impl Watch {
-    /// The next query, or the versions. A node that lags forwards its reads, and may not know the level even with the
-    /// reply. So a missing key is asked for again, in the form that only a store with tombstones knows.
+    /// Handles the reply to a version query. Returns `Ok` with another query to send, or `Err` with the final
+    /// reply.
+    ///
+    /// With the old form of the query, WATCH does not notice that a missing key is created and deleted again.
+    /// The new form does, but needs a store with tombstones. A lagging node forwards its reads, and may not
+    /// know the cluster's feature level even after the reply. If the old form reports a missing key, the new
+    /// form is therefore tried as well, and the old reply is used if that fails.
     pub(in crate::gateway::connection) fn next(&mut self, reply: Bytes) -> Result<Call, Bytes> {
         let has_missing_key = reply.starts_with(b"*") && reply.windows(4).any(|it| it == b":0\r\n");
         match self.old_query.take().filter(|_| has_missing_key) {
@@ -57,7 +64,8 @@ impl Connection {
         (self.watched, self.watched_bytes, self.watching) = (BTreeMap::new(), 0, None);
     }
 
-    /// The request for the versions of `keys`. If that fails, a transaction that has arrived behind it must not run.
+    /// Builds the request that fetches the versions of `keys` for WATCH. If building it fails, the rest of the
+    /// pipeline is refused, so that a transaction that follows does not run unprotected.
     pub(in crate::gateway) fn watch(
         &mut self,
         keys: &[Bytes],
@@ -77,7 +85,7 @@ impl Connection {
         Ok(NodeRequest::of(query, slot, false).then(Continuation::Watch(watch)))
     }
 
-    /// Stores the versions that the node has returned for WATCH.
+    /// Stores the key versions that the node has returned for WATCH, and returns the reply for the client.
     pub(in crate::gateway::connection) fn begin_watching(&mut self, keys: Vec<Bytes>, reply: Bytes) -> Reply {
         if reply.first() != Some(&b'*') {
             return Reply::Canonical(reply);

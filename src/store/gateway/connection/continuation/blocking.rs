@@ -1,4 +1,5 @@
-//! A command that blocks, such as `BLPOP`. It starts when all earlier ones are answered, and later ones wait for it.
+//! Blocking commands such as `BLPOP`. A blocking command starts when all earlier commands of the connection are
+//! answered, and later commands wait for it.
 //!
 //! ```text
 //!  pop ─────────────────► Waiting ─► its reply
@@ -7,10 +8,13 @@
 //!                                  └► Finishing ─► its reply
 //! ```
 //!
-//! XREADGROUP begins with a try too, which shows its consumer alive. With CLAIM it repeats that now and then.
+//! A pop waits at the leader until it can run. A query such as XREAD is first tried as a plain read, and waits
+//! only if that returns nothing. XREADGROUP also begins with a non-blocking attempt, which marks its consumer
+//! as active. With CLAIM, it repeats that attempt periodically.
 //!
-//! The connection keeps the time. At the timeout it withdraws the command, and a reply that is under way wins. The
-//! leader may be deposed without knowing it, so a linearizable read confirms that nothing was there.
+//! The connection, not the node, tracks the timeout. At the timeout it withdraws the command; if a reply is
+//! already in flight, that reply wins. The leader may have been deposed without knowing it, so a linearizable
+//! read (the probe) confirms that there really is no data before the client gets a null.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -30,54 +34,58 @@ const NULL: &[u8] = b"_\r\n";
 const NULL_OF_RESP2: &[u8] = b"*-1\r\n";
 const UNBLOCKED: &[u8] = b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n";
 
-/// What the pending request of a blocking command is.
+/// The stage of a blocking command, which determines the request that is currently pending.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
-    /// A read of what `$` stands for. That must not move on when the command is sent again.
+    /// Resolving the `$` of an XREAD to concrete stream ids. Otherwise `$` would skip newer entries each time
+    /// the command is sent again.
     Anchoring,
-    /// The query itself.
+    /// Running the command once without blocking, to see whether it has a result.
     Trying,
-    /// A [`Request::Block`].
+    /// Waiting at the leader in a [`Request::Block`].
     Waiting,
-    /// A read whether the command is ready after all.
+    /// Checking with a linearizable read whether the command has a result after all.
     Probing,
-    /// The command itself, after its timeout.
+    /// Running the command one last time after its timeout, because it was found to have a result.
     Finishing,
 }
 
-/// Why a command waits no longer.
+/// The reason why a blocking command stops waiting.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::gateway) enum End {
     Timeout,
-    /// It is tried again, because pending entries may have become idle.
+    /// XREADGROUP with CLAIM is tried again, because pending stream entries may have become idle long enough to
+    /// claim.
     Retry,
-    /// CLIENT UNBLOCK.
+    /// Another client has run CLIENT UNBLOCK.
     Unblocked {
         is_error: bool,
     },
-    /// Its user has lost a right, with this error.
+    /// The user has lost the permission for the command. Contains the error reply.
     Denied(Bytes),
-    /// The client has left, or its connection closes.
+    /// The client has disconnected, or the connection is closing.
     Gone,
 }
 
+/// The state of a pending blocking command.
 #[derive(Debug)]
 pub(crate) struct Blocking {
     call: Call,
-    /// The command as RESP, to check it again when users change.
+    /// The command's arguments as RESP, kept to check permissions again when users change.
     argv: Vec<u8>,
-    /// 0 is for ever.
+    /// The command's timeout in microseconds. 0 means that it waits forever.
     timeout: Micros,
-    /// When the command was started.
+    /// The time at which the command's first request was sent. The timeout counts from here.
     pub(in crate::gateway) since: Micros,
-    /// The interval of tries, and the time of the last one.
+    /// For XREADGROUP with CLAIM: the interval between attempts, and the time of the last attempt.
     retries: Option<(Micros, Micros)>,
     stage: Stage,
     end: Option<End>,
 }
 
 impl Blocking {
-    /// The first request of a command with this timeout.
+    /// Creates the state of a blocking command, and returns its first request. If `tries_first` is set, a write
+    /// (XREADGROUP) is tried once without blocking before it waits.
     pub(in crate::gateway) fn begin(
         call: &Call,
         arguments: &[Bytes],
@@ -85,7 +93,8 @@ impl Blocking {
         timeout: Micros,
         tries_first: bool,
     ) -> NodeRequest {
-        // It may wait for long, and must not keep the memory of others alive.
+        // Copy the command out of the shared encoding buffer. It may wait for a long time, and would keep that
+        // whole buffer alive.
         let (call, stage, bytes) = match call {
             Call::Write(command) => (
                 Call::Write(Bytes::copy_from_slice(command)),
@@ -107,12 +116,13 @@ impl Blocking {
         request.then(Continuation::Block(blocking))
     }
 
-    /// Whether the command only reads, as `XREAD` does.
+    /// Returns whether the command only reads, as `XREAD` does.
     pub(in crate::gateway) fn is_query(&self) -> bool {
         matches!(self.call, Call::Read(_))
     }
 
-    /// What its reply contains, if it takes that from the store.
+    /// Returns how much stored data the reply can contain, which determines the memory reserved for it. A
+    /// read-only command needs no reservation, and counts as returning none.
     pub(in crate::gateway) fn returns(&self) -> kv::Returns {
         match &self.call {
             Call::Write(command) => kv::returns(command),
@@ -132,7 +142,7 @@ impl Blocking {
         }
     }
 
-    /// When the timeout or the next try is due.
+    /// Returns the time of the timeout or of the next attempt, whichever comes first.
     pub(in crate::gateway) fn due(&self) -> Option<Micros> {
         let retry = self.retries.filter(|_| self.stage == Stage::Waiting && self.end.is_none());
         retry.map(|(interval, last)| last + interval).into_iter().chain(self.deadline()).min()
@@ -142,7 +152,13 @@ impl Blocking {
         (self.timeout > 0 && self.end.is_none()).then(|| self.since.saturating_add(self.timeout))
     }
 
-    /// The next request after this reply, or the outcome of the command.
+    /// Advances the command with the reply to its pending request. Returns `Ok` with the next request, or `Err`
+    /// with the final outcome.
+    ///
+    /// If the command itself returns data or an error, that reply is final, even if a timeout or CLIENT UNBLOCK
+    /// has been recorded in the meantime: a pop has then already run. An empty reply means that the wait ended
+    /// without running the command, and a null means that there was no data. In both cases, the next stage
+    /// depends on `end`.
     pub(in crate::gateway) fn next(
         &mut self,
         reply: Bytes,
@@ -172,7 +188,8 @@ impl Blocking {
             (_, Some(End::Denied(error))) => return Err(Outcome::Reply(error.clone())),
             (_, Some(End::Unblocked { is_error: true })) => return end(UNBLOCKED),
             (Stage::Waiting, None) if matches!(self.call, Call::Read(_)) => Stage::Trying,
-            // The leader may have ended it for a change of users, which this node knows after a read.
+            // The leader may have ended the wait because the users changed. Probe with a read before waiting
+            // again, so that this node learns of the change.
             (Stage::Waiting, None) if is_ended => Stage::Probing,
             (_, None) => Stage::Waiting,
             (Stage::Waiting, Some(End::Timeout)) => Stage::Probing,
@@ -184,7 +201,7 @@ impl Blocking {
 }
 
 impl Connection {
-    /// The pending blocking command. No other is pending then.
+    /// Returns the state of the pending blocking command, if any. While it is pending, no other command is.
     pub(in crate::gateway) fn blocking(&self) -> Option<&Blocking> {
         match self.continuations.last_key_value()? {
             (_, Continuation::Block(blocking)) => Some(blocking),
@@ -192,17 +209,20 @@ impl Connection {
         }
     }
 
-    /// Whether a command such as `BLPOP` waits, so that [`Event::Unblock`](crate::gateway::Event::Unblock) ends it.
+    /// Returns whether a blocking command such as `BLPOP` is waiting, so that
+    /// [`Event::Unblock`](crate::gateway::Event::Unblock) would end it.
     pub fn is_waiting(&self) -> bool {
         self.blocking().is_some_and(|blocking| matches!(blocking.end, None | Some(End::Retry)))
     }
 
-    /// Ends the wait of a blocking command at its timeout, or if its client is gone.
+    /// Ends the wait of a blocking command if its client has disconnected, its timeout has expired, or its next
+    /// attempt is due.
     #[cold]
     pub(in crate::gateway) fn tend_blocking(&mut self, step: &mut Step<'_>) {
         let Some(blocking) = self.blocking() else { return };
         if self.inbound.has_ended || self.phase != Phase::Open {
-            // As in Redis, the commands behind it do not run.
+            // As in Redis, commands that were pipelined after the blocking command do not run once the client
+            // has disconnected.
             self.close_after_replies();
             self.end_wait(End::Gone, step);
         } else if blocking.deadline().is_some_and(|at| at <= step.now.mono) {
@@ -212,7 +232,8 @@ impl Connection {
         }
     }
 
-    /// Ends the wait of a command that its user may not run any more.
+    /// Checks a held or waiting blocking command against the user's changed permissions, and ends it with an
+    /// error if it is denied.
     pub(in crate::gateway) fn review_wait(&mut self, step: &mut Step<'_>) {
         if let Some(Held::Request(NodeRequest { continuation: Continuation::Block(held), .. })) = &self.held
             && let Some(error) = self.check_permissions_again(&held.argv, step)
@@ -225,6 +246,12 @@ impl Connection {
         }
     }
 
+    /// Records why the blocking command must stop waiting, and asks the node to withdraw it if it is waiting
+    /// there.
+    ///
+    /// The command does not complete here, because a pop may already have run. `Blocking::next` decides the
+    /// result when the pending request is answered. A disconnect or a revoked permission overrides an earlier
+    /// reason.
     pub(in crate::gateway) fn end_wait(&mut self, end: End, step: &mut Step<'_>) {
         let Some((&number, Continuation::Block(blocking))) = self.continuations.iter_mut().next_back() else {
             return;

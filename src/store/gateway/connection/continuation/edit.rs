@@ -1,8 +1,10 @@
-//! Changes the cluster's catalog, for ACL SETUSER, ACL DELUSER, CONFIG SET and MEMBER PRIORITY.
+//! Changes the catalog, the cluster's replicated table of users and settings, for ACL SETUSER, ACL DELUSER,
+//! CONFIG SET and MEMBER PRIORITY.
 //!
-//! The gateway computes new records from the catalog that it knows, and sends them guarded by the old ones.
-//! Each reply contains the committed catalog. After a conflict, the gateway computes them again from that.
-//! After success, the change is in force on this node before the client has its reply.
+//! A change is a compare-and-swap. The gateway computes the new records from the catalog that it knows, and
+//! sends them on the condition that the old records are unchanged. Each reply contains the committed catalog.
+//! After a conflict, the gateway recomputes the records from that catalog and tries again. After success, the
+//! change is in effect on this node before the client gets its reply.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -16,33 +18,38 @@ use crate::gateway::reply::Reply;
 use crate::raft::{DEFAULT_PRIORITY, NodeId, Priority, Version};
 use crate::replica::{Amended, Amendment, Catalog, Outcome, Request};
 
-/// How often a change is sent while others change the same records.
+/// The maximum number of attempts for a change that keeps conflicting with concurrent changes of the same
+/// records.
 const MAX_TRIES: u32 = 16;
 
-/// A change of one record.
+/// A change to one record of the catalog (the replicated users and settings).
 #[derive(Debug)]
 pub(crate) enum Edit {
     User(Vec<u8>, Vec<Rule>),
     DeleteUser(Vec<u8>),
     Setting(&'static [u8], String),
-    /// A `maxmemory-policy` by which the leader chooses victims.
+    /// Sets a `maxmemory-policy` under which the leader chooses the keys to evict. This needs a higher cluster
+    /// version than other settings.
     Policy(String),
     Priority(NodeId, Priority),
 }
 
-/// Pending changes.
+/// The state of a pending command that changes replicated users or settings.
 #[derive(Debug)]
 pub(crate) struct Editing {
     command: &'static str,
     edits: Vec<Edit>,
-    /// The reply if the amendment is made. `None` while this node catches up.
+    /// The reply for the client if the pending amendment succeeds. `None` while no amendment is pending, as
+    /// when this node is catching up.
     reply: Option<Reply>,
     tries: u32,
-    /// `acl-pubsub-default`.
+    /// Whether `acl-pubsub-default` is `allchannels`, so that new users start with access to all channels.
     opens_channels: bool,
-    /// The settings of this node in the same CONFIG SET. The driver checks and takes them first.
+    /// The driver request for the node-local settings of the same CONFIG SET. The driver validates and applies
+    /// them before the catalog is changed.
     pub(super) own: Option<DriverRequest>,
-    /// Their old values, for the case that the cluster refuses its part.
+    /// The driver request that restores the old node-local settings if the cluster refuses its part of the
+    /// CONFIG SET.
     pub(super) undo: Option<DriverRequest>,
 }
 
@@ -51,7 +58,7 @@ pub(crate) fn too_many_rules() -> Reply {
 }
 
 impl Editing {
-    /// The cluster version that the changes need, if `version` is below it.
+    /// Returns the cluster version that the changes require, or `None` if `version` is sufficient.
     fn missing(&self, version: Version) -> Option<u16> {
         let missing = self.edits.iter().filter_map(|edit| match edit {
             Edit::Priority(..) => (!version.has_priorities()).then_some(Catalog::PRIORITIES_SINCE),
@@ -65,7 +72,8 @@ impl Editing {
         missing.max()
     }
 
-    /// The request that makes the changes to `catalog`.
+    /// Computes the new records from `catalog`, and returns the request that stores them unless the old records
+    /// have changed. Also prepares the reply for the case of success.
     fn plan(&mut self, catalog: &Catalog) -> Result<Request, Reply> {
         let (mut amendment, mut deleted) = (Amendment::default(), None);
         for edit in &self.edits {
@@ -104,7 +112,12 @@ impl Editing {
         Ok(amendment.into_request())
     }
 
-    /// Handles an outcome. `Ok` is the next request, `Err` the result.
+    /// Advances the change with the outcome of its pending request. Returns `Ok` with the next request, or
+    /// `Err` with the final outcome.
+    ///
+    /// After a read barrier or a conflict, the amendment is computed again from the newest catalog. If the
+    /// cluster version is too low, a no-op write and a second barrier first make sure that no upgrade is in
+    /// flight.
     pub(in crate::gateway) fn next(
         &mut self,
         outcome: Outcome,
@@ -112,12 +125,14 @@ impl Editing {
     ) -> Result<Request, Outcome> {
         let missing = self.missing(process.version);
         let (verdict, catalog) = match outcome {
-            // These two are the driver's.
+            // `+OK` and `-ERR` come from the driver, in reply to the node-local part of a CONFIG SET. Any other
+            // reply is the node's answer to the amendment.
             Outcome::Reply(reply) if reply == "+OK\r\n" => return Ok(Request::Barrier),
             Outcome::Reply(reply) if reply.starts_with(b"-ERR ") => return Err(Outcome::Reply(reply)),
             Outcome::Reply(reply) => Amended::decode(&reply).ok_or(Outcome::Undetermined)?,
             Outcome::Applied(_) if missing.is_none() => (Amended::Done, process.access.catalog()),
-            // A new cluster raises itself after its first commit. A write without effect waits behind that.
+            // A new cluster upgrades its version right after its first commit. Send a no-op write, which is
+            // ordered after that upgrade, before concluding that the version is too low.
             Outcome::Applied(_) if self.tries == 0 => {
                 self.tries += 1;
                 return Ok(Request::MARKER);
@@ -148,7 +163,9 @@ impl Editing {
 }
 
 impl Edit {
-    /// The first request of a CONFIG SET that also changes settings of this node from `old` to `own`.
+    /// Returns the first request of a CONFIG SET that changes both cluster-wide settings (`edits`) and
+    /// node-local settings. `own` contains the new node-local values, and `old` the values to restore on
+    /// failure.
     pub(crate) fn request_with(
         edits: Vec<Self>,
         own: Vec<(&'static str, String)>,
@@ -164,7 +181,8 @@ impl Edit {
         Ok(first)
     }
 
-    /// The first request for the changes of `command`.
+    /// Returns the first request for applying `edits`. `command` is the command's name, for error messages.
+    /// Fails if an edited user is defined in this node's `aclfile`.
     pub(crate) fn request(
         command: &'static str,
         edits: Vec<Self>,
@@ -187,7 +205,8 @@ impl Edit {
             own: None,
             undo: None,
         });
-        // Before it refuses, this node makes sure that what it knows is not outdated.
+        // If the change cannot be made with the version or the catalog that this node knows, send a read
+        // barrier instead of an error. This node may merely be out of date.
         let request = match editing.missing(process.version).is_none() {
             true => editing.plan(&process.access.catalog()).unwrap_or(Request::Barrier),
             false => Request::Barrier,

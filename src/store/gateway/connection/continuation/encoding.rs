@@ -1,4 +1,8 @@
-//! A long command or transaction is encoded by the driver, beside its steps. To copy it may take an election timeout.
+//! Has the driver encode long commands and transactions on another thread.
+//!
+//! Encoding copies the whole command. For a very long command that can take as long as an election timeout, so
+//! it must not stall the event loop. The connection sends `DriverRequest::Encode`, parses nothing in the
+//! meantime, and continues the command when the encoded bytes arrive.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -16,10 +20,12 @@ use crate::gateway::table::CommandSpec;
 use crate::kv::{self, Prefix, scripted};
 use crate::replica::Outcome;
 
-/// Shorter input needs no further look.
+/// The input length, in bytes, below which a command is dispatched without checking whether it needs background
+/// encoding.
 pub(in crate::gateway) const MAY_BE_LONG: u64 = 256 << 10;
 
-/// Whether so many bytes, in so many arguments or commands, take some milliseconds.
+/// Returns whether encoding `bytes` bytes in `count` arguments or commands would take several milliseconds,
+/// which is too long for the event loop.
 pub(in crate::gateway) const fn is_long(bytes: usize, count: usize) -> bool {
     bytes > MAX_VALUE || count > 32 << 10
 }
@@ -27,13 +33,13 @@ pub(in crate::gateway) const fn is_long(bytes: usize, count: usize) -> bool {
 const NOT_UPGRADED: &str = "ERR string exceeds maximum allowed size (proto-max-bulk-len), which is 8 MiB until the \
     cluster is upgraded: start this build on all nodes, then send UPGRADE";
 
-/// The work of [`DriverRequest::Encode`].
+/// An encoding job that the driver runs on another thread, for [`DriverRequest::Encode`].
 #[derive(Clone, PartialEq, Eq)]
 pub struct Encoding(Source);
 
 #[derive(Clone, PartialEq, Eq)]
 enum Source {
-    /// The words from `first` on.
+    /// A single command, whose name is `argv[first]`. Any earlier arguments belong to a `ONCE` wrapper.
     Command {
         argv: Arc<Vec<Bytes>>,
         first: usize,
@@ -48,7 +54,8 @@ impl Encoding {
         Self(Source::Transaction(watched, calls))
     }
 
-    /// Does the work, and returns the outcome of the order.
+    /// Encodes the command or transaction, and returns the outcome that the driver passes back to the
+    /// connection.
     pub fn run(self) -> Outcome {
         let call = match self.0 {
             Source::Transaction(watched, calls) => Some(kv::transaction(&watched, &calls)),
@@ -70,26 +77,32 @@ impl fmt::Debug for Encoding {
     }
 }
 
-/// What waits for an encoding.
+/// The command or transaction that is waiting for the driver to encode it.
 #[derive(Debug)]
 pub(in crate::gateway) enum Awaiting {
     Command(Arc<Vec<Bytes>>),
-    /// It lacks its command.
+    /// The request for an EXEC, with an empty placeholder where the encoded transaction will go.
     Transaction(NodeRequest),
 }
 
 impl Connection {
-    /// Whether the driver performs [`DriverRequest::Encode`] for this connection.
+    /// Returns whether the driver encodes long commands in the background ([`DriverRequest::Encode`]) for this
+    /// connection.
     pub(in crate::gateway) fn encodes_apart(&self, step: &Step<'_>) -> bool {
         self.max_long_request > 0 && step.context.process.takes_orders
     }
 
-    /// Whether this node applies the old limits, perhaps only because it has yet to learn the cluster's level.
+    /// Returns whether this node applies the fixed size limits of old clusters. It may be doing so only because
+    /// it has not learned the cluster's current feature level yet.
     pub(in crate::gateway) fn may_miss_command_limits(&self, step: &Step<'_>) -> bool {
         self.max_long_request > 0 && step.context.process.version.machine < kv::level::COMMAND_LIMITS
     }
 
-    /// Runs the current command, unless it has to be encoded first. It comes here again then.
+    /// Dispatches a command that may be long.
+    ///
+    /// A long command may come through here up to three times: to catch up if the feature level seems too low
+    /// for it, to be sent to the driver for encoding, and finally to run with the result in `self.encoded`. A
+    /// command that is not long runs directly.
     #[cold]
     pub(in crate::gateway) fn run_long(
         &mut self,
@@ -114,13 +127,14 @@ impl Connection {
         }
     }
 
-    /// The command for data among `argv` and its place, if it is long.
+    /// If `argv` contains a data command that is long enough for background encoding, returns its spec and the
+    /// index of its name in `argv`.
     fn long_command(&self, argv: &[Bytes]) -> Option<(&'static CommandInfo, usize)> {
         let spec = self.commands.resolve(argv)?;
         let (CommandSpec::Data(info), own) = self.commands.carried(spec, argv).unwrap_or((spec, argv)) else {
             return None;
         };
-        // RESTORE unpacks its payload to weigh it.
+        // RESTORE counts 32 times its length, because encoding it unpacks the payload to measure its size.
         let bytes = own.iter().map(Bytes::len).sum::<usize>().saturating_mul(if info.name == "restore" {
             32
         } else {
@@ -135,12 +149,14 @@ impl Connection {
         awaiting: Awaiting,
         step: &mut Step<'_>,
     ) {
-        // The statistics count the command when it goes on.
+        // Move the command's stamp out of `current`, so that the statistics count the command only once, when
+        // it continues.
         let then = Continuation::Encode(Box::new((mem::take(&mut self.current), awaiting)));
         self.order(DriverRequest::Encode(encoding), then, step);
     }
 
-    /// Lets the command go on. One that could not be encoded meets its error when it runs.
+    /// Stores the driver's encoding, and schedules the waiting command to continue. If encoding failed, the
+    /// command is encoded again when it runs, which produces its error.
     pub(super) fn take_encoding(&mut self, (stamp, awaiting): (Stamp, Awaiting), outcome: Outcome) {
         let packed = if let Outcome::Reply(packed) = outcome { Some(packed) } else { None };
         let held = match awaiting {

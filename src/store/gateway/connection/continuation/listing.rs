@@ -1,8 +1,7 @@
-//! KEYS with more keys than the state machine lists in one piece of work: the gateway asks for them
-//! piece by piece, as SCAN does.
+//! Implements KEYS when there are more keys than the state machine lists in one request.
 //!
-//! Together, the pieces give what SCAN guarantees: every key that existed all the time, exactly
-//! once.
+//! The gateway then fetches the keys with repeated SCAN requests, and joins them into one reply. The result is
+//! not a snapshot. As with SCAN on this server, every key that existed throughout is listed exactly once.
 
 use alloc::string::ToString;
 use alloc::vec::Vec;
@@ -14,19 +13,19 @@ use crate::command::Call;
 use crate::kv::{self, MAX_REPLY, MAX_SCAN_KEYS, Prefix};
 use crate::replica::{Outcome, Request};
 
-/// A pending KEYS.
+/// The state of a pending KEYS command.
 #[derive(Debug)]
 pub(crate) struct Listing {
     pattern: Bytes,
     database: Prefix,
     is_local: bool,
-    /// The number of keys found so far, and the keys as part of a reply. `None` until it is known
-    /// that one piece is not enough.
+    /// The number of keys found so far, and the keys encoded as RESP. `None` until the first reply shows that
+    /// one request is not enough.
     found: Option<(usize, Vec<u8>)>,
 }
 
 impl Listing {
-    /// The state for a KEYS with these arguments.
+    /// Creates the state for a KEYS command with these arguments.
     pub(in crate::gateway) fn of(arguments: &[Bytes], database: Prefix, is_local: bool) -> Self {
         let pattern = arguments.get(1).map_or_else(Bytes::new, |pattern| Bytes::copy_from_slice(pattern));
         Self { pattern, database, is_local, found: None }
@@ -36,7 +35,8 @@ impl Listing {
         self.pattern.len() + self.found.as_ref().map_or(0, |(_, keys)| keys.len())
     }
 
-    /// Handles a reply. `Ok` is the request for the next piece, `Err` the result.
+    /// Handles the reply to KEYS or to a follow-up SCAN. Returns `Ok` with the next SCAN request, or `Err` with
+    /// the final outcome.
     pub(in crate::gateway) fn next(&mut self, reply: Bytes) -> Result<Request, Outcome> {
         let (cursor, count) = (self.take(reply)?, MAX_SCAN_KEYS.to_string().into());
         let argv = ["SCAN".into(), cursor, "MATCH".into(), self.pattern.clone(), "COUNT".into(), count];
@@ -45,7 +45,8 @@ impl Listing {
         Ok(if self.is_local { Request::ReadLocal(query) } else { Request::Read(query) })
     }
 
-    /// Keeps the keys of a reply. `Ok` is the cursor for the next piece, `Err` the result.
+    /// Collects the keys from a reply. Returns `Ok` with the cursor for the next SCAN, or `Err` with the final
+    /// outcome.
     fn take(&mut self, reply: Bytes) -> Result<Bytes, Outcome> {
         let Some((count, keys)) = &mut self.found else {
             if !reply.starts_with(kv::TOO_MANY_TO_LIST) {
@@ -70,7 +71,8 @@ impl Listing {
     }
 }
 
-/// Splits a reply to SCAN into cursor, number of keys and keys. `None` if it is an error.
+/// Splits a SCAN reply into its cursor, the number of keys, and the encoded keys. Returns `None` if the reply
+/// is an error.
 fn chunk(reply: &[u8]) -> Option<(&[u8], usize, &[u8])> {
     let rest = reply.strip_prefix(b"*2\r\n")?;
     let (cursor, keys) = rest.split_at_checked(reply_length(rest).ok()??)?;

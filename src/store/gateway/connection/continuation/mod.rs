@@ -1,4 +1,16 @@
-//! Continues commands that take several requests.
+//! Commands that need several requests to the node or the driver.
+//!
+//! Such a command has one entry in the reply queue, and stores its state in a `Continuation` under that entry's
+//! number. When an outcome arrives, `Connection::resume` advances the state. It either sends the next request
+//! under the same number, or returns the final outcome.
+//!
+//! * `blocking.rs` implements BLPOP, XREAD BLOCK and the other blocking commands.
+//! * `edit.rs` changes replicated users and settings, and retries after a conflict.
+//! * `encoding.rs` has the driver encode a long command on another thread.
+//! * `listing.rs` fetches a long KEYS reply with repeated SCAN requests.
+//! * `subscriber.rs` implements SUBSCRIBE and UNSUBSCRIBE, and delivers messages.
+//!
+//! This file also contains `CatchUp`, which dispatches a command again after a read barrier.
 
 pub(super) mod blocking;
 pub(super) mod edit;
@@ -21,7 +33,8 @@ use crate::replica::{Outcome, Refused, Request};
 const NO_BARRIER: &str = "TRYAGAIN this node could not reach the leader for a command of the transaction; nothing \
     was done";
 
-/// A command that waits until this node knows the cluster's level.
+/// A command that waits for a read barrier and is then dispatched again, so that its checks see the cluster's
+/// current feature level and state.
 #[derive(Debug)]
 pub(crate) struct CatchUp {
     stamp: Stamp,
@@ -36,18 +49,23 @@ impl CatchUp {
 }
 
 impl Connection {
-    /// Continues a command that takes several requests. Returns its outcome once it is complete.
+    /// Advances the continuation of the command `number` with the outcome of its latest request.
+    ///
+    /// Returns the outcome to report to the client once the command is complete. Returns `None` if another
+    /// request was sent, or if the command was completed here. In the `match`, `Ok` is the next request to send
+    /// and `Err` is the final outcome.
     #[cold]
     pub(super) fn resume(&mut self, number: u64, outcome: Outcome, step: &mut Step<'_>) -> Option<Outcome> {
         let next = match (self.continuations.get_mut(&number), outcome) {
             (Some(Continuation::List(listing)), Outcome::Reply(reply)) => listing.next(reply),
             (Some(Continuation::Block(blocking)), Outcome::Reply(reply)) => {
-                // The wait is neither idleness nor latency.
+                // Time spent in a blocking command counts neither as command latency nor as client idle time.
                 self.queue.stamp(number).into_iter().for_each(|stamp| stamp.parsed = step.now.mono);
                 self.client.note_activity(step.now);
                 blocking.next(reply, self.protocol, step.now.mono)
             }
-            // A worker connects again after a closed connection, and may exit after an error.
+            // If the node has no leader or is stopping, close the connection instead of replying with an error.
+            // Worker libraries reconnect after a closed connection, but may exit after an error.
             (Some(Continuation::Block(_)), outcome)
                 if self.phase != Phase::Open
                     || matches!(outcome, Outcome::Refused(Refused::NoLeader | Refused::Stopping)) =>
@@ -68,7 +86,8 @@ impl Connection {
                 let has_failed = next
                     .as_ref()
                     .is_err_and(|end| *end != Outcome::Undetermined && *end != Reply::ok().into_outcome());
-                // The request has ended by the time of that order's reply, which is ignored.
+                // The cluster refused its part of a CONFIG SET, so restore this node's settings. The driver's
+                // reply is ignored, because the command has completed by then.
                 editing
                     .undo
                     .take_if(|_| has_failed)
@@ -104,7 +123,8 @@ impl Connection {
                 false => return self.end_silently(number),
             },
             (Some(Continuation::CatchUp(_)), Outcome::SessionClosed) => Ok(Request::Barrier),
-            // A new cluster raises itself after its first commit. A write without effect waits behind that.
+            // A new cluster upgrades its version right after its first commit. Send a no-op write, which is
+            // ordered after that upgrade, and then another barrier.
             (Some(Continuation::CatchUp(waiting)), Outcome::Applied(_))
                 if step.context.process.version == Version::FIRST && !waiting.has_written =>
             {
@@ -123,7 +143,8 @@ impl Connection {
                     self.unwatch();
                 }
                 self.fail_transaction(&Reply::error(NO_BARRIER));
-                // The command was never sent, whatever became of the barrier.
+                // Only the barrier has an unknown outcome. The command itself was never sent, so report a
+                // timeout, which is safe to retry.
                 Err(if outcome == Outcome::Undetermined {
                     Outcome::Refused(Refused::TimedOut)
                 } else {
@@ -135,12 +156,13 @@ impl Connection {
         next.map(|request| self.send_request(number, request, step)).err()
     }
 
-    /// Ends a request for which the client expects no reply.
+    /// Completes an internal request, such as a barrier, without writing anything to the client, and resumes
+    /// parsing.
     fn end_silently(&mut self, number: u64) -> Option<Outcome> {
         self.continuations.remove(&number);
         self.is_blocked = false;
         self.queue.answer(number, Reply::Encoded(Bytes::new()));
-        // It was no command.
+        // The request was not a client command, so cancel out the increment that `flush` makes for it.
         self.answered = self.answered.wrapping_sub(1);
         None
     }

@@ -1,14 +1,20 @@
-//! SUBSCRIBE, UNSUBSCRIBE and their relatives, and the messages of a connection.
+//! Implements SUBSCRIBE, UNSUBSCRIBE and their pattern and shard variants, and delivers messages to a
+//! connection.
 //!
-//! A node may lag behind the log, so each change asks the leader before it is confirmed:
+//! Each published message has a log index. This node may lag behind the leader, so it could deliver messages
+//! that were published before a SUBSCRIBE, or miss messages published before an UNSUBSCRIBE. Each change
+//! therefore asks the leader for an index before it is confirmed:
 //!
 //! ```text
-//! SUBSCRIBE     listen ─► read index ─► confirm             gets the messages behind that index
-//! UNSUBSCRIBE   barrier ─► stop ─► read index ─► confirm    has got the messages before the barrier, and no others
+//! SUBSCRIBE     listen ─► read index ─► confirm            receives the messages after that index
+//! UNSUBSCRIBE   barrier ─► stop ─► read index ─► confirm   has received exactly the messages up to the barrier
 //! ```
 //!
-//! After the read index, the leader counts the subscribers right. A transaction with such commands passes a barrier
-//! first, so that EXEC can make its changes at once.
+//! Messages that arrive while a change is pending are buffered, and filtered by their index afterwards. The
+//! read index also ensures that the leader's count of subscribers includes the change.
+//!
+//! A transaction that contains such commands passes a barrier first, so that EXEC can make its changes without
+//! waiting.
 
 use alloc::boxed::Box;
 use alloc::collections::btree_map::{BTreeMap, Entry};
@@ -28,13 +34,15 @@ use crate::raft::LogIndex;
 use crate::replica::{Outcome, Request};
 use crate::time::{Micros, Now};
 
-/// About what a subscription takes besides its name, here and in the node.
+/// The approximate memory of one subscription, in the connection and the node together, in bytes and not
+/// counting its name.
 const PER_SUBSCRIPTION: usize = 384;
 
-/// A connection that leaves all its topics does so in rounds of so many.
+/// The maximum number of subscriptions that are removed in one step when a connection unsubscribes from
+/// everything.
 const ROUND: usize = 4096;
 
-/// A message on its way to many connections. It is encoded once for each version of the protocol.
+/// A pub/sub message to be delivered to many connections. It is encoded at most once per protocol version.
 #[derive(Debug)]
 pub struct Push {
     delivery: Delivery,
@@ -42,7 +50,7 @@ pub struct Push {
 }
 
 impl Push {
-    /// For the [`Action::Deliver`](crate::node::Action::Deliver) of a node.
+    /// Wraps the message of a node's [`Action::Deliver`](crate::node::Action::Deliver).
     pub fn new(delivery: Delivery) -> Self {
         Self { delivery, encoded: Default::default() }
     }
@@ -61,7 +69,8 @@ impl Push {
     }
 }
 
-/// Appends the head and the first element of a push of `len` elements.
+/// Appends the header of a push message with `len` elements, followed by its first element: `kind` with the
+/// scope's prefix, such as `pmessage`.
 fn begin(out: &mut Vec<u8>, protocol: Protocol, len: usize, scope: Scope, kind: &str) {
     match protocol {
         Protocol::Resp2 => write::array(out, len),
@@ -70,17 +79,19 @@ fn begin(out: &mut Vec<u8>, protocol: Protocol, len: usize, scope: Scope, kind: 
     write::bulk(out, [["", "p", "s"][scope as usize], kind].concat().as_bytes());
 }
 
-/// The state of a connection that has subscriptions, or changes them.
+/// The pub/sub state of a connection that has subscriptions or is changing them.
 #[derive(Debug, Default)]
 pub(in crate::gateway) struct Subscriber {
-    /// By scope, each with the index behind which its messages begin.
+    /// The subscribed channels, patterns and shard channels, indexed by `Scope`. Each maps to the log index
+    /// after which its messages are delivered.
     topics: [BTreeMap<Bytes, LogIndex>; 3],
-    /// The memory of all of them.
+    /// The approximate memory of all subscriptions, in bytes.
     topic_bytes: usize,
-    /// While a change is pending: the messages that have arrived, and their bytes.
+    /// The messages that have arrived while a SUBSCRIBE or UNSUBSCRIBE is pending. `held_bytes` is their total
+    /// size.
     held: Option<Vec<(Topic, LogIndex, Bytes)>>,
     held_bytes: usize,
-    /// Since when more than the soft limit waits.
+    /// The time since which the buffered output has exceeded the soft limit for subscribers.
     slow_since: Option<Micros>,
 }
 
@@ -91,9 +102,9 @@ pub(crate) struct Change {
     names: Vec<Bytes>,
     listens: bool,
     is_node_notified: bool,
-    /// The last index whose messages an UNSUBSCRIBE lets through.
+    /// For UNSUBSCRIBE, the log index of the last message that is still delivered.
     last: LogIndex,
-    /// Whether further rounds follow.
+    /// Whether more subscriptions remain to be removed after this batch of `names`.
     goes_on: bool,
 }
 
@@ -112,7 +123,8 @@ impl Subscriber {
         })
     }
 
-    /// Ends a round of subscriptions without confirmations. Returns whether more are left.
+    /// Removes one batch of subscriptions without sending confirmations. Returns whether any subscriptions
+    /// remain.
     pub(super) fn leave_some(&mut self, step: &mut Step<'_>) -> bool {
         for (scope, topics) in Scope::ALL.into_iter().zip(&mut self.topics) {
             for (name, _) in core::iter::from_fn(|| topics.pop_first()).take(ROUND) {
@@ -129,7 +141,11 @@ impl Subscriber {
             .for_each(|(_, _, bytes)| out.extend_from_slice(&bytes));
     }
 
-    /// Makes a change at `index`, and returns its confirmations with the messages that were held.
+    /// Applies a SUBSCRIBE or UNSUBSCRIBE, and returns the bytes for the client: the confirmations and the
+    /// buffered messages. New subscriptions receive the messages after `index`.
+    ///
+    /// For UNSUBSCRIBE, buffered messages up to the index `last` are written before the confirmations. All
+    /// other buffered messages follow the confirmations, if the connection is still subscribed to their topics.
     fn change(
         &mut self,
         Change { scope, names, listens, last, .. }: Change,
@@ -173,9 +189,11 @@ impl Subscriber {
 }
 
 impl Connection {
-    /// Adds a message to the [output](Self::output), if the connection has subscribed to it. Returns `false` if
-    /// the client reads too slowly: then drop the connection without writing the rest. A slow subscriber that
-    /// is [owed a reply](Self::owes_reply) gets no further message, and closes by itself after that reply.
+    /// Adds a message to the [output](Self::output) if the connection is subscribed to its topic.
+    ///
+    /// Returns `false` if the client reads too slowly. The driver must then drop the connection without writing
+    /// its remaining output. A slow subscriber that is [owed the reply to a write](Self::owes_reply) gets no
+    /// further messages instead, and closes by itself after that reply.
     #[must_use]
     pub fn deliver(&mut self, now: Now, push: &Push) -> bool {
         let Some(subscriber) = self.subscriber.as_mut().filter(|_| self.phase == Phase::Open) else {
@@ -201,12 +219,13 @@ impl Connection {
         self.limits.pubsub.allows(waiting, bytes.len(), &mut subscriber.slow_since, now.mono) || !self.evict()
     }
 
-    /// The numbers of its channels, patterns and shard channels.
+    /// Returns the numbers of channels, patterns and shard channels to which the connection is subscribed.
     pub(in crate::gateway) fn subscriptions(&self) -> [usize; 3] {
         self.subscriber.as_ref().map_or([0; 3], |it| it.topics.each_ref().map(BTreeMap::len))
     }
 
-    /// The first request of a change. Without names, it ends all subscriptions of the scope.
+    /// Returns the first request of a SUBSCRIBE (if `listens`) or an UNSUBSCRIBE. An UNSUBSCRIBE without
+    /// `names` removes all subscriptions of the scope, in batches.
     pub(in crate::gateway) fn change_subscriptions(
         &self,
         scope: Scope,
@@ -224,7 +243,8 @@ impl Connection {
         NodeRequest::new(Kind::Read, request, 0).then(Continuation::Subscribe(change))
     }
 
-    /// Called when the first request of a change is sent.
+    /// Starts a SUBSCRIBE or UNSUBSCRIBE when its first request is sent. Begins buffering messages, and tells
+    /// the node about the new or departing subscriptions.
     pub(in crate::gateway) fn begin_change(&mut self, change: &mut Change, step: &mut Step<'_>) {
         self.subscriber.get_or_insert_default().held = Some(Vec::new());
         if change.listens {
@@ -235,7 +255,8 @@ impl Connection {
         }
     }
 
-    /// Makes a change within EXEC, and returns its confirmations.
+    /// Applies a SUBSCRIBE or UNSUBSCRIBE immediately, without asking the leader, as EXEC requires. Returns the
+    /// confirmations.
     pub(in crate::gateway) fn change_at_once(&mut self, mut change: Change, step: &mut Step<'_>) -> Reply {
         if change.goes_on {
             return Reply::error(
@@ -253,15 +274,22 @@ impl Connection {
         for name in change.names.iter().cloned() {
             let topic = Topic { scope: change.scope, name };
             step.out.push(Action::Listen { topic: topic.clone(), listens: change.listens });
-            // PUBLISH does not count the client of a Sentinel.
+            // Mark a Sentinel client as leaving, so that it receives messages but PUBLISH does not count it as
+            // a subscriber.
             if self.modes.is_sentinel && change.listens && step.context.process.relays {
                 step.out.push(Action::Observe(Interest::Leaving(topic)));
             }
         }
     }
 
-    /// A request of the change `number` has ended. Without a read index, old messages cannot be distinguished from
-    /// new ones, so the connection is closed: clients repeat a SUBSCRIBE after that, and not after an error.
+    /// Continues the SUBSCRIBE or UNSUBSCRIBE with queue number `number` after one of its requests has
+    /// completed.
+    ///
+    /// After the barrier of an UNSUBSCRIBE, notifies the node and requests the read index. After the read
+    /// index, applies and confirms the change.
+    ///
+    /// If a SUBSCRIBE gets no read index, old messages cannot be told from new messages. The connection is then
+    /// closed, because clients subscribe again after a disconnect, but not after an error.
     pub(in crate::gateway) fn continue_change(
         &mut self,
         number: u64,
@@ -300,7 +328,8 @@ impl Connection {
         }
     }
 
-    /// Ends the subscriptions of shard channels whose slots have left. Libraries then subscribe at the new holder.
+    /// Unsubscribes from shard channels whose hash slots have moved to another group. Client libraries then
+    /// subscribe again at the slot's new owner.
     pub(in crate::gateway) fn leave_moved_channels(&mut self, step: &mut Step<'_>) {
         let subscriber = self.subscriber.as_ref().filter(|it| it.held.is_none() && !self.modes.crosses_slots);
         let Some((subscriber, table)) = subscriber.zip(step.context.process.shard_table()) else { return };
@@ -321,7 +350,8 @@ impl Connection {
         }
     }
 
-    /// Sends a further request of the current command.
+    /// Sends an additional request for the current command, without counting the command again in the
+    /// statistics.
     fn next_round(&mut self, request: NodeRequest, step: &mut Step<'_>) {
         let counted = core::mem::take(&mut self.current);
         self.send_batch(step);
@@ -329,7 +359,7 @@ impl Connection {
         self.current = counted;
     }
 
-    /// Ends all subscriptions without confirmations, for RESET.
+    /// Removes all subscriptions without sending confirmations, for RESET.
     pub(in crate::gateway) fn forget_subscriptions(&mut self, step: &mut Step<'_>) {
         if let Some(mut subscriber) = self.subscriber.take()
             && subscriber.leave_some(step)
@@ -339,12 +369,14 @@ impl Connection {
         }
     }
 
-    /// Closes a connection whose user has lost the right to one of its topics, if users have changed.
+    /// After a change of users, closes the connection if its user has lost the permission for one of its
+    /// subscriptions.
     pub(in crate::gateway) fn review_subscriptions(&mut self) {
         if !self.login.has_changed || self.login.is_unrestricted {
             return;
         }
-        // A pending change was admitted by the old rules, and is reviewed when it is made.
+        // A pending SUBSCRIBE was admitted under the old permissions. Keep the flag set, so that the check is
+        // repeated once that command completes.
         self.login.has_changed = self.is_blocked || self.held.is_some();
         let is_allowed = |topic| self.login.user().is_some_and(|user| user.may_subscribe(&topic));
         if !self.subscriber.iter().flat_map(|it| it.all()).all(is_allowed) {

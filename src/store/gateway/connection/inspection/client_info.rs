@@ -1,4 +1,4 @@
-//! What CLIENT LIST shows of a connection.
+//! Stores the information that CLIENT LIST shows about a connection, and formats it as a line.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -11,10 +11,10 @@ use crate::gateway::table::{CommandId, Commands};
 use crate::kv::Prefix;
 use crate::time::{Micros, Now};
 
-/// How many bytes of a command's name are shown.
+/// The maximum number of bytes of a command's name that CLIENT LIST shows.
 const SHOWN: usize = 24;
 
-/// The data for CLIENT LIST.
+/// The information about a client that CLIENT LIST shows.
 #[derive(Debug)]
 pub(crate) struct ClientInfo {
     pub(in crate::gateway::connection) peer: String,
@@ -27,15 +27,15 @@ pub(crate) struct ClientInfo {
     created: Micros,
     pub(in crate::gateway::connection) last_activity: Micros,
     last_command: LastCommand,
-    /// The name of the last subcommand, if the last command is a container.
+    /// The full name of the last command's subcommand, such as `client|list`, if it had a subcommand.
     pub(in crate::gateway::connection) subcommand: Option<&'static str>,
 }
 
-/// The last command. It is kept for CLIENT LIST, and to look up the next command faster, which is
-/// mostly the same.
+/// The most recent command. It is shown in CLIENT LIST, and also caches the lookup by name, because a client
+/// often repeats the same command.
 #[derive(Debug, Default)]
 struct LastCommand {
-    /// Its name as the client sent it, shortened.
+    /// The command's name as the client sent it, truncated to `SHOWN` bytes.
     name: SmallVec<[u8; SHOWN]>,
     id: Option<CommandId>,
 }
@@ -56,19 +56,19 @@ impl ClientInfo {
         }
     }
 
-    /// Records that bytes have arrived.
+    /// Records that the client was active at `now`, which resets its idle time.
     pub(in crate::gateway::connection) fn note_activity(&mut self, now: Now) {
         self.last_activity = self.last_activity.max(now.mono);
     }
 
-    /// Records a command, and returns its id if it exists.
+    /// Records `name` as the most recent command. Returns the command's id, or `None` if it is unknown.
     pub(in crate::gateway::connection) fn note_command(
         &mut self,
         name: &[u8],
         commands: &Commands,
     ) -> Option<CommandId> {
         let last = &mut self.last_command;
-        // A name that fills the space may have been cut.
+        // A cached name of the maximum length may have been truncated, so it never counts as a cache hit.
         if last.name.len() == SHOWN || last.name.as_slice() != name {
             last.name.clear();
             last.name.extend_from_slice(name.get(..SHOWN).unwrap_or(name));
@@ -79,13 +79,14 @@ impl ClientInfo {
 }
 
 impl Connection {
-    /// The reply to CLIENT GETREDIR.
+    /// Returns the reply to CLIENT GETREDIR: the id of the connection that receives invalidations, 0 without a
+    /// redirect, or -1 if tracking is off.
     pub(in crate::gateway) fn redirect(&self) -> i64 {
         self.tracking.as_ref().map_or(-1, |it| it.redirect.unwrap_or(0).cast_signed())
     }
 
-    /// Writes the fields of Redis in Redis's order. A field without a meaning here has the value of
-    /// an idle Redis.
+    /// Appends this connection's CLIENT LIST line, with the same fields and order as Redis. Fields that have no
+    /// meaning here get the value that an idle Redis would show.
     pub(in crate::gateway::connection) fn describe_line(&self, now: Now, out: &mut Vec<u8>) {
         let client = &self.client;
         let seconds = |since: Micros| now.mono.saturating_sub(since) / 1_000_000;

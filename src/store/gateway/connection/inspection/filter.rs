@@ -1,4 +1,5 @@
-//! The filters of CLIENT LIST and CLIENT KILL. They judge a connection by its line in the list.
+//! The filters of CLIENT LIST and CLIENT KILL. A filter is evaluated on the text of a connection's CLIENT LIST
+//! line, so it needs no access to the connection itself.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -10,13 +11,15 @@ use crate::command::CommandError;
 use crate::gateway::acl::Access;
 use crate::gateway::reply::Reply;
 
-/// A connection is selected if each test has the result beside it.
+/// A list of tests, each with its expected result (`false` for a negated filter). A connection is selected if
+/// all tests give their expected results.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Filter(Vec<(Test, bool)>);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Test {
-    /// In ascending order. There may be many ids and many lines.
+    /// Matches any of these client ids. They are sorted for binary search, because there may be many ids and
+    /// many connections.
     Ids(Vec<i64>),
     Is(&'static str, Bytes),
     HasLetters(&'static str, Bytes),
@@ -24,7 +27,7 @@ enum Test {
     Host(Bytes),
 }
 
-/// More filters than this repeat each other.
+/// The maximum number of filters in one command. A longer list would only repeat filters.
 const MOST: usize = 64;
 
 impl Filter {
@@ -32,7 +35,8 @@ impl Filter {
         Self(alloc::vec![(Test::Is("addr", address.clone()), true)])
     }
 
-    /// Reads the words behind the subcommand. One that `kills` leaves out its `caller` by default.
+    /// Parses the arguments that follow CLIENT LIST or CLIENT KILL. For CLIENT KILL (`kills`), the calling
+    /// connection `caller` is excluded unless `SKIPME no` is given.
     pub(crate) fn parse(
         mut argv: &[Bytes],
         caller: u64,
@@ -116,7 +120,7 @@ impl Filter {
         self.0.iter().all(|(test, expected)| result(test) == *expected)
     }
 
-    /// The selected lines.
+    /// Returns the lines of a CLIENT LIST output that match the filter.
     pub(in crate::gateway::connection) fn apply(&self, lines: &[u8]) -> Vec<u8> {
         lines.split_inclusive(|&b| b == b'\n').filter(|line| self.selects(line)).collect::<Vec<_>>().concat()
     }

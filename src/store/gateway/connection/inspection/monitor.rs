@@ -1,4 +1,5 @@
-//! Operators watch and hold the commands of a connection: MONITOR, SLOWLOG and CLIENT PAUSE.
+//! The connection's part of MONITOR, SLOWLOG and CLIENT PAUSE: reports its commands to monitors, times them for
+//! the slow log, and holds them back while clients are paused.
 
 use alloc::collections::VecDeque;
 use alloc::format;
@@ -19,20 +20,23 @@ use crate::gateway::trace::Report;
 use crate::kv::scripted::is_read;
 use crate::replica::Request;
 
-/// The most bytes of a command that a line of MONITOR shows.
+/// The maximum number of bytes of a command that a MONITOR line shows.
 const MAX_SHOWN: usize = 16 << 10;
 
-/// What the slow log may need of the pending commands.
+/// Information about pending commands, kept in case they have to be added to the slow log.
 #[derive(Debug, Default)]
 pub(in crate::gateway::connection) struct Timing {
-    /// The number, the encoded command and the start of each request. Copying the client's words would cost more.
+    /// The number, encoded command and start time of each pending request. The encoded command is kept because
+    /// copying the client's arguments would cost more.
     sent: VecDeque<(u64, Bytes, Clocks)>,
-    /// Those words, while the log takes all commands.
+    /// The original arguments of pending commands. Used only while the slow log's threshold is 0, so that it
+    /// records every command.
     said: VecDeque<SlowCommand>,
 }
 
 impl Connection {
-    /// Shows an admitted command to monitors, and keeps it for a slow log that takes all.
+    /// Sends an admitted command to the MONITOR clients. If the slow log records every command, also keeps the
+    /// arguments until the reply is written.
     pub(in crate::gateway::connection) fn show_command(
         &mut self,
         spec: CommandSpec,
@@ -49,7 +53,8 @@ impl Connection {
         }
     }
 
-    /// Takes the report off the reply to a script. Monitors get its commands, and ACL LOG the denied ones.
+    /// Strips the report of called commands from a script's reply, and processes it. Executed commands go to
+    /// MONITOR clients, denied commands go to ACL LOG, and the keys that were read go to client-side caching.
     #[cold]
     pub(in crate::gateway::connection) fn take_report(
         &mut self,
@@ -81,7 +86,8 @@ impl Connection {
                 shown.iter().flat_map(|it| it.split(' ')).map(|it| Bytes::copy_from_slice(it.as_bytes())),
             );
         } else {
-            // A mistyped login may have its password anywhere.
+            // Redact all arguments of AUTH and HELLO except the protocol version and the `AUTH` keyword,
+            // because a mistyped login may have its password in any position.
             let is_safe = |at, arg: &Bytes| match (spec.name, at) {
                 ("hello", 0) => arg.len() == 1,
                 ("hello", 1) => arg.eq_ignore_ascii_case(b"auth"),
@@ -94,7 +100,7 @@ impl Connection {
         argv
     }
 
-    /// The reply to a command whose words were kept is written.
+    /// Adds a command to the slow log when its reply is written, using the arguments that `show_command` kept.
     pub(in crate::gateway::connection) fn log_said(&mut self, stamp: Stamp, step: &Step<'_>) {
         if let Some(command) = self.timing.said.pop_front() {
             let command = command.waited(
@@ -127,7 +133,8 @@ impl Connection {
         }
     }
 
-    /// A request has its outcome.
+    /// Stops timing the request `number`, whose outcome has arrived, and adds its command to the slow log if
+    /// the client waited too long.
     #[inline]
     pub(in crate::gateway::connection) fn time_outcome(&mut self, number: u64, step: &Step<'_>) {
         let sent = &mut self.timing.sent;
@@ -159,7 +166,7 @@ impl Connection {
         );
     }
 
-    /// Holds the current command back if clients are paused. Returns whether it does.
+    /// Holds the current command back if CLIENT PAUSE applies to it. Returns whether the command was held back.
     pub(in crate::gateway::connection) fn pause(
         &mut self,
         spec: CommandSpec,
@@ -187,7 +194,8 @@ fn tell_monitors(origin: core::fmt::Arguments<'_>, argv: &[Bytes], step: &mut St
     }
 }
 
-/// Appends the words as redis-cli reads them, and ends the line.
+/// Appends the arguments to a MONITOR line, quoted and escaped so that redis-cli can parse them, and terminates
+/// the line.
 fn quote(argv: &[Bytes], line: &mut Vec<u8>) {
     for (at, arg) in argv.iter().enumerate() {
         let Some(room) = MAX_SHOWN.checked_sub(line.len()) else {

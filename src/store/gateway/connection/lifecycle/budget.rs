@@ -1,11 +1,13 @@
-//! One budget for the memory of all connections: `maxmemory-clients`.
+//! A shared budget for the memory of all connections: `maxmemory-clients`.
 //!
-//! Connections hold two kinds of memory, and each has its own way of staying within the budget.
+//! Connections hold two kinds of memory, and each kind is kept within the budget in its own way.
 //!
-//! * Input, transactions, subscriptions and the replies to reads can be dropped, because the client can send
-//!   its commands again. When they exceed the budget, the largest connections are evicted.
-//! * The replies to writes cannot be dropped. They may take half of the budget, and further writes with long
-//!   replies wait in line until those are read (`reservation.rs`).
+//! * *Evictable* memory is input, transactions, subscriptions and the replies to reads. It can be dropped,
+//!   because the client can send its commands again. When it exceeds the budget, the largest connections are
+//!   evicted.
+//! * *Owed* memory is the replies to writes, which must not be dropped. It may take half of the budget. Beyond
+//!   that, writes with long replies wait in a FIFO queue until earlier replies have been read
+//!   (`admission/reservation.rs`).
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -18,60 +20,72 @@ use crate::gateway::connection::admission::reservation::FirstReplies;
 use crate::gateway::connection::step::Phase;
 use crate::time::{Micros, Now};
 
-/// The bytes of each connection that are not counted. `max-clients` bounds them, and an idle connection must stay.
+/// The number of bytes per connection that do not count towards the budget, so that an idle connection is never
+/// evicted. `max-clients` bounds their total.
 const MEMORY_BUDGET: usize = 16 << 10;
 
 /// The interval between two searches for clients that have stopped reading.
 const SEARCH_INTERVAL: Micros = 250_000;
 
-/// What a connection counted for when it was last [counted](ClientMemory::count), in bytes.
+/// The memory that was charged to one connection when it was last [counted](ClientMemory::count), in bytes.
 #[derive(Debug, Default)]
 pub(in crate::gateway::connection) struct Share {
-    /// What eviction would free.
+    /// The bytes that evicting the connection would free.
     evictable: usize,
-    /// The replies to writes, and all output before them.
+    /// The bytes that cannot be dropped: the unread replies to writes, and all output before them.
     owed: usize,
-    /// What it takes from the room for such replies: `owed` and its reservations, up to half of the room.
+    /// The bytes charged against the part of the budget for replies to writes: `owed` plus the connection's
+    /// reservations, capped at half of that part.
     committed: usize,
-    /// Its number in the line.
+    /// The connection's ticket number in the queue for reservations, if it is waiting.
     ticket: Option<u64>,
 }
 
-/// One budget for the [memory](Connection::memory) of all connections, beyond 16 KiB each.
+/// A shared budget for the [memory](Connection::memory) of all connections. The first 16 KiB of each connection
+/// are not counted.
 ///
-/// A driver lets it [manage](Self::manage) each new connection, and [counts](Self::count) a connection after
-/// its reads, steps and writes. At the end of each turn of its loop, the driver does this:
+/// A driver calls [`manage`](Self::manage) for each new connection, and [counts](Self::count) a connection
+/// after reading from it, stepping it or writing to it. At the end of each iteration of its event loop, the
+/// driver does the following:
 ///
 /// 1. If the budget [may be exceeded](Self::may_be_exceeded), it [evicts](Connection::evict) the
 ///    [victims](Self::victims).
 /// 2. If a [search is due](Self::is_search_due), it drops the [stalled](Self::stalled) connections.
-/// 3. It counts the [next in line](Self::next_in_line) until there is none, and asks each for its wake-up time.
+/// 3. It counts the connection that is [next in line](Self::next_in_line) for a reservation, and asks it for
+///    its wake-up time. It repeats this until there is no such connection.
 #[derive(Debug, Clone)]
 pub struct ClientMemory {
     limit: usize,
-    /// The evictable bytes of all connections, in which a shared message or value counts for each.
+    /// The sum of the evictable bytes of all connections. A buffer that several connections share is counted
+    /// once for each of them.
     sum: usize,
-    /// At least the true amount of those: what it was at the last search for victims, and all growth since.
+    /// An upper bound on the evictable bytes really in use, with shared buffers counted once: the exact amount
+    /// at the last call of `victims`, plus all growth since.
     bound: usize,
-    /// The sums of the same fields of each [`Share`].
+    /// The sum of `owed` over the [`Share`] of every connection. `committed` is the corresponding sum of that
+    /// field.
     owed: usize,
     committed: usize,
-    /// The connections that wait for a reservation, by their tickets: the id, and the bytes.
+    /// The FIFO queue of connections that wait for a reservation. Maps each ticket number to the connection's
+    /// id and the requested bytes.
     line: BTreeMap<u64, (u64, usize)>,
-    /// How many tickets were drawn, and how many reservations were granted.
+    /// The number of tickets issued so far. `grants` counts the reservations granted in queue order.
     tickets: u64,
     grants: u64,
-    /// Whether the last write with a reservation has failed, as all do without a majority. The line then moves by
-    /// a few writes in each request timeout, which must not count as progress for those that wait.
+    /// Whether the last write with a reservation failed, as all writes do without a majority.
+    ///
+    /// The queue then still advances by a few writes per request timeout. That must not count as progress, or
+    /// the waiting writes would not time out.
     is_failing: bool,
     first_replies: FirstReplies,
     hard_limit: usize,
-    /// When the next search for stalled connections may be made, and `owed` after the last one.
+    /// The earliest time of the next search for stalled connections, and the value of `owed` that remained
+    /// after the last search.
     searched: (Micros, usize),
 }
 
 impl ClientMemory {
-    /// A budget of so many bytes.
+    /// Creates a budget of `limit` bytes.
     pub const fn new(limit: usize) -> Self {
         Self {
             limit,
@@ -89,56 +103,63 @@ impl ClientMemory {
         }
     }
 
-    /// The bytes of the budget.
+    /// Returns the size of the budget, in bytes.
     pub const fn limit(&self) -> usize {
         self.limit
     }
 
-    /// Changes the bytes of the budget.
+    /// Sets the size of the budget, in bytes.
     pub fn set_limit(&mut self, limit: usize) {
         self.limit = limit;
     }
 
-    /// Sets the bytes of unread replies to writes that would get the process killed. There is no such limit
-    /// at first. Reservations rest on predictions, so a crowd of clients whose replies suddenly become long
-    /// can exceed the budget. Beyond this limit, [`stalled`](Self::stalled) does not wait for a minute.
+    /// Sets the hard limit: the amount of unread replies to writes, in bytes, at which the process risks being
+    /// killed for lack of memory. By default there is no hard limit.
+    ///
+    /// Reservations are based on predictions, so the budget can be exceeded if the replies of many clients
+    /// suddenly become long. Above the hard limit, [`stalled`](Self::stalled) selects connections without
+    /// waiting for a minute of silence.
     pub fn set_hard_limit(&mut self, bytes: usize) {
         self.hard_limit = bytes;
     }
 
-    /// An upper bound of the bytes in use.
+    /// Returns an upper bound on the number of bytes in use.
     pub const fn used(&self) -> usize {
         self.bound.saturating_add(self.owed)
     }
 
-    /// The part of the [used](Self::used) bytes that waits for clients to read the replies to their writes.
+    /// Returns how many of the [used](Self::used) bytes are held until clients read the replies to their
+    /// writes.
     pub const fn owed(&self) -> usize {
         self.owed
     }
 
-    /// Lets a new connection hold back its writes while there is no memory for their replies. Without this
-    /// call, all its memory counts as evictable.
+    /// Enables reservations for a new connection, so that it delays its writes while there is no memory for
+    /// their replies. Without this call, all of the connection's memory counts as evictable.
     pub fn manage(&mut self, connection: &mut Connection) {
         connection.reservations.get_or_insert_default();
         self.count(connection);
     }
 
-    /// The bytes that replies to writes may take.
+    /// Returns the number of bytes that replies to writes may use: half of the budget.
     const fn room(&self) -> usize {
         self.limit / 2
     }
 
-    /// The most of the room that one connection takes, so that one client that hangs does not stop all others.
+    /// Returns the maximum number of bytes charged to one connection for replies to writes. The cap keeps a
+    /// single hung client from blocking the writes of all others.
     const fn most_of_one(&self) -> usize {
         self.room().div_ceil(2)
     }
 
+    /// Returns whether a reservation of `bytes` fits into the part of the budget for replies to writes. Any
+    /// reservation fits if nothing is charged to that part, so the queue cannot get stuck.
     fn has_room_for(&self, bytes: usize) -> bool {
         self.committed == 0 || self.committed.saturating_add(bytes.min(self.most_of_one())) <= self.room()
     }
 
-    /// Updates the share of a connection, and grants its reservation if that is next in line and fits. Ask
-    /// [`Connection::wake_at`] afterwards.
+    /// Recomputes the memory charged to a connection, and grants its reservation if it is first in the queue
+    /// and fits. Call [`Connection::wake_at`] afterwards, because a granted reservation needs a step.
     pub fn count(&mut self, connection: &mut Connection) {
         let all =
             if connection.modes.is_exempt { 0 } else { connection.memory().saturating_sub(MEMORY_BUDGET) };
@@ -155,8 +176,15 @@ impl ClientMemory {
         }
     }
 
+    /// Synchronizes a connection's reservations with the shared budget.
+    ///
+    /// Collects what the connection has learned about reply sizes, charges the bytes that it has reserved, and
+    /// removes its ticket if it has stopped waiting. A requested reservation is granted if it is first in the
+    /// queue and fits, if the reply is predicted to be short, or if the connection is exempt. Otherwise the
+    /// connection joins the queue, or keeps its position.
     fn count_reservations(&mut self, connection: &mut Connection) {
-        // Short replies need no reservation. While the room is used up, they must not pile up either.
+        // Short replies need no reservation, so they could pile up without bound. While the memory for replies
+        // to writes is used up, lower the output limit of a connection that has unread replies.
         let is_throttled = connection.counted.owed > 0 && self.committed >= self.room();
         connection.output_limit =
             connection.usual_output_limit().min(if is_throttled { MEMORY_BUDGET } else { usize::MAX });
@@ -197,7 +225,7 @@ impl ClientMemory {
         }
     }
 
-    /// Removes the share of a connection that ends.
+    /// Removes a closing connection from the budget and from the queue for reservations.
     pub fn forget(&mut self, connection: &mut Connection) {
         let share = &mut connection.counted;
         self.replace(share, 0, 0);
@@ -217,24 +245,30 @@ impl ClientMemory {
         self.committed = self.committed - mem::replace(&mut share.committed, bytes) + bytes;
     }
 
-    /// The id of the connection whose reservation is granted when it is [counted](Self::count) next.
+    /// Returns the id of the first connection in the queue if its reservation fits. The reservation is granted
+    /// when that connection is next [counted](Self::count).
     pub fn next_in_line(&self) -> Option<u64> {
         let (_, &(id, bytes)) = self.line.first_key_value()?;
         self.has_room_for(bytes).then_some(id)
     }
 
-    /// The bytes that the replies to writes leave of the budget.
+    /// Returns the part of the budget that is left for evictable memory after the replies to writes. This is
+    /// always at least half of the budget.
     const fn evictable_limit(&self) -> usize {
         self.limit - if self.owed < self.room() { self.owed } else { self.room() }
     }
 
-    /// Whether to ask for [victims](Self::victims).
+    /// Returns whether evictable memory may exceed the budget, in which case the driver should call
+    /// [`victims`](Self::victims).
     pub const fn may_be_exceeded(&self) -> bool {
         self.bound > self.evictable_limit()
     }
 
-    /// The ids of the connections to [evict](Connection::evict), the largest first. If there are any, they free an
-    /// eighth of the budget. Takes time linear in the number of `all` connections.
+    /// Returns the ids of the connections to [evict](Connection::evict), largest first.
+    ///
+    /// If the budget is exceeded, enough connections are selected to bring the usage an eighth below the limit,
+    /// so that evictions do not happen constantly. The single longest request or reply above 16 MiB is not
+    /// counted. This function visits `all` connections.
     pub fn victims<'a>(&mut self, all: impl Iterator<Item = &'a Connection>) -> Vec<u64> {
         let mut all: Vec<_> = all.filter(|it| it.counted.evictable > 0).collect();
         let spared =
@@ -243,7 +277,8 @@ impl ClientMemory {
             it.counted.evictable.saturating_sub(spared.filter(|(_, id)| *id == it.id).map_or(0, |it| it.0))
         };
         all.sort_by_key(|it| (counted(it), Reverse(it.id)));
-        // Shared bytes count for the smallest of their holders, which would be the last to go.
+        // Count a shared buffer only for the smallest connection that holds it. That connection is evicted
+        // last, and only then is the buffer freed.
         let (mut seen, mut used) = (BTreeMap::new(), 0);
         let add = |it: &&Connection| {
             let chunks = it.output.chunks().filter(|_| it.counted.owed == 0);
@@ -259,7 +294,8 @@ impl ClientMemory {
         all[kept..].iter().rev().map(|it| it.id).collect()
     }
 
-    /// Whether to ask for the [stalled](Self::stalled) connections.
+    /// Returns whether the driver should call [`stalled`](Self::stalled) to look for clients that have stopped
+    /// reading.
     #[inline]
     pub fn is_search_due(&self, now: Now) -> bool {
         let (next_at, owed_then) = self.searched;
@@ -267,14 +303,17 @@ impl ClientMemory {
         (is_short && now.mono >= next_at) || self.owed > self.hard_limit.max(owed_then)
     }
 
-    /// The ids of the connections to drop although they owe replies, because their clients have not
-    /// [read](Connection::is_reading) for a minute and the memory is needed.
+    /// Returns the ids of the connections to drop even though they owe replies to writes. These are the
+    /// connections whose clients have not [read](Connection::is_reading) for a minute while the memory is
+    /// needed.
     ///
-    /// Beyond the [hard limit](Self::set_hard_limit), which does not count the largest connection, further ones
-    /// are named in the order of their silence. The alternative is the end of the process, and of all replies.
+    /// If the unread replies exceed the [hard limit](Self::set_hard_limit), not counting the largest
+    /// connection, further connections are selected, longest silent first. Otherwise the process would run out
+    /// of memory, and all replies would be lost.
     pub fn stalled<'a>(&mut self, now: Now, all: impl Iterator<Item = &'a mut Connection>) -> Vec<u64> {
         let mut owing: Vec<_> = all.filter(|it| it.counted.owed > 0).collect();
-        // The budget may have changed since a silent connection was last counted.
+        // Recompute each connection's charge first, because the budget may have changed since a silent
+        // connection was last counted.
         owing.iter_mut().for_each(|it| self.commit(&mut it.counted, it.queue.forecast.reserved));
         owing.sort_by_key(|it| (it.client.last_activity, it.id));
         let largest = owing.iter().map(|it| it.counted.owed).max().unwrap_or(0);

@@ -1,9 +1,12 @@
-//! Closes a connection so that its client moves to another node. Libraries connect again after a closed connection,
-//! and many workers exit after an error.
+//! Closes a connection so that its client moves to another node, when this node is shutting down, is cut off,
+//! or belongs to a retired shard. Closing is better than an error: client libraries reconnect after a closed
+//! connection, whereas many workers exit after an error.
 //!
-//! A library may send a whole pipeline again if the end cuts it. One that does not retry fails if the end overtakes
-//! its next command. So a [draining](crate::gateway::Process::draining) connection holds its replies back until the
-//! client has been quiet for a moment. That client waits for them, and gets them together with the end.
+//! The moment of closing matters. If the connection closes in the middle of a pipeline, a library may send the
+//! whole pipeline again. If it closes just as the client sends its next command, a library without retries
+//! fails. A [draining](crate::gateway::Process::draining) connection therefore holds its replies back until the
+//! client has been quiet for a moment. The client is then waiting for the replies, and receives them together
+//! with the end of the stream.
 
 use alloc::boxed::Box;
 
@@ -12,20 +15,20 @@ use crate::gateway::connection::{Connection, Event, Step};
 use crate::replica::Outcome;
 use crate::time::Micros;
 
-/// A client that has sent nothing for so long is not within a pipeline.
+/// The silence after which a client is assumed to have finished sending its pipeline.
 const QUIET: Micros = 100_000;
 
-/// The longest that replies are held back from a client that is never quiet.
+/// The maximum time for which replies are held back from a client that keeps sending.
 const MOST_HELD: Micros = 500_000;
 
-/// A connection that waits for no reply is closed after so much silence.
+/// The silence after which a draining connection is closed if its client is not waiting for a reply.
 const IDLE: Micros = 1_000_000;
 
 #[derive(Debug)]
 pub(in crate::gateway::connection) struct Drain {
-    /// When the last input came.
+    /// The time at which input last arrived.
     heard_at: Micros,
-    /// Since when the output is held back.
+    /// The time since which the output has been held back, or `None` if it is not held back.
     held_since: Option<Micros>,
 }
 
@@ -35,7 +38,8 @@ impl Connection {
         self.drain.as_ref().is_some_and(|drain| drain.held_since.is_some())
     }
 
-    /// Handles an event at a node that is draining, is cut off, or belongs to a retired shard.
+    /// Handles an event while the node is draining, is cut off from the leader, or belongs to a retired shard.
+    /// After the normal step, closes the connection if its client should move to another node.
     #[cold]
     pub(in crate::gateway::connection) fn on_event_while_leaving(
         &mut self,
@@ -53,10 +57,13 @@ impl Connection {
         }
         self.on_event(event, step);
         self.hold_output(is_reply, now);
-        // An operator's connection asks only about the node, and one after READONLY can still read.
+        // Decide whether a node that is cut off is useless to this client. A `READONLY` client can still read
+        // locally, so it stays until a request fails. Admin connections stay too, because of the `uses_data`
+        // check below.
         let is_stuck =
             has_failed || self.is_waiting() || (self.queue.is_empty() && !self.reads_locally(step));
-        // These clients would wait for messages, elements or invalidations that only reach other groups.
+        // In a retired shard, subscribers, blocked clients and caching clients would wait forever for events
+        // that reach only the other groups.
         let listens = self.subscriber.is_some() || self.is_waiting() || self.tracking.is_some();
         let ends = (process.cut_off && self.uses_data && is_stuck)
             || (process.sharding.is_retired && listens)
@@ -67,7 +74,10 @@ impl Connection {
         }
     }
 
-    /// Holds the output back from a reply of the node on, unless the connection cannot end behind that.
+    /// Starts, continues or stops holding back the output of a draining connection.
+    ///
+    /// Holding starts when a reply arrives from the node, provided that the connection could close after that
+    /// reply. It stops after `MOST_HELD`, or when the output buffer is full.
     fn hold_output(&mut self, is_reply: bool, now: Micros) {
         let may_end = self.uses_data && self.subscriber.is_none() && !self.is_midway();
         let may_hold =
@@ -78,12 +88,14 @@ impl Connection {
         }
     }
 
-    /// Whether the client has begun something that another connection could not continue.
+    /// Returns whether the client is in the middle of something that it could not continue on another
+    /// connection: a transaction, a WATCH, a chunked reply or a blocking command.
     fn is_midway(&self) -> bool {
         self.transaction.is_some() || !self.watched.is_empty() || self.long.is_some() || self.is_waiting()
     }
 
-    /// When a draining connection closes, unless more input comes.
+    /// Returns the time at which a draining connection closes unless more input arrives, or `None` if it still
+    /// has work in progress.
     fn drained_at(&self) -> Option<Micros> {
         let drain = self.drain.as_ref()?;
         let has_input = !self.inbound.input.filled().is_empty() || self.inbound.parser.is_in_array();

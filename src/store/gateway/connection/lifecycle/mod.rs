@@ -1,4 +1,10 @@
-//! The timers and the memory of a connection, and how it ends.
+//! The timeouts and the memory of a connection, and the ways in which it closes.
+//!
+//! * `timer.rs` computes the next wake-up time, and closes silent connections.
+//! * `memory.rs` measures the memory of one connection.
+//! * `budget.rs` limits the memory of all connections together (`maxmemory-clients`).
+//! * `closing.rs` closes a connection without dropping the reply to a write.
+//! * `drain.rs` closes a connection at a safe moment, so that its client moves to another node.
 
 pub(super) mod budget;
 pub(super) mod closing;

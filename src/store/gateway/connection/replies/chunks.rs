@@ -1,39 +1,46 @@
-//! Long replies, which the node has as views and gives in pieces.
+//! Streams long replies to the client in chunks.
 //!
-//! A connection asks for one piece at a time: of the reply that is next in order, and only while its
-//! output has space. So a client that does not read holds views and no bytes. The connection starts no
-//! command until these replies are complete.
+//! The node does not build a long reply at once. It keeps a *view*, a frozen version of the data, and produces
+//! the reply from it chunk by chunk. The connection requests one chunk at a time, only for the reply that is
+//! next in order, and only while its output buffer has space. A client that does not read therefore pins views,
+//! but accumulates no reply bytes. The connection starts no new command until its long replies are complete.
 //!
-//! Joined reads whose replies are too long together wait for space in the same way.
+//! If the replies to a batch of reads are too long together, the remaining reads wait for space in the same
+//! way.
 //!
-//! RESP cannot end a reply halfway with an error. If a piece is lost, the connection closes.
+//! RESP cannot abort a reply halfway with an error, so the connection closes if a chunk is lost.
 
 use crate::gateway::connection::batching::pipeline::Sent;
 use crate::gateway::connection::{Connection, Continuation, DriverRequest, Step};
 use crate::replica::{Outcome, Request};
 use crate::time::{Micros, Now};
 
-/// The incomplete long replies of a connection.
+/// The state of a connection's long replies that have not been streamed completely.
 #[derive(Debug, Default)]
 pub(in crate::gateway::connection) struct LongReplies {
     count: usize,
-    /// Whether it is the file of SYNC, whose pieces the driver has.
+    /// Whether the reply is the RDB file for SYNC, whose chunks come from the driver instead of the node.
     is_dump: bool,
-    /// Whether a request for a piece of the first one is pending.
+    /// Whether a request for the next chunk of the first long reply is pending.
     is_asked: bool,
-    /// The reads that were joined behind the last one. They are sent again after it, or their replies would
-    /// pile up.
+    /// The unanswered reads of a batch. They are sent again only after the long replies are complete, because
+    /// their own replies would otherwise pile up in memory.
     rest: Option<Sent>,
 }
 
 impl Connection {
-    /// Whether this outcome begins, continues or ends a long reply.
+    /// Returns whether this outcome begins, continues or ends a chunked reply.
     #[inline]
     pub(in crate::gateway::connection) fn is_about_chunks(&self, number: u64, outcome: &Outcome) -> bool {
         matches!(outcome, Outcome::Piece(_))
             || (self.long.is_some() && self.queue.first_in_chunks().is_some_and(|(first, _)| first == number))
     }
 
+    /// Handles an outcome that belongs to a chunked reply.
+    ///
+    /// The first outcome only announces the reply. After that, each `Outcome::Piece` is appended to the output,
+    /// and an `Outcome::Reply` is the last chunk. Any other outcome means that the rest of the reply is lost,
+    /// and closes the connection.
     #[cold]
     pub(in crate::gateway::connection) fn on_chunk(
         &mut self,
@@ -67,7 +74,8 @@ impl Connection {
         self.long.get_or_insert_default().rest = Some(rest);
     }
 
-    /// A request was answered with a view.
+    /// Registers that the reply to the request `number` will be streamed in chunks, and puts a placeholder into
+    /// the reply queue.
     fn begin_chunks(&mut self, number: u64, outcome: Outcome, step: &mut Step<'_>) {
         if self.queue.waiting(number).is_none() {
             return;
@@ -81,13 +89,15 @@ impl Connection {
         long.rest = long.rest.take().or(rest);
     }
 
-    /// The reply of which the output can take a piece.
+    /// Returns the number of the request whose next chunk should be fetched, or `None` if a chunk is already
+    /// requested or the output buffer is full.
     fn wanted_chunk(&self) -> Option<u64> {
         self.long.as_ref().filter(|long| !long.is_asked && self.output.len() < self.output_limit)?;
         self.queue.first_in_chunks().map(|(number, _)| number)
     }
 
-    /// Whether only postponed reads are left, and the output can take their replies.
+    /// Returns whether all long replies are complete, so that only postponed reads remain, and the output
+    /// buffer has space for their replies.
     fn wants_rest(&self) -> bool {
         self.long.as_ref().is_some_and(|long| long.count == 0) && self.output.len() < self.output_limit
     }
@@ -108,7 +118,8 @@ impl Connection {
         }
     }
 
-    /// The wake-up time during a long reply: at once after the client has made space.
+    /// Returns the wake-up time while a long reply is streamed: immediately if the output buffer has space, and
+    /// otherwise the time at which the client counts as stalled.
     #[cold]
     pub(in crate::gateway::connection) fn wake_for_chunk(&self) -> Option<Micros> {
         if self.wanted_chunk().is_some() || self.wants_rest() { Some(0) } else { self.stalls_at() }
@@ -116,13 +127,14 @@ impl Connection {
 
     fn stalls_at(&self) -> Option<Micros> {
         let long = self.long.as_ref().filter(|_| self.output.len() >= self.output_limit)?;
-        // A view keeps old data in memory.
+        // An unfinished long reply keeps an old version of the data in memory, so a stalled client is closed
+        // even without an idle timeout. Postponed reads alone pin nothing.
         let patience = if long.count > 0 { Self::PATIENCE } else { self.deadlines.idle? };
         let patience = if self.queue.has_write() { patience.max(Self::PATIENCE) } else { patience };
         Some(self.client.last_activity.saturating_add(patience))
     }
 
-    /// Whether the client has stopped reading a long reply.
+    /// Returns whether the client has stopped reading a long reply for so long that the connection must close.
     pub(in crate::gateway::connection) fn is_stalled(&self, now: Now) -> bool {
         self.stalls_at().is_some_and(|at| at <= now.mono)
     }

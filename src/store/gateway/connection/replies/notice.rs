@@ -1,4 +1,5 @@
-//! What connections tell each other, and output that answers no command.
+//! Messages from one connection to another, and output that is not the reply to a command, such as MONITOR
+//! lines and cache invalidations.
 
 use alloc::vec::Vec;
 
@@ -9,20 +10,22 @@ use crate::gateway::connection::step::Phase;
 use crate::gateway::connection::{Action, Connection, Step};
 use crate::gateway::reply::{Protocol, Reply};
 
-/// The most bytes that wait for a monitor.
+/// The maximum buffered output of a MONITOR client, in bytes. Above it, the connection is evicted.
 const HARD_LIMIT: usize = 32 << 20;
 
-/// What one connection has for another: see [`Action::Tell`].
+/// A message from one connection to another, which the driver delivers: see [`Action::Tell`].
 #[derive(Debug)]
 pub struct Notice(Content);
 
 #[derive(Debug)]
 pub(in crate::gateway) enum Content {
-    /// For the connection that CLIENT TRACKING has named with REDIRECT.
+    /// Invalidated keys, sent to the connection that CLIENT TRACKING named with REDIRECT. `None` stands for all
+    /// keys.
     Invalidation(Option<Vec<Bytes>>),
-    /// A line for a MONITOR.
+    /// A formatted command line for a MONITOR client.
     Command(Bytes),
-    /// Nothing but a step, in which a paused connection goes on.
+    /// A message without content. It makes the driver step the receiver, so that a connection delayed by CLIENT
+    /// PAUSE resumes.
     Wake,
 }
 
@@ -41,8 +44,11 @@ impl Connection {
         }
     }
 
-    /// Sends bytes that answer no command. In RESP3 they overtake pending replies. A monitor that reads too slowly is
-    /// closed, as a subscriber is.
+    /// Sends bytes that are not the reply to a command.
+    ///
+    /// A RESP3 push message overtakes pending replies, while other bytes are queued after them. Nothing is
+    /// inserted in the middle of a chunked reply. A MONITOR client that reads too slowly is closed, like a slow
+    /// subscriber.
     pub(in crate::gateway::connection) fn push(&mut self, bytes: Bytes, step: &mut Step<'_>) {
         if self.phase != Phase::Open {
             return;

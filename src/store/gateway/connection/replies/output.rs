@@ -1,4 +1,9 @@
 //! The output buffer of a connection.
+//!
+//! Short replies are copied into one growing buffer, so that a single system call writes many of them. Long
+//! replies and shared pub/sub messages are kept as separate reference-counted chunks in front of that buffer,
+//! which avoids copying them. Replies are converted from RESP3 for RESP2 clients; a very long reply is
+//! converted incrementally as it is written.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -9,31 +14,37 @@ use bytes::{Buf, Bytes};
 use crate::codec::resp::{Downgrade, ReplyError};
 use crate::gateway::reply::{Protocol, Reply};
 
-/// Capacity that an empty buffer keeps.
+/// The capacity that an empty buffer keeps, in bytes. Replies and messages up to this size are always copied
+/// into the buffer.
 const KEEP: usize = 4 * 1024;
 
-/// If pieces are allowed, a reply or a buffer of this many bytes becomes one.
+/// The size, in bytes, from which a reply or the buffer becomes a separate chunk, if the driver allows chunks.
 const CHUNK: usize = 256 << 10;
 
-/// A buffer that grows at its end and is written from its start.
+/// The bytes that are waiting to be written to the client: first all `chunks`, then `buffer` from the offset
+/// `written`.
 #[derive(Debug, Default)]
 pub(in crate::gateway::connection) struct Output {
-    /// What precedes the buffer, each with the memory that it keeps until it is written.
+    /// The chunks that are written before `buffer`, each with the size of the allocation that it keeps alive.
     chunks: VecDeque<(Bytes, usize)>,
-    /// The sums of their lengths and of their memory.
+    /// The total length of `chunks`, in bytes. `kept` is the total size of their allocations.
     in_chunks: usize,
     kept: usize,
-    /// Whether replies may be in several pieces. Messages always may.
+    /// Whether the driver accepts replies that are split over several chunks. Pub/sub messages may be separate
+    /// chunks in any case.
     allows_chunks: bool,
-    /// Whether all that waits is one piece with a long reply.
+    /// Whether the entire output is a single chunk with a long reply, which was stored without copying.
     is_alone: bool,
-    /// The ends of the pieces that are RESP3 still. Such a piece is converted bit by bit, as it is written.
+    /// The end addresses of the chunks that still have to be converted from RESP3 to RESP2. Such a chunk is
+    /// converted incrementally as it is written.
     unconverted: VecDeque<usize>,
-    /// Where that conversion stands, and that of the pieces that the node gives.
+    /// The state of two incremental conversions to RESP2: index 0 for the `unconverted` chunks, and index 1 for
+    /// a reply that the node streams.
     downgrades: [Downgrade; 2],
     buffer: Vec<u8>,
     written: usize,
-    /// How many of the waiting bytes reach up to the end of the last reply to a write.
+    /// The number of buffered bytes up to the end of the last reply to a write. These bytes must not be
+    /// dropped.
     owed: usize,
 }
 
@@ -42,11 +53,12 @@ impl Output {
         self.allows_chunks = true;
     }
 
-    /// Appends a reply in the version `protocol`.
+    /// Appends a reply, converting it to the client's `protocol` version.
     #[inline]
     pub(in crate::gateway::connection) fn add(&mut self, reply: Reply, protocol: Protocol) {
         match reply {
-            // Strings and integers are the same in both versions.
+            // Fast path: strings and integers are encoded identically in RESP2 and RESP3, so they need no
+            // conversion.
             Reply::Canonical(bytes) if matches!(bytes.first(), Some(b'$' | b'+' | b':')) => self.push(bytes),
             Reply::Canonical(bytes) if bytes.len() > 4 * CHUNK && self.allows_chunks => {
                 self.add_long(bytes, protocol)
@@ -56,7 +68,8 @@ impl Output {
         }
     }
 
-    /// Appends a piece of a long reply in the version `protocol`.
+    /// Appends one chunk of a streamed reply, converting it to the client's `protocol` version. Fails if the
+    /// chunk cannot be converted.
     pub(in crate::gateway::connection) fn add_chunk(
         &mut self,
         chunk: Bytes,
@@ -75,7 +88,8 @@ impl Output {
         Ok(())
     }
 
-    /// Appends a reply that would take too long to copy.
+    /// Appends a reply that is too long to copy in one step. It becomes a separate chunk, and any conversion to
+    /// RESP2 is deferred until it is written.
     #[cold]
     fn add_long(&mut self, reply: Bytes, protocol: Protocol) {
         self.share(&reply);
@@ -83,21 +97,24 @@ impl Output {
         self.convert_first();
     }
 
-    /// Makes sure that the first piece can be written.
+    /// If the first chunk is still RESP3 for a RESP2 client, converts its next portion and puts the result in
+    /// front of it. This keeps the start of the output ready to write.
     fn convert_first(&mut self) {
         let is_unconverted = |(chunk, _): &&mut (Bytes, usize)| {
             self.unconverted.front() == Some(&chunk.as_ptr_range().end.addr())
         };
         let Some((rest, kept)) = self.chunks.front_mut().filter(is_unconverted) else { return };
         let mut first = Vec::with_capacity(CHUNK);
-        // Only a bulk string can be divided.
+        // Try to convert `CHUNK` bytes. The converter can split only a bulk string, so if the first element is
+        // something longer, convert the whole rest.
         let len = [CHUNK.min(rest.len()), rest.len()]
             .into_iter()
             .find_map(|len| self.downgrades[0].convert(&rest[..len], &mut first).ok().filter(|len| *len > 0));
         let len = len.unwrap_or(rest.len());
         rest.advance(len);
         (self.in_chunks, self.kept) = (self.in_chunks - len + first.len(), self.kept + CHUNK);
-        // The piece is the first one, so it lies within the owed bytes if there are any.
+        // Conversion changes the length of the first chunk. If any bytes are owed, they include that chunk, so
+        // adjust their count.
         if self.owed > 0 {
             self.owed = self.owed.saturating_sub(len) + first.len();
         }
@@ -109,7 +126,7 @@ impl Output {
         self.chunks.push_front((first.into(), CHUNK));
     }
 
-    /// The buffer to append to.
+    /// Returns the buffer to which new bytes are appended.
     fn end(&mut self) -> &mut Vec<u8> {
         if self.is_alone || self.buffer.len() >= CHUNK {
             self.rearrange();
@@ -117,7 +134,9 @@ impl Output {
         &mut self.buffer
     }
 
-    /// Ends a long buffer. Or moves a long reply into it: drivers may rely on getting all replies in one slice.
+    /// Prepares the buffer for appending. If chunks are allowed and the output is long, turns the buffer into a
+    /// chunk. Otherwise moves a lone long reply into the buffer, because a driver may rely on getting all
+    /// replies in one slice.
     #[cold]
     fn rearrange(&mut self) {
         if self.allows_chunks && self.len() >= CHUNK {
@@ -129,7 +148,7 @@ impl Output {
         }
     }
 
-    /// Makes the buffer a piece.
+    /// Turns the unwritten part of the buffer into a chunk, and starts a new, empty buffer.
     fn seal(&mut self) {
         self.is_alone = false;
         if !self.buffer.is_empty() {
@@ -150,7 +169,7 @@ impl Output {
         if bytes.len() > KEEP { self.push_long(bytes) } else { self.end().extend_from_slice(&bytes) }
     }
 
-    /// Appends a long reply, without a copy if that is possible.
+    /// Appends a long reply, without copying it if possible.
     #[inline(never)]
     fn push_long(&mut self, bytes: Bytes) {
         if self.len() == 0 {
@@ -163,7 +182,8 @@ impl Output {
         }
     }
 
-    /// Appends bytes that many connections get. Long ones are not copied.
+    /// Appends bytes that may be shared with other connections, such as a pub/sub message. Long data is
+    /// referenced instead of copied.
     pub(in crate::gateway::connection) fn share(&mut self, bytes: &Bytes) {
         if bytes.len() <= KEEP {
             return self.end().extend_from_slice(bytes);
@@ -172,13 +192,14 @@ impl Output {
         self.push_chunk(bytes.len(), bytes.clone());
     }
 
-    /// Notes that all waiting bytes belong to the reply to a write, or precede one.
+    /// Marks all buffered bytes as owed: they are the reply to a write or precede such a reply, and must not be
+    /// dropped.
     #[inline]
     pub(in crate::gateway::connection) fn mark_owed(&mut self) {
         self.owed = self.len();
     }
 
-    /// Whether bytes that were [marked](Self::mark_owed) are still waiting.
+    /// Returns whether any bytes that were [marked as owed](Self::mark_owed) have not been written yet.
     pub(in crate::gateway::connection) fn has_owed(&self) -> bool {
         self.owed > 0
     }
@@ -187,12 +208,13 @@ impl Output {
         self.kept + self.buffer.capacity()
     }
 
-    /// The address of each piece's end, which is the same in all connections that share it, and its memory.
+    /// Returns the end address and the allocation size of each chunk. The address identifies a chunk that
+    /// several connections share.
     pub(in crate::gateway::connection) fn chunks(&self) -> impl Iterator<Item = (usize, usize)> {
         self.chunks.iter().map(|(chunk, kept)| (chunk.as_ptr_range().end.addr(), *kept))
     }
 
-    /// The next bytes to write.
+    /// Returns the next bytes to write: the first chunk, or else the unwritten part of the buffer.
     pub(in crate::gateway::connection) fn waiting(&self) -> &[u8] {
         match self.chunks.front() {
             Some((chunk, _)) => chunk,
@@ -204,7 +226,8 @@ impl Output {
         self.buffer.len().saturating_sub(self.written) + self.in_chunks
     }
 
-    /// Removes the first `n` bytes. Moving the others takes no longer than writing them took.
+    /// Removes the first `n` bytes after they were written. The buffer is compacted only when more than half of
+    /// it is written, so the copying cost is amortized.
     pub(in crate::gateway::connection) fn written(&mut self, n: usize) {
         if let Some((chunk, kept)) = self.chunks.front_mut() {
             let n = n.min(chunk.len());
@@ -228,7 +251,7 @@ impl Output {
         }
     }
 
-    /// Removes and returns all bytes.
+    /// Removes and returns all buffered bytes.
     pub(in crate::gateway::connection) fn take(&mut self) -> Vec<u8> {
         self.end();
         let mut front = Vec::new();
@@ -242,10 +265,11 @@ impl Output {
         taken
     }
 
-    /// Empties the buffer.
+    /// Empties the buffer, and releases its memory if it has grown beyond `KEEP`.
     fn clear(&mut self) {
         if self.buffer.capacity() > KEEP {
-            // Shrinking would leave a hole that is a little too short for the next long reply.
+            // Allocate a new buffer instead of shrinking in place. Shrinking would leave a hole in the heap
+            // that is slightly too small for the next long reply.
             self.buffer = Vec::with_capacity(KEEP);
         }
         self.buffer.clear();
@@ -258,7 +282,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_appended_is_written_in_order_and_memory_is_freed() {
+    fn output_buffer_keeps_byte_order_and_frees_memory_when_drained() {
         let mut output = Output::default();
         let all: Vec<u8> = (0..200_000u32).map(|i| i as u8).collect();
         output.end().extend_from_slice(&all);
@@ -278,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_reply_is_not_copied_and_keeps_its_place() {
+    fn output_buffer_stores_long_reply_without_copy_and_keeps_reply_order() {
         let long = |byte| Bytes::from(vec![byte; 2 * KEEP]);
         let (mut output, first) = (Output::default(), long(1));
         let address = first.as_ptr();

@@ -1,4 +1,8 @@
-//! Puts replies into the order of their commands.
+//! The reply queue, which puts replies into the order of their commands.
+//!
+//! Each command gets an entry with a consecutive number, which also identifies its request to the node. Replies
+//! may arrive in any order, but only the entry at the front can leave the queue. The queue also counts the
+//! pending requests by kind, which `step.rs` uses to order reads and writes and to apply backpressure.
 
 use alloc::collections::VecDeque;
 
@@ -11,42 +15,47 @@ use crate::gateway::reply::{Protocol, Reply};
 use crate::gateway::table::CommandId;
 use crate::time::Micros;
 
-/// The replies to the pending commands of a connection should have at most so many bytes.
+/// The target for the total size of the replies to a connection's pending commands, in bytes. `Window` derives
+/// its size from this.
 const REPLIES_AHEAD: usize = 16 << 20;
 
-/// How many commands whose replies may be long can be pending: before any such reply, and after short ones.
+/// The initial number of pending commands whose replies may be long. While the replies are short, the limit
+/// grows up to `MAX_WINDOW`.
 const FIRST_WINDOW: usize = 32;
 const MAX_WINDOW: usize = 256;
 
-/// An empty queue keeps memory for so many commands.
+/// The maximum capacity, in commands, that an empty queue keeps allocated.
 const KEPT: usize = 64;
 
-/// What the statistics need to know about a command.
+/// The metadata that accompanies a command until its reply is written: what the statistics need, and flags for
+/// handling the reply.
 #[derive(Debug, Clone, Copy, Default)]
 pub(in crate::gateway) struct Stamp {
-    /// `None` for an unknown command or malformed bytes.
+    /// The id of the command, or `None` for an unknown command or malformed input.
     pub(in crate::gateway::connection) command: Option<CommandId>,
-    /// The position of its subcommand.
+    /// The index of the subcommand among the command's subcommands, if there is a subcommand.
     pub(in crate::gateway::connection) part: Option<u8>,
-    /// When it was parsed.
+    /// The time at which the command was parsed. Its latency is measured from here.
     pub(in crate::gateway::connection) parsed: Micros,
-    /// Whether it was refused before it reached the node.
+    /// Whether the command was refused before it reached the node.
     pub(in crate::gateway::connection) rejected: bool,
-    /// What is to be done with its reply, besides writing it.
+    /// Flags for special handling of the reply: a combination of `SILENT`, `TRACKED`, `SAID` and `INVALID`.
     pub(in crate::gateway::connection) marks: u8,
 }
 
 impl Stamp {
-    /// CLIENT REPLY has switched its reply off.
+    /// Flag: CLIENT REPLY suppresses the reply to this command.
     pub(in crate::gateway::connection) const SILENT: u8 = 1;
-    /// It reads keys that the client caches.
+    /// Flag: the command reads keys that the client may cache (CLIENT TRACKING).
     pub(in crate::gateway::connection) const TRACKED: u8 = 2;
-    /// Its words wait for the slow log.
+    /// Flag: the command's arguments are stored in `Timing::said`, to be added to the slow log when the reply
+    /// is written.
     pub(in crate::gateway::connection) const SAID: u8 = 4;
-    /// It was refused because no node can ever have run these words, as for a wrong number of arguments.
+    /// Flag: the command was refused for a reason that holds on every node, such as a wrong number of
+    /// arguments. No earlier attempt can have run.
     pub(in crate::gateway::connection) const INVALID: u8 = 8;
 
-    /// Counts the command when its reply can be written.
+    /// Records the command and its latency in the statistics. Called when its reply is ready to be written.
     pub(in crate::gateway::connection) fn count(&self, now: Micros, failed: bool, stats: &CommandStats) {
         if let (Some(part), Some(command)) = (self.part, self.command) {
             stats.count_part(
@@ -64,7 +73,7 @@ impl Stamp {
     }
 }
 
-/// A command in the queue.
+/// An entry of the reply queue: one command and, once it is answered, its reply.
 #[derive(Debug)]
 struct QueuedCommand {
     kind: Kind,
@@ -72,17 +81,20 @@ struct QueuedCommand {
     stamp: Stamp,
     /// The size of the request, in bytes, while it is pending.
     bytes: usize,
-    /// The hash slot of its first key.
+    /// The hash slot of the command's first key, for a `MOVED` redirect.
     slot: u16,
-    /// Whether it counts in the [`Window`].
+    /// Whether the reply may be long, so that the command counts towards the [`Window`].
     may_be_long: bool,
-    /// For a write that returns data: the bytes that are reserved for its reply.
+    /// The number of bytes reserved for the reply, if the command is a write that returns data.
     reserved: Option<u32>,
     reply: Option<Reply>,
 }
 
-/// Limits the pending commands whose replies may be long. A command cannot be called back once its reply turns
-/// out to be too much, so the last replies have to predict the next ones.
+/// Limits the number of pending commands whose replies may be long.
+///
+/// A command cannot be cancelled once its reply turns out to be too large, so the limit is based on recent
+/// replies. After each reply it becomes `REPLIES_AHEAD` divided by that reply's size, but at most doubles. For
+/// example, after a reply of 4 MiB, four such commands may be pending.
 #[derive(Debug)]
 struct Window {
     used: usize,
@@ -103,31 +115,32 @@ impl Window {
     }
 }
 
-/// The commands of a connection whose replies are not written yet.
+/// The commands of a connection whose replies have not moved to the output buffer yet, in the order in which
+/// they were parsed.
 #[derive(Debug, Default)]
 pub(in crate::gateway::connection) struct Queue {
     places: VecDeque<QueuedCommand>,
     /// The number of the first command in the queue.
     first: u64,
     pending: Pending,
-    /// The number behind that of the last write, or 0 if there was none.
+    /// The queue number of the most recent write plus 1, or 0 if the connection has not sent a write.
     pub(in crate::gateway::connection) writes_end: u64,
     window: Window,
     pub(in crate::gateway::connection) forecast: Forecast,
-    /// Pushes that wait for the end of the first reply, which is being written in pieces.
+    /// Push messages that wait until the first reply, which is being streamed in chunks, is complete.
     behind_chunks: alloc::vec::Vec<u8>,
-    /// Bytes of replies that wait for an earlier one.
+    /// The total size of the replies that are stored in the queue, in bytes.
     reply_bytes: usize,
 }
 
-/// The requests that the node has not answered.
+/// The numbers of commands that have not been answered yet, by kind.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(in crate::gateway::connection) struct Pending {
     pub(in crate::gateway::connection) writes: usize,
     pub(in crate::gateway::connection) logged_reads: usize,
     pub(in crate::gateway::connection) reads: usize,
     pub(in crate::gateway::connection) lists: usize,
-    /// Bytes of their commands.
+    /// The total size of the pending commands, in bytes.
     pub(in crate::gateway::connection) bytes: usize,
 }
 
@@ -136,7 +149,7 @@ impl Pending {
         self.logged() == 0 && self.reads == 0 && self.lists == 0
     }
 
-    /// Those that pass the log.
+    /// Returns the number of pending commands that go through the Raft log: writes and logged reads.
     pub(in crate::gateway::connection) fn logged(&self) -> usize {
         self.writes + self.logged_reads
     }
@@ -151,7 +164,7 @@ impl Pending {
     }
 }
 
-/// A command that waits for the node.
+/// The kind and hash slot of a command that is waiting for its reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::gateway::connection) struct Waiting {
     pub(in crate::gateway::connection) kind: Kind,
@@ -159,12 +172,12 @@ pub(in crate::gateway::connection) struct Waiting {
 }
 
 impl Queue {
-    /// The number of the next command.
+    /// Returns the number that the next command will get.
     pub(in crate::gateway::connection) fn next(&self) -> u64 {
         self.first.wrapping_add(self.places.len() as u64)
     }
 
-    /// Adds a request to the node, and returns its number.
+    /// Adds a command whose reply is still to come from the node or the driver, and returns its number.
     pub(in crate::gateway::connection) fn wait(
         &mut self,
         kind: Kind,
@@ -193,35 +206,38 @@ impl Queue {
         number
     }
 
-    /// Whether a write is pending, or its reply is still in the queue.
+    /// Returns whether a write is pending, or the reply to a write is still in the queue.
     #[inline]
     pub(in crate::gateway::connection) fn has_write(&self) -> bool {
         self.has_write_since(self.first)
     }
 
-    /// Whether the reply that has just left the queue was that of the last write.
+    /// Returns whether the reply that was just popped belonged to the most recent write.
     #[inline]
     pub(in crate::gateway::connection) fn has_popped_last_write(&self) -> bool {
         self.first == self.writes_end
     }
 
-    /// Whether the command `number` or a later one was a write.
+    /// Returns whether the command `number` or any later command was a write.
     #[inline]
     pub(in crate::gateway::connection) fn has_write_since(&self, number: u64) -> bool {
         self.writes_end > number
     }
 
-    /// Whether a command whose reply may be long has to wait.
+    /// Returns whether the maximum number of commands with potentially long replies is pending, so that another
+    /// such command must wait.
     pub(in crate::gateway::connection) fn is_window_full(&self) -> bool {
         self.window.used >= self.window.size
     }
 
-    /// Notes that replies were long although their lengths are not known.
+    /// Allows only one pending command with a potentially long reply. Called after a chunked reply, whose
+    /// length is unknown.
     pub(in crate::gateway::connection) fn narrow_window(&mut self) {
         self.window.size = 1;
     }
 
-    /// Notes that the reply to the last request may be long, and how many bytes are reserved for it.
+    /// Marks the most recently added command as having a potentially long reply, and records the bytes reserved
+    /// for that reply.
     pub(in crate::gateway::connection) fn expect_long_reply(&mut self, reserved: Option<u32>) {
         if let Some(place) = self.places.back_mut() {
             (place.may_be_long, place.reserved) = (true, reserved);
@@ -230,14 +246,15 @@ impl Queue {
         }
     }
 
-    /// Releases what is reserved for the reply to a blocked command, which has found nothing to return.
+    /// Releases the memory reserved for the reply to a blocking command, which has found nothing to return so
+    /// far.
     pub(in crate::gateway::connection) fn release_reserved(&mut self) {
         self.forecast.note_first(self.places.front().and_then(|place| place.stamp.command), 0);
         self.places.iter_mut().filter_map(|place| place.reserved.as_mut()).for_each(|bytes| *bytes = 0);
         self.forecast.reserved = 0;
     }
 
-    /// Adds a command that is answered already.
+    /// Adds a command whose reply is already known.
     pub(in crate::gateway::connection) fn answered(
         &mut self,
         protocol: Protocol,
@@ -258,13 +275,14 @@ impl Queue {
         });
     }
 
-    /// The command `number`, if it waits for the node.
+    /// Returns the kind and hash slot of the command `number`, or `None` if it is not waiting for a reply.
     pub(in crate::gateway::connection) fn waiting(&self, number: u64) -> Option<Waiting> {
         let place = self.places.get(self.index(number)?)?;
         place.reply.is_none().then_some(Waiting { kind: place.kind, slot: place.slot })
     }
 
-    /// The number of the first command from `number` on that waits for a request of this kind.
+    /// Returns the number of the first command, at or after `number`, that is waiting for the reply to a
+    /// request of this kind.
     #[inline]
     pub(in crate::gateway::connection) fn next_waiting(&self, number: u64, kind: Kind) -> Option<u64> {
         let from = self.index(number).unwrap_or(0);
@@ -276,7 +294,8 @@ impl Queue {
         Some(self.first.wrapping_add((from + at) as u64))
     }
 
-    /// Changes the kind of `len` adjacent commands, if all of them wait and are of the kind `from`.
+    /// Changes the kind of the `len` consecutive commands starting at `first` from `from` to `to`. Returns
+    /// `false` and changes nothing unless all of them are pending and have the kind `from`.
     pub(in crate::gateway::connection) fn change_kind(
         &mut self,
         first: u64,
@@ -296,13 +315,13 @@ impl Queue {
         true
     }
 
-    /// The number of the first pending CLIENT LIST.
+    /// Returns the number of the first pending CLIENT LIST.
     pub(in crate::gateway::connection) fn first_list(&self) -> Option<u64> {
         let waits = |place: &QueuedCommand| place.kind == Kind::List && place.reply.is_none();
         self.places.iter().position(waits).map(|index| self.first.wrapping_add(index as u64))
     }
 
-    /// Adds the reply to the command `number`. Does nothing if that command is not pending.
+    /// Stores the reply to the command `number`. Does nothing if that command is not pending.
     pub(in crate::gateway::connection) fn answer(&mut self, number: u64, reply: Reply) {
         let Some(mut index) = self.index(number) else { return };
         if planted!("replies-in-order-of-arrival") {
@@ -329,7 +348,7 @@ impl Queue {
         usize::try_from(number.checked_sub(self.first)?).ok()
     }
 
-    /// The number and the protocol of the first command, if its reply comes in pieces.
+    /// Returns the number and the protocol version of the first command, if its reply is streamed in chunks.
     pub(in crate::gateway::connection) fn first_in_chunks(&self) -> Option<(u64, Protocol)> {
         let place = self.places.front()?;
         matches!(place.reply, Some(Reply::InChunks)).then_some((self.first, place.protocol))
@@ -345,14 +364,15 @@ impl Queue {
         self.reply_bytes += bytes.len();
     }
 
-    /// The output has all pieces of the first reply.
+    /// Completes the first command after its last chunk was added to the output. The push messages that waited
+    /// for it take the place of its reply.
     pub(in crate::gateway::connection) fn end_chunks(&mut self) {
         if let Some(place) = self.places.front_mut() {
             place.reply = Some(Reply::Encoded(Bytes::from(core::mem::take(&mut self.behind_chunks))));
         }
     }
 
-    /// Removes and returns the first reply, if it is there.
+    /// Removes and returns the first reply, or `None` if it has not arrived completely.
     pub(in crate::gateway::connection) fn pop(&mut self) -> Option<(Protocol, Stamp, Reply)> {
         if matches!(self.places.front()?.reply, None | Some(Reply::InChunks)) {
             return None;
@@ -393,7 +413,7 @@ impl Queue {
         self.places.capacity() * size_of::<QueuedCommand>() + self.reply_bytes
     }
 
-    /// Frees the memory of a long pipeline that has ended.
+    /// Frees the queue's allocation if the queue is empty and had grown for a long pipeline.
     #[inline]
     pub(in crate::gateway::connection) fn shrink(&mut self) {
         #[cold]
@@ -420,7 +440,7 @@ mod tests {
     }
 
     #[test]
-    fn replies_leave_in_the_order_of_their_requests() {
+    fn reply_queue_pops_replies_in_request_order() {
         let mut queue = Queue::default();
         let a = queue.wait(Kind::Write, Protocol::Resp2, Stamp::default(), 10, 7);
         queue.answered(Protocol::Resp2, Stamp::default(), reply("+PONG\r\n"));
@@ -437,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unexpected_reply_changes_nothing() {
+    fn reply_queue_ignores_duplicate_replies_and_unknown_request_numbers() {
         let mut queue = Queue::default();
         let a = queue.wait(Kind::Read, Protocol::Resp2, Stamp::default(), 1, 0);
         queue.answer(a + 1, reply("+x\r\n"));

@@ -1,7 +1,15 @@
-//! A connection whose client caches values. The node finds the changes, and `node/tracking.rs` has the rules.
+//! The connection's part of client-side caching (CLIENT TRACKING). The node detects changed keys, as described
+//! in `node/tracking.rs`, and this file sends the invalidations to the client.
 //!
-//! An invalidation leaves at once, whatever replies are pending. If one of those may have the key's old value, the
-//! invalidation is repeated behind it.
+//! An invalidation is sent immediately, even if replies are pending. It can therefore overtake a reply that
+//! contains the key's old value, which the client would then cache forever:
+//!
+//! 1. The client sends `GET k`, and the node reads the old value.
+//! 2. Another client changes `k`, and the invalidation is sent.
+//! 3. The reply with the old value is sent.
+//!
+//! To prevent this, the connection remembers the keys of its pending reads, and repeats the invalidation after
+//! the reply.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -20,35 +28,39 @@ use crate::gateway::reply::{Protocol, Reply, number};
 use crate::gateway::table::CommandSpec;
 use crate::pubsub::Interest;
 
-/// About what a key or a prefix takes besides its bytes.
+/// The approximate memory overhead of a tracked key or prefix, in bytes, not counting its own length.
 const PER_KEY: usize = 128;
 
 /// The options of CLIENT TRACKING ON.
 #[derive(Debug, Default)]
 pub(crate) struct Tracking {
-    /// Those of BCAST, which has at least one.
+    /// The key prefixes of BCAST mode, which always has at least one prefix. Empty in the default mode.
     pub(crate) prefixes: Vec<Bytes>,
-    /// OPTIN, or with `false` OPTOUT.
+    /// `Some(true)` for OPTIN, `Some(false)` for OPTOUT, and `None` if all reads are tracked.
     pub(crate) opts_in: Option<bool>,
     pub(crate) skips_own: bool,
-    /// The connection that gets the invalidations, and whether it is gone.
+    /// The id of the connection that receives the invalidations (REDIRECT). `is_broken` is set once that
+    /// connection is gone.
     pub(crate) redirect: Option<u64>,
     pub(crate) is_broken: bool,
-    /// Set by CLIENT CACHING, for the next command or transaction.
+    /// Set by CLIENT CACHING: the next command or transaction is an exception to the OPTIN or OPTOUT default.
     pub(crate) makes_exception: bool,
 }
 
-/// The keys of tracked reads that have no reply yet. Reads are counted from 1.
+/// The keys of the tracked reads whose replies have not been written yet. Tracked reads are numbered
+/// consecutively, starting at 1.
 #[derive(Debug, Default)]
 pub(in crate::gateway::connection) struct Reads {
-    /// Those of the commands since MULTI.
+    /// The keys read by the commands queued since MULTI. They become one tracked read at EXEC.
     queued: Vec<Bytes>,
-    /// Those of a script come with the number of its request.
+    /// The keys of each pending read, oldest first. A script also has its request number, so that its keys can
+    /// be corrected from its report.
     pending: VecDeque<(Vec<Bytes>, Option<u64>)>,
     answered: u64,
-    /// For each key its last read, and the last one that a change has overtaken.
+    /// For each key, the number of its latest pending read, and the number of the latest read that an
+    /// invalidation of the key has overtaken.
     keys: BTreeMap<Bytes, (u64, u64)>,
-    /// The last read that a change of all keys has overtaken.
+    /// The number of the latest read that an invalidation of all keys has overtaken.
     overtaken: u64,
     bytes: usize,
 }
@@ -70,7 +82,7 @@ impl Connection {
             .map_or(0, |it| counted(&it.prefixes) + self.reads.as_ref().map_or(0, |it| it.bytes))
     }
 
-    /// CLIENT TRACKING ON, or OFF.
+    /// Turns CLIENT TRACKING on with the given options, or off for `None`, and informs the node.
     pub(in crate::gateway) fn track(&mut self, tracking: Option<Box<Tracking>>, step: &mut Step<'_>) {
         let interest = match &tracking {
             Some(it) => Interest::Track { prefixes: it.prefixes.clone(), skips_own: it.skips_own },
@@ -81,7 +93,11 @@ impl Connection {
         self.tracking = tracking;
     }
 
-    /// Registers the keys that the current command reads. Those of one that `is_queued` wait for its EXEC.
+    /// Registers the keys that the current command reads, so that the client is told when they change. This
+    /// happens before the read is sent, so that no change is missed.
+    ///
+    /// If the command `is_queued` in a transaction, its keys are collected and registered at EXEC. For a
+    /// script, all declared keys are registered.
     pub(in crate::gateway::connection) fn track_reads(
         &mut self,
         spec: CommandSpec,
@@ -115,7 +131,10 @@ impl Connection {
         }
     }
 
-    /// Corrects the keys that the script of request `number` has declared by the `calls` of its report.
+    /// Corrects the tracked keys of the script in request `number`, using the `calls` that it has reported.
+    ///
+    /// Declared keys that the script did not read are unregistered, unless the report is incomplete. Keys that
+    /// it read without declaring them are invalidated right after the reply.
     pub(in crate::gateway::connection) fn track_calls(
         &mut self,
         number: u64,
@@ -136,7 +155,8 @@ impl Connection {
             step.out
                 .push(Action::Observe(Interest::Unread(keys.iter().filter(is_unread).cloned().collect())));
         }
-        // Any other key was not registered in time, so the client must not keep the reply.
+        // Keys that the script read without declaring them were not registered before the read, so a change may
+        // have been missed. Mark them as overtaken, so that the client does not keep the reply cached.
         keys.iter().for_each(|key| _ = used.remove(key));
         for key in used.into_iter().map(|key| Bytes::copy_from_slice(key)) {
             let (last, overtaken) = reads.keys.entry(key.clone()).or_default();
@@ -146,13 +166,15 @@ impl Connection {
         }
     }
 
-    /// The node has found that these keys have changed, or that any may have.
+    /// Sends an invalidation for `keys`, or for all keys if `None`. Pending reads of these keys are marked as
+    /// overtaken, so that the invalidation is repeated after their replies.
     pub(in crate::gateway::connection) fn invalidate(
         &mut self,
         mut keys: Option<Vec<Bytes>>,
         step: &mut Step<'_>,
     ) {
-        // A prefix must not reveal the names of keys that the user cannot read.
+        // In BCAST mode, leave out keys that the user may not read, so that a prefix does not reveal their
+        // names.
         if let Some(keys) =
             keys.as_mut().filter(|_| self.tracking.as_ref().is_some_and(|it| !it.prefixes.is_empty()))
         {
@@ -172,7 +194,8 @@ impl Connection {
         self.send_invalidation(keys, step);
     }
 
-    /// The output has the reply to the oldest tracked read.
+    /// Finishes the oldest tracked read after its reply was added to the output. Repeats the invalidation of
+    /// each key that changed while the read was pending.
     pub(in crate::gateway::connection) fn end_tracked_read(&mut self, step: &mut Step<'_>) {
         let Some(reads) = &mut self.reads else { return };
         let (mut keys, _) = reads.pending.pop_front().unwrap_or_default();
@@ -196,7 +219,8 @@ impl Connection {
         }
     }
 
-    /// In RESP2 only a subscriber can tell it from a reply.
+    /// Writes an invalidation message to this connection's client. A RESP2 client gets it only as a subscriber,
+    /// because it could not otherwise tell the message from a reply.
     pub(in crate::gateway::connection) fn push_invalidation(
         &mut self,
         keys: Option<Vec<Bytes>>,
@@ -211,7 +235,8 @@ impl Connection {
         self.push(out.into(), step);
     }
 
-    /// The connection `gone` has not got a notice.
+    /// Handles a failed delivery to the connection `gone`. If that was the REDIRECT target for invalidations,
+    /// marks the redirect as broken and notifies a RESP3 client.
     pub(in crate::gateway::connection) fn check_redirect(&mut self, gone: u64, step: &mut Step<'_>) {
         let Some(tracking) = self.tracking.as_mut().filter(|it| it.redirect == Some(gone)) else { return };
         tracking.is_broken = true;
