@@ -1,9 +1,11 @@
-//! What blocking commands wait for.
+//! Tells the replica which keys a blocking command such as BLPOP waits for, and whether the command is ready to
+//! run.
 //!
-//! A blocking command is encoded as an operation that never waits. That is also what it does in a transaction or
-//! a script. Its timeout stays with the connection.
+//! The state machine cannot wait, so a blocking command is encoded as an operation that returns at once. The
+//! command also behaves that way inside a transaction or a script. The timeout is not encoded: the client's
+//! connection keeps it.
 //!
-//! A *topic* is a byte for the database, followed by the key.
+//! A blocked command waits on *topics*. A topic is one byte with the database number, followed by the key.
 
 use alloc::vec::Vec;
 
@@ -20,10 +22,11 @@ use crate::command::Call;
 use crate::command::{CommandError, CommandInfo, KeyAccess, KeyPositions, Pack, TimeoutAt, command};
 use crate::time::Micros;
 
-/// The opcode of a query that asks whether the command behind it is ready. Its reply is 0 or 1.
+/// The opcode of a probe: a query that wraps a blocking command, and asks whether that command is ready to run.
+/// The reply is 0 or 1.
 pub(super) const PROBE: u8 = 0xc8;
 
-/// The row of `NAME key [key …] timeout`.
+/// Builds the command spec of a blocking pop with the syntax `NAME key [key …] timeout`, such as BLPOP.
 pub(super) const fn pop(name: &'static str, flags: &'static [&'static str], pack: Pack) -> CommandInfo {
     command(name, -3, flags, KeyPositions { last: -2, ..KeyPositions::ALL }, pack)
         .with_arguments("key... timeout:float")
@@ -34,7 +37,8 @@ pub(super) const fn pop(name: &'static str, flags: &'static [&'static str], pack
         .from_level(1)
 }
 
-/// The timeout among the words of a valid command, in microseconds. 0 is for ever. `None` if it does not block.
+/// Returns the timeout in the arguments of a valid command, in microseconds, where 0 means no timeout. Returns
+/// `None` if the command does not block.
 pub(crate) fn timeout(at: TimeoutAt, args: &[Bytes]) -> Option<Micros> {
     match at {
         TimeoutAt::First => seconds(args.get(1)?).ok(),
@@ -43,7 +47,8 @@ pub(crate) fn timeout(at: TimeoutAt, args: &[Bytes]) -> Option<Micros> {
     }
 }
 
-/// Reads a timeout in seconds. Only 0 itself is for ever, and no fraction becomes that.
+/// Parses a timeout in seconds, and returns it in microseconds. A positive timeout is rounded up to at least 1
+/// ms, so that a tiny fraction does not become 0, which means "wait forever".
 fn seconds(arg: &[u8]) -> Result<Micros, CommandError> {
     let Score(seconds) =
         Score::from_text(arg).ok_or(CommandError::Text("ERR timeout is not a float or out of range"))?;
@@ -55,10 +60,12 @@ fn seconds(arg: &[u8]) -> Result<Micros, CommandError> {
     }
 }
 
-/// Encodes a blocking command with `pack`, which gets the words without the timeout. Its errors come first.
+/// Encodes a blocking command by calling `pack` with the arguments other than the timeout, and then validates
+/// the timeout. If both are invalid, the error of `pack` is returned.
 pub(super) fn pack(at: TimeoutAt, args: &[Bytes], pack: impl FnOnce(&[Bytes]) -> Parsed) -> Parsed {
     let (timeout, others) = match at {
-        // The timeout takes the place of the name.
+        // `pack` skips its first argument as the command's name. Drop the name, so that `pack` skips the
+        // timeout instead.
         TimeoutAt::First => args.get(1).zip(args.get(1..)),
         TimeoutAt::Last | TimeoutAt::Block => args.split_last(),
     }
@@ -66,7 +73,8 @@ pub(super) fn pack(at: TimeoutAt, args: &[Bytes], pack: impl FnOnce(&[Bytes]) ->
     pack(others).and_then(|call| seconds(timeout).map(|_| call))
 }
 
-/// The query for the ids that `$` stands for in an encoded XREAD. `None` if it has no `$`.
+/// Builds the query that resolves each `$` in an encoded XREAD to the last id of its stream. Returns `None` if
+/// the XREAD has no `$`.
 pub(crate) fn anchor(query: &[u8]) -> Option<Bytes> {
     let (prefix, query) = Prefix::strip(query);
     let (Call::Read(packed) | Call::Write(packed)) =
@@ -74,14 +82,15 @@ pub(crate) fn anchor(query: &[u8]) -> Option<Bytes> {
     Some(packed)
 }
 
-/// The same XREAD with the ids from the reply to its [`anchor`]. `None` if that reply is an error.
+/// Returns the XREAD `query` with each `$` replaced by its id from `reply`, which is the reply to the
+/// [`anchor`] query. Returns `None` if `reply` is an error.
 pub(crate) fn anchored(query: &[u8], reply: &Bytes) -> Option<Call> {
     let (prefix, query) = Prefix::strip(query);
     let Ok(resp::Value::Array(ids)) = resp::Value::parse(reply) else { return None };
     Some(prefix.wrap(streams::with_ids(query, &ids)?, &mut BytesMut::new()))
 }
 
-/// The query whether an encoded command that has waited is ready.
+/// Builds the query that asks whether a blocked `command` is ready to run.
 pub(crate) fn probe(command: &[u8]) -> Bytes {
     Packer::new(&mut BytesMut::new(), PROBE, command.len()).raw(command).finish()
 }
@@ -90,13 +99,15 @@ pub(super) fn answer_probe(store: &KvStore, command: &[u8], out: &mut Vec<u8>) {
     reply::integer(out, is_ready(store, command, false).into());
 }
 
-/// A probe looks for each key of its command.
+/// Estimates the work of a probe in nanoseconds: one lookup for each key that `command` waits for.
 pub(super) fn work_of_probe(command: &[u8]) -> u64 {
     let mut keys = 0;
     awaits(command, &mut |_, _| keys += 1);
     keys * meter::FIND
 }
 
+/// Returns whether a blocked `command` should run: either it has something to return, or it would fail, for
+/// example because its key belongs to another group. `is_new` is true if the command has just arrived.
 pub(super) fn is_ready(store: &KvStore, command: &[u8], is_new: bool) -> bool {
     (store.sharding.is_some() && store.refusal(command).is_some())
         || table::find_at(command, store.level).is_none_or(|(prefix, row, arguments)| {
@@ -104,7 +115,11 @@ pub(super) fn is_ready(store: &KvStore, command: &[u8], is_new: bool) -> bool {
         })
 }
 
-/// Whether a pop of this kind is ready. Another type is an error for a new one, and nothing to one that waits.
+/// Returns whether a blocking pop from a collection of type `kind` is ready, because one of `keys` holds such a
+/// collection.
+///
+/// A key of another type makes a newly arrived command (`is_new`) ready, so that it fails with WRONGTYPE. A
+/// command that is already waiting ignores such a key.
 pub(super) fn has_any<'a>(
     db: Db<'_>,
     mut keys: impl Iterator<Item = Key<'a>>,
@@ -130,7 +145,8 @@ pub(super) fn awaits(command: &[u8], visit: &mut dyn FnMut(&[u8], u64)) {
     }
 }
 
-/// Visits the keys to which the commands of an entry add.
+/// Calls `visit` with the topic (database and key) of each key to which the commands of a log entry add data.
+/// Such a write may wake a blocked command.
 pub(super) fn feeds(command: &[u8], visit: &mut dyn FnMut(&[u8])) {
     let mut one = |command: &[u8]| {
         if let Some((prefix, OperationSpec { grows: true, level: 1.., .. }, _)) = table::find(command)
@@ -158,9 +174,10 @@ mod tests {
         packed
     }
 
-    /// Only then is the pop in the commit of its push.
+    /// A blocked pop can be committed together with the push that wakes it only if both commands name the same
+    /// topic.
     #[test]
-    fn a_push_feeds_the_topic_that_its_pop_awaits() {
+    fn push_reports_the_same_topic_that_its_blocking_pop_waits_on() {
         for (push, pop) in [
             ("RPUSH q a", "BLPOP q 0"),
             ("LMOVE other q LEFT RIGHT", "BRPOP q 0"),
@@ -177,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_probe_counts_as_work_for_each_key() {
+    fn readiness_probe_costs_one_lookup_per_key() {
         assert_eq!(KvStore::new(1).work(&probe(&packed("BLPOP a b c 0"))), 3 * meter::FIND);
     }
 }

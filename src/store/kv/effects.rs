@@ -1,15 +1,19 @@
-//! What a script did, as an entry of the log, from cluster version 5 on.
+//! Replicates a script by its effects, from cluster version 5 on.
+//!
+//! Only the leader runs a script, on a copy-on-write fork of the store (`Draft`). The writes that the script
+//! makes, and its reply, are collected in `Effects` and become one log entry. Every node applies that entry
+//! without running Lua.
 //!
 //! ```text
 //! effects = 0x42 · effect* · reply                 each with its length
 //! effect  = an encoded write, with its prefix if it has one
 //!         | 0x70 · scope u8 · channel · payload    PUBLISH
-//!         | 0x71 · shelf u8 · text                 the text of a script
+//!         | 0x71 · shelf u8 · text                 cache the source text of a script
 //!         | 0x72                                   SCRIPT FLUSH
-//!         | 0x73                                   remove keys for maxmemory
+//!         | 0x73                                   evict keys for maxmemory
 //!         | 0x74 · library                         FUNCTION LOAD, from level 1 on
 //!         | 0x75 · name                            FUNCTION DELETE; without a name, FUNCTION FLUSH
-//!         | 0x76                                   first, if the script was a long one; from level 2 on
+//!         | 0x76                                   comes first if the script ran long; from level 2 on
 //! ```
 
 use alloc::vec::Vec;
@@ -37,7 +41,8 @@ const LOAD: u8 = 0x74;
 const UNLOAD: u8 = 0x75;
 const LONG: u8 = 0x76;
 
-/// The most steps of pattern matching for one key of KEYS: some milliseconds.
+/// The maximum number of pattern-matching steps that KEYS spends on one key. This many steps take a few
+/// milliseconds.
 const MAX_STEPS: u64 = 1 << 22;
 
 pub(super) fn run(store: &mut KvStore, at: Context, packed: &[u8], out: &mut Vec<u8>) -> Done {
@@ -50,10 +55,11 @@ pub(super) fn run(store: &mut KvStore, at: Context, packed: &[u8], out: &mut Vec
     {
         return super::encoding::fail(error, start, out);
     }
-    // The script ran without the lower ceiling of a session, and so must its effects.
+    // The leader ran the script without the lower reply limit that applies to `ONCE` sessions. Apply the
+    // effects without that limit too, so that they have the same results.
     store.command_limits.is_kept = false;
     for effect in fields.by_ref().take(effects) {
-        // The script has had its reply.
+        // Discard the reply to each effect: the script already received it when it ran on the leader.
         _ = perform(store, at, effect, out);
         out.truncate(start);
     }
@@ -61,7 +67,8 @@ pub(super) fn run(store: &mut KvStore, at: Context, packed: &[u8], out: &mut Vec
     Ok(())
 }
 
-/// Applies an effect. The leader's fork and the replicated state both go through here.
+/// Applies one effect of a script to `store`. The leader's fork and the replicated state both use this
+/// function, so they change in the same way.
 fn perform(store: &mut KvStore, at: Context, effect: &[u8], out: &mut Vec<u8>) -> Done {
     match effect {
         [PUBLISH, scope, rest @ ..] => {
@@ -92,16 +99,18 @@ fn perform(store: &mut KvStore, at: Context, effect: &[u8], out: &mut Vec<u8>) -
     Ok(())
 }
 
-/// About how many nanoseconds effects take.
+/// Estimates the time to apply the encoded effects of a script, in nanoseconds.
 pub(super) fn work(store: &KvStore, packed: &[u8]) -> u64 {
-    // Its first writes may make the later ones costly, which the data does not show yet.
+    // Always treat the effects of a long script as heavy. Its first writes may create the data that makes its
+    // later writes expensive, and an estimate from the current data would miss that.
     if packed.starts_with(&[1, LONG]) {
         return old::WORK + packed.len() as u64;
     }
     fields(packed).map(|effect| table::work(store, effect)).sum::<u64>() + packed.len() as u64
 }
 
-/// Effects that are being collected. One is reused, so that many entries share an allocation.
+/// Collects the effects of a running script. The collector is reused between scripts, so that many log entries
+/// share one allocation.
 #[derive(Debug, Default)]
 pub(crate) struct Effects {
     list: Vec<Bytes>,
@@ -110,7 +119,7 @@ pub(crate) struct Effects {
 }
 
 impl Effects {
-    /// Their length in bytes.
+    /// Returns the encoded size of the collected effects, in bytes.
     pub(crate) fn len(&self) -> usize {
         self.bytes
     }
@@ -125,7 +134,7 @@ impl Effects {
         self.list.push(effect);
     }
 
-    /// Memory for encoding a command.
+    /// Returns a buffer with free capacity in which to encode a command.
     pub(crate) fn space(&mut self) -> &mut BytesMut {
         if self.space.capacity() < 256 {
             self.space.reserve(16 << 10);
@@ -139,7 +148,8 @@ impl Effects {
         self.push(effect);
     }
 
-    /// Empties them into the command for the log.
+    /// Encodes the collected effects and the script's `reply` as one command for the log, and empties the
+    /// collector.
     pub(crate) fn finish(&mut self, reply: &[u8]) -> Bytes {
         let room = mem::take(&mut self.bytes) + Packer::room(reply);
         self.space();
@@ -149,20 +159,22 @@ impl Effects {
     }
 }
 
-/// A fork of the store that records what is done to it.
+/// A copy-on-write fork of the store on which a script runs. Every write is applied to the fork and recorded in
+/// `effects`.
 pub(crate) struct Draft<'a> {
     pub(super) store: &'a mut KvStore,
     at: Context,
     had_room: Option<bool>,
-    /// The size of the data before the script.
+    /// The size of the data before the script began, in bytes as `maxmemory` counts them.
     size: u64,
-    /// The most bytes of one reply, if that is less than the ceiling.
+    /// The maximum size of the reply to one read, in bytes. It only matters if it is below the cluster's
+    /// command limit.
     longest_reply: usize,
     pub(crate) effects: &'a mut Effects,
 }
 
 impl<'a> Draft<'a> {
-    /// The error for a key or a shard channel of another group.
+    /// The error that a script gets when it accesses a key or a shard channel that belongs to another group.
     pub(crate) const NOT_LOCAL: &'static str =
         "ERR Script attempted to access a non local key in a cluster node";
 
@@ -174,35 +186,41 @@ impl<'a> Draft<'a> {
         self.store.command_limits
     }
 
+    /// Returns whether this group serves the keys of an encoded command. If not, appends the error to `out`.
     /// See [`KvStore::serves`].
     pub(crate) fn serves(&self, packed: &[u8], out: &mut Vec<u8>) -> bool {
         self.store.serves(packed, out)
     }
 
-    /// Whether the subscribers of a shard channel are in this group.
+    /// Returns whether this group holds the slot of the shard channel `channel`, and thus its subscribers.
     pub(crate) fn has_channel(&self, channel: &[u8]) -> bool {
         self.store.sharding.as_ref().is_none_or(|it| it.holds(channel))
     }
 
-    /// Refuses replies that would take too long for a step.
+    /// Limits the reply to each read to `MAX_REPLY` bytes. A script that runs on the event loop needs this
+    /// limit, because writing a longer reply would stall the loop.
     pub(crate) fn stay_brief(&mut self) {
         self.longest_reply = MAX_REPLY;
     }
 
-    /// Lets all nodes apply the effects beside their steps. Call it first.
+    /// Marks the script as long-running, so that every node applies its effects on another thread instead of
+    /// its event loop. Must be called before any other effect is recorded.
     pub(crate) fn mark_long(&mut self) {
         if self.store.has(level::COMMAND_LIMITS) {
             self.record(Bytes::from_static(&[LONG]));
         }
     }
 
-    /// Performs an effect that is no command, and so cannot fail.
+    /// Applies and records an effect that cannot fail because it is not a command, such as caching a script's
+    /// text.
     fn record(&mut self, effect: Bytes) {
         _ = perform(self.store, self.at, &effect, &mut Vec::new());
         self.effects.push(effect);
     }
 
-    /// Runs an encoded command, whatever `maxmemory` says, and appends its reply. Returns the error of a limit.
+    /// Runs an encoded command without checking `maxmemory`, and appends its reply to `out`. Ordinary command
+    /// errors become the reply. Returns `Err` if the command exceeds a command limit or uses a key of another
+    /// group.
     pub(crate) fn run(&mut self, call: Call, out: &mut Vec<u8>) -> Result<(), CommandError> {
         let (Call::Write(packed) | Call::Read(packed)) = &call;
         let start = out.len();
@@ -237,13 +255,14 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
-    /// About how many nanoseconds an encoded command takes.
+    /// Estimates the time to run an encoded command, in nanoseconds.
     pub(crate) fn work(&self, call: &Call) -> u64 {
         let (Call::Write(packed) | Call::Read(packed)) = call;
         self.store.work(packed).saturating_add(packed.len() as u64)
     }
 
-    /// Answers KEYS however many there are, so not within a step. It ends early once the reply `is_unwanted`.
+    /// Answers KEYS without a limit on the number of keys. This can take long, so it must not run on the event
+    /// loop. The scan stops early once `is_unwanted` returns true.
     pub(crate) fn list_keys(
         &self,
         prefix: Prefix,
@@ -269,8 +288,10 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
-    /// Evicts keys for `maxmemory`. Call it before the first command: within a script or a
-    /// transaction no key may vanish, and none of its commands may fail for what earlier ones added.
+    /// Evicts keys if the data exceeds `maxmemory`, and remembers whether writes are allowed.
+    ///
+    /// Call this before the first command. In the middle of a script or a transaction no key may be evicted,
+    /// and no command may fail because of the data that earlier commands added.
     pub(crate) fn make_room(&mut self) {
         let is_within = self.store.is_within_limit();
         if !is_within {
@@ -279,7 +300,8 @@ impl<'a> Draft<'a> {
         self.had_room = Some(is_within || self.store.make_room(0));
     }
 
-    /// Whether `maxmemory` allowed writes before the first command.
+    /// Returns whether `maxmemory` allowed writes before the first command of the script. Evicts keys first if
+    /// `make_room` has not been called yet.
     pub(crate) fn has_room(&mut self) -> bool {
         if self.had_room.is_none() {
             self.make_room();
@@ -287,12 +309,13 @@ impl<'a> Draft<'a> {
         self.had_room == Some(true)
     }
 
-    /// The level of the fork, which has applied every entry before the script's.
+    /// Returns the feature level of the fork. The fork has applied every log entry before the script's, so the
+    /// effects will be applied at this level too.
     pub(crate) fn level(&self) -> u64 {
         self.store.level
     }
 
-    /// For INFO.
+    /// Returns the usage counters, the key counts and the memory limit that INFO reports.
     pub(crate) fn statistics(&self) -> (Usage, StateSize, MemoryLimit) {
         (self.store.usage(), self.store.size(), self.store.limit)
     }
@@ -313,12 +336,13 @@ impl<'a> Draft<'a> {
         self.record([&[LOAD], library].concat().into());
     }
 
-    /// Removes a library, or all.
+    /// Removes the function library called `name`, or all libraries if `name` is `None`.
     pub(crate) fn unload(&mut self, name: Option<&[u8]>) {
         self.record([&[UNLOAD], name.unwrap_or_default()].concat().into());
     }
 
-    /// The Unix time of the entry. It stands still while a script runs.
+    /// Returns the Unix time of the script's log entry, in milliseconds. The value does not advance while the
+    /// script runs.
     pub(crate) fn unix_ms(&self) -> Millis {
         self.at.unix_ms.saturating_add_signed(self.store.time.offset)
     }

@@ -1,53 +1,66 @@
-//! The level of the store from which each feature may be in the log. A command has its own in its row.
+//! The feature level that each feature of the store requires.
+//!
+//! A feature may appear in the log only after the cluster has been upgraded to its level, so that all nodes
+//! understand it. The level of an individual command is in its command spec instead.
 
 use crate::raft::Version;
 
-/// Databases other than 0.
+/// The feature level that adds databases other than 0.
 pub(crate) const DATABASES: u64 = 1;
-/// Libraries of functions.
+/// The feature level that adds function libraries (FUNCTION and FCALL).
 pub(crate) const FUNCTIONS: u64 = 1;
-/// Texts of scripts that stay while they are used.
+/// The feature level from which a cached script can stay cached for as long as clients keep using it.
 pub(crate) const USED_SHELF: u64 = 1;
-/// Probes of blocking commands.
+/// The feature level that adds probes: queries that ask whether a blocked command is ready.
 pub(crate) const BLOCKING: u64 = 1;
-/// The leader nominates the victims of evictions.
+/// The feature level from which the leader chooses the keys to evict, and names them in log entries.
 pub(crate) const NOMINATIONS: u64 = 1;
-/// Reads within a pipeline of writes, and their replies in pieces.
+/// The feature level from which a pipeline of writes may contain reads, whose replies may be streamed in
+/// chunks.
 pub(crate) const LOGGED_READS: u64 = 1;
 
-/// Settings of the cluster replace the fixed limits, and a transaction that meets one does nothing.
+/// The feature level from which cluster settings replace the fixed command limits, and a transaction that
+/// exceeds a limit is rolled back.
 pub(crate) const COMMAND_LIMITS: u64 = 2;
 
-/// Commands answer as those of Redis 7.4, and no longer as those of 7.0. Some have options of later releases.
+/// The feature level from which commands reply as in Redis 7.4 instead of Redis 7.0. Some commands also accept
+/// options of later Redis releases.
 pub(crate) const REDIS_7_4: u64 = 2;
 
-/// `maxmemory` counts the fixed part of large collections.
+/// The feature level from which `maxmemory` counts the fixed overhead of each large collection.
 pub(crate) const COUNTED_TREES: u64 = 2;
 
-/// The store remembers the versions of removed keys, for WATCH.
+/// The feature level from which the store remembers the versions of removed keys, so that WATCH detects a key
+/// that was created and deleted again.
 pub(crate) const TOMBSTONES: u64 = 2;
 
-/// The store can be a group of a sharded cluster.
+/// The feature level from which the store can be one group of a sharded cluster.
 pub(crate) const SHARDS: u64 = 2;
 
-/// In a transaction or a script, XREADGROUP and XAUTOCLAIM fail for a limit instead of leaving entries out.
+/// The feature level from which XREADGROUP and XAUTOCLAIM, inside a transaction or a script, fail at a limit
+/// instead of returning only some of the entries.
 pub(crate) const WHOLE_DELIVERIES: u64 = 3;
 
-/// A repair keeps the keys that it takes from a group, all groups know of each plan, a move brings the scripts
-/// along, and a cache with a `volatile-` policy takes slots when it is full.
+/// The feature level that adds four things to sharded clusters:
+///
+/// * A group keeps the keys of slots that a repair takes away from it.
+/// * All groups learn of each planned migration.
+/// * A migration also copies the cached scripts.
+/// * A full cache with a `volatile-` eviction policy still accepts migrating slots.
 pub(crate) const SAFE_REPAIRS: u64 = 3;
 
-/// Whether a log entry may contain reads. That needs cluster version 6 too.
+/// Returns whether a log entry may contain reads. This needs cluster version 6 as well as the feature level.
 pub(crate) const fn has_logged_reads(version: Version) -> bool {
     version.cluster >= 6 && version.machine >= LOGGED_READS
 }
 
-/// Whether the leader chooses the keys that `maxmemory` evicts. That needs cluster version 6 too.
+/// Returns whether the leader chooses the keys that `maxmemory` evicts. This needs cluster version 6 as well as
+/// the feature level.
 pub(crate) const fn has_nominations(version: Version) -> bool {
     version.cluster >= 6 && version.machine >= NOMINATIONS
 }
 
-/// Whether WATCH notices a key that was created and deleted again.
+/// Returns whether WATCH detects a key that was created and deleted again.
 pub(crate) const fn has_tombstones(version: Version) -> bool {
     version.machine >= TOMBSTONES
 }

@@ -1,4 +1,8 @@
-//! What a replica asks of the store, and what others ask about encoded commands.
+//! Implements the `StateMachine` trait for `KvStore`.
+//!
+//! The replica passes in encoded commands as plain bytes. This file dispatches them by opcode to transactions,
+//! pipelines, script effects or the command table. It also estimates their work, and decodes them again for the
+//! slow log.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -22,12 +26,16 @@ use crate::replica::{Answer, Context, Evictor, MemoryLimit, StateMachine, StateS
 use crate::shard_table::news;
 use crate::time::Millis;
 
-/// A step takes a longer command apart no more often than it must.
+/// The size in bytes above which a command is decoded only when necessary, because decoding it takes noticeable
+/// time on the event loop.
 const LONG_COMMAND: usize = 1 << 20;
 
 impl KvStore {
-    /// An empty store that knows all commands, for use without a cluster. [`empty`](StateMachine::empty) returns one
-    /// at level 0, which only the log raises. `seed` keys its hashes.
+    /// Creates an empty store at the newest feature level, which supports all commands, for use without a
+    /// cluster. `seed` is the key of its hash functions.
+    ///
+    /// In contrast, [`empty`](StateMachine::empty) returns a store at level 0, which only an upgrade entry in
+    /// the log moves to a higher level.
     pub fn newest(seed: u128) -> Self {
         let mut store = Self::new(seed);
         store.cluster_raised(crate::raft::CLUSTER_VERSION, 0);
@@ -44,13 +52,17 @@ impl StateMachine for KvStore {
         Self::new(seed)
     }
 
-    /// Level 1 has all commands that release 0.1.4 lacks. It is frozen with cluster version 6. At level 2 a
-    /// transaction that meets a limit does nothing, limits are settings, and WATCH notices a key that came and went.
-    /// At level 3 XREADGROUP and XAUTOCLAIM leave no entry out in a transaction or a script, and a repair of shards
-    /// keeps the keys that it takes from a group.
+    /// The highest feature level that this build supports.
     ///
-    /// Below an operation's level, the store answers its opcode as a build without it does. So all builds
-    /// agree on any bytes in the log, and none has to halt at a client's malformed command.
+    /// * Level 1 adds all commands that release 0.1.4 lacks. It is frozen with cluster version 6.
+    /// * At level 2, a transaction that exceeds a limit changes nothing, the limits are settings, and WATCH
+    ///   detects a key that was created and deleted again.
+    /// * At level 3, XREADGROUP and XAUTOCLAIM never omit entries inside a transaction or a script, and a group
+    ///   keeps the keys that a shard repair takes away from it.
+    ///
+    /// While the store is below the level of an operation, it treats the opcode as unknown, exactly as an older
+    /// build does. All builds therefore agree on the result of any bytes in the log, and no node has to halt
+    /// because of a client's malformed command.
     const LEVEL: u64 = 3;
 
     fn raised(&mut self, level: u64) {
@@ -64,7 +76,8 @@ impl StateMachine for KvStore {
         self.first_deadline().map(|deadline| self.time.end(deadline))
     }
 
-    /// A key that expired at a date must not come back, so it has to be removed first.
+    /// Sets the offset of Unix time from log time. Refuses to move Unix time backwards while a key that expired
+    /// at an absolute time (as with EXPIREAT) is still stored, because that key would become visible again.
     fn correct_unix_time(&mut self, offset: i64) -> bool {
         if self.has_dates
             && offset < self.time.offset
@@ -81,7 +94,8 @@ impl StateMachine for KvStore {
     fn prolongs(command: &[u8]) -> bool {
         match command.split_first() {
             None | Some((&NOMINATION, _)) => false,
-            // A key that lives at the release of its slot lives on at the target.
+            // A shard admin command may release a slot for migration. A key that has not expired at the release
+            // lives on in the target group.
             Some((&news::WRITE, all)) => matches!(news::Kind::split(all), Some((news::Kind::Order, _))),
             Some((&pipeline::WRITES, commands)) => fields(commands).any(Self::prolongs),
             Some(_) => {
@@ -90,13 +104,14 @@ impl StateMachine for KvStore {
         }
     }
 
-    /// Removes expired keys. That only frees memory: commands do not see them anyway.
+    /// Removes at most `most` expired keys and fields. This only frees memory, because commands already ignore
+    /// expired data.
     fn expire(&mut self, context: Context, most: usize) {
         self.time.log_ms = context.unix_ms;
         self.remove_expired(most);
     }
 
-    /// Runs an encoded command, or answers an encoded read as of its entry.
+    /// Runs an encoded write. An encoded read is answered from the state as of its log entry.
     fn apply(&mut self, context: Context, command: &[u8], out: &mut Vec<u8>) {
         self.command_limits.is_kept = true;
         run(self, context, command, Asker::Whole, out);
@@ -165,9 +180,11 @@ impl StateMachine for KvStore {
         }
     }
 
-    /// Prefetches the first key of each command, in the database of the first one.
+    /// Loads the first key of each command into the CPU cache. All keys are looked up in the database of the
+    /// first command.
     fn prefetch<'a>(&self, mut commands: impl Iterator<Item = &'a [u8]>) {
-        // A single command has no other search to overlap with.
+        // Prefetching only helps if the cache misses of several lookups overlap, so skip it for a single
+        // command.
         if let (Some(first), Some(second)) = (commands.next(), commands.next()) {
             let keys = [first, second].into_iter().chain(commands).filter_map(likely_key);
             Prefix::strip(first).0.db(self).prefetch(keys);
@@ -198,7 +215,7 @@ impl StateMachine for KvStore {
     fn usage(&self) -> Usage {
         let [hits, misses] = [&self.hits, &self.misses].map(|count| count.load(Ordering::Relaxed) as u64);
         let mut other_databases = [StateSize::default(); DATABASES - 1];
-        // This runs after every step, and most stores use only database 0.
+        // Fast path: this function runs after every step, and most stores use only database 0.
         if self.db(DbIndex::DEFAULT).len() < self.len() {
             for (size, db) in
                 other_databases.iter_mut().zip(DbIndex::all().skip(1).map(|index| self.db(index)))
@@ -222,7 +239,8 @@ impl StateMachine for KvStore {
         if self.has(level::NOMINATIONS) { Some(self) } else { None }
     }
 
-    /// Only an empty store changes its order: cursors of SCAN would skip keys.
+    /// Enables scripts at cluster version 5, and switches an empty store to ordering its keys by hash slot. A
+    /// store that has keys keeps its order, because reordering would make running SCAN cursors skip keys.
     fn cluster_raised(&mut self, cluster: u16, secret: u128) {
         if Version::new(cluster, 0).has_scripts()
             && !mem::replace(&mut self.has_scripts, true)
@@ -287,7 +305,7 @@ impl StateMachine for KvStore {
     }
 }
 
-/// The key that a command will probably need first.
+/// Returns the key that a command will probably access first, for prefetching.
 #[inline]
 fn likely_key(command: &[u8]) -> Option<&[u8]> {
     table::first_key(command).or_else(|| match Prefix::strip(command).1.split_first()? {
@@ -298,7 +316,7 @@ fn likely_key(command: &[u8]) -> Option<&[u8]> {
     })
 }
 
-/// Applies the command of an entry.
+/// Applies the encoded command of a log entry, and dispatches it by its opcode.
 #[inline(always)]
 fn run(store: &mut KvStore, at: Context, command: &[u8], asker: Asker, out: &mut Vec<u8>) -> Answer {
     store.time.log_ms = at.unix_ms;
@@ -325,7 +343,7 @@ fn run(store: &mut KvStore, at: Context, command: &[u8], asker: Asker, out: &mut
     Answer::Appended
 }
 
-/// Answers GET without a copy of a long value. `None` for any other query.
+/// Answers a GET without copying a long value. Returns `None` if `query` is any other command.
 #[inline(always)]
 fn answer_get(store: &KvStore, query: &[u8], in_chunks: bool, out: &mut Vec<u8>) -> Option<Answer> {
     let (db, arguments) = match query {
@@ -341,7 +359,8 @@ fn answer_get(store: &KvStore, query: &[u8], in_chunks: bool, out: &mut Vec<u8>)
     Some(Get::answer(db, whole::<Get>(arguments).ok()?, in_chunks, out))
 }
 
-/// Answers a read that is an entry by itself.
+/// Answers a read that has a log entry of its own. The read is skipped if no client of this node waits for the
+/// reply.
 #[inline(never)]
 fn answer_entry(store: &KvStore, at: Context, query: &[u8], asker: Asker, out: &mut Vec<u8>) -> Answer {
     match asker {
@@ -354,7 +373,8 @@ fn answer_entry(store: &KvStore, at: Context, query: &[u8], asker: Asker, out: &
     Answer::Appended
 }
 
-/// Answers a query that may have a long reply: a listing or a pipeline. `None` for any other.
+/// Answers a query whose reply may have to be streamed in chunks: a listing such as LRANGE, or a pipeline of
+/// reads. Returns `None` for any other query.
 #[inline(never)]
 fn answer_listings(store: &KvStore, at: Context, query: &[u8], out: &mut Vec<u8>) -> Option<Answer> {
     let answer = match query.split_first()? {
@@ -377,8 +397,11 @@ fn answer_listings(store: &KvStore, at: Context, query: &[u8], out: &mut Vec<u8>
     }))
 }
 
-/// The work of a transaction, a pipeline, a script's effects, a probe or a command with a prefix. Inlined, its
-/// loops would make every single command save their registers.
+/// Estimates the work of a transaction, a pipeline, a script's effects, a probe or a command with a prefix, in
+/// nanoseconds.
+///
+/// This is a separate function for speed: if its loops were inlined, the common path for plain commands would
+/// also have to save their registers.
 #[inline(never)]
 fn work_of_several(store: &KvStore, command: &[u8]) -> u64 {
     match command.split_first() {
@@ -393,7 +416,9 @@ fn work_of_several(store: &KvStore, command: &[u8]) -> u64 {
     }
 }
 
-/// The work of a command, if even a single element may take long. Usually that is not worth a lookup.
+/// Estimates the work of a command when the store or the command contains very long values, so that even one
+/// element may take long to copy. The estimate needs key lookups, which are not worth their cost in the usual
+/// case.
 #[cold]
 fn work_beside_long_values(store: &KvStore, command: &[u8]) -> u64 {
     let cost = |packed| table::cost_now(store, packed, u64::MAX).max(work_of_long_element(store, packed));
@@ -410,7 +435,8 @@ fn work_beside_long_values(store: &KvStore, command: &[u8]) -> u64 {
     }
 }
 
-/// Estimates take the average element. This is the work of the longest, in the first key or in one that is awaited.
+/// Estimates the work of handling the longest element in the command's first key, or in a key that the command
+/// blocks on. The ordinary estimates assume an element of average size, and would miss it.
 fn work_of_long_element(store: &KvStore, command: &[u8]) -> u64 {
     let (db, mut longest) = (Prefix::strip(command).0.db(store), 0);
     let mut look = |key: &[u8]| {
@@ -422,7 +448,8 @@ fn work_of_long_element(store: &KvStore, command: &[u8]) -> u64 {
     2 * longest as u64
 }
 
-/// The name and the first key of a command, whose end may be missing.
+/// Returns the name and the first key of an encoded command, followed by `...`. This works even if the end of
+/// `packed` is cut off.
 fn first_args(packed: &[u8]) -> Vec<Bytes> {
     let name = match packed.first().map(|opcode| opcode & !READ_BIT) {
         Some(transaction::WRITES | scripted::TRANSACTION) => "EXEC",
@@ -436,9 +463,11 @@ fn first_args(packed: &[u8]) -> Vec<Bytes> {
         .collect()
 }
 
-/// The arguments of an encoded command. Several commands can have the same encoding, such as INCR
-/// and INCRBY; then the most general one is returned. For joined commands, the result is only
-/// `EXEC` or `PIPELINE`. It is empty if the bytes are not a command of this build.
+/// Decodes an encoded command into its name and arguments.
+///
+/// Several commands can have the same encoding, such as INCR and INCRBY. In that case the most general command
+/// is returned. A transaction decodes to just `EXEC`, and a pipeline to just `PIPELINE`. The result is empty if
+/// this build does not know the command.
 pub fn words(packed: &[u8]) -> Vec<Bytes> {
     let argv = match packed.split_first() {
         Some((&(transaction::WRITES | transaction::READS), all)) => {

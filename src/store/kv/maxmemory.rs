@@ -1,4 +1,5 @@
-//! Refuses commands that add data while the store is above `maxmemory`.
+//! Enforces `maxmemory` before each write. While the store is above the limit, a command that adds data first
+//! evicts keys if the policy allows it, and is refused if that does not free enough memory.
 
 use alloc::vec::Vec;
 
@@ -6,8 +7,11 @@ use super::store::KvStore;
 use super::{reply, table, transaction};
 
 impl KvStore {
-    /// Whether a command is [served](Self::serves) and fits. If not, its reply is appended. As in Redis, the size before the command
-    /// counts, so the last write exceeds the limit.
+    /// Returns whether `command` may run: its keys must be [served](Self::serves) by this group, and
+    /// `maxmemory` must allow it. Otherwise appends the error to `out`.
+    ///
+    /// As in Redis, only the size before the command is checked, so the last accepted write may exceed the
+    /// limit.
     #[inline]
     pub(super) fn has_room_for(&mut self, command: &[u8], out: &mut Vec<u8>) -> bool {
         self.serves(command, out) && (self.is_within_limit() || self.make_room_for(command, out))

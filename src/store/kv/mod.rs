@@ -1,60 +1,70 @@
-//! The key-value state machine: the commands of Redis on an ordered copy-on-write tree.
+//! The key-value state machine: Redis commands on an ordered copy-on-write tree.
 //!
-//! A command takes three steps, on different machines:
+//! Every node must run the same command with the same result, and an invalid command should not cost a log
+//! entry. A command is therefore handled in three stages, which may run on different machines:
 //!
-//! 1. [`parse()`], on the node that the client is connected to, checks a RESP command as Redis
-//!    does, and encodes it in a few bytes. It refuses everything that can be refused without
-//!    reading the data, before that costs a log entry.
-//! 2. [`KvStore::apply`](crate::replica::StateMachine::apply), on every node, runs the encoded
-//!    command of a log entry. It validates the bytes again, and replies in RESP3.
-//! 3. [`KvStore::query`](crate::replica::StateMachine::query) answers an encoded read from the
-//!    current state.
+//! 1. [`parse()`] runs on the node that the client is connected to. It checks a RESP command as Redis does, and
+//!    encodes it in a few bytes. It rejects everything that can be rejected without reading the data.
+//! 2. [`KvStore::apply`](crate::replica::StateMachine::apply) runs the encoded command of a log entry, on every
+//!    node. It validates the bytes again, and replies in RESP3.
+//! 3. [`KvStore::query`](crate::replica::StateMachine::query) answers an encoded read from the current state.
 //!
 //! # The files
 //!
-//! Each line imports only from the lines below it.
+//! The list goes from the highest layer to the lowest, and imports mostly point downwards. There are
+//! exceptions: for example, the command families take their timeouts from `blocking`, and `store` holds the
+//! state that `shard` defines.
 //!
 //! ```text
-//! machine              the StateMachine trait
-//! blocking             what blocking commands wait for; their families take the timeout from here
-//! pipeline, maxmemory  short commands that travel together; the refusal of writes above the limit
-//! selection            a command for a database, for programs without a gateway
-//! transaction          commands that run as one entry
-//! effects, scripted    what a script did, as an entry; commands for the runner of scripts
-//! table                all commands and operations, by name and by opcode
-//! prefix               the database and the protocol of a command
-//! keys/, generic/      commands for any key, and those that look into any value: one file a family
-//! hyperloglog/, geo/   counters within strings; places within sorted sets
-//! strings/, hashes/, lists/, sets/, sorted_sets/, streams/      the commands of each type
-//! collections/         what the last five share: listings, scans, scores, random ranks
-//! dump/                keys outside a store, and Redis's format for them
-//! encoding/            opcodes, arguments and costs
-//! store/               databases, values, collections, deadlines, events, the digest and snapshots
-//! reply, number, limits
+//! machine         the implementation of the StateMachine trait
+//! blocking        which keys a blocking command waits for, and whether it is ready
+//! shard/          the shard table, the SHARD commands, and redirects for keys of other groups
+//! pipeline        short commands joined into one entry; pipeline/reads has the reads among writes
+//! maxmemory       the refusal of writes while the data exceeds the limit
+//! returns         how much stored data the reply to a write can contain
+//! selection       encoding for a given database, for programs without a gateway
+//! transaction     MULTI, EXEC and WATCH: commands that run as one entry
+//! effects         the writes and the reply of a script, as a log entry
+//! scripted        the encoding of commands for the script runner
+//! script_flags    the flags in the first line of a script
+//! table           the lookup of all commands by name, and of all operations by opcode
+//! prefix          the database and the RESP version of an encoded command
+//! keys/           commands for keys of any type, with one file for each family of commands
+//! generic/        commands that look into values of several types, such as SORT and OBJECT
+//! hyperloglog/    HyperLogLogs, which are stored as strings
+//! geo/            geo points, which are stored in sorted sets
+//! strings/, hashes/, lists/, sets/, sorted_sets/, streams/     the commands of each type
+//! collections/    what the five collection types share: listings, scans, scores, random sampling
+//! dump/           keys outside a store, and Redis's format for them
+//! encoding/       opcodes, arguments and cost estimates
+//! store/          the data: databases, values, expiry, eviction, events, the digest and snapshots
+//! reply, number   the writing of RESP replies; the parsing and formatting of numbers
+//! limits, level   the limits of one command; the feature level that each feature needs
+//! tests, tests/   the test client, and tests of the state machine as a whole
 //! ```
 //!
-//! # A new command
+//! # Adding a command
 //!
-//! It lives in the file of its family. `strings/counters.rs` is a short example.
+//! A command is defined in the file of its family. `strings/counters.rs` is a short example.
 //!
-//! 1. Write an `Operation` with an unused opcode, the store's current level, a cost, and a tuple of
-//!    `Arguments`. The tuple packs and unpacks itself, and gives the words for the slow log.
-//! 2. Implement `Read` or `Write`. It gets a handle on one database, and reaches a key through a
-//!    typed accessor such as `db.string(key)?`, which answers `WRONGTYPE` for another type.
-//! 3. Add a row to `COMMANDS`, with the same level. Its parser is `positional` if clients send the
-//!    tuple as it is. Otherwise it reads the options with a `Parser`, and calls `encode`.
-//! 4. Add the operation and an example line to `FAMILY`. A new family is one more line in `table.rs`.
+//! 1. Write an `Operation` with an unused opcode, the store's current feature level, a cost, and a tuple of
+//!    `Arguments`. The tuple encodes and decodes itself, and provides the arguments that the slow log shows.
+//! 2. Implement `Read` or `Write`. The implementation gets a handle on one database, and reaches a key through
+//!    a typed accessor such as `db.string(key)?`, which answers `WRONGTYPE` for another type.
+//! 3. Add a command spec to `COMMANDS`, with the same feature level. Its parser is `positional` if clients send
+//!    the tuple as it is. Otherwise the parser reads the options with a `Parser`, and calls `encode`.
+//! 4. Add the operation and an example line to `FAMILY`. A new family needs one more line in `table.rs`.
 //!
-//! `COMMAND`, ACL rules, transactions, pipelines, scripts and `maxmemory` follow from these rows. Test
-//! the replies in the same file, and against Redis in `driver/tests/compare`. After a release, an
-//! opcode's layout, cost and meaning never change.
+//! `COMMAND`, ACL rules, transactions, pipelines, scripts and `maxmemory` all work from these specs. Test the
+//! replies in the same file, and against Redis in `driver/tests/compare`. After a release, an opcode's layout,
+//! cost and meaning never change.
 //!
-//! # A new type
+//! # Adding a type
 //!
-//! A type with many elements is a `Kind` of collection: see `store/collection/mod.rs`. It gets the tree, the
-//! digest, snapshots, copies and drops from there, and adds a file with what it reads and changes. Any other
-//! type is a variant of `Value` in `store/value.rs`. Its commands get a folder beside `strings/`, and one line
-//! in `table.rs`. The commands in `keys/` stay as they are.
+//! A type with many elements is a `Kind` of collection: see `store/collection/mod.rs`. That module provides the
+//! tree, the digest, snapshots, copying and dropping, so the type only adds a file with its own reads and
+//! writes. Any other type is a variant of `Value` in `store/value.rs`. The commands of a new type get a folder
+//! beside `strings/`, and one line in `table.rs`. The commands in `keys/` need no change.
 
 mod blocking;
 mod collections;

@@ -3,8 +3,8 @@
 use alloc::vec::Vec;
 use core::fmt::{self, Write};
 
-/// Reads a 64-bit integer in canonical decimal form: what [`Decimal`] writes and nothing else, so neither spaces, `+`,
-/// leading zeros nor `-0`.
+/// Parses a 64-bit integer in canonical decimal form, which is exactly what [`Decimal`] writes. Rejects spaces,
+/// `+`, leading zeros and `-0`.
 pub(super) fn parse_i64(text: &[u8]) -> Option<i64> {
     let (negative, digits) = match text {
         [b'-', rest @ ..] => (true, rest),
@@ -15,15 +15,15 @@ pub(super) fn parse_i64(text: &[u8]) -> Option<i64> {
         [b'1'..=b'9', ..] if digits.len() <= 19 => {}
         _ => return None,
     }
-    // Nineteen digits cannot overflow 64 bits without a sign.
+    // The wrapping operations never wrap: at most 19 digits always fit into a `u64`.
     let magnitude = digits.iter().try_fold(0_u64, |sum, digit| {
         digit.is_ascii_digit().then(|| sum.wrapping_mul(10).wrapping_add(u64::from(digit - b'0')))
     })?;
     if negative { 0_i64.checked_sub_unsigned(magnitude) } else { i64::try_from(magnitude).ok() }
 }
 
-/// Reads a SCAN cursor as `strtoul` does, whose leniency Redis's clients may rely on: a sign is allowed, and no digits
-/// at all are 0. A NUL ends the text.
+/// Parses a SCAN cursor as C's `strtoul` does, because Redis clients may rely on its leniency. A sign is
+/// allowed, an empty text is 0, and a NUL byte ends the text.
 pub(super) fn parse_cursor(text: &[u8]) -> Option<u64> {
     let text = text.split(|&byte| byte == 0).next().unwrap_or_default();
     let (negative, digits) = match text {
@@ -42,8 +42,8 @@ pub(super) fn parse_cursor(text: &[u8]) -> Option<u64> {
     Some(if negative { magnitude.wrapping_neg() } else { magnitude })
 }
 
-/// Reads a float as `strtod` does, in decimal or hexadecimal form. NaN is `None`. A number that is too large
-/// or too small becomes infinite or 0.
+/// Parses a float as C's `strtod` does, in decimal or hexadecimal form. Returns `None` for NaN. A number that
+/// is too large becomes infinite, and a number that is too small becomes 0.
 pub(super) fn parse_double(text: &[u8]) -> Option<f64> {
     let text = core::str::from_utf8(text).ok()?;
     text.parse().ok().or_else(|| parse_hexadecimal(text)).filter(|number: &f64| !number.is_nan())
@@ -66,7 +66,8 @@ fn parse_hexadecimal(text: &str) -> Option<f64> {
     Some(if text.starts_with('-') { -value } else { value })
 }
 
-/// Appends the shortest text that is read as `value`, with an exponent where Redis 7.2 has one.
+/// Appends the shortest text that parses back to `value`. Uses exponent notation in the same cases as Redis
+/// 7.2.
 pub fn write_double(out: &mut Vec<u8>, value: f64) {
     struct Text<'a>(&'a mut Vec<u8>);
     impl Write for Text<'_> {
@@ -79,7 +80,7 @@ pub fn write_double(out: &mut Vec<u8>, value: f64) {
     if (integer as f64).to_bits() == value.to_bits() && integer.unsigned_abs() <= 1 << 62 {
         return out.extend_from_slice(Decimal::signed(integer).as_bytes());
     }
-    // Most scores are in this range, which has no exponent.
+    // Fast path: most scores are in this range, which is written without an exponent.
     if (1.0..1e15).contains(&value.abs()) || !value.is_normal() && !value.is_subnormal() {
         let _ = write!(Text(out), "{value}");
         return;
@@ -94,7 +95,7 @@ pub fn write_double(out: &mut Vec<u8>, value: f64) {
         if is_plain { write!(Text(out), "{value}") } else { write!(Text(out), "{mantissa}e{exponent:+}") };
 }
 
-/// A 64-bit integer in decimal, without an allocation.
+/// The decimal text of a 64-bit integer, formatted without a heap allocation.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Decimal {
     text: [u8; 20],
@@ -102,10 +103,11 @@ pub(super) struct Decimal {
 }
 
 impl Decimal {
-    /// The decimal form of `value`.
+    /// Formats a signed integer in decimal.
     pub(super) fn signed(value: i64) -> Self {
         let mut decimal = Self::unsigned(value.unsigned_abs());
-        // A negative magnitude has at most 19 digits, which leaves room for the sign.
+        // The magnitude of a negative `i64` has at most 19 digits, so the 20-byte buffer has space for the
+        // sign.
         if value < 0
             && let Some(start) = decimal.start.checked_sub(1)
             && let Some(place) = decimal.text.get_mut(start)
@@ -116,7 +118,7 @@ impl Decimal {
         decimal
     }
 
-    /// The decimal form of `value`.
+    /// Formats an unsigned integer in decimal.
     pub(super) fn unsigned(mut value: u64) -> Self {
         let mut decimal = Self { text: [b'0'; 20], start: 20 };
         for (at, place) in decimal.text.iter_mut().enumerate().rev() {
@@ -130,7 +132,7 @@ impl Decimal {
         decimal
     }
 
-    /// The digits.
+    /// Returns the formatted text: the digits, and a minus sign if the number is negative.
     pub(super) fn as_bytes(&self) -> &[u8] {
         self.text.get(self.start..).unwrap_or_default()
     }
@@ -141,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_canonical_integers_are_integers() {
+    fn parse_i64_accepts_only_canonical_decimal_integers() {
         for good in ["0", "1", "-1", "10", "9223372036854775807", "-9223372036854775808"] {
             assert_eq!(parse_i64(good.as_bytes()), good.parse().ok(), "{good}");
         }
@@ -170,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn decimals_are_what_the_standard_library_writes() {
+    fn decimal_formatting_matches_the_standard_library() {
         for value in [0, 1, -1, 9, 10, -10, 99, 100, i64::MAX, i64::MIN, i64::MIN + 1] {
             assert_eq!(Decimal::signed(value).as_bytes(), value.to_string().as_bytes());
         }
@@ -180,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn cursors_are_read_as_strtoul_does() {
+    fn scan_cursors_are_parsed_like_strtoul() {
         assert_eq!(parse_cursor(b"18446744073709551615"), Some(u64::MAX));
         assert_eq!(parse_cursor(b"18446744073709551616"), None);
         assert_eq!(parse_cursor(b"007"), Some(7));

@@ -1,11 +1,11 @@
-//! Pipelines: consecutive short commands of a client, joined into one.
+//! Pipelines: consecutive short commands of one client, joined into a single command.
 //!
-//! Sending a command through the cluster, as a request, a log entry and a reply, costs more than
-//! running it. A pipeline has this cost only once. It gives no additional guarantee: its commands
-//! are as independent as if they were sent one by one. The reply consists of their replies, one
-//! after the other.
+//! Sending a command through the cluster, as a request, a log entry and a reply, costs more than running it. A
+//! pipeline pays this cost only once. A pipeline gives no additional guarantee: its commands are as independent
+//! as if they had been sent one by one. The reply is the concatenation of their replies.
 //!
-//! From level 1 on, a pipeline of writes may contain [reads](reads).
+//! From feature level 1 on, a pipeline of writes may also contain [reads](reads), which `pipeline/reads.rs`
+//! handles.
 
 mod reads;
 
@@ -24,43 +24,50 @@ use super::store::{KvStore, Placed};
 use super::{level, lists, reply, streams, table};
 use crate::replica::{Answer, Context, EXPIRED_BY_ENTRY};
 
-/// The opcode of a pipeline of writes, and of one of reads.
+/// The opcode of a pipeline of writes. `READS` is the opcode of a pipeline of reads.
 pub(super) const WRITES: u8 = 0x41;
 pub(super) const READS: u8 = WRITES | READ_BIT;
 
-/// The number of keys that are prefetched together, in the database of the first one.
+/// The number of commands whose keys are prefetched together. All of these keys are looked up in the database
+/// of the first command.
 const AHEAD: usize = 32;
 
-/// Once the replies of a pipeline of reads have this many bytes, the remaining reads are left unanswered.
+/// The reply size in bytes at which a pipeline of reads stops, and leaves its remaining reads unanswered.
 const ENOUGH: usize = 1 << 20;
 
-/// Before level 2: once the replies to the writes of a pipeline have more bytes, its remaining pops are refused.
+/// Below feature level 2, once the replies to a pipeline's writes exceed this many bytes, its remaining pops
+/// are refused.
 const MOST_POPPED: usize = MAX_REPLY - MAX_VALUE;
 
 const POPPED_TOO_MUCH: &[u8] =
     b"ERR the replies before this one are too long together, and the command was not done: send it again";
 
-/// Whether an encoded command can be part of a pipeline. It must be cheap, apart from copying
-/// values, and a write must have a short reply, or be a pop of one element.
+/// Returns whether an encoded command can be part of a pipeline. The command must be cheap, apart from copying
+/// values. A write must also have a short reply, or pop a single element.
 pub fn may_join(packed: &[u8]) -> bool {
     table::find(packed).is_some_and(|(_, operation, arguments)| (operation.admits)(arguments, true))
 }
 
-/// Whether an encoded command pops one element: the only write of a pipeline whose reply may be long.
+/// Returns whether an encoded command pops one list element. Such a pop is the only write in a pipeline whose
+/// reply may be long.
 #[inline]
 pub(crate) fn is_pop(packed: &[u8]) -> bool {
     lists::is_pop(Prefix::strip(packed).1)
 }
 
-/// Whether [`is_pop`] or [`hides_entries`] may hold for a command. Most need only this one check.
+/// Returns whether [`is_pop`] or [`hides_entries`] may apply to a command. This is a fast filter: most commands
+/// need no further check.
 #[inline(always)]
 pub(crate) fn removes_items(packed: &[u8]) -> bool {
     let (_, command) = Prefix::strip(packed);
     lists::is_pop(command) || streams::adds(command) || streams::may_remove_newest(command, 0)
 }
 
-/// Whether `next` may remove entries that `earlier` commands add to a stream. It then begins another log entry,
-/// because blocked readers see only the states between two.
+/// Returns whether the command `next` may remove stream entries that the `earlier` commands of the pipeline
+/// add.
+///
+/// If so, `next` must go into a separate log entry. Blocked readers only see the state between log entries, so
+/// they would miss a stream entry that is added and removed within one.
 #[inline]
 pub(crate) fn hides_entries(earlier: &[Bytes], next: &[u8]) -> bool {
     let adds =
@@ -68,23 +75,25 @@ pub(crate) fn hides_entries(earlier: &[Bytes], next: &[u8]) -> bool {
     streams::may_remove_newest(Prefix::strip(next).1, earlier.len()) && earlier.iter().any(adds)
 }
 
-/// Joins commands into one. If the first one is a write, all must be writes, and the result is a
-/// write. Otherwise all must be reads. [`may_join`] must be true for each.
+/// Joins `commands` into one pipeline. If the first command is a write, all must be writes, and the result is a
+/// write. Otherwise all must be reads. [`may_join`] must be true for each command.
 ///
-/// The reply to writes contains one reply for each. The reply to reads may contain only the first
-/// ones, at least one, if all together would be too long. [`unanswered`] returns the others.
-/// A reply in [pieces](crate::replica::Answer::Pieces) is that of the first read alone.
+/// The reply to a pipeline of writes contains one reply for each command. If the replies to a pipeline of reads
+/// would be too long together, only the first reads are answered, but always at least one. [`unanswered`]
+/// returns the remaining reads. A reply that is streamed in [chunks](crate::replica::Answer::Pieces) answers
+/// only the first read.
 pub fn pipeline(commands: &[Bytes], space: &mut BytesMut) -> Bytes {
     join(commands, !commands.first().is_some_and(|first| is_read(first)), space)
 }
 
-/// Joins commands into a write, which may contain reads, or into a read.
+/// Encodes `commands` as a pipeline of writes if `is_write` is set, and as a pipeline of reads otherwise. A
+/// pipeline of writes may contain reads.
 pub(crate) fn join(commands: &[Bytes], is_write: bool, space: &mut BytesMut) -> Bytes {
     let room = commands.iter().map(|packed| Packer::room(packed)).sum();
     Packer::new(space, if is_write { WRITES } else { READS }, room).all(commands).finish()
 }
 
-/// A pipeline of reads without the first `answered` ones, or `None` if none are left.
+/// Returns the pipeline of reads that remains after its first `answered` reads, or `None` if no read remains.
 pub fn unanswered(pipeline: &[u8], answered: usize) -> Option<Bytes> {
     let (&op, commands) = pipeline.split_first()?;
     let mut from = Unpacker::new(commands);
@@ -95,20 +104,22 @@ pub fn unanswered(pipeline: &[u8], answered: usize) -> Option<Bytes> {
     Some(Packer::new(&mut BytesMut::new(), op, rest.len()).raw(rest).finish())
 }
 
-/// The commands of a pipeline of writes; `None` for any other command.
+/// Splits a pipeline of writes into its encoded commands. Returns `None` if `packed` is any other command.
 #[doc(hidden)]
 pub fn pipelined(packed: &[u8]) -> Option<Vec<Bytes>> {
     let commands = unpack(packed.strip_prefix(&[WRITES])?)?;
     Some(commands.map(Bytes::copy_from_slice).collect())
 }
 
-/// The commands of a pipeline, without its opcode.
+/// Decodes the commands of a pipeline from the bytes after its opcode. Returns `None` if the bytes are
+/// malformed, or contain no commands or too many.
 pub(super) fn unpack(packed: &[u8]) -> Option<Fields<'_>> {
     let commands = Unpacker::new(packed).all_bytes()?;
     (1..=MAX_PIPELINE).contains(&commands.len()).then_some(commands)
 }
 
-/// Runs a pipeline of writes, and answers its reads as far as `asker` needs that.
+/// Runs a pipeline of writes. The reads among them are answered only if `asker` says that a client waits for
+/// the reply.
 #[inline(never)]
 pub(super) fn run(
     store: &mut KvStore,
@@ -134,7 +145,8 @@ pub(super) fn run(
             continue;
         }
         store.placed = places[n % AHEAD];
-        // As before each entry, so that expired keys do not pile up when commands are joined.
+        // Remove a few expired keys before each command, as the replica does before each log entry. Otherwise
+        // expired keys would pile up when many commands share one entry.
         store.remove_expired(EXPIRED_BY_ENTRY);
         if reads.bytes_of_writes(out) > MOST_POPPED && store.command_limits.is_old && is_pop(packed) {
             reply::error(out, POPPED_TOO_MUCH);
@@ -146,8 +158,10 @@ pub(super) fn run(
     reads.finish(at, out)
 }
 
-/// Answers a pipeline of reads, or its first ones. A long listing ends the answer. If that is the first read,
-/// it is returned, and the caller answers it alone.
+/// Answers the reads of a pipeline in order, and stops early if the replies become too long.
+///
+/// A read with a long reply, such as a large LRANGE, also ends the answer. If it is the first read, it is
+/// returned, and the caller answers it on its own.
 #[inline(never)]
 pub(super) fn answer<'a>(
     store: &KvStore,
@@ -176,13 +190,14 @@ pub(super) fn answer<'a>(
     Ok(None)
 }
 
-/// Such a read refuses to run in a pipeline only if its reply is long.
+/// Returns whether `packed` is a read that may be in a pipeline and can stream its reply in chunks. Such a read
+/// fails inside a pipeline only if its reply is too long.
 #[cold]
 fn is_joinable_listing(store: &KvStore, packed: &[u8]) -> bool {
     table::find_at(packed, store.level).is_some_and(|(_, row, _)| row.in_chunks.is_some()) && may_join(packed)
 }
 
-/// About how many nanoseconds a pipeline of writes takes.
+/// Estimates the time to run a pipeline of writes, in nanoseconds.
 pub(super) fn work_of_writes(packed: &[u8]) -> u64 {
     unpack(packed).map_or(0, |commands| commands.len() as u64 * STORE + copying(packed.len()))
 }

@@ -1,16 +1,19 @@
-//! Replies in canonical RESP3, appended to a buffer.
+//! Functions that append replies to a buffer, in canonical RESP3.
 
 use alloc::vec::Vec;
 
 use super::number::{Decimal, write_double};
 use super::store::Text;
 
-/// The error of a command that `maxmemory` refuses.
+/// The error for a command that is refused because the data exceeds `maxmemory`.
 #[doc(hidden)]
 pub const OOM: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 
-/// The version of RESP that a client speaks. The gateway converts replies for RESP2, but it cannot tell which
-/// null is an array, or which array is flat there.
+/// The version of RESP that a client speaks.
+///
+/// The gateway converts RESP3 replies for RESP2 clients. The store still needs the version for two cases that
+/// the gateway cannot recognize: a null that is a null array in RESP2, and an array of pairs that is flat in
+/// RESP2.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum Protocol {
     Resp2,
@@ -18,42 +21,42 @@ pub(crate) enum Protocol {
     Resp3,
 }
 
-/// `+OK`.
+/// Appends the reply `+OK`.
 pub(super) fn ok(out: &mut Vec<u8>) {
     out.extend_from_slice(b"+OK\r\n");
 }
 
-/// RESP3's null.
+/// Appends a RESP3 null.
 pub(super) fn null(out: &mut Vec<u8>) {
     out.extend_from_slice(b"_\r\n");
 }
 
-/// A 64-bit integer.
+/// Appends a signed integer reply.
 pub(super) fn integer(out: &mut Vec<u8>, value: i64) {
     line(out, b':', Decimal::signed(value).as_bytes());
 }
 
-/// A number of things.
+/// Appends a count as an integer reply.
 pub(super) fn count(out: &mut Vec<u8>, value: usize) {
     line(out, b':', Decimal::unsigned(value as u64).as_bytes());
 }
 
-/// The head of an array of `len` values, which must follow.
+/// Appends the header of an array. The caller must then append `len` values.
 pub(super) fn array(out: &mut Vec<u8>, len: usize) {
     line(out, b'*', Decimal::unsigned(len as u64).as_bytes());
 }
 
-/// The head of a map of `len` pairs, which must follow.
+/// Appends the header of a map. The caller must then append `len` key-value pairs.
 pub(super) fn map(out: &mut Vec<u8>, len: usize) {
     line(out, b'%', Decimal::unsigned(len as u64).as_bytes());
 }
 
-/// The head of a set of `len` values, which must follow.
+/// Appends the header of a set. The caller must then append `len` values.
 pub(super) fn set(out: &mut Vec<u8>, len: usize) {
     line(out, b'~', Decimal::unsigned(len as u64).as_bytes());
 }
 
-/// The null that stands for a missing array.
+/// Appends the reply for a missing array: a null array in RESP2, and a plain null in RESP3.
 pub(super) fn null_array(out: &mut Vec<u8>, protocol: Protocol) {
     match protocol {
         Protocol::Resp2 => out.extend_from_slice(b"*-1\r\n"),
@@ -61,7 +64,8 @@ pub(super) fn null_array(out: &mut Vec<u8>, protocol: Protocol) {
     }
 }
 
-/// The head of an array of `len` pairs, each of which begins with [`pair`]. In RESP2 it is flat.
+/// Appends the header of an array of `len` pairs. The caller must begin each pair with [`pair`]. In RESP2 the
+/// array is flat, with `2 * len` values.
 pub(super) fn pairs(out: &mut Vec<u8>, protocol: Protocol, len: usize) {
     array(out, if protocol == Protocol::Resp2 { len.saturating_mul(2) } else { len });
 }
@@ -72,22 +76,22 @@ pub(super) fn pair(out: &mut Vec<u8>, protocol: Protocol) {
     }
 }
 
-/// A score.
+/// Appends a floating-point reply, such as a score.
 pub(super) fn double(out: &mut Vec<u8>, value: f64) {
     out.push(b',');
     write_double(out, value);
     out.extend_from_slice(b"\r\n");
 }
 
-/// One line of text that is a name or a state.
+/// Appends a simple string, such as a type name or a status. `text` must be a single line.
 pub(super) fn simple(out: &mut Vec<u8>, text: &[u8]) {
     line(out, b'+', text);
 }
 
-/// A string of any bytes.
+/// Appends a bulk string, which may contain any bytes.
 pub(super) fn bulk(out: &mut Vec<u8>, value: &[u8]) {
     let digit = |unit: u16| b'0' + (value.len() as u16 / unit % 10) as u8;
-    // A head of a known length is written without a call.
+    // Fast path: below 1,000 bytes, write the `$<length>` header inline.
     match value.len() {
         0..10 => out.extend_from_slice(&[b'$', digit(1), b'\r', b'\n']),
         10..100 => out.extend_from_slice(&[b'$', digit(10), digit(1), b'\r', b'\n']),
@@ -100,24 +104,25 @@ pub(super) fn bulk(out: &mut Vec<u8>, value: &[u8]) {
 
 #[inline(never)]
 fn long_head(out: &mut Vec<u8>, len: usize) {
-    // Otherwise the last two bytes would double the buffer of a long value, and copy it.
+    // Reserve space for the whole string up front. Otherwise the final CRLF could double the buffer, which
+    // would copy the long value again.
     out.reserve(len + 32);
     bulk_head(out, len);
 }
 
-/// The head of a string of `len` bytes, which must follow with the end of their line.
+/// Appends the header of a bulk string. The caller must then append `len` bytes and a CRLF.
 pub(super) fn bulk_head(out: &mut Vec<u8>, len: usize) {
     line(out, b'$', Decimal::unsigned(len as u64).as_bytes());
 }
 
-/// Some bytes of a stored string.
+/// Appends the bytes in `range` of a stored string as a bulk string.
 pub(super) fn part(out: &mut Vec<u8>, text: Text<'_>, range: core::ops::Range<usize>) {
     long_head(out, range.len());
     text.chunks(range).for_each(|chunk| out.extend_from_slice(chunk));
     out.extend_from_slice(b"\r\n");
 }
 
-/// A stored string, or null if there is none.
+/// Appends a stored string as a bulk string, or null if `text` is `None`.
 #[inline]
 pub(super) fn text_or_null(out: &mut Vec<u8>, text: Option<Text<'_>>) {
     match text {
@@ -127,7 +132,7 @@ pub(super) fn text_or_null(out: &mut Vec<u8>, text: Option<Text<'_>>) {
     }
 }
 
-/// A string, or null if there is none.
+/// Appends `value` as a bulk string, or null if it is `None`.
 #[inline]
 pub(super) fn bulk_or_null(out: &mut Vec<u8>, value: Option<&[u8]>) {
     match value {
@@ -136,7 +141,7 @@ pub(super) fn bulk_or_null(out: &mut Vec<u8>, value: Option<&[u8]>) {
     }
 }
 
-/// An error; `text` begins with its code and is one line.
+/// Appends an error reply. `text` must be a single line that begins with the error code.
 pub(super) fn error(out: &mut Vec<u8>, text: &[u8]) {
     line(out, b'-', text);
 }

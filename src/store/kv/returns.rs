@@ -1,30 +1,31 @@
-//! How much stored data the reply to a write can contain.
+//! Classifies a write by how much stored data its reply can contain.
 //!
-//! The gateway reserves memory for such a reply before it lets the write run. The answer here only
-//! steers that reservation on one node, so it is not part of the replicated state and may change.
+//! The gateway reserves memory for such a reply before it lets the write run. The classification only affects
+//! that reservation on one node, so it is not part of the replicated state and may change between releases.
 
 use super::encoding::READ_BIT;
 use super::{scripted, table, transaction};
 
-/// What the reply to a write contains at most.
+/// The largest amount of stored data that the reply to a write can contain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Returns {
     /// No stored data: a status or a number, as for `SET` and `DEL`.
     Status,
-    /// One value or element, as for `GETDEL` and `BLPOP`.
+    /// A single value or element, as for `GETDEL` and `BLPOP`.
     Element,
-    /// Any number of them, as for `LPOP key 1000` and for scripts.
+    /// Any number of values or elements, as for `LPOP key 1000` and for scripts.
     Many,
 }
 
 impl Returns {
-    /// For a pop of `count` elements.
+    /// Classifies a pop of `count` elements.
     pub(super) const fn of_count(count: u64) -> Self {
         if count > 1 { Self::Many } else { Self::Element }
     }
 }
 
-/// What an encoded write returns. A transaction counts as its most demanding command.
+/// Returns how much stored data the reply to an encoded write can contain. A transaction gets the largest class
+/// among its commands.
 pub(crate) fn returns(packed: &[u8]) -> Returns {
     match packed.split_first() {
         Some((opcode, rest)) if matches!(opcode & !READ_BIT, transaction::WRITES | scripted::TRANSACTION) => {
@@ -38,7 +39,8 @@ fn of_command(packed: &[u8]) -> Returns {
     match table::find(packed) {
         Some(_) if scripted::is_read(packed) => Returns::Many,
         Some((_, operation, arguments)) => (operation.returns)(arguments),
-        // The runner of scripts also handles PUBLISH, SCRIPT and FUNCTION, whose replies are short.
+        // Among the commands for the script runner, only EVAL, FCALL and their variants return stored data.
+        // PUBLISH, SCRIPT and FUNCTION have short replies.
         None => match scripted::each_arg(packed).next().and_then(|name| name.get(..4)) {
             Some(name) if name.eq_ignore_ascii_case(b"eval") || name.eq_ignore_ascii_case(b"fcal") => {
                 Returns::Many

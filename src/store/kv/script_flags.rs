@@ -1,4 +1,5 @@
-//! The first line of a script: `#!lua flags=no-writes,allow-oom`.
+//! Parses the flags that a script declares in its shebang line, such as `#!lua flags=no-writes,allow-oom`, and
+//! the flags of library functions.
 
 use alloc::format;
 use alloc::string::String;
@@ -7,22 +8,25 @@ use bytes::Bytes;
 
 use super::{Sha, Sources};
 
-/// The flags that a function of a library may declare. The store keeps a bit for each, the lowest for the first.
+/// The flags that a library function may declare. The store keeps them as a bit mask, in which bit `i` stands
+/// for entry `i` of this array.
 pub(crate) const FUNCTION_FLAGS: [&str; 5] =
     ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
 
-/// The longest text of a script, in bytes.
+/// The maximum length of a script's source text, in bytes.
 pub const MAX_TEXT: usize = 1 << 20;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Flags {
-    /// Whether there is such a line. The script is then refused before it runs, not at its first write.
+    /// Whether the script has a shebang line. If so, and it may write while writes are not allowed, it is
+    /// refused before it runs instead of at its first write.
     pub(crate) are_declared: bool,
     pub(crate) no_writes: bool,
     pub(crate) allow_oom: bool,
 }
 
-/// The flags and the rest of the text, or Redis's error.
+/// Splits a script into the flags of its shebang line and the remaining text. Returns the same error text as
+/// Redis if the line is invalid.
 pub(crate) fn split(text: &[u8]) -> Result<(Flags, &[u8]), String> {
     let mut flags = Flags { are_declared: text.starts_with(b"#!"), ..Flags::default() };
     if !flags.are_declared {
@@ -55,7 +59,8 @@ pub(crate) fn flags_in(facts: &[u8]) -> impl Iterator<Item = &'static str> {
     (0..).zip(FUNCTION_FLAGS).filter(move |(at, _)| bits >> at & 1 == 1).map(|(_, name)| name)
 }
 
-/// Whether the code of an EVAL, EVALSHA or FCALL is known to have the flag `no-writes`.
+/// Returns whether the script or function that an EVAL, EVALSHA or FCALL calls is known to declare the flag
+/// `no-writes`.
 pub(crate) fn only_reads(sources: Option<&Sources>, command: &str, argv: &[Bytes]) -> bool {
     let of_text = |text: &Bytes| split(text).ok().map(|(flags, _)| flags.no_writes);
     let declared = argv.get(1).and_then(|code| match command {

@@ -1,13 +1,16 @@
-//! Commands for the [runner](crate::replica::Runner) of scripts. They travel between nodes, and the store
-//! itself refuses them like any unknown opcode.
+//! The encoding of commands for the script [runner](crate::replica::Runner).
+//!
+//! These commands are sent between nodes, but only the runner executes them. The store itself rejects them like
+//! any unknown opcode.
 //!
 //! ```text
-//! 0x44 · word*              a command as the client sent it: EVAL, SCRIPT, PUBLISH, …
-//! 0x45 · …                  a transaction, as 0x40, that contains such commands
-//! 0x46 · rules · command    either of them, for a user with these ACL rules
+//! 0x44 · argument*          a command as the client sent it: EVAL, SCRIPT, PUBLISH, …
+//! 0x45 · …                  a transaction that contains such commands, with the layout of 0x40
+//! 0x46 · rules · command    either of the above, for a user with these ACL rules
 //! ```
 //!
-//! The highest bit is set in those that only read. The first form may have a `Prefix`, for its database.
+//! The highest bit of the opcode is set if the command only reads. The first form may have a `Prefix`, which
+//! selects its database.
 
 use alloc::vec::Vec;
 
@@ -31,7 +34,7 @@ pub(crate) fn is_script(packed: &[u8]) -> bool {
     }
 }
 
-/// An encoded command as a write or a read.
+/// Wraps an encoded command in `Call::Read` or `Call::Write`, according to the read bit of its opcode.
 pub(crate) fn call_of(packed: Bytes) -> Call {
     if is_read(&packed) { Call::Read(packed) } else { Call::Write(packed) }
 }
@@ -45,7 +48,8 @@ pub(crate) fn pack(argv: &[Bytes], writes: bool, space: &mut BytesMut) -> Call {
     call_of(Packer::new(space, if writes { WORDS } else { WORDS | READ_BIT }, room).all(argv).finish())
 }
 
-/// The prefix and the words of [`pack`], if a store at `level` knows that prefix.
+/// Decodes the prefix and the arguments of a command that [`pack`] encoded. Returns `None` for any other
+/// command, or if the prefix needs a higher feature level than `level`.
 pub(crate) fn words(packed: &Bytes, level: u64) -> Option<(Prefix, SmallVec<[Bytes; 8]>)> {
     let (prefix, command) = Prefix::strip(packed);
     let argv = behind(WORDS, command).filter(|_| prefix.level() <= level)?;
@@ -60,7 +64,7 @@ pub(crate) fn restrict(script: &[u8], rules: &[u8]) -> Bytes {
         .finish()
 }
 
-/// The rules of [`restrict`], if there are any, and the script.
+/// Undoes [`restrict`]: returns the ACL rules, if the command has any, and the script command without them.
 pub(crate) fn unrestrict(packed: &Bytes) -> (Option<&[u8]>, Bytes) {
     match behind(RESTRICTED, packed).map(Unpacker::new) {
         Some(mut from) => (Some(from.field().unwrap_or_default()), packed.slice_ref(from.rest())),
@@ -68,19 +72,20 @@ pub(crate) fn unrestrict(packed: &Bytes) -> (Option<&[u8]>, Bytes) {
     }
 }
 
-/// Copies of the beginnings of its first words. A transaction has none.
+/// Returns copies of the first 32 arguments of a script command, each truncated to 256 bytes. The result is
+/// empty for a transaction.
 pub(crate) fn first_args(packed: &Bytes) -> Vec<Bytes> {
     let (_, script) = unrestrict(packed);
     let argv = fields(behind(WORDS, Prefix::strip(&script).1).unwrap_or_default());
     argv.take(32).map(|arg| Bytes::copy_from_slice(&arg[..arg.len().min(256)])).collect()
 }
 
-/// The words of [`pack`]. Any other command has none.
+/// Iterates over the arguments of a command that [`pack`] encoded. Yields nothing for any other command.
 pub(super) fn each_arg(packed: &[u8]) -> impl Iterator<Item = &[u8]> {
     fields(behind(WORDS, Prefix::strip(packed).1).unwrap_or_default())
 }
 
-/// For the slow log.
+/// Returns the arguments that the slow log shows for a script command. A transaction is shown as `EXEC`.
 pub(super) fn shown(packed: &[u8]) -> Vec<Bytes> {
     words(&unrestrict(&Bytes::copy_from_slice(packed)).1, u64::MAX)
         .map_or_else(|| alloc::vec!["EXEC".into()], |(_, argv)| argv.into_vec())

@@ -1,4 +1,8 @@
-//! The tables of all commands and operations, made of those of the families.
+//! The lookup tables of all commands by name, and of all operations by opcode.
+//!
+//! A *command* is what a client sends, and an *operation* is its encoded form in the log. Each family of
+//! commands declares its own specs, and this file merges them at compile time. It also has the functions that
+//! parse a command, and that run or estimate an encoded operation.
 
 use alloc::vec::Vec;
 
@@ -14,7 +18,7 @@ use crate::command::{Call, CommandError, CommandInfo, position_by_name};
 use crate::replica::Context;
 use crate::time::Millis;
 
-/// The families of each folder.
+/// All command families, grouped by the folder that defines them.
 const FOLDERS: &[&[Family]] = &[
     KEYS_AND_STRINGS,
     &[collections::FAMILY],
@@ -47,7 +51,7 @@ const KEYS_AND_STRINGS: &[Family] = &[
     strings::ranges::FAMILY,
 ];
 
-/// The family with `before` others before it.
+/// Returns the command family at index `before`, counting through all folders. Returns `None` past the end.
 const fn nth_family(mut before: usize) -> Option<&'static Family> {
     let mut folder = 0;
     while folder < FOLDERS.len() {
@@ -72,7 +76,7 @@ const COUNT: usize = {
     count
 };
 
-/// An insertion sort of all rows.
+/// Returns all command specs sorted by name. Uses insertion sort, because it has to run at compile time.
 const fn sorted() -> [CommandInfo; COUNT] {
     let mut all = [FOLDERS[0][0].commands[0]; COUNT];
     let (mut len, mut family) = (0, 0);
@@ -122,19 +126,21 @@ static BY_OPCODE: [Option<&OperationSpec>; 256] = {
     all
 };
 
-/// The operation of an opcode. Transactions and pipelines, which contain others, are not among them.
+/// Returns the spec of the operation with this opcode. Transactions and pipelines, which contain other
+/// operations, are not in the table.
 pub(super) fn operation(opcode: u8) -> Option<&'static OperationSpec> {
     BY_OPCODE.get(usize::from(opcode)).copied().flatten()
 }
 
-/// The operation of encoded bytes without a prefix, and its arguments.
+/// Splits an encoded command that has no prefix into its operation spec and its encoded arguments.
 #[inline]
 pub(super) fn split(packed: &[u8]) -> Option<(&'static OperationSpec, &[u8])> {
     let (&opcode, arguments) = packed.split_first()?;
     Some((operation(opcode)?, arguments))
 }
 
-/// The same for bytes that may have a prefix. Only a command that has one pays for it.
+/// Splits an encoded command into its prefix, its operation spec and its encoded arguments. The lookup without
+/// a prefix comes first, so that only prefixed commands pay for parsing one.
 #[inline]
 pub(super) fn find(packed: &[u8]) -> Option<(Prefix, &'static OperationSpec, &[u8])> {
     if let Some((operation, arguments)) = split(packed) {
@@ -144,25 +150,27 @@ pub(super) fn find(packed: &[u8]) -> Option<(Prefix, &'static OperationSpec, &[u
     split(command).map(|(operation, arguments)| (prefix, operation, arguments))
 }
 
-/// The same, if the operation and its prefix exist at `level`.
+/// Like `find`, but returns `None` if the operation or its prefix needs a higher feature level than `level`.
 #[inline]
 pub(super) fn find_at(packed: &[u8], level: u64) -> Option<(Prefix, &'static OperationSpec, &[u8])> {
     find(packed).filter(|(prefix, operation, _)| operation.level.max(prefix.level()) <= level)
 }
 
-/// Whether an encoded command exists at `level`, and may add data.
+/// Returns whether an encoded command may add data. Returns false if the command does not exist at the feature
+/// level `level`.
 pub(super) fn grows(packed: &[u8], level: u64) -> bool {
     find_at(packed, level).is_some_and(|(_, operation, _)| operation.grows)
 }
 
-/// The first key of an encoded command, if that is quickly found.
+/// Returns the first key of an encoded command, if the key is at a fixed offset and can be found without
+/// decoding the other arguments.
 pub(super) fn first_key(packed: &[u8]) -> Option<&[u8]> {
     let (_, operation, arguments) = find(packed)?;
     Unpacker::new(arguments.get(operation.key_at?..)?).key()
 }
 
-/// Runs an encoded write. `is_joined`: as part of a pipeline. An error means that nothing was done
-/// or answered.
+/// Runs an encoded write, and appends its reply to `out`. `is_joined` is true if the write is part of a
+/// pipeline. On an error, nothing was changed and no reply was appended.
 pub(super) fn write(
     store: &mut KvStore,
     at: Context,
@@ -197,7 +205,7 @@ fn write_prefixed(
     Some(run(&mut prefix.db_mut(store, version), arguments, is_joined, out))
 }
 
-/// Answers an encoded read, as [`write`] runs a write.
+/// Answers an encoded read, and appends its reply to `out`. The parameters and errors are as for [`write`].
 #[inline]
 pub(super) fn read(store: &KvStore, at: Context, packed: &[u8], is_joined: bool, out: &mut Vec<u8>) -> Done {
     if !store.serves(packed, out) {
@@ -215,7 +223,8 @@ pub(super) fn read(store: &KvStore, at: Context, packed: &[u8], is_joined: bool,
     }
 }
 
-/// Answers a read on which writes may rely. It fails for a limit rather than leave anything out.
+/// Answers a read inside a transaction or a script, where later writes may rely on its reply. At a limit, the
+/// read fails instead of returning a partial result.
 pub(super) fn read_whole(store: &mut KvStore, at: Context, packed: &[u8], out: &mut Vec<u8>) -> Done {
     store.is_all_or_nothing = true;
     let done = read(store, at, packed, false, out);
@@ -223,8 +232,10 @@ pub(super) fn read_whole(store: &mut KvStore, at: Context, packed: &[u8], out: &
     done
 }
 
-/// Runs a write on whose reply later writes may rely, as an XTRIM relies on the XREADGROUP before it. The write may
-/// meet a limit after it has changed data, so the caller must then roll the store back, or drop it.
+/// Runs a write inside a transaction or a script, where later writes may rely on its reply. For example, an
+/// XTRIM may assume that the XREADGROUP before it has delivered all entries.
+///
+/// The write may hit a limit after it has changed data. The caller must then roll the store back, or drop it.
 #[inline]
 pub(super) fn write_whole(store: &mut KvStore, at: Context, packed: &[u8], out: &mut Vec<u8>) -> Done {
     store.is_all_or_nothing = store.has(super::level::WHOLE_DELIVERIES);
@@ -247,12 +258,13 @@ fn read_prefixed(
     Some(run(prefix.db(store).at(now_ms), arguments, is_joined, out))
 }
 
-/// About how many nanoseconds an encoded command takes. 0 if it is not in the table.
+/// Estimates the time to run an encoded command, in nanoseconds. Returns 0 if the command is not in the table.
 pub(super) fn work(store: &KvStore, packed: &[u8]) -> u64 {
     find(packed).map_or(0, |(prefix, operation, arguments)| (operation.work)(prefix.db(store), arguments))
 }
 
-/// What an encoded command costs with the data as it is. Above `most`, the estimate takes the time to be exact.
+/// Estimates the cost of an encoded command on the current data, in nanoseconds. If a quick estimate exceeds
+/// `most`, a slower and exact estimate replaces it.
 pub(super) fn cost_now(store: &KvStore, packed: &[u8], most: u64) -> u64 {
     let db = store.db(DbIndex::DEFAULT);
     match cost(&mut Meter::worst(), packed) {
@@ -263,7 +275,8 @@ pub(super) fn cost_now(store: &KvStore, packed: &[u8], most: u64) -> u64 {
     }
 }
 
-/// What an encoded command costs at most, as far as the meter knows the data.
+/// Returns an upper bound for the cost of an encoded command in nanoseconds, based on what `meter` knows about
+/// the data.
 pub(super) fn cost<'a>(meter: &mut Meter<'a>, packed: &'a [u8]) -> u64 {
     find(packed).map_or(0, |(prefix, operation, arguments)| {
         meter.select(prefix.index());
@@ -272,18 +285,18 @@ pub(super) fn cost<'a>(meter: &mut Meter<'a>, packed: &'a [u8]) -> u64 {
 }
 
 impl CommandInfo {
-    /// Finds a command by its name, in any case.
+    /// Finds a command by its name, ignoring case.
     pub fn find(name: &[u8]) -> Option<&'static Self> {
         COMMANDS.get(position_by_name(COMMANDS, name, |info| info.name)?)
     }
 }
 
-/// Checks the arguments of a command, whose first is its name, and encodes it for database 0.
+/// Validates a command and encodes it for database 0. The first of `args` is the command's name.
 ///
-/// The cluster's level is not known here, so a command gets the oldest encoding that it has, and a value
-/// may have [`MAX_VALUE`](super::MAX_VALUE) bytes. The encoding of FLUSHALL
-/// is FLUSHDB, which leaves other databases as they are. [`Commands::parse_at`](crate::gateway::Commands::parse_at) takes
-/// the level.
+/// This function does not know the cluster's feature level. It therefore uses the oldest encoding of each
+/// command, and limits a value to [`MAX_VALUE`](super::MAX_VALUE) bytes. FLUSHALL is encoded as FLUSHDB, which
+/// does not affect other databases. Use [`Commands::parse_at`](crate::gateway::Commands::parse_at) to pass the
+/// feature level.
 ///
 /// ```
 /// use bytes::Bytes;
@@ -300,7 +313,8 @@ pub fn parse(args: &[Bytes]) -> Result<Call, CommandError> {
     )
 }
 
-/// Refuses a command that a cluster below level 2 does not take.
+/// Rejects a command that a cluster below feature level 2 cannot run, because it uses a newer option or its
+/// arguments are too long.
 #[inline(never)]
 pub(crate) fn for_old_cluster(call: Call) -> Result<Call, CommandError> {
     const TOO_NEW: &str =
@@ -315,7 +329,7 @@ pub(crate) fn for_old_cluster(call: Call) -> Result<Call, CommandError> {
     }
 }
 
-/// Refuses a command whose arguments are too long below level 2.
+/// Rejects a command whose arguments exceed the fixed limits of feature levels 0 and 1.
 fn within_old_limits(call: Call) -> Result<Call, CommandError> {
     let (Call::Write(packed) | Call::Read(packed)) = &call;
     split(packed)
@@ -330,7 +344,7 @@ mod tests {
     use crate::kv::limits::{MAX_KEY, MAX_VALUE};
     use bytes::BytesMut;
 
-    /// What running packed bytes as a write comes to.
+    /// Runs `packed` as a write on an empty store, and returns the result.
     fn write(packed: &[u8]) -> Done {
         super::write(&mut KvStore::new(1), Context::at(1, 1), packed, false, &mut Vec::new())
     }
@@ -345,7 +359,7 @@ mod tests {
     const GET: u8 = 0x81;
 
     #[test]
-    fn the_table_is_sorted_and_every_name_is_found_in_any_case() {
+    fn command_table_is_sorted_and_lookup_ignores_case() {
         let names: Vec<_> = COMMANDS.iter().map(|c| c.name).collect();
         assert!(names.is_sorted_by(|a, b| a < b), "{names:?}");
         for name in names {
@@ -365,12 +379,12 @@ mod tests {
     }
 
     #[test]
-    fn a_group_refuses_each_example_with_a_foreign_key_on_each_way() {
+    fn every_execution_path_refuses_commands_with_keys_of_another_shard() {
         use crate::kv::{self, Draft, Effects};
         use crate::replica::StateMachine;
         let (mut store, at) = (KvStore::newest(1), Context::at(1, 1));
         let bytes = |(Call::Write(it) | Call::Read(it)): Call| it;
-        // No key of an example is in the first 16 slots.
+        // The store holds only the first 16 slots. No example has a key in those slots, so each is redirected.
         store.apply(at, &bytes(crate::shard::tests::table(1000).setup(0).call()), &mut Vec::new());
         let digest = store.digest();
         for (_, line, call) in examples() {
@@ -409,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn the_words_of_a_packed_command_pack_to_the_same_bytes() {
+    fn decoding_and_reencoding_a_command_gives_the_same_bytes() {
         for (_, line, call) in examples() {
             let (Call::Write(packed) | Call::Read(packed)) = &call;
             assert_eq!(parse(&crate::kv::words(packed)).as_ref(), Ok(&call), "{line}");
@@ -418,25 +432,26 @@ mod tests {
     }
 
     #[test]
-    fn a_command_and_its_operation_agree_on_maxmemory_and_level() {
+    fn command_and_operation_specs_agree_on_denyoom_and_feature_level() {
         for (info, line, Call::Write(packed) | Call::Read(packed)) in examples() {
             let (operation, _) = split(&packed).expect(line);
             let is_called = |row: &&CommandInfo| row.names().1 == line.split(' ').nth(1);
             let row = info.subcommands.iter().find(is_called).unwrap_or(info);
             assert_eq!(operation.grows, row.flags.contains(&"denyoom"), "{line}");
-            // An option may be newer than its command.
+            // An operation may need a higher feature level than its command, if it encodes an option that was
+            // added later.
             let is_newer = operation.level == crate::kv::level::REDIS_7_4;
             assert!(operation.level == info.level() || is_newer || info.name == "delifeq", "{line}");
         }
     }
 
     #[test]
-    fn flags_say_whether_a_command_goes_to_the_log() {
+    fn write_and_readonly_flags_match_how_each_command_is_encoded() {
         for info in COMMANDS {
             let own = examples().filter(|(of, ..)| of.name == info.name);
             let writes = own.map(|(.., call)| matches!(call, Call::Write(_))).max();
             let writes = writes.unwrap_or_else(|| panic!("{} has no example in its family", info.name));
-            // A container has the flags in its subcommands.
+            // A command with subcommands, such as XGROUP, declares its flags on the subcommands.
             let has = |flag| [info].into_iter().chain(info.subcommands).any(|row| row.flags.contains(&flag));
             assert_eq!((has("write"), has("readonly")), (writes, !writes), "{}", info.name);
             assert!(!info.summary.is_empty(), "{}", info.name);
@@ -444,7 +459,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_found_among_the_arguments() {
+    fn key_positions_select_the_keys_among_a_commands_arguments() {
         let keys = |line: &'static str| {
             let args: Vec<_> = line.split(' ').map(|arg| Bytes::from_static(arg.as_bytes())).collect();
             let info = CommandInfo::find(&args[0]).unwrap();
@@ -466,7 +481,7 @@ mod tests {
     }
 
     #[test]
-    fn arities_count_the_name() {
+    fn command_arity_includes_the_command_name() {
         let get = CommandInfo::find(b"get").unwrap();
         assert!(get.takes(2) && !get.takes(1) && !get.takes(3));
         let del = CommandInfo::find(b"del").unwrap();
@@ -474,7 +489,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_cut_off_or_left_over_are_malformed() {
+    fn encoded_command_with_missing_or_trailing_bytes_is_rejected() {
         let set = packer(&mut BytesMut::new(), SET).byte(0).bytes(b"key").bytes(b"value").finish();
         assert_eq!(write(&set), Ok(()));
         for cut in 1..set.len() {
@@ -490,7 +505,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_parser_would_refuse_is_malformed_too() {
+    fn store_rejects_encoded_arguments_that_the_parser_would_reject() {
         let mut space = BytesMut::new();
         let both = packer(&mut space, SET).byte(3).bytes(b"k").bytes(b"v").finish();
         let unknown = packer(&mut space, SET).byte(16).bytes(b"k").bytes(b"v").finish();
@@ -506,7 +521,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_key_of_a_command_is_found_where_the_parser_put_it() {
+    fn first_key_is_extracted_from_encoded_commands() {
         for line in [
             "set k v",
             "set k v keepttl",
@@ -549,16 +564,17 @@ mod tests {
         assert_eq!(first_key(&[DEL, 5, b'k']), None, "cut off");
     }
 
-    /// What a command can cost at most.
+    /// Returns the worst-case cost of the command in `line`, in nanoseconds.
     fn cost(line: &str) -> u64 {
         let argv: Vec<Bytes> = line.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
         let Ok(Call::Write(packed) | Call::Read(packed)) = parse(&argv) else { panic!("{line}") };
         super::cost(&mut Meter::worst(), &packed)
     }
 
-    /// Whether an EXEC runs is decided by these numbers, on each node by itself. They are those of release 0.1.0.
+    /// Each node uses these costs to decide on its own whether an EXEC is too expensive to run, so all builds
+    /// must agree on them. The expected values are those of release 0.1.0.
     #[test]
-    fn what_commands_cost_is_frozen_with_cluster_version_1() {
+    fn command_cost_estimates_are_unchanged_since_cluster_version_1() {
         let long = |len: usize| -> String { core::iter::repeat_n('x', len).collect() };
         let costs: Vec<u64> = [
             "set k v",

@@ -1,4 +1,9 @@
-//! The room as a whole: commands in, exact replies out.
+//! Tests of the state machine as a whole: each test sends commands, and checks the exact replies.
+//!
+//! This file has the test `Client` and shared helpers. The tests are in `tests/`, with one file for each
+//! subject: `additions`, `command_limits`, `commands` (with its cases in `commands.txt`), `databases`, `dates`,
+//! `events`, `expiry`, `keyspace`, `listings`, `memory`, `pipelines`, `scripts`, `snapshots`, `state`,
+//! `transactions` and `work`.
 
 mod additions;
 mod command_limits;
@@ -25,11 +30,11 @@ use crate::replica::{Context, Restorer, StateMachine, View};
 
 const SEED: u128 = 0x0123_4567_89ab_cdef_0011_2233_4455_6677;
 
-/// A store that takes commands as a client sends them.
+/// A test wrapper around a store, which parses and runs commands as a client would send them.
 pub(super) struct Client {
     pub(super) store: KvStore,
     index: u64,
-    /// The log's clock.
+    /// The log time of the next command, in milliseconds.
     pub(super) ms: u64,
 }
 
@@ -38,14 +43,15 @@ impl Client {
         Self { store: KvStore::empty(SEED), index: 0, ms: 1_000_000 }
     }
 
-    /// A store in a cluster that was raised to `level`.
+    /// Creates a client whose store has been upgraded to the feature level `level`.
     pub(super) fn at_level(level: u64) -> Self {
         let mut client = Self::new();
         client.store.raised(level);
         client
     }
 
-    /// A client of a store that was restored from this one's snapshot.
+    /// Takes a snapshot of the store, restores it, and returns a client of the restored store. Asserts that
+    /// both stores have the same digest and size.
     pub(super) fn restored(&self) -> Self {
         let mut restorer = KvStore::restorer();
         read_all(self.store.view(), 700).chunks(1_000).for_each(|chunk| restorer.push(chunk).unwrap());
@@ -56,7 +62,8 @@ impl Client {
         Self { store, ..*self }
     }
 
-    /// Runs one command and returns its reply. A random one draws the index of the last write.
+    /// Runs one command and returns its reply. A command that needs randomness, such as SPOP, is seeded with
+    /// the index of the last write.
     pub(super) fn run(&mut self, args: &[Bytes]) -> Vec<u8> {
         let mut out = b"before".to_vec();
         match (if self.store.command_limits.is_old { parse(args) } else { parse_long(args) })
@@ -73,20 +80,22 @@ impl Client {
         out.split_off(6)
     }
 
-    /// Lets time pass, and an entry tell it.
+    /// Advances log time by `ms` with an entry that has no command, and removes at most `most` expired keys.
     pub(super) fn tick(&mut self, ms: u64, most: usize) {
         self.index += 1;
         self.ms += ms;
         self.store.expire(self.context(), most);
     }
 
-    /// Runs a command of words; `''` is the empty word.
+    /// Runs the space-separated command in `line`, where `''` stands for an empty argument. Returns the reply
+    /// with each CRLF replaced by `|`.
     pub(super) fn say(&mut self, line: &str) -> String {
         let reply = self.run(&words(line));
         String::from_utf8_lossy(&reply).replace("\r\n", "|")
     }
 
-    /// Runs commands, and asserts their replies in the form of [`say`](Self::say).
+    /// Runs each command of `script`, and asserts its reply. The expected replies are written as
+    /// [`say`](Self::say) returns them.
     #[track_caller]
     pub(super) fn check(&mut self, script: &[(&str, &str)]) {
         for (line, reply) in script {
@@ -94,7 +103,7 @@ impl Client {
         }
     }
 
-    /// Runs a command, and returns its keyspace events, each with its key.
+    /// Runs a command, and returns the keyspace events that it publishes, each formatted as `event key`.
     pub(super) fn events_of(&mut self, line: &str) -> Vec<String> {
         self.store.keep_published(Some(b"AnE"));
         self.say(line);
@@ -108,7 +117,7 @@ impl Client {
         self.store.db(DbIndex::DEFAULT)
     }
 
-    /// Writes a string without a command.
+    /// Writes a string directly into database 0, without running a command.
     fn put(&mut self, key: &[u8], value: &[u8], deadline: u64) {
         self.store.db_mut(DbIndex::DEFAULT, 0).put(key, Value::String(value), deadline);
     }
@@ -118,12 +127,12 @@ impl Client {
     }
 }
 
-/// Parses without the limits of levels 0 and 1.
+/// Parses a command without enforcing the size limits of feature levels 0 and 1.
 fn parse_long(args: &[Bytes]) -> Result<Call, super::CommandError> {
     parse(args).or_else(|error| super::CommandInfo::find(&args[0]).ok_or(error)?.encode_oldest(args))
 }
 
-/// The encoded form of a valid command.
+/// Returns the encoded form of the valid command in `line`.
 pub(super) fn packed(line: &str) -> Bytes {
     let (Call::Write(packed) | Call::Read(packed)) = parse(&words(line)).expect(line);
     packed
@@ -135,7 +144,7 @@ fn words(line: &str) -> Vec<Bytes> {
         .collect()
 }
 
-/// All bytes of a view, read in pieces of about `target` bytes.
+/// Reads all bytes of a view, in chunks of about `target` bytes.
 fn read_all(mut view: impl View, target: usize) -> Vec<u8> {
     let (mut all, mut piece) = (Vec::new(), Vec::new());
     while view.read(target, &mut piece) {
@@ -147,7 +156,8 @@ fn read_all(mut view: impl View, target: usize) -> Vec<u8> {
     all
 }
 
-/// Exactly one whole RESP3 value, as far as this state machine writes them.
+/// Asserts that `reply` is exactly one complete RESP3 value. Only the types that the store writes are
+/// supported.
 fn assert_one_value(reply: &[u8]) {
     fn value(bytes: &[u8]) -> &[u8] {
         let end = bytes.windows(2).position(|w| w == b"\r\n").expect("no end of line");

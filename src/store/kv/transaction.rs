@@ -1,11 +1,13 @@
-//! MULTI and EXEC: commands that run as one log entry, all or none.
+//! MULTI and EXEC: a transaction is a list of commands that run atomically, as one log entry.
 //!
-//! WATCH reads the versions of keys. They are stored in the entry with the commands, and the entry
-//! runs nothing if one of them has changed. So a watch needs no memory on any node, and survives a
-//! change of the leader, a restart and a snapshot. The version of a missing key is the index of the WATCH, which
-//! the entry compares with the tombstones of the store.
+//! WATCH is implemented as a read of the keys' versions. The versions are stored in the log entry together with
+//! the commands, and the entry runs nothing if one of them has changed. A watch therefore needs no memory on
+//! any node, and survives a failover, a restart and a snapshot. For a missing key, the version is the log index
+//! at the time of the WATCH. The entry compares that index with the store's tombstones, to detect a key that
+//! was created and deleted again.
 //!
-//! An error of Redis fails one command, and the others run. A limit that Redis lacks takes back all of them.
+//! An error that Redis also has, such as WRONGTYPE, fails only its own command, and the other commands still
+//! run. Exceeding a command limit, which Redis does not have, rolls back the whole transaction.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -26,43 +28,48 @@ use super::{Prefix, level, scripted, table};
 use crate::command::{Call, CommandError};
 use crate::replica::Context;
 
-/// The opcode of a transaction, and of one that only reads.
+/// The opcode of a transaction that writes. `READS` is the opcode of a read-only transaction.
 pub(super) const WRITES: u8 = 0x40;
 pub(super) const READS: u8 = WRITES | READ_BIT;
 
-/// The opcode before a query for [`versions`] that makes it one of [`watch`].
+/// The opcode that is prepended to a [`versions`] query to turn it into a [`watch`] query.
 pub(super) const WATCH: u8 = 0xc9;
 
-/// A [bounded](Operation::IS_BOUNDED) command is shorter than this, in bytes.
+/// The size in bytes below which a command can count as [bounded](Operation::IS_BOUNDED), which means that it
+/// cannot exceed a command limit.
 const BOUNDED_COMMAND_BYTES: usize = 256 << 10;
 
-/// The reply to a bounded command is shorter than this, in bytes.
+/// An upper bound for the reply size of a bounded command (`Operation::IS_BOUNDED`), in bytes.
 const BOUNDED_REPLY_BYTES: usize = 512;
 
-/// For each of its bytes, a bounded command grows the data by at most this many bytes.
+/// An upper bound for how many bytes a bounded command adds to the data, per byte of its encoding.
 const GROWTH_PER_BYTE: u64 = 64;
 
-/// For each of its bytes, a bounded command counts at most this many nanoseconds of work.
+/// An upper bound for the work of a bounded command, in nanoseconds per byte of its encoding.
 const NANOS_PER_BYTE: u64 = 1_000;
 
-/// From so many nanoseconds on, a step does not estimate a transaction any further.
+/// The estimated work in nanoseconds above which a transaction is certainly heavy, so that estimating its
+/// remaining commands is unnecessary.
 const CERTAINLY_HEAVY: u64 = 8_000_000;
 
-/// The keys of so many commands are prefetched together.
+/// The number of commands whose keys are prefetched together.
 const AHEAD: usize = 32;
 
-/// Before level 2: once a transaction has written this many bytes of replies, most of them in vain, its reads do not run. Costs go
-/// by the average element of a collection, and one element can be far longer.
+/// Below feature level 2, a transaction stops running its reads once it has produced this many bytes of
+/// replies, including replies that were discarded as too long.
+///
+/// The work limit alone does not prevent this case: costs assume the average element of a collection, and one
+/// element can be far longer.
 const MOST_WRITTEN: usize = 16 * MAX_REPLY;
 
-/// A transaction, borrowed from its packed bytes. All of it was validated.
+/// A fully validated transaction that borrows from its encoded bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Transaction<'a> {
     watched: Watched<'a>,
     pub(super) commands: Fields<'a>,
 }
 
-/// Keys with the versions that they must have.
+/// An iterator over the watched keys of a transaction, each with the version that it must still have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Watched<'a> {
     rest: &'a [u8],
@@ -81,10 +88,10 @@ impl<'a> Iterator for Watched<'a> {
     }
 }
 
-/// Joins commands into a transaction, which runs if each of `watched` still has the version that
-/// [`versions`] returned. The result is a read if all commands are reads.
+/// Encodes `calls` as a transaction, which runs only if each key in `watched` still has the version that
+/// [`versions`] returned for it. The result is a read if all commands are reads.
 ///
-/// The reply is an array of their replies, or null if a version has changed.
+/// The transaction replies with an array of the commands' replies, or with null if a version has changed.
 pub fn transaction(watched: &[(Bytes, u64)], calls: &[Call]) -> Call {
     let packed = |call: &Call| match call {
         Call::Write(packed) | Call::Read(packed) => packed.clone(),
@@ -106,8 +113,10 @@ pub fn transaction(watched: &[(Bytes, u64)], calls: &[Call]) -> Call {
     if is_read { Call::Read(to.finish()) } else { Call::Write(to.finish()) }
 }
 
-/// The query for the versions of keys, for WATCH. The reply is an array of integers, with 0 for a
-/// key that does not exist. So a transaction does not notice a key that came and went: [`watch`] adds that.
+/// Builds the query that returns the versions of `keys`, for WATCH.
+///
+/// The reply is an array of integers, with 0 for a key that does not exist. With these versions a transaction
+/// cannot detect a key that was created and deleted again. Use [`watch`] for that.
 ///
 /// # Errors
 ///
@@ -116,8 +125,8 @@ pub fn versions(keys: &[Bytes]) -> Result<Call, CommandError> {
     Versions::encode(Parser::over(keys).take()?, &mut BytesMut::new())
 }
 
-/// Changes a query for [`versions`], so that a missing key gets a version that ends when the key is created, even
-/// if it is removed again. It needs level 2 of the store.
+/// Extends a [`versions`] query so that it also protects missing keys. A missing key gets a version that
+/// becomes invalid when the key is created, even if the key is deleted again. Needs feature level 2.
 pub fn watch(versions: &Call) -> Call {
     let (Call::Read(query) | Call::Write(query)) = versions;
     Call::Read(Packer::new(&mut BytesMut::new(), WATCH, query.len()).raw(query).finish())
@@ -131,7 +140,8 @@ pub(super) fn answer_watch(store: &KvStore, at: Context, query: &[u8], out: &mut
     Ok(())
 }
 
-/// What a transaction that writes watches, and the same transaction watching nothing; `None` for any other command.
+/// Splits a writing transaction into its watched keys and a copy of the transaction that watches nothing.
+/// Returns `None` for any other command.
 #[cfg(feature = "sim")]
 #[doc(hidden)]
 pub fn unwatched(packed: &[u8]) -> Option<(Vec<(Bytes, u64)>, Bytes)> {
@@ -142,12 +152,13 @@ pub fn unwatched(packed: &[u8]) -> Option<(Vec<(Bytes, u64)>, Bytes)> {
     Some((watched, packed))
 }
 
-/// Reads a transaction without its opcode. Returns `None` unless every command can run at `level`.
+/// Decodes and validates a transaction from the bytes after its opcode. Returns `None` unless every command can
+/// run at the feature level `level`.
 pub(super) fn unpack(packed: &[u8], level: u64) -> Option<Transaction<'_>> {
     unpack_with(packed, level, |_| false)
 }
 
-/// The watched keys, and the bytes of the commands.
+/// Splits the body of a transaction into its watched keys and the encoded bytes of its commands.
 fn split(packed: &[u8]) -> Option<(Watched<'_>, &[u8])> {
     let mut from = Unpacker::new(packed);
     let len = usize::try_from(from.varint()?).ok()?;
@@ -159,7 +170,7 @@ fn split(packed: &[u8]) -> Option<(Watched<'_>, &[u8])> {
     Some((watched, from.rest()))
 }
 
-/// The watched keys and the commands, which are not validated.
+/// Returns the watched keys and the encoded commands of a transaction, without validating the commands.
 pub(super) fn parts(packed: &[u8]) -> Option<(impl Iterator<Item = &[u8]>, impl Iterator<Item = &[u8]>)> {
     split(packed).map(|(watched, commands)| (watched.map(|(key, _)| key), fields(commands)))
 }
@@ -167,7 +178,8 @@ pub(super) fn parts(packed: &[u8]) -> Option<(impl Iterator<Item = &[u8]>, impl 
 fn unpack_with(packed: &[u8], level: u64, is_script: impl Fn(&[u8]) -> bool) -> Option<Transaction<'_>> {
     let (watched, commands) = split(packed)?;
     let commands = Unpacker::new(commands).all_bytes()?;
-    // The table contains no transaction, so nesting cannot overflow the stack.
+    // Transactions are not in the operation table, so a nested transaction is rejected here and cannot overflow
+    // the stack.
     let is_command = |packed| {
         table::find_at(packed, level).is_some_and(|(_, operation, arguments)| {
             (operation.admits)(arguments, false)
@@ -177,18 +189,19 @@ fn unpack_with(packed: &[u8], level: u64, is_script: impl Fn(&[u8]) -> bool) -> 
     commands.clone().all(is_command).then_some(Transaction { watched, commands })
 }
 
-/// The commands of a transaction without its opcode.
+/// Iterates over the commands of a transaction, given the bytes after its opcode. Yields nothing if the
+/// transaction is malformed.
 pub(super) fn commands(packed: &[u8]) -> impl Iterator<Item = &[u8]> {
     unpack(packed, u64::MAX).into_iter().flat_map(|it| it.commands)
 }
 
-/// Whether an encoded command is a transaction that may add data.
+/// Returns whether an encoded command is a transaction that may add data.
 pub(super) fn grows(packed: &[u8], level: u64) -> bool {
     let transaction = packed.strip_prefix(&[WRITES]).and_then(|packed| unpack(packed, level));
     transaction.is_some_and(|mut it| it.commands.any(|command| table::grows(command, level)))
 }
 
-/// Runs a transaction.
+/// Runs a transaction that writes, given the bytes after its opcode, and appends its reply to `out`.
 pub(super) fn run(store: &mut KvStore, at: Context, packed: &[u8], out: &mut Vec<u8>) -> Done {
     let transaction = unpack(packed, store.level).ok_or(Refused::Arguments(WRITES))?;
     if !transaction.may_run(store, out) {
@@ -205,7 +218,7 @@ pub(super) fn run(store: &mut KvStore, at: Context, packed: &[u8], out: &mut Vec
     Ok(())
 }
 
-/// Answers a transaction that only reads.
+/// Answers a read-only transaction, given the bytes after its opcode.
 #[inline(never)]
 pub(super) fn answer(store: &KvStore, at: Context, packed: &[u8], out: &mut Vec<u8>) -> Done {
     let transaction = unpack(packed, store.level).ok_or(Refused::Arguments(READS))?;
@@ -224,7 +237,8 @@ pub(super) fn answer(store: &KvStore, at: Context, packed: &[u8], out: &mut Vec<
 }
 
 impl Transaction<'_> {
-    /// Whether it runs. If not, the reply says why.
+    /// Returns whether the transaction may run: no watched key has changed and, below feature level 2, its cost
+    /// is within the limit. Otherwise appends the reply to EXEC to `out`.
     fn may_run(self, store: &KvStore, out: &mut Vec<u8>) -> bool {
         let (db, mut watched) = (store.db(DbIndex::DEFAULT), self.watched);
         let is_as_watched = watched.all(|(key, version)| Versions::is_current(store, key, version));
@@ -232,7 +246,7 @@ impl Transaction<'_> {
             reply::null(out);
             return false;
         }
-        // Most transactions are cheap even in the worst case, and need no lookups.
+        // Check the worst-case cost first: it needs no key lookups, and is low enough for most transactions.
         let is_too_much = store.command_limits.is_old
             && cost(Meter::worst(), self.commands, old::WORK) > old::WORK
             && cost(Meter::of_transaction(db), self.commands, old::WORK) > old::WORK;
@@ -243,7 +257,8 @@ impl Transaction<'_> {
         !is_too_much
     }
 
-    /// Runs all commands, which have `len` bytes, or takes them back at a limit.
+    /// Runs all commands, and rolls them all back if one exceeds a command limit. `len` is the encoded size of
+    /// the transaction, in bytes.
     fn run_all_or_nothing(self, store: &mut KvStore, at: Context, len: u64, out: &mut Vec<u8>) {
         let is_bounded = |packed: &[u8]| {
             packed.len() < BOUNDED_COMMAND_BYTES
@@ -253,7 +268,8 @@ impl Transaction<'_> {
         let is_short = len * GROWTH_PER_BYTE <= command_limits.growth
             && len * NANOS_PER_BYTE <= command_limits.work
             && rest.len() < command_limits.reply() / BOUNDED_REPLY_BYTES;
-        // A checkpoint makes the writes copy what they change, and most transactions need none.
+        // While a checkpoint exists, each write has to copy the data that it changes. Skip the checkpoint for a
+        // short transaction of simple commands, which cannot exceed a limit.
         let checkpoint = (!(is_short && rest.all(is_bounded))).then(|| store.checkpoint());
         let has_run = self.run_within_limits(store, checkpoint.is_some(), out, |store, packed, out| {
             if scripted::is_read(packed) {
@@ -266,7 +282,8 @@ impl Transaction<'_> {
         checkpoint.into_iter().filter(|_| !has_run).for_each(|it| store.roll_back(it));
     }
 
-    /// Appends an array of the replies, or the error of the first limit. Returns whether all commands have run.
+    /// Runs the commands with `run`, and appends an array of their replies. If a command exceeds a limit, stops
+    /// and appends only an EXECABORT error. Returns whether all commands have run.
     fn run_within_limits<S: Borrow<KvStore>>(
         self,
         store: &mut S,
@@ -285,7 +302,8 @@ impl Transaction<'_> {
                     .prefetch(rest.take(AHEAD).filter_map(table::first_key));
             }
             if is_metered {
-                // Each command counts with the data that it finds.
+                // Estimate each command just before it runs, so that its cost reflects the writes of the
+                // earlier commands.
                 let cost = table::cost_now(S::borrow(store), packed, work_left / (1 + rest.len() as u64));
                 work_left = work_left.checked_sub(cost).ok_or(CommandError::Limit(TOO_MUCH_WORK))?;
             }
@@ -309,7 +327,8 @@ impl Transaction<'_> {
         true
     }
 
-    /// Runs each command whatever becomes of the others, as levels 0 and 1 do.
+    /// Runs every command even if others fail or exceed a limit, without any rollback. This is the behavior of
+    /// feature levels 0 and 1.
     fn each(self, out: &mut Vec<u8>, mut run: impl FnMut(&[u8], &mut Vec<u8>) -> Done) {
         let (start, mut written) = (out.len(), 0);
         reply::array(out, self.commands.len());
@@ -333,13 +352,14 @@ impl Transaction<'_> {
     }
 }
 
-/// The error of an EXEC that has done nothing because of another error.
+/// Formats the EXECABORT error for a transaction that was discarded because of `error`.
 pub(crate) fn discarded(error: &str) -> String {
     alloc::format!("EXECABORT Transaction discarded because of: {}", error.trim_start_matches("ERR "))
 }
 
 impl Draft<'_> {
-    /// The commands of a transaction with scripts, if it runs. If not, the reply says why.
+    /// Decodes a transaction that contains scripts, and returns its commands if it may run. If it is malformed,
+    /// exceeds `maxmemory` or watches a changed key, appends the reply to `out` and returns `None`.
     pub(crate) fn open_transaction(&mut self, packed: &Bytes, out: &mut Vec<u8>) -> Option<Vec<Bytes>> {
         let Some(all) = scripted::behind(scripted::TRANSACTION, packed)
             .and_then(|it| unpack_with(it, self.store.level, scripted::is_script))
@@ -355,7 +375,7 @@ impl Draft<'_> {
     }
 }
 
-/// The total cost of commands. Counting stops above `most`.
+/// Returns the total cost of `commands` in nanoseconds. Stops adding as soon as the sum exceeds `most`.
 fn cost<'a>(mut meter: Meter<'a>, commands: impl Iterator<Item = &'a [u8]>, most: u64) -> u64 {
     let mut sum = 0_u64;
     for packed in commands {
@@ -367,7 +387,7 @@ fn cost<'a>(mut meter: Meter<'a>, commands: impl Iterator<Item = &'a [u8]>, most
     sum
 }
 
-/// About how many nanoseconds a transaction takes.
+/// Estimates the time to run a transaction, in nanoseconds.
 pub(super) fn work(store: &KvStore, packed: &[u8]) -> u64 {
     let Some((watched, commands)) = split(packed) else { return 0 };
     let sum = cost(Meter::of_transaction(store.db(DbIndex::DEFAULT)), fields(commands), CERTAINLY_HEAVY);

@@ -1,10 +1,13 @@
-//! The reads within a pipeline of writes. Each sees the writes before it, and none behind it.
+//! Answers the reads within a pipeline of writes. Each read sees the writes before it, and none of the writes
+//! after it.
 //!
-//! The commit of the entry proves the leadership, so these reads need no round of their own. Only a node whose client
-//! waits runs them. They must therefore have no influence on the writes, not even by the length of their replies.
+//! Committing the entry proves that the leader is still the leader, so these reads need no heartbeat round of
+//! their own. Only the node whose client waits for the reply runs them. The reads must therefore have no
+//! influence on the writes, not even through the length of their replies.
 //!
-//! A long reply cannot be put off by asking again, because later writes have run by then. Such a read and all later
-//! ones keep a fork of the store, and are answered from it when the client has taken the replies before them.
+//! A read with a long reply cannot be retried later, because the later writes will have run by then. Such a
+//! read is postponed instead, and so are all reads after it. Each keeps a copy-on-write fork of the store, and
+//! is answered from that fork once the client has received the earlier replies.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -21,30 +24,31 @@ use crate::replica::{Answer, Context, StateMachine, View};
 
 const TOO_LONG: &[u8] = b"ERR the replies before this one are too long together: send the read again";
 
-/// Who takes the reply to an entry.
+/// Says whether a client of this node waits for the reply to a log entry, and in which form it accepts the
+/// reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::kv) enum Asker {
     Nobody,
-    /// Somebody who needs all of it at once.
+    /// The caller needs the whole reply at once, and cannot take it in chunks.
     Whole,
     InChunks,
 }
 
-/// The reads of a pipeline that is running.
+/// The state of the reads in a pipeline of writes, while the pipeline runs.
 pub(super) struct Reads {
     asker: Asker,
-    /// Where the pipeline's reply begins.
+    /// The offset in the output buffer at which the pipeline's reply begins.
     start: usize,
-    /// The bytes of replies to reads.
+    /// The total size of the replies to reads so far, in bytes.
     bytes: usize,
     postponed: VecDeque<Run>,
 }
 
-/// Postponed reads with no write between them.
+/// Consecutive postponed reads. No write lies between them, so they share one fork of the store.
 struct Run {
-    /// The place of their replies among the bytes of the others.
+    /// The offset in the already written replies at which the replies to these reads belong.
     offset: usize,
-    /// The number of the command behind them.
+    /// The index in the pipeline of the first command after these reads.
     end: usize,
     fork: KvStore,
     queries: VecDeque<Bytes>,
@@ -56,13 +60,15 @@ impl Reads {
         Self { asker, start, bytes: 0, postponed: VecDeque::new() }
     }
 
-    /// The length of the replies to writes so far, which is the same on all nodes.
+    /// Returns the total size of the replies to writes so far, in bytes. Unlike the size of the replies to
+    /// reads, it is the same on all nodes.
     #[inline]
     pub(super) fn bytes_of_writes(&self, out: &[u8]) -> usize {
         out.len() - self.start - self.bytes
     }
 
-    /// Answers the command `number` of the pipeline, or postpones it.
+    /// Answers the read `query`, or postpones it if the replies are getting too long. `number` is the index of
+    /// the read in the pipeline.
     #[inline]
     pub(super) fn answer(
         &mut self,
@@ -108,10 +114,12 @@ impl Reads {
         }
     }
 
-    /// The reply of the pipeline.
+    /// Completes the reply of the pipeline. Returns a view that streams the reply in chunks if reads were
+    /// postponed or the reply is very long.
     #[inline]
     pub(super) fn finish(self, at: Context, out: &mut Vec<u8>) -> Answer {
-        // A follower could not relay more.
+        // A follower cannot relay a reply of more than `MAX_REPLY` bytes at once, so a longer reply is streamed
+        // in chunks.
         let is_long = self.asker == Asker::InChunks && out.len() - self.start > MAX_REPLY;
         if self.postponed.is_empty() && !is_long {
             return Answer::Appended;
@@ -121,19 +129,20 @@ impl Reads {
     }
 }
 
-/// The replies of a pipeline, of which some are not written yet.
+/// A view that streams the replies of a pipeline in order. It interleaves the replies that are already written
+/// with those of postponed reads, which it computes on demand.
 struct Replies {
     at: Context,
     written: Vec<u8>,
-    /// How many bytes of `written` were read.
+    /// The number of bytes of `written` that have been streamed so far.
     taken: usize,
     postponed: VecDeque<Run>,
-    /// The rest of the last query's reply.
+    /// The remaining chunks of the postponed read that is being answered, if its reply is long.
     listing: Option<Box<dyn View>>,
 }
 
 impl View for Replies {
-    /// The forks of one entry differ little.
+    /// Counts only the first fork, because the forks of one log entry share nearly all their data.
     fn retained_bytes(&self) -> u64 {
         self.written.len() as u64 + self.postponed.front().map_or(0, |run| run.fork.bytes())
     }
@@ -148,11 +157,12 @@ impl View for Replies {
                 }
                 return true;
             }
-            // A fork may be the last owner of much data, so all are dropped with the view.
+            // Keep finished forks until the whole view is dropped. A fork may be the last owner of much data,
+            // and dropping it here could be slow.
             let run = self.postponed.iter_mut().find(|run| !run.queries.is_empty());
             let end = run.as_ref().map_or(self.written.len(), |run| run.offset);
             if let Some(rest @ [_, ..]) = self.written.get(self.taken..end) {
-                // A piece ends between two replies.
+                // Copy one whole reply at a time, so that a chunk always ends between two replies.
                 let len = reply_length(rest).ok().flatten().unwrap_or(rest.len());
                 out.extend_from_slice(&rest[..len]);
                 self.taken += len;

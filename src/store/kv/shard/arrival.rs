@@ -1,4 +1,9 @@
-//! The target's part of a move: OFFER, SCRIPTS and PIECE. They answer with the cursor, or with none if nothing is missing.
+//! Receives a slot migration at the target group: the commands `SHARD OFFER`, `SHARD SCRIPTS` and
+//! `SHARD PIECE`.
+//!
+//! The source offers the slots, copies its cached scripts, and sends the keys in batches of one or more chunks.
+//! The target replies with its cursor, which tells the source what to send next, or without a cursor if nothing
+//! is missing. A repeated or late chunk is therefore harmless.
 
 use crate::kv::store::Assembled;
 use crate::kv::{KvStore, level};
@@ -12,12 +17,13 @@ const NOT_SWEPT: &str = "ERR it has yet to remove its old keys of these slots";
 
 const KEPT: &str = "ERR it keeps older keys of these slots from a repair: see 'quorate shard drop'";
 
-/// Says whether a move may begin. Afterwards no limit refuses a piece.
+/// Decides whether this group accepts an offered migration, by comparing feature levels, users, functions and
+/// free memory. Once the offer is accepted, no limit refuses the migrating keys.
 pub(super) fn judge(store: &KvStore, table: &Table, offer: &Offer) -> Receipt {
     table.check_era(&offer.to)?;
     let [users, functions, _] = table.groups[&table.own].digests;
     let details = offer.details.filter(|_| store.has(level::SAFE_REPAIRS));
-    // Without the details, no key counts as one that a `volatile-` policy can evict.
+    // If the offer has no `details`, assume that a `volatile-` policy can evict none of the keys.
     let capacity =
         Capacity::new(store.limit, store.bytes(), details.map_or(u64::MAX, |_| store.lasting_bytes()));
     let [all, lasting] = details.map_or([0, 0], |it| it.1);
@@ -45,13 +51,19 @@ pub(super) fn judge(store: &KvStore, table: &Table, offer: &Offer) -> Receipt {
     refusals.into_iter().find(|it| it.0).map_or(Ok(None), |it| Err(it.1))
 }
 
-/// Adds the source's scripts to those of this group.
+/// Adds the cached scripts of the migration's source to this group's script cache, so that EVALSHA works here
+/// too.
 pub(super) fn take_scripts(store: &mut KvStore, scripts: &Scripts) -> Receipt {
     store.shard_table().ok_or(super::commands::NO_GROUP)?.check_era(&scripts.to)?;
     scripts.texts.iter().for_each(|it| store.sources.adopt(&it.1, it.0));
     Ok(None)
 }
 
+/// Handles one chunk of migrating keys (SHARD PIECE), and records the progress in `table`.
+///
+/// The chunk is accepted only if it is at the target's cursor. Otherwise the reply tells the source where to
+/// continue. A chunk of a migration that has already ended is ignored, because clients may have changed the
+/// keys since. The last chunk makes this group the holder of the slots.
 pub(super) fn take(
     store: &mut KvStore,
     table: &mut Table,
@@ -78,7 +90,7 @@ pub(super) fn take(
         _ => return Err("ERR it does not expect this move: run 'quorate shard repair'"),
     };
     planted!("piece-ignores-the-cursor" => cursor = chunk.cursor);
-    // A new mover begins the parcel anew.
+    // A restarted migration sends its current batch again from the start. Discard the chunks that have arrived.
     if chunk.cursor == Cursor::at(cursor.place) {
         store.discard_chunks(from, core::mem::take(&mut cursor.chunks));
     }
@@ -91,14 +103,16 @@ pub(super) fn take(
         None => {
             table.moves.incoming.remove(&from);
             table.learn(of.slots, Claim(table.own, of.epoch), store.time.log_ms);
-            // So the courier tells all groups.
+            // Update the version of this group's entry in the table, so that gossip announces the new slots to
+            // all groups.
             table.groups.entry(table.own).and_modify(|row| row.index = index);
         }
     }
     Ok(next)
 }
 
-/// Takes the piece at the cursor, and returns the next cursor.
+/// Stores the chunk that the cursor expects. If the chunk completes a batch, inserts the batch's keys. Returns
+/// the next cursor, or `None` if the migration is complete.
 fn advance(store: &mut KvStore, index: LogIndex, chunk: &Piece, bytes: &[u8]) -> Option<Cursor> {
     let Cursor { place, chunks } = chunk.cursor;
     let Some(last) = chunk.last else {

@@ -1,4 +1,6 @@
-//! The writes and queries of SHARD. ORDER, REPORT and LEARN answer whether the table has changed.
+//! Runs the writes and queries of the SHARD command, which change or read the group's shard table.
+//!
+//! The subcommands ORDER, REPORT and LEARN reply whether they have changed the table.
 
 use alloc::format;
 use alloc::string::String;
@@ -18,13 +20,13 @@ use crate::time::Millis;
 pub(super) const NO_GROUP: &str =
     "ERR this cluster is no group of a sharded cluster: run 'quorate shard create' or 'add'";
 
-/// One entry removes at most so many keys of other groups.
+/// The maximum number of keys that one log entry removes from slots that belong to other groups.
 const SWEPT: usize = 4096;
 
-/// SHARD SIZES adds up keys of about so many bytes.
+/// The approximate total size of the keys that one SHARD SIZES call measures, in bytes.
 const PAGE: u64 = 1 << 20;
 
-/// What an entry does besides changing the table.
+/// What a SHARD entry does in addition to changing the shard table.
 enum Effect {
     None,
     Publish(alloc::boxed::Box<News>),
@@ -68,10 +70,12 @@ fn receive(store: &mut KvStore, index: LogIndex, kind: Kind, mut body: &[u8]) ->
     })
 }
 
-/// Sets the parts of the next table that follow from the rest of it, whatever an order or another group has said.
+/// Recomputes the derived fields of the `new` shard table, such as the slots that are kept after a repair. This
+/// overrides whatever an admin command or another group has sent for those fields.
 fn derive(store: &KvStore, index: LogIndex, new: &mut Table) {
     let Some(old) = store.shard_table().filter(|_| store.has(level::SAFE_REPAIRS)) else {
-        // Older builds skip these fields, and all nodes must have the same table.
+        // Clear the fields that older builds do not know. Those builds skip them, and all nodes must have the
+        // same table.
         new.kept.clear();
         return new.groups.values_mut().for_each(|row| row.has_plan &= store.has(level::SAFE_REPAIRS));
     };
@@ -81,7 +85,8 @@ fn derive(store: &KvStore, index: LogIndex, new: &mut Table) {
     }
     new.trim_kept();
     if new.moves.outgoing.is_some() && old.moves.outgoing.is_none() {
-        // The target has accepted the slots, and their clients should wait for them.
+        // A new migration has begun, so the target has accepted the slots. Clear the record of an earlier
+        // stall, so that clients wait for these slots.
         new.moves.stall = None;
     }
     let has_plan = new.moves.remaining().next().is_some();
@@ -100,7 +105,8 @@ fn install(store: &mut KvStore, index: LogIndex, new: Table) {
     if old.era != new.era {
         old.moves.incoming.iter().for_each(|(from, (_, cursor))| store.discard_chunks(*from, cursor.chunks));
     }
-    // Waiters and caches of keys that are not served any more must learn that.
+    // This group may stop serving some keys. Report all keys as changed, so that blocked commands wake up and
+    // client-side caches are invalidated.
     let is_release = new.moves.outgoing.is_some() && old.moves.outgoing.is_none();
     if old.era != new.era || (is_release && !planted!("release-wakes-no-waiter")) {
         store.events.change_all();
@@ -177,7 +183,8 @@ pub(in crate::kv) fn work(store: &KvStore, packed: &[u8]) -> u64 {
         + 4 * FIND * store.shard_table().map_or(0, |it| it.groups.len() as u64)
 }
 
-/// The first place of a slot, the number of its keys, and how many of them are to be listed.
+/// Decodes a SHARD query for the keys of one slot. Returns the tree position at which the slot begins, the
+/// number of keys in the slot, and the maximum number of keys to list (`None` to only count them).
 fn asked_keys(store: &KvStore, packed: &[u8]) -> Option<(u64, usize, Option<usize>)> {
     let (_, body) = Kind::split(packed).filter(|(kind, _)| *kind == Kind::Keys)?;
     let ((slot, most), db): ((u16, _), _) = (news::decode(body)?, store.db(DbIndex::DEFAULT));
@@ -185,7 +192,8 @@ fn asked_keys(store: &KvStore, packed: &[u8]) -> Option<(u64, usize, Option<usiz
     Some((first, last.checked_add(1).map_or(db.len(), |end| db.rank(end)) - db.rank(first), most))
 }
 
-/// Returns the next table, if that is another one.
+/// Computes the result of a SHARD write without changing the store. Returns the new shard table, or `None` if
+/// the table stays the same, together with the write's side effect.
 fn judge(store: &KvStore, index: LogIndex, packed: &[u8]) -> Result<(Option<Table>, Effect), String> {
     let (old, now) = (store.shard_table().map(Arc::as_ref), store.time.log_ms);
     let (new, effect) = match Kind::split(packed).ok_or(MALFORMED)? {

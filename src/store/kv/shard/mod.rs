@@ -1,4 +1,12 @@
-//! The store's part of [shards](crate::shard): its table, and the messages that pass between groups.
+//! The store's part of [sharding](crate::shard).
+//!
+//! Each group of a sharded cluster keeps a shard table in its replicated state, which says which group holds
+//! each slot. This file has that state, and the outbox of published messages that the leader relays to other
+//! groups.
+//!
+//! * `commands`: the writes and queries of SHARD, which change or read the table.
+//! * `arrival`: how the target of a slot migration receives keys.
+//! * `serving`: the refusal of commands whose keys this group does not serve.
 
 mod arrival;
 pub(super) mod commands;
@@ -15,18 +23,19 @@ use crate::shard_table::news::{self, Position, Relayed};
 use crate::shard_table::{GroupId, Table};
 use crate::time::Millis;
 
-/// The most bytes of published messages that wait to be relayed to other groups.
+/// The maximum total size of the published messages that wait to be relayed to other groups, in bytes.
 const OUTBOX_BYTES: usize = 16 << 20;
 
-/// The longest time for which such a message waits.
+/// The maximum time for which a published message waits to be relayed to other groups, in milliseconds.
 const OUTBOX_MS: Millis = 10_000;
 
-/// What a sharded store has in its state.
+/// The additional replicated state of a store that is a group of a sharded cluster.
 #[derive(Clone)]
 pub(super) struct Sharding {
     table: Arc<Table>,
     digest_of_table: u128,
-    /// The generation of each other group, and its last message that was published here.
+    /// For each other group, its generation and the position of its last relayed message that was published
+    /// here. This prevents publishing a message twice.
     heard: Arc<BTreeMap<GroupId, (u64, Position)>>,
 }
 
@@ -35,7 +44,8 @@ impl Sharding {
         Self { digest_of_table: checksum::wide(&table.encode(), 0), table: table.into(), heard }
     }
 
-    /// Whether a key belongs to this group, and is not arriving or left behind.
+    /// Returns whether this group holds the slot of `key`. This is false for a key that is still migrating in,
+    /// and for a key that a migration has left behind.
     pub(super) fn holds(&self, key: &[u8]) -> bool {
         self.table.holder(crate::slot::of_key(key)) == self.table.own
     }
@@ -44,7 +54,8 @@ impl Sharding {
         !self.table.kept().is_empty()
     }
 
-    /// Whether a key is among those that a repair has taken away from this group.
+    /// Returns whether `key` is in a slot that a repair has taken away from this group, and whose keys the
+    /// group still keeps.
     pub(super) fn keeps(&self, key: &[u8]) -> bool {
         crate::shard_table::contains(self.table.kept(), crate::slot::of_key(key))
     }
@@ -68,17 +79,18 @@ impl Sharding {
     }
 }
 
-/// The last messages of this group. They are no state, but every node has them, so a new leader goes on with them.
+/// The messages that were recently published in this group, for relaying to other groups. The outbox is not
+/// replicated state, but every node fills it from the log, so a new leader can continue relaying.
 #[derive(Default)]
 pub(super) struct Outbox {
     messages: VecDeque<(Millis, Relayed)>,
     bytes: usize,
-    /// The last message that had to make room for later ones.
+    /// The position of the last message that was dropped because the outbox was full.
     displaced: Position,
 }
 
 impl KvStore {
-    /// Its table, if it is a group of a sharded cluster.
+    /// Returns the shard table, or `None` if the store is not a group of a sharded cluster.
     pub fn shard_table(&self) -> Option<&Arc<Table>> {
         self.sharding.as_ref().map(|it| &it.table)
     }
@@ -87,12 +99,14 @@ impl KvStore {
         self.level
     }
 
-    /// The place of the first key that a move has left behind, or that an operator has dropped.
+    /// Returns the tree position of the first key that this group should remove: a key that a migration has
+    /// left behind, or that an operator has dropped.
     pub(crate) fn first_foreign_key(&self) -> Option<u64> {
         self.shard_table()?.foreign().into_iter().find_map(|it| self.first_key_in(it))
     }
 
-    /// Keeps a message for the other groups.
+    /// Queues a published message for relaying to the other groups. Drops the oldest messages if they are too
+    /// old or the outbox is full.
     pub(super) fn relay(&mut self, at: Context, channel: &[u8], payload: &[u8]) {
         let Outbox { messages, bytes, displaced } = &mut self.outbox;
         let number = messages

@@ -1,4 +1,7 @@
-//! Refuses each command with a key of another group, at the moment at which it would run.
+//! Refuses commands whose keys this group does not serve.
+//!
+//! The check happens at the moment when the command would run. An earlier check would not be enough, because a
+//! slot may begin to migrate while the command is on its way into the log.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -10,21 +13,25 @@ use crate::slot;
 
 pub(crate) const ONE_DATABASE: &str = "ERR SELECT is not allowed in cluster mode";
 
-/// The text before the slot in the refusal for a slot that is migrating.
+/// The text before the slot number in the TRYAGAIN error for a migrating slot.
 const BEFORE_SLOT: &str = "TRYAGAIN slot ";
 
-/// The text between the slot and the epoch in that refusal.
+/// The text between the slot number and the epoch in the TRYAGAIN error for a migrating slot.
 const BEFORE_EPOCH: &str = " is moving, and nothing was done; epoch ";
 
-/// The slot and the epoch of such a refusal.
+/// Parses the slot and the epoch from the TRYAGAIN error for a migrating slot. Returns `None` for any other
+/// error.
 pub(crate) fn awaited_move(error: &str) -> Option<(u16, crate::shard_table::Epoch)> {
     let (slot, epoch) = error.strip_prefix(BEFORE_SLOT)?.split_once(BEFORE_EPOCH)?;
     slot.parse().ok().zip(epoch.parse().ok())
 }
 
 impl KvStore {
-    /// Whether a command may run in this group. If not, its reply is appended. A pipeline may: each of its commands is
-    /// checked by itself. So may the effects of a script, which the leader has checked with the same table.
+    /// Returns whether this group serves all keys of an encoded command. If not, appends the redirect or error
+    /// to `out`.
+    ///
+    /// A pipeline always passes, because each of its commands is checked separately. The effects of a script
+    /// also pass, because the leader has checked them against the same shard table.
     #[inline]
     pub(crate) fn serves(&self, packed: &[u8], out: &mut Vec<u8>) -> bool {
         self.sharding.is_none() || !self.refuses(packed, out)
@@ -62,7 +69,8 @@ impl KvStore {
     }
 }
 
-/// Visits the keys of one command, or those that a script declares. Fails if no group can run it.
+/// Calls `visit` with each key of one command, or with each key that a script declares. Fails if the command
+/// cannot run in any group, for example because it uses a database other than 0.
 fn keys(
     packed: &[u8],
     shards: &crate::shard_table::Table,

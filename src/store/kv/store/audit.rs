@@ -1,4 +1,5 @@
-//! For tests: recomputes from the records what the store maintains incrementally.
+//! Test helpers that recompute the digest, the sizes and the expiry indexes from the records, in order to check
+//! the values that the store maintains incrementally.
 
 use alloc::vec::Vec;
 
@@ -8,7 +9,8 @@ use super::record::Record;
 use crate::time::Millis;
 
 impl KvStore {
-    /// Also asserts the sizes and the deadlines of fields.
+    /// Recomputes the digest of all keys from their records. Also asserts that the maintained sizes and the
+    /// index of field expiry times match the records.
     pub(in crate::kv) fn digest_from_scratch(&self) -> u128 {
         let mut fork = self.fork();
         for (number, database) in fork.databases.iter_mut().enumerate() {
@@ -28,7 +30,7 @@ impl KvStore {
         self.databases[0].tree.nth(rank).map(|record| record.key())
     }
 
-    /// The index of deadlines of database 0.
+    /// Returns the expiry index of database 0.
     pub(in crate::kv) fn deadlines(&self) -> &Deadlines {
         &self.databases[0].deadlines
     }

@@ -1,5 +1,7 @@
-//! The hashes of a cluster. They are keyed by its seed, so that clients can choose neither keys that
-//! collide nor states whose digests do.
+//! The hash functions that order keys and compute digests.
+//!
+//! The functions are keyed by the cluster's random seed, so that clients cannot construct colliding keys, or
+//! different states with the same digest.
 
 use siphasher::sip::SipHasher13;
 use xxhash_rust::xxh3::xxh3_64_with_secret;
@@ -9,13 +11,15 @@ use crate::rng::Rng;
 #[derive(Clone)]
 pub(crate) struct KeyHasher {
     pub(crate) seed: u128,
-    /// Whether keys are ordered by their hash slot first, so that a range of slots is a range of the tree.
+    /// Whether keys are ordered by their hash slot first, so that a range of slots is a contiguous range of the
+    /// tree.
     pub(crate) by_slot: bool,
     order: SipHasher13,
     pub(super) digest_seed: u64,
-    /// For the digests of leaves. With a seed, XXH3 would derive it for each of them.
+    /// The XXH3 secret for the digests of collection leaves. It is precomputed, because XXH3 would otherwise
+    /// derive it from the seed for every leaf.
     secret: [u8; 192],
-    /// Tests clear bits of the hash to make collisions.
+    /// A mask for all hashes. Tests clear some of its bits to force collisions.
     #[cfg(test)]
     pub(crate) mask: u64,
 }
@@ -37,7 +41,8 @@ impl KeyHasher {
         }
     }
 
-    /// The *place* of a key: the hash by which all keys are ordered.
+    /// Returns the position of `key` in the tree, which the code calls its *place*: the 64-bit hash by which
+    /// all keys are ordered. With `by_slot`, the top 14 bits are the key's hash slot.
     #[inline]
     pub(crate) fn place(&self, key: &[u8]) -> u64 {
         let hash = self.order.hash(key);
@@ -47,8 +52,9 @@ impl KeyHasher {
         hash
     }
 
-    /// The hash by which the members and fields of a collection are ordered. It is also their cursor, and with
-    /// 53 bits that survives clients that keep it in a float.
+    /// Returns the hash by which the members and fields of a collection are ordered. The hash is also the
+    /// cursor of SSCAN, HSCAN and ZSCAN. It has only 53 bits, so that clients can store the cursor in a float
+    /// without loss.
     #[inline]
     pub(crate) fn name(&self, name: &[u8]) -> u64 {
         let hash = self.order.hash(name);
@@ -57,14 +63,14 @@ impl KeyHasher {
         hash >> 11
     }
 
-    /// The digest of a leaf of a collection.
+    /// Computes the digest of a collection's leaf from its search bound and its bytes.
     pub(super) fn leaf(&self, bound: u64, bytes: &[u8]) -> u64 {
         Rng::stream(xxh3_64_with_secret(bytes, &self.secret), bound).next_u64()
     }
 }
 
-/// The cached place of a key, which is identified by its address and length. Valid only while that
-/// key is borrowed.
+/// The cached hash (`place`) of a key, which avoids hashing the key twice. The key is identified by its address
+/// and length, so the cache is valid only while that key is borrowed.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Placed {
     key: (usize, usize),

@@ -1,7 +1,11 @@
-//! Keys on their way to another group. A *parcel* is the snapshot of a store that has only them.
+//! Packs and unpacks the keys that migrate to another group.
 //!
-//! The pieces of a long parcel wait in database 1, which the clients of a group cannot reach. So they are in forks,
-//! snapshots and the digest like any key.
+//! Keys migrate in *batches*. A batch is encoded as the snapshot of a store that contains only those keys, and
+//! a long batch is sent in several chunks.
+//!
+//! The target keeps the chunks of an incomplete batch as keys in database 1, which the clients of a sharded
+//! cluster cannot select. The chunks are therefore included in forks, snapshots and the digest like any other
+//! key.
 
 use alloc::vec::Vec;
 use core::mem;
@@ -18,12 +22,12 @@ use crate::time::Millis;
 #[derive(Debug)]
 pub(crate) struct KeyBatch {
     view: KvView,
-    /// The last place that it covers.
+    /// The last tree position (key hash) that this batch covers.
     pub(crate) last: u64,
 }
 
 impl KeyBatch {
-    /// About the next `len` bytes. Empty at the end.
+    /// Returns the next chunk of the encoded batch, with about `len` bytes. Returns an empty vector at the end.
     pub(crate) fn read(&mut self, len: usize) -> Vec<u8> {
         let mut chunk = Vec::new();
         self.view.read(len, &mut chunk);
@@ -31,12 +35,13 @@ impl KeyBatch {
     }
 }
 
-/// What the pieces of a parcel have come to.
+/// The result of joining the chunks of a migrating batch of keys.
 pub(in crate::kv) enum Assembled {
     Keys(alloc::boxed::Box<KvStore>),
-    /// A cache has evicted a piece, and so its keys.
+    /// The eviction policy has removed one of the chunks, so the keys of the batch count as evicted.
     Evicted,
-    /// Two movers have sent pieces of different parcels.
+    /// The chunks do not fit together, because two leaders of the source group have sent chunks of different
+    /// batches.
     Torn,
 }
 
@@ -45,7 +50,7 @@ fn name_of_chunk(from: GroupId, number: u32) -> [u8; 8] {
 }
 
 impl KvStore {
-    /// Log time, and the offset of Unix time from it.
+    /// Returns the log time and the offset of Unix time from log time, both in milliseconds.
     pub(crate) fn clock(&self) -> (Millis, i64) {
         (self.time.log_ms, self.time.offset)
     }
@@ -54,7 +59,8 @@ impl KvStore {
         self.databases[0].tree.range(*places.start()).take_while(move |(place, _)| places.contains(place))
     }
 
-    /// Visits keys until they count `enough` bytes. Returns the place of the next one.
+    /// Visits the keys in the range `places` until their total size reaches `enough` bytes. Keys with the same
+    /// hash are never separated. Returns the position of the first unvisited key, if there is one.
     fn visit_page(
         &self,
         places: RangeInclusive<u64>,
@@ -72,7 +78,8 @@ impl KvStore {
         None
     }
 
-    /// A page of about `enough` bytes, and the place at which the next begins.
+    /// Measures about `enough` bytes of keys from the start of the range `places`. Returns their sizes by slot,
+    /// and the position at which the next call should continue.
     pub(crate) fn sizes(&self, places: RangeInclusive<u64>, enough: u64) -> (Sizes, Option<u64>) {
         let mut sizes = Sizes::new();
         let next = self.visit_page(places, enough, |place, it| {
@@ -85,9 +92,11 @@ impl KvStore {
         self.records(slots.places()).next().map(|(place, _)| place)
     }
 
-    /// The first keys of these places, with about `enough` bytes. It shares their memory.
+    /// Builds a batch of about `enough` bytes from the first keys in the range `places`. The batch shares the
+    /// keys' memory with the store.
     pub(crate) fn pack(&self, mut places: RangeInclusive<u64>, enough: u64) -> KeyBatch {
-        // A large key travels alone. If a full cache evicts one of its pieces, no other key goes with it.
+        // End the batch before a large key, so that the large key starts a batch of its own. If a full target
+        // evicts one of its chunks, the keys before it are then not lost with it.
         let (mut first, mut large) = (None, None);
         self.visit_page(places.clone(), enough, |place, record| {
             let is_later = *first.get_or_insert(place) < place;
@@ -115,7 +124,8 @@ impl KvStore {
             .without_events(|db| db.put(&name_of_chunk(from, number), Value::String(bytes), 0));
     }
 
-    /// Removes the kept pieces, each of which is freed as soon as it is read.
+    /// Removes the first `count` stored chunks from the group `from`, and yields them. The removal is lazy, so
+    /// that each chunk can be freed as soon as it has been read.
     fn take_chunks(&mut self, from: GroupId, count: u32) -> impl Iterator<Item = Option<Record>> {
         (0..count).map(move |number| self.db_mut(DbIndex::TRANSIT, 0).remove(&name_of_chunk(from, number)))
     }
@@ -128,10 +138,12 @@ impl KvStore {
         self.databases.get(DbIndex::TRANSIT.get()).map_or(0, |it| it.bytes)
     }
 
-    /// Joins the kept pieces with the `last` one.
+    /// Decodes a batch of keys from the `count` stored chunks from the group `from`, followed by the `last`
+    /// chunk.
     pub(in crate::kv) fn assemble(&mut self, from: GroupId, count: u32, last: &[u8]) -> Assembled {
         let mut restorer = KvRestorer::new();
-        // A restorer keeps its first error.
+        // Errors of `push` can be ignored here: the restorer remembers its first error, and returns it again
+        // below.
         let found = self.take_chunks(from, count).flatten().map(|it| restorer.push(it.payload())).count();
         match restorer.push(last).and_then(|()| restorer.finish()) {
             _ if found < count as usize => Assembled::Evicted,
@@ -142,7 +154,9 @@ impl KvStore {
         }
     }
 
-    /// Takes the keys at these places as writes of the entry `index`. `clock` is that of their source.
+    /// Inserts the migrated `keys` in the range `places`, as if the log entry `index` had written them. `clock`
+    /// is the log time and the Unix offset of the source group. It is used to convert TTLs to this group's log
+    /// time.
     pub(in crate::kv) fn unpack(
         &mut self,
         index: LogIndex,
@@ -151,7 +165,8 @@ impl KvStore {
         clock: (Millis, i64),
     ) {
         keys.time = Time { log_ms: clock.0, offset: clock.1 };
-        // A date that has passed there may lie ahead here.
+        // Remove the keys that have expired by the source's clock. An absolute expiry time that has passed
+        // there may still be in the future here, and the key would come back.
         if !planted!("dead-keys-move-along") {
             keys.remove_expired(usize::MAX);
         }
@@ -184,12 +199,13 @@ impl KvStore {
         self.has_long_elements |= keys.has_long_elements;
     }
 
-    /// Keys of these slots may have come and gone elsewhere, which ends each WATCH of a missing one.
+    /// Records that `slots` have arrived at the log entry `index`. This invalidates each WATCH of a missing key
+    /// in those slots, because the key may have been created and deleted in another group.
     pub(in crate::kv) fn note_arrival(&mut self, index: LogIndex, slots: Slots) {
         slots.iter().for_each(|slot| self.tombstones.add(DbIndex::TRANSIT, slot.into(), index));
     }
 
-    /// Removes up to `most` keys of these slots, without events.
+    /// Removes at most `most` keys of `slots`, without publishing keyspace events.
     pub(in crate::kv) fn sweep(&mut self, slots: &[Slots], most: usize) {
         let records = slots.iter().flat_map(|it| self.records(it.places())).take(most);
         for (place, record) in records.map(|(place, it)| (place, it.clone())).collect::<Vec<_>>() {

@@ -1,9 +1,32 @@
-//! The state: keys with their values and deadlines, and a digest that every change updates.
+//! The data of the key-value store: keys with their values and expiry times, and a digest that every change
+//! updates.
 //!
-//! Commands do not see the store. They get a handle on one database, a [`Db`] to read or a
-//! [`DbMut`] to write, and reach a key's [`Value`] through typed accessors. The handles hide expired
-//! keys, and keep versions, deadlines, the digest and the counted size in step. Records, the form in
-//! which keys are kept, do not leave this module.
+//! Commands do not access the store directly. They get a handle on one database, a [`Db`] to read or a
+//! [`DbMut`] to write, and reach a key's [`Value`] through typed accessors. The handles hide expired keys, and
+//! keep the versions, the expiry index, the digest and the size for `maxmemory` consistent. Each key is stored
+//! as a *record*, a type that is private to this module.
+//!
+//! The data is in copy-on-write trees, so a fork for a script or a view for a snapshot costs almost nothing.
+//! Keys are ordered by a 64-bit hash, which the code calls the key's `place`. Fields and parameters named
+//! `deadline` hold an expiry time.
+//!
+//! # The files
+//!
+//! ```text
+//! access/       the handles Db and DbMut, and checkpoints for rolling back a transaction
+//! value         the types of values, and Entry, a borrowed key with its value
+//! collection/   lists, sets, sorted sets, hashes and streams
+//! record        a key with its value in one allocation; record/ has the forms for long values
+//! tree          the B+tree of all records; tree/ builds it and iterates over it
+//! hasher        the keyed hashes that order keys and compute digests
+//! expiry/       the index of expiry times, the removal of keys, and tombstones for WATCH
+//! eviction/     the choice and removal of keys for maxmemory
+//! scripts/      cached scripts and function libraries
+//! snapshot      the snapshot format; snapshot/ writes, restores and scans it
+//! key_batch     batches of keys that migrate to another group
+//! local/        data that is not replicated: events, idle times and cached results
+//! audit         for tests: recomputes the digest and the indexes from the records
+//! ```
 
 mod access;
 #[cfg(test)]
@@ -60,15 +83,19 @@ use crate::replica::MemoryLimit;
 /// The state machine of the `quorate` command: a replicated store of Redis's strings and collections.
 pub struct KvStore {
     pub(super) hasher: KeyHasher,
-    /// Up to the highest one that was written. So unused databases cost nothing.
+    /// The databases, up to the highest number that has been written. Unused databases above that number take
+    /// no memory.
     databases: Vec<Database>,
-    /// Keys whose deadline is not after this time have expired.
+    /// The store's clock. A key has expired if its expiry time is at or before this time.
     pub(super) time: Time,
-    /// Whether deadlines can be dates: from cluster version 3 on.
+    /// Whether an expiry time can be an absolute Unix time instead of a log time. True from cluster version 3
+    /// on.
     pub(super) has_dates: bool,
-    /// Whether the cluster has version 5: scripts, and RANDOMKEY by rank.
+    /// Whether the cluster version is at least 5. That version enables scripts, and makes RANDOMKEY pick a key
+    /// by its rank.
     pub(super) has_scripts: bool,
-    /// The level to which the cluster was raised. Operations of a higher one are unknown opcodes.
+    /// The feature level to which the cluster has been upgraded. An operation of a higher level is treated as
+    /// an unknown opcode.
     pub(super) level: u64,
     pub(crate) sources: Sources,
     pub(super) sharding: Option<Sharding>,
@@ -76,13 +103,16 @@ pub struct KvStore {
     pub(super) events: Events,
     pub(super) limit: MemoryLimit,
     pub(super) command_limits: CommandLimits,
-    /// Whether an element may be so long that a step cannot copy it. Only estimates of work depend on it.
+    /// Whether the store may contain an element that is too long to copy on the event loop. Only work estimates
+    /// depend on this flag.
     pub(super) has_long_elements: bool,
     eviction: Eviction,
     tombstones: Tombstones,
-    /// Whether the running command stands beside writes that rely on its reply, so that it may not answer in part.
+    /// Whether the running command is part of a transaction or a script whose writes rely on its reply. If so,
+    /// it must fail at a limit instead of returning a partial result.
     pub(super) is_all_or_nothing: bool,
-    /// Statistics, not state. Queries share the store, and it must stay `Sync`.
+    /// The number of key lookups by reads that found a key. This is a local statistic, not replicated state. It
+    /// is atomic because queries only borrow the store, which must stay `Sync`.
     pub(super) hits: AtomicUsize,
     pub(super) misses: AtomicUsize,
     pub(super) expired: u64,
@@ -92,18 +122,20 @@ pub struct KvStore {
     recency: Recency,
     memo: local::memo::Memo,
     pub(super) idle: local::idle::IdleTimes,
-    /// The fields that were removed after their deadline.
+    /// The number of hash fields that were removed because they had expired.
     pub(crate) expired_fields: u64,
-    /// While a command of a pipeline runs: its first key, with the place computed for the prefetch.
+    /// The first key of the running pipeline command, with the hash that the prefetch has already computed for
+    /// it.
     pub(super) placed: Placed,
-    /// Buffers for a new record or leaf, and for a small collection that is being changed.
+    /// Reusable buffers: `scratch` for building a new record or leaf, and `payload` for a small collection that
+    /// is being edited.
     scratch: Vec<u8>,
     payload: Vec<u8>,
     pub(super) garbage: Garbage,
 }
 
 impl KvStore {
-    /// The empty state of a cluster with this seed.
+    /// Creates an empty store whose hash functions are keyed by the cluster's `seed`.
     pub(super) fn new(seed: u128) -> Self {
         Self {
             hasher: KeyHasher::new(seed),
@@ -139,17 +171,17 @@ impl KvStore {
         }
     }
 
-    /// Level 2: removed keys leave tombstones.
+    /// Returns whether removed keys leave tombstones for WATCH, which is the case from feature level 2 on.
     pub(super) const fn has_tombstones(&self) -> bool {
         self.level >= Tombstones::LEVEL
     }
 
-    /// Whether it has reached this [level](super::level).
+    /// Returns whether the store has reached the given [feature level](super::level).
     pub(super) const fn has(&self, level: u64) -> bool {
         self.level >= level
     }
 
-    /// A copy that shares all memory.
+    /// Returns a copy-on-write copy of the store, which shares all data with the original.
     pub(super) fn fork(&self) -> Self {
         Self {
             hasher: self.hasher.clone(),
@@ -175,18 +207,19 @@ impl KvStore {
         }
     }
 
-    /// The number of keys, which may include expired ones that were not removed yet.
+    /// Returns the number of keys in all databases, including expired keys that have not been removed yet.
     pub fn len(&self) -> usize {
         self.databases.iter().map(|database| database.tree.len()).sum()
     }
 
-    /// Whether [`len`](Self::len) is 0.
+    /// Returns whether [`len`](Self::len) is 0.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The last 64 entries that have emptied a database, also from a script or a transaction: the index of each, and
-    /// `FLUSHDB` or `FLUSHALL`. They are no part of the state, and a snapshot has none.
+    /// Returns the last 64 log entries that emptied a database, including flushes inside a script or a
+    /// transaction. Each item is the entry's index with `FLUSHDB` or `FLUSHALL`. The list is not replicated
+    /// state, and is not saved in snapshots.
     pub fn flushes(&self) -> &[(u64, &'static str)] {
         &self.flushes
     }
@@ -195,7 +228,7 @@ impl KvStore {
         Database::digest_of(self.databases.iter())
     }
 
-    /// The number of keys that have a deadline.
+    /// Returns the number of keys that have an expiry time.
     pub(super) fn expiring(&self) -> usize {
         self.databases.iter().map(|database| database.deadlines.len()).sum()
     }

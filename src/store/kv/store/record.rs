@@ -1,12 +1,18 @@
-//! A key with its value, version and deadline, in one allocation.
+//! A *record*: a key with its value, version and expiry time, stored in one allocation.
 //!
 //! ```text
-//! record = version u64 · deadline u64 · key length u24 · type u8 · key · payload    (little-endian)
+//! record = version u64 · expiry time u64 · key length u24 · type u8 · key · payload    (little-endian)
 //! ```
 //!
-//! The payload of a string is its value, and that of a small collection its elements. A large collection
-//! has none: it hangs on the record, and so do the pages of a long string. A snapshot contains the same bytes. The state and its views
-//! share records. A record is changed in place only if it is not shared.
+//! The payload of a string is its value, and the payload of a small collection is its packed elements. A large
+//! collection has no payload: the record points to its tree instead. In the same way, the record of a very long
+//! string points to its pages. A snapshot contains the same bytes as the record.
+//!
+//! The store shares records with its forks and views. A record is changed in place only if it is not shared,
+//! and is copied otherwise.
+//!
+//! * `record/long.rs`: the layout of a long record, which contains a ready-made reply to GET.
+//! * `record/pages.rs`: very long strings, split into copy-on-write pages.
 
 mod long;
 mod pages;
@@ -24,51 +30,56 @@ use super::collection::Large;
 use crate::checksum;
 use crate::kv::limits::{MAX_BULK_LEN, MAX_KEY, MAX_VALUE};
 
-/// Bytes before the key.
+/// The size of a record's header, which precedes the key, in bytes.
 pub(super) const HEADER: usize = 20;
 
-/// Set in the type of a large collection.
+/// The flag in a record's type byte that marks a large collection, whose elements are in a separate tree.
 pub(super) const TREE: u8 = 0x10;
 
-/// Longest record.
+/// The maximum size of a record, in bytes.
 pub(super) const MAX_RECORD: usize = HEADER + MAX_KEY + MAX_BULK_LEN;
 
-/// A string of so many bytes gets [`Pages`] when a part of it changes. One above [`MAX_VALUE`] always has them.
+/// A string of at least this many bytes is converted to [`Pages`] when a part of it is changed. A string above
+/// [`MAX_VALUE`] is always stored in pages.
 pub(in crate::kv) const PAGED_FROM: usize = 128 << 10;
 
-/// From this many bytes on a record that APPEND touches has room to grow, so that a value that is built piece by piece
-/// is not copied for every piece.
+/// The record size in bytes from which APPEND reserves spare capacity, so that a value that is built by many
+/// appends is not copied on each of them.
 const GROWING_FROM: usize = 256;
 
-/// From this many bytes on a new record is a [`LongRecord`], and GET shares a value instead of copying it.
+/// The size in bytes from which a new record is a [`LongRecord`], and from which GET shares a value instead of
+/// copying it.
 const LARGE: usize = 4096;
 
-/// The digest covers a record in blocks of so many bytes, so that a change at the end of a long value costs two blocks.
+/// The size of the blocks in which a record is hashed for the digest, in bytes. A change at the end of a long
+/// value then rehashes only two blocks: the header's block and the last block.
 const DIGEST_BLOCK: usize = 1024;
 
-/// All bytes of a record, however long.
+/// The byte range that covers a whole record of any length.
 pub(super) const ALL: Range<usize> = 0..usize::MAX;
 
-/// A stored key. A clone shares the bytes.
+/// A stored key with its value and metadata. Cloning a record shares its bytes.
 #[derive(Clone)]
 pub(super) enum Record {
-    /// Short, without spare capacity.
+    /// A short record, allocated without spare capacity.
     Exact(Arc<[u8]>),
-    /// Long, or appended to: with room to grow. Also a large collection.
+    /// A record that is long or has been appended to, and may have spare capacity. Large collections also use
+    /// this variant.
     Long(Arc<LongRecord>),
 }
 
-/// What a record holds besides its key and value.
+/// The metadata of a record: its version and its expiry time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Meta {
-    /// The index of the log entry that wrote it last.
+    /// The index of the log entry that last wrote the key.
     pub(super) version: u64,
-    /// When it expires, in the form that `deadlines` describes. 0 is never.
+    /// The key's expiry time, encoded as the module `deadlines` describes. 0 means that the key never expires.
     pub(super) deadline: u64,
 }
 
 impl Record {
-    /// A record of a key and a value within their limits. `scratch` is overwritten.
+    /// Creates a record. `key` and `value` must be within their size limits. The buffer `scratch` is
+    /// overwritten.
     pub(super) fn new(meta: Meta, tag: u8, key: &[u8], value: &[u8], scratch: &mut Vec<u8>) -> Self {
         scratch.clear();
         write_head(scratch, meta, tag, key);
@@ -79,7 +90,7 @@ impl Record {
         Self::Exact(Arc::from(scratch.as_slice()))
     }
 
-    /// The record of a large collection.
+    /// Creates the record of a large collection, whose elements are in the tree `large`.
     pub(super) fn of_large(meta: Meta, tag: u8, key: &[u8], large: Box<Large>) -> Self {
         let mut head = Vec::new();
         write_head(&mut head, meta, tag | TREE, key);
@@ -96,7 +107,8 @@ impl Record {
         }
     }
 
-    /// Takes its large collection, to change it.
+    /// Moves the large collection out of the record, so that the caller can edit it. Returns `None` if the
+    /// record holds no large collection.
     pub(super) fn take_large(&mut self) -> Option<Box<Large>> {
         match self {
             Self::Long(long) if long.large.is_some() => Arc::make_mut(long).large.take(),
@@ -104,7 +116,8 @@ impl Record {
         }
     }
 
-    /// Puts back what [`take_large`](Self::take_large) has taken.
+    /// Puts back the collection that [`take_large`](Self::take_large) moved out, and sets the record's
+    /// metadata.
     pub(super) fn return_large(&mut self, meta: Meta, large: Box<Large>) {
         if let Self::Long(long) = self {
             let long = Arc::make_mut(long);
@@ -126,7 +139,7 @@ impl Record {
         Self::Long(Arc::new(long))
     }
 
-    /// The record of a string that shares these pages.
+    /// Creates the record of a long string whose value shares `pages`.
     pub(super) fn of_pages(meta: Meta, tag: u8, key: &[u8], pages: &Pages) -> Self {
         let mut head = Vec::new();
         write_head(&mut head, meta, tag, key);
@@ -141,12 +154,14 @@ impl Record {
         }
     }
 
-    /// The length of the payload, or of its pages.
+    /// Returns the length of the payload in bytes. For a string that is stored in pages, returns the length of
+    /// the string.
     pub(super) fn payload_len(&self) -> usize {
         self.pages().map_or(self.payload().len(), Pages::len)
     }
 
-    /// Writes into a string if that is long, or becomes so. Returns whether it did.
+    /// Writes `part` at the offset `at` if the string is stored in pages, or is long enough to be converted to
+    /// pages first. Returns false, without any change, for a shorter string.
     fn write_pages(&mut self, meta: Meta, at: usize, part: &[u8]) -> bool {
         if self.pages().is_none() {
             if self.payload().len().max(at + part.len()) < PAGED_FROM {
@@ -161,7 +176,8 @@ impl Record {
         true
     }
 
-    /// Copies untrusted bytes. Returns `None` if their lengths are not those of a record.
+    /// Creates a record by copying untrusted bytes. Returns `None` if the lengths of the header, the key or the
+    /// value are invalid.
     pub(super) fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let value =
             bytes.len().checked_sub(HEADER)?.checked_sub(key_len(bytes)).filter(|&n| n <= MAX_BULK_LEN);
@@ -173,13 +189,14 @@ impl Record {
         Some(Self::Exact(Arc::from(bytes)))
     }
 
-    /// The type of its value.
+    /// Returns the type byte of the record, which says whether the value is a string, a list, and so on.
     #[inline]
     pub(super) fn tag(&self) -> u8 {
         self.front().get(HEADER - 1).copied().unwrap_or_default()
     }
 
-    /// Its bytes as a snapshot has them, in two pieces, but without pages.
+    /// Returns the record's bytes as they appear in a snapshot, as two slices to be concatenated. The pages of
+    /// a very long string are not included.
     pub(super) fn chunks(&self) -> [&[u8]; 2] {
         match self {
             Self::Exact(bytes) => [bytes, &[]],
@@ -187,13 +204,13 @@ impl Record {
         }
     }
 
-    /// Its length in a snapshot.
+    /// Returns the length of the record in a snapshot, in bytes.
     pub(super) fn len(&self) -> usize {
         let [front, back] = self.chunks();
         front.len() + self.pages().map_or(back.len(), Pages::len)
     }
 
-    /// The first piece, which has header and key.
+    /// Returns the first slice of the record's bytes, which contains at least the header and the key.
     fn front(&self) -> &[u8] {
         match self {
             Self::Exact(bytes) => bytes,
@@ -213,7 +230,8 @@ impl Record {
         }
     }
 
-    /// The value as a bulk string, if sharing it is cheaper than copying it.
+    /// Returns the value as a RESP bulk string that shares the record's memory. Returns `None` unless the value
+    /// is so long that sharing is cheaper than copying.
     pub(super) fn shared_reply(&self) -> Option<Bytes> {
         match self {
             Self::Long(long) if long.value().len() >= LARGE => Some(LongRecord::reply(long)),
@@ -229,7 +247,7 @@ impl Record {
         }
     }
 
-    /// How many trees and replies share it.
+    /// Returns the reference count: the number of tree leaves and replies that share this record.
     pub(super) fn owners(&self) -> usize {
         match self {
             Self::Exact(bytes) => Arc::count(bytes),
@@ -237,13 +255,14 @@ impl Record {
         }
     }
 
-    /// Loads its first bytes into the processor's cache.
+    /// Loads the first bytes of the record into the CPU cache.
     pub(super) fn prefetch(&self) -> u8 {
         const LINE: usize = 64;
         self.front().iter().step_by(LINE).take(4).fold(0, |sum, byte| sum ^ byte)
     }
 
-    /// Replaces the value: in place if the record is not shared and the length stays.
+    /// Replaces the value and the metadata. Writes in place if the record is not shared and the length stays
+    /// the same.
     pub(super) fn set_payload(&mut self, meta: Meta, value: &[u8], scratch: &mut Vec<u8>) {
         match self.unshared() {
             Some((head, old)) if old.len() == value.len() => {
@@ -254,7 +273,7 @@ impl Record {
         }
     }
 
-    /// Replaces version and deadline: in place if the record is not shared.
+    /// Replaces the version and the expiry time. Writes in place if the record is not shared.
     pub(super) fn set_meta(&mut self, meta: Meta) {
         write_meta(self.owned().0, meta);
     }
@@ -281,8 +300,8 @@ impl Record {
         self.set_meta(meta);
     }
 
-    /// Writes `part` into the value at byte `at`, and fills a gap before it with zeros. The new length must
-    /// be within the limit.
+    /// Writes `part` into the value at the byte offset `at`. If `at` is past the end, the gap is filled with
+    /// zeros. The new length must be within the limit.
     pub(super) fn patch(&mut self, meta: Meta, at: usize, part: &[u8], scratch: &mut Vec<u8>) {
         if self.write_pages(meta, at, part) {
             return;
@@ -299,16 +318,20 @@ impl Record {
         write_meta(head, meta);
     }
 
-    /// Where in its [`chunks`](Self::pieces) the value begins.
+    /// Returns the offset at which the value begins in the concatenated [`chunks`](Self::chunks), which is the
+    /// length of the header and the key.
     pub(super) fn payload_start(&self) -> usize {
         HEADER + key_len(self.front())
     }
 
-    /// The part of the digest that depends on the `changed` bytes: the first block, which has the version,
-    /// and every block that contains one of them. For [`ALL`] it is the whole digest.
+    /// Returns the part of the record's digest that depends on the bytes in `changed`. That part covers the
+    /// first block, which has the version, and every block that overlaps `changed`. With [`ALL`], the result is
+    /// the whole digest.
     ///
-    /// The digest of a record is the wrapping sum of its blocks' hashes, each keyed by `seed`, the key's own hash and
-    /// the block's number. A large collection always gives its whole digest.
+    /// The digest of a record is the wrapping sum of the hashes of its blocks. Each hash is keyed by `seed`,
+    /// the key's own hash and the block's number. A caller can therefore update the digest by subtracting this
+    /// value before a change, and adding it afterwards. For a large collection, the result is always the whole
+    /// digest.
     #[inline]
     pub(super) fn block_digest(&self, seed: u64, key_hash: u64, changed: Range<usize>) -> u128 {
         match self {
@@ -334,7 +357,9 @@ impl Record {
         (first..end).fold(hash(0), |sum, number| sum.wrapping_add(hash(number)))
     }
 
-    /// These bytes of its [`chunks`](Self::pieces), as far as they exist. Of pages it returns at most two.
+    /// Returns a byte range of the record's [`chunks`](Self::chunks) as two slices, cut off at the end of the
+    /// record. For a string that is stored in pages, the slices cover at most two pages, and may end before the
+    /// range does.
     pub(super) fn range(&self, Range { start, end }: Range<usize>) -> [&[u8]; 2] {
         let [front, back] = self.chunks();
         if let Some(pages) = self.pages() {
@@ -349,7 +374,7 @@ impl Record {
         [front.get(start..end.min(front.len())).unwrap_or_default(), back.get(in_back).unwrap_or_default()]
     }
 
-    /// The whole digest, if it was [cached](Self::cache_digest) since the record was changed.
+    /// Returns the record's whole digest, if it has been [cached](Self::cache_digest) since the last change.
     pub(super) fn cached_digest(&self) -> Option<u128> {
         match self {
             Self::Long(long) if long.digest != 0 => Some(long.digest),
@@ -357,7 +382,7 @@ impl Record {
         }
     }
 
-    /// Caches the whole digest, if the record is long and not shared.
+    /// Caches the record's whole digest. Does nothing if the record is short or shared.
     pub(super) fn cache_digest(&mut self, digest: u128) {
         if let Self::Long(long) = self
             && let Some(long) = Arc::get_mut(long)
@@ -366,7 +391,8 @@ impl Record {
         }
     }
 
-    /// The header with the key, and the value, if the record is not shared.
+    /// Returns mutable slices of the header with the key, and of the value. Returns `None` if the record is
+    /// shared or its value is stored in pages.
     fn unshared(&mut self) -> Option<(&mut [u8], &mut [u8])> {
         match self {
             Self::Exact(bytes) => Arc::get_mut(bytes).map(parts_mut),
@@ -374,7 +400,7 @@ impl Record {
         }
     }
 
-    /// Like [`unshared`](Self::unshared), but copies a shared record first.
+    /// Like [`unshared`](Self::unshared), but always succeeds, because it first copies a shared record.
     fn owned(&mut self) -> (&mut [u8], &mut [u8]) {
         match self {
             Self::Exact(bytes) => {
@@ -422,12 +448,12 @@ mod tests {
     }
 
     #[test]
-    fn a_record_is_two_words() {
+    fn record_handle_takes_16_bytes() {
         assert_eq!(size_of::<Record>(), 16);
     }
 
     #[test]
-    fn parts_come_back_whatever_the_lengths() {
+    fn record_round_trips_keys_and_values_of_any_length() {
         for (key, value) in [(0, 0), (0, 5), (5, 0), (16, 100), (300, 1), (10, 5000), (MAX_KEY, MAX_VALUE)] {
             let (key, value) = (vec![b'k'; key], vec![b'v'; value]);
             let record = Record::new(meta(7), 0, &key, &value, &mut Vec::new());
@@ -438,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_record_are_refused() {
+    fn from_bytes_rejects_truncated_records_and_oversized_keys() {
         let good = Record::new(meta(1), 0, b"key", b"", &mut Vec::new()).chunks().concat();
         assert!(Record::from_bytes(&good).is_some());
         assert!(Record::from_bytes(&good[..good.len() - 1]).is_none());
@@ -461,7 +487,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_of_the_same_length_stays_where_it_is() {
+    fn value_of_the_same_length_is_overwritten_in_place() {
         for len in [1, 10, 5000] {
             let mut record = Record::new(meta(1), 0, b"k", &vec![b'a'; len], &mut Vec::new());
             let place = record.front().as_ptr();
@@ -472,7 +498,7 @@ mod tests {
     }
 
     #[test]
-    fn appending_piece_by_piece_copies_rarely() {
+    fn repeated_appends_rarely_reallocate_the_record() {
         let mut record = Record::new(meta(1), 0, b"k", b"", &mut Vec::new());
         let mut moved = 0;
         for i in 0..100_000_u32 {
@@ -485,7 +511,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cached_digest_is_that_of_the_bytes_until_they_change() {
+    fn changing_a_record_invalidates_its_cached_digest() {
         let changes: [fn(&mut Record); 4] = [
             |record| record.set_payload(meta(2), &vec![b'b'; 5000], &mut Vec::new()),
             |record| record.set_meta(meta(2)),
@@ -510,7 +536,7 @@ mod tests {
     }
 
     #[test]
-    fn a_digest_from_somewhere_on_is_what_an_append_changes() {
+    fn incremental_digest_after_append_equals_the_full_digest() {
         for len in [0, 1, 4000, 4075, 4076, 4096, 10_000, 12_267] {
             let mut record = Record::new(meta(1), 0, b"k", &vec![b'a'; len], &mut Vec::new());
             let (whole, from) = (record.block_digest(5, 6, ALL), record.len());
@@ -523,7 +549,7 @@ mod tests {
     }
 
     #[test]
-    fn the_digest_does_not_depend_on_where_the_pieces_meet() {
+    fn short_and_long_record_layouts_have_the_same_digest() {
         for key in [0, 16, DIGEST_BLOCK - HEADER - 1, DIGEST_BLOCK - HEADER, 1_500, 5_000] {
             for value in [0, 1, 1_024, 5_000] {
                 let bytes = |len| (0..len).map(|i| (i % 251) as u8).collect::<Vec<_>>();
@@ -540,7 +566,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shared_reply_is_the_value_at_the_time_of_the_read() {
+    fn zero_copy_get_reply_is_unaffected_by_later_writes() {
         let changes: [fn(&mut Record); 4] = [
             |record| record.set_payload(meta(2), &[b'b'; 9_999], &mut Vec::new()),
             |record| record.append(meta(2), b"a fifth digit", &mut Vec::new()),

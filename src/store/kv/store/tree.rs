@@ -1,12 +1,16 @@
-//! All records, ordered by a 64-bit hash of their keys: a copy-on-write B+tree.
+//! The copy-on-write B+tree that holds all records of a database, ordered by a 64-bit hash of their keys.
 //!
-//! Cloning the tree only increases a reference count. After that, the first write to a shared node
-//! copies it. Without a clone, every write is in place. The leaves contain the records, ordered by
-//! hash and then by key, so that the order depends only on the keys.
+//! Snapshots and scripts need a frozen copy of the data while writes go on. Cloning the tree only increments a
+//! reference count. After that, the first write to a shared node copies that node. Without a clone, every write
+//! is in place. The leaves contain the records, ordered by hash and then by key, so that the order depends only
+//! on the keys.
 //!
-//! Records with the same hash are always in the same leaf, so that an inner node can distinguish
-//! its children by hashes alone. Such a group nearly always contains one record, because clients do
-//! not know the key of the hash. A leaf with a larger group can exceed its limit.
+//! Records with the same hash are always in the same leaf, so that an inner node can select a child by the hash
+//! alone. Collisions are very rare, because clients do not know the key of the hash function. If many records
+//! do have the same hash, their leaf may exceed its normal capacity.
+//!
+//! The files in `tree/`: `build` builds a tree from sorted records, `walk` has the iterators, and `tests` has
+//! the tests.
 
 use alloc::vec::Vec;
 use core::hint::black_box;
@@ -23,23 +27,24 @@ use crate::rng::Rng;
 mod build;
 mod walk;
 
-/// Most slots of a leaf (but for a run of one hash), and most children of an inner node.
-/// A leaf then fills 1,536 bytes of the allocator.
+/// The maximum number of records in a leaf, and of children in an inner node. Only a leaf whose records all
+/// have the same hash may hold more. With this value, a leaf fills an allocation of 1,536 bytes.
 const MAX: usize = 63;
 
-/// A node with fewer is merged with its neighbour.
+/// A node with fewer than this many records or children is merged with its neighbour.
 const MIN: usize = 16;
 
-/// A merged node with more is split again, evenly.
+/// If a merged node has more than this many records or children, it is split again into two halves.
 const MERGED: usize = 48;
 
-/// Reading every third slot touches nearly every cache line of a leaf.
+/// The stride for prefetching a leaf: reading every third slot touches nearly every cache line of the leaf.
 const SLOTS_OF_LINE: usize = 3;
 
-/// The most searches that are interleaved: about as many cache misses as a processor overlaps.
+/// The maximum number of searches that a prefetch interleaves. A CPU can overlap about this many cache misses.
 const WAVE: usize = 32;
 
-/// The records of a state. A clone is a view that costs one reference count.
+/// The records of one database. Cloning the tree increments one reference count, and gives a copy that later
+/// writes do not affect.
 #[derive(Clone)]
 pub(super) struct Tree {
     root: Node,
@@ -52,8 +57,8 @@ enum Node {
     Inner(Arc<Inner>),
 }
 
-/// Slots are inline in the leaf, because cache misses dominate a search in a large tree. Only a run of one
-/// hash that is longer than a leaf spills to the heap.
+/// A leaf of the tree. Its slots are stored inline, because cache misses dominate the search time in a large
+/// tree. The slots spill to the heap only if more records have the same hash than fit into a leaf.
 type Leaf = SmallVec<[Slot; MAX]>;
 
 #[derive(Clone)]
@@ -62,18 +67,19 @@ struct Slot {
     record: Record,
 }
 
-/// `children[i]` holds the hashes from `bounds[i - 1]` up to, but without, `bounds[i]`.
+/// An inner node. `children[i]` holds the hashes from `bounds[i - 1]` (inclusive) to `bounds[i]` (exclusive).
 #[derive(Clone)]
 struct Inner {
     bounds: Vec<u64>,
     children: Vec<Node>,
-    /// The records below it.
+    /// The total number of records in this subtree.
     records: usize,
 }
 
-/// A node whose copy counts a reference to each of its children.
+/// A tree node whose `clone` increments the reference count of each of its children or records.
 trait Parent: Clone {
-    /// Reads those counts.
+    /// Returns the sum of the children's reference counts. The purpose is to load those counts into the CPU
+    /// cache before a clone.
     fn owners(&self) -> usize;
 }
 
@@ -93,7 +99,10 @@ impl Parent for Inner {
     }
 }
 
-/// Copies a node if it is shared. Atomic increments wait for one cache miss after the other, so plain loads come first.
+/// Returns a mutable reference to `node`, and copies the node first if it is shared.
+///
+/// A copy increments the reference count of each child. Atomic increments would wait for their cache misses one
+/// after the other, so the counts are first read with plain loads, whose misses overlap.
 #[inline]
 fn unshare<T: Parent>(node: &mut Arc<T>) -> &mut T {
     #[cold]
@@ -107,11 +116,11 @@ fn unshare<T: Parent>(node: &mut Arc<T>) -> &mut T {
     Arc::get_mut(node).expect("it has one owner")
 }
 
-/// What a write did to a node.
+/// The result of inserting or updating a record in a subtree.
 struct Upserted {
-    /// There is one record more.
+    /// Whether a new record was inserted, as opposed to updating an existing record.
     is_new: bool,
-    /// The node's new right neighbour, and where it begins.
+    /// If the node was split, the lowest hash of the new right sibling, and that sibling.
     split: Option<(u64, Node)>,
 }
 
@@ -122,22 +131,22 @@ impl Default for Tree {
 }
 
 impl Tree {
-    /// An empty tree.
+    /// Creates an empty tree.
     pub(super) fn new() -> Self {
         Self { root: Node::Leaf(Arc::default()), len: 0 }
     }
 
-    /// How many records there are.
+    /// Returns the number of records.
     pub(super) const fn len(&self) -> usize {
         self.len
     }
 
-    /// The record of `key`, whose hash is `hash`.
+    /// Returns the record of `key`. `hash` must be the hash of `key`.
     pub(super) fn get(&self, hash: u64, key: &[u8]) -> Option<&Record> {
         self.at(hash).find(|record| record.key() == key)
     }
 
-    /// The records with this hash.
+    /// Iterates over the records whose keys have this hash.
     #[inline]
     pub(super) fn at(&self, hash: u64) -> impl Iterator<Item = &Record> {
         let (mut node, mut span) = (&self.root, Span::ALL);
@@ -156,7 +165,8 @@ impl Tree {
             .map(|slot| &slot.record)
     }
 
-    /// The record of `key`, to be changed; neither its key nor its hash may change.
+    /// Returns the record of `key` for modification, and copies any shared nodes on the path to it. The caller
+    /// must not change the record's key.
     pub(super) fn get_mut(&mut self, hash: u64, key: &[u8]) -> Option<&mut Record> {
         let (mut node, mut span) = (&mut self.root, Span::ALL);
         loop {
@@ -174,7 +184,8 @@ impl Tree {
         }
     }
 
-    /// Loads the records of these hashes into the processor's cache, `WAVE` of them at a time.
+    /// Loads the records with these hashes into the CPU cache. Runs up to `WAVE` searches at a time, so that
+    /// their cache misses overlap.
     pub(super) fn prefetch(&self, hashes: impl Iterator<Item = u64>) {
         let mut last = 0;
         let mut hashes = hashes.filter(|hash| mem::replace(&mut last, *hash) != *hash);
@@ -188,14 +199,15 @@ impl Tree {
             }
             match searches.get_mut(..count) {
                 Some(searches) if count > 1 => follow(searches),
-                // A single search has no other to overlap with.
+                // A single search has no other search to overlap with, so prefetching it would gain nothing.
                 _ => return,
             }
         }
     }
 
-    /// Calls `write` with the record of `key` to change it, or with `None` to make the record that is then
-    /// inserted. Either record must have this key.
+    /// Updates or inserts the record of `key`. If the record exists, `write` receives it and changes it in
+    /// place. Otherwise `write` receives `None`, and returns the record to insert. In both cases the resulting
+    /// record must have the key `key`.
     pub(super) fn upsert(
         &mut self,
         hash: u64,
@@ -211,9 +223,9 @@ impl Tree {
         self.len += usize::from(is_new);
     }
 
-    /// Removes the record of `key`.
+    /// Removes and returns the record of `key`, if it exists.
     pub(super) fn remove(&mut self, hash: u64, key: &[u8]) -> Option<Record> {
-        // Searches first, so that removing a missing key copies no shared node.
+        // Search first, so that removing a missing key does not copy any shared node.
         self.get(hash, key)?;
         let record = self.root.remove(Span::ALL, hash, key)?;
         self.len = self.len.saturating_sub(1);
@@ -224,7 +236,7 @@ impl Tree {
         Some(record)
     }
 
-    /// The number of records with a lower hash.
+    /// Returns the number of records whose hash is lower than `hash`.
     pub(super) fn rank(&self, hash: u64) -> usize {
         let (mut node, mut rank) = (&self.root, 0);
         loop {
@@ -238,7 +250,7 @@ impl Tree {
         }
     }
 
-    /// The record that has `rank` others before it.
+    /// Returns the record at the zero-based position `rank` in the tree's order.
     pub(super) fn nth(&self, mut rank: usize) -> Option<&Record> {
         let mut node = &self.root;
         loop {
@@ -255,8 +267,8 @@ impl Tree {
         }
     }
 
-    /// A record that `rng` chooses; `None` when there are none. Each has about the same chance: a node's children are not
-    /// equally full.
+    /// Picks a random record by descending to a random child at each level. Returns `None` if the tree is
+    /// empty. The choice is only roughly uniform, because nodes are not equally full.
     pub(super) fn draw(&self, rng: &mut Rng) -> Option<&Record> {
         let mut node = &self.root;
         loop {
@@ -277,7 +289,7 @@ impl Node {
         }
     }
 
-    /// Slots or children.
+    /// Returns the number of slots of a leaf, or the number of children of an inner node.
     fn len(&self) -> usize {
         match self {
             Self::Leaf(slots) => slots.len(),
@@ -345,7 +357,8 @@ impl Node {
         }
     }
 
-    /// Merges in the right neighbour, which begins at `bound`.
+    /// Appends the contents of the right sibling `right` to this node. `bound` is the hash at which `right`
+    /// begins.
     fn absorb(&mut self, bound: u64, right: Self) {
         match (self, right) {
             (Self::Leaf(left), Self::Leaf(right)) => {
@@ -381,20 +394,21 @@ impl Inner {
         Self { records: children.iter().map(Node::records).sum(), bounds, children }
     }
 
-    /// The position of the child that holds `hash`.
+    /// Returns the index of the child whose range contains `hash`.
     fn child_of(&self, hash: u64) -> usize {
         self.bounds.partition_point(|&bound| bound <= hash)
     }
 
-    /// Inserts `right`, which begins at `bound`, after the child at `at`. Returns the new right neighbour if
-    /// this node splits.
+    /// Inserts the child `right`, whose range begins at the hash `bound`, after the child at index `at`. If
+    /// this node overflows, splits it and returns the new right sibling.
     fn add(&mut self, at: usize, bound: u64, right: Node) -> Option<(u64, Node)> {
         self.bounds.insert(at, bound);
         self.children.insert(at + 1, right);
         if self.children.len() > MAX { self.split() } else { None }
     }
 
-    /// Moves the right half of the children into a new neighbour.
+    /// Moves the right half of the children into a new sibling. Returns the hash at which the sibling begins,
+    /// and the sibling.
     fn split(&mut self) -> Option<(u64, Node)> {
         let half = self.children.len() / 2;
         let children = self.children.split_off(half);
@@ -405,7 +419,7 @@ impl Inner {
         Some((bound, Node::Inner(Arc::new(right))))
     }
 
-    /// Merges the child at `at`, which has become small, with a neighbour, and splits a large result.
+    /// Merges the underfull child at index `at` with a sibling. Splits the result again if it is too large.
     fn merge(&mut self, at: usize) {
         let left = at.saturating_sub(1);
         if left + 1 >= self.children.len() || left >= self.bounds.len() {
@@ -424,19 +438,20 @@ impl Inner {
     }
 }
 
-/// A search in progress.
+/// The state of one of the interleaved searches of a prefetch.
 #[derive(Clone, Copy)]
 struct Search<'a> {
     hash: u64,
-    /// What `node` may hold.
+    /// The range of hashes that `node` can contain.
     span: Span,
     node: &'a Node,
-    /// In a leaf: the slots from the first one on that is not before `hash`.
+    /// Once the search has reached a leaf: the leaf's slots, starting at the first slot whose hash is at least
+    /// `hash`.
     place: &'a [Slot],
 }
 
 impl<'a> Search<'a> {
-    /// The leaf, once the search has reached it.
+    /// Returns the leaf that the search has reached, or `None` while the search is at an inner node.
     fn leaf(&self) -> Option<&'a Arc<Leaf>> {
         match self.node {
             Node::Leaf(slots) => Some(slots),
@@ -445,10 +460,10 @@ impl<'a> Search<'a> {
     }
 }
 
-/// Runs searches from the root to their records. Each short loop takes one step for all of them, so that
-/// their cache misses overlap.
+/// Advances all `searches` from the root to their records, which loads those records into the CPU cache. Each
+/// short loop does one step of every search, so that the cache misses of different searches overlap.
 fn follow(searches: &mut [Search<'_>]) {
-    // All leaves are at one height.
+    // All leaves are at the same depth, so all searches reach their leaves in the same iteration.
     while let Some(Search { node: Node::Inner(_), .. }) = searches.first() {
         for search in &mut *searches {
             let Node::Inner(inner) = search.node else { continue };
@@ -459,7 +474,7 @@ fn follow(searches: &mut [Search<'_>]) {
             }
         }
     }
-    // First loads both ends of each leaf, which hold its reference count and its length.
+    // First load both ends of each leaf, which hold its reference count and its length.
     let ends = |leaf: &Arc<Leaf>| Arc::count(leaf) ^ leaf.len();
     black_box(searches.iter().filter_map(Search::leaf).fold(0, |sum, leaf| sum ^ ends(leaf)));
     let guess = |search: &Search<'_>| {
@@ -471,14 +486,15 @@ fn follow(searches: &mut [Search<'_>]) {
         let Some(slots) = search.leaf() else { continue };
         search.place = slots.get(first_at(slots, search.span, search.hash)..).unwrap_or_default();
     }
-    // A missing record may be inserted next, which moves all slots after its position.
+    // Prefetch the record if it exists. Otherwise prefetch the following slots, because inserting the missing
+    // record would have to move them all.
     black_box(searches.iter().fold(0, |sum, search| match search.place.first() {
         Some(slot) if slot.hash == search.hash => sum ^ u64::from(slot.record.prefetch()),
         _ => search.place.iter().step_by(SLOTS_OF_LINE).fold(sum, |sum, slot| sum ^ slot.hash),
     }));
 }
 
-/// The hashes that a node may hold: from `low` to `high`.
+/// The range of hashes that a node can contain, from `low` to `high`.
 #[derive(Clone, Copy)]
 struct Span {
     low: u64,
@@ -493,7 +509,8 @@ impl Span {
         Self { low: bound(at.wrapping_sub(1)).unwrap_or(self.low), high: bound(at).unwrap_or(self.high) }
     }
 
-    /// Where `hash` would be among `len` evenly spread ones.
+    /// Estimates the index of `hash` among `len` sorted hashes, assuming that they are spread evenly over this
+    /// range.
     fn guess(self, hash: u64, len: usize) -> usize {
         // The shift keeps the product from overflowing, and the added 1 avoids a division by zero.
         let unit = |distance: u64| distance >> 12;
@@ -502,9 +519,10 @@ impl Span {
     }
 }
 
-/// Where the first record of this hash, or of a greater one, is in a leaf for the hashes of `span`.
+/// Returns the index of the first slot whose hash is at least `hash`. `span` is the range of hashes of the
+/// leaf.
 ///
-/// Hashes are spread evenly, so the search starts at an interpolated position. That reads one or two cache
+/// Hashes are spread evenly, so the search starts at an interpolated position. This reads one or two cache
 /// lines, where a binary search reads four.
 fn first_at(slots: &[Slot], span: Span, hash: u64) -> usize {
     let guess = span.guess(hash, slots.len()).min(slots.len());
@@ -514,7 +532,8 @@ fn first_at(slots: &[Slot], span: Span, hash: u64) -> usize {
     guess - back + ahead
 }
 
-/// Where the record of `key` is, or would be, in a leaf for the hashes of `span`.
+/// Searches a leaf for the record of `key`. Like `binary_search`, returns `Ok` with the record's index, or
+/// `Err` with the index at which to insert it. `span` is the range of hashes of the leaf.
 #[inline(always)]
 fn position(slots: &[Slot], span: Span, hash: u64, key: &[u8]) -> Result<usize, usize> {
     let first = first_at(slots, span, hash);
@@ -532,7 +551,8 @@ fn position(slots: &[Slot], span: Span, hash: u64, key: &[u8]) -> Result<usize, 
     Err(slots.len())
 }
 
-/// Inserts a slot, and splits a full leaf first. Returns the new right neighbour.
+/// Inserts `slot` into a leaf at index `at`. If the leaf is full, splits it first and returns the new right
+/// sibling.
 fn insert_at(slots: &mut Leaf, at: usize, slot: Slot) -> Option<(u64, Node)> {
     let split = if slots.len() < MAX { None } else { split_leaf(slots) };
     let Some((bound, mut right)) = split else {
@@ -547,7 +567,8 @@ fn insert_at(slots: &mut Leaf, at: usize, slot: Slot) -> Option<(u64, Node)> {
     Some((bound, Node::Leaf(Arc::new(right))))
 }
 
-/// Moves about half of the slots into a new leaf, without parting a run of one hash; `None` when there is only one.
+/// Moves about half of the slots into a new leaf, and returns that leaf with its lowest hash. Records with the
+/// same hash stay together, so the result is `None` if all records have the same hash.
 fn split_leaf(slots: &mut Leaf) -> Option<(u64, Leaf)> {
     let begins_run = |at: &usize| match (slots.get(at.wrapping_sub(1)), slots.get(*at)) {
         (Some(before), Some(slot)) => before.hash != slot.hash,

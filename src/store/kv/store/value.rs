@@ -1,7 +1,7 @@
-//! The types of values, and everything that the store must know about each.
+//! The types of values, and the operations that the store needs for each type.
 //!
-//! Each function here that depends on the type matches [`Value`] exhaustively. So a new type does
-//! not compile until it has a size, a copy and a way to be dropped.
+//! Every function here that depends on the type matches [`Value`] exhaustively. A new type therefore does not
+//! compile until it defines its size, how it is copied and how it is dropped.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -16,14 +16,16 @@ use super::access::string::Text;
 use crate::command::CommandError;
 use crate::time::Millis;
 
-/// The tag of a string in a record, and so in snapshots. Those of collections are their [`Kind`].
+/// The type byte of a string, in records and thus in snapshots. The type byte of a collection is its [`Kind`].
 const STRING: u8 = 0;
 
-/// What `maxmemory` counts for a key besides its name and value. Header, allocator and tree take 72
-/// to 130 bytes. Frozen with cluster version 4.
+/// The overhead in bytes that `maxmemory` counts for each key, in addition to its name and value. The real
+/// overhead of the header, the allocator and the tree is 72 to 130 bytes. The value is part of cluster version
+/// 4, and cannot change.
 const PER_KEY: u64 = 96;
 
-/// A larger collection is not dropped within a step.
+/// The size in bytes above which a removed collection is dropped on another thread, because freeing it would
+/// stall the event loop.
 const QUICK_TO_DROP: usize = 64 << 10;
 
 const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
@@ -32,17 +34,17 @@ const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong ki
 #[derive(Clone, Copy)]
 pub(crate) enum Value<'a> {
     String(&'a [u8]),
-    /// A long string.
+    /// A long string that is stored in copy-on-write pages.
     Paged(&'a Pages),
     Collection(Collection<'a>),
 }
 
 impl<'a> Value<'a> {
-    /// Every result of [`type_name`](Self::type_name).
+    /// All names that [`type_name`](Self::type_name) can return.
     pub(crate) const TYPE_NAMES: &'static [&'static str] =
         &["string", "list", "set", "zset", "hash", "stream"];
 
-    /// The name for TYPE and SCAN.
+    /// Returns the name of the value's type, as used by TYPE and by the TYPE option of SCAN.
     pub(crate) const fn type_name(self) -> &'static str {
         match self {
             Self::String(_) | Self::Paged(_) => "string",
@@ -59,7 +61,8 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// A long one is copied for this, so commands for long strings use [`as_text`](Self::as_text).
+    /// Returns the value as one slice if it is a string. A string that is stored in pages has to be copied for
+    /// this, so commands that handle long strings should use [`as_text`](Self::as_text).
     #[inline]
     pub(crate) fn as_string(self) -> Option<&'a [u8]> {
         match self {
@@ -76,7 +79,8 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Its size in bytes. Costs and `maxmemory` depend on it, so it is frozen with the type.
+    /// Returns the size of the value in bytes. Command costs and `maxmemory` depend on it, so the formula for a
+    /// released type cannot change.
     pub(crate) const fn size(self) -> usize {
         match self {
             Self::String(bytes) => bytes.len(),
@@ -85,12 +89,13 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// What `maxmemory` counts for `key` with this value.
+    /// Returns the number of bytes that `maxmemory` counts for `key` with this value.
     pub(super) const fn counted(self, key: &[u8]) -> u64 {
         (key.len() + self.size()) as u64 + PER_KEY
     }
 
-    /// Copies it into a new record. A large collection shares its leaves.
+    /// Copies the value into a new record. A large collection shares its leaves with the original instead of
+    /// copying them.
     #[inline]
     pub(super) fn to_record(self, meta: Meta, key: &[u8], scratch: &mut Vec<u8>) -> Record {
         match self {
@@ -103,7 +108,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Copies it over the value of `record`, in place if possible.
+    /// Overwrites the value of `record` with this value, in place if possible.
     #[inline]
     pub(super) fn copy_into(self, record: &mut Record, meta: Meta, scratch: &mut Vec<u8>) {
         match self {
@@ -131,7 +136,7 @@ impl Record {
         Value::Collection(Collection::new(kind, stored))
     }
 
-    /// What `maxmemory` counts for it.
+    /// Returns the number of bytes that `maxmemory` counts for this record.
     #[inline]
     pub(super) fn counted(&self) -> u64 {
         match self.large() {
@@ -140,7 +145,8 @@ impl Record {
         }
     }
 
-    /// Whether it has not expired. Only log time decides this, so that all nodes and all reads agree.
+    /// Returns whether the key has not expired at `time`. Only log time decides this, never a local clock, so
+    /// that all nodes and all reads agree.
     #[inline]
     pub(super) fn is_live(&self, time: Time) -> bool {
         let deadline = self.meta().deadline;
@@ -148,25 +154,27 @@ impl Record {
         !is_over && (self.large().is_none() || self.has_live_element(time))
     }
 
-    /// A hash ends with its last field.
+    /// Returns whether a large collection still exists at `time`. A hash stops existing when its last field
+    /// expires.
     #[inline(never)]
     fn has_live_element(&self, time: Time) -> bool {
         self.value().as_collection().is_some_and(|it| it.at(time).is_alive())
     }
 
-    /// The soonest date and the soonest lifetime of its fields. 0 where there is none.
+    /// Returns the two earliest expiry times of a hash's fields: first among those set as a Unix time, then
+    /// among those set as a TTL. Each is 0 if there is no such field.
     pub(super) fn field_deadlines(&self) -> [Millis; 2] {
         self.value().as_collection().map_or([0; 2], Collection::field_deadlines)
     }
 
-    /// What it adds to the digest of its database.
+    /// Computes this record's contribution to the digest of its database.
     #[inline]
     pub(super) fn digest(&self, seed: u64, place: u64) -> u128 {
         self.block_digest(seed, place, ALL)
     }
 
-    /// Reads a record of a snapshot. Returns `None` if it is malformed, or if its type is unknown. That of a large
-    /// collection is only a head: the caller verifies its payload.
+    /// Decodes a record from a snapshot. Returns `None` if the record is malformed or has an unknown type. For
+    /// a large collection the record is only a header, whose payload the caller must verify.
     pub(super) fn from_snapshot(bytes: &[u8]) -> Option<Self> {
         Self::from_bytes(bytes).filter(|record| match Kind::of_tag(record.tag() & !TREE) {
             Some(kind) => record.tag() & TREE != 0 || is_small_payload(kind, record.payload()),
@@ -174,7 +182,8 @@ impl Record {
         })
     }
 
-    /// Whether freeing it would stall a step, so that it must be dropped elsewhere.
+    /// Returns whether freeing this record would stall the event loop, so that it must be dropped on another
+    /// thread.
     pub(super) fn is_slow_to_drop(&self) -> bool {
         match self.value() {
             Value::String(_) | Value::Paged(_) => false,
@@ -183,7 +192,7 @@ impl Record {
     }
 }
 
-/// A stored key with its value, version and deadline.
+/// A borrowed view of a stored key, with its value, version and expiry time.
 #[derive(Clone, Copy)]
 pub(crate) struct Entry<'a>(pub(super) &'a Record);
 
@@ -192,13 +201,13 @@ impl<'a> Entry<'a> {
         self.0.key()
     }
 
-    /// The index of the log entry that wrote it last.
+    /// Returns the index of the log entry that last wrote the key.
     #[cfg(test)]
     pub(crate) fn version(self) -> u64 {
         self.0.meta().version
     }
 
-    /// 0 if it does not expire.
+    /// Returns the key's expiry time, or 0 if the key does not expire.
     pub(crate) fn deadline(self) -> Millis {
         self.0.meta().deadline
     }
@@ -208,19 +217,21 @@ impl<'a> Entry<'a> {
         self.0.value()
     }
 
-    /// The bytes that a copy of it does not share.
+    /// Returns the size in bytes of the data that copying this key may have to duplicate. The leaves of a large
+    /// collection are shared, and do not count.
     pub(crate) fn payload_len(self) -> usize {
         self.0.payload_len()
     }
 
-    /// The value as the type that `cast` selects, or WRONGTYPE.
+    /// Converts the value to a specific type with `cast`. Fails with WRONGTYPE if `cast` returns `None`.
     #[inline]
     pub(crate) fn typed<T>(self, cast: impl FnOnce(Value<'a>) -> Option<T>) -> Result<T, CommandError> {
         let Some(value) = cast(self.value()) else { return Err(CommandError::Text(WRONG_TYPE)) };
         Ok(value)
     }
 
-    /// The reply to GET, if sharing it is cheaper than copying it.
+    /// Returns the reply to a GET of this key without copying the value. Returns `None` unless the value is so
+    /// long that sharing is cheaper than copying.
     pub(crate) fn shared_reply(self) -> Option<Bytes> {
         match self.value() {
             Value::String(_) => self.0.shared_reply(),
@@ -239,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn an_accessor_of_another_type_answers_wrongtype() {
+    fn typed_accessor_returns_wrongtype_for_a_value_of_another_type() {
         let record = record();
         assert_eq!(Entry(&record).typed(Value::as_string), Ok(&b"v"[..]));
         let error = Entry(&record).typed(|_| None::<()>).unwrap_err();
@@ -247,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_form_of_an_unknown_type_is_rejected() {
+    fn snapshot_record_with_an_unknown_type_byte_is_rejected() {
         let mut form = record().chunks().concat();
         assert_eq!(Record::from_snapshot(&form).unwrap().value().as_string(), Some(&b"v"[..]));
         form[19] = 0xff;

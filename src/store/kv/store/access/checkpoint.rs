@@ -1,4 +1,5 @@
-//! Takes back what the commands of a transaction have done.
+//! Checkpoints, which roll back a transaction that exceeds a command limit. A checkpoint is a copy-on-write
+//! clone of the databases, so taking it copies no keys.
 
 use alloc::vec::Vec;
 use core::mem;
@@ -7,12 +8,14 @@ use super::database::Database;
 use crate::kv::store::KvStore;
 use crate::kv::store::expiry::tombstones::Tombstones;
 
-/// All that a command of the table can change. It shares its memory with the store, so writes copy while it lives.
+/// A saved copy of everything that an ordinary command can change. It shares its memory with the store, so
+/// while it exists, each write copies the data that it changes.
 pub(in crate::kv) struct Checkpoint {
     databases: Vec<Database>,
     tombstones: Tombstones,
     flushes: Vec<(u64, &'static str)>,
-    /// The numbers of messages and of invalidated keys.
+    /// The number of published messages at the checkpoint. `invalidated` is the number of invalidated keys. A
+    /// rollback truncates both lists to these lengths.
     messages: usize,
     invalidated: usize,
 }
@@ -28,7 +31,8 @@ impl KvStore {
         }
     }
 
-    /// Returns to a checkpoint of the same entry.
+    /// Restores the state that the checkpoint `to` has saved. The checkpoint must have been taken during the
+    /// current log entry.
     #[cold]
     pub(in crate::kv) fn roll_back(&mut self, to: Checkpoint) {
         for spoilt in mem::replace(&mut self.databases, to.databases) {

@@ -1,4 +1,5 @@
-//! One database, and the handle through which commands read it.
+//! The data of one database, and `Db`, the handle through which commands read it. The handle hides expired
+//! keys, and counts hits and misses.
 
 use core::sync::atomic::Ordering;
 
@@ -17,21 +18,22 @@ use crate::time::Millis;
 /// The number of databases.
 pub(crate) const DATABASES: usize = 16;
 
-/// The processor's cache would not keep more keys.
+/// The maximum number of keys that one call prefetches. More keys would not stay in the CPU cache.
 const PREFETCHED: usize = 1024;
 
-/// The number of an existing database.
+/// A valid database number, from 0 to 15.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(crate) struct DbIndex(u8);
 
 impl DbIndex {
-    /// The database of every command that names none.
+    /// Database 0, which a command uses unless its client has selected another database.
     pub(crate) const DEFAULT: Self = Self(0);
 
-    /// In a group of a sharded cluster, where pieces of arriving keys wait.
+    /// The database in which a group of a sharded cluster stores the chunks of keys that are migrating in.
+    /// Clients of a sharded cluster cannot select it.
     pub(in crate::kv::store) const TRANSIT: Self = Self(1);
 
-    /// `None` if there is no such database.
+    /// Converts a database number. Returns `None` if the number is out of range.
     pub(crate) fn new(number: impl TryInto<u8>) -> Option<Self> {
         number.try_into().ok().filter(|number| usize::from(*number) < DATABASES).map(Self)
     }
@@ -44,30 +46,34 @@ impl DbIndex {
         self.0 as usize
     }
 
-    /// The factor of its digest in that of the store. So SWAPDB takes constant time, and still changes that.
+    /// Returns the factor by which this database's digest is multiplied in the store's digest. Each database
+    /// has a different factor, so SWAPDB changes the store's digest without rehashing any key.
     pub(in crate::kv::store) const fn weight(self) -> u128 {
         (self.0 as u128).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c834) | 1
     }
 }
 
-/// The keys of one database. A clone shares all memory.
+/// The keys of one database, with their indexes. Cloning a database shares all its memory.
 #[derive(Clone, Default)]
 pub(in crate::kv::store) struct Database {
     pub(in crate::kv::store) tree: Tree,
     pub(in crate::kv::store) deadlines: Deadlines,
-    /// For each hash, the soonest date and the soonest lifetime of its fields.
+    /// The index of expiring hash fields. For each hash it has up to two entries: the earliest expiry that was
+    /// set as a Unix time, and the earliest that was set as a TTL.
     pub(in crate::kv::store) field_deadlines: Deadlines,
-    /// The sum of the digests of its keys, and their size as `maxmemory` counts it.
+    /// The wrapping sum of the digests of all keys. `bytes` is their total size, as `maxmemory` counts it.
     pub(in crate::kv::store) digest: u128,
     pub(in crate::kv::store) bytes: u64,
-    /// The number of its large collections.
+    /// The number of large collections, whose elements are stored in trees of their own.
     pub(in crate::kv::store) trees: u64,
-    /// The log index of the last SWAPDB. For WATCH, that has changed every key.
+    /// The log index of the last SWAPDB that involved this database. WATCH treats that entry as a write to
+    /// every key.
     pub(in crate::kv::store) swapped_at: u64,
 }
 
 impl Database {
-    /// The digest of all databases. That of database 0 alone is the sum of its keys' digests.
+    /// Combines the digests of all databases. If only database 0 has ever been used, the result is the plain
+    /// sum of its keys' digests.
     pub(in crate::kv::store) fn digest_of<'a>(all: impl Iterator<Item = &'a Self>) -> u128 {
         all.zip(DbIndex::all()).fold(0, |sum, (database, index)| {
             let digest = database.digest.wrapping_add(database.swapped_at.into());
@@ -75,24 +81,28 @@ impl Database {
         })
     }
 
-    /// The index of the entry that has written a record, or has brought it here.
+    /// Returns the version of `record`: the index of the log entry that last wrote it, or of a later SWAPDB
+    /// that moved it into this database.
     pub(in crate::kv::store) fn version_of(&self, record: &Record) -> u64 {
         record.meta().version.max(self.swapped_at)
     }
 
-    /// Updates the index of deadlines after the key at `place` has changed. 0 is no deadline.
+    /// Updates the expiry index after the expiry time of the key at the tree position `place` has changed from
+    /// `from` to `to`. 0 means no expiry time.
     pub(in crate::kv::store) fn move_deadline(&mut self, place: u64, from: Millis, to: Millis) {
         if from == to {
             return;
         }
-        // Another key at the same place may have the same deadline.
+        // Keep the index entry if another key with the same hash has the same expiry time, because both keys
+        // share that entry.
         if from != 0 && self.expiring_at(from, place).is_none() {
             self.deadlines.remove(from, place);
         }
         self.deadlines.insert(to, place);
     }
 
-    /// The same for the [deadlines of its fields](Record::field_deadlines).
+    /// Updates the index of expiring hash fields after the [earliest field expiry
+    /// times](Record::field_deadlines) of the key at `place` have changed from `from` to `to`.
     #[inline]
     pub(in crate::kv::store) fn move_field_deadlines(
         &mut self,
@@ -108,7 +118,7 @@ impl Database {
         }
     }
 
-    /// A record at `place` with this deadline.
+    /// Finds a record at the tree position `place` whose expiry time is `deadline`.
     pub(in crate::kv::store) fn expiring_at(&self, deadline: Millis, place: u64) -> Option<&Record> {
         self.at(place).find(|record| record.meta().deadline == deadline)
     }
@@ -127,7 +137,7 @@ impl Database {
 }
 
 impl KvStore {
-    /// A handle to read a database.
+    /// Returns a read handle on the database `index`.
     #[inline]
     pub(in crate::kv) fn db(&self, index: DbIndex) -> Db<'_> {
         Db { store: self, index, now_ms: self.time.log_ms, protocol: Protocol::Resp3, is_brief: false }
@@ -145,18 +155,18 @@ pub(crate) struct Db<'a> {
 }
 
 impl<'a> Db<'a> {
-    /// Sets the time from which remaining lifetimes are counted. It does not change which keys have
-    /// expired.
+    /// Sets the time from which remaining TTLs are computed. This does not affect which keys count as expired.
     pub(crate) const fn at(self, now_ms: Millis) -> Self {
         Self { now_ms, ..self }
     }
 
-    /// Sets the protocol of the client, for the few replies whose shape depends on it.
+    /// Sets the client's RESP version, for the few replies whose shape depends on it.
     pub(crate) const fn speaking(self, protocol: Protocol) -> Self {
         Self { protocol, ..self }
     }
 
-    /// With `true`, a reply of more than 1 MiB is too long, because the caller has another way for it.
+    /// If `is_brief` is true, lowers the reply limit to 1 MiB. Callers use this when they can stream a longer
+    /// reply in chunks instead.
     pub(crate) const fn briefly(self, is_brief: bool) -> Self {
         Self { is_brief, ..self }
     }
@@ -175,27 +185,28 @@ impl<'a> Db<'a> {
         self.index
     }
 
-    /// The same handle on another database.
+    /// Returns a handle with the same settings on the database `index`.
     pub(crate) const fn select(self, index: DbIndex) -> Self {
         Self { index, ..self }
     }
 
-    /// `None` if it was never written.
+    /// Returns the data of the selected database, or `None` if it has not been allocated because it was never
+    /// written.
     fn database(self) -> Option<&'a Database> {
         self.store.databases.get(self.index.get())
     }
 
-    /// The number of keys, which may include expired ones that were not removed yet.
+    /// Returns the number of keys, including expired keys that have not been removed yet.
     pub(crate) fn len(self) -> usize {
         self.database().map_or(0, |it| it.tree.len())
     }
 
-    /// What `maxmemory` counts for a key.
+    /// Returns the number of bytes that `maxmemory` counts for the key `entry`.
     pub(crate) fn counted(self, entry: Entry<'_>) -> u64 {
         self.store.counted(entry.0)
     }
 
-    /// The number of keys that have a deadline.
+    /// Returns the number of keys that have an expiry time.
     pub(crate) fn expiring(self) -> usize {
         self.database().map_or(0, |it| it.deadlines.len())
     }
@@ -204,17 +215,18 @@ impl<'a> Db<'a> {
         self.store.time
     }
 
-    /// The Unix time of the read, or of the entry.
+    /// Returns the Unix time of the current read or log entry, in milliseconds.
     pub(crate) const fn unix_ms(self) -> Millis {
         self.store.time.unix_end(self.now_ms)
     }
 
-    /// The milliseconds that remain until `deadline`.
+    /// Returns the number of milliseconds that remain until the expiry time `deadline`.
     pub(crate) fn remaining(self, deadline: Millis) -> Millis {
         self.store.time.end(deadline).saturating_sub(self.now_ms)
     }
 
-    /// Finds a key that has not expired, and counts a hit or a miss.
+    /// Looks up a key that has not expired. Counts a hit or a miss, and records the access for OBJECT IDLETIME
+    /// and for eviction.
     #[inline]
     pub(crate) fn get(self, key: &[u8]) -> Option<Entry<'a>> {
         let place = self.store.place(key);
@@ -226,7 +238,7 @@ impl<'a> Db<'a> {
         Some(entry)
     }
 
-    /// Like [`get`](Self::get), but the key stays idle.
+    /// Like [`get`](Self::get), but does not record an access, so the key's idle time is not reset.
     pub(crate) fn inspect(self, key: &[u8]) -> Option<Entry<'a>> {
         self.count(self.peek(key))
     }
@@ -238,7 +250,8 @@ impl<'a> Db<'a> {
         entry
     }
 
-    /// The seconds since `key` was written, or read at this node.
+    /// Returns the number of seconds since `key` was last written, or last read on this node. Returns `None` if
+    /// the key does not exist.
     pub(crate) fn idle_time(self, key: &[u8]) -> Option<u64> {
         Some(self.store.idle.of(
             self.inspect(key)?.0.meta().version,
@@ -247,18 +260,19 @@ impl<'a> Db<'a> {
         ))
     }
 
-    /// Like [`get`](Self::get), but counts nothing.
+    /// Like [`get`](Self::get), but neither counts a hit or a miss nor records an access.
     #[inline]
     pub(crate) fn peek(self, key: &[u8]) -> Option<Entry<'a>> {
         self.store.find(self.index, key)
     }
 
-    /// A number below 2^63 that changes whenever `key` does, or 0 if it does not exist.
+    /// Returns the version of `key` for WATCH: a number below 2^63 that changes whenever the key changes.
+    /// Returns 0 if the key does not exist.
     pub(crate) fn version(self, key: &[u8]) -> u64 {
         let Some((entry, database)) = self.peek(key).zip(self.database()) else { return 0 };
         let written = database.version_of(entry.0);
         match entry.value() {
-            // Fields expire without a write.
+            // Hash fields expire without a write, so mix the number of live fields into the version.
             Value::Collection(hash) if hash.kind() == Kind::Hash => {
                 Rng::stream(written, hash.at(self.time()).len() as u64).next_u64() >> 1 | 1
             }
@@ -266,7 +280,8 @@ impl<'a> Db<'a> {
         }
     }
 
-    /// Whether `key`, which was missing at the log index `since`, has certainly not existed after it.
+    /// Returns whether `key`, which was missing at the log index `since`, has certainly not existed at any time
+    /// since then. In rare cases the result is false although the key never existed.
     pub(crate) fn is_missing_since(self, key: &[u8], since: u64) -> bool {
         let place = self.store.hasher.place(key);
         let expired = self.database().and_then(|it| Some(it.version_of(it.tree.get(place, key)?)));
@@ -277,39 +292,44 @@ impl<'a> Db<'a> {
         self.peek(key).is_none() && (newest <= since || planted!("watch-overlooks-a-removed-key"))
     }
 
-    /// Whether a command must fail for a limit, where it would otherwise leave a part for the next call.
+    /// Returns whether a command that reaches a limit must fail, instead of returning a partial result and
+    /// leaving the rest for the next call.
     pub(crate) const fn is_all_or_nothing(self) -> bool {
         self.store.is_all_or_nothing
     }
 
-    /// Whether `entry` has not expired, and is not of another group.
+    /// Returns whether `entry` is visible to commands: it has not expired, and its slot belongs to this group.
     pub(crate) fn is_live(self, entry: Entry<'_>) -> bool {
         entry.0.is_live(self.store.time)
             && self.store.sharding.as_ref().is_none_or(|it| it.holds(entry.key()))
     }
 
-    /// The keys from `place` on, in order and with their places. Includes expired keys.
+    /// Iterates over the keys in hash order from the tree position `place` on, each with its position. Includes
+    /// expired keys.
     pub(crate) fn entries_from(self, place: u64) -> impl Iterator<Item = (u64, Entry<'a>)> {
         let records = self.database().map(|it| it.tree.range(place)).unwrap_or_default();
         records.map(|(place, record)| (place, Entry(record)))
     }
 
-    /// The number of keys before `place`, with expired ones.
+    /// Returns the number of keys before the tree position `place`, including expired keys.
     pub(crate) fn rank(self, place: u64) -> usize {
         self.database().map_or(0, |it| it.tree.rank(place))
     }
 
-    /// A random key, which may have expired.
+    /// Returns a random key, which may have expired.
     pub(crate) fn draw(self, rng: &mut Rng) -> Option<Entry<'a>> {
         let tree = &self.database()?.tree;
-        // Earlier cluster versions draw by the shape of the tree, which differs on a restored node.
+        // From cluster version 5 on, pick the key by rank, which gives the same key on all nodes. Earlier
+        // versions descend the tree at random, and the tree's shape differs on a node that was restored from a
+        // snapshot.
         if self.store.has_scripts { tree.nth(rng.below(tree.len() as u64) as usize) } else { tree.draw(rng) }
             .map(Entry)
     }
 
-    /// Loads these keys into the processor's cache.
+    /// Loads the records of `keys` into the CPU cache.
     pub(crate) fn prefetch<'k>(self, mut keys: impl Iterator<Item = &'k [u8]>) {
-        // A single key has no other search to overlap with, so it is not worth its hash.
+        // Prefetching only helps if several lookups overlap. For a single key it would just compute the hash
+        // twice.
         if let (Some(first), Some(second), Some(database)) = (keys.next(), keys.next(), self.database()) {
             let places = [first, second]
                 .into_iter()
@@ -320,7 +340,8 @@ impl<'a> Db<'a> {
         }
     }
 
-    /// Prefetches one key for each of `places`, and saves its place there.
+    /// Prefetches one of `keys` for each element of `places`, and stores the key's hash in that element, so
+    /// that the later write need not hash the key again.
     pub(crate) fn prefetch_into<'k>(
         self,
         places: &mut [Placed],
@@ -335,7 +356,7 @@ impl<'a> Db<'a> {
 }
 
 impl KvStore {
-    /// The one lookup behind both handles.
+    /// Looks up a key that has not expired. Both `Db` and `DbMut` use this function.
     pub(in crate::kv::store) fn find(&self, index: DbIndex, key: &[u8]) -> Option<Entry<'_>> {
         self.find_at(index, self.place(key), key)
     }
@@ -346,7 +367,8 @@ impl KvStore {
         record.is_live(self.time).then_some(Entry(record))
     }
 
-    /// The place of a key. A pipeline of writes has computed it already.
+    /// Returns the tree position (the hash) of `key`. Reuses the cached hash if a pipeline of writes has
+    /// already computed it.
     #[inline]
     pub(in crate::kv::store) fn place(&self, key: &[u8]) -> u64 {
         if self.placed.is_for(key) { self.placed.place } else { self.hasher.place(key) }

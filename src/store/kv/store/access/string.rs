@@ -1,4 +1,5 @@
-//! The typed accessors of strings, and their changes in place.
+//! The accessors of string values, and the operations that change a string in place, such as APPEND and
+//! SETRANGE.
 
 use alloc::borrow::Cow;
 use core::ops::Range;
@@ -9,7 +10,7 @@ use crate::command::CommandError;
 use crate::kv::store::record::{PAGED_FROM, Pages, Record};
 use crate::kv::store::value::{Entry, Value};
 
-/// A stored string of any length.
+/// A borrowed stored string, which is either one slice or, if it is very long, a sequence of pages.
 #[derive(Clone, Copy)]
 pub(crate) enum Text<'a> {
     Flat(&'a [u8]),
@@ -35,7 +36,7 @@ impl<'a> Text<'a> {
         self.chunks(at..at + 1).next().map(|chunk| chunk[0])
     }
 
-    /// The bytes of `range`, as far as they exist, in slices that are not empty.
+    /// Iterates over the bytes in `range` as non-empty slices. The range is cut off at the end of the string.
     #[inline]
     pub(crate) fn chunks(self, Range { mut start, end }: Range<usize>) -> impl Iterator<Item = &'a [u8]> {
         core::iter::from_fn(move || {
@@ -56,7 +57,7 @@ impl<'a> Text<'a> {
     }
 }
 
-/// A string as it was, whatever becomes of its key.
+/// A shared reference to a string value, which stays unchanged even if its key is later overwritten or deleted.
 pub(crate) struct SharedString(Record);
 
 impl SharedString {
@@ -64,7 +65,8 @@ impl SharedString {
         entry.value().as_text().map(|_| Self(entry.0.clone()))
     }
 
-    /// Its part of the string's bytes, which the store and other replies may hold too.
+    /// Returns this reference's share of the string's memory: the length in bytes, divided by the number of
+    /// owners (the store and pending replies).
     pub(crate) fn share(&self) -> usize {
         self.text().len() / self.0.owners()
     }
@@ -75,13 +77,14 @@ impl SharedString {
 }
 
 impl<'a> Entry<'a> {
-    /// The string of any length, or WRONGTYPE.
+    /// Returns the value as a string, without copying a string that is stored in pages. Fails with WRONGTYPE
+    /// for another type.
     #[inline]
     pub(crate) fn text(self) -> Result<Text<'a>, CommandError> {
         self.typed(Value::as_text)
     }
 
-    /// The string, or WRONGTYPE.
+    /// Returns the value as one contiguous string. Fails with WRONGTYPE for another type.
     #[inline]
     pub(crate) fn string(self) -> Result<&'a [u8], CommandError> {
         self.typed(Value::as_string)
@@ -94,7 +97,7 @@ impl<'a> Db<'a> {
         self.get(key).map(Entry::text).transpose()
     }
 
-    /// The string at `key` if the key exists, or WRONGTYPE.
+    /// Returns the string at `key`, or `None` if the key does not exist. Fails with WRONGTYPE for another type.
     #[inline]
     pub(crate) fn string(self, key: &[u8]) -> Result<Option<&'a [u8]>, CommandError> {
         self.get(key).map(Entry::string).transpose()
@@ -107,13 +110,14 @@ impl DbMut<'_> {
         self.get(key).map(Entry::text).transpose()
     }
 
-    /// The string at `key` if the key exists, or WRONGTYPE.
+    /// Returns the string at `key`, or `None` if the key does not exist. Fails with WRONGTYPE for another type.
     #[inline]
     pub(crate) fn string(&self, key: &[u8]) -> Result<Option<&[u8]>, CommandError> {
         self.get(key).map(Entry::string).transpose()
     }
 
-    /// Appends to an existing string. The caller has checked the type and the new length.
+    /// Appends `tail` to the existing string at `key`. The caller must have checked the type and the new
+    /// length.
     pub(crate) fn append(&mut self, key: &[u8], tail: &[u8]) {
         self.edit(
             key,
@@ -124,8 +128,9 @@ impl DbMut<'_> {
         );
     }
 
-    /// Writes `part` into a string at byte `at`, and fills a gap before it with zeros. Creates the key
-    /// if it does not exist. The caller has checked the type and the new length.
+    /// Writes `part` into the string at `key`, at the byte offset `at`. If `at` is past the end, the gap is
+    /// filled with zeros. Creates the key if it does not exist. The caller must have checked the type and the
+    /// new length.
     pub(crate) fn overwrite(&mut self, key: &[u8], at: usize, part: &[u8]) {
         if self.get(key).is_none() {
             if at < PAGED_FROM {
@@ -137,7 +142,8 @@ impl DbMut<'_> {
             key,
             |record| {
                 let start = record.payload_start() + at;
-                // The zeros of a gap are a change too.
+                // If the write begins past the end of the string, the changed range also includes the zeros
+                // that fill the gap.
                 start.min(record.len())..start + part.len()
             },
             |record, meta, scratch| record.patch(meta, at, part, scratch),

@@ -1,4 +1,7 @@
-//! The handle through which commands change a database, and the changes that apply to every type.
+//! `DbMut`, the handle through which commands change a database, and the changes that apply to keys of any
+//! type.
+//!
+//! Each change here also updates the digest, the size for `maxmemory` and the expiry index.
 
 use core::mem;
 use core::ops::Range;
@@ -16,7 +19,8 @@ use crate::kv::store::value::{Entry, Value};
 use crate::time::Millis;
 
 impl KvStore {
-    /// A handle to change a database. Every key that it writes gets this `version`.
+    /// Returns a write handle on the database `index`. Every key that the handle writes gets `version` as its
+    /// version.
     #[inline]
     pub(in crate::kv) fn db_mut(&mut self, index: DbIndex, version: u64) -> DbMut<'_> {
         if self.databases.len() <= index.get() {
@@ -40,7 +44,7 @@ pub(crate) struct DbMut<'a> {
 }
 
 impl DbMut<'_> {
-    /// Sets the protocol of the client, for the few replies whose shape depends on it.
+    /// Sets the client's RESP version, for the few replies whose shape depends on it.
     pub(crate) fn speaking(self, protocol: Protocol) -> Self {
         Self { protocol, ..self }
     }
@@ -58,17 +62,17 @@ impl DbMut<'_> {
         self.index
     }
 
-    /// The same handle on another database.
+    /// Returns a handle with the same version and RESP version on the database `index`.
     pub(crate) fn select(&mut self, index: DbIndex) -> DbMut<'_> {
         self.store.db_mut(index, self.version).speaking(self.protocol)
     }
 
-    /// A handle to read the same database.
+    /// Returns a read handle on the same database.
     pub(crate) fn as_read(&self) -> Db<'_> {
         self.store.db(self.index).speaking(self.protocol)
     }
 
-    /// Finds a key that has not expired. Writes count no hits or misses.
+    /// Looks up a key that has not expired. Lookups by writes do not count as hits or misses.
     #[inline]
     pub(crate) fn get(&self, key: &[u8]) -> Option<Entry<'_>> {
         self.store.find(self.index, key)
@@ -78,25 +82,28 @@ impl DbMut<'_> {
         self.store.time
     }
 
-    /// The deadline of a key that expires at a Unix time.
+    /// Encodes the Unix time `unix_ms` as a stored expiry time. Before cluster version 3, log time is Unix
+    /// time, and the value is stored as it is.
     pub(crate) fn deadline_at(&self, unix_ms: Millis) -> Millis {
         if self.store.has_dates { date(unix_ms) } else { unix_ms }
     }
 
-    /// Publishes a keyspace event, if its class is switched on.
+    /// Publishes a keyspace event, if events of its class are enabled.
     #[inline]
     pub(crate) fn notify(&mut self, class: Classes, event: &str, key: &[u8]) {
         self.store.events.notify(self.index, class, event, key);
     }
 
-    /// For a command that has one event for many changes.
+    /// Runs `change` with keyspace events suppressed. A command that makes many changes uses this to publish a
+    /// single event for all of them.
     pub(crate) fn without_events(&mut self, change: impl FnOnce(&mut Self)) {
         let events = mem::take(&mut self.store.events);
         change(self);
         self.store.events = events;
     }
 
-    /// Creates `key`, or replaces its value of any type. A `deadline` of 0 is never.
+    /// Creates `key`, or replaces its value regardless of the old type. `deadline` is the expiry time, or 0 for
+    /// none.
     pub(crate) fn put(&mut self, key: &[u8], value: Value<'_>, deadline: Millis) {
         if self.store.events.are_on() {
             self.notify_if_new(key);
@@ -133,7 +140,8 @@ impl DbMut<'_> {
         }
     }
 
-    /// Finishes the removal of a large collection.
+    /// Finishes the removal of a large collection: updates the collection count and the index of expiring
+    /// fields, and defers freeing the memory if that is slow.
     #[cold]
     fn release(&mut self, place: u64, record: &Record) {
         let database = &mut self.store.databases[self.index.get()];
@@ -152,7 +160,8 @@ impl DbMut<'_> {
         self.notify(Classes::NEW, "new", key);
     }
 
-    /// A key whose own `deadline` has not passed is a hash whose last field has expired.
+    /// Publishes the keyspace events for a key that has expired. If the key's own expiry time `deadline` has
+    /// not passed, the key is a hash whose last field has expired, which has different events.
     fn notify_expired(&mut self, key: &[u8], deadline: Millis) {
         if deadline != 0 && self.store.time.is_over(deadline) {
             return self.notify(Classes::EXPIRED, "expired", key);
@@ -161,12 +170,13 @@ impl DbMut<'_> {
         self.notify(Classes::GENERIC, "del", key);
     }
 
-    /// Removes `key`, with the event `del`. Returns whether it existed.
+    /// Removes `key`, and publishes the keyspace event `del`. Returns whether the key existed.
     pub(crate) fn delete(&mut self, key: &[u8]) -> bool {
         self.take(key).inspect(|_| self.notify(Classes::GENERIC, "del", key)).is_some()
     }
 
-    /// Removes `key`. Returns its record if it had not expired.
+    /// Removes `key` and returns its record. If the key had already expired, publishes the expiry event and
+    /// returns `None`.
     pub(in crate::kv::store) fn take(&mut self, key: &[u8]) -> Option<Record> {
         let record = self.remove(key)?;
         if record.is_live(self.store.time) {
@@ -176,7 +186,7 @@ impl DbMut<'_> {
         None
     }
 
-    /// Removes `key` without an event, even if it has expired.
+    /// Removes `key` and returns its record, even if the key has expired. Publishes no keyspace event.
     #[inline]
     pub(in crate::kv::store) fn remove(&mut self, key: &[u8]) -> Option<Record> {
         let has_tombstones = self.store.has_tombstones();
@@ -196,35 +206,39 @@ impl DbMut<'_> {
         Some(record)
     }
 
-    /// Moves a value with its deadline to another key, if `from` exists.
+    /// Moves the value and the expiry time of the key `from` to the key `to`. Does nothing if `from` does not
+    /// exist.
     pub(crate) fn rename(&mut self, from: &[u8], to: &[u8]) {
         if let Some(source) = self.take(from) {
             self.put_copy(&source, to);
         }
     }
 
-    /// Moves a key to another database, unless it exists there. Returns whether it was moved.
+    /// Moves `key` to the database `index`, unless the key already exists there. Returns whether the key was
+    /// moved.
     pub(crate) fn move_to(&mut self, key: &[u8], index: DbIndex) -> bool {
         let source = self.select(index).get(key).is_none().then(|| self.take(key)).flatten();
         source.inspect(|source| self.select(index).put_copy(source, key)).is_some()
     }
 
-    /// Copies a value with its deadline to a key of any database. Returns whether `from` exists.
+    /// Copies the value and the expiry time of the key `from` to the key `to` in the database `index`. Returns
+    /// whether `from` exists.
     pub(crate) fn copy(&mut self, from: &[u8], index: DbIndex, to: &[u8]) -> bool {
         let source = self.get(from).map(|entry| entry.0.clone());
         source.inspect(|source| self.select(index).put_copy(source, to)).is_some()
     }
 
     fn put_copy(&mut self, source: &Record, key: &[u8]) {
-        // As in Redis, subscribers see a new key even if it replaces one.
+        // As in Redis, publish the event `new` even if the copy replaces an existing key. `put` publishes it
+        // only for a missing key.
         if self.store.events.are_on() && self.get(key).is_some() {
             self.notify(Classes::NEW, "new", key);
         }
         self.put(key, source.value(), source.meta().deadline);
     }
 
-    /// Changes the deadline of an existing key, with its event. As in Redis, a deadline that has
-    /// passed deletes the key.
+    /// Changes the expiry time of an existing key, and publishes the event `expire` or `persist`. As in Redis,
+    /// an expiry time in the past deletes the key.
     pub(crate) fn set_deadline(&mut self, key: &[u8], deadline: Millis) {
         if deadline != 0 && self.store.time.is_over(deadline) {
             self.delete(key);
@@ -234,9 +248,11 @@ impl DbMut<'_> {
         self.notify(Classes::GENERIC, if deadline == 0 { "persist" } else { "expire" }, key);
     }
 
-    /// Changes the record of an existing key in place. `change` must write the `Meta` that it gets,
-    /// which has the new version. Besides the header it may change only the bytes that `changed`
-    /// names, because only their blocks are hashed again.
+    /// Changes the record of an existing key in place, and updates the digest incrementally.
+    ///
+    /// `changed` returns the byte range of the record that will change. `change` must write the `Meta` that it
+    /// receives, which has the new version. Apart from the header, it may modify only the bytes in that range,
+    /// because only their blocks are hashed again.
     pub(in crate::kv::store) fn edit(
         &mut self,
         key: &[u8],
@@ -268,7 +284,7 @@ impl DbMut<'_> {
         database.move_deadline(place, old.deadline, deadline);
     }
 
-    /// Removes the keys of this database, in constant time.
+    /// Removes all keys of this database, in constant time.
     pub(crate) fn flush(&mut self) {
         self.flush_for("FLUSHDB");
     }
@@ -303,12 +319,13 @@ impl DbMut<'_> {
     }
 }
 
-/// The digest of a record that is about to be replaced or removed.
+/// Returns the digest of a record that is about to be replaced or removed, using the cached value if there is
+/// one.
 fn old_digest(record: &Record, seed: u64, place: u64) -> u128 {
     record.cached_digest().unwrap_or_else(|| record.digest(seed, place))
 }
 
-/// The digest of a record that was just written. A long record caches it.
+/// Computes the digest of a record that was just written, and caches it in the record if the record is long.
 fn new_digest(record: &mut Record, seed: u64, place: u64) -> u128 {
     let digest = record.digest(seed, place);
     record.cache_digest(digest);

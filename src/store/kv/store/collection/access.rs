@@ -1,4 +1,8 @@
-//! The typed accessors of collections. A missing key is an empty collection, and another type is WRONGTYPE.
+//! The typed accessors through which commands read and edit collections.
+//!
+//! A missing key is treated as an empty collection, and a key of another type fails with WRONGTYPE. After an
+//! edit, this file updates the key's version, the digest and the indexes, so that the individual types do not
+//! have to.
 
 use alloc::vec::Vec;
 use core::mem;
@@ -15,7 +19,8 @@ use crate::kv::store::local::events::Classes;
 use crate::kv::store::record::Record;
 use crate::kv::store::value::{Entry, Value};
 
-/// A buffer that a long element has grown beyond this is freed.
+/// The maximum capacity in bytes that a reusable buffer keeps after an edit. A buffer that a long element has
+/// grown beyond this size is freed.
 const KEPT_BUFFER: usize = 64 << 10;
 
 impl Kind {
@@ -36,7 +41,8 @@ fn typed(entry: Option<Entry<'_>>, kind: Kind) -> Result<Collection<'_>, Command
     entry.typed(|value| value.as_collection().filter(|it| it.kind == kind))
 }
 
-/// The accessors of both handles, which differ in how long they lend.
+/// Defines the collection getters for both `Db` and `DbMut`. This is a macro because the two handles return
+/// borrows with different lifetimes.
 macro_rules! readers {
     ($ttl_change:lifetime) => {
         #[inline]
@@ -69,7 +75,8 @@ macro_rules! readers {
 impl<'a> Db<'a> {
     readers!('a);
 
-    /// Visits about `count` elements from `cursor` on. Returns the next cursor, or 0 at the end.
+    /// Runs one iteration of SSCAN, HSCAN or ZSCAN: visits about `count` elements from `cursor` on. Returns the
+    /// next cursor, or 0 at the end.
     pub(crate) fn scan(
         self,
         of: Collection<'a>,
@@ -86,7 +93,7 @@ impl<'a> Db<'a> {
         of.leaves().scan(cursor, count, |it| hasher.name(it.name), visit_live)
     }
 
-    /// Like [`sorted_set`](Self::sorted_set), but counts no hit or miss.
+    /// Like [`sorted_set`](Self::sorted_set), but does not count a hit or a miss.
     pub(crate) fn peek_sorted_set(self, key: &[u8]) -> Result<SortedSetRef<'a>, CommandError> {
         Ok(SortedSetRef(typed(self.peek(key), Kind::SortedSet)?, &self.store.hasher))
     }
@@ -95,19 +102,20 @@ impl<'a> Db<'a> {
         self.collection(key, Kind::Stream).map(StreamRef)
     }
 
-    /// The list at `key`, without counting a hit or a miss.
+    /// Returns the list at `key` without counting a hit or a miss. Returns `None` if the key has another type.
     pub(crate) fn peek_list(self, key: &[u8]) -> Option<ListRef<'a>> {
         typed(self.peek(key), Kind::List).ok().map(ListRef)
     }
 
-    /// Like [`stream`](Self::stream), but counts no hit or miss.
+    /// Like [`stream`](Self::stream), but does not count a hit or a miss.
     pub(crate) fn peek_stream(self, key: &[u8]) -> Result<StreamRef<'a>, CommandError> {
         typed(self.peek(key), Kind::Stream).map(StreamRef)
     }
 }
 
-/// An editor is empty if its key is missing. Afterwards the key is created, or removed if it is empty, and the
-/// queued events are published. If nothing was changed, the key keeps its version.
+/// Each `edit_*` method calls a closure with an editor for the collection at `key`, which is empty if the key
+/// is missing. Afterwards the method creates the key, or removes it if the collection is empty, and publishes
+/// the queued keyspace events. If the closure changed nothing, the key keeps its version.
 impl DbMut<'_> {
     readers!('_);
 
@@ -147,27 +155,31 @@ impl DbMut<'_> {
         self.edit_as(key, Kind::Hash, |editor| edit(&mut HashMut(editor)))
     }
 
-    /// An emptied stream keeps its key.
+    /// Edits the stream at `key`. Unlike other collections, a stream keeps its key when it becomes empty.
     #[inline]
     pub(crate) fn edit_stream<R>(
         &mut self,
         key: &[u8],
         edit: impl FnOnce(&mut StreamMut<'_, '_>) -> R,
     ) -> Result<R, CommandError> {
-        // Consumers change no version, and a cache must not take their stream for idle.
+        // Record an access for eviction. Consumer group commands do not change the key's version, so the stream
+        // would otherwise look idle.
         if self.store.recency.is_on() {
             self.store.note_read(key);
         }
         self.edit_as(key, Kind::Stream, |editor| edit(&mut StreamMut(editor)))
     }
 
-    /// Builds a collection, much faster than by insertions. The names must be distinct, except in a list, which
-    /// keeps their order. The parts of an element that the type lacks must be empty.
+    /// Builds a collection from `elements`, which is much faster than inserting them one by one.
+    ///
+    /// The names must be distinct, except in a list, which keeps the given order. The parts of an `Element`
+    /// that the type does not use, such as the score in a set, must be empty.
     pub(crate) fn build(&self, kind: Kind, elements: Vec<Element<'_>>) -> Built {
         Built::of(kind, elements, &self.store.hasher)
     }
 
-    /// Replaces `key` and its deadline, and publishes `event`. An empty collection deletes the key.
+    /// Stores `built` under `key` without an expiry time, replacing any old value, and publishes the keyspace
+    /// event `event`. An empty collection deletes the key instead.
     pub(crate) fn store(&mut self, key: &[u8], built: Built, event: &str) {
         if built.len() == 0 {
             self.delete(key);
@@ -177,7 +189,8 @@ impl DbMut<'_> {
         }
     }
 
-    /// Keeps [`edit_collection`](Self::edit_collection) from being compiled for each command.
+    /// A thin generic wrapper that passes `edit` on as a trait object, so that
+    /// [`edit_collection`](Self::edit_collection) is compiled only once instead of once for each command.
     #[inline]
     fn edit_as<R>(
         &mut self,
@@ -190,6 +203,12 @@ impl DbMut<'_> {
         Ok(result.expect("the editor is called unless there is an error"))
     }
 
+    /// Runs `edit` on the collection at `key`, and writes the result back.
+    ///
+    /// A large collection is moved out of its record for the edit, and a small collection is copied into a
+    /// reusable buffer. Afterwards the version, the digest, the size for `maxmemory` and the index of expiring
+    /// fields are updated. Fails with WRONGTYPE, without calling `edit`, if the key has another type than
+    /// `kind`.
     fn edit_collection(
         &mut self,
         key: &[u8],
@@ -206,7 +225,9 @@ impl DbMut<'_> {
         if let Stored::Small(old) = old.stored {
             payload.extend_from_slice(old);
         }
-        // A small collection stays in its record during the edit, and is hashed only if it has changed.
+        // Compute the old digest of a large collection here, before it is moved out of its record. A small
+        // collection is edited in a copy, so its record is hashed later, and only if the edit changed
+        // something.
         let mut old_digest =
             record.as_deref().filter(|it| it.large().is_some()).map_or(0, |it| it.digest(seed, place));
         let body = record.as_deref_mut().and_then(Record::take_large);
@@ -233,7 +254,8 @@ impl DbMut<'_> {
         if is_changed && !was_large {
             old_digest = record.digest(seed, place);
         }
-        // The removal of expired fields has no version, and changes nothing that clients see.
+        // Never lower the version. The removal of expired fields runs with version 0, and must keep the key's
+        // version, because it changes nothing that clients can see.
         let mut meta = record.meta();
         meta.version = meta.version.max(if is_changed && !keeps_version { self.version } else { 0 });
         match built.body {
@@ -258,7 +280,8 @@ impl DbMut<'_> {
         Ok(())
     }
 
-    /// Publishes the events of an editor, and removes a key that it has emptied.
+    /// Publishes the keyspace events that an edit has queued, and removes the key if the edit has emptied the
+    /// collection.
     #[inline]
     fn finish_edit(&mut self, key: &[u8], kind: Kind, events: &[&str], is_emptied: bool) {
         for buffer in [&mut self.store.scratch, &mut self.store.payload] {

@@ -1,4 +1,8 @@
-//! A collection that one command changes, and the changes that all types are made of.
+//! `Editor`, which holds a collection while one command changes it.
+//!
+//! The editor provides the few basic operations from which the writes of all types are built: replacing the
+//! elements at one position, and removing a range. It also converts between the small and the large
+//! representation.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -16,7 +20,8 @@ use crate::kv::number::parse_i64;
 use crate::kv::store::expiry::deadlines::Time;
 use crate::kv::store::hasher::KeyHasher;
 
-/// The sequences of a collection. Only a large one has an index.
+/// Selects one of the two sequences of a collection: its elements or its index. Only a large collection has an
+/// index.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Part {
     Elements,
@@ -28,10 +33,10 @@ pub(super) struct Editor<'a> {
     pub(super) hasher: &'a KeyHasher,
     pub(super) time: Time,
     pub(super) scratch: &'a mut Vec<u8>,
-    /// Subtrees that take too long to drop within a step.
+    /// Removed subtrees, which are dropped later because freeing them would stall the event loop.
     pub(super) dropped: &'a mut Vec<Node>,
     pub(super) is_changed: bool,
-    /// Whether WATCH ignores the changes.
+    /// Whether the key keeps its version despite the changes, so that WATCH ignores them.
     pub(super) keeps_version: bool,
     pub(super) events: SmallVec<[&'static str; 2]>,
 }
@@ -42,8 +47,8 @@ impl Editor<'_> {
         self.built.collection().at(self.time)
     }
 
-    /// Replaces the elements at the spot that `locate` finds by `new`. Returns how many those were. `None`
-    /// changes nothing.
+    /// Replaces the elements that `locate` selects by the element `new`, or removes them if `new` is `None`.
+    /// Returns the number of replaced elements. If `locate` returns `None`, changes nothing and returns `None`.
     #[inline]
     pub(super) fn patch(
         &mut self,
@@ -60,8 +65,8 @@ impl Editor<'_> {
         })
     }
 
-    /// Like [`patch`](Self::patch), but `write` packs the new elements and returns their number. It gets the old
-    /// ones.
+    /// Like [`patch`](Self::patch), but can insert any number of elements. `write` receives the selected old
+    /// elements, packs the new elements into the buffer, and returns how many it has packed.
     pub(super) fn rewrite(
         &mut self,
         part: Part,
@@ -105,7 +110,8 @@ impl Editor<'_> {
         Some(replaced)
     }
 
-    /// Removes the elements of these ranks, in logarithmic time. Does not change the other part.
+    /// Removes the elements at the positions `ranks` from `part`, in logarithmic time. The caller must update
+    /// the other part (the elements or the index) itself.
     pub(super) fn remove_ranks(&mut self, part: Part, ranks: Range<usize>) {
         let all = self.built.collection();
         let len = if part == Part::Elements { all.slots() } else { all.index().len() };
@@ -124,7 +130,8 @@ impl Editor<'_> {
         }
     }
 
-    /// Moves a small collection into a rope of one leaf, so that it can have an index.
+    /// Converts a small collection to the large representation, with a single leaf, so that it can have an
+    /// index. Does nothing to a large collection.
     pub(super) fn enlarge(&mut self) -> &mut Large {
         if let Body::Small(payload) = &self.built.body {
             let leaf = small_leaves(payload).at(0);
@@ -137,7 +144,8 @@ impl Editor<'_> {
         }
     }
 
-    /// Moves a collection that has shrunk back into its record.
+    /// Converts a large collection back to the small representation if it has shrunk to half a leaf. Streams,
+    /// and hashes with expiring fields, stay large because they need their index.
     pub(super) fn shrink(&mut self) {
         if let Body::Large(large) = &self.built.body
             && self.is_changed
@@ -158,7 +166,8 @@ fn payload_of<'e>(len: usize, elements: impl Iterator<Item = Element<'e>>) -> Ve
 }
 
 impl Built {
-    /// The names must be distinct, except in a list.
+    /// Builds a small or a large collection from `elements`, depending on their size. The names must be
+    /// distinct, except in a list.
     pub(super) fn of(kind: Kind, mut elements: Vec<Element<'_>>, hasher: &KeyHasher) -> Self {
         let len = elements.len();
         let least = elements.iter().map(|it| 1 + it.name.len() + it.value.len()).sum();

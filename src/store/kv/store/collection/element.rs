@@ -1,4 +1,4 @@
-//! The packed form of an element, which all types share.
+//! The compact encoding of one element, which all collection types share.
 //!
 //! ```text
 //! element = varint(name length · 4 + has value · 2 + has score) · name · value? · score?
@@ -15,16 +15,16 @@ use crate::kv::limits::MAX_BULK_LEN;
 const HAS_SCORE: usize = 1;
 const HAS_VALUE: usize = 2;
 
-/// The longest packed element, in bytes.
+/// The maximum size of an encoded element, in bytes.
 pub(super) const MAX_ELEMENT: usize = 2 * MAX_BULK_LEN + 32;
 
 /// An element of a list, a member of a set or a sorted set, or a field of a hash.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub(crate) struct Element<'a> {
     pub(crate) name: &'a [u8],
-    /// The value of a field.
+    /// The value of a hash field.
     pub(crate) value: &'a [u8],
-    /// The score in a sorted set. A hash keeps the field's deadline here.
+    /// The score of a sorted set member. A hash stores the field's expiry time here instead.
     pub(crate) score: f64,
 }
 
@@ -76,17 +76,18 @@ fn length(bytes: &[u8]) -> Option<(usize, &[u8])> {
     }
 }
 
-/// A length, and the number of its bytes.
+/// Decodes a varint of up to five bytes. Returns its value and the number of bytes that it occupies.
 #[cold]
 fn long_length(bytes: &[u8]) -> Option<(u32, u8)> {
     let digits = 1 + bytes.iter().take(5).position(|byte| *byte < 0x80)?;
     Some((bytes[..digits].iter().rev().fold(0, |sum, byte| sum << 7 | u32::from(byte & 0x7f)), digits as u8))
 }
 
-/// The score in the first `len` bytes.
+/// Decodes the score that is stored in the first `len` bytes of `bytes`.
 #[inline(always)]
 fn score(bytes: &[u8], len: u8) -> f64 {
-    // One load that reaches into the next element is several times quicker than a loop.
+    // Load 8 bytes at once and mask off those of the next element. This is several times faster than a loop
+    // over the bytes.
     let word = match bytes.first_chunk() {
         Some(word) => u64::from_le_bytes(*word),
         None => bytes.iter().rev().fold(0, |sum, byte| sum << 8 | u64::from(*byte)),
@@ -98,12 +99,13 @@ fn score(bytes: &[u8], len: u8) -> f64 {
     ((zigzag >> 1) as i64 ^ -((zigzag & 1) as i64)) as f64
 }
 
-/// Unpacks the elements in these bytes. Ends at bytes that are no element.
+/// An iterator that decodes the packed elements in a byte slice. It stops at the first malformed element.
 #[derive(Clone, Default)]
 pub(super) struct Elements<'a>(pub(super) &'a [u8]);
 
 impl Elements<'_> {
-    /// The number of elements in untrusted bytes, or `None` if they are malformed.
+    /// Validates untrusted bytes as packed elements. Returns the number of elements, or `None` if the bytes are
+    /// malformed.
     pub(super) fn verify(bytes: &[u8]) -> Option<usize> {
         let mut elements = Elements(bytes);
         let is_valid =
@@ -145,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn every_score_comes_back_to_the_bit() {
+    fn element_encoding_round_trips_scores_bit_for_bit() {
         let edge = (1_u64 << 55) as f64;
         for score in [0.0, 1.0, 127.0, 128.0, 0.1, 1.7e12, edge, edge - 4.0, 9.3e18, 5e-324, f64::INFINITY] {
             for score in [score, -score] {
@@ -156,20 +158,20 @@ mod tests {
     }
 
     #[test]
-    fn unused_parts_take_no_bytes() {
+    fn empty_value_and_zero_score_take_no_bytes_in_an_element() {
         assert_eq!(packed(Element::named(b"ab")), b"\x08ab");
         assert_eq!(packed(Element { name: b"f", value: b"v", score: -300.0 }), b"\x07f\x01v\x02\x57\x02");
     }
 
     #[test]
-    fn the_length_of_the_longest_name_comes_back() {
+    fn varint_round_trips_the_maximum_name_length() {
         let (head, mut bytes) = (MAX_BULK_LEN << 2 | HAS_VALUE | HAS_SCORE, Vec::new());
         pack_length(head, &mut bytes);
         assert_eq!(length(&bytes), Some((head, &[][..])));
     }
 
     #[test]
-    fn a_long_element_comes_back_and_a_cut_one_is_malformed() {
+    fn long_element_round_trips_and_truncated_element_is_rejected() {
         let long = vec![7; 8 << 20];
         let element = Element { name: &long, value: &long, score: 0.5 };
         let bytes = packed(element);

@@ -1,4 +1,8 @@
-//! The consumer groups of a stream, as tables in its index.
+//! The consumer groups of a stream.
+//!
+//! Groups, consumers and pending entries are stored as rows in the stream's index, which is one sorted
+//! sequence. The name of each row begins with a table number. The group with the number `n` owns the tables
+//! `4n` to `4n + 3`:
 //!
 //! | table | key | value |
 //! | --- | --- | --- |
@@ -8,7 +12,8 @@
 //! | 4n + 2 | number of a consumer, pending id | |
 //! | 4n + 3 | pending id | number of its consumer, time and count of deliveries |
 //!
-//! So a group is one run of rows, and is removed in logarithmic time. Times are Unix times.
+//! The rows of one group are therefore contiguous, and the group can be removed in logarithmic time. All times
+//! are Unix times.
 
 use core::ops::Range;
 
@@ -19,7 +24,8 @@ use crate::time::Millis;
 
 const GROUPS: u64 = 1;
 
-/// The tables of each group.
+/// The offset of the first of the four tables that each consumer group has. The following constants are the
+/// other offsets.
 const CONSUMERS: u64 = 0;
 const NAMES: u64 = 1;
 const OWNED: u64 = 2;
@@ -29,9 +35,10 @@ const TABLES: u64 = 4;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ConsumerGroup {
     number: u64,
-    /// The last id that was delivered.
+    /// The id of the last entry that was delivered to the group.
     pub(crate) last: StreamId,
-    /// How many entries the stream had ever had when that one was added, if this is known.
+    /// The group's `entries-read` counter, if it is known: the number of entries ever added to the stream, up
+    /// to and including the last delivered entry.
     pub(crate) read: Option<i64>,
 }
 
@@ -45,7 +52,8 @@ impl ConsumerGroup {
         self.number.wrapping_mul(TABLES).wrapping_add(which)
     }
 
-    /// The name of the row of a pending id: in the list of an `owner`, or in that of the group.
+    /// Returns the name of the index row for the pending entry `id`. The row is in the pending list of the
+    /// consumer `owner`, or in the list of the whole group if `owner` is `None`.
     fn row(self, owner: Option<u64>, id: StreamId) -> Packed {
         match owner {
             Some(owner) => pack(&[self.table(OWNED), owner, id.ms, id.seq], &[]),
@@ -58,7 +66,7 @@ impl ConsumerGroup {
 pub(crate) struct Consumer {
     pub(crate) number: u64,
     pub(crate) seen: Millis,
-    /// When it last got an entry.
+    /// The Unix time at which the consumer last received an entry, or `None` if it never has.
     pub(crate) active: Option<Millis>,
 }
 
@@ -73,11 +81,12 @@ impl Consumer {
     }
 }
 
-/// An entry that was delivered and not acknowledged. The stream may have lost it since.
+/// A stream entry that was delivered to a consumer and not yet acknowledged. The entry itself may have been
+/// deleted from the stream since.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Pending {
     pub(crate) id: StreamId,
-    /// The number of its consumer.
+    /// The number that identifies the consumer to which the entry was delivered.
     pub(crate) owner: u64,
     pub(crate) delivered: Millis,
     pub(crate) deliveries: u64,
@@ -94,7 +103,7 @@ impl Pending {
     }
 }
 
-/// Some pending entries of a group or of one consumer, by id.
+/// A range of the pending entries of a group or of one consumer, ordered by id.
 #[derive(Clone)]
 pub(crate) struct PendingList<'a> {
     stream: StreamRef<'a>,
@@ -118,7 +127,7 @@ impl<'a> PendingList<'a> {
         })
     }
 
-    /// The last one, without a walk.
+    /// Returns the pending entry with the highest id in the range, without iterating over the others.
     pub(crate) fn last(self) -> Option<Pending> {
         let last = self.ranks.clone().next_back()?;
         Self { ranks: last..last + 1, ..self }.walk().next()
@@ -126,7 +135,8 @@ impl<'a> PendingList<'a> {
 }
 
 impl<'a> StreamRef<'a> {
-    /// The number of rows of its index.
+    /// Returns the number of rows in the stream's index, which holds its metadata, groups, consumers and
+    /// pending entries.
     pub(crate) fn rows(self) -> usize {
         self.0.index().len()
     }
@@ -135,13 +145,15 @@ impl<'a> StreamRef<'a> {
         self.0.index().by_key(name).found()
     }
 
-    /// The ranks of the rows of `count` tables.
+    /// Returns the range of index positions that holds the rows of `count` consecutive tables, starting with
+    /// the table `first`.
     fn tables(self, first: u64, count: u64) -> Range<usize> {
         let rank = |table| self.0.index().by_key(&pack(&[table], &[])).rank;
         rank(first)..rank(first.saturating_add(count))
     }
 
-    /// The rows of a table whose keys are names, and their number.
+    /// Returns the number of rows in `table`, and an iterator over those rows with their names. The table must
+    /// be keyed by group names or consumer names.
     fn named(self, table: u64) -> (usize, impl Iterator<Item = (&'a [u8], Element<'a>)> + Clone) {
         let ranks = self.tables(table, 1);
         (ranks.len(), self.0.index().walk(ranks, false).map(|row| (unpack::<1>(row.name).1, row)))
@@ -151,7 +163,7 @@ impl<'a> StreamRef<'a> {
         self.row(&pack(&[GROUPS], name)).map(ConsumerGroup::of)
     }
 
-    /// The number of its groups, and the groups by name.
+    /// Returns the number of consumer groups, and an iterator over the groups in order of their names.
     pub(crate) fn groups(self) -> (usize, impl Iterator<Item = (&'a [u8], ConsumerGroup)> + Clone) {
         let (len, rows) = self.named(GROUPS);
         (len, rows.map(|(name, row)| (name, ConsumerGroup::of(row))))
@@ -161,7 +173,7 @@ impl<'a> StreamRef<'a> {
         self.row(&pack(&[group.table(CONSUMERS)], name)).map(Consumer::of)
     }
 
-    /// The number of a group's consumers, and the consumers by name.
+    /// Returns the number of consumers in `group`, and an iterator over the consumers in order of their names.
     pub(crate) fn consumers(
         self,
         group: ConsumerGroup,
@@ -170,12 +182,13 @@ impl<'a> StreamRef<'a> {
         (len, rows.map(|(name, row)| (name, Consumer::of(row))))
     }
 
-    /// The name of the consumer with this number.
+    /// Returns the name of the consumer with the number `owner`.
     pub(crate) fn name_of(self, group: ConsumerGroup, owner: u64) -> &'a [u8] {
         self.row(&pack(&[group.table(NAMES), owner], &[])).unwrap_or_default().value
     }
 
-    /// The number of each consumer that has pending entries, and how many it has.
+    /// Iterates over the consumers of `group` that have pending entries. Yields each consumer's number and its
+    /// count of pending entries.
     pub(crate) fn owners(self, group: ConsumerGroup) -> impl Iterator<Item = (u64, usize)> + use<'a> {
         let mut ranks = self.tables(group.table(OWNED), 1);
         core::iter::from_fn(move || {
@@ -190,12 +203,13 @@ impl<'a> StreamRef<'a> {
         self.row(&group.row(None, id)).map(Pending::of)
     }
 
-    /// The pending entries of a group, or of the consumer with the number `owner`.
+    /// Returns all pending entries of `group`, or only those of the consumer with the number `owner`.
     pub(crate) fn all_pending(self, group: ConsumerGroup, owner: Option<u64>) -> PendingList<'a> {
         self.pending_within(group, owner, [StreamId::ZERO, StreamId::MAX])
     }
 
-    /// Those of them from one id to another, both included.
+    /// Returns the pending entries of `group` whose ids are in the inclusive range `ids`. With an `owner`,
+    /// returns only the entries of that consumer.
     pub(crate) fn pending_within(
         self,
         group: ConsumerGroup,
@@ -224,7 +238,8 @@ impl StreamMut<'_, '_> {
         self.0.patch(Part::Index, None, |all| Some(all.by_key(name)).filter(|it| it.len > 0));
     }
 
-    /// Creates a group whose name is new, and the key if it is missing.
+    /// Creates a consumer group, and also the stream if its key is missing. No group called `name` may exist
+    /// yet.
     pub(crate) fn create_group(&mut self, name: &[u8], last: StreamId, read: Option<i64>) {
         let number = self.next_number();
         self.update_group(name, ConsumerGroup { number, last, read });
@@ -240,12 +255,14 @@ impl StreamMut<'_, '_> {
         self.remove_row(&pack(&[GROUPS], name));
     }
 
-    /// Notes that a consumer gets an entry, or creates it with its event. Returns its number.
+    /// Records that the consumer `name` receives an entry at `now`, which updates both its seen time and its
+    /// active time. Creates the consumer if necessary, with a keyspace event. Returns the consumer's number.
     pub(crate) fn see(&mut self, group: ConsumerGroup, name: &[u8], now: Millis) -> u64 {
         self.set_consumer(group, name, now, |_| Some(now))
     }
 
-    /// The same for one that has asked, and may get nothing.
+    /// Records that the consumer `name` has asked for entries at `now`, which updates its seen time but not its
+    /// active time. Creates the consumer if necessary. Returns the consumer's number.
     pub(crate) fn hear(&mut self, group: ConsumerGroup, name: &[u8], now: Millis) -> u64 {
         self.set_consumer(group, name, now, |old| old)
     }
@@ -277,11 +294,13 @@ impl StreamMut<'_, '_> {
         number
     }
 
-    /// Removes a consumer with its pending entries. Takes time for each run of them in the group's list.
+    /// Removes a consumer and its pending entries. The cost grows with the number of contiguous runs that those
+    /// entries form in the group's pending list.
     pub(crate) fn remove_consumer(&mut self, group: ConsumerGroup, name: &[u8], owner: u64) {
         let owned = self.view().all_pending(group, Some(owner)).ranks;
         let mut rank = owned.start;
-        // The group's list lies behind these rows, so they keep their ranks.
+        // Remove the entries from the group's pending list first. That list sorts after the consumer's own
+        // rows, so the positions in `owned` stay valid.
         while rank < owned.end {
             let index = self.view().0.index();
             let ([_, _, ms, seq], _) = unpack(index.get(rank).unwrap_or_default().name);
@@ -296,7 +315,7 @@ impl StreamMut<'_, '_> {
         self.remove_row(&pack(&[group.table(CONSUMERS)], name));
     }
 
-    /// Creates or replaces a pending entry.
+    /// Creates or replaces a pending entry, and moves it to the list of its new owner if the owner has changed.
     pub(crate) fn assign(&mut self, group: ConsumerGroup, new: Pending) {
         let old = self.exchange(group, new.id, Some(&new.value()));
         if old != Some(new.owner) {
@@ -305,10 +324,12 @@ impl StreamMut<'_, '_> {
         }
     }
 
-    /// Makes entries pending for the first time. The ids must ascend.
+    /// Adds the entries `ids` to the pending list of the consumer `owner`, with a delivery count of 1. The ids
+    /// must be in ascending order.
     pub(crate) fn deliver(&mut self, group: ConsumerGroup, owner: u64, ids: &[StreamId], now: Millis) {
         let pending = |id| Pending { id, owner, delivered: now, deliveries: 1 };
-        // Some may be pending already if the group was set back.
+        // Fast path: insert all ids at once if no id in their range is pending. Some may be pending already if
+        // XGROUP SETID has moved the group backwards.
         let is_run = |first, last| self.view().pending_within(group, None, [first, last]).len() == 0;
         let (first, value) = match *ids {
             [first, .., last] if is_run(first, last) => (first, pending(first).value()),
@@ -327,12 +348,13 @@ impl StreamMut<'_, '_> {
         }
     }
 
-    /// Returns whether `id` was pending.
+    /// Removes `id` from the pending entries of `group`. Returns whether it was pending.
     pub(crate) fn acknowledge(&mut self, group: ConsumerGroup, id: StreamId) -> bool {
         self.exchange(group, id, None).map(|owner| self.remove_row(&group.row(Some(owner), id))).is_some()
     }
 
-    /// Writes or removes the row of `id` in the group's list. Returns the owner that it had.
+    /// Writes the row of `id` in the group's pending list, or removes the row if `value` is `None`. Returns the
+    /// consumer that owned the entry before, if any.
     fn exchange(&mut self, group: ConsumerGroup, id: StreamId, value: Option<&[u8]>) -> Option<u64> {
         let (name, mut owner) = (&group.row(None, id), None);
         self.0.patch(Part::Index, value.map(|value| Element { name, value, score: 0.0 }), |all| {

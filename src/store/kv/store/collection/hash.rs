@@ -1,8 +1,9 @@
-//! Hashes: fields by their hash, each with a value and perhaps a deadline.
+//! Hashes: fields ordered by the hash of their names, each with a value and an optional expiry time.
 //!
-//! A field's deadline is stored as its score. A lifetime is positive, and counts from the hash's base. A
-//! date is negative. So the expired fields are one range of the index, around 0, and are counted without
-//! being read.
+//! A field's expiry time is stored as its score, and the index orders the expiring fields by that score. An
+//! expiry that was set as a TTL is a positive score, relative to the hash's base time. An expiry that was set
+//! as a Unix time is a negative score. In both cases an earlier time is closer to 0. The expired fields are
+//! therefore one contiguous range of the index around 0, and can be counted without reading them.
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -16,14 +17,14 @@ use crate::kv::store::expiry::deadlines::{Time, as_date, date};
 use crate::kv::store::hasher::KeyHasher;
 use crate::time::Millis;
 
-/// Every number of milliseconds up to this is exact as a score.
+/// The latest expiry time of a field, in milliseconds. Every integer up to 2^53 is exact as an `f64` score.
 const LATEST: Millis = 1 << 53;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Field<'a> {
     pub(crate) name: &'a [u8],
     pub(crate) value: &'a [u8],
-    /// As the deadline of a key. 0 is never.
+    /// The field's expiry time, in the same encoding as for a key. 0 means that the field never expires.
     pub(crate) deadline: Millis,
 }
 
@@ -34,7 +35,7 @@ fn score_of(deadline: Millis, base: Millis) -> f64 {
     }
 }
 
-/// The scores of the fields that have expired.
+/// The range of scores that marks a hash field as expired at a given time.
 #[derive(Clone, Copy)]
 pub(super) struct Expired {
     from: f64,
@@ -51,14 +52,14 @@ impl Expired {
         field.score != 0.0 && (self.from..=self.to).contains(&field.score)
     }
 
-    /// Their ranks in the index.
+    /// Returns the positions of the expired fields in the hash's expiry `index`.
     pub(super) fn ranks(self, index: Leaves<'_>) -> Range<usize> {
         index.partition_point(|it| it.score < self.from)..index.partition_point(|it| it.score <= self.to)
     }
 }
 
 impl<'a> Collection<'a> {
-    /// An element of this hash as a field.
+    /// Converts an element of this hash to a field, by decoding its score into an expiry time.
     pub(in crate::kv::store) fn field(self, Element { name, value, score }: Element<'a>) -> Field<'a> {
         let deadline = match self.stored {
             Stored::Large(large) if score > 0.0 => large.base.saturating_add(score as Millis),
@@ -68,7 +69,8 @@ impl<'a> Collection<'a> {
         Field { name, value, deadline }
     }
 
-    /// The soonest date and the soonest lifetime of its fields. 0 where there is none.
+    /// Returns the two earliest expiry times of a hash's fields: first among those set as a Unix time, then
+    /// among those set as a TTL. Each is 0 if there is no such field.
     #[inline]
     pub(in crate::kv::store) fn field_deadlines(self) -> [Millis; 2] {
         if self.expired().is_none() {
@@ -84,7 +86,7 @@ impl<'a> Collection<'a> {
     }
 }
 
-/// A hash without its expired fields.
+/// A read-only view of a hash, which hides its expired fields.
 #[derive(Clone, Copy)]
 pub(crate) struct HashRef<'a>(pub(super) Collection<'a>, pub(super) &'a KeyHasher);
 
@@ -110,12 +112,13 @@ impl HashMut<'_, '_> {
         HashRef(self.0.collection(), self.0.hasher)
     }
 
-    /// Queues a keyspace event.
+    /// Queues a keyspace event, which is published when the edit ends.
     pub(crate) fn notify(&mut self, event: &'static str) {
         self.0.events.push(event);
     }
 
-    /// Creates or replaces a field. Returns whether it is new.
+    /// Creates or replaces a field, with the expiry time `deadline` or 0 for none. Returns whether the field is
+    /// new.
     pub(crate) fn insert(&mut self, name: &[u8], value: &[u8], deadline: Millis) -> bool {
         if deadline == 0 {
             return !self.write(name, Some(Element { name, value, score: 0.0 }));
@@ -131,18 +134,18 @@ impl HashMut<'_, '_> {
         !existed
     }
 
-    /// Returns whether the field existed.
+    /// Removes a field. Returns whether the field existed.
     pub(crate) fn remove(&mut self, name: &[u8]) -> bool {
         self.write(name, None)
     }
 
-    /// Returns whether the field exists.
+    /// Changes the expiry time of a field. Returns false, without any change, if the field does not exist.
     pub(crate) fn set_deadline(&mut self, name: &[u8], deadline: Millis) -> bool {
         let value = self.view().get(name).map(|field| field.value.to_vec());
         value.map(|value| self.insert(name, &value, deadline)).is_some()
     }
 
-    /// Removes expired fields: at least one, and at most `most`. Returns how many.
+    /// Removes at most `most` expired fields, and returns how many were removed. A `most` of 0 counts as 1.
     pub(in crate::kv::store) fn remove_expired(&mut self, most: usize) -> usize {
         let hash = self.0.collection();
         let ranks = hash.expired().map_or(0..0, |expired| expired.ranks(hash.index()));
@@ -156,7 +159,8 @@ impl HashMut<'_, '_> {
         expired.len()
     }
 
-    /// Replaces or removes a field, and takes its old deadline out of the index. Returns whether it existed.
+    /// Replaces the field `name` by `new`, or removes it if `new` is `None`. Also removes the field's old entry
+    /// from the expiry index. Returns whether the field existed and had not expired.
     fn write(&mut self, name: &[u8], new: Option<Element<'_>>) -> bool {
         let (hasher, expired) = (self.0.hasher, self.0.collection().expired());
         let (mut old_score, mut existed) = (0.0, false);

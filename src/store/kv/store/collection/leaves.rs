@@ -1,4 +1,7 @@
-//! Finds and walks the elements of a sequence, whether it is packed in a record or in a rope.
+//! Searches and iterates over the elements of a collection.
+//!
+//! `Leaves` presents a small collection as a single leaf, and a large collection as a tree of leaves, so that
+//! the same code works for both. A search returns a `Spot`, which an edit can then replace.
 
 use alloc::vec::Vec;
 use core::hint::black_box;
@@ -8,45 +11,48 @@ use super::element::{Element, Elements};
 use super::order::{LEAF, key_bound, score_bound};
 use super::rope::{Leaf, Node, Rope};
 
-/// A page of a scan ends with the leaf that brings it to this many bytes.
+/// The size in bytes at which a scan call stops. The call always finishes its current leaf first.
 const PAGE_BYTES: usize = 1 << 20;
 
 #[derive(Clone, Copy)]
 pub(super) enum Leaves<'a> {
-    /// The packed elements of a small collection, and their number.
+    /// A small collection: its packed elements, and their number.
     One(&'a [u8], usize),
     Many(&'a Rope),
 }
 
-/// Some neighbours in a leaf, or the gap between two.
+/// A range of adjacent elements within one leaf. An empty range is a *gap*: a position at which an element can
+/// be inserted.
 #[derive(Clone)]
 pub(super) struct Spot<'a> {
     pub(super) leaf: Leaf<'a>,
     pub(super) bytes: Range<usize>,
-    /// Where the element before them begins, if it is in this leaf and was passed by a search.
+    /// The byte offset of the element just before the range, if that element is in the same leaf and a search
+    /// has passed over it.
     previous: Option<usize>,
-    /// The rank of the first of them, and their number.
+    /// The position of the range's first element in the whole collection. `len` is the number of elements in
+    /// the range.
     pub(super) rank: usize,
     pub(super) len: usize,
 }
 
 impl<'a> Spot<'a> {
-    /// The elements from here to the end of the leaf.
+    /// Iterates from the start of this range to the end of its leaf.
     pub(super) fn onward(&self) -> Elements<'a> {
         Elements(&self.leaf.bytes[self.bytes.start..])
     }
 
-    /// Its first element, unless it is a gap.
+    /// Returns the first element of this range, or `None` if the range is empty.
     pub(super) fn found(&self) -> Option<Element<'a>> {
         Elements(&self.leaf.bytes[self.bytes.clone()]).next()
     }
 
-    /// The element before it, if a search has passed one in this leaf.
+    /// Returns the element just before this range, if it is in the same leaf and a search has passed over it.
     pub(super) fn previous(&self) -> Option<Element<'a>> {
         Elements(&self.leaf.bytes[self.previous?..]).next()
     }
 
-    /// The gap in front of it.
+    /// Returns the empty range at the start of this range, which is where to insert in front of it.
     pub(super) const fn before(self) -> Self {
         Self { bytes: self.bytes.start..self.bytes.start, len: 0, ..self }
     }
@@ -57,8 +63,8 @@ impl<'a> Leaf<'a> {
         Elements(self.bytes)
     }
 
-    /// Loads it into the processor's cache. A search finds each element only through the one before, so it would wait
-    /// for one line after the other.
+    /// Loads the leaf into the CPU cache. Elements have variable length, so a search would otherwise wait for
+    /// the cache lines one after the other.
     #[inline(always)]
     fn prefetch(self) {
         const LINE: usize = 64;
@@ -66,7 +72,8 @@ impl<'a> Leaf<'a> {
         black_box(lines.iter().fold(0, |sum, line| sum ^ line[LINE - 1]));
     }
 
-    /// The first element that `is_it`, or the gap at the end.
+    /// Finds the first element of the leaf for which `is_it` returns true. If there is none, returns the empty
+    /// range at the end of the leaf.
     #[inline(always)]
     pub(super) fn find(self, mut is_it: impl FnMut(Element<'a>) -> bool) -> Spot<'a> {
         self.prefetch();
@@ -84,7 +91,7 @@ impl<'a> Leaf<'a> {
         Spot { leaf: self, bytes, previous: (previous > 0).then_some(size - previous), rank, len }
     }
 
-    /// Its elements within `ranks`.
+    /// Selects the elements of this leaf whose positions in the collection are within `ranks`.
     pub(super) fn spot(self, ranks: Range<usize>) -> Spot<'a> {
         let [start, end] = [ranks.start, ranks.end].map(|rank| rank.clamp(self.start, self.end()));
         let skip = |from: usize, count: usize, to: usize| {
@@ -106,7 +113,8 @@ impl<'a> Leaf<'a> {
     }
 }
 
-/// Compares names without a call if their lengths or their last bytes differ, as nearly all in a leaf do.
+/// Returns whether two names are equal. Compares the lengths and the last four bytes first, which avoids a call
+/// to `memcmp` for nearly all other names in a leaf.
 #[inline(always)]
 pub(super) fn is_same(one: &[u8], other: &[u8]) -> bool {
     one.len() == other.len() && one.last_chunk::<4>() == other.last_chunk() && one == other
@@ -120,7 +128,7 @@ impl<'a> Leaves<'a> {
         }
     }
 
-    /// The packed bytes of all elements.
+    /// Returns the total size of the packed elements, in bytes.
     pub(super) const fn bytes(self) -> usize {
         match self {
             Self::One(bytes, _) => bytes.len(),
@@ -128,12 +136,14 @@ impl<'a> Leaves<'a> {
         }
     }
 
-    /// The gap before the element of this rank, or at the end.
+    /// Returns the insertion point before the element at position `rank`, or at the end if `rank` is past the
+    /// last element.
     pub(super) fn gap(self, rank: usize) -> Spot<'a> {
         self.at(rank).spot(rank..rank)
     }
 
-    /// The leaf with the element of this rank, or the last one.
+    /// Returns the leaf that contains the element at position `rank`, or the last leaf if `rank` is past the
+    /// end.
     pub(super) fn at(self, rank: usize) -> Leaf<'a> {
         match self {
             Self::One(bytes, len) => Leaf { bytes, len, ..Leaf::default() },
@@ -149,14 +159,16 @@ impl<'a> Leaves<'a> {
         }
     }
 
-    /// The leaf for the names with this hash. A small collection does not compute it.
+    /// Returns the leaf that holds the names with the given hash. A small collection has only one leaf, so
+    /// `hash` is not called for it.
     #[inline(always)]
     pub(super) fn by_hash(self, hash: impl FnOnce() -> u64) -> Leaf<'a> {
         let hash = if matches!(self, Self::Many(_)) { hash() } else { 0 };
         self.seek(|node| node.bound <= hash)
     }
 
-    /// The element with this score and name, or the gap where it belongs.
+    /// Finds the element with this score and name. If it is missing, returns the empty range at which it would
+    /// be inserted.
     pub(super) fn by_score(self, score: f64, name: &[u8]) -> Spot<'a> {
         let bound = score_bound(score);
         let leaf = self.seek(|node| node.bound < bound || node.bound == bound && first(node).name <= name);
@@ -165,7 +177,8 @@ impl<'a> Leaves<'a> {
         if is_found { spot } else { spot.before() }
     }
 
-    /// The element with this name among sorted names, or the gap where it belongs.
+    /// Finds the element called `name` in a sequence that is sorted by name. If it is missing, returns the
+    /// empty range at which it would be inserted.
     pub(super) fn by_key(self, name: &[u8]) -> Spot<'a> {
         let bound = key_bound(name);
         let leaf = self.seek(|node| node.bound < bound || node.bound == bound && first(node).name <= name);
@@ -173,7 +186,7 @@ impl<'a> Leaves<'a> {
         if spot.found().is_some_and(|it| it.name == name) { spot } else { spot.before() }
     }
 
-    /// The number of leading elements for which `is_before` holds.
+    /// Returns the number of leading elements for which `is_before` is true, like `slice::partition_point`.
     pub(super) fn partition_point(self, is_before: impl Fn(Element<'_>) -> bool) -> usize {
         self.seek(|node| is_before(first(node))).find(|it| !is_before(it)).rank
     }
@@ -182,7 +195,7 @@ impl<'a> Leaves<'a> {
         self.from(rank).next()
     }
 
-    /// The elements from `rank` to the end of its leaf.
+    /// Iterates from the element at position `rank` to the end of its leaf.
     #[inline(never)]
     fn from(self, rank: usize) -> Elements<'a> {
         self.at(rank).spot(rank..usize::MAX).onward()
@@ -193,8 +206,8 @@ impl<'a> Leaves<'a> {
         Walk { leaves: self, ranks, is_reversed, ahead: Elements::default(), behind: Vec::new() }
     }
 
-    /// Visits about `count` elements whose hash is at least `cursor`, by whole leaves. Returns the next cursor,
-    /// or 0 at the end.
+    /// Visits about `count` elements whose hash is at least `cursor`, and always finishes the current leaf.
+    /// Returns the next cursor, or 0 at the end.
     pub(super) fn scan(
         self,
         cursor: u64,
@@ -222,14 +235,15 @@ fn first(node: &Node) -> Element<'_> {
     Elements(node.first_leaf()).next().unwrap_or_default()
 }
 
-/// The elements of a range of ranks.
+/// An iterator over a range of a collection's elements, forwards or backwards.
 #[derive(Clone)]
 pub(super) struct Walk<'a> {
     leaves: Leaves<'a>,
-    /// Those that were not returned yet.
+    /// The positions of the elements that have not been returned yet.
     ranks: Range<usize>,
     is_reversed: bool,
-    /// The rest of the current leaf: packed for a walk forward, unpacked for one backward.
+    /// The remaining elements of the current leaf when iterating forwards. Packed elements cannot be decoded
+    /// backwards, so a reverse iteration decodes them into `behind` instead.
     ahead: Elements<'a>,
     behind: Vec<Element<'a>>,
 }

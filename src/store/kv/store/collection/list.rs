@@ -1,4 +1,4 @@
-//! Lists: elements by position.
+//! Lists: elements that are accessed by their position. `ListRef` reads a list, and `ListMut` edits it.
 
 use core::ops::Range;
 
@@ -47,17 +47,18 @@ impl ListMut<'_, '_> {
         self.view().len()
     }
 
-    /// Queues a keyspace event.
+    /// Queues a keyspace event, which is published when the edit ends.
     pub(crate) fn notify(&mut self, event: &'static str) {
         self.0.events.push(event);
     }
 
-    /// Makes it a change for WATCH, as Redis does with an LTRIM that removes nothing.
+    /// Marks the list as changed for WATCH without modifying it. Redis does the same for an LTRIM that removes
+    /// nothing.
     pub(crate) fn touch(&mut self) {
         self.0.is_changed = true;
     }
 
-    /// Inserts an element before the one at `index`, or at the end.
+    /// Inserts `element` before the position `index`, or at the end if `index` is past the last element.
     pub(crate) fn insert(&mut self, index: usize, element: &[u8]) {
         self.0.patch(Part::Elements, Some(Element::named(element)), |all| Some(all.gap(index)));
     }
@@ -72,7 +73,8 @@ impl ListMut<'_, '_> {
         self.0.remove_ranks(Part::Elements, ranks);
     }
 
-    /// Removes those elements of `ranks` that equal `element`. Returns their number.
+    /// Removes all elements at the positions `ranks` that are equal to `element`. Returns the number of removed
+    /// elements.
     pub(crate) fn remove_equal(&mut self, ranks: Range<usize>, element: &[u8]) -> usize {
         let (mut start, mut end, mut removed) = (ranks.start, ranks.end.min(self.len()), 0);
         while start < end {

@@ -1,26 +1,34 @@
-//! Lists, sets, sorted sets, hashes and streams.
+//! The storage of lists, sets, sorted sets, hashes and streams.
 //!
-//! A *small* collection is packed into its record, behind the number of its elements. A *large* one is a
-//! rope of packed leaves, and may have a second rope as its index:
+//! All five types share one representation, so that snapshots, the digest and copy-on-write are implemented
+//! once. A *small* collection is packed into its key's record, after the number of its elements. A *large*
+//! collection is a *rope*: a copy-on-write B+tree whose leaves contain packed elements. A large collection may
+//! have a second rope as its index:
 //!
 //! | type | order of the elements | index |
 //! | --- | --- | --- |
 //! | list | position | |
 //! | set | hash of the member | |
 //! | sorted set | score and member | the scores, by the hash of the member |
-//! | hash | hash of the field | the fields that expire, by deadline |
-//! | stream | id | its last id, groups, consumers and pending entries |
+//! | hash | hash of the field | the fields that expire, by expiry time |
+//! | stream | id | the last id, consumer groups, consumers and pending entries |
 //!
-//! A leaf contains no log index and no log time, and hashes depend only on the cluster's secret. So
-//! leaves can move to another key or cluster as they are.
+//! The *rank* of an element is its zero-based position in that order.
+//!
+//! A leaf contains no log index and no log time, and the hashes depend only on the cluster's secret. Leaves can
+//! therefore move unchanged to another key or cluster.
 //!
 //! ```text
-//! access                        the accessors of Db and DbMut
-//! list, set, sorted_set, hash   what each type reads and changes
-//! stream, groups                the same for streams
-//! editor, stored                a collection that is being changed; its form in snapshots
-//! order                         when leaves split and merge
-//! leaves, rope, element         searches and walks; the tree; the packed form
+//! access                        the collection accessors of Db and DbMut
+//! list, set, sorted_set, hash   the reads and writes of each type
+//! stream, groups                the entries of a stream; its consumer groups
+//! editor                        the edit operations that all types are built on
+//! stored                        the encoding of a large collection in snapshots
+//! order                         the order of elements, and when leaves split and merge
+//! leaves                        searching and iterating, for small and large collections alike
+//! rope                          the B+tree of leaves
+//! element                       the packed encoding of one element
+//! tests                         randomized tests against simple models
 //! ```
 
 mod access;
@@ -63,7 +71,7 @@ use super::expiry::deadlines::Time;
 use super::hasher::KeyHasher;
 use crate::time::Millis;
 
-/// The type of a collection. The numbers are its tag in a record.
+/// The type of a collection. The discriminant is the type byte that is stored in the key's record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     List = 1,
@@ -74,7 +82,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// The name for TYPE.
+    /// Returns the name that the TYPE command reports.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::List => "list",
@@ -106,17 +114,19 @@ impl Kind {
     }
 }
 
-/// A collection that does not fit into its record. A clone shares all leaves.
+/// A collection that is too large to be packed into its record, and is stored in trees instead. Cloning it
+/// shares all leaves.
 #[derive(Clone, Default)]
 pub(crate) struct Large {
     elements: Rope,
     index: Rope,
-    /// The log time from which the lifetimes of fields count.
+    /// The log time to which the expiry times of hash fields with a TTL are relative.
     base: Millis,
 }
 
 impl Large {
-    /// The elements must be in order, unless that is by hash.
+    /// Builds a large collection from `elements`. They must already be sorted, except for the types that are
+    /// ordered by hash (sets and hashes).
     fn of<'e>(kind: Kind, elements: impl Iterator<Item = Element<'e>>, hasher: &KeyHasher) -> Box<Self> {
         let elements = Layout(kind.order(), hasher).rope(elements);
         let index =
@@ -124,20 +134,20 @@ impl Large {
         Box::new(Self { elements, index, base: 0 })
     }
 
-    /// The bytes of its leaves, and an eighth for the nodes above them.
+    /// Returns the size that `maxmemory` counts: the bytes of all leaves, plus one eighth for the inner nodes.
     const fn size(&self) -> usize {
         let bytes = self.elements.sum.bytes + self.index.sum.bytes;
         bytes + bytes / 8
     }
 }
 
-/// The payload of an empty small collection: the number of its elements, as a u16.
+/// The payload of an empty small collection, which consists only of the element count 0 as a `u16`.
 const EMPTY: [u8; 2] = [0; 2];
 
-/// Where the elements of a collection are.
+/// The storage of a collection's elements: packed into the record, or in separate trees.
 #[derive(Clone, Copy)]
 pub(super) enum Stored<'a> {
-    /// The payload of a record.
+    /// The elements are packed into this payload of the key's record.
     Small(&'a [u8]),
     Large(&'a Large),
 }
@@ -147,7 +157,7 @@ pub(super) enum Stored<'a> {
 pub(crate) struct Collection<'a> {
     kind: Kind,
     pub(super) stored: Stored<'a>,
-    /// Decides which fields have expired. By default none has.
+    /// The time that decides which hash fields have expired. With the default value, no field has expired.
     time: Time,
 }
 
@@ -156,7 +166,7 @@ impl<'a> Collection<'a> {
         Self { kind, stored, time: Time { log_ms: 0, offset: 0 } }
     }
 
-    /// Hides the fields that have expired at `time`.
+    /// Returns a view of the collection that hides the hash fields that have expired at `time`.
     pub(super) const fn at(self, time: Time) -> Self {
         Self { time, ..self }
     }
@@ -169,7 +179,7 @@ impl<'a> Collection<'a> {
         matches!(self.stored, Stored::Small(_))
     }
 
-    /// Its size in bytes, as `maxmemory` counts it.
+    /// Returns the size of the collection in bytes, as `maxmemory` counts it.
     pub(crate) const fn size(self) -> usize {
         match self.stored {
             Stored::Small(payload) => payload.len(),
@@ -177,7 +187,8 @@ impl<'a> Collection<'a> {
         }
     }
 
-    /// About the bytes of its longest element, or 0 if a step can copy each.
+    /// Returns the approximate size of the longest element in bytes, or 0 if every element is short enough to
+    /// copy on the event loop.
     pub(crate) fn long_element(self) -> usize {
         match self.stored {
             Stored::Small(_) => 0,
@@ -185,20 +196,23 @@ impl<'a> Collection<'a> {
         }
     }
 
-    /// The number of its elements, without expired fields.
+    /// Returns the number of elements, not counting expired hash fields.
     #[inline]
     pub(crate) fn len(self) -> usize {
         let expired = self.expired().map_or(0, |expired| expired.ranks(self.index()).len());
         self.slots().saturating_sub(expired)
     }
 
-    /// Whether its key lives. A stream does without entries, and is small only if its key is missing.
+    /// Returns whether the collection's key exists. Most types need at least one element. A stream exists even
+    /// without entries: an existing stream always has the large form, and the small form stands for a missing
+    /// key.
     #[inline]
     pub(super) fn is_alive(self) -> bool {
         if self.kind == Kind::Stream { !self.is_small() } else { self.len() > 0 }
     }
 
-    /// The number of its ranks. Expired fields keep theirs until they are removed.
+    /// Returns the number of stored elements, including expired hash fields that have not been removed yet.
+    /// This is the upper bound for ranks.
     #[inline]
     pub(crate) fn slots(self) -> usize {
         self.leaves().len()
@@ -208,7 +222,8 @@ impl<'a> Collection<'a> {
         self.walk(0..usize::MAX, false)
     }
 
-    /// The elements of these ranks, without expired fields.
+    /// Iterates over the elements at the positions `ranks`, backwards if `is_reversed` is set. Skips expired
+    /// hash fields.
     #[inline]
     pub(crate) fn walk(
         self,
@@ -216,7 +231,7 @@ impl<'a> Collection<'a> {
         is_reversed: bool,
     ) -> impl Iterator<Item = Element<'a>> + Clone {
         let (mut walk, expired) = (self.leaves().walk(ranks, is_reversed), self.expired());
-        // `filter` would make a call for each element.
+        // This loop is faster than `Iterator::filter`, which would cost a function call for each element.
         core::iter::from_fn(
             #[inline(always)]
             move || loop {
@@ -228,7 +243,8 @@ impl<'a> Collection<'a> {
         )
     }
 
-    /// An immutable clone, made in constant time, if the collection is large.
+    /// Returns an immutable clone of a large collection, in constant time. Returns `None` for a small
+    /// collection.
     pub(crate) fn to_owned(self) -> Option<Shared> {
         let Stored::Large(large) = self.stored else { return None };
         Some(Shared { kind: self.kind, large: large.clone(), time: self.time })
@@ -249,7 +265,8 @@ impl<'a> Collection<'a> {
         }
     }
 
-    /// `None` unless it has fields with a deadline.
+    /// Returns a filter that recognizes the expired fields of a hash. Returns `None` unless this is a hash in
+    /// which some field has an expiry time.
     #[inline]
     fn expired(self) -> Option<Expired> {
         match self.stored {
@@ -267,14 +284,15 @@ fn small_leaves(payload: &[u8]) -> Leaves<'_> {
     Leaves::One(bytes, u16::from_le_bytes(*len).into())
 }
 
-/// Whether untrusted bytes are the payload of a small collection.
+/// Returns whether the untrusted bytes `payload` are a valid small collection of the type `kind`.
 pub(super) fn is_small_payload(kind: Kind, payload: &[u8]) -> bool {
     let Leaf { bytes, len, .. } = small_leaves(payload).at(0);
     let may_be_small = kind != Kind::Stream && len > 0 && kind.order().is_one_leaf(len, bytes.len());
     may_be_small && Elements::verify(bytes) == Some(len)
 }
 
-/// A large collection as it was at some time. Dropping it can take long.
+/// An immutable clone of a large collection, which later writes do not affect. Dropping it can take long,
+/// because it may be the last owner of the data.
 pub(crate) struct Shared {
     kind: Kind,
     large: Large,
@@ -282,7 +300,8 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    /// Its part of the collection's bytes, which the store and other replies may hold too.
+    /// Returns this clone's share of the collection's memory, in bytes. Memory that the store or other replies
+    /// also hold is divided among its owners.
     pub(crate) fn share(&self) -> usize {
         self.large.elements.share() + self.large.index.share()
     }
@@ -292,7 +311,7 @@ impl Shared {
     }
 }
 
-/// A collection outside the store.
+/// An owned collection that is not stored under a key, because it is being built or edited.
 pub(crate) struct Built {
     kind: Kind,
     body: Body,

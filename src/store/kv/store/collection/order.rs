@@ -1,7 +1,8 @@
-//! How elements are arranged in leaves: their order, and when leaves split and merge.
+//! How the elements of a large collection are arranged in leaves: their order, and when leaves split and merge.
 //!
-//! SPOP and HGETALL answer in the order of the leaves, and the digest covers their bytes. So every rule
-//! and number here is frozen with level 1 of the store.
+//! SPOP and HGETALL return elements in the order of the leaves, and the digest covers the leaves' bytes. All
+//! nodes must therefore build identical leaves. Every rule and constant in this file is part of feature level
+//! 1, and cannot change.
 
 use alloc::vec::Vec;
 
@@ -12,46 +13,53 @@ use super::leaves::Spot;
 use super::rope::{Leaf, Node, Replacement, Rope};
 use crate::kv::store::hasher::KeyHasher;
 
-/// The most bytes of a leaf with several elements. A write copies and hashes them.
+/// The maximum size in bytes of a leaf that has more than one element. Each write copies and hashes a whole
+/// leaf, so leaves are kept small.
 pub(super) const LEAF: usize = 1024;
 
-/// The most elements of a leaf that is searched. A search reads half of them, and each leaf costs about 75 bytes.
+/// The maximum number of elements in a leaf of any type but a list. The value is a trade-off: a search reads
+/// half of a leaf's elements on average, and each leaf has about 75 bytes of overhead.
 const SEARCHED: usize = 32;
 
-/// A leaf that is less full, in eighths, is merged with a neighbour. The result is at most `MERGED` full.
+/// A leaf that is at most `SHORT` eighths full is merged with a neighbour, provided that the result is at most
+/// `MERGED` eighths full.
 const SHORT: usize = 2;
 const MERGED: usize = 6;
 const FULL: usize = 8;
 
-/// Redis keeps this many fields or members in their order of arrival, and programs come to rely on that. So
-/// they stay in one leaf, unless it exceeds `ARRIVED_BYTES`.
+/// The number of hash fields or set members that stay in one leaf, in insertion order, unless they exceed
+/// `ARRIVED_BYTES`. Redis keeps this many in insertion order, and programs come to rely on that.
 const ARRIVED: usize = 128;
 const ARRIVED_BYTES: usize = 8 * LEAF;
 
-/// The order of a sequence, and with it the meaning of a leaf's bound.
+/// How the elements of a sequence are sorted. The order also defines each leaf's *bound*, the 64-bit key by
+/// which the tree finds the leaf.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Order {
-    /// As the writer places them. Bounds number the leaves, so that the digest depends on their order.
+    /// List order: the elements stay where the commands have put them. The bounds just number the leaves, so
+    /// that the digest depends on the order of the leaves.
     Position,
-    /// By score and name. A bound is the first score.
+    /// Sorted by score, and then by name. The bound of a leaf encodes the score of its first element.
     Score,
-    /// Leaves by the hash of the name, and within a leaf by arrival. No hash in a leaf is below its bound,
-    /// except in the first leaf. Equal hashes share a leaf.
+    /// The leaves are sorted by the hashes of the names, and the elements within a leaf are in insertion order.
+    /// No hash in a leaf is below the leaf's bound, except in the first leaf. Names with equal hashes are in
+    /// the same leaf.
     Name,
-    /// As `Name`, but an element with a value has its hash there, in place of a name.
+    /// Like `Name`, but an element may omit its name and store the name's hash in its value instead. The index
+    /// of a sorted set uses this order.
     Fingerprint,
-    /// By the bytes of the name. A bound is the beginning of the first name.
+    /// Sorted by the bytes of the name. The bound of a leaf is the first eight bytes of its first name.
     Key,
 }
 
-/// A number that sorts as the score does.
+/// Maps a score to a `u64` that sorts in the same order.
 pub(super) fn score_bound(score: f64) -> u64 {
-    // The addition turns -0 into 0.
+    // Adding 0.0 turns -0.0 into 0.0, so that both get the same bound.
     let bits = (score + 0.0).to_bits();
     if bits >> 63 == 0 { bits | 1 << 63 } else { !bits }
 }
 
-/// A number that sorts as the first eight bytes of the name do.
+/// Maps a name to a `u64` that sorts like the name's first eight bytes. A shorter name is padded with zeros.
 pub(super) fn key_bound(name: &[u8]) -> u64 {
     if let Some(first) = name.first_chunk() {
         return u64::from_be_bytes(*first);
@@ -59,7 +67,7 @@ pub(super) fn key_bound(name: &[u8]) -> u64 {
     (0..8).fold(0, |bound, at| bound << 8 | name.get(at).map_or(0, |byte| u64::from(*byte)))
 }
 
-/// The bytes of a name's hash.
+/// Returns the 53-bit hash of a name as seven little-endian bytes.
 pub(super) fn fingerprint(hash: u64) -> [u8; 7] {
     let [bytes @ .., _] = hash.to_le_bytes();
     bytes
@@ -74,23 +82,24 @@ impl Order {
         if matches!(self, Self::Position) { LEAF } else { SEARCHED }
     }
 
-    /// Whether so many elements fill a leaf to at most these eighths.
+    /// Returns whether `len` elements with a total size of `bytes` fill at most `eighths` eighths of a leaf.
     const fn is_within(self, eighths: usize, len: usize, bytes: usize) -> bool {
         bytes <= LEAF / FULL * eighths && len <= self.most_elements() / FULL * eighths
     }
 
-    /// Whether so many elements stay together if there are no others.
+    /// Returns whether a whole collection of `len` elements with a total size of `bytes` stays in a single
+    /// leaf.
     pub(super) fn is_one_leaf(self, len: usize, bytes: usize) -> bool {
         bytes <= LEAF || self == Self::Name && len <= ARRIVED && bytes <= ARRIVED_BYTES
     }
 }
 
-/// Makes the leaves of one order.
+/// Builds, splits and merges the leaves of a sequence with a given order.
 #[derive(Clone, Copy)]
 pub(super) struct Layout<'a>(pub(super) Order, pub(super) &'a KeyHasher);
 
 impl Layout<'_> {
-    /// The bound of a leaf that begins with `element`. 0 in a list.
+    /// Returns the search key (bound) of a leaf that begins with `element`. Always returns 0 for a list.
     pub(super) fn bound(self, element: Element<'_>) -> u64 {
         match self.0 {
             Order::Position => 0,
@@ -103,15 +112,17 @@ impl Layout<'_> {
         }
     }
 
-    /// `bound` is ignored where it follows from the elements.
+    /// Creates a leaf from `len` packed elements. In the orders `Score` and `Key`, the bound is computed from
+    /// the first element, and `bound` is ignored.
     fn leaf(self, bound: u64, len: usize, bytes: &[u8]) -> Node {
         let first = matches!(self.0, Order::Score | Order::Key).then(|| Elements(bytes).next()).flatten();
         Node::leaf(first.map_or(bound, |first| self.bound(first)), len, bytes, self.1)
     }
 
-    /// A rope of elements that are in order, unless the order is by hash.
+    /// Builds a tree of leaves from `elements`. They must already be sorted, unless the order is by hash.
     pub(super) fn rope<'e>(self, elements: impl Iterator<Item = Element<'e>>) -> Rope {
-        // Later writes land all over a hashed rope, and should not split every leaf.
+        // Leave an eighth of each leaf free if the order is by hash. Later inserts go to random leaves, and
+        // would otherwise split every one of them.
         let eighths = FULL - usize::from(self.0.is_hashed());
         let mut leaves =
             self.divide(elements, [self.0.most_elements(), LEAF].map(|it| it / FULL * eighths), None);
@@ -119,12 +130,13 @@ impl Layout<'_> {
         Rope::of(leaves)
     }
 
-    /// A rope of one leaf.
+    /// Builds a tree with a single leaf from `len` packed elements, or an empty tree if `len` is 0.
     pub(super) fn single(self, len: usize, bytes: &[u8]) -> Rope {
         Rope::of((len > 0).then(|| self.leaf(0, len, bytes)).into_iter().collect())
     }
 
-    /// Packs elements into leaves of about so many elements or bytes. `split` is the bound of the leaf that they come from.
+    /// Packs `elements` into leaves of about `most_len` elements or `most_bytes` bytes each. If the elements
+    /// come from a leaf that is being split, `split` is the bound of that leaf.
     fn divide<'e>(
         self,
         elements: impl Iterator<Item = Element<'e>>,
@@ -157,8 +169,11 @@ impl Layout<'_> {
         leaves
     }
 
-    /// The leaves that result if `added` packed elements replace those at `spot`. `write` appends them.
-    /// `total` is the number of elements in the rope.
+    /// Returns the leaves that replace the leaf of `spot` after an edit: none if it becomes empty, and several
+    /// if it overflows.
+    ///
+    /// `write` appends the packed elements that replace those at `spot`, and returns their number. `total` is
+    /// the number of elements in the whole tree.
     #[inline]
     pub(super) fn patched(
         self,
@@ -168,7 +183,7 @@ impl Layout<'_> {
         scratch: &mut Vec<u8>,
     ) -> Replacement {
         let leaf = spot.leaf;
-        // A long element is not copied for the sake of a new neighbour.
+        // If the leaf holds one very long element, avoid copying it just to insert another element next to it.
         let is_long = spot.len == 0 && leaf.len == 1 && leaf.bytes.len() > ARRIVED_BYTES;
         let front = if is_long { &[] } else { &leaf.bytes[..spot.bytes.start] };
         scratch.clear();
@@ -179,7 +194,8 @@ impl Layout<'_> {
         let fits = self.0.is_within(FULL, len, size)
             || len == 1
             || leaf.len == total && self.0.is_one_leaf(len, size);
-        // Queues and timelines grow at their ends. Halves would stay half empty there.
+        // Queues and timelines grow at their ends. Start a new leaf there instead of splitting the full leaf,
+        // because the two halves would never fill up.
         let is_end = spot.len == 0 && !self.0.is_hashed() && (spot.rank == 0 || spot.rank == total);
         if !fits
             && (is_long || is_end)
@@ -203,7 +219,8 @@ impl Layout<'_> {
         }
     }
 
-    /// The leaf of `spot` as it is, and a leaf for one new element. `None` if they must share a leaf.
+    /// Returns the leaf of `spot` with its elements unchanged, and a separate leaf for the one packed element
+    /// `new`, in sorted order. Returns `None` if both must share a leaf because their hashes are equal.
     fn beside(self, spot: &Spot<'_>, new: &[u8]) -> Option<Replacement> {
         let (leaf, old) = (spot.leaf, spot.leaf.node?.clone());
         if !self.0.is_hashed() {
@@ -219,7 +236,8 @@ impl Layout<'_> {
         })
     }
 
-    /// Merges the leaf of this rank with a neighbour, unless the result would be long.
+    /// Merges the leaf that contains the position `rank` with its left or right neighbour, unless the result
+    /// would be too full.
     fn merge(self, rope: &mut Rope, rank: usize, scratch: &mut Vec<u8>) {
         let leaf = rope.at(rank);
         let fit = |(left, right): &(Leaf<'_>, Leaf<'_>)| {
@@ -237,7 +255,8 @@ impl Layout<'_> {
         rope.replace(ranks[0], smallvec![merged]);
     }
 
-    /// Replaces the leaf that begins at `start`, and merges a short result.
+    /// Replaces the leaf that begins at the position `start` by `leaves`. If one of the new leaves is nearly
+    /// empty, tries to merge it with a neighbour.
     #[inline]
     pub(super) fn replace(self, rope: &mut Rope, start: usize, leaves: Replacement, scratch: &mut Vec<u8>) {
         let short = leaves.iter().position(|leaf| self.0.is_within(SHORT, leaf.sum.len, leaf.sum.bytes));

@@ -1,8 +1,10 @@
-//! A sequence of leaves: a counted copy-on-write B+tree, which does not look into them.
+//! The *rope*: a copy-on-write B+tree that holds the leaves of a large collection, and treats their contents as
+//! opaque bytes.
 //!
-//! Each node knows the elements, the bytes and the digest of all leaves below it. So a leaf is found by
-//! the rank of an element, and a run of leaves is removed, in logarithmic time. The leaves are state,
-//! and equal on all nodes of a cluster. The inner nodes are not: they differ after a restore.
+//! Each node stores the element count, the size and the digest of all leaves below it. Finding the leaf for an
+//! element's position, and removing a range of leaves, therefore take logarithmic time. The leaves are
+//! replicated state, and are identical on all members of a cluster. The inner nodes are not: their shape
+//! differs after a restore from a snapshot.
 
 use alloc::vec::Vec;
 use core::hint::black_box;
@@ -14,16 +16,18 @@ use triomphe::Arc;
 
 use crate::kv::store::hasher::KeyHasher;
 
-/// The most children of an inner node.
+/// The maximum number of children of an inner node.
 const MAX: usize = 32;
 
-/// A node with fewer is merged with a neighbour that has room.
+/// An inner node with fewer than this many children is merged with a sibling, if the sibling has enough free
+/// capacity.
 const MIN: usize = 8;
 
-/// The leaves that replace one.
+/// The leaves that replace a single leaf after an edit. There are usually at most two.
 pub(super) type Replacement = SmallVec<[Node; 2]>;
 
-/// The totals of some leaves.
+/// The totals of a range of leaves: the number of elements, the size in bytes, and the wrapping sum of the
+/// digests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Sum {
     pub(super) len: usize,
@@ -45,10 +49,10 @@ impl Sum {
     }
 }
 
-/// A leaf or a subtree. None is empty.
+/// A leaf or a subtree. A node always contains at least one element.
 #[derive(Clone)]
 pub(in crate::kv::store) struct Node {
-    /// The number by which its first leaf is found. `Order` gives it a meaning.
+    /// The search key of the node's first leaf. `Order` defines what the key means for each collection type.
     pub(super) bound: u64,
     pub(super) sum: Sum,
     below: Below,
@@ -61,7 +65,7 @@ enum Below {
 }
 
 impl Node {
-    /// A leaf of `len` packed elements.
+    /// Creates a leaf from `bytes`, which contain `len` packed elements.
     pub(super) fn leaf(bound: u64, len: usize, bytes: &[u8], hasher: &KeyHasher) -> Self {
         let sum = Sum { len, bytes: bytes.len(), digest: hasher.leaf(bound, bytes) };
         Self { bound, sum, below: Below::Leaf(bytes.into()) }
@@ -72,7 +76,7 @@ impl Node {
         Self { bound, sum: Sum::of(&children), below: Below::Inner(Arc::new(children)) }
     }
 
-    /// The bytes of its first leaf.
+    /// Returns the packed elements of the first leaf in this subtree.
     pub(super) fn first_leaf(&self) -> &[u8] {
         match &self.below {
             Below::Leaf(bytes) => bytes,
@@ -80,7 +84,8 @@ impl Node {
         }
     }
 
-    /// The bytes of the longest leaf below these nodes, or 0 if none has more than `least`.
+    /// Returns the size in bytes of the longest leaf below `nodes`, or 0 if no leaf has more than `least`
+    /// bytes.
     fn longest(nodes: &[Self], least: usize) -> usize {
         let of = |node: &Self| match &node.below {
             Below::Leaf(bytes) => bytes.len(),
@@ -89,8 +94,8 @@ impl Node {
         nodes.iter().filter(|node| node.sum.bytes > least).map(of).max().unwrap_or(0)
     }
 
-    /// The bytes of `nodes`, where a node with several owners counts in equal parts for each. Below
-    /// `depth` levels, nodes count as wholly owned, so that the answer takes bounded time.
+    /// Returns the size of `nodes` in bytes, with the size of each shared node divided by the number of its
+    /// owners. Sharing is only examined down to `depth` levels, so that the time is bounded.
     fn share(nodes: &[Self], depth: usize) -> usize {
         let of = |node: &Self| match &node.below {
             Below::Inner(children) if depth > 1 && children.is_unique() => Self::share(children, depth - 1),
@@ -108,20 +113,20 @@ impl Node {
     }
 }
 
-/// A leaf and its position.
+/// A borrowed leaf, with its position in the collection.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Leaf<'a> {
     pub(super) bytes: &'a [u8],
     pub(super) bound: u64,
-    /// The rank of its first element, and the number of its elements.
+    /// The position of the leaf's first element in the collection. `len` is the number of elements in the leaf.
     pub(super) start: usize,
     pub(super) len: usize,
-    /// `None` in a small or empty collection.
+    /// The tree node of this leaf, or `None` if the collection is small or empty.
     pub(super) node: Option<&'a Node>,
 }
 
 impl Leaf<'_> {
-    /// The rank of the next leaf's first element.
+    /// Returns the position just after this leaf's last element, at which the next leaf begins.
     pub(super) const fn end(self) -> usize {
         self.start + self.len
     }
@@ -138,8 +143,8 @@ impl Rope {
         Node::longest(&self.children, least)
     }
 
-    /// This tree's part of the bytes that it shares with its clones. A list of 30 MB that the store and
-    /// two replies hold unchanged counts 10 MB for each.
+    /// Returns this tree's share of the memory that it holds together with its clones, in bytes. For example, a
+    /// list of 30 MB that the store and two replies hold unchanged counts 10 MB for each.
     pub(super) fn share(&self) -> usize {
         Node::share(&self.children, 2)
     }
@@ -150,24 +155,29 @@ impl Rope {
         rope
     }
 
-    /// The leaf with the element of this rank, or the last one.
+    /// Returns the leaf that contains the element at position `rank`, or the last leaf if `rank` is past the
+    /// end.
     #[inline]
     pub(super) fn at(&self, rank: usize) -> Leaf<'_> {
         self.descend(|children, start, len| child_at(children, len, rank - start))
     }
 
-    /// The last leaf for which `is_reached` holds, or the first one. It must hold for a prefix of the leaves.
+    /// Returns the last leaf for which `is_reached` is true, or the first leaf if there is none. `is_reached`
+    /// must be true for a prefix of the leaves, and false for the rest.
     #[inline]
     pub(super) fn seek(&self, is_reached: impl Fn(&Node) -> bool) -> Leaf<'_> {
         self.descend(|children, _, _| {
-            // A binary search would wait for memory at each of its steps. These loads overlap.
+            // Load all bounds into the CPU cache first. These loads overlap, whereas the binary search would
+            // wait for a cache miss at each step.
             black_box(children.iter().fold(0, |sum, child| sum ^ child.bound));
             let at = children.get(1..).unwrap_or_default().partition_point(&is_reached);
             (at, children[..at].iter().map(|child| child.sum.len).sum())
         })
     }
 
-    /// `choose` gets a node's children, first rank and length. It returns a child, and the elements before it.
+    /// Descends from the root to a leaf. At each node, `choose` receives the children, the position of the
+    /// node's first element, and the node's element count. It returns the index of a child, and the number of
+    /// elements in the children before that child.
     #[inline(always)]
     fn descend(&self, choose: impl Fn(&[Node], usize, usize) -> (usize, usize)) -> Leaf<'_> {
         let (mut children, mut start, mut len) = (&self.children, 0, self.sum.len);
@@ -182,7 +192,7 @@ impl Rope {
         }
     }
 
-    /// Replaces the leaf that [`at`](Self::at) finds by any number of others.
+    /// Replaces the leaf that [`at`](Self::at) returns for `rank` by any number of `leaves`.
     pub(super) fn replace(&mut self, rank: usize, mut leaves: Replacement) {
         let new = Sum::of(&leaves);
         let old = replace(&mut self.children, self.sum.len, rank, &mut leaves, new);
@@ -190,7 +200,8 @@ impl Rope {
         self.fit_root();
     }
 
-    /// Removes the leaves that lie wholly within `ranks`. Whole subtrees go to `dropped`.
+    /// Removes the leaves that lie entirely within `ranks`. Removed subtrees are moved to `dropped`, so that
+    /// the caller can free them later.
     pub(super) fn cut(&mut self, ranks: Range<usize>, dropped: &mut Vec<Node>) {
         cut(&mut self.children, ranks, dropped);
         self.sum = Sum::of(&self.children);
@@ -213,8 +224,8 @@ impl Rope {
     }
 }
 
-/// The child with the element of this rank, or the last one, and the elements before it. Queues work at both
-/// ends, so the search starts at the nearer one.
+/// Returns the index of the child that contains the position `rank` (or of the last child), and the number of
+/// elements before that child. Queues are accessed at both ends, so the search starts from the nearer end.
 #[inline]
 fn child_at(children: &[Node], len: usize, rank: usize) -> (usize, usize) {
     if rank < len / 2 {
@@ -236,7 +247,8 @@ fn child_at(children: &[Node], len: usize, rank: usize) -> (usize, usize) {
     (0, 0)
 }
 
-/// Returns the sum of the leaf that was replaced. `new` is that of `leaves`.
+/// Replaces the leaf at the position `rank` below `children` by `leaves`, and rebalances the nodes on the path.
+/// `new` is the total of `leaves`. Returns the totals of the replaced leaf.
 fn replace(children: &mut Vec<Node>, len: usize, rank: usize, leaves: &mut Replacement, new: Sum) -> Sum {
     let (at, before) = child_at(children, len, rank);
     let Some(child) = children.get_mut(at) else {
@@ -265,7 +277,8 @@ fn replace(children: &mut Vec<Node>, len: usize, rank: usize, leaves: &mut Repla
     old
 }
 
-/// Replaces one child. The vector grows exactly, because its spare room would be a tenth of the overhead.
+/// Replaces the child at index `at` by `nodes`. The vector grows by exactly what is needed, because spare
+/// capacity would make up a tenth of the tree's memory overhead.
 fn splice(children: &mut Vec<Node>, at: usize, nodes: Replacement) {
     children.reserve_exact(nodes.len().saturating_sub(1));
     children.splice(at..=at, nodes);
@@ -281,7 +294,7 @@ fn merge(children: &mut Vec<Node>, at: usize) {
     }
 }
 
-/// As few parents as can hold `nodes`, equally full.
+/// Distributes `nodes` evenly over the smallest possible number of new parent nodes.
 fn grouped(nodes: Vec<Node>) -> Vec<Node> {
     let (count, mut nodes) = (nodes.len().div_ceil(MAX), nodes.into_iter());
     let mut parent = |left| {
@@ -310,7 +323,8 @@ fn cut(children: &mut Vec<Node>, ranks: Range<usize>, dropped: &mut Vec<Node>) {
     });
 }
 
-/// The leaves of a rope with their bounds. It releases each node as it passes.
+/// A consuming iterator over the leaves of a tree, each with its bound. It releases each node as soon as it has
+/// passed it.
 #[derive(Default)]
 pub(in crate::kv::store) struct IntoLeaves(Vec<Node>);
 
@@ -340,7 +354,8 @@ mod tests {
     use super::*;
     use crate::rng::Rng;
 
-    /// Returns the height.
+    /// Asserts the invariants of the subtrees `nodes` (fan-out, totals, bounds and equal depth), and returns
+    /// their height.
     fn audit(nodes: &[Node]) -> usize {
         assert!(nodes.len() <= MAX);
         let height = |node: &Node| match &node.below {
@@ -360,11 +375,11 @@ mod tests {
     }
 
     #[test]
-    fn a_rope_is_a_sequence_of_leaves_and_its_clones_stay_as_they_were() {
+    fn rope_matches_a_vec_model_and_edits_do_not_affect_its_clones() {
         let (mut rng, mut rope, mut model) = (Rng::new(1), Rope::default(), Vec::new());
         let (mut clones, mut tallest, hasher) = (Vec::new(), 0, KeyHasher::new(1));
         for round in 0..12_000 {
-            // Every leaf has three elements.
+            // Every leaf has three elements, so leaf number `at` begins at position `3 * at`.
             let at = rng.below(model.len().max(1) as u64) as usize;
             let leaf = rope.at(3 * at + round % 3);
             assert_eq!((leaf.start, leaf.bound), (3 * at, model.get(at).copied().unwrap_or_default()));

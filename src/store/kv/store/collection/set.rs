@@ -1,4 +1,4 @@
-//! Sets: members by their hash.
+//! Sets: members ordered by their hash. `SetRef` reads a set, and `SetMut` edits it.
 
 use super::Collection;
 use super::editor::{Editor, Part};
@@ -7,7 +7,8 @@ use super::leaves::{Leaves, Spot, is_same};
 use crate::kv::number::parse_i64;
 use crate::kv::store::hasher::KeyHasher;
 
-/// The element with this name in a set or a hash, or the gap for it.
+/// Finds the element called `name` in a set or a hash. If it is missing, returns the empty range at which it
+/// would be inserted.
 #[inline]
 pub(super) fn by_name<'l>(all: Leaves<'l>, hasher: &KeyHasher, name: &[u8]) -> Spot<'l> {
     all.by_hash(|| hasher.name(name)).find(|it| is_same(it.name, name))
@@ -41,12 +42,12 @@ impl<'a> SetRef<'a> {
 pub(crate) struct SetMut<'a, 'e>(pub(super) &'e mut Editor<'a>);
 
 impl SetMut<'_, '_> {
-    /// Queues a keyspace event.
+    /// Queues a keyspace event, which is published when the edit ends.
     pub(crate) fn notify(&mut self, event: &'static str) {
         self.0.events.push(event);
     }
 
-    /// Returns whether the member is new.
+    /// Adds `member` to the set. Returns whether the member is new.
     pub(crate) fn insert(&mut self, member: &[u8]) -> bool {
         let hasher = self.0.hasher;
         let inserted = self.0.patch(Part::Elements, Some(Element::named(member)), |all| {
@@ -56,7 +57,7 @@ impl SetMut<'_, '_> {
         inserted.is_some()
     }
 
-    /// Returns whether the member was there.
+    /// Removes `member` from the set. Returns whether the member existed.
     pub(crate) fn remove(&mut self, member: &[u8]) -> bool {
         let hasher = self.0.hasher;
         self.0
@@ -65,7 +66,9 @@ impl SetMut<'_, '_> {
     }
 }
 
-/// The gap for an integer in a small set of integers. Redis keeps those sorted, and programs come to rely on it.
+/// Returns the insertion point that keeps a small set of integers in numeric order. Redis keeps such sets
+/// sorted, and programs come to rely on that. Returns `None` if the set is large, or if `member` or an existing
+/// member is not an integer.
 fn among_integers<'l>(all: Leaves<'l>, member: &[u8]) -> Option<Spot<'l>> {
     let Leaves::One(..) = all else { return None };
     let number = parse_i64(member)?;

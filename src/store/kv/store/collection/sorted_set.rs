@@ -1,8 +1,10 @@
-//! Sorted sets: members by score and name.
+//! Sorted sets: members ordered by score, and then by name.
 //!
-//! The index of a large one finds a member's score. Where no other member has that score, it holds only a
-//! fingerprint of the member, so that long members are stored once. Members with equal scores are in it
-//! whole: ZSCAN walks the index, and could not find one among a million others by its fingerprint.
+//! A large sorted set also has an index, ordered by hash, that maps each member to its score. If no other
+//! member has the same score, the index stores only a fingerprint (the hash) of the member, so that a long
+//! member is not stored twice. Members with equal scores are stored in the index in full. The reason is ZSCAN,
+//! which iterates over the index: it can find a member by a unique score, but could not find it by its
+//! fingerprint among a million members with the same score.
 
 use alloc::vec::Vec;
 use core::mem;
@@ -16,7 +18,8 @@ use super::rope::Rope;
 use super::{Body, Collection};
 use crate::kv::store::hasher::KeyHasher;
 
-/// A member of at most this many bytes is no longer than its fingerprint.
+/// A member of at most this many bytes is always stored in full in the index, because its fingerprint would not
+/// be shorter.
 const SHORT: usize = 8;
 
 fn entry<'e>(member: Element<'e>, fingerprint: &'e [u8; 7], is_tied: bool) -> Element<'e> {
@@ -33,7 +36,8 @@ pub(super) fn index_of(elements: &Rope, hasher: &KeyHasher) -> Rope {
     Layout(Order::Fingerprint, hasher).rope(entries)
 }
 
-/// The entry of `name` in the index, or the gap for it. `has_score` tells equal fingerprints apart.
+/// Finds the index entry of the member `name`, or the empty range at which it would be inserted. Two members
+/// can have the same fingerprint, so `has_score` must confirm that an entry's score belongs to `name`.
 #[inline]
 fn in_index<'l>(index: Leaves<'l>, hash: u64, name: &[u8], has_score: impl Fn(f64) -> bool) -> Spot<'l> {
     let fingerprint = fingerprint(hash);
@@ -82,12 +86,13 @@ impl<'a> SortedSetRef<'a> {
         self.0.leaves().walk(ranks, is_reversed)
     }
 
-    /// The number of leading members for which `is_before` holds. It gets a score and a member.
+    /// Returns the number of leading members for which `is_before(score, member)` is true.
     pub(crate) fn partition_point(self, is_before: impl Fn(f64, &[u8]) -> bool) -> usize {
         self.0.leaves().partition_point(|it| is_before(it.score, it.name))
     }
 
-    /// It walks the index: by score it would miss a member whose score changes meanwhile.
+    /// Runs one iteration of ZSCAN, and returns the next cursor. The scan follows the index, which is ordered
+    /// by hash. A scan in score order could miss a member whose score changes between two calls.
     pub(super) fn scan(self, cursor: u64, count: usize, mut visit: impl FnMut(Element<'a>)) -> u64 {
         let all = self.0.leaves();
         let source = if self.0.is_small() { all } else { self.0.index() };
@@ -114,17 +119,19 @@ impl SortedSetMut<'_, '_> {
         self.view().len()
     }
 
-    /// Queues a keyspace event.
+    /// Queues a keyspace event, which is published when the edit ends.
     pub(crate) fn notify(&mut self, event: &'static str) {
         self.0.events.push(event);
     }
 
-    /// Adds a member, or changes its score, which must be a number. The caller has just read the `old` one.
+    /// Adds `member`, or changes its score. `score` must not be NaN. `old` must be the member's current score,
+    /// which the caller has just read, or `None` for a new member.
     pub(crate) fn update(&mut self, member: &[u8], old: Option<f64>, score: f64) {
         if let Some(old) = old {
             self.0.patch(Part::Elements, None, |all| Some(all.by_score(old, member)));
         }
-        // A set that outgrows its record gets a whole index.
+        // Check for an index before the insert. If the insert makes the set large, the conversion builds a
+        // complete index, which needs no update below.
         let has_index = !self.0.collection().is_small();
         let (element, mut is_tied, mut rival) = (Element::scored(member, score), false, None);
         self.0.patch(Part::Elements, Some(element), |all| {
@@ -133,7 +140,8 @@ impl SortedSetMut<'_, '_> {
             let [previous, next] =
                 [gap.previous(), next].map(|it| it.filter(|it| has_index && it.score == score));
             is_tied = previous.or(next).is_some();
-            // A neighbour that had the score to itself may be indexed by its fingerprint.
+            // A neighbour that was the only member with this score may be indexed by its fingerprint. The score
+            // is about to be shared, so that entry must get the full name.
             rival =
                 previous.xor(next).filter(|it| it.name.len() > SHORT).map(|it| (it.name.to_vec(), it.score));
             Some(gap)
@@ -153,7 +161,7 @@ impl SortedSetMut<'_, '_> {
         }
     }
 
-    /// Returns the score that the member had.
+    /// Removes `member`, and returns its score if it existed.
     pub(crate) fn remove(&mut self, member: &[u8]) -> Option<f64> {
         let score = self.view().score(member)?;
         self.0.patch(Part::Elements, None, |all| Some(all.by_score(score, member)));
@@ -163,7 +171,9 @@ impl SortedSetMut<'_, '_> {
         Some(score)
     }
 
-    /// Takes time for the members that it removes, or for those that it keeps, whichever are fewer.
+    /// Removes the members at the positions `ranks`. If they are the majority, the index is rebuilt from the
+    /// remaining members. The time is therefore proportional to the removed or the remaining members, whichever
+    /// are fewer.
     pub(crate) fn remove_ranks(&mut self, ranks: Range<usize>) {
         let ranks = ranks.start..ranks.end.min(self.len());
         let is_most = 2 * ranks.len() > self.len();

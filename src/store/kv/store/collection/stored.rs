@@ -1,8 +1,9 @@
-//! A large collection in a snapshot: the payload of its record, and then its leaves as they stand.
+//! The encoding of a large collection in a snapshot: the payload of its record, followed by its leaves exactly
+//! as they are in memory.
 //!
 //! ```text
-//! payload = base u64 · elements u64 · elements of the index u64
-//! leaf    = bound u64 · element*                 those of the elements first, then those of the index
+//! payload = base time u64 · number of elements u64 · number of index elements u64
+//! leaf    = bound u64 · element*          first the leaves of the elements, then those of the index
 //! ```
 
 use alloc::boxed::Box;
@@ -15,7 +16,8 @@ use crate::checksum;
 use crate::kv::store::hasher::KeyHasher;
 use crate::kv::store::record::{Meta, TREE};
 
-/// The longest leaf in a snapshot. Two names with equal hashes share one.
+/// The maximum size of a leaf in a snapshot, in bytes. The limit allows for two elements of maximum size,
+/// because two names with equal hashes share a leaf.
 pub(in crate::kv::store) const MAX_LEAF: usize = 8 + 2 * MAX_ELEMENT;
 
 #[inline(always)]
@@ -28,7 +30,8 @@ impl Large {
         words([self.base, self.elements.sum.len as u64, self.index.sum.len as u64]).concat()
     }
 
-    /// The digest of its record. Those of the leaves do not depend on the key, so RENAME and COPY take constant time.
+    /// Computes the digest of the collection's record. The digests of the leaves do not depend on the key, so
+    /// RENAME and COPY take constant time.
     pub(in crate::kv::store) fn digest(&self, meta: Meta, tag: u8, seed: u64) -> u128 {
         let (elements, index) = (self.elements.sum, self.index.sum);
         let len = (elements.len as u64) << 8 | u64::from(tag);
@@ -37,7 +40,8 @@ impl Large {
         checksum::wide(words(all).as_flattened(), seed)
     }
 
-    /// The same for a log whose time is ahead by `shift` milliseconds.
+    /// Returns a clone whose field TTLs are converted to a log time that is `shift` milliseconds ahead. This is
+    /// needed when the collection migrates to another group.
     pub(in crate::kv::store) fn shifted(&self, shift: i64) -> Box<Self> {
         Box::new(Self {
             base: if self.base == 0 { 0 } else { self.base.saturating_add_signed(shift) },
@@ -50,24 +54,27 @@ impl Large {
     }
 }
 
-/// Collects the leaves of a large collection.
+/// Rebuilds a large collection from the leaves in a snapshot.
 pub(in crate::kv::store) struct Assembly {
     base: u64,
-    /// For the elements and the index: the leaves so far, and how many elements are missing.
+    /// The progress of the elements and of the index: for each, the leaves received so far and the number of
+    /// elements that are still missing.
     parts: [(Vec<Node>, u64); 2],
 }
 
 impl Assembly {
-    /// `None` if the payload is malformed.
+    /// Starts to rebuild a collection from the type byte and the payload of its record. Returns `None` if the
+    /// payload is malformed.
     pub(in crate::kv::store) fn new(tag: u8, payload: &[u8]) -> Option<Self> {
         let word = |at: usize| Some(u64::from_le_bytes(*payload.get(8 * at..)?.first_chunk()?));
         let parts = [(Vec::new(), word(1)?), (Vec::new(), word(2)?)];
-        // A stream may have no entries, but its index has its head.
+        // A collection must not be empty. A stream may have no entries, but its index always contains the row
+        // with its metadata.
         let (_, needed) = parts[usize::from(tag == Kind::Stream as u8 | TREE)];
         (payload.len() == 24 && needed > 0).then_some(Self { base: word(0)?, parts })
     }
 
-    /// Adds the next leaf. Returns whether it was the last, or `None` if it is malformed.
+    /// Adds the next leaf. Returns whether the collection is complete, or `None` if the leaf is malformed.
     pub(in crate::kv::store) fn push(&mut self, leaf: &[u8], hasher: &KeyHasher) -> Option<bool> {
         let (bound, bytes) = leaf.split_first_chunk()?;
         let len = Elements::verify(bytes).filter(|len| *len > 0)?;

@@ -1,4 +1,5 @@
-//! Streams: entries by id, and an index of sorted tables for everything else.
+//! Streams: entries ordered by id, and an index that holds all other data of the stream as rows of numbered
+//! tables.
 //!
 //! ```text
 //! entry  = name: ms · seq               value: each field with its value, packed as an element
@@ -6,8 +7,9 @@
 //! number = length u8 · big-endian bytes, so that names sort as their numbers do
 //! ```
 //!
-//! Table 0 has one row, the [`Head`]. `groups` has the other tables. A stream is always large, and its head
-//! keeps it alive without entries.
+//! Table 0 has a single row with the stream's metadata, the [`Head`]. The module `groups` defines the other
+//! tables. A stream always uses the large representation, and the row of metadata keeps its key in existence
+//! when it has no entries.
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -18,14 +20,16 @@ use super::Collection;
 use super::editor::{Editor, Part};
 use super::element::{Element, Elements};
 
-/// The name of the row of the head.
+/// The name of the index row that holds the stream's metadata (`Head`).
 const HEAD: &[u8] = &[0];
 
 pub(super) type Packed = SmallVec<[u8; 64]>;
 
-/// Packs up to seven numbers, and a `tail` behind them.
+/// Encodes up to seven `numbers`, followed by the bytes `tail`. The encodings sort in the same order as the
+/// numbers.
 pub(super) fn pack(numbers: &[u64], tail: &[u8]) -> Packed {
-    // Copies of a fixed length need no call.
+    // Always copy 8 bytes and let the next number overwrite the excess. A copy of fixed length needs no call to
+    // `memcpy`.
     let (mut bytes, mut len) = ([0; 64], 0);
     for number in numbers {
         let zeros = number.leading_zeros() / 8;
@@ -40,7 +44,8 @@ pub(super) fn pack(numbers: &[u64], tail: &[u8]) -> Packed {
     out
 }
 
-/// The first numbers of packed bytes, and the tail. Missing numbers are 0.
+/// Decodes the first `N` numbers that `pack` has encoded, and returns them with the remaining bytes. Missing
+/// numbers are 0.
 pub(super) fn unpack<const N: usize>(mut bytes: &[u8]) -> ([u64; N], &[u8]) {
     let numbers = [(); N].map(|()| {
         let len = bytes.split_off_first().map_or(0, |len| usize::from(*len));
@@ -50,12 +55,12 @@ pub(super) fn unpack<const N: usize>(mut bytes: &[u8]) -> ([u64; N], &[u8]) {
     (numbers, bytes)
 }
 
-/// The id of an entry of a stream.
+/// The id of a stream entry, which Redis writes as `ms-seq`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct StreamId {
-    /// The first part. A generated id has the Unix time in milliseconds here.
+    /// The first part of the id. In an automatically generated id, this is the Unix time in milliseconds.
     pub ms: u64,
-    /// The second part, which counts the entries with the same first part.
+    /// The second part of the id: a sequence number among the entries with the same `ms`.
     pub seq: u64,
 }
 
@@ -103,27 +108,29 @@ impl<'a> StreamEntry<'a> {
         Self { id: StreamId { ms, seq }, fields: element.value }
     }
 
-    /// Its id.
+    /// Returns the id of the entry.
     pub const fn id(self) -> StreamId {
         self.id
     }
 
-    /// Its fields with their values, in their order.
+    /// Iterates over the entry's fields with their values, in the order in which they were added.
     pub fn fields(self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> + Clone {
         Elements(self.fields).map(|field| (field.name, field.value))
     }
 }
 
-/// What a stream remembers of entries that may be gone.
+/// The metadata of a stream, such as its last id, which persists even when the entries are deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Head {
     pub(crate) last: StreamId,
     /// The highest id that XDEL has removed.
     pub(crate) max_deleted: StreamId,
     pub(crate) added: u64,
-    /// How many groups and consumers were ever created. Each is known by its number.
+    /// The number of groups and consumers that were ever created. Each new group or consumer gets the next
+    /// value as its identifying number.
     pub(super) numbered: u64,
-    /// From level 2 on: `added` when it was last empty. The nodes that Redis trims count from there.
+    /// The value of `added` when the stream was last empty, from feature level 2 on. Approximate trimming
+    /// imitates Redis, which removes whole nodes of entries, and counts the node boundaries from this point.
     pub(crate) origin: u64,
 }
 
@@ -135,7 +142,7 @@ impl<'a> StreamRef<'a> {
         self.0
     }
 
-    /// Whether its key exists.
+    /// Returns whether the stream's key exists. A missing key is represented as an empty small collection.
     pub(crate) const fn exists(self) -> bool {
         !self.0.is_small()
     }
@@ -144,7 +151,7 @@ impl<'a> StreamRef<'a> {
         self.0.slots()
     }
 
-    /// The packed bytes of its entries.
+    /// Returns the total size of the stream's packed entries, in bytes.
     pub(crate) fn bytes(self) -> usize {
         self.0.leaves().bytes()
     }
@@ -156,12 +163,12 @@ impl<'a> StreamRef<'a> {
         Head { last: StreamId { ms, seq }, max_deleted, added, numbered, origin }
     }
 
-    /// The number of entries before `id`.
+    /// Returns the number of entries whose id is less than `id`.
     pub(crate) fn rank(self, id: StreamId) -> usize {
         self.0.leaves().by_key(&id.name()).rank
     }
 
-    /// The ranks of the entries behind `id`.
+    /// Returns the positions of the entries whose id is greater than `id`.
     pub(crate) fn after(self, id: StreamId) -> Range<usize> {
         let spot = self.0.leaves().by_key(&id.name());
         spot.rank + spot.len..self.len()
@@ -184,7 +191,8 @@ impl<'a> StreamRef<'a> {
     }
 }
 
-/// As in Redis, only a new key and a change of the entries end a WATCH.
+/// An editor for a stream. As in Redis, only creating the key or changing the entries invalidates a WATCH.
+/// Changes to consumer groups do not.
 pub(crate) struct StreamMut<'a, 'e>(pub(super) &'e mut Editor<'a>);
 
 impl StreamMut<'_, '_> {
@@ -192,24 +200,25 @@ impl StreamMut<'_, '_> {
         StreamRef(self.0.collection())
     }
 
-    /// Queues a keyspace event.
+    /// Queues a keyspace event, which is published when the edit ends.
     pub(crate) fn notify(&mut self, event: &'static str) {
         self.0.events.push(event);
     }
 
-    /// Creates the key if it is missing.
+    /// Writes the stream's metadata, and creates the stream if its key is missing.
     pub(crate) fn set_head(&mut self, Head { last, max_deleted, added, numbered, origin }: Head) {
         self.0.enlarge();
         let numbers = [last.ms, last.seq, max_deleted.ms, max_deleted.seq, added, numbered, origin];
         self.put(HEAD, &pack(&numbers[..6 + usize::from(origin > 0)], &[]));
     }
 
-    /// Creates or replaces a row.
+    /// Creates or replaces the row `name` in the stream's index.
     pub(super) fn put(&mut self, name: &[u8], value: &[u8]) {
         self.0.patch(Part::Index, Some(Element { name, value, score: 0.0 }), |all| Some(all.by_key(name)));
     }
 
-    /// Adds an entry at the end, and creates the key if it is missing. `id` must be above the last one.
+    /// Appends an entry, and creates the stream if its key is missing. `id` must be greater than the stream's
+    /// last id.
     pub(crate) fn append<'f>(&mut self, id: StreamId, fields: impl Iterator<Item = (&'f [u8], &'f [u8])>) {
         let head = self.view().head();
         self.set_head(Head { last: id, added: head.added.wrapping_add(1), ..head });
@@ -220,7 +229,8 @@ impl StreamMut<'_, '_> {
         self.0.keeps_version = false;
     }
 
-    /// Returns whether the entry existed. Does not change the head.
+    /// Removes the entry `id`, and returns whether it existed. Does not update the stream's metadata, such as
+    /// `max_deleted`.
     pub(crate) fn remove(&mut self, id: StreamId) -> bool {
         let found =
             self.0.patch(Part::Elements, None, |all| Some(all.by_key(&id.name())).filter(|it| it.len > 0));
@@ -240,7 +250,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn packed_numbers_come_back_and_sort_as_the_numbers_do() {
+    fn packed_numbers_round_trip_and_sort_in_numeric_order() {
         let edges = [0, 1, 255, 256, 65_535, 1 << 41, 1 << 56, u64::MAX];
         let pairs: Vec<_> = edges.iter().flat_map(|one| edges.map(|other| [*one, other])).collect();
         assert!(pairs.iter().map(|pair| pack(pair, b"")).is_sorted_by(|one, other| one < other));

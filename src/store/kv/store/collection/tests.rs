@@ -1,4 +1,5 @@
-//! The editors against plain models, with colliding hashes, long elements and restored copies.
+//! Tests of the collection types. Most of them apply random edits to a collection and to a simple model, and
+//! compare the two. They include colliding hashes, long elements, and stores that were restored from snapshots.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -12,7 +13,8 @@ use crate::rng::Rng;
 const KEY: &[u8] = b"k";
 const ROUNDS: u64 = 6_000;
 
-/// All bits of a hash, and so few that many names collide.
+/// The hash masks that each test runs with. The first keeps all bits, and the second keeps only 8 bits, so that
+/// many names collide.
 const MASKS: [u64; 2] = [u64::MAX, 0xff << 40];
 
 fn store(mask: u64) -> KvStore {
@@ -39,15 +41,20 @@ fn restore(bytes: &[u8], mask: u64) -> Option<KvStore> {
     restorer.finish().ok()
 }
 
-/// Mostly short, sometimes longer than a leaf, and rarely longer than any small collection.
+/// Returns a distinct name for `number`. Most names are short, some are longer than a leaf, and a few are too
+/// long for any small collection.
 fn name(number: u64) -> Vec<u8> {
     let len =
         [(401, 9_000), (97, 1_500), (3, 30)].iter().find(|(nth, _)| number % nth == 2).map_or(1, |it| it.1);
     format!("{number:0len$}").into_bytes()
 }
 
-/// Runs `step` on a store, and on a second one that is often replaced by its snapshot. The collection grows
-/// in the first half, which `step` is told, and shrinks in the second.
+/// Runs `step` for many rounds on two stores, and asserts that their digests stay equal. The second store is
+/// regularly replaced by a restore of its own snapshot. At the end, `check` compares each store and fork with
+/// its model.
+///
+/// The last argument of `step` is true in the first half of the rounds, in which the collection should grow. In
+/// the second half it should shrink.
 fn run<M: Clone + Default>(
     step: impl Fn(&mut KvStore, &mut M, &mut Rng, bool),
     check: impl Fn(&KvStore, &M),
@@ -74,7 +81,7 @@ fn run<M: Clone + Default>(
     }
 }
 
-/// The names of a whole scan, sorted.
+/// Scans the collection to its end, and returns all names in sorted order.
 fn scanned(store: &KvStore, kind: Kind) -> Vec<Vec<u8>> {
     let db = store.db(DbIndex::DEFAULT);
     let (mut names, mut cursor) = (Vec::new(), 0);
@@ -89,7 +96,7 @@ fn scanned(store: &KvStore, kind: Kind) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn a_list_is_a_deque() {
+fn list_matches_a_vecdeque_under_random_edits() {
     run(
         |store, model: &mut VecDeque<Vec<u8>>, rng, grows| {
             let (len, element) = (model.len(), name(rng.below(500)));
@@ -115,7 +122,7 @@ fn a_list_is_a_deque() {
 }
 
 #[test]
-fn a_set_is_a_set() {
+fn set_matches_a_btreeset_under_random_edits() {
     run(
         |store, model: &mut BTreeSet<Vec<u8>>, rng, grows| {
             let edit = |set: &mut SetMut<'_, '_>| {
@@ -140,7 +147,7 @@ fn a_set_is_a_set() {
 }
 
 #[test]
-fn a_sorted_set_is_a_sorted_map_of_scores() {
+fn sorted_set_matches_a_map_of_scores_under_random_edits() {
     let sorted = |model: &BTreeMap<Vec<u8>, f64>| {
         let mut all: Vec<_> = model.iter().map(|(name, score)| (*score, name.clone())).collect();
         all.sort_by(|one, other| one.partial_cmp(other).unwrap());
@@ -179,7 +186,7 @@ fn a_sorted_set_is_a_sorted_map_of_scores() {
 }
 
 #[test]
-fn a_hash_is_a_map_whose_fields_expire() {
+fn hash_with_expiring_fields_matches_a_map_under_random_edits() {
     run(
         |store, model: &mut BTreeMap<Vec<u8>, (Vec<u8>, Millis)>, rng, grows| {
             store.time.offset = 77;
@@ -239,13 +246,13 @@ fn leaves(store: &KvStore) -> Vec<(u64, triomphe::Arc<[u8]>)> {
 }
 
 #[test]
-fn a_queue_fills_its_leaves() {
+fn appending_to_a_list_fills_every_leaf_except_the_last() {
     let leaves = leaves(&with_list(5_000));
     assert!(leaves.iter().rev().skip(1).all(|(_, bytes)| bytes.len() > LEAF - 9));
 }
 
 #[test]
-fn a_snapshot_with_two_leaves_of_a_list_exchanged_is_rejected() {
+fn snapshot_with_two_swapped_list_leaves_is_rejected() {
     let store = with_list(1_000);
     let (mut bytes, leaves) = (snapshot(&store), leaves(&store));
     let [one, other] = [1, 2].map(|it| bytes.windows(99).position(|at| *at == leaves[it].1[..99]).unwrap());
@@ -254,7 +261,7 @@ fn a_snapshot_with_two_leaves_of_a_list_exchanged_is_rejected() {
 }
 
 #[test]
-fn no_changed_byte_of_a_snapshot_is_accepted_or_panics() {
+fn snapshot_with_any_corrupted_byte_is_rejected_without_a_panic() {
     let mut store = with_list(130);
     db(&mut store).edit_hash(b"h", |hash| hash.insert(b"f", b"v", 5_000)).unwrap();
     db(&mut store)
@@ -270,7 +277,7 @@ fn no_changed_byte_of_a_snapshot_is_accepted_or_panics() {
 }
 
 #[test]
-fn what_is_slow_to_drop_leaves_the_step_as_garbage() {
+fn removed_large_list_is_not_freed_until_the_garbage_is_dropped() {
     let removals: [fn(&mut KvStore); 4] = [
         |store| _ = db(store).delete(KEY),
         |store| db(store).put(KEY, crate::kv::store::Value::String(b""), 0),
@@ -289,7 +296,7 @@ fn what_is_slow_to_drop_leaves_the_step_as_garbage() {
 }
 
 #[test]
-fn a_view_releases_the_leaves_that_it_has_written() {
+fn snapshot_view_releases_list_leaves_once_they_are_written() {
     let mut store = with_list(20_000);
     let (mut view, leaves) = (store.view(), leaves(&store));
     drop((db(&mut store).delete(KEY), store.take_garbage()));
@@ -298,7 +305,7 @@ fn a_view_releases_the_leaves_that_it_has_written() {
 }
 
 #[test]
-fn a_hash_ends_with_its_last_field_and_in_one_removal() {
+fn hash_expires_with_its_last_field_and_is_removed_in_one_operation() {
     let mut store = store(u64::MAX);
     db(&mut store).edit_hash(KEY, |hash| (0..500).all(|it| hash.insert(&name(it), b"", 1_500 + it))).unwrap();
     assert_eq!(store.next_deadline(), Some(1_500));

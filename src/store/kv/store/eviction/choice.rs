@@ -1,4 +1,6 @@
-//! Chooses victims at the leader: the stalest of a random sample, as Redis does.
+//! Chooses the keys to evict, at the leader. As in Redis, it takes a random sample of keys, and picks those
+//! that were used least recently or least frequently. The chosen keys go into a log entry, so that all nodes
+//! evict the same keys.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -20,10 +22,11 @@ const SAMPLED_KEYS: usize = 96;
 /// The number of sampled keys that are evicted.
 const VICTIMS_PER_SAMPLE: usize = 16;
 
-/// The most victims of a nomination. It may evict half of them itself.
+/// The maximum number of keys that one nomination entry names for eviction. Applying the entry may evict half
+/// of them at once.
 const MOST: usize = 2 * BY_NOMINATION;
 
-/// The nanoseconds of an eviction.
+/// The estimated time to evict one key, in nanoseconds.
 const WORK_OF_EVICTION: u64 = 1_500;
 
 impl KvStore {
@@ -36,7 +39,8 @@ impl KvStore {
         self.recency.read(self.hash_for_recency(key));
     }
 
-    /// The stalest keys of a sample, each with its hash.
+    /// Samples random keys, and returns the best candidates for eviction among them. Each comes with the hash
+    /// under which the recency table tracks it.
     fn sample(&self, choice: Choice, index: LogIndex, rng: &mut Rng) -> Vec<(Victim, u32)> {
         let draw = |_| {
             let (number, database) = self.draw_database(rng)?;
@@ -65,10 +69,12 @@ impl KvStore {
         victims.collect()
     }
 
-    /// The bytes of victims that are missing. A reserve covers wrong estimates, and makes nominations rare.
+    /// Returns how many more bytes of keys the leader should nominate for eviction, to cover the coming writes.
+    /// The result includes a reserve, which absorbs wrong estimates and makes nominations less frequent.
     fn shortage(&self, demand: Demand) -> u64 {
         let (limit, reserve) = (self.limit.bytes, (self.limit.bytes / 128).min(256 << 10));
-        // One nomination at a time works off what is above the limit.
+        // Count the data above the limit only if all earlier nominations have been applied, so that only one
+        // nomination at a time works off that excess.
         let used = if demand.is_settled { self.bytes() } else { self.bytes().min(limit) };
         let needed = (used + reserve).saturating_add_signed(demand.coming);
         match needed.saturating_sub(limit).saturating_sub(self.eviction.victims.bytes) {
@@ -79,7 +85,8 @@ impl KvStore {
 }
 
 impl crate::kv::store::Db<'_> {
-    /// This node's count of the reads of a key, if the policy is LFU.
+    /// Returns this node's access counter for `key`, as OBJECT FREQ reports it. Returns `None` unless the
+    /// eviction policy is LFU.
     pub(crate) fn frequency(self, key: &[u8]) -> Option<u8> {
         let is_lfu = self.store.limit.choice?.rank == Rank::Lfu;
         is_lfu.then(|| self.store.recency.count(self.store.hash_for_recency(key)))
@@ -87,7 +94,8 @@ impl crate::kv::store::Db<'_> {
 }
 
 impl crate::kv::store::DbMut<'_> {
-    /// Takes IDLETIME and FREQ of a key that RESTORE has just written. They are no part of the state.
+    /// Records the IDLETIME and FREQ options for a key that RESTORE has just written. Both are local to this
+    /// node, and are not replicated state.
     pub(crate) fn restore_use(&mut self, key: &[u8], idle_time: Option<u64>, frequency: Option<u8>) {
         let (store, version) = (&mut *self.store, self.version);
         if let Some(seconds) = idle_time {
@@ -116,7 +124,9 @@ impl Evictor for KvStore {
         mem::take(&mut self.eviction_tries) * WORK_OF_EVICTION
     }
 
-    /// A key takes about 100 bytes besides its own, and about a microsecond.
+    /// Estimates how many bytes `command` adds: its own length, plus the overhead of the keys that it writes.
+    /// Each key has about 100 bytes of overhead and takes about 1,000 ns of work, so the overhead is a tenth of
+    /// the estimated work.
     fn growth(&self, command: &[u8]) -> u64 {
         command.len() as u64 + (self.work(command) / 10).max(100)
     }
@@ -137,7 +147,7 @@ impl Evictor for KvStore {
                 sample = self.sample(choice, demand.index, &mut rng).into_iter();
             }
             let Some((victim, hash)) = sample.next() else { break };
-            // So it is not chosen again while it waits.
+            // Mark the key as just used, so that it is not chosen again while it waits for its eviction.
             self.recency.touch(hash, 0, demand.index, choice.rank);
             victim.encode(&mut command);
             bytes += u64::from(victim.bytes);

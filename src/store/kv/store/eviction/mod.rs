@@ -1,14 +1,19 @@
-//! Makes room for `maxmemory`.
+//! Evicts keys to keep the data within `maxmemory`.
 //!
-//! | file | job | is it state? |
+//! All nodes must evict the same keys. But LRU and LFU depend on reads, which are not in the log. The leader
+//! therefore chooses the keys to evict, the *victims*, and names them in a log entry, a *nomination*. Every
+//! node queues the victims, and evicts them when a write needs the memory.
+//!
+//! | file | job | replicated? |
 //! | --- | --- | --- |
-//! | this one | evicts: what has expired, then the leader's victims, then what the state alone suggests | yes |
-//! | `victims` | the keys that the leader has nominated | yes |
-//! | `choice` | nominates them | no |
-//! | `recency` | remembers which keys were read | no |
+//! | `mod.rs` | removes expired data first, then the leader's victims, then keys chosen from the state alone | yes |
+//! | `victims` | the queue of keys that the leader has nominated | yes |
+//! | `choice` | chooses the victims at the leader | no |
+//! | `recency` | records when and how often keys were read | no |
 //!
-//! At level 0 a command removes up to 64 keys, and is refused if that is not enough. From level 1 on, it removes as
-//! many as its own bytes need, and runs while anything is left to evict. Entries of the leader do the rest.
+//! At feature level 0, a command removes up to 64 keys, and is refused if that is not enough. From level 1 on,
+//! a command removes as many keys as its own size requires, and is allowed to run while evictable keys remain.
+//! The leader's nominations evict the rest of the excess.
 
 mod choice;
 mod recency;
@@ -29,26 +34,32 @@ use crate::kv::limits::{CommandLimits, MAX_VALUE};
 use crate::replica::{MemoryLimit, Rank};
 use crate::rng::Rng;
 
-/// The opcode of a nomination. Its arguments are the victims.
+/// The opcode of a nomination: the log entry in which the leader names the keys to evict. Its arguments are
+/// those keys, encoded as `Victim`s.
 pub(in crate::kv) const NOMINATION: u8 = 0x4f;
 
-/// The most keys and fields that are removed before a short command, before a long one, and by a nomination.
+/// The maximum number of keys and fields that are evicted before a short command. The next two constants are
+/// the limits for a long command, and for an entry in which the leader nominates keys to evict.
 const BY_SHORT_COMMAND: usize = 64;
 const BY_LONG_COMMAND: usize = 16 << 10;
 const BY_NOMINATION: usize = 1024;
 
-/// How often an eviction without a victim draws a key, before it takes the one that expires first.
+/// The number of random keys that an eviction tries when the leader has nominated none. If none of them is
+/// evictable, it evicts the key that expires first.
 const DRAWS: usize = 4;
 
-/// Each key counts at least so many bytes.
+/// The minimum number of bytes that `maxmemory` counts for a key.
 const SMALLEST_KEY: usize = 96;
 
-/// What evictions depend on besides the keys. Snapshots have it from level 1 on.
+/// The replicated state of eviction, apart from the keys themselves. Snapshots include it from feature level 1
+/// on.
 #[derive(Clone, Default)]
 pub(super) struct Eviction {
-    /// The bytes of the limit in force. A restored store is told them again, which is no change.
+    /// The current `maxmemory` in bytes. It is stored so that setting the same limit again, as happens after a
+    /// restore from a snapshot, does not reset the eviction state.
     limit: u64,
-    /// The least size since the limit was set. If that is above the limit, writes only have to keep it.
+    /// The smallest size that the data has had since the limit was set, in bytes. If it is above the limit, as
+    /// after `maxmemory` was lowered, a write only has to evict down to this size.
     upper_bound: u64,
     victims: Victims,
 }
@@ -62,7 +73,7 @@ impl Eviction {
         out.put_u64_le(self.upper_bound);
         out.put_u32_le(self.victims.len() as u32);
         self.victims.iter().for_each(|victim| victim.encode(out));
-        // The digest of the store does not cover these bytes.
+        // Append a checksum, because the store's digest does not cover these bytes.
         out.put_u64_le(xxh3_64(&out[start..]));
     }
 
@@ -77,12 +88,13 @@ impl Eviction {
 }
 
 impl KvStore {
-    /// The size of all keys, as `maxmemory` counts it.
+    /// Returns the total size of all keys in bytes, as `maxmemory` counts it.
     pub(crate) fn bytes(&self) -> u64 {
         self.databases.iter().map(|it| it.bytes + it.trees * self.per_tree()).sum()
     }
 
-    /// About the size of the keys without an expiry time, from a sample of the others. The same on all nodes.
+    /// Estimates the total size of the keys that have no expiry time, by sampling the keys that have one and
+    /// subtracting. The result is the same on all nodes.
     pub(crate) fn lasting_bytes(&self) -> u64 {
         const SAMPLE: u64 = 256;
         let (database, mut rng) = (&self.databases[0], crate::rng::Rng::new(0));
@@ -90,7 +102,8 @@ impl KvStore {
             |_| database.deadlines.draw(&mut rng).and_then(|(at, place)| database.expiring_at(at, place));
         let sampled: u64 = (0..SAMPLE).filter_map(draw).map(|record| self.counted(record)).sum();
         let expiring = sampled.saturating_mul(database.deadlines.len() as u64) / SAMPLE;
-        // An unlucky sample must not make a cache look full whose keys all expire.
+        // If all keys have an expiry time, return exactly 0. A sampling error must not make such a cache look
+        // full.
         if database.deadlines.len() == database.tree.len() {
             0
         } else {
@@ -102,13 +115,15 @@ impl KvStore {
         record.counted() + record.large().map_or(0, |_| self.per_tree())
     }
 
-    /// What a large collection takes besides its leaves. Streams and hashes with lifetimes are large from the start.
+    /// Returns the fixed overhead in bytes that `maxmemory` counts for a large collection, in addition to its
+    /// leaves. The overhead matters because streams, and hashes with expiring fields, use the large
+    /// representation even when they are tiny.
     const fn per_tree(&self) -> u64 {
         if self.has(level::COUNTED_TREES) { 352 } else { 0 }
     }
 
-    /// Whether the data is within `maxmemory`. From level 2 on, not even an empty store is if no key would be,
-    /// unless it evicts.
+    /// Returns whether the data is within `maxmemory`. From feature level 2 on, if the policy does not evict
+    /// and the limit is too small for a single key, even an empty store counts as above the limit.
     #[inline]
     pub(in crate::kv) fn is_within_limit(&self) -> bool {
         let least =
@@ -126,7 +141,12 @@ impl KvStore {
         self.recency.keep(limit.choice.is_some_and(|choice| choice.rank != Rank::Random));
     }
 
-    /// Evicts for a command of `len` bytes while the data is above the limit. Returns whether the command may run.
+    /// Evicts keys to free memory for a command of `len` bytes, while the data is above `maxmemory`. Returns
+    /// whether the command may run.
+    ///
+    /// The number of evictions is limited, so that one command stays fast. From feature level 1 on, the command
+    /// may therefore run although the data is still above the limit, as long as evictable keys remain and the
+    /// excess is at most `OVERDRAFT`.
     pub(in crate::kv) fn make_room(&mut self, len: usize) -> bool {
         if !self.has(level::NOMINATIONS) || !self.has_evictable() {
             let evicts = self.limit.evicts;
@@ -134,7 +154,8 @@ impl KvStore {
             return self.is_within_limit();
         }
         let takes_large_writes = self.has(level::COMMAND_LIMITS);
-        // One write can pass the overdraft. The next ones then only have to keep the size, as after a lowered limit.
+        // A single large write can exceed the limit by more than `OVERDRAFT`. Treat that like a lowered limit:
+        // later writes only have to keep the size from growing, and are not refused.
         if takes_large_writes
             && self.eviction.upper_bound <= self.limit.bytes
             && self.bytes() > self.limit.bytes.saturating_add(OVERDRAFT)
@@ -142,10 +163,12 @@ impl KvStore {
             self.eviction.upper_bound = self.bytes();
         }
         let upper_bound = self.eviction.upper_bound.max(self.limit.bytes);
-        // The leader nominates only as much as the writes add.
+        // The leader nominates only as many bytes as the writes add, so evict only down to `upper_bound`. The
+        // policy `volatile-ttl` needs no nominations, and evicts down to the limit.
         let target = if self.limit.evicts { self.limit.bytes } else { upper_bound };
         let most = (BY_SHORT_COMMAND + len / SMALLEST_KEY).min(BY_LONG_COMMAND);
-        // A task applies such a command, and has the time to catch up.
+        // A very large command is applied on another thread, so it has the time to evict all the way down to
+        // the limit.
         let (target, most) = match takes_large_writes && len > MAX_VALUE {
             true => (self.limit.bytes, len / SMALLEST_KEY),
             false => (target, most),
@@ -155,12 +178,13 @@ impl KvStore {
             || (self.has_evictable() && self.bytes() <= upper_bound.saturating_add(OVERDRAFT))
     }
 
-    /// Whether the data is above its limit, and the policy allows no key to go.
+    /// Returns whether the data is above `maxmemory` and the policy allows no key to be evicted.
     pub(in crate::kv) fn is_full(&self) -> bool {
         !self.is_within_limit() && !self.has_evictable()
     }
 
-    /// Applies a nomination. `None` if it is malformed.
+    /// Applies the leader's nomination: queues the keys that it names for eviction, and evicts some at once if
+    /// the data is above the limit. Returns `None` if `encoded` is malformed.
     #[inline(never)]
     pub(in crate::kv) fn accept_victims(&mut self, encoded: &[u8]) -> Option<()> {
         self.eviction.victims.extend(encoded)?;
@@ -176,7 +200,7 @@ impl KvStore {
         self.eviction.upper_bound = self.eviction.upper_bound.min(self.bytes());
     }
 
-    /// How many keys of a database the policy allows to evict.
+    /// Returns the number of keys in `database` that the eviction policy allows to be evicted.
     fn evictable_in(&self, database: &Database) -> usize {
         match self.limit.choice {
             Some(choice) if !choice.is_volatile => database.tree.len(),
@@ -189,7 +213,7 @@ impl KvStore {
         self.databases.iter().any(|database| self.evictable_in(database) > 0)
     }
 
-    /// The database of a random one of those keys.
+    /// Picks a random database, weighted by its number of evictable keys.
     fn draw_database(&self, rng: &mut Rng) -> Option<(DbIndex, &Database)> {
         let mut rank = rng.below(self.databases.iter().map(|it| self.evictable_in(it) as u64).sum()) as usize;
         DbIndex::all().zip(&self.databases).find(|(_, database)| {
@@ -199,7 +223,9 @@ impl KvStore {
         })
     }
 
-    /// Returns whether there was anything to try. A victim that was written since its nomination stays.
+    /// Removes one expired key or field, or else evicts one key: the key that expires first under
+    /// `volatile-ttl`, or the next key that the leader has nominated. A nominated key is skipped if it was
+    /// written after its nomination. Returns false if there was no candidate.
     fn evict_by_policy(&mut self) -> bool {
         if self.remove_next(self.limit.evicts) {
             return true;
@@ -218,12 +244,16 @@ impl KvStore {
         true
     }
 
-    /// For writes that add more than the leader has foreseen. A key that was written long ago may be the one that
-    /// is read most, so chance is the safer choice.
+    /// Evicts a random key. This is the fallback for writes that add more data than the leader has nominated
+    /// keys for.
+    ///
+    /// Reads are not replicated, so the only alternative would be to evict by the time of the last write. A
+    /// random choice is safer, because a key that was written long ago may be the key that is read most.
     fn evict_unnominated(&mut self) -> bool {
         let Some(choice) = self.limit.choice else { return false };
         let mut rng = Rng::new(self.digest_of_keys() as u64);
-        // Only the keys have ranks that are the same on all nodes, so a draw may miss those with a deadline.
+        // Draw by rank among all keys, because only those ranks are the same on all nodes. Under a `volatile-`
+        // policy the drawn key may have no expiry time, so try several times.
         let drawn = (0..DRAWS).find_map(|_| {
             let (index, Database { tree, .. }) = self.draw_database(&mut rng)?;
             let record = tree.nth(rng.below(tree.len() as u64) as usize)?;

@@ -1,7 +1,9 @@
-//! When keys were last read, and how often. Each node has its own idea of that.
+//! Tracks when and how often keys were read, for LRU and LFU eviction. The data is local to each node, and is
+//! not replicated.
 //!
-//! Records are shared with views and covered by the digest, so the facts are in a table beside them. It forgets those
-//! that matter least. Time is the index of the log, so that reads compare with the versions of writes.
+//! It cannot be stored in the records, because they are shared with snapshot views and covered by the digest.
+//! It is kept in a separate hash table instead, which overwrites the stalest entry when a bucket is full. Time
+//! is measured in log indexes, so that the time of a read can be compared with the version of a write.
 
 use alloc::sync::Arc;
 use alloc::vec;
@@ -13,16 +15,19 @@ use core::sync::atomic::Ordering::Relaxed;
 use crate::raft::LogIndex;
 use crate::replica::Rank;
 
-/// The most reads of one step that are noted.
+/// The maximum number of reads that are recorded during one step of the node. Further reads are ignored.
 const READS: usize = 8 << 10;
 
-/// A bucket fills a cache line. There are at least as many as the lowest byte of a hash can name.
+/// A bucket of the recency table, which fills one cache line. The table has at least 256 buckets, because an
+/// entry does not store the lowest byte of its hash: the bucket's index implies it.
 type Bucket = [u64; 8];
 const MIN_BUCKETS: usize = 256;
-/// Reads are counted exactly up to this. Each further step takes 32 more than the last, so 255 is about 700,000.
+/// The value up to which the access counter counts reads exactly. Above it the counter is probabilistic: each
+/// increment needs 32 more reads than the previous increment, so 255 stands for about 700,000 reads.
 const EXACT: u8 = 48;
 
-/// The last read of a key: the high 24 bits of its hash, a count of 8 bits, and the low 32 bits of an index.
+/// An entry of the recency table, packed into 64 bits: the high 24 bits of the key's hash, an 8-bit access
+/// counter, and the low 32 bits of the log index of the last read.
 #[derive(Clone, Copy)]
 struct Use(u64);
 
@@ -39,8 +44,11 @@ impl Use {
         (self.0 >> 32) as u8
     }
 
-    /// How little a key is worth that was written `age` entries ago. With LFU, a key that was read n times may be idle
-    /// n times as long. So counts need no decay.
+    /// Returns the eviction score of a key that was written `age` log entries ago. Keys with higher scores are
+    /// evicted first.
+    ///
+    /// The score is proportional to the idle time. With LFU it is divided by the access counter, so a key that
+    /// was read n times may stay idle about n times as long. The counters therefore need no decay.
     fn staleness(self, index: LogIndex, age: u64, rank: Rank) -> u64 {
         let idle = if self.0 == 0 { age } else { age.min((index as u32).wrapping_sub(self.0 as u32).into()) };
         idle.saturating_mul(256) / if rank == Rank::Lfu { 1 + u64::from(self.count()) } else { 1 }
@@ -49,11 +57,14 @@ impl Use {
 
 #[derive(Default)]
 pub(in crate::kv::store) struct Recency {
-    /// The number of this step's reads, and their hashes. Queries and forks add to it without owning the store.
+    /// The reads of the current step: element 0 is their count, and the following elements are the key hashes.
+    /// The elements are atomic, because queries and forks record reads without mutable access to the store.
     reads: Option<Arc<[AtomicU32]>>,
-    /// The table, and the one that it has outgrown. Moving that one's entries would take too long.
+    /// The current hash table, and the smaller table that it replaced. Lookups check both, because rehashing
+    /// the old entries would take too long.
     tables: [Vec<Bucket>; 2],
-    /// How many reads were counted. It seeds the choice of those that raise a count.
+    /// The number of accesses recorded so far. It seeds the random decision whether an access increments a
+    /// probabilistic counter.
     touches: u64,
 }
 
@@ -69,12 +80,13 @@ impl Recency {
         self.reads.is_some()
     }
 
-    /// One whose reads count for this one.
+    /// Returns a tracker for a fork of the store. The fork's reads are recorded in this tracker's buffer.
     pub(in crate::kv::store) fn fork(&self) -> Self {
         Self { reads: self.reads.clone(), ..Self::default() }
     }
 
-    /// A long script may race with the node here, which loses a read at worst.
+    /// Records a read of the key with this hash. A long script on another thread may race with the node here,
+    /// which at worst loses one read.
     pub(super) fn read(&self, hash: u32) {
         if let Some([len, hashes @ ..]) = self.reads.as_deref()
             && let at = len.load(Relaxed)
@@ -92,7 +104,7 @@ impl Recency {
         }
     }
 
-    /// Gives the table space for about so many keys.
+    /// Resizes the table, if necessary, to hold about `keys` entries.
     pub(super) fn fit(&mut self, keys: usize) {
         let (wanted, len) = ((keys / 8).next_power_of_two().max(MIN_BUCKETS), self.tables[0].len());
         if wanted > len || wanted < len / 8 {
@@ -110,7 +122,8 @@ impl Recency {
         self.find(hash).count()
     }
 
-    /// Marks a key as used at `index`, and counts so many `reads`.
+    /// Records that the key with this hash was used at the log index `index`, and adds `reads` to its access
+    /// counter. Above `EXACT`, the addition happens only with some probability.
     pub(super) fn touch(&mut self, hash: u32, reads: u8, index: LogIndex, rank: Rank) {
         let old = self.count(hash);
         self.touches += 1;
@@ -130,7 +143,8 @@ impl Recency {
         }
     }
 
-    /// The key with the highest goes first.
+    /// Returns the eviction score of a key at the log index `index`. The key with the highest score is evicted
+    /// first.
     pub(super) fn staleness(&self, hash: u32, version: LogIndex, index: LogIndex, rank: Rank) -> u64 {
         self.find(hash).staleness(index, index.saturating_sub(version), rank)
     }

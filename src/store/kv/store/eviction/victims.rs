@@ -1,4 +1,5 @@
-//! The keys that go next, in the order of their nominations.
+//! The queue of *victims*: the keys that the leader has chosen for eviction, in the order in which it nominated
+//! them. The queue is replicated state, so all nodes evict the same keys.
 //!
 //! ```text
 //! victim = database u8 · place u64 · version u64 · bytes u32    (little-endian)
@@ -11,10 +12,11 @@ use bytes::{Buf, BufMut};
 use crate::cow_map::CowMap;
 use crate::kv::store::DbIndex;
 
-/// The most victims that wait. Further ones are ignored.
+/// The maximum number of keys in the eviction queue. Further nominated keys are ignored.
 pub(super) const MAX: usize = 32 << 10;
 
-/// A key as it was when the leader chose it.
+/// A key that the leader has chosen for eviction, identified by its hash (`place`) and by its version at that
+/// time.
 #[derive(Clone, Copy)]
 pub(super) struct Victim {
     pub(super) database: DbIndex,
@@ -43,11 +45,11 @@ impl Victim {
     }
 }
 
-/// A queue whose clones share their memory.
+/// The queue of keys to evict. It is copy-on-write, so clones share their memory.
 #[derive(Clone, Default)]
 pub(super) struct Victims {
     by_turn: CowMap<u64, Victim>,
-    /// The sum of their sizes.
+    /// The total size of the queued keys, in bytes.
     pub(super) bytes: u64,
 }
 
@@ -60,7 +62,8 @@ impl Victims {
         self.by_turn.iter().map(|(_, victim)| victim)
     }
 
-    /// Appends encoded victims, or none if one is malformed.
+    /// Decodes `encoded` and appends the victims to the queue. If one of them is malformed, appends nothing and
+    /// returns `None`.
     pub(super) fn extend(&mut self, encoded: &[u8]) -> Option<()> {
         let all: Vec<_> =
             encoded.chunks(Victim::LEN).take(MAX - self.len()).map(Victim::decode).collect::<Option<_>>()?;

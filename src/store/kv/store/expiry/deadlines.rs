@@ -1,10 +1,13 @@
-//! The deadlines of all expiring keys in order, to find the expired ones.
+//! The expiry index: the expiry times of all expiring keys in sorted order, so that expired keys can be found
+//! quickly.
 //!
-//! A deadline is a log time, at which a lifetime ends, or a *date*: a Unix time. The first bit tells
-//! them apart. Dates exist from cluster version 3 on. Before, log time was Unix time.
+//! An expiry time (`deadline` in the code) has one of two forms, which its highest bit distinguishes. A TTL, as
+//! set by EXPIRE, is stored as the log time at which it ends. An absolute time, as set by EXPIREAT, is stored
+//! as a Unix time, and the code calls it a *date*. Dates exist from cluster version 3 on. In earlier versions,
+//! log time is Unix time.
 //!
-//! A deadline refers to its key by the key's hash, which takes 16 bytes in all, however long the
-//! key is. Two keys with the same deadline and hash share one entry.
+//! An index entry refers to its key by the key's hash, so it takes 16 bytes regardless of the key's length. Two
+//! keys with the same expiry time and the same hash share one entry.
 
 use alloc::vec::Vec;
 
@@ -12,20 +15,21 @@ use crate::cow_map::CowMap;
 use crate::rng::Rng;
 use crate::time::Millis;
 
-/// Set in a deadline that is a date.
+/// The bit that marks an expiry time as an absolute Unix time instead of a log time.
 const DATE: u64 = 1 << 63;
 
-/// The deadline of a key that expires at a Unix time.
+/// Encodes the absolute Unix time `unix_ms` as an expiry time.
 pub(in crate::kv::store) const fn date(unix_ms: Millis) -> Millis {
     unix_ms | DATE
 }
 
-/// The Unix time of a deadline that is a date.
+/// Returns the Unix time in the expiry time `deadline`, or `None` if `deadline` is a log time.
 pub(in crate::kv::store) const fn as_date(deadline: Millis) -> Option<Millis> {
     if deadline & DATE == 0 { None } else { Some(deadline & !DATE) }
 }
 
-/// The store's clock: log time, and the offset of Unix time from it.
+/// The store's clock. Log time (`log_ms`) comes from the log entries, and Unix time is log time plus `offset`,
+/// both in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Time {
     pub(crate) log_ms: Millis,
@@ -33,7 +37,7 @@ pub(crate) struct Time {
 }
 
 impl Time {
-    /// When a key with this deadline expires, in log time. 0 for never.
+    /// Converts the expiry time `deadline` to log time. The value 0, which means "never", stays 0.
     pub(crate) fn end(self, deadline: Millis) -> Millis {
         if deadline & DATE == 0 {
             return deadline;
@@ -41,28 +45,31 @@ impl Time {
         (deadline & !DATE).saturating_add_signed(self.offset.saturating_neg()).max(1)
     }
 
-    /// Whether a key with this deadline, which is not 0, has expired.
+    /// Returns whether the expiry time `deadline` has been reached. `deadline` must not be 0.
     #[inline]
     pub(crate) fn is_over(self, deadline: Millis) -> bool {
         self.end(deadline) <= self.log_ms
     }
 
-    /// The Unix time at which a key with this deadline expires.
+    /// Converts the expiry time `deadline` to Unix time.
     pub(crate) const fn unix_end(self, deadline: Millis) -> Millis {
         if deadline & DATE == 0 { deadline.saturating_add_signed(self.offset) } else { deadline & !DATE }
     }
 }
 
-/// The deadlines of a state.
+/// A sorted index of expiry times, each with the hash of its key. TTLs and absolute Unix times are kept in
+/// separate maps, because their relative order changes with the clock's offset.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Deadlines {
     lifetimes: CowMap<u128, ()>,
     dates: CowMap<u128, ()>,
-    /// The first lifetime and the first date. Each write asks for them.
+    /// The cached first entries of `lifetimes` and of `dates`. Every write checks them to see whether a key has
+    /// expired.
     first: [Option<(Millis, u64)>; 2],
 }
 
-/// One number compares without a branch.
+/// Combines an expiry time and a key's hash into one `u128`, which unlike a tuple can be compared without a
+/// branch.
 fn joined(deadline: Millis, place: u64) -> u128 {
     u128::from(deadline) << 64 | u128::from(place)
 }
@@ -72,9 +79,9 @@ fn split(&(joined, ()): &(u128, ())) -> (Millis, u64) {
 }
 
 impl Deadlines {
-    /// Builds the index from deadlines with their places, in any order.
+    /// Builds the index from pairs of an expiry time and a key's hash, in any order.
     pub(crate) fn of(mut all: Vec<(Millis, u64)>) -> Self {
-        // Sorted insertion fills each node, and touches little memory.
+        // Inserting in sorted order fills each tree node, and touches little memory.
         all.sort_unstable();
         let mut deadlines = Self::default();
         all.into_iter().for_each(|(deadline, place)| deadlines.insert(deadline, place));
@@ -92,7 +99,7 @@ impl Deadlines {
         }
     }
 
-    /// Adds a key at `place` that expires at `deadline`, or never if that is 0.
+    /// Adds the key with the hash `place`, which expires at `deadline`. Does nothing if `deadline` is 0.
     pub(crate) fn insert(&mut self, deadline: Millis, place: u64) {
         if deadline != 0 {
             self.map_of(deadline).insert(joined(deadline, place), ());
@@ -100,7 +107,8 @@ impl Deadlines {
         }
     }
 
-    /// Removes an entry. No other key at `place` may have this deadline.
+    /// Removes the entry for the expiry time `deadline` and the key hash `place`. No other key with that hash
+    /// may have the same expiry time, because it would share the entry.
     pub(crate) fn remove(&mut self, deadline: Millis, place: u64) {
         if deadline != 0 {
             self.map_of(deadline).remove(&joined(deadline, place));
@@ -108,7 +116,7 @@ impl Deadlines {
         }
     }
 
-    /// The deadline that comes first, with its place.
+    /// Returns the earliest expiry time according to the clock `time`, with the hash of its key.
     #[inline]
     pub(crate) fn first(&self, time: Time) -> Option<(Millis, u64)> {
         let ttl_change = self.first[0];
@@ -116,18 +124,19 @@ impl Deadlines {
         ttl_change.into_iter().chain(Some(date)).min_by_key(|(deadline, _)| time.end(*deadline))
     }
 
-    /// A random deadline, with its place. Nodes may draw different ones.
+    /// Returns a random expiry time, with the hash of its key. Different nodes may get different results, even
+    /// with the same `rng`.
     pub(crate) fn draw(&self, rng: &mut Rng) -> Option<(Millis, u64)> {
         let is_date = rng.below(self.len() as u64) < self.dates.len() as u64;
         if is_date { &self.dates } else { &self.lifetimes }.draw(rng).map(split)
     }
 
-    /// The first date.
+    /// Returns the earliest of the expiry times that were set as an absolute Unix time.
     pub(crate) fn first_date(&self) -> Option<Millis> {
         self.dates.first().map(|first| split(first).0)
     }
 
-    /// How many there are.
+    /// Returns the number of entries in the index.
     pub(crate) fn len(&self) -> usize {
         self.lifetimes.len() + self.dates.len()
     }
@@ -138,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_deadline_depends_on_what_unix_time_is() {
+    fn earliest_expiry_depends_on_the_offset_of_unix_time_from_log_time() {
         let deadlines = Deadlines::of(vec![(date(1_000), 1), (1_500, 2), (date(9_000), 3)]);
         let first = |offset| deadlines.first(Time { log_ms: 0, offset });
         assert_eq!(first(0), Some((date(1_000), 1)));
@@ -147,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_date_ends_by_the_offset_and_a_lifetime_whatever_it_is() {
+    fn clock_offset_affects_absolute_expiry_times_but_not_ttls() {
         let time = Time { log_ms: 5_000, offset: -1_000 };
         assert!(time.is_over(5_000) && !time.is_over(5_001));
         assert!(time.is_over(date(4_000)) && !time.is_over(date(4_001)));

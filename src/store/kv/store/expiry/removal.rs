@@ -1,6 +1,7 @@
-//! Removes keys and fields that no command names: by expiry and by eviction. Collects what is slow to drop.
+//! Removes expired and evicted keys and fields, and collects removed data that is slow to free.
 //!
-//! Every node does so by itself, from the state alone. So the order is frozen with cluster version 4.
+//! These removals are not written to the log. Every node derives them from the state alone, so all builds must
+//! remove keys in the same order. That order is part of cluster version 4, and cannot change.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -15,11 +16,11 @@ use crate::kv::store::local::events::Classes;
 use crate::kv::store::record::Record;
 use crate::time::Millis;
 
-/// A deadline, with the place and the database of its key.
+/// An entry of an expiry index: the expiry time, the hash of the key, and the key's database.
 type Due = (Millis, u64, DbIndex);
 
 impl KvStore {
-    /// The deadline of a key or a field that comes first.
+    /// Returns the earliest expiry time of any key or hash field, in any database.
     #[inline]
     pub(in crate::kv) fn first_deadline(&self) -> Option<Millis> {
         let both = [self.first_of(|it| &it.deadlines), self.first_of(|it| &it.field_deadlines)];
@@ -40,7 +41,7 @@ impl KvStore {
         first
     }
 
-    /// Whether a key or a field has expired at a date, and was not removed yet.
+    /// Returns whether a key or a field whose absolute (Unix) expiry time has passed is still stored.
     pub(in crate::kv) fn has_expired_date(&self) -> bool {
         let all = self.databases.iter().flat_map(|it| [&it.deadlines, &it.field_deadlines]);
         all.filter_map(Deadlines::first_date).any(|date| self.time.is_over(date))
@@ -76,7 +77,8 @@ impl KvStore {
         self.first_of(|it| &it.field_deadlines).filter(|it| self.time.is_over(it.0))
     }
 
-    /// Removes at most `most` expired fields of one hash, or the hash if no other is left. Returns how many.
+    /// Removes at most `most` expired fields of one hash, and returns their number. If all fields have expired,
+    /// removes the whole key, which counts as 1.
     fn remove_fields(&mut self, (deadline, place, index): Due, most: usize) -> usize {
         let database = &mut self.databases[index.get()];
         let Some(record) = database.with_field_expiring_at(deadline, place) else {
@@ -98,13 +100,14 @@ impl KvStore {
         removed.inspect(|count| self.expired_fields += *count as u64).unwrap_or_default()
     }
 
-    /// Removes an expired field, or what [`remove_soonest`](Self::remove_soonest) does.
+    /// Removes one expired hash field. If there is none, removes a key as
+    /// [`remove_soonest`](Self::remove_soonest) does. Returns whether there was anything to remove.
     pub(in crate::kv::store) fn remove_next(&mut self, evicts: bool) -> bool {
         self.due_field().map(|due| self.remove_fields(due, 1)).is_some() || self.remove_soonest(evicts)
     }
 
-    /// Removes the key that expires first, if it has expired or `evicts` is set. Returns whether there
-    /// was one.
+    /// Removes the key with the earliest expiry time, if it has expired or if `evicts` is set. Returns whether
+    /// there was such a key.
     #[inline]
     fn remove_soonest(&mut self, evicts: bool) -> bool {
         let first =
@@ -120,9 +123,10 @@ impl KvStore {
         self.evict(index, &key);
     }
 
-    /// Removes a key that exists, and counts it as evicted unless it has expired.
+    /// Removes an existing key, and counts it in the statistics as expired or, if it was still live, as
+    /// evicted.
     pub(in crate::kv::store) fn evict(&mut self, index: DbIndex, key: &[u8]) {
-        // A removal writes no version.
+        // The version 0 is never stored, because a removal writes no record.
         let mut db = self.db_mut(index, 0);
         if db.take(key).is_some() {
             db.notify(Classes::EVICTED, "evicted", key);
@@ -133,12 +137,12 @@ impl KvStore {
     }
 }
 
-/// Removed data that takes too long to drop within a step. The driver drops it on another thread.
+/// Removed data whose freeing would stall the event loop. The driver drops it on another thread.
 #[derive(Default)]
 pub(crate) struct Garbage {
     databases: Vec<Database>,
     records: Vec<Record>,
-    /// Parts of collections.
+    /// Subtrees that were removed from large collections.
     pub(in crate::kv::store) nodes: Vec<Node>,
 }
 
@@ -149,7 +153,8 @@ impl Garbage {
         }
     }
 
-    /// Keeps a reference to a record that leaves the store, if it is slow to drop.
+    /// Keeps a reference to a removed record if it is slow to drop, so that it is freed later on another
+    /// thread.
     #[inline]
     pub(in crate::kv::store) fn defer_drop(&mut self, record: &Record) {
         if record.is_slow_to_drop() {
@@ -157,7 +162,7 @@ impl Garbage {
         }
     }
 
-    /// Hands over everything that was collected.
+    /// Takes all collected garbage, for the caller to drop. Returns `None` if there is none.
     pub(crate) fn take(&mut self) -> Option<Box<dyn Any + Send>> {
         if self.databases.is_empty() && self.records.is_empty() && self.nodes.is_empty() {
             None
@@ -166,7 +171,7 @@ impl Garbage {
         }
     }
 
-    /// The number of keys of each database in what [`take`](Self::take) returned.
+    /// Returns the number of keys in each database of `taken`, which is a result of [`take`](Self::take).
     #[cfg(test)]
     pub(crate) fn keys_in(taken: Box<dyn Any + Send>) -> Vec<usize> {
         taken.downcast::<Self>().expect("garbage").databases.iter().map(|it| it.tree.len()).collect()

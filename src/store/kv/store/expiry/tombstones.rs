@@ -1,8 +1,11 @@
-//! The versions that removed keys had, so that WATCH notices a key that came and went. State from level 2 on.
+//! Remembers the versions of removed keys, so that WATCH detects a key that was created and deleted again. The
+//! table is replicated state from feature level 2 on.
 //!
-//! A table of fixed size keeps the newest versions, each with a fingerprint of its key. It never overlooks a key.
-//! It suspects one without cause if a whole bucket of others was both written and removed since the WATCH: after
-//! 10,000 such keys the chance is about 1 in 100,000, and after 50,000 it is 1 in 100. Older keys do not count.
+//! A hash table of fixed size keeps the newest versions, each with a fingerprint of its key. The table never
+//! misses a removed key, but it can give a false positive, which aborts a transaction unnecessarily. That
+//! happens if enough other keys to fill the bucket were both written and removed since the WATCH. After 10,000
+//! such keys the chance is about 1 in 100,000, and after 50,000 it is 1 in 100. Keys that were last written
+//! before the WATCH do not count.
 //!
 //! ```text
 //! snapshot = floor u64 · count u32 · (bucket u16 · tombstone u64)* · XXH3 of these u64
@@ -19,24 +22,28 @@ use crate::kv::store::access::database::DbIndex;
 use crate::raft::LogIndex;
 use crate::rng::Rng;
 
-/// A version in the high 48 bits, and a fingerprint in the low 16. An empty slot is 0.
+/// The record of a removed key: its last version in the high 48 bits, and a fingerprint of the key in the low
+/// 16 bits. An empty slot is 0.
 type Tombstone = u64;
 const MAX_VERSION: LogIndex = u64::MAX >> 16;
 
-/// The table is a tree of three levels, so a write beside a fork copies little. Unused parts take no memory.
+/// A lazily allocated, copy-on-write part of the tombstone table. The table is a tree of three levels, so a
+/// write copies little while a fork shares it, and unused parts take no memory.
 type Shared<T, const N: usize> = Option<Arc<[T; N]>>;
 type Bucket = [Tombstone; 8];
 const PAGE: usize = 16;
 const BRANCH: usize = 32;
 const BUCKETS: usize = BRANCH * BRANCH * PAGE;
 
-/// A database with more keys leaves no tombstones when it is flushed or swapped. All watches of missing keys end.
+/// The maximum number of keys for which a flush or a SWAPDB adds individual tombstones. For a larger database
+/// it raises `floor` instead, which invalidates every WATCH of a missing key.
 const MOST_AT_ONCE: usize = 256;
 
 #[derive(Clone, Default)]
 pub(in crate::kv::store) struct Tombstones {
     root: Shared<Shared<Shared<Bucket, PAGE>, BRANCH>, BRANCH>,
-    /// Any key may have had a version up to this one.
+    /// A version that applies to all keys: any key must be assumed to have existed with a version up to this
+    /// log index.
     floor: LogIndex,
 }
 
@@ -44,7 +51,7 @@ fn own<T: Clone + Default, const N: usize>(part: &mut Shared<T, N>) -> &mut [T; 
     Arc::make_mut(part.get_or_insert_with(|| Arc::new(core::array::from_fn(|_| T::default()))))
 }
 
-/// The bucket and the fingerprint of a key.
+/// Returns the bucket index and the fingerprint for the key with the hash `place` in the database `db`.
 fn locate(db: DbIndex, place: u64) -> (usize, u16) {
     let hash = Rng::stream(place, db.get() as u64).next_u64();
     (usize::from((hash >> 16) as u16) % BUCKETS, hash as u16)
@@ -59,13 +66,14 @@ impl Tombstones {
         Some(&branch[at / PAGE % BRANCH].as_ref()?[at % PAGE])
     }
 
-    /// Replaces the tombstone with the same fingerprint, or else the oldest one, unless that is newer.
+    /// Stores `new` in the bucket `at`. It replaces the tombstone with the same fingerprint, or else takes an
+    /// empty slot, or else replaces the oldest tombstone. A newer tombstone is never overwritten.
     fn insert(&mut self, at: usize, new: Tombstone) {
         let branch = own(&mut own(&mut self.root)[at / PAGE / BRANCH]);
         let bucket = &mut own(&mut branch[at / PAGE % BRANCH])[at % PAGE];
         let mut slot = 0;
         for (other, &old) in bucket.iter().enumerate() {
-            // A bucket fills from its start.
+            // A bucket fills from its start, so no matching fingerprint can follow an empty slot.
             if old == 0 || old as u16 == new as u16 {
                 slot = other;
                 break;
@@ -75,7 +83,7 @@ impl Tombstones {
         bucket[slot] = bucket[slot].max(new);
     }
 
-    /// A key with this version was removed.
+    /// Records that the key with the hash `place` was removed, and that its last version was `version`.
     pub(in crate::kv::store) fn add(&mut self, db: DbIndex, place: u64, version: LogIndex) {
         match locate(db, place) {
             _ if version > MAX_VERSION => self.floor = self.floor.max(version),
@@ -83,7 +91,7 @@ impl Tombstones {
         }
     }
 
-    /// No removed key at `place` has had a higher version.
+    /// Returns an upper bound for the version of any removed key with the hash `place`.
     pub(in crate::kv::store) fn newest(&self, db: DbIndex, place: u64) -> LogIndex {
         let (at, fingerprint) = locate(db, place);
         let slots = || self.bucket(at).into_iter().flatten().copied();
@@ -102,7 +110,7 @@ impl Tombstones {
             out.put_u16_le(at);
             out.put_u64_le(tombstone);
         }
-        // The digest of the store does not cover these bytes.
+        // Append a checksum, because the store's digest does not cover these bytes.
         out.put_u64_le(xxh3_64(&out[start..]));
     }
 
@@ -119,13 +127,15 @@ impl Tombstones {
 }
 
 impl KvStore {
-    /// The entry `now` takes all keys out of a database.
+    /// Adds tombstones for all keys of the database `index`, which the log entry `now` is about to flush or
+    /// swap.
     pub(in crate::kv::store) fn add_tombstones(&mut self, index: DbIndex, now: LogIndex) {
         if !self.has_tombstones() {
             return;
         }
         let database = &self.databases[index.get()];
-        // One transaction may swap thousands of times.
+        // Add individual tombstones only for the first swap in a log entry. One transaction may swap thousands
+        // of times, and visiting the keys each time would be too slow.
         if database.tree.len() > if database.swapped_at == now { 0 } else { MOST_AT_ONCE } {
             self.tombstones.floor = now;
             return;

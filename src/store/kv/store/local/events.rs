@@ -1,5 +1,7 @@
-//! Messages and keyspace events. They are not state, and are made only while there are listeners. Events also
-//! tell blocked commands and clients' caches which keys have changed.
+//! Collects published messages and keyspace events while log entries are applied.
+//!
+//! Neither is replicated state, and a node creates them only while it has listeners. The same events tell
+//! blocked commands and client-side caches which keys have changed.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -14,13 +16,15 @@ use crate::pubsub::{Message, Scope, Topic};
 /// The letters of `notify-keyspace-events`, in the order in which Redis shows them.
 const LETTERS: &[u8] = b"g$lshzxetdnKEm";
 
-/// Above this many bytes of changed keys, all keys count as changed.
+/// The maximum total size of the recorded changed keys, in bytes. Beyond it, the store stops recording and
+/// reports that all keys have changed.
 const MAX_CHANGED_BYTES: usize = 1 << 20;
 
-/// Above this many invalidated keys, all keys count as invalidated.
+/// The maximum number of keys that are recorded for invalidating client-side caches. Beyond it, the store
+/// invalidates all keys.
 const MAX_INVALIDATED: usize = 32 << 10;
 
-/// A set of those letters.
+/// A set of keyspace event classes, with one bit for each letter of `notify-keyspace-events`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Classes(u16);
 
@@ -37,7 +41,7 @@ impl Classes {
     pub(crate) const NEW: Self = Self::of(b'n');
     const KEYSPACE: Self = Self::of(b'K');
     const KEYEVENT: Self = Self::of(b'E');
-    /// What `A` stands for.
+    /// The classes that the letter `A` stands for in `notify-keyspace-events`.
     const ALL: Self = Self(Self::NEW.0 - 1);
 
     const fn of(letter: u8) -> Self {
@@ -68,27 +72,31 @@ impl Classes {
     }
 }
 
-/// The messages that a store has published since they were last taken.
+/// The messages and key changes that the store has produced since the replica last took them.
 #[derive(Debug, Default)]
 pub(crate) struct Events {
     pub(crate) has_listeners: bool,
-    /// Empty while there are no listeners.
+    /// The classes of keyspace events to publish. The set is empty while there are no listeners.
     classes: Classes,
-    /// The classes, or all of them while changes are kept.
+    /// The classes of events that must be processed: `classes`, plus all classes of writes while changed keys
+    /// are recorded for blocked commands or client-side caches.
     wanted: Classes,
     pub(crate) messages: Vec<Message>,
     changes: Option<Changes>,
-    /// As [`take_invalidated`](crate::replica::StateMachine::take_invalidated) shows them.
+    /// The keys to invalidate in client-side caches, in the form that
+    /// [`take_invalidated`](crate::replica::StateMachine::take_invalidated) reports. `None` while invalidations
+    /// are not recorded.
     pub(crate) invalidated: Option<Vec<(Option<Bytes>, bool)>>,
 }
 
-/// The keys that have changed.
+/// The keys that have changed, recorded so that the leader can wake the commands that block on them.
 #[derive(Debug, Default)]
 struct Changes {
-    /// The database and the key of each, one after the other.
+    /// The changed keys, concatenated. Each is a database byte followed by the key, and `lengths` has the
+    /// length of each.
     topics: Vec<u8>,
     lengths: Vec<usize>,
-    /// Whether any key may have changed.
+    /// Whether all keys must be treated as changed, for example after a flush.
     are_all: bool,
 }
 
@@ -123,7 +131,8 @@ impl Events {
         changes.topics.clear();
     }
 
-    /// A database was emptied or exchanged, which has no event.
+    /// Reports all keys as changed, to blocked commands and to client-side caches. This is needed for changes
+    /// that have no per-key events, such as FLUSHDB and SWAPDB.
     pub(in crate::kv) fn change_all(&mut self) {
         self.invalidated.iter_mut().for_each(|all| all.push((None, false)));
         self.changes.iter_mut().for_each(|changes| changes.are_all = true);

@@ -1,7 +1,10 @@
-//! When keys were last used, for OBJECT IDLETIME. Each node has its own idea of that: it knows all writes, and the
-//! reads that it has answered. Where it has forgotten something, it errs towards a recent use.
+//! Tracks when keys were last used, for OBJECT IDLETIME.
 //!
-//! Times are seconds of log time.
+//! The result differs between nodes: a node sees all writes, but only the reads that it has answered itself.
+//! The tracking uses bounded memory, so it is approximate. When information is missing, it errs towards a more
+//! recent use.
+//!
+//! All times are seconds of log time.
 
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
@@ -12,7 +15,7 @@ use core::sync::atomic::Ordering::Relaxed;
 use crate::raft::LogIndex;
 use crate::time::Millis;
 
-/// Keys share so many slots for their last read.
+/// The number of slots in the table of last read times. Keys whose hashes collide share a slot.
 const SLOTS: usize = 1 << 16;
 
 const MAX_MARKS: usize = 4096;
@@ -20,17 +23,19 @@ const MAX_RESTORED: usize = 1 << 16;
 
 #[derive(Default)]
 pub(in crate::kv) struct IdleTimes {
-    /// Queries and forks write to it without owning the store.
+    /// The time of the last read for each slot. The table is atomic, because queries and forks write to it
+    /// without mutable access to the store.
     reads: Option<Arc<[AtomicU32; SLOTS]>>,
-    /// The entries from each index to the next one have at most this time. A key's version is such an index.
+    /// Maps log indexes to times, so that a key's version gives the time of its last write. Each pair says that
+    /// the entries from its index up to the next pair's index were applied no later than its time.
     marks: Vec<(LogIndex, u32)>,
     next_mark: Millis,
-    /// The IDLETIME of the last keys of RESTORE, by version and place.
+    /// The IDLETIME options of the most recently restored keys (RESTORE), by the key's version and hash.
     restored: BTreeMap<(LogIndex, u64), u64>,
 }
 
 impl IdleTimes {
-    /// One whose reads count for this one.
+    /// Returns a tracker for a fork of the store. The fork's reads are recorded in this tracker's table.
     pub(in crate::kv::store) fn fork(&self) -> Self {
         Self { reads: self.reads.clone(), next_mark: Millis::MAX, ..Self::default() }
     }
@@ -45,7 +50,8 @@ impl IdleTimes {
     #[cold]
     fn mark(&mut self, index: LogIndex, now: Millis) {
         if self.marks.len() == MAX_MARKS {
-            // The two neighbours become one whose distance is least for their age.
+            // The list is full, so merge two adjacent marks. Choose the pair whose time span is smallest
+            // relative to its age, which keeps the relative error of idle times low.
             let worth = |at: &usize| {
                 let [before, after] = [at - 1, at + 1].map(|at| u64::from(self.marks[at].1));
                 (now / 1000).saturating_sub(after) / after.saturating_sub(before).max(1)
@@ -73,7 +79,8 @@ impl IdleTimes {
         }
     }
 
-    /// The seconds since the last use of a key.
+    /// Returns the number of seconds since the last write or read of the key with this `version` and the hash
+    /// `place`.
     pub(in crate::kv::store) fn of(&self, version: LogIndex, place: u64, now: Millis) -> u64 {
         let mark = self.marks.partition_point(|(index, _)| *index <= version).saturating_sub(1);
         let Some((&(_, written), reads)) = self.marks.get(mark).zip(self.reads.as_ref()) else { return 0 };
@@ -83,7 +90,8 @@ impl IdleTimes {
     }
 }
 
-/// The highest bits of a place may be its hash slot.
+/// Maps a key's hash to a slot of the read table. Uses the middle bits, because the highest bits may be the
+/// key's cluster hash slot.
 fn slot(place: u64) -> usize {
     (place >> 16) as usize % SLOTS
 }
@@ -93,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_never_idler_than_it_is_and_hardly_less() {
+    fn idle_time_is_never_too_high_and_at_most_one_percent_too_low() {
         let mut times = IdleTimes::default();
         (1..=6000).for_each(|second| times.note_entry(second, 1000 * second));
         for version in 1..6000 {

@@ -1,7 +1,12 @@
-//! Remembers what reads have computed from values: the counts of HyperLogLogs. It is no state.
+//! A cache for numbers that reads compute from values, namely the cardinalities of HyperLogLogs. The cache is
+//! not replicated state.
 //!
-//! A number is found by the digest of its record, so no write has to remove it. Its slot holds it four times, each
-//! masked by a quarter of that digest. The four agree only for the same digest, and only if no other thread was writing.
+//! A number is looked up by the digest of its record. A write changes the digest, so it never has to invalidate
+//! the cache.
+//!
+//! The cache needs no lock. A slot stores the number four times, each copy XORed with a different quarter of
+//! the digest. A reader undoes the XOR, and accepts the number only if all four copies agree. They agree only
+//! for the same digest, and only if no other thread was writing the slot.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -13,12 +18,14 @@ use crate::kv::store::{Db, Entry};
 
 const SLOTS: usize = 4096;
 
-/// Forks share it.
+/// The cache of computed HyperLogLog cardinalities. It is allocated on first use, and shared with the forks of
+/// the store.
 #[derive(Clone, Default)]
 pub(in crate::kv::store) struct Memo(Arc<OnceBox<Box<[[AtomicU32; 4]]>>>);
 
 impl Db<'_> {
-    /// The result of `count`, which may depend on nothing but the value of `entry`.
+    /// Returns the cached result of `count` for `entry`, or calls `count` and caches its result. The result
+    /// must depend only on the value of `entry`.
     pub(crate) fn remembered<E>(
         self,
         entry: Entry<'_>,

@@ -1,13 +1,13 @@
-//! A long record, which contains the reply to a GET of its key.
+//! The layout of a long record, which contains a ready-made RESP reply to a GET of its key.
 //!
 //! ```text
 //! header · key · padding "$" length CRLF · value · CRLF
 //!                ╰──────── GAP ────────╯
 //! ```
 //!
-//! So a GET neither copies nor allocates the value. Replies that are allocated and freed by the megabyte
-//! make the allocator return its pages to the system and fault them in again, which more than halves the
-//! rate. Snapshots and the digest contain neither the gap nor the last two bytes.
+//! With this layout, a GET neither copies the value nor allocates a buffer for it. Allocating and freeing
+//! replies of megabytes would make the allocator return its pages to the system and fault them in again, which
+//! more than halves the throughput. Snapshots and the digest include neither the gap nor the final CRLF.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -20,26 +20,28 @@ use crate::kv::store::collection::Large;
 
 const CRLF: &[u8] = b"\r\n";
 
-/// Room for the first line of a bulk string of any length.
+/// The number of bytes reserved before the value for the `$<length>` line of a bulk string of any length.
 const GAP: usize = 1 + 20 + CRLF.len();
 
 #[derive(Clone)]
 pub(in crate::kv::store) struct LongRecord {
     bytes: Vec<u8>,
-    /// The length of header and key.
+    /// The combined length of the header and the key, in bytes.
     head: usize,
-    /// Where the reply begins.
+    /// The offset in `bytes` at which the RESP reply begins.
     reply: usize,
-    /// Its whole digest, or 0 if that has to be computed. It saves reading a value that is overwritten.
+    /// The cached digest of the whole record, or 0 if it has to be computed. The cache avoids hashing a long
+    /// value again when it is overwritten.
     pub(super) digest: u128,
-    /// A third variant of `Record` would cost every key 8 bytes. Here it fills padding.
+    /// The tree of a large collection. It is stored here, where it fits into padding, because a third variant
+    /// of `Record` would cost 8 more bytes for every key.
     pub(super) large: Option<Box<Large>>,
-    /// The value of a string that is not among the `bytes`.
+    /// The pages of a very long string. If they exist, `bytes` does not contain the value.
     pub(super) pages: Option<Box<super::Pages>>,
 }
 
 impl LongRecord {
-    /// A record with room for `spare` more bytes. `head` is header and key.
+    /// Creates a record with spare capacity for `spare` more bytes. `head` is the header followed by the key.
     pub(super) fn new(head: &[u8], value: &[u8], spare: usize) -> Self {
         let mut bytes = Vec::with_capacity(head.len() + GAP + value.len() + CRLF.len() + spare);
         bytes.extend_from_slice(head);
@@ -50,7 +52,7 @@ impl LongRecord {
         record
     }
 
-    /// Header and key.
+    /// Returns the header followed by the key.
     pub(super) fn head(&self) -> &[u8] {
         self.bytes.get(..self.head).unwrap_or_default()
     }
@@ -59,7 +61,7 @@ impl LongRecord {
         self.bytes.get(self.head + GAP..self.bytes.len() - CRLF.len()).unwrap_or_default()
     }
 
-    /// Head and value, to be changed.
+    /// Returns mutable slices of the header with the key, and of the value. Clears the cached digest.
     pub(super) fn parts_mut(&mut self) -> (&mut [u8], &mut [u8]) {
         self.digest = 0;
         let len = self.value().len();
@@ -67,12 +69,13 @@ impl LongRecord {
         (head, rest.get_mut(GAP..GAP + len).unwrap_or_default())
     }
 
-    /// Adds `tail` to the value.
+    /// Appends `tail` to the value, and updates the length in the embedded reply.
     pub(super) fn append(&mut self, tail: &[u8]) {
         self.digest = 0;
         let len = self.bytes.len() + tail.len();
         if self.bytes.capacity() < len {
-            // A quarter more bounds the waste, and doubling is not needed for a constant cost per byte.
+            // Grow by a quarter instead of doubling. This wastes less memory, and the amortized cost per byte
+            // is still constant.
             self.bytes.reserve_exact(tail.len() + len / 4);
         }
         self.bytes.truncate(self.bytes.len() - CRLF.len());
@@ -88,7 +91,8 @@ impl LongRecord {
         }
     }
 
-    /// The value as a bulk string. It shares the record, so a write meanwhile changes a copy.
+    /// Returns the value as a RESP bulk string without copying it. The result shares the record, so a later
+    /// write changes a copy of the record instead.
     pub(super) fn reply(this: &Arc<Self>) -> Bytes {
         Bytes::from_owner(Reply(Arc::clone(this)))
     }

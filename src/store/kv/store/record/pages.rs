@@ -1,6 +1,10 @@
-//! A long string in shared pages. A change copies one page and a few pointers, also beside a fork or a snapshot.
+//! A long string, stored in copy-on-write pages.
 //!
-//! Neither replies, nor the digest, nor snapshots show whether a string has pages. So nodes may differ in that.
+//! While a fork or a snapshot shares a string, changing one byte would otherwise copy the whole string. With
+//! pages, a change copies only one page and a few pointers.
+//!
+//! Replies, the digest and snapshots do not reveal whether a string is stored in pages, so nodes may differ in
+//! that.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -9,18 +13,20 @@ use core::ops::Range;
 
 use once_cell::race::OnceBox;
 
-/// With the counts of its `Arc`, a page fills 8 KiB of the allocator.
+/// The size of a page in bytes. Together with the reference counts of its `Arc`, a page fills an allocation of
+/// 8 KiB.
 const PAGE: usize = (8 << 10) - 16;
 const PER_GROUP: usize = 64;
 
 type Page = Arc<[u8]>;
 
-/// The bytes of the last page behind the end are zeros.
+/// A string that is split into pages of equal size. The unused bytes at the end of the last page are zeros.
 #[derive(Default)]
 pub(crate) struct Pages {
     len: usize,
     groups: Vec<Arc<Vec<Page>>>,
-    /// A copy for the few commands that need one slice. It lives until the next change.
+    /// A contiguous copy of the string, made on demand for the few commands that need a single slice. The next
+    /// change discards it.
     whole: OnceBox<Vec<u8>>,
 }
 
@@ -44,7 +50,8 @@ impl Pages {
         self.len
     }
 
-    /// The beginning of `range`, as far as it lies in one page.
+    /// Returns the bytes from the start of the range to the end of the range, the page or the string, whichever
+    /// comes first.
     pub(crate) fn chunk(&self, Range { start, end }: Range<usize>) -> &[u8] {
         let (page, len) = (start / PAGE, end.min(self.len).saturating_sub(start));
         if len == 0 {
@@ -67,7 +74,8 @@ impl Pages {
         self.whole.get_or_init(|| Box::new(self.to_vec()))
     }
 
-    /// Writes `part` at byte `at`. The pages of a gap before it are all the same one.
+    /// Writes `part` at the byte offset `at`, and extends the string if necessary. All new pages in a gap
+    /// before `at` share one page of zeros.
     pub(super) fn write(&mut self, mut at: usize, mut part: &[u8]) {
         let (len, mut zeros) = (self.len.max(at + part.len()), None);
         for page in self.len.div_ceil(PAGE)..len.div_ceil(PAGE) {
@@ -92,7 +100,7 @@ mod tests {
     use crate::rng::Rng;
 
     #[test]
-    fn pages_behave_as_a_vector_and_leave_their_clones_alone() {
+    fn paged_string_matches_a_vec_and_writes_do_not_affect_its_clones() {
         let mut rng = Rng::new(1);
         for len in [0, 1, PAGE, PAGE + 1, PAGE * PER_GROUP] {
             let mut model = vec![1; len];
@@ -110,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_byte_beside_a_clone_copies_one_page() {
+    fn writing_one_byte_of_a_shared_string_copies_only_one_page() {
         let old = Pages::of(&vec![1; 200 * PAGE]);
         let mut new = old.clone();
         new.write(70 * PAGE + 5, &[2]);

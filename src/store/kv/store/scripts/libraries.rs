@@ -1,8 +1,10 @@
-//! The libraries of FUNCTION LOAD, from level 1 on. The leader's interpreter has found their functions, so no other
-//! node needs one to list them.
+//! The function libraries of FUNCTION LOAD, from feature level 1 on.
+//!
+//! The leader's interpreter loads a library, and stores the names and flags of its functions together with its
+//! text. Other nodes can therefore list the functions without an interpreter.
 //!
 //! ```text
-//! library = name · text · (function · facts)*       each behind its length, a little-endian u32
+//! library = name · text · (function · facts)*       each preceded by its length, a little-endian u32
 //! ```
 
 use alloc::sync::Arc;
@@ -19,13 +21,15 @@ pub(crate) struct Library {
     pub(crate) name: Bytes,
     pub(crate) text: Bytes,
     pub(crate) sha: Sha,
-    /// Each name with what the runner of scripts has noted about the function.
+    /// The library's functions. Each is a pair of its name and its metadata (flags and description), which the
+    /// script runner has encoded.
     pub(crate) functions: Vec<[Bytes; 2]>,
     pub(crate) encoded: Bytes,
 }
 
 impl Library {
-    /// `parts` are the name, the text, and two for each function.
+    /// Builds a library from `parts`: its name, its source text, and then the name and the metadata of each
+    /// function.
     pub(crate) fn of<'a>(parts: impl Iterator<Item = &'a [u8]>) -> Option<Self> {
         let mut encoded = Vec::new();
         for part in parts {
@@ -52,35 +56,37 @@ impl Library {
     }
 }
 
-/// A clone shares all memory.
+/// All loaded function libraries. Cloning this value shares all its memory.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Libraries {
     by_name: CowMap<Bytes, Arc<Library>>,
-    /// The library of each function and its place there, by the name in lower case.
+    /// Maps the lowercase name of each function to its library, and to its index within that library.
     functions: CowMap<Bytes, (Arc<Library>, usize)>,
     bytes: usize,
     pub(crate) digest: u128,
 }
 
 impl Libraries {
-    /// Their most bytes. So a FUNCTION DUMP fits into one argument.
+    /// The maximum total size of all libraries, in bytes. The limit ensures that the output of FUNCTION DUMP
+    /// fits into one command argument.
     pub(in crate::kv::store) const MAX_BYTES: usize = 8 << 20;
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Library> {
         self.by_name.iter().map(|(_, library)| &**library)
     }
 
-    /// The numbers of libraries and of functions.
+    /// Returns the number of libraries and the number of functions.
     pub(crate) fn counts(&self) -> [usize; 2] {
         [self.by_name.len(), self.functions.len()]
     }
 
-    /// Finds a function by its name, in any case.
+    /// Finds a function by its name, ignoring case. Returns its library and its index within that library.
     pub(crate) fn function(&self, name: &[u8]) -> Option<&(Arc<Library>, usize)> {
         self.functions.get(&name.to_ascii_lowercase()[..])
     }
 
-    /// Adds or replaces a library. `None` if there is no room.
+    /// Adds a library, or replaces the library with the same name. Returns `None` if the total size would
+    /// exceed `MAX_BYTES`.
     pub(crate) fn insert(&mut self, library: Library) -> Option<()> {
         self.remove(&library.name);
         self.bytes = Some(self.bytes + library.counted()).filter(|bytes| *bytes <= Self::MAX_BYTES)?;
@@ -93,7 +99,7 @@ impl Libraries {
         Some(())
     }
 
-    /// Returns whether it was there.
+    /// Removes the library `name` with its functions. Returns whether the library existed.
     pub(crate) fn remove(&mut self, name: &[u8]) -> bool {
         let Some(library) = self.by_name.remove(&Bytes::copy_from_slice(name)) else { return false };
         self.bytes -= library.counted();

@@ -1,11 +1,17 @@
-//! The texts of scripts, by their SHA-1. They are part of the state: a client that has sent EVAL once sends
-//! EVALSHA for as long as its socket lives, and a socket to a follower outlives the leader.
+//! The script cache: the source texts of scripts, by their SHA-1.
 //!
-//! A text lies on one of three [shelves](Shelf), and is evicted only by newer texts of the same one. So a program
-//! that makes up ever new texts takes nothing from one that has loaded its scripts before, or keeps using them.
+//! The cache is replicated state. A client that has sent EVAL once keeps sending EVALSHA for as long as its
+//! connection lasts, and a connection to a follower survives a failover.
+//!
+//! Each script is in one of three cache tiers, called [shelves](Shelf), and is evicted only by newer scripts of
+//! the same tier. A program that keeps generating new scripts therefore cannot evict the scripts that another
+//! program has loaded earlier, or keeps using.
+//!
+//! The *turn* of a script is a sequence number that gives its position in the eviction order of its tier. In a
+//! snapshot, the turn also encodes the tier, or marks a function library:
 //!
 //! ```text
-//! snapshot = (turn u64 · length u32 · text)*        (little-endian; the turn also names the shelf, or marks a library)
+//! snapshot = (turn u64 · length u32 · text)*        (little-endian)
 //! ```
 
 use alloc::vec::Vec;
@@ -20,36 +26,40 @@ use crate::cow_map::CowMap;
 /// The SHA-1 of a script.
 pub(crate) type Sha = [u8; 20];
 
-/// The most texts of EVAL; the oldest are evicted. Frozen with cluster version 5, like the next two.
+/// The maximum number of scripts that are cached because of EVAL. Beyond it, the oldest script is evicted. This
+/// constant and the next two are part of cluster version 5, and cannot change.
 const MAX_SENT: usize = 500;
 
-/// The most bytes of each shelf.
+/// The maximum total size of the scripts in each cache tier (`Shelf`), in bytes.
 const MAX_BYTES: usize = 16 << 20;
 
-/// What a text counts besides its length.
+/// The overhead in bytes that is counted for each cached script, in addition to its length.
 const PER_TEXT: usize = 128;
 
 const SHELVES: usize = 3;
 pub(in crate::kv::store) const MAX_ENCODED: usize = SHELVES * MAX_BYTES + Libraries::MAX_BYTES;
-/// In place of a turn, before an encoded [`Library`].
+/// The value that a snapshot has in place of a script's sequence number (turn), to mark the following bytes as
+/// an encoded [`Library`].
 const LIBRARY: u64 = FIRST_USED - 1;
 
-/// Turns from here on are those of [`Shelf::Used`]. They count bytes, and the lower ones count texts.
+/// The first sequence number (turn) of the tier [`Shelf::Used`]. From here on, the numbers advance by the size
+/// of each script in bytes. Lower numbers advance by 1 for each script.
 const FIRST_USED: u64 = 1 << 63;
 
 pub(crate) fn sha_of(text: &[u8]) -> Sha {
     Sha1::digest(text).into()
 }
 
-/// How long a text is kept. The number stands in the log.
+/// A tier of the script cache, which determines how long a script is kept. The discriminants are written to the
+/// log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Shelf {
-    /// Among the newest texts of EVAL.
+    /// Scripts that were sent with EVAL. Only the newest of them are kept.
     Sent = 0,
-    /// Until SCRIPT FLUSH: the first texts of SCRIPT LOAD.
+    /// Scripts from SCRIPT LOAD, for as long as this tier has free space. They are kept until SCRIPT FLUSH.
     Pinned = 1,
-    /// While it is in use: the later texts of SCRIPT LOAD, and those of EVAL that have proved useful. From
-    /// level 1 on.
+    /// Scripts that are kept while they are in use: those from SCRIPT LOAD once `Pinned` is full, and those
+    /// from EVAL that are used again when they are close to eviction. This tier exists from feature level 1 on.
     Used = 2,
 }
 
@@ -65,11 +75,13 @@ impl Shelf {
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Sources {
-    /// Each text with its turn.
+    /// Maps each SHA-1 to the script's sequence number in the eviction order (its turn), and to its source
+    /// text.
     texts: CowMap<Sha, (u64, Bytes)>,
-    /// The texts of each shelf by their turns, but for the pinned ones.
+    /// The scripts of each tier in eviction order, keyed by their sequence numbers. Pinned scripts are never
+    /// evicted, and are not listed.
     turns: [CowMap<u64, Sha>; SHELVES],
-    /// The counted size of each shelf.
+    /// The total size of the scripts in each tier, in bytes, including the overhead `PER_TEXT`.
     bytes: [usize; SHELVES],
     digest: u128,
     pub(crate) libraries: Libraries,
@@ -80,7 +92,7 @@ impl Sources {
         self.digest.wrapping_add(self.libraries.digest)
     }
 
-    /// The numbers of scripts, libraries and functions.
+    /// Returns the numbers of cached scripts, of libraries and of functions.
     pub(in crate::kv) fn counts(&self) -> [usize; 3] {
         let [libraries, functions] = self.libraries.counts();
         [self.texts.len(), libraries, functions]
@@ -94,7 +106,8 @@ impl Sources {
         self.texts.get(sha).map(|(_, text)| text)
     }
 
-    /// The shelf of a text, and whether it is halfway to its eviction.
+    /// Returns the cache tier of the script `sha`, and whether the script is at least halfway to being evicted.
+    /// Returns `None` if the script is not cached.
     pub(crate) fn place(&self, sha: &Sha) -> Option<(Shelf, bool)> {
         let turn = self.texts.get(sha)?.0;
         let shelf = Shelf::of(turn);
@@ -130,12 +143,14 @@ impl Sources {
         }
     }
 
-    /// All scripts with their shelves, in the order of their hashes.
+    /// Iterates over all cached scripts in the order of their SHA-1, each with its cache tier and its source
+    /// text.
     pub(crate) fn scripts(&self) -> impl Iterator<Item = (&Sha, Shelf, &Bytes)> {
         self.texts.iter().map(|(sha, (turn, text))| (sha, Shelf::of(*turn), text))
     }
 
-    /// Takes a text from the shelf with this number of another group, unless that would evict a text of this one.
+    /// Caches a script that a slot migration has brought from another group, in the tier with the number
+    /// `shelf`. Does nothing if that would evict one of this group's own scripts.
     pub(crate) fn adopt(&mut self, text: &[u8], shelf: u8) {
         let has_room = |shelf: &Shelf| {
             self.bytes[*shelf as usize] + text.len() + PER_TEXT <= MAX_BYTES

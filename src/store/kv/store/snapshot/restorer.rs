@@ -1,4 +1,7 @@
-//! Reads a snapshot.
+//! Restores a store from a snapshot.
+//!
+//! The snapshot arrives in chunks of any length, so the restorer is a state machine that waits for one part at
+//! a time: the header, a record, a leaf, and so on. It validates each part, and finally compares the digest.
 
 use alloc::vec::Vec;
 use core::hint::black_box;
@@ -17,8 +20,8 @@ use crate::kv::store::{Eviction, KvStore, Sharding, Tombstones};
 use crate::replica::{RestoreError, Restorer, StateMachine};
 use crate::time::Millis;
 
-/// An upper estimate of the memory for each byte of a snapshot. A short record also needs a header in the
-/// allocator and a slot in the tree.
+/// An upper estimate of the bytes of memory that each byte of a snapshot needs when restored. The factor is
+/// above 1 because a short record also needs an allocator header and a slot in the tree.
 const MEMORY: usize = 2;
 
 const MAX_EXTRAS: usize = sources::MAX_ENCODED
@@ -30,9 +33,9 @@ const MAX_EXTRAS: usize = sources::MAX_ENCODED
 struct Growing {
     records_left: u64,
     builder: Builder,
-    /// The deadlines of its keys so far, with their places.
+    /// The expiry times of the keys restored so far, each with the hash of its key.
     deadlines: Vec<(Millis, u64)>,
-    /// All but the tree and those deadlines.
+    /// The remaining fields of the database. Its tree and its expiry index are filled in by `finish`.
     database: Database,
 }
 
@@ -48,10 +51,11 @@ impl Growing {
     }
 }
 
-/// Restores a [`KvStore`] from the bytes of a view.
+/// Restores a [`KvStore`] from the bytes of a snapshot, as its view has written them.
 pub struct KvRestorer {
     awaits: Awaits,
-    /// The beginning of the awaited part, when a piece ended inside of it.
+    /// The bytes of the expected part that have arrived so far, if the last chunk ended in the middle of that
+    /// part.
     partial: Vec<u8>,
     pub(in crate::kv) hasher: KeyHasher,
     version: u32,
@@ -62,17 +66,19 @@ pub struct KvRestorer {
     tombstones: Tombstones,
     pub(super) sources: Option<Sources>,
     databases: Vec<Growing>,
-    /// The one that the next record belongs to.
+    /// The index of the database to which the next record belongs.
     current: usize,
-    /// The head and the leaves of a large collection that is not complete.
+    /// The large collection that is being restored: its header record, and the leaves that have arrived so far.
     large: Option<(Record, Assembly)>,
-    /// Where records go instead, if no store is built.
+    /// In scan mode, the verified records that wait to be taken by the caller. `None` if the restorer builds a
+    /// store.
     passed: Option<Vec<(DbIndex, Record)>>,
-    /// Whether those are the keys that a group keeps from a repair, instead of its own.
+    /// Whether a scan yields the keys that a repair has taken away from the group, instead of the keys that the
+    /// group serves.
     pub(super) passes_kept: bool,
 }
 
-/// The next part of a snapshot.
+/// The part of the snapshot that the restorer expects next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Awaits {
     Head,
@@ -108,7 +114,8 @@ impl KvRestorer {
         }
     }
 
-    /// Verifies records and passes them on. The store that it finishes has the digest, but no keys.
+    /// Creates a restorer in scan mode, which verifies records and hands them to the caller instead of storing
+    /// them. The resulting store has the right digest, but no keys.
     pub(super) fn passing() -> Self {
         Self { passed: Some(Vec::new()), ..Self::new() }
     }
@@ -117,7 +124,7 @@ impl KvRestorer {
         self.passed.iter_mut().flat_map(|passed| passed.drain(..))
     }
 
-    /// How many bytes the awaited part has.
+    /// Returns the length in bytes of the part that is expected next.
     const fn needs(&self) -> usize {
         match self.awaits {
             Awaits::Head => HEAD,
@@ -128,7 +135,8 @@ impl KvRestorer {
         }
     }
 
-    /// Takes the awaited part, which is whole.
+    /// Processes the expected part of the snapshot, which has arrived completely, and determines which part
+    /// comes next.
     fn take(&mut self, part: &[u8]) -> Result<(), RestoreError> {
         self.awaits = match self.awaits {
             Awaits::Head => self.take_head(part)?,
@@ -167,7 +175,7 @@ impl KvRestorer {
             return Err(RestoreError::Version(self.version));
         }
         let (seed, records) = rest.split_first_chunk().ok_or(RestoreError::Length)?;
-        // Tests set their mask before they push.
+        // Tests set a hash mask before they push the snapshot, so carry it over to the new hasher.
         #[cfg(test)]
         let mask = self.hasher.mask;
         self.hasher = KeyHasher::new(u128::from_le_bytes(*seed));
@@ -207,7 +215,8 @@ impl KvRestorer {
         Ok(self.next_record())
     }
 
-    /// Reads the list of databases, and returns the bytes behind it.
+    /// Decodes the list of databases at the start of `part`, and returns the remaining bytes. Returns `None` if
+    /// the list is malformed.
     fn take_databases<'a>(&mut self, part: &'a [u8]) -> Option<&'a [u8]> {
         let (&count, part) =
             part.split_first().filter(|(count, _)| (1..=DATABASES).contains(&(**count).into()))?;
@@ -292,8 +301,8 @@ impl Restorer for KvRestorer {
     type State = KvStore;
 
     fn push(&mut self, mut chunk: &[u8]) -> Result<(), RestoreError> {
-        // Allocating and freeing this at once makes glibc grow its arena in one step. Outside the main thread it
-        // would otherwise grow page by page. Only speed depends on it.
+        // Allocating and freeing a large buffer makes glibc grow its arena in one step. Outside the main
+        // thread, the arena would otherwise grow page by page. This only affects speed.
         let mut room = Vec::<u8>::new();
         let _ = room.try_reserve_exact(MEMORY.saturating_mul(chunk.len()));
         drop(black_box(room));

@@ -1,4 +1,5 @@
-//! Reads the keys of a snapshot or a store one by one, for backups and exports.
+//! Reads the keys of a snapshot or of a store one by one, for backups and exports. A snapshot can be scanned
+//! without building the whole store in memory.
 
 use core::fmt;
 
@@ -12,19 +13,19 @@ use crate::kv::store::value::{Entry, Value};
 use crate::replica::{ReplicaRestorer, RestoreError, Restorer, Summary};
 use crate::time::Millis;
 
-/// A string of database 0 with its key. [`StoredKey`] shows all types and databases.
+/// A string key of database 0 with its value. Use [`StoredKey`] for keys of all types and databases.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Item<'a> {
-    /// The key.
+    /// The name of the key.
     pub key: &'a [u8],
-    /// The value.
+    /// The string value of the key.
     pub value: &'a [u8],
-    /// When it expires, in milliseconds of Unix time.
+    /// The key's expiry time in milliseconds of Unix time, or `None` if it does not expire.
     pub expires_at: Option<Millis>,
 }
 
 impl<'a> Item<'a> {
-    /// The bytes that it counts for `maxmemory`.
+    /// Returns the number of bytes that this key counts toward `maxmemory`.
     pub fn counted(&self) -> u64 {
         Value::String(self.value).counted(self.key)
     }
@@ -53,7 +54,7 @@ pub enum KeyType {
     Stream,
 }
 
-/// A key of any type and database, which has not expired.
+/// A read-only view of a key that has not expired. The key may have any type, and be in any database.
 #[derive(Clone, Copy)]
 pub struct StoredKey<'a> {
     database: DbIndex,
@@ -66,22 +67,22 @@ impl<'a> StoredKey<'a> {
         record.is_live(time).then_some(Self { database, record, time })
     }
 
-    /// The number of its database.
+    /// Returns the number of the key's database.
     pub fn database(self) -> u8 {
         self.database.get() as u8
     }
 
-    /// Its name.
+    /// Returns the name of the key.
     pub fn name(self) -> &'a [u8] {
         self.record.key()
     }
 
-    /// When it expires, in milliseconds of Unix time.
+    /// Returns the key's expiry time in milliseconds of Unix time, or `None` if it does not expire.
     pub fn expires_at(self) -> Option<Millis> {
         unix_end(self.record.meta().deadline, self.time)
     }
 
-    /// Its type.
+    /// Returns the type of the key's value.
     pub fn key_type(self) -> KeyType {
         match self.record.value() {
             Value::String(_) | Value::Paged(_) => KeyType::String,
@@ -95,24 +96,25 @@ impl<'a> StoredKey<'a> {
         }
     }
 
-    /// Its value, if it is a string.
+    /// Returns the value if the key is a string, and `None` otherwise.
     pub fn string(self) -> Option<&'a [u8]> {
         self.record.value().as_string()
     }
 
-    /// The same, without leaving a copy of a long one in the store.
+    /// Returns the value if the key is a string. Unlike `string`, this does not leave a contiguous copy of a
+    /// very long string cached in the store.
     pub(crate) fn text(&self) -> Option<crate::kv::store::Text<'a>> {
         self.record.value().as_text()
     }
 
-    /// Its value, if it is a stream.
+    /// Returns the value if the key is a stream, and `None` otherwise.
     pub fn stream(self) -> Option<StoredStream<'a>> {
         let all = self.record.value().as_collection().filter(|it| it.kind() == Kind::Stream)?;
         Some(StoredStream(StreamRef(all)))
     }
 
-    /// The elements of a collection, without expired fields. Those of a list or a sorted set come in their
-    /// order. A string or a stream has none.
+    /// Iterates over the elements of a collection, and skips expired hash fields. Lists and sorted sets yield
+    /// their elements in order. Strings and streams yield nothing.
     pub fn elements(self) -> impl Iterator<Item = StoredElement<'a>> {
         let time = self.time;
         let of = move |all: Collection<'a>| {
@@ -158,22 +160,23 @@ pub struct StoredElement<'a> {
 }
 
 impl<'a> StoredElement<'a> {
-    /// The element, the member, or the name of the field.
+    /// Returns the list element, the member of the set or sorted set, or the name of the hash field.
     pub const fn name(self) -> &'a [u8] {
         self.name
     }
 
-    /// The value of a field. It is empty in other types.
+    /// Returns the value of a hash field, or an empty slice for other types.
     pub const fn value(self) -> &'a [u8] {
         self.value
     }
 
-    /// The score in a sorted set. It is 0 in other types.
+    /// Returns the score of a sorted set member, or 0 for other types.
     pub const fn score(self) -> f64 {
         self.score
     }
 
-    /// When a field expires by a deadline of its own, in milliseconds of Unix time.
+    /// Returns the expiry time of a hash field in milliseconds of Unix time, or `None` if the field has no
+    /// expiry time of its own.
     pub const fn expires_at(self) -> Option<Millis> {
         self.expires_at
     }
@@ -186,24 +189,25 @@ impl<'a> Db<'a> {
 }
 
 impl KvStore {
-    /// The texts of its libraries of functions.
+    /// Iterates over the source texts of the store's function libraries.
     pub fn libraries(&self) -> impl Iterator<Item = &[u8]> {
         self.sources.libraries.iter().map(|library| &library.text[..])
     }
 
-    /// The strings of database 0 that have not expired, in no particular order.
-    /// [`stored_keys`](Self::stored_keys) has all types and databases.
+    /// Iterates over the strings of database 0 that have not expired, in no particular order. Use
+    /// [`stored_keys`](Self::stored_keys) for all types and databases.
     pub fn items(&self) -> impl Iterator<Item = Item<'_>> {
         self.keys_of(DbIndex::DEFAULT).filter_map(Item::of)
     }
 
-    /// All keys that have not expired, database by database.
+    /// Iterates over all keys that have not expired, database by database.
     pub fn stored_keys(&self) -> impl Iterator<Item = StoredKey<'_>> {
         DbIndex::all().flat_map(|index| self.keys_of(index))
     }
 
-    /// The keys that a group of a sharded cluster [keeps](crate::shard::Table::kept) from a repair, and that have
-    /// not expired. [`stored_keys`](Self::stored_keys) leaves them out.
+    /// Iterates over the unexpired keys that a repair has taken away from this group of a sharded cluster, and
+    /// that the group still [keeps](crate::shard::Table::kept). [`stored_keys`](Self::stored_keys) omits these
+    /// keys.
     pub fn kept_keys(&self) -> impl Iterator<Item = StoredKey<'_>> {
         let ranges = self.shard_table().into_iter().flat_map(|table| table.kept());
         let records = ranges.flat_map(|slots| self.records(slots.places()));
@@ -220,8 +224,8 @@ impl KvStore {
     }
 }
 
-/// Verifies the state of a replica of a [`KvStore`] without building it, and shows each key that had not
-/// expired to a function. It needs memory for the sessions, for one chunk and for the largest key.
+/// Verifies a replica's snapshot of a [`KvStore`] without building the store, and passes each unexpired key to
+/// a callback. The scanner only needs memory for the sessions, for one chunk and for the largest key.
 #[derive(Debug)]
 pub struct KeyScanner<F> {
     pass: Pass,
@@ -229,42 +233,46 @@ pub struct KeyScanner<F> {
 }
 
 impl<F: FnMut(StoredKey<'_>)> KeyScanner<F> {
-    /// `visit` sees keys before the digest of all is verified.
+    /// Creates a scanner that calls `visit` for each key. The calls happen before the digest at the end of the
+    /// snapshot is verified.
     pub fn new(visit: F) -> Self {
         Self { pass: Pass::new(), visit }
     }
 
-    /// Whether the state is that of a group which keeps keys from a repair. This is known before the first key.
+    /// Returns whether the snapshot belongs to a group that keeps keys which a shard repair has taken away from
+    /// it. The answer is available before the first key is visited.
     pub fn has_kept_keys(&mut self) -> bool {
         self.pass.restorer.state_mut().sharding.as_ref().is_some_and(crate::kv::shard::Sharding::keeps_any)
     }
 
-    /// Shows only the keys that a group of a sharded cluster [keeps](crate::shard::Table::kept) from a repair,
-    /// instead of those that it serves. Call it before the first bytes.
+    /// Makes the scanner visit only the keys that a group of a sharded cluster
+    /// [keeps](crate::shard::Table::kept) after a repair, instead of the keys that it serves. Call this before
+    /// the first `push`.
     #[must_use]
     pub fn of_kept_keys(mut self) -> Self {
         self.pass.restorer.state_mut().passes_kept = true;
         self
     }
 
-    /// Adds the next bytes, as [`Restorer::push`] does.
+    /// Processes the next bytes of the snapshot, as [`Restorer::push`] does.
     pub fn push(&mut self, chunk: &[u8]) -> Result<(), RestoreError> {
         self.pass.push(chunk, &mut self.visit)
     }
 
-    /// The texts of the libraries of functions. They precede all keys.
+    /// Returns the source texts of the function libraries. In a snapshot they precede all keys, so they are
+    /// complete once the first key is visited.
     pub fn libraries(&mut self) -> alloc::vec::Vec<bytes::Bytes> {
         let sources = self.pass.restorer.state_mut().sources.iter();
         sources.flat_map(|it| it.libraries.iter()).map(|library| library.text.clone()).collect()
     }
 
-    /// What was read, or an error if bytes are missing.
+    /// Ends the scan, and returns a summary of the snapshot. Fails if the snapshot is incomplete.
     pub fn finish(self) -> Result<Summary, RestoreError> {
         self.pass.finish()
     }
 }
 
-/// A [`KeyScanner`] that shows only the strings of database 0. It verifies and counts all keys.
+/// Like [`KeyScanner`], but visits only the strings of database 0. It still verifies and counts all keys.
 #[derive(Debug)]
 pub struct Scanner<F> {
     pass: Pass,
@@ -272,23 +280,24 @@ pub struct Scanner<F> {
 }
 
 impl<F: FnMut(Item<'_>)> Scanner<F> {
-    /// `visit` sees keys before the digest of all is verified.
+    /// Creates a scanner that calls `visit` for each string of database 0. The calls happen before the digest
+    /// at the end of the snapshot is verified.
     pub fn new(visit: F) -> Self {
         Self { pass: Pass::new(), visit }
     }
 
-    /// Adds the next bytes, as [`Restorer::push`] does.
+    /// Processes the next bytes of the snapshot, as [`Restorer::push`] does.
     pub fn push(&mut self, chunk: &[u8]) -> Result<(), RestoreError> {
         self.pass.push(chunk, &mut |key| Item::of(key).into_iter().for_each(&mut self.visit))
     }
 
-    /// What was read, or an error if bytes are missing.
+    /// Ends the scan, and returns a summary of the snapshot. Fails if the snapshot is incomplete.
     pub fn finish(self) -> Result<Summary, RestoreError> {
         self.pass.finish()
     }
 }
 
-/// One pass over a snapshot.
+/// The state of one scan over a snapshot, which both `KeyScanner` and `Scanner` use.
 #[derive(Debug)]
 struct Pass {
     restorer: ReplicaRestorer<KvStore>,
@@ -329,7 +338,7 @@ mod tests {
     use crate::replica::{Context, StateMachine};
 
     #[test]
-    fn items_are_the_strings_of_database_0_and_stored_keys_are_all() {
+    fn items_yields_strings_of_database_0_and_stored_keys_yields_all_keys() {
         let mut store = KvStore::empty(1);
         store.raised(1);
         store.correct_unix_time(1_000);

@@ -1,36 +1,36 @@
-//! A stream with its groups, as exports read it.
+//! Read-only views of a stream, its consumer groups and their consumers, for exports.
 
 use core::fmt;
 
 use crate::kv::store::collection::{ConsumerGroup, StreamEntry, StreamId, StreamRef};
 use crate::time::Millis;
 
-/// The value of a key that is a stream.
+/// A read-only view of the stream that is stored under a key.
 #[derive(Clone, Copy)]
 pub struct StoredStream<'a>(pub(super) StreamRef<'a>);
 
 impl<'a> StoredStream<'a> {
-    /// The id above which the next entry must be.
+    /// Returns the stream's last id. The id of the next entry must be greater.
     pub fn last_id(self) -> StreamId {
         self.0.head().last
     }
 
-    /// The highest id that XDEL has removed, or 0-0.
+    /// Returns the highest id that XDEL has removed, or 0-0 if there is none.
     pub fn max_deleted_id(self) -> StreamId {
         self.0.head().max_deleted
     }
 
-    /// How many entries were ever added.
+    /// Returns the number of entries that were ever added to the stream.
     pub fn entries_added(self) -> u64 {
         self.0.head().added
     }
 
-    /// Its entries, by id.
+    /// Iterates over the stream's entries in the order of their ids.
     pub fn entries(self) -> impl Iterator<Item = StreamEntry<'a>> {
         self.0.walk(0..usize::MAX)
     }
 
-    /// Its groups, by name.
+    /// Iterates over the stream's consumer groups in the order of their names.
     pub fn groups(self) -> impl Iterator<Item = StoredGroup<'a>> {
         self.0.groups().1.map(move |(name, group)| StoredGroup { stream: self, name, group })
     }
@@ -51,29 +51,29 @@ pub struct StoredGroup<'a> {
 }
 
 impl<'a> StoredGroup<'a> {
-    /// Its name.
+    /// Returns the name of the group.
     pub const fn name(self) -> &'a [u8] {
         self.name
     }
 
-    /// The last id that it has delivered.
+    /// Returns the id of the last entry that was delivered to the group.
     pub const fn last_id(self) -> StreamId {
         self.group.last
     }
 
-    /// The `entries-read` of XINFO GROUPS, if that is known.
+    /// Returns the `entries-read` counter that XINFO GROUPS reports, or `None` if it is unknown.
     pub fn entries_read(self) -> Option<u64> {
         self.group.read?.try_into().ok()
     }
 
-    /// Its consumers, by name.
+    /// Iterates over the group's consumers in the order of their names.
     pub fn consumers(self) -> impl Iterator<Item = StoredConsumer<'a>> {
         let all = self.stream.0.consumers(self.group).1;
         all.map(move |(name, it)| StoredConsumer { of: self, name, number: it.number, seen_at: it.seen })
     }
 }
 
-/// A consumer of a group.
+/// A consumer in a stream's consumer group.
 #[derive(Debug, Clone, Copy)]
 pub struct StoredConsumer<'a> {
     of: StoredGroup<'a>,
@@ -83,18 +83,19 @@ pub struct StoredConsumer<'a> {
 }
 
 impl<'a> StoredConsumer<'a> {
-    /// Its name.
+    /// Returns the name of the consumer.
     pub const fn name(self) -> &'a [u8] {
         self.name
     }
 
-    /// When it has last read or claimed, in milliseconds of Unix time.
+    /// Returns when the consumer last tried to read or claim entries, in milliseconds of Unix time.
     pub const fn seen_at(self) -> Millis {
         self.seen_at
     }
 
-    /// Its pending entries by id, each with the Unix time of its last delivery and the number of deliveries.
-    /// The stream may have lost them.
+    /// Iterates over the consumer's pending entries in the order of their ids. Each item is the id, the Unix
+    /// time of the last delivery, and the number of deliveries. The entries themselves may have been deleted
+    /// from the stream.
     pub fn pending(self) -> impl Iterator<Item = (StreamId, Millis, u64)> + use<'a> {
         let all = self.of.stream.0.all_pending(self.of.group, Some(self.number));
         all.walk().map(|it| (it.id, it.delivered, it.deliveries))

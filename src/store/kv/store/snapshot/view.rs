@@ -1,4 +1,5 @@
-//! Writes a snapshot.
+//! Writes a snapshot in chunks, from a copy-on-write clone of the store, so that commands can continue
+//! meanwhile.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -12,27 +13,32 @@ use crate::kv::store::tree::Remaining;
 use crate::kv::store::{Eviction, KvStore, Sharding, Tombstones};
 use crate::replica::{StateMachine, View};
 
-/// A view of a [`KvStore`] for a snapshot, which is freed in small steps while it is read. Writes
-/// do not copy the parts that were read, and memory that only the view uses is freed on the way.
-/// Freeing all of it at the end would delay other allocations.
+/// A frozen view of a [`KvStore`], from which a snapshot is read in chunks.
+///
+/// The view releases each part of the data as soon as that part has been read. Writes to the store then need
+/// not copy those parts, and memory that only the view uses is freed gradually. Freeing all of it at the end
+/// would delay other allocations.
 pub struct KvView {
-    /// The records of the databases, the next one last.
+    /// The records that remain to be written, for each database. The databases are in reverse order, so that
+    /// the next database is the last element.
     left: Vec<Remaining>,
-    /// The number of records and the last SWAPDB of each database.
+    /// For each database, its number of records and the log index of its last SWAPDB.
     databases: Vec<[u64; 2]>,
     seed: u128,
     digest: u128,
-    /// Whether keys are ordered by slot, and the scripts.
+    /// Whether keys are ordered by hash slot, and the cached scripts. `None` before cluster version 5.
     scripts: Option<(bool, Sources)>,
     level: u64,
     sharding: Option<Sharding>,
     eviction: Eviction,
     tombstones: Option<Tombstones>,
-    /// The rest of a part that did not fit into the last chunk. `None` before the first one.
+    /// The bytes of a header or a leaf that did not fit into the previous chunk. `None` until the first chunk
+    /// is read.
     rest: Option<Bytes>,
-    /// How many bytes of the next record were written, once its length was.
+    /// The number of bytes of the current record that have been written, if the record is split across chunks.
+    /// `None` if its length prefix has not been written yet.
     written: Option<usize>,
-    /// The remaining leaves of a large collection.
+    /// The leaves of the current large collection that remain to be written.
     leaves: IntoLeaves,
     ended: bool,
 }
@@ -93,7 +99,8 @@ impl KvView {
         head.into()
     }
 
-    /// Appends the next leaf or record, or as much of it as ends before `end`. Returns whether there was one.
+    /// Appends the next leaf or record to `out`, or as much of it as fits before `out` has `end` bytes. Returns
+    /// false if nothing remains to be written.
     fn append(&mut self, end: usize, out: &mut Vec<u8>) -> bool {
         if let Some((bound, leaf)) = self.leaves.next() {
             out.extend_from_slice(&(8 + leaf.len() as u32).to_le_bytes());

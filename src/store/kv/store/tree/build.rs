@@ -1,4 +1,5 @@
-//! Builds a tree from ordered records, as a snapshot contains them.
+//! Builds a tree bottom-up from sorted records, as a snapshot contains them. This is faster than inserting the
+//! records one by one.
 
 use alloc::vec::Vec;
 use core::mem;
@@ -8,29 +9,31 @@ use triomphe::Arc;
 use super::{Inner, Leaf, MERGED, MIN, Node, Slot, Tree};
 use crate::kv::store::record::Record;
 
-/// How full a tree built in order is: the next writes should not split every leaf.
+/// The number of records or children that the builder puts into a node. It is below the maximum, so that the
+/// next inserts do not split every leaf.
 const BUILT: usize = 56;
 
-/// Builds a tree from records in order, in time proportional to their number.
+/// Builds a tree from sorted records, in time proportional to their number.
 pub(in crate::kv::store) struct Builder {
-    /// Finished leaves, each with its first hash.
+    /// The finished leaves, each with the hash of its first record.
     leaves: Vec<(u64, Node)>,
     slots: Leaf,
     len: usize,
 }
 
 impl Builder {
-    /// An empty builder.
+    /// Creates an empty builder.
     pub(in crate::kv::store) fn new() -> Self {
         Self { leaves: Vec::new(), slots: Leaf::new(), len: 0 }
     }
 
-    /// How many records there are.
+    /// Returns the number of records that have been added.
     pub(in crate::kv::store) const fn len(&self) -> usize {
         self.len
     }
 
-    /// Adds a record that must come after all before it; `false`, and nothing done, when it does not.
+    /// Adds a record, which must sort after all earlier records by hash and then by key. If it does not, adds
+    /// nothing and returns `false`.
     pub(in crate::kv::store) fn push(&mut self, hash: u64, record: Record) -> bool {
         if let Some(last) = self.slots.last() {
             if (hash, record.key()) <= (last.hash, last.record.key()) {
@@ -45,11 +48,12 @@ impl Builder {
         true
     }
 
-    /// The tree of all records.
+    /// Builds the inner nodes, and returns the finished tree.
     pub(in crate::kv::store) fn finish(mut self) -> Tree {
         self.close_leaf();
         let mut level = self.leaves;
-        // Only the last leaf may be too small; the levels above are divided evenly.
+        // Only the last leaf can be underfull, so merge it into the previous leaf. The inner levels need no
+        // such fix, because they are divided evenly.
         if let Some((bound, last)) = level.pop_if(|(_, leaf)| leaf.len() < MIN) {
             match level.last_mut() {
                 None => level.push((bound, last)),
@@ -74,7 +78,7 @@ impl Builder {
         }
     }
 
-    /// The nodes above `level`, with about equally many children each.
+    /// Builds the parent nodes for the nodes in `level`, with about the same number of children in each.
     fn above(level: Vec<(u64, Node)>) -> Vec<(u64, Node)> {
         let nodes = level.len().div_ceil(BUILT);
         let (each, more) = (level.len() / nodes, level.len() % nodes);

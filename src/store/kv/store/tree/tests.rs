@@ -1,3 +1,5 @@
+//! Tests of the B+tree: its behavior compared with a `BTreeMap`, its structural invariants, and copy-on-write.
+
 use super::*;
 use crate::kv::store::record::Meta;
 use crate::rng::Rng;
@@ -9,7 +11,7 @@ fn record(key: &[u8], value: &[u8]) -> Record {
     Record::new(Meta { version: 1, deadline: 0 }, 0, key, value, &mut Vec::new())
 }
 
-/// Gives the key a value; the one that it had.
+/// Sets the value of `key`, and returns its previous value.
 fn put(tree: &mut Tree, hash: u64, key: &[u8], value: &[u8]) -> Option<Vec<u8>> {
     let mut old = None;
     tree.upsert(hash, key, |found| {
@@ -21,7 +23,8 @@ fn put(tree: &mut Tree, hash: u64, key: &[u8], value: &[u8]) -> Option<Vec<u8>> 
     old
 }
 
-/// Checks order, bounds, fill and equal height, and returns the height.
+/// Asserts the tree's invariants (order, bounds, node sizes and equal depth), and returns its height. If `runs`
+/// is set, hashes may collide, and node sizes are not checked.
 fn check(tree: &Tree, runs: bool) -> usize {
     fn node(at: &Node, low: Option<u64>, high: Option<u64>, root: bool, runs: bool) -> usize {
         assert!(root || runs || at.len() >= MIN, "{} of {MIN}", at.len());
@@ -69,7 +72,8 @@ fn key(n: u64) -> Vec<u8> {
     format!("key:{n}").into_bytes()
 }
 
-/// Random insertions, changes, removals and pictures, in waves that grow and shrink, against a `BTreeMap`.
+/// Applies random inserts, updates and removals to a tree and to a `BTreeMap`, in phases that grow and shrink
+/// them, and compares the two. Also checks that clones of the tree stay unchanged.
 fn against_model(seed: u64, keys: u64, hash: fn(u64) -> u64, runs: bool) {
     let mut rng = Rng::new(seed);
     let (mut tree, mut model) = (Tree::new(), Model::new());
@@ -119,31 +123,31 @@ fn against_model(seed: u64, keys: u64, hash: fn(u64) -> u64, runs: bool) {
 }
 
 #[test]
-fn the_tree_agrees_with_a_map_and_its_pictures_stay() {
+fn tree_matches_a_btreemap_and_writes_do_not_affect_its_clones() {
     against_model(1, 5_000, |n| n.wrapping_mul(0x9e37_79b9_7f4a_7c15), false);
     against_model(2, 300, |n| n.wrapping_mul(0x9e37_79b9_7f4a_7c15), false);
     against_model(3, 100_000, |n| n.wrapping_mul(0x9e37_79b9_7f4a_7c15), false);
 }
 
 #[test]
-fn keys_of_one_hash_are_kept_apart() {
+fn tree_distinguishes_keys_with_colliding_hashes() {
     against_model(4, 2_000, |n| n % 97, true);
     against_model(5, 500, |_| u64::MAX, true);
     against_model(6, 2_000, |n| if n % 3 == 0 { 0 } else { n << 40 }, true);
 }
 
 #[test]
-fn slots_are_three_words() {
+fn leaf_slot_takes_24_bytes_and_node_handle_takes_16() {
     assert_eq!((size_of::<Slot>(), size_of::<Node>()), (24, 16));
 }
 
 #[test]
-fn the_depth_is_logarithmic_in_the_records_that_are_left() {
+fn tree_height_is_logarithmic_and_shrinks_after_removals() {
     let mut tree = Tree::new();
     for n in 0..100_000_u64 {
         put(&mut tree, n, &key(n), b"");
     }
-    // Ascending hashes leave every node half full: the worst there is without removals.
+    // Ascending hashes leave every node half full, which is the worst case for the height without removals.
     assert!(check(&tree, false) <= 4);
     for n in 0..100_000_u64 {
         if n % 1_000 != 0 {
@@ -155,7 +159,7 @@ fn the_depth_is_logarithmic_in_the_records_that_are_left() {
 }
 
 #[test]
-fn a_range_begins_anywhere() {
+fn range_starts_at_the_first_hash_at_or_after_its_argument() {
     let mut tree = Tree::new();
     for n in 0..1_000_u64 {
         put(&mut tree, n * 10, &key(n), b"");
@@ -170,7 +174,7 @@ fn a_range_begins_anywhere() {
 }
 
 #[test]
-fn the_removal_of_nothing_copies_nothing() {
+fn removing_a_missing_key_copies_no_shared_node() {
     let mut tree = Tree::new();
     for n in 0..1_000_u64 {
         put(&mut tree, n, &key(n), b"");
@@ -182,7 +186,7 @@ fn the_removal_of_nothing_copies_nothing() {
 }
 
 #[test]
-fn without_a_picture_writes_are_in_place_and_with_one_they_copy_one_path() {
+fn write_is_in_place_unless_the_tree_is_cloned_and_then_copies_one_leaf() {
     fn leaves(tree: &Tree) -> Vec<*const Leaf> {
         fn walk(node: &Node, out: &mut Vec<*const Leaf>) {
             match node {
@@ -208,7 +212,7 @@ fn without_a_picture_writes_are_in_place_and_with_one_they_copy_one_path() {
 }
 
 #[test]
-fn a_tree_built_in_order_is_like_any_other() {
+fn bulk_built_tree_is_valid_and_supports_inserts_and_removals() {
     for len in [0, 1, 15, 16, 55, 56, 57, 71, 72, 112, 1_000, 3_136, 3_137, 3_150, 10_000] {
         let mut builder = Builder::new();
         let mut model = Model::new();
@@ -228,7 +232,7 @@ fn a_tree_built_in_order_is_like_any_other() {
 }
 
 #[test]
-fn building_refuses_what_is_out_of_order_or_there_twice() {
+fn builder_rejects_unsorted_and_duplicate_records() {
     let mut builder = Builder::new();
     assert!(builder.push(5, record(b"b", b"")));
     assert!(!builder.push(5, record(b"b", b"")));
@@ -245,7 +249,7 @@ fn building_refuses_what_is_out_of_order_or_there_twice() {
 }
 
 #[test]
-fn a_prefetch_takes_any_hashes_of_any_tree_and_changes_nothing() {
+fn prefetch_accepts_any_hashes_and_leaves_the_tree_unchanged() {
     let mut rng = Rng::new(5);
     for records in [0, 1, 10, 1000, 20_000] {
         let mut tree = Tree::new();
@@ -262,7 +266,8 @@ fn a_prefetch_takes_any_hashes_of_any_tree_and_changes_nothing() {
     }
 }
 
-/// How many leaves somebody else holds, too, by themselves or with what is above them.
+/// Counts the leaves below `node` that are shared with another tree, either directly or through a shared
+/// ancestor.
 fn shared(node: &Node, above: bool) -> usize {
     match node {
         Node::Leaf(slots) => usize::from(above || Arc::count(slots) > 1),
@@ -274,7 +279,7 @@ fn shared(node: &Node, above: bool) -> usize {
 }
 
 #[test]
-fn what_remains_is_in_order_and_lets_go_of_what_has_passed() {
+fn consuming_iterator_yields_records_in_order_and_releases_passed_leaves() {
     const RECORDS: u64 = 20_000;
     let mut tree = Tree::new();
     for n in 0..RECORDS {
@@ -288,7 +293,8 @@ fn what_remains_is_in_order_and_lets_go_of_what_has_passed() {
             assert!(leaves * MAX >= left - MAX && leaves * MIN <= left + MAX, "{leaves} leaves for {left}");
         }
         if passed < order.len() / 2 {
-            // What is written meanwhile, behind and ahead, is no part of it; a leaf that is written is not shared any more.
+            // Overwrite records before and at the iterator's position. The iterator must still return the old
+            // values, and an overwritten leaf stops being shared.
             put(&mut tree, order[passed / 2].0, &order[passed / 2].1, b"after");
             put(&mut tree, *hash, key, b"after");
         }
@@ -301,7 +307,7 @@ fn what_remains_is_in_order_and_lets_go_of_what_has_passed() {
 }
 
 #[test]
-fn nothing_remains_of_an_empty_tree() {
+fn consuming_iterator_of_an_empty_tree_yields_nothing() {
     let mut remaining = Tree::new().into_remaining();
     assert!(remaining.first().is_none());
     remaining.pass();

@@ -1,4 +1,5 @@
-//! Iterates over the records of a tree, or of a clone that is freed on the way.
+//! Iterators over the records of a tree. `Iter` borrows the tree. `Remaining` consumes a clone of the tree and
+//! releases its nodes on the way, which suits the writing of a snapshot.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -12,14 +13,15 @@ use crate::kv::store::collection::Large;
 use crate::kv::store::record::Record;
 
 impl Tree {
-    /// All records in order. Each node is released after its last record.
+    /// Converts the tree into a cursor over all its records, in order. The cursor releases each node after the
+    /// node's last record.
     pub(in crate::kv::store) fn into_remaining(self) -> Remaining {
         let mut remaining = Remaining { ahead: alloc::vec![self.root], leaf: None, at: 0 };
         remaining.open();
         remaining
     }
 
-    /// The records from `hash` on, in order, with their hashes.
+    /// Iterates in order over the records whose hash is at least `hash`, each with its hash.
     pub(in crate::kv::store) fn range(&self, hash: u64) -> Iter<'_> {
         let mut iter = Iter { above: SmallVec::new(), leaf: [].iter() };
         let mut node = &self.root;
@@ -41,10 +43,10 @@ impl Tree {
     }
 }
 
-/// Records in order, with their hashes.
+/// An iterator over the records of a tree in order, each with its hash.
 #[derive(Default)]
 pub(in crate::kv::store) struct Iter<'a> {
-    /// What is still to come at each height.
+    /// For each level of inner nodes above the current leaf, the children that have not been visited yet.
     above: SmallVec<[slice::Iter<'a, Node>; 8]>,
     leaf: slice::Iter<'a, Slot>,
 }
@@ -68,23 +70,23 @@ impl<'a> Iterator for Iter<'a> {
     }
 }
 
-/// The remaining records of a tree, in order. It holds no finished node and no ancestor of the current
-/// leaf, so that the store can write there in place again.
+/// A consuming cursor over the records of a tree, in order. It keeps no reference to finished nodes or to the
+/// ancestors of the current leaf, so that the store can write to those nodes in place again.
 pub(in crate::kv::store) struct Remaining {
-    /// The nodes behind `leaf`, the next one last.
+    /// A stack of the subtrees that follow `leaf`, with the next subtree on top.
     ahead: Vec<Node>,
-    /// Where the next record is, at `at`; `None` if there is none.
+    /// The leaf that contains the next record, at the index `at`. `None` if no record remains.
     leaf: Option<Arc<Leaf>>,
     at: usize,
 }
 
 impl Remaining {
-    /// The next record.
+    /// Returns the next record without advancing.
     pub(in crate::kv::store) fn first(&self) -> Option<&Record> {
         self.leaf.as_ref()?.get(self.at).map(|slot| &slot.record)
     }
 
-    /// Takes the large collection of the next record, so that its leaves can be released one by one.
+    /// Moves the large collection out of the next record, so that the caller can release its leaves one by one.
     pub(in crate::kv::store) fn take_large(&mut self) -> Option<Box<Large>> {
         self.first()?.large()?;
         Arc::make_mut(self.leaf.as_mut()?).get_mut(self.at)?.record.take_large()
@@ -96,7 +98,7 @@ impl Remaining {
         self.open();
     }
 
-    /// Releases a finished leaf, and opens the next one.
+    /// If the current leaf is exhausted, releases it and descends to the next leaf that has records.
     fn open(&mut self) {
         while self.first().is_none() {
             self.leaf = None;
