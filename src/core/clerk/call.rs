@@ -1,4 +1,4 @@
-//! What a caller asks of a clerk, and how that can fail.
+//! The kinds of calls that a clerk accepts (`Call`), and the errors with which they can fail (`CallError`).
 
 use alloc::string::String;
 use core::fmt;
@@ -7,23 +7,24 @@ use bytes::Bytes;
 
 use crate::replica::{Refused, Request, SessionError};
 
-/// What a caller wants done.
+/// An operation that a caller asks a clerk to perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Call {
-    /// A command. It runs exactly once, within the clerk's session.
+    /// A command that may change the state. The clerk sends it within its session, so that it runs exactly
+    /// once.
     Write(Bytes),
     /// A linearizable query: it sees every write that was acknowledged before the call began.
     Read(Bytes),
-    /// Any other request, such as a [barrier](Request::Barrier) or a change of the membership.
+    /// Any other request, such as a [barrier](Request::Barrier) or a membership change.
     ///
-    /// The clerk sends it again after a refusal that may pass. After a lost answer it does so only if that is
-    /// safe: for requests that change nothing, and for those of a session that the caller keeps.
+    /// The clerk retries the request after a temporary refusal. After a lost answer, it retries only if that is
+    /// safe: if the request changes nothing, or belongs to a session that the caller manages itself.
     Other(Request),
 }
 
 impl Call {
-    /// The bytes of its command or query.
+    /// Returns the length of the call's command or query, in bytes.
     pub(super) fn len(&self) -> usize {
         match self {
             Self::Write(bytes) | Self::Read(bytes) => bytes.len(),
@@ -31,7 +32,8 @@ impl Call {
         }
     }
 
-    /// Whether it can change anything, so that a lost answer leaves a doubt.
+    /// Returns whether the call can change the cluster's state. If the answer to such a call is lost, its
+    /// outcome is unknown.
     pub(super) fn has_effect(&self) -> bool {
         match self {
             Self::Write(_) => true,
@@ -41,7 +43,7 @@ impl Call {
         }
     }
 
-    /// Whether running it twice is the same as running it once.
+    /// Returns whether the call is idempotent, so that it is safe to send again after a lost answer.
     pub(super) fn is_repeatable(&self) -> bool {
         match self {
             Self::Write(_) | Self::Other(Request::Once { .. } | Request::CloseSession { .. }) => true,
@@ -51,36 +53,41 @@ impl Call {
     }
 }
 
-/// Why a call has no reply. [`may_have_run`](Self::may_have_run) says whether it is safe to call again.
+/// The reason why a call failed. [`may_have_run`](Self::may_have_run) tells whether it is safe to make the call
+/// again.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CallError {
-    /// Not done, for this reason. A reason that may pass, such as a missing leader, has lasted for the whole
-    /// timeout.
+    /// The call did not run, because a node refused it for the given reason. If the reason is temporary, such
+    /// as a missing leader, it has lasted for the whole call timeout.
     Refused(Refused),
-    /// Not done: no node has answered within the timeout.
+    /// The call did not run: no node answered within the timeout.
     TimedOut,
-    /// Not done: the command or query cannot be serialized and read back. The text is serde's.
+    /// The call did not run: its command or query cannot be serialized and deserialized again. Holds serde's
+    /// error message.
     Encoding(String),
-    /// Not done: some member may run a build that lacks this command. See [`Model::level`](crate::Model::level).
+    /// The call did not run: some member may be running a build that does not support this command. See
+    /// [`Model::level`](crate::Model::level).
     NotUpgraded {
-        /// The level of the command.
+        /// The feature level that the command requires.
         needed: u64,
-        /// The level to which the cluster was raised.
+        /// The feature level to which the cluster has been upgraded.
         cluster: u64,
     },
-    /// The rules of sessions have refused the call. A write within the clerk's own session gets this only if all
-    /// sessions are in use, or if it has run and its reply was dropped for lack of memory.
+    /// The call failed with a session error. A write in the clerk's own session gets this error in two cases
+    /// only: all sessions are in use, or the write has run and its stored reply was dropped for lack of memory.
     Session(SessionError),
-    /// The call may have run or may still run, but at most once. Its answers were lost for the whole timeout,
-    /// or the node has ended. Read the state to find out.
+    /// The outcome is unknown: the call may have run or may still run, but at most once. Either all answers
+    /// were lost until the timeout, or the node has stopped. Read the state to find out whether the call ran.
     Undetermined,
-    /// Done, but the reply does not have the type that this build expects. The text is serde's.
+    /// The call has run, but its reply cannot be deserialized into the type that this build expects. Holds
+    /// serde's error message.
     UnreadableReply(String),
 }
 
 impl CallError {
-    /// Whether the call may have changed the state. If not, calling again cannot run it twice.
+    /// Returns whether the call may have changed the state. If `false`, the call can be made again without the
+    /// risk of running twice.
     pub const fn may_have_run(&self) -> bool {
         match self {
             Self::Refused(_) | Self::TimedOut | Self::Encoding(_) | Self::NotUpgraded { .. } => false,

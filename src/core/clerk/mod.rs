@@ -1,10 +1,11 @@
-//! The client's side of exactly-once, for any state machine: it finds the leader, retries, and runs each
-//! write once.
+//! The client side of exactly-once writes, for any state machine. A clerk finds the leader, retries failed
+//! requests, and makes sure that each write runs once.
 //!
-//! When a reply does not arrive, a client cannot know whether its write has run. Giving up may lose the
-//! write, and sending it again may run it twice. A [`Clerk`] therefore opens a *session*, and numbers its
-//! writes within it. The cluster keeps the reply to each number, and answers a repeated number with the kept
-//! reply (section 6.3 of [Ongaro's dissertation](https://github.com/ongardie/dissertation)).
+//! When a reply does not arrive, a client cannot know whether its write has run. Giving up may lose the write,
+//! and sending it again may run it twice. A [`Clerk`] therefore opens a *session*, and gives each write a
+//! sequence number within that session. The cluster stores the reply for each sequence number. If a number
+//! arrives again, the cluster returns the stored reply instead of running the write (section 6.3 of [Ongaro's
+//! dissertation](https://github.com/ongardie/dissertation)).
 //!
 //! ```text
 //!  clerk                           cluster
@@ -14,11 +15,11 @@
 //!    │ ◄───────── reply ─────────  "b" was appended once
 //! ```
 //!
-//! A clerk is a pure state machine like a node. A *call* is what the caller wants done, and each time that
-//! the clerk sends it is an *attempt*. The driver carries attempts to nodes and outcomes back, by any means
-//! that delivers each attempt at most once. `quorate-tokio` and the [test
-//! cluster](crate::node::testing::Cluster) have clerks built in. [`client::Clerk`](crate::client::Clerk) does
-//! the same for the Redis protocol.
+//! Like a node, a clerk is a pure state machine that does no I/O. A *call* is an operation that the caller has
+//! asked for, and each transmission of a call to a node is an *attempt*. The driver (the code that does the
+//! I/O) delivers attempts to nodes and reports their outcomes. It may use any transport that delivers each
+//! attempt at most once. `quorate-tokio` and the [test cluster](crate::node::testing::Cluster) have clerks
+//! built in. [`client::Clerk`](crate::client::Clerk) is the equivalent for the Redis protocol.
 //!
 //! ```
 //! use quorate_core::clerk::{Action, Call, Clerk, Config, Event};
@@ -42,12 +43,16 @@
 //! assert_eq!(actions, [Action::Done { tag: "mine", result: Ok(Outcome::Reply("ab".into())) }]);
 //! ```
 //!
-//! Calls that are in progress together may run in any order. To order two calls, wait for the first.
+//! Calls that are in progress at the same time may run in any order. To order two calls, wait for the result of
+//! the first before you make the second.
 //!
 //! # The files
 //!
-//! `call.rs` has what a caller asks for and how that can fail, `session.rs` the numbers of writes, and
-//! `retry.rs` what follows from each outcome. This file has the queues and the timers.
+//! * `mod.rs` has the `Clerk` with its queues and timers.
+//! * `call.rs` defines the kinds of calls and their errors.
+//! * `session.rs` tracks the session and assigns sequence numbers to writes.
+//! * `retry.rs` decides after each attempt whether to retry, and at which node.
+//! * `tests.rs` tests the clerk against scripted outcomes.
 
 mod call;
 mod retry;
@@ -66,34 +71,38 @@ use crate::raft::NodeId;
 use crate::replica::{Outcome, Refused, Request};
 use crate::time::Micros;
 
-/// How long the clerk waits for an answer beyond the timeout of its attempt. A node that honours the
-/// timeout can then still say that the request was not done.
+/// How long the clerk keeps waiting for an answer after an attempt's timeout, in microseconds. This leaves time
+/// for the answer of a node that gives up exactly at the timeout and reports that the request did not run.
 const GRACE: Micros = 100_000;
 
-/// Identifies one attempt. A clerk counts them from 1.
+/// Identifies one attempt, which is one transmission of a call to a node. A clerk numbers its attempts from 1.
 pub type AttemptId = u64;
 
 /// The settings of a [`Clerk`].
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Config {
-    /// The nodes that the driver can reach. The clerk begins with the first.
+    /// The nodes that the driver can reach. The clerk sends its first attempt to the first node in the list.
     pub nodes: Vec<NodeId>,
-    /// Names the clerk's session. **Draw it at random for each clerk.** Two clerks with one nonce would share
-    /// their numbers, so that the writes of one would get the replies of the other and never run.
+    /// The nonce that identifies the clerk's session. **Choose it at random for each clerk.** Two clerks with
+    /// the same nonce would share a session and its sequence numbers. The writes of one clerk would then get
+    /// the other clerk's stored replies, and would never run.
     pub nonce: u128,
     /// How long a call is retried, in microseconds. 10 s by default.
     pub call_timeout: Micros,
-    /// How long one node may take before the next is asked, in microseconds. 2 s by default.
+    /// How long the clerk waits for one node before it tries the next node, in microseconds. 2 s by default.
     pub attempt_timeout: Micros,
-    /// The most calls in progress, 65,536 by default. Further calls are refused as [`Refused::Busy`].
+    /// The maximum number of calls in progress, 65,536 by default. Further calls are refused as
+    /// [`Refused::Busy`].
     pub max_calls: usize,
-    /// The most bytes of their commands and queries, 256 MiB by default.
+    /// The maximum total size of the commands and queries of all calls in progress, in bytes. 256 MiB by
+    /// default.
     pub max_bytes: usize,
 }
 
 impl Config {
-    /// The defaults, with these [`nodes`](Self::nodes) and this random [`nonce`](Self::nonce).
+    /// Creates a configuration with the given [`nodes`](Self::nodes), the given random [`nonce`](Self::nonce),
+    /// and default timeouts and limits.
     pub fn new(nodes: impl IntoIterator<Item = NodeId>, nonce: u128) -> Self {
         Self {
             nodes: nodes.into_iter().collect(),
@@ -106,122 +115,130 @@ impl Config {
     }
 }
 
-/// Something that happened to a clerk. Events about an attempt that has timed out are ignored.
+/// An input to a clerk. Events that refer to an attempt that has already timed out are ignored.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Event<T> {
-    /// A new call. It gets exactly one [`Action::Done`].
+    /// Starts a new call. The clerk answers each call with exactly one [`Action::Done`].
     Call {
-        /// Comes back with the result: an id, or the channel on which the caller waits.
+        /// A value that is returned with the call's result, such as an id or the channel on which the caller
+        /// waits.
         tag: T,
-        /// What to do.
+        /// The operation to perform.
         call: Call,
     },
     /// A node has answered an attempt.
     Answer {
-        /// The attempt.
+        /// The id of the attempt that the node has answered.
         attempt: AttemptId,
         /// The outcome of the node's [`Reply`](crate::node::Action::Reply).
         outcome: Outcome,
     },
     /// The attempt has certainly not reached its node, for example because the connection was refused.
     Unsent {
-        /// The attempt.
+        /// The id of the attempt that could not be sent.
         attempt: AttemptId,
     },
-    /// No answer will come, and the attempt may have reached its node. Without this event, the clerk waits for
-    /// the timeout.
+    /// The attempt may have reached its node, but no answer will arrive, for example because the connection
+    /// broke. If the driver does not report this, the clerk waits until the attempt times out.
     Lost {
-        /// The attempt.
+        /// The id of the attempt whose answer was lost.
         attempt: AttemptId,
     },
-    /// Take no more calls and retry nothing. The session is closed once no write is under way. A session that
-    /// is never closed expires after an hour by default.
+    /// Shuts the clerk down: it refuses new calls and stops retrying. The session is closed as soon as no write
+    /// is in flight. A session that is never closed expires after an hour by default.
     Close,
-    /// The time of the last [`Action::WakeAt`] has come.
+    /// The timer requested by the latest [`Action::WakeAt`] has fired.
     Wake,
 }
 
-/// What the driver of a clerk has to do.
+/// An output of a clerk: work that its driver has to carry out.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Action<T> {
-    /// Carry a request to a node, and step [`Event::Answer`] with its outcome.
+    /// Send a request to a node, and report the node's outcome to the clerk as [`Event::Answer`].
     Send {
-        /// The node.
+        /// The node to send the request to.
         to: NodeId,
-        /// The attempt.
+        /// The id of this attempt. The event that reports the outcome must carry the same id.
         attempt: AttemptId,
-        /// How long the node may take, in microseconds. Use it for the deadline of the node's request.
+        /// How long the node may take to answer, in microseconds. Use this value to compute the deadline of the
+        /// node's request.
         timeout: Micros,
-        /// The request.
+        /// The request to send.
         request: Request,
     },
-    /// A call has ended.
+    /// A call has finished, successfully or with an error.
     Done {
-        /// The tag of its [`Event::Call`].
+        /// The tag that was passed in the call's [`Event::Call`].
         tag: T,
-        /// An outcome that says *done*, such as [`Outcome::Reply`], or the error.
+        /// The successful outcome, such as [`Outcome::Reply`], or the reason why the call failed.
         result: Result<Outcome, CallError>,
     },
-    /// Step [`Event::Wake`] at this time. Replaces every earlier `WakeAt`.
+    /// Set a timer, and pass [`Event::Wake`] to the clerk at this time. Replaces the timer of any earlier
+    /// `WakeAt`.
     WakeAt(Micros),
 }
 
-/// A call in progress. It is in exactly one of the clerk's four queues.
+/// A call in progress. Each call is in exactly one of the clerk's four queues: `unnumbered`, `sent`,
+/// `backing_off` or `held`.
 #[derive(Debug)]
 struct Pending<T> {
-    /// `None` for the requests by which the clerk opens and closes its session.
+    /// The caller's tag, or `None` for the clerk's internal requests that open and close its session.
     tag: Option<T>,
     call: Call,
-    /// No attempt begins after this time.
+    /// The time at which the call times out. No attempt starts after this time.
     deadline: Micros,
-    /// When its attempt times out, or its pause ends.
+    /// The time at which the current attempt times out, or at which the backoff before the next attempt ends.
     due: Micros,
-    /// The node of its last attempt.
+    /// The node to which the latest attempt was sent.
     node: NodeId,
     attempts: u32,
-    /// The number of a write, from its first attempt on.
+    /// The session and sequence number of a write, assigned for its first attempt. `None` for other calls.
     number: Option<Number>,
-    /// How many lower numbers its last attempt has left unacknowledged.
+    /// How many lower sequence numbers were still unacknowledged when the latest attempt of this write was
+    /// sent.
     unacknowledged: usize,
-    /// Whether an earlier attempt may have run, or may still run.
+    /// Whether an earlier attempt got no definite answer, so that it may have run or may still run.
     is_in_doubt: bool,
-    /// Why the last attempt has failed.
+    /// The reason why the latest attempt failed.
     error: CallError,
 }
 
-/// Retries calls until they are done, and runs each write exactly once. See [the module](self).
+/// A client that retries calls until they finish, and runs each write exactly once. See [the module](self).
 ///
-/// `T` is the type of the tags by which the driver recognises its calls.
+/// `T` is the type of the tags by which the driver matches results to its calls.
 #[derive(Debug)]
 pub struct Clerk<T = u64> {
     config: Config,
     now: Micros,
-    /// The position in `config.nodes` of the node that gets the next attempt.
+    /// The index in `config.nodes` of the node that gets the next attempt.
     target: usize,
     session: Session,
-    /// Writes that wait for a session, or for a number within its window.
+    /// Writes that have no sequence number yet, because the session is not open or its window of in-flight
+    /// writes is full.
     unnumbered: VecDeque<Pending<T>>,
-    /// Calls whose answer is awaited.
+    /// Calls that have been sent and are waiting for an answer, by attempt id.
     sent: BTreeMap<AttemptId, Pending<T>>,
-    /// Calls that wait before their next attempt.
+    /// Calls that are waiting for their backoff to end before the next attempt.
     backing_off: Vec<Pending<T>>,
-    /// Writes in doubt that a full session has refused, by ascending number. Each waits until its number is the
-    /// lowest: if a higher number ran first, its reply could fill the session and lock the lower one out.
+    /// Writes that may already have run, and whose retry was refused because the session stores too many
+    /// replies (`RepliesFull`). Sorted by sequence number. Each write waits until it has the lowest
+    /// unacknowledged number. If a write with a higher number ran first, its reply could fill the session and
+    /// block the lower number for good.
     held: VecDeque<Pending<T>>,
     last_attempt: AttemptId,
-    /// The bytes of all calls in progress.
+    /// The total size of the commands and queries of all calls in progress, in bytes.
     bytes: usize,
-    /// No later than the first time at which a call needs attention.
+    /// A lower bound on the next time at which a call times out or its backoff ends.
     due: Option<Micros>,
-    /// The time of the last `WakeAt`, until it has come.
+    /// The time requested by the latest `WakeAt` action, or `None` if that timer has fired.
     wake_at: Option<Micros>,
     is_closed: bool,
 }
 
 impl<T> Clerk<T> {
-    /// A clerk without calls. It opens its session with the first write.
+    /// Creates an idle clerk. The session is opened when the first write is made.
     pub fn new(config: Config) -> Self {
         Self {
             session: Session::new(config.nonce),
@@ -240,26 +257,27 @@ impl<T> Clerk<T> {
         }
     }
 
-    /// Replaces [`Config::nodes`], after a change of the membership.
+    /// Replaces [`Config::nodes`]. Call this after a membership change.
     pub fn set_nodes(&mut self, nodes: impl IntoIterator<Item = NodeId>) {
         let target = self.config.nodes.get(self.target).copied();
         self.config.nodes = nodes.into_iter().collect();
         self.target = self.config.nodes.iter().position(|&node| Some(node) == target).unwrap_or(0);
     }
 
-    /// The number of calls in progress, including the clerk's own request for a session.
+    /// Returns the number of calls in progress, including the clerk's own request to open or close its session.
     pub fn pending(&self) -> usize {
         self.unnumbered.len() + self.sent.len() + self.backing_off.len() + self.held.len()
     }
 
-    /// Steps one event, and returns its actions. `now` is a monotonic clock in microseconds.
+    /// Handles one event and returns the resulting actions. `now` is the time of a monotonic clock, in
+    /// microseconds.
     pub fn step(&mut self, now: Micros, event: Event<T>) -> Vec<Action<T>> {
         let mut out = Vec::new();
         self.step_into(now, [event], &mut out);
         out
     }
 
-    /// Steps a batch of events, and adds the actions to `out`.
+    /// Handles a batch of events and appends the resulting actions to `out`.
     pub fn step_into(
         &mut self,
         now: Micros,
@@ -317,7 +335,8 @@ impl<T> Clerk<T> {
         self.send(pending, out);
     }
 
-    /// Makes the next attempt. A write that has no number in the current session waits for one.
+    /// Sends the next attempt of a call. A write that has no sequence number in the current session is queued
+    /// in `unnumbered` instead.
     fn send(&mut self, mut pending: Pending<T>, out: &mut Vec<Action<T>>) {
         let request = match (&pending.call, pending.number) {
             (Call::Read(query), _) => Request::Read(query.clone()),
@@ -326,7 +345,8 @@ impl<T> Clerk<T> {
                 pending.unacknowledged = self.session.unacknowledged_below(number);
                 self.session.request(number, command.clone())
             }
-            // The session has expired, and its kept replies are gone. The write may have run in it.
+            // The write's session has expired, and the stored replies with it. The write may already have run
+            // in that session, so sending it in a new session could run it twice.
             (Call::Write(_), Some(_))
                 if pending.is_in_doubt && !planted!("clerk-repeats-in-a-new-session") =>
             {
@@ -349,7 +369,8 @@ impl<T> Clerk<T> {
         out.push(Action::Send { to, attempt: self.last_attempt, timeout, request });
     }
 
-    /// Sends waiting writes as far as the window allows, and opens or closes the session if that is due.
+    /// Sends the held writes that may proceed, then numbers and sends queued writes until the session's window
+    /// is full. Also sends the request that opens or closes the session, if one is needed.
     fn number_writes(&mut self, out: &mut Vec<Action<T>>) {
         while let Some(number) = self.held.front().and_then(|it| it.number)
             && (!self.session.has(number) || self.session.unacknowledged_below(number) == 0)
@@ -377,7 +398,8 @@ impl<T> Clerk<T> {
         }
     }
 
-    /// Ends a call with the error of its last attempt, unless any attempt may have run.
+    /// Fails a call with the error of its latest attempt, or with `Undetermined` if any of its attempts may
+    /// have run.
     fn fail(&mut self, pending: Pending<T>, out: &mut Vec<Action<T>>) {
         let error = if pending.is_in_doubt { CallError::Undetermined } else { pending.error.clone() };
         self.finish(pending, Err(error), out);
@@ -392,7 +414,7 @@ impl<T> Clerk<T> {
         out.push(Action::Done { tag, result });
     }
 
-    /// The request that opens or closes the session has ended.
+    /// Handles the result of the clerk's own request to open or close the session.
     fn end_own_request(
         &mut self,
         deadline: Micros,
@@ -403,13 +425,14 @@ impl<T> Clerk<T> {
             return self.session.opened(Some(id));
         }
         self.session.opened(None);
-        // The writes that were waiting when the request began share its fate, and later ones get a new request.
-        // None of them was sent, so none is undetermined.
+        // No session was opened. Fail the writes that were already queued when the request started; later
+        // writes trigger a new request. The queued writes were never sent, so they must not be reported as
+        // `Undetermined`.
         let error = result.err().filter(|it| *it != CallError::Undetermined).unwrap_or(CallError::TimedOut);
         self.fail_unnumbered(deadline, &error, out);
     }
 
-    /// Ends the waiting writes whose deadline is not after `until`.
+    /// Fails, with `error`, the writes in `unnumbered` whose deadline is at or before `until`.
     fn fail_unnumbered(&mut self, until: Micros, error: &CallError, out: &mut Vec<Action<T>>) {
         for write in mem::take(&mut self.unnumbered) {
             if write.deadline > until {
@@ -456,7 +479,8 @@ impl<T> Clerk<T> {
         self.wake_at = None;
     }
 
-    /// Why the last attempt to open a session has failed. That is why the waiting writes cannot be sent.
+    /// Returns the error of the latest attempt to open the session, if that request is still in progress.
+    /// Writes that time out while they wait for the session report this error.
     fn opening_error(&self) -> Option<CallError> {
         self.sent.values().chain(&self.backing_off).find(|it| it.tag.is_none()).map(|it| it.error.clone())
     }

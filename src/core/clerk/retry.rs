@@ -1,8 +1,9 @@
-//! What follows from the end of an attempt: the result of the call, or another attempt.
+//! The clerk's retry policy. When an attempt ends, this module either finishes the call or schedules another
+//! attempt, and chooses the node for it.
 //!
-//! Exactly-once rests on one rule. A write that is *in doubt*, because some attempt got no clear answer, keeps
-//! its number until it ends. A later refusal does not remove the doubt, because the earlier attempt may still
-//! be on its way to the log.
+//! Exactly-once execution depends on one rule. A write is *in doubt* if one of its attempts got no definite
+//! answer, and such a write keeps its sequence number until the call finishes. A refusal of a later attempt
+//! does not remove the doubt, because the earlier attempt may still be on its way to the log.
 
 use alloc::vec::Vec;
 
@@ -11,14 +12,17 @@ use crate::raft::{ChangeRefused, NodeId};
 use crate::replica::{Outcome, Refused, SessionError};
 use crate::time::Micros;
 
-/// The pause before the third attempt. It doubles with each further one, up to [`MAX_BACKOFF`].
+/// The backoff before the third attempt, in microseconds. The backoff doubles with each further attempt, up to
+/// [`MAX_BACKOFF`].
 const FIRST_BACKOFF: Micros = 5_000;
 
-/// Short beside an election, so that a call hardly outlasts a failover.
+/// The longest backoff between attempts, in microseconds. This is short compared with an election, so that a
+/// call finishes soon after a failover.
 const MAX_BACKOFF: Micros = 80_000;
 
 impl<T> Clerk<T> {
-    /// `outcome` is `None` if the attempt has not reached its node.
+    /// Handles the end of attempt `id`: finishes its call, or schedules a retry. `outcome` is `None` if the
+    /// attempt never reached its node.
     pub(super) fn end_attempt(&mut self, id: AttemptId, outcome: Option<Outcome>, out: &mut Vec<Action<T>>) {
         let Some(mut pending) = self.sent.remove(&id) else { return };
         let may_help = match outcome {
@@ -51,7 +55,7 @@ impl<T> Clerk<T> {
                 return self.finish(pending, Ok(done), out);
             }
         };
-        // The second attempt follows at once: usually the first has just gone to the wrong node.
+        // The second attempt has no backoff, because the first attempt has usually just gone to the wrong node.
         let backoff = match pending.attempts {
             ..=1 => 0,
             attempts => (FIRST_BACKOFF << (attempts - 2).min(16)).min(MAX_BACKOFF),
@@ -67,7 +71,8 @@ impl<T> Clerk<T> {
         }
     }
 
-    /// Chooses the next node after a refusal by `node`. Returns whether another attempt may succeed.
+    /// Chooses the node for the next attempt after `node` has refused a request. Returns whether a retry may
+    /// succeed.
     fn follow_refusal(&mut self, node: NodeId, why: Refused) -> bool {
         match why {
             Refused::NotLeader(leader) => {
@@ -80,7 +85,8 @@ impl<T> Clerk<T> {
                 true
             }
             Refused::Busy | Refused::Transferring | Refused::AfterRefusal => true,
-            // A new leader has to commit an entry first, and a new learner has to connect and catch up.
+            // Retry a membership change whose refusal is temporary: a new leader has to commit an entry first,
+            // and a new learner has to connect and catch up.
             Refused::Change(why) => matches!(
                 why,
                 ChangeRefused::TooEarly
@@ -97,27 +103,30 @@ impl<T> Clerk<T> {
         }
     }
 
-    /// Returns whether another attempt may succeed.
+    /// Handles a session error in the answer to `pending`, and returns whether a retry may succeed.
     fn follow_session_error(&mut self, pending: &mut Pending<T>, why: SessionError) -> bool {
         let (Call::Write(_), Some(number)) = (&pending.call, pending.number) else {
-            // The caller keeps this session, or the clerk could not open its own.
+            // The request is not a write in the clerk's session. Either it belongs to a session that the caller
+            // manages, or the clerk failed to open its own session. The error is final.
             pending.error = CallError::Session(why);
             pending.is_in_doubt &= !pending.error.may_have_run();
             return false;
         };
         match why {
-            // `send` moves the write to the next session, unless it is in doubt.
+            // `send` will move the write to a new session, or fail it if it may already have run.
             SessionError::Expired => self.session.expired(number),
             SessionError::RepliesFull if !pending.is_in_doubt => {
                 self.session.shrink_window(pending.unacknowledged);
-                // The write goes back into the queue without a pause, and waits for the smaller window.
+                // Reset the attempts, so that the write is queued again without a backoff. It then waits until
+                // the smaller window has space for it.
                 self.renumber(pending);
                 pending.attempts = 0;
             }
-            // The attempt has acknowledged all lower numbers, so replies to higher ones fill the session. They
-            // cannot be acknowledged before this number, and a write that is in doubt cannot take another.
+            // This attempt acknowledged all lower sequence numbers, so the session is full of replies to higher
+            // numbers. Those cannot be acknowledged before this write, and a write that may already have run
+            // must not take a new number. A retry cannot help.
             SessionError::RepliesFull => return false,
-            // The window moves on when earlier writes have ended.
+            // A retry can succeed, because the window advances as earlier writes finish.
             SessionError::BeyondWindow => {}
             SessionError::Stale | SessionError::TooMany | SessionError::ReplyDropped => {
                 pending.is_in_doubt = true;
@@ -127,7 +136,7 @@ impl<T> Clerk<T> {
         true
     }
 
-    /// Lets a write wait until all lower numbers have ended.
+    /// Queues `write` in `held`, where it waits until all writes with lower sequence numbers have finished.
     fn hold(&mut self, write: Pending<T>) {
         self.wake_by(write.deadline);
         let position = self.held.partition_point(|it| it.number < write.number);
@@ -140,7 +149,8 @@ impl<T> Clerk<T> {
         }
     }
 
-    /// Moves on to the next node, unless another call has done so since `node` was chosen.
+    /// Makes the next node in the list the target, if `node` still is the target. The check keeps several calls
+    /// that fail at the same node from skipping several nodes.
     fn avoid(&mut self, node: NodeId) {
         if self.config.nodes.get(self.target) == Some(&node) {
             self.target = (self.target + 1) % self.config.nodes.len();

@@ -1,4 +1,5 @@
-//! The clerk's session, and the numbers of its writes.
+//! Tracks the clerk's session: opens and closes it, assigns sequence numbers to writes, and limits the number
+//! of writes in flight (the *window*).
 
 use alloc::collections::VecDeque;
 
@@ -6,14 +7,14 @@ use bytes::Bytes;
 
 use crate::replica::{Request, SessionId};
 
-/// The most writes under way: the default of `node::Config::session_window`. A cluster with a smaller window
-/// refuses the writes beyond it, and the clerk sends them again later.
+/// The maximum number of writes in flight, which equals the default of `node::Config::session_window`. A
+/// cluster with a smaller window refuses the excess writes, and the clerk retries them later.
 const WINDOW: usize = 256;
 
-/// A window that has shrunk grows by one write for every so many that succeed.
+/// The number of successful writes after which a shrunken window grows by one write.
 const GROWTH: usize = 8;
 
-/// The number of a write, and the session in which it counts.
+/// The sequence number of a write, together with the session that it belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Number {
     session: SessionId,
@@ -30,15 +31,18 @@ enum Stage {
 #[derive(Debug)]
 pub(super) struct Session {
     nonce: u128,
-    /// Counts the sessions that have expired, so that the next one has another nonce.
+    /// The number of this clerk's sessions that have expired. This is appended to the nonce, so that each new
+    /// session has a different nonce.
     generation: u64,
     stage: Stage,
-    /// The lowest number whose reply is awaited. Each request acknowledges all numbers below it, and the
-    /// cluster then drops their replies.
+    /// The lowest sequence number whose reply is still awaited. Each request acknowledges all lower numbers,
+    /// which lets the cluster drop their stored replies.
     floor: u64,
-    /// For each number from `floor` on: whether its reply is awaited.
+    /// Whether the reply to each assigned sequence number is still awaited. Element `i` belongs to the number
+    /// `floor + i`.
     awaited: VecDeque<bool>,
-    /// The most writes under way, times [`GROWTH`].
+    /// The current limit on writes in flight, multiplied by [`GROWTH`] so that the limit can grow in fractions
+    /// of a write.
     window: usize,
 }
 
@@ -54,7 +58,7 @@ impl Session {
         }
     }
 
-    /// The request that opens the session, unless it is open or that request is under way.
+    /// Returns the request that opens the session, or `None` if the session is already open or is being opened.
     pub(super) fn open(&mut self) -> Option<Request> {
         (self.stage == Stage::Closed).then(|| {
             self.stage = Stage::Opening;
@@ -63,12 +67,14 @@ impl Session {
         })
     }
 
-    /// That request has ended, with a session or without.
+    /// Records the result of the request that opens or closes the session: the id of the new session, or `None`
+    /// if no session is open.
     pub(super) fn opened(&mut self, id: Option<SessionId>) {
         self.stage = id.map_or(Stage::Closed, Stage::Open);
     }
 
-    /// The request that closes the session, if it is open and no reply is awaited.
+    /// Returns the request that closes the session, or `None` if the session is not open or a reply is still
+    /// awaited.
     pub(super) fn close(&mut self) -> Option<Request> {
         let Stage::Open(session) = self.stage else { return None };
         self.awaited.is_empty().then(|| {
@@ -77,35 +83,38 @@ impl Session {
         })
     }
 
-    /// The cluster has said that the session of `number` has expired.
+    /// Handles the cluster's report that the session of `number` has expired. If that is the current session,
+    /// resets the state so that a new session can be opened.
     pub(super) fn expired(&mut self, number: Number) {
         if self.has(number) {
             *self = Self { generation: self.generation + 1, ..Self::new(self.nonce) };
         }
     }
 
-    /// Whether `number` belongs to the current session.
+    /// Returns whether `number` belongs to the current session.
     pub(super) fn has(&self, number: Number) -> bool {
         self.stage == Stage::Open(number.session)
     }
 
-    /// How many numbers below `number`, which must be of this session, are not acknowledged.
+    /// Returns how many sequence numbers below `number` are not acknowledged yet. `number` must belong to the
+    /// current session.
     pub(super) const fn unacknowledged_below(&self, number: Number) -> usize {
         (number.seq - self.floor) as usize
     }
 
-    /// The replies to `writes` writes have filled the session. Each further write under way would be refused, and
-    /// each refusal takes an entry of the log.
+    /// Shrinks the window to `writes` (at least 1), after the stored replies to that number of writes have
+    /// filled the session. Any further write in flight would be refused, and each refusal costs a log entry.
     pub(super) fn shrink_window(&mut self, writes: usize) {
         self.window = self.window.min(writes.max(1) * GROWTH);
     }
 
-    /// A write has succeeded. Replies may have become shorter, so the window grows back.
+    /// Grows the window a little after a successful write, because replies may have become shorter since the
+    /// window shrank.
     pub(super) fn grow_window(&mut self) {
         self.window = (self.window + 1).min(WINDOW * GROWTH);
     }
 
-    /// The number for another write, if the session is open and its window is not full.
+    /// Assigns the next sequence number. Returns `None` if the session is not open or its window is full.
     pub(super) fn next_number(&mut self) -> Option<Number> {
         let Stage::Open(session) = self.stage else { return None };
         (self.awaited.len() < self.window / GROWTH).then(|| {
@@ -118,7 +127,8 @@ impl Session {
         Request::Once { session, seq, ack: self.floor, command }
     }
 
-    /// The reply to `number` is no longer awaited. The number is never used again.
+    /// Stops waiting for the reply to `number`, so that later requests can acknowledge it. The number is never
+    /// reused.
     pub(super) fn release(&mut self, number: Number) {
         if !self.has(number) {
             return;

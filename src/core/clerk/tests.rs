@@ -1,4 +1,5 @@
-//! The clerk alone, with the test as its cluster. `node/testing/tests.rs` runs it against real nodes.
+//! Tests of the clerk in isolation: each test supplies the cluster's answers by hand. `node/testing/tests.rs`
+//! tests the clerk against real nodes.
 
 use super::*;
 use crate::planted::assert_fails;
@@ -11,7 +12,8 @@ fn clerk() -> Clerk {
     Clerk::new(Config::new([1, 2, 3].map(NodeId), 42))
 }
 
-/// A clerk whose first write has been answered, so that the next attempt is 3 and the next number is 2.
+/// Returns a clerk that has opened its session and finished one write. Its next attempt has id 3, and its next
+/// write gets sequence number 2.
 fn opened() -> Clerk {
     let mut clerk = clerk();
     write(&mut clerk, 0);
@@ -36,7 +38,7 @@ fn wake(clerk: &mut Clerk) -> Vec<Action<u64>> {
     clerk.step(clerk.wake_at.expect("a timer is set"), Event::Wake)
 }
 
-/// The node, session, number and acknowledgement of each write among the actions.
+/// Returns `(node, session, seq, ack)` for each write that `actions` sends.
 fn writes(actions: &[Action<u64>]) -> Vec<(u64, u64, u64, u64)> {
     let numbers = |action: &Action<u64>| match *action {
         Action::Send { to, request: Request::Once { session, seq, ack, .. }, .. } => {
@@ -52,7 +54,7 @@ fn failed(tag: u64, error: CallError) -> Action<u64> {
 }
 
 #[test]
-fn a_write_acknowledges_only_the_numbers_below_the_lowest_awaited_one() {
+fn write_acknowledges_only_sequence_numbers_below_the_oldest_unanswered_write() {
     let mut clerk = opened();
     assert_eq!(writes(&write(&mut clerk, 1)), [(1, SESSION, 2, 2)]);
     assert_eq!(writes(&write(&mut clerk, 2)), [(1, SESSION, 3, 2)]);
@@ -63,7 +65,7 @@ fn a_write_acknowledges_only_the_numbers_below_the_lowest_awaited_one() {
 }
 
 #[test]
-fn writes_beyond_the_window_wait_for_the_oldest() {
+fn writes_beyond_the_session_window_wait_until_the_oldest_write_is_answered() {
     let mut clerk = opened();
     let sent: usize = (0..300).map(|tag| writes(&write(&mut clerk, tag)).len()).sum();
     assert_eq!(sent, 256);
@@ -72,7 +74,7 @@ fn writes_beyond_the_window_wait_for_the_oldest() {
 }
 
 #[test]
-fn the_clerk_follows_a_redirect_and_leaves_a_silent_node() {
+fn clerk_follows_a_redirect_and_tries_the_next_node_after_a_timeout() {
     let mut clerk = opened();
     write(&mut clerk, 1);
     let redirected = answer(&mut clerk, 3, Outcome::Refused(Refused::NotLeader(NodeId(3))));
@@ -82,7 +84,7 @@ fn the_clerk_follows_a_redirect_and_leaves_a_silent_node() {
 }
 
 #[test]
-fn a_refusal_after_a_lost_answer_is_no_proof_that_the_write_has_not_run() {
+fn write_that_is_refused_after_a_lost_answer_fails_as_undetermined() {
     let refuse = |clerk: &mut Clerk, attempt| answer(clerk, attempt, Outcome::Refused(Refused::DiskFull));
     let mut clerk = opened();
     write(&mut clerk, 1);
@@ -93,7 +95,7 @@ fn a_refusal_after_a_lost_answer_is_no_proof_that_the_write_has_not_run() {
 }
 
 #[test]
-fn only_writes_that_have_certainly_not_run_move_to_the_next_session() {
+fn after_session_expiry_only_writes_that_never_ran_are_retried() {
     let expired = Outcome::Session(SessionError::Expired);
     let mut clerk = opened();
     write(&mut clerk, 1);
@@ -106,7 +108,7 @@ fn only_writes_that_have_certainly_not_run_move_to_the_next_session() {
 }
 
 #[test]
-fn a_write_that_later_replies_have_locked_out_takes_a_new_number_unless_it_is_in_doubt() {
+fn write_refused_by_a_full_session_is_renumbered_unless_it_may_have_run() {
     let full = Outcome::Session(SessionError::RepliesFull);
     let mut clerk = opened();
     write(&mut clerk, 1);
@@ -118,7 +120,7 @@ fn a_write_that_later_replies_have_locked_out_takes_a_new_number_unless_it_is_in
 }
 
 #[test]
-fn a_write_in_doubt_that_a_full_session_refuses_waits_for_lower_numbers_and_is_not_overtaken() {
+fn retry_refused_by_a_full_session_waits_for_older_writes_and_blocks_newer_writes() {
     let mut clerk = opened();
     write(&mut clerk, 1);
     write(&mut clerk, 2);
@@ -129,7 +131,7 @@ fn a_write_in_doubt_that_a_full_session_refuses_waits_for_lower_numbers_and_is_n
 }
 
 #[test]
-fn a_request_that_is_not_safe_to_repeat_is_sent_once() {
+fn non_idempotent_request_is_not_retried_after_a_lost_answer() {
     let removal = Request::Reconfigure(Change::one(MemberChange::Remove(NodeId(3))));
     for request in [Request::Write("w".into()), removal] {
         let mut clerk = clerk();
@@ -139,7 +141,7 @@ fn a_request_that_is_not_safe_to_repeat_is_sent_once() {
 }
 
 #[test]
-fn a_call_that_was_never_sent_fails_as_not_done_with_the_last_reason() {
+fn write_that_times_out_waiting_for_a_session_reports_the_last_refusal() {
     let mut clerk = clerk();
     let mut actions = VecDeque::from(write(&mut clerk, 1));
     let done = loop {
@@ -159,7 +161,7 @@ fn a_call_that_was_never_sent_fails_as_not_done_with_the_last_reason() {
 }
 
 #[test]
-fn a_late_write_keeps_its_own_timeout_while_the_session_cannot_be_opened() {
+fn each_write_keeps_its_own_deadline_while_the_session_cannot_be_opened() {
     let mut clerk = clerk();
     write(&mut clerk, 1);
     clerk.step(9_000_000, Event::Call { tag: 2, call: Call::Write("w".into()) });
@@ -174,7 +176,7 @@ fn a_late_write_keeps_its_own_timeout_while_the_session_cannot_be_opened() {
 }
 
 #[test]
-fn calls_beyond_the_budget_are_refused_before_they_are_sent() {
+fn calls_beyond_max_calls_or_max_bytes_are_refused_without_being_sent() {
     let mut clerk = Clerk::new(Config { max_calls: 2, max_bytes: 10, ..Config::new([NodeId(1)], 42) });
     let mut read =
         |query: &'static str| clerk.step(0, Event::Call { tag: 1, call: Call::Read(query.into()) });
@@ -203,13 +205,13 @@ fn a_closed_clerk_waits_for_its_writes_and_then_closes_the_session() {
 }
 
 #[test]
-fn the_tests_fail_without_their_guards() {
+fn clerk_tests_fail_when_the_planted_bugs_are_enabled() {
     assert_fails(
         "clerk-forgets-its-doubt",
-        a_refusal_after_a_lost_answer_is_no_proof_that_the_write_has_not_run,
+        write_that_is_refused_after_a_lost_answer_fails_as_undetermined,
     );
     assert_fails(
         "clerk-repeats-in-a-new-session",
-        only_writes_that_have_certainly_not_run_move_to_the_next_session,
+        after_session_expiry_only_writes_that_never_ran_are_retried,
     );
 }

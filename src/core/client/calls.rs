@@ -1,4 +1,5 @@
-//! The pending calls of a clerk, and their sequence numbers in its session.
+//! Stores the pending calls of a clerk, assigns sequence numbers to the writes in its session, and encodes
+//! calls as RESP requests.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -9,23 +10,23 @@ use super::{CallId, CallKind};
 use crate::codec::resp::write;
 use crate::time::Micros;
 
-/// How far sequence numbers may run ahead of the acknowledged ones: the servers' window.
+/// The maximum number of unacknowledged sequence numbers. Matches the servers' default session window.
 const WINDOW: u64 = 256;
 
-/// A pending call.
+/// A command that the caller has submitted and that has not finished yet.
 #[derive(Debug)]
 pub(super) struct Call {
     pub(super) kind: CallKind,
-    /// The number of arguments.
+    /// The number of bulk strings in `body`, including the command's name.
     count: usize,
     /// The arguments, encoded as bulk strings.
     body: Vec<u8>,
     pub(super) deadline: Micros,
-    /// Its sequence number in the session, set when it is first sent.
+    /// The call's sequence number in the session, assigned when the call is first sent.
     seq: Option<u64>,
-    /// Whether its reply is expected on the open connection.
+    /// Whether the call has been sent on the current connection and is waiting for its reply.
     pub(super) is_sent: bool,
-    /// How many times it was sent and may have run.
+    /// The number of attempts of this call that got no definite reply, and therefore may have run.
     pub(super) uncertain: u32,
 }
 
@@ -34,7 +35,7 @@ pub(super) struct Call {
 pub(super) struct Calls {
     calls: BTreeMap<CallId, Call>,
     next_call: CallId,
-    /// The last sequence number that was used.
+    /// The highest sequence number assigned so far in the current session.
     last_seq: u64,
 }
 
@@ -49,6 +50,7 @@ impl Calls {
         self.next_call
     }
 
+    /// Allocates a call id without storing a call. Used for calls that are refused immediately.
     pub(super) fn skip(&mut self) -> CallId {
         self.next_call += 1;
         self.next_call
@@ -58,7 +60,7 @@ impl Calls {
         self.calls.get_mut(&id)
     }
 
-    /// The sequence number of a call in the session.
+    /// Returns the sequence number of call `id`, or `None` if the call has none or is not pending.
     pub(super) fn seq(&self, id: CallId) -> Option<u64> {
         self.calls.get(&id)?.seq
     }
@@ -75,42 +77,43 @@ impl Calls {
         self.calls.is_empty()
     }
 
-    /// The earliest deadline.
+    /// Returns the earliest deadline of all pending calls.
     pub(super) fn deadline(&self) -> Option<Micros> {
         self.calls.values().map(|call| call.deadline).min()
     }
 
-    /// The calls whose deadline has passed.
+    /// Returns the ids of the calls whose deadline has passed.
     pub(super) fn late(&self, now: Micros) -> Vec<CallId> {
         self.ids(|call| call.deadline <= now)
     }
 
-    /// The calls that satisfy `fits`, in order.
+    /// Returns the ids of the calls that satisfy the predicate `fits`, oldest first.
     pub(super) fn ids(&self, fits: impl Fn(&Call) -> bool) -> Vec<CallId> {
         self.calls.iter().filter(|(_, call)| fits(call)).map(|(&id, _)| id).collect()
     }
 
-    /// Whether a write is waiting for a session.
+    /// Returns whether any pending call is a write, and therefore needs a session.
     pub(super) fn want_session(&self) -> bool {
         self.calls.values().any(|call| call.kind == CallKind::Write)
     }
 
-    /// Whether a call has a sequence number of the session.
+    /// Returns whether any pending call holds a sequence number in the current session.
     pub(super) fn use_session(&self) -> bool {
         self.calls.values().any(|call| call.seq.is_some())
     }
 
-    /// Starts the numbering again for a new session.
+    /// Restarts the sequence numbers at 1 for a new session.
     pub(super) fn begin_session(&mut self) {
         self.last_seq = 0;
     }
 
-    /// The lowest sequence number whose reply is still expected.
+    /// Returns the lowest sequence number whose reply is still expected, or the next unused number if no reply
+    /// is expected.
     fn ack(&self) -> u64 {
         self.calls.values().filter_map(|call| call.seq).min().unwrap_or(self.last_seq + 1)
     }
 
-    /// Encodes a call without a session, and marks it as sent.
+    /// Encodes call `id` as a plain command, without the `ONCE` prefix, and marks it as sent.
     pub(super) fn plain(&mut self, id: CallId) -> Option<Bytes> {
         let call = self.calls.get_mut(&id)?;
         let mut bytes = Vec::with_capacity(call.body.len() + 16);
@@ -121,8 +124,8 @@ impl Calls {
         Some(bytes.into())
     }
 
-    /// Encodes a write of the session, and marks it as sent. `None` if its number is beyond the
-    /// window.
+    /// Encodes write `id` as `ONCE session seq ack …`, and marks it as sent. Returns `None` if its sequence
+    /// number would be beyond the session window.
     pub(super) fn once(&mut self, id: CallId, session: u64) -> Option<Bytes> {
         let known = self.calls.get(&id)?.seq;
         let next = if planted!("number-is-reused") { self.ack() } else { self.last_seq + 1 };
@@ -146,8 +149,9 @@ impl Calls {
         Some(bytes.into())
     }
 
-    /// Ends the session after the reply to `told_by` said that it has expired. Returns the calls
-    /// that may have run, which the caller must end. The others get numbers in the next session.
+    /// Takes the sequence numbers away from all calls, after the reply to call `told_by` has reported that the
+    /// session expired. Returns the calls that may have run, which the caller must fail. The other calls get
+    /// new numbers in the next session.
     pub(super) fn end_session(&mut self, told_by: CallId) -> Vec<CallId> {
         let ended = self.ids(|call| call.seq.is_some());
         let mut uncertain = Vec::new();
@@ -173,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_stays_and_the_acknowledged_ones_move_on() {
+    fn retry_keeps_its_sequence_number_while_the_ack_advances() {
         let mut calls = Calls::default();
         let ids: Vec<_> = (0..3).map(|_| calls.add(CallKind::Write, &["INCR", "n"], 9)).collect();
         assert_eq!(numbers(calls.once(ids[0], 70)), [70, 1, 1]);
@@ -189,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_sent_beyond_the_window() {
+    fn writes_beyond_the_session_window_are_not_sent() {
         let mut calls = Calls::default();
         let ids: Vec<_> = (0..300).map(|_| calls.add(CallKind::Write, &["INCR", "n"], 9)).collect();
         let sent = ids.iter().filter(|&&id| calls.once(id, 1).is_some()).count();

@@ -1,4 +1,6 @@
-//! The steps of a clerk: connect, open a session, send, interpret replies, retry.
+//! The state machine of the RESP clerk. It connects to a member, opens a session, sends the pending calls, and
+//! decides from each reply whether to finish the call or to retry it. The clerk has at most one connection at a
+//! time.
 
 use alloc::collections::VecDeque;
 use alloc::format;
@@ -14,10 +16,11 @@ use crate::codec::input::Input;
 use crate::codec::resp::{ReplyParser, Value, write};
 use crate::time::Micros;
 
-/// Bytes that are read at a time.
+/// The allocation size of a connection's input buffer, in bytes.
 const CHUNK: usize = 16 * 1024;
 
-/// A longer reply has no timeout while its bytes keep arriving.
+/// Once more than this number of bytes of a reply are buffered, each arrival of more bytes restarts the reply
+/// timeout.
 const LONG_REPLY: usize = 16 << 20;
 
 /// A connection that is open or is being opened.
@@ -25,13 +28,14 @@ const LONG_REPLY: usize = 16 << 20;
 struct Link {
     id: LinkId,
     is_open: bool,
-    /// When it was requested.
+    /// The time at which the clerk asked the driver to connect.
     since: Micros,
     input: Input,
     parser: ReplyParser,
-    /// What was sent and is not answered yet, with the time of sending.
+    /// The requests that are still waiting for a reply, oldest first, each with the time at which it was sent.
     expected: VecDeque<(Expected, Micros)>,
-    /// Nothing more is sent. Once all replies have arrived, the clerk connects to another endpoint.
+    /// Whether the clerk has decided to switch endpoints. It sends nothing more on this connection, and closes
+    /// it once all outstanding replies have arrived.
     is_leaving: bool,
 }
 
@@ -48,28 +52,29 @@ enum Session {
     Open(u64),
 }
 
-/// What a reply means for the call.
+/// The classification of a reply, which decides whether and where its call is retried.
 #[derive(Debug, PartialEq, Eq)]
 enum Verdict {
     Done,
     /// The command failed, and would fail again.
     Failed,
-    /// Not done, and retrying does not help before an operator acts.
+    /// The command did not run, and a retry will not help until an operator intervenes (a full disk, or denied
+    /// access).
     Refused,
-    /// Not done. This endpoint is the leader.
+    /// The command did not run. Retry at the given endpoint, which is the leader.
     Moved(String),
-    /// Not done. Retry at another endpoint after a pause.
+    /// The command did not run. Retry at another endpoint after a backoff.
     Elsewhere,
-    /// Not done. Retry at the same endpoint after a pause.
+    /// The command did not run. Retry at the same endpoint after a backoff.
     Again,
-    /// It may have run. It is sent again if that is safe.
+    /// The command may have run. It is retried only if it is a read or runs within a session.
     Unknown,
-    /// It may have run, and sending it again would give no answer.
+    /// The command may have run, but the session does not have its reply any more, so a retry is pointless.
     Stale,
     SessionExpired,
 }
 
-/// A client of a cluster. See [the module](super).
+/// A client that sends Redis commands to a cluster, follows redirects and retries. See [the module](super).
 #[derive(Debug)]
 pub struct Clerk {
     config: Config,
@@ -79,17 +84,18 @@ pub struct Clerk {
     next_link: LinkId,
     session: Session,
     lacks_session: bool,
-    /// How many sessions have ended. Each one has its own nonce.
+    /// The number of sessions that have ended. This is part of the nonce, so that each session has a different
+    /// nonce.
     sessions: u64,
-    /// When the session was last used.
+    /// The time at which the session was opened or last used for a write.
     used_at: Micros,
-    /// Until then, nothing is sent and no connection is opened.
+    /// The end of the current backoff. Before this time, the clerk sends nothing and opens no connection.
     paused_until: Micros,
     wake: Option<Micros>,
 }
 
 impl Clerk {
-    /// Creates a clerk. It does nothing before the first call.
+    /// Creates a clerk. The clerk does not connect until the first call is made.
     pub fn new(config: Config) -> Self {
         let seed = (config.seed ^ (config.seed >> 64)) as u64;
         let backoff = (config.backoff_min, config.backoff_max);
@@ -108,8 +114,8 @@ impl Clerk {
         }
     }
 
-    /// Starts a call of the command `arguments`, whose first element is its name. Returns the id
-    /// that its [`Action::Done`] will carry. The call ends at the latest at the first `Wake` after
+    /// Starts a call. `arguments` holds the command's name, followed by its arguments. Returns the id that the
+    /// call's [`Action::Done`] will carry. The call finishes no later than the first `Wake` after
     /// [`Config::call_timeout`].
     pub fn call(
         &mut self,
@@ -135,8 +141,7 @@ impl Clerk {
         call
     }
 
-    /// Handles one event at the time `now` of the monotonic clock, and appends the resulting
-    /// actions to `out`.
+    /// Handles one event and appends the resulting actions to `out`. `now` is the time of a monotonic clock.
     pub fn step(&mut self, now: Micros, event: Event, out: &mut Vec<Action>) {
         match event {
             Event::Connected { link } => {
@@ -150,14 +155,15 @@ impl Clerk {
                     self.lose_link(now, out);
                 }
             }
-            // The driver may have taken its timer down: it is told again.
+            // The driver may have cleared its timer. Forget the wake-up time, so that `advance` requests it
+            // again.
             Event::Wake => self.wake = None,
         }
         self.advance(now, out);
     }
 
-    /// Closes the session if one is open and has no pending write. This is a call like any other;
-    /// its result can be ignored. A later write opens a new session.
+    /// Closes the session, if one is open and none of its writes is pending. Returns the id of the
+    /// `SESSION CLOSE` call, whose result can be ignored. A later write opens a new session.
     pub fn close_session(&mut self, now: Micros, out: &mut Vec<Action>) -> Option<CallId> {
         let Session::Open(session) = self.session else { return None };
         if self.calls.use_session() {
@@ -174,9 +180,9 @@ impl Clerk {
         self.calls.begin_session();
     }
 
-    /// The id of the open session. Close it before the process exits, by
-    /// [`close_session`](Self::close_session) or by sending `SESSION CLOSE` as a
-    /// [`CallKind::Read`]. Otherwise it uses one of the cluster's sessions until it expires.
+    /// Returns the id of the open session. Close the session before the process exits, with
+    /// [`close_session`](Self::close_session) or by sending `SESSION CLOSE` as a [`CallKind::Read`]. Otherwise
+    /// it counts against the cluster's session limit until it expires.
     pub fn session(&self) -> Option<u64> {
         match self.session {
             Session::Open(id) => Some(id),
@@ -184,13 +190,13 @@ impl Clerk {
         }
     }
 
-    /// The session and the sequence number under which a pending call was last sent. They identify
-    /// it in the log.
+    /// Returns the session id and the sequence number with which a pending call was last sent. This pair
+    /// identifies the call in the log.
     pub fn name_of(&self, call: CallId) -> Option<(u64, u64)> {
         Some((self.session()?, self.calls.seq(call)?))
     }
 
-    /// The number of pending calls.
+    /// Returns the number of pending calls.
     pub fn calls(&self) -> usize {
         self.calls.len()
     }
@@ -222,13 +228,15 @@ impl Clerk {
             match current.expected.pop_front() {
                 Some((Expected::Session, _)) => self.on_session_reply(now, &reply, out),
                 Some((Expected::Call(call), _)) => self.on_call_reply(now, call, reply, out),
-                // A reply to nothing: this is no server of ours.
+                // A reply arrived although no request is outstanding, so the peer is not a working Quorate
+                // server.
                 None => return self.drop_link(now, out),
             }
         }
     }
 
-    /// Whether the last attempt to open a session has found all taken. That explains why writes time out.
+    /// Returns whether the latest attempt to open a session failed because the cluster's session limit was
+    /// reached. Callers can use this to explain why writes time out.
     pub fn lacks_session(&self) -> bool {
         self.lacks_session
     }
@@ -252,15 +260,16 @@ impl Clerk {
                 }
                 self.leave(now, None);
             }
-            // The nonce makes opening a session something that may be done again.
+            // Retry after a backoff. This is safe, because `SESSION OPEN` with the same nonce is idempotent.
             _ => self.pause(now),
         }
     }
 
     fn on_call_reply(&mut self, now: Micros, id: CallId, reply: Value, out: &mut Vec<Action>) {
         let Some(call) = self.calls.get(id) else {
-            // It was given up at its deadline. What the reply says of the server counts all the same: a member that is cut
-            // off may take longer to say so than calls wait.
+            // The call has already timed out, but a redirect or `CLUSTERDOWN` in its reply must still be acted
+            // on. A partitioned member may take longer than the call timeout to report its state, and the clerk
+            // would otherwise keep using that member forever.
             return match judge(&reply) {
                 Verdict::Moved(endpoint) => self.leave(now, Some(&endpoint)),
                 Verdict::Elsewhere => self.leave(now, None),
@@ -280,7 +289,8 @@ impl Clerk {
                 self.endpoints.succeeded();
                 self.done(id, Ok(reply), out);
             }
-            // This sending was not done; an earlier one may be, and only the log can tell.
+            // This attempt did not run, but an earlier attempt may have. Keep retrying, because only a retry
+            // that reaches the log can tell whether the write has run.
             Verdict::Refused if is_write && call.uncertain > 0 => self.pause(now),
             Verdict::Failed | Verdict::Refused => {
                 let text = match reply {
@@ -292,7 +302,8 @@ impl Clerk {
             }
             Verdict::Moved(endpoint) => self.leave(now, Some(&endpoint)),
             Verdict::Elsewhere => self.leave(now, None),
-            // It may be cut off from the leader, and not know better for ever.
+            // After repeated failures, switch endpoints. This member may be partitioned from the leader, and
+            // could answer `TRYAGAIN` forever.
             Verdict::Again if self.endpoints.fails_on() => self.leave(now, None),
             Verdict::Again => self.pause(now),
             Verdict::Unknown if is_write && !self.config.session => {
@@ -307,7 +318,8 @@ impl Clerk {
         }
     }
 
-    /// Ends the session. It can no longer be found out whether its pending writes have run.
+    /// Abandons the expired session. Its writes that may have run fail as `Undetermined`, because their outcome
+    /// can no longer be found out.
     fn end_session(&mut self, told_by: CallId, out: &mut Vec<Action>) {
         for id in self.calls.end_session(told_by) {
             self.done(id, Err(ClerkError::Undetermined), out);
@@ -321,8 +333,8 @@ impl Clerk {
         }
     }
 
-    /// Stops sending on this connection. Once all replies have arrived, connects to `endpoint`, or
-    /// to the next one after a pause.
+    /// Stops sending on the current connection. Once all outstanding replies have arrived, the clerk connects
+    /// to `endpoint`, or to the next endpoint after a backoff if `endpoint` is `None`.
     fn leave(&mut self, now: Micros, endpoint: Option<&str>) {
         match endpoint {
             Some(endpoint) if self.endpoints.prefer(endpoint) => {}
@@ -333,8 +345,10 @@ impl Clerk {
         }
     }
 
+    /// Starts a backoff, during which the clerk sends nothing.
     fn pause(&mut self, now: Micros) {
-        // Several replies of one moment are one failure.
+        // Failures during a backoff do not extend it, so that a batch of pipelined errors counts as one
+        // failure.
         if self.paused_until <= now {
             self.paused_until = now.saturating_add(self.endpoints.failed());
         }
@@ -365,7 +379,8 @@ impl Clerk {
         self.pause(now);
     }
 
-    /// Does everything that can be done at `now`.
+    /// Does all work that is due at `now`: fails calls that have timed out, connects, sends waiting calls, and
+    /// sets the next timer.
     fn advance(&mut self, now: Micros, out: &mut Vec<Action>) {
         self.end_late_calls(now, out);
         self.check_link(now, out);
@@ -402,7 +417,8 @@ impl Clerk {
         }
     }
 
-    /// When the clerk gives up on the connection.
+    /// Returns the time at which the connection times out, either while it is opening or while it waits for a
+    /// reply.
     fn link_deadline(&self) -> Option<Micros> {
         let link = self.link.as_ref()?;
         if !link.is_open {
@@ -430,7 +446,7 @@ impl Clerk {
         out.push(Action::Connect { link: id, endpoint });
     }
 
-    /// Sends the waiting calls. If they need a session, it is opened first.
+    /// Sends the waiting calls. If a write needs a session and none is open, sends `SESSION OPEN` first.
     fn send(&mut self, now: Micros, out: &mut Vec<Action>) {
         let is_old = self.used_at.saturating_add(self.config.session_idle) <= now;
         if is_old && matches!(self.session, Session::Open(_)) && !self.calls.use_session() {
@@ -462,7 +478,8 @@ impl Clerk {
         }
     }
 
-    /// The next time at which the clerk has to act without an event from outside.
+    /// Returns the time of the next timer: the earliest call deadline, connection timeout or end of the
+    /// backoff. Returns `None` if no call is pending.
     fn next_wake(&self, now: Micros) -> Option<Micros> {
         let calls = self.calls.deadline()?;
         let pause = (self.paused_until > now).then_some(self.paused_until);
@@ -470,13 +487,13 @@ impl Clerk {
     }
 }
 
-/// Interprets the reply to a call.
+/// Classifies a reply by its error code.
 fn judge(reply: &Value) -> Verdict {
     let Value::Error(text) = reply else { return Verdict::Done };
-    let mut argv = text.split(|&b| b == b' ');
-    match argv.next().unwrap_or_default() {
+    let mut words = text.split(|&b| b == b' ');
+    match words.next().unwrap_or_default() {
         b"MOVED" | b"ASK" => {
-            let endpoint = argv.nth(1).and_then(|arg| core::str::from_utf8(arg).ok());
+            let endpoint = words.nth(1).and_then(|arg| core::str::from_utf8(arg).ok());
             let endpoint = endpoint.filter(|endpoint| endpoint.contains(':'));
             endpoint.map_or(Verdict::Elsewhere, |endpoint| Verdict::Moved(bracketed(endpoint)))
         }
@@ -492,15 +509,16 @@ fn judge(reply: &Value) -> Verdict {
     }
 }
 
-/// Whether the server refuses the connection or its user, so that no retry helps.
+/// Returns whether the error `text` means that the server rejects the connection or its user, so that retrying
+/// cannot help.
 fn is_denial(text: &[u8]) -> bool {
     ["DENIED ", "NOAUTH ", "NOPERM ", "WRONGPASS ", "ERR this port speaks "]
         .iter()
         .any(|start| text.starts_with(start.as_bytes()))
 }
 
-/// Adds the brackets of an IPv6 host, which servers leave out, so that the endpoint has the form of
-/// the settings.
+/// Puts an IPv6 host in brackets, so that `::1:6379` becomes `[::1]:6379`. Servers omit the brackets in
+/// redirects, but configured endpoints have them.
 fn bracketed(endpoint: &str) -> String {
     match endpoint.rsplit_once(':') {
         Some((host, port)) if host.contains(':') && !host.starts_with('[') => format!("[{host}]:{port}"),

@@ -1,4 +1,5 @@
-//! Selects the endpoint to connect to, and the pause before that.
+//! Chooses the endpoint that a clerk connects to next, and computes the backoff between attempts. Endpoints are
+//! tried round-robin in a shuffled order, and the target of a redirect is tried first.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -6,23 +7,24 @@ use alloc::vec::Vec;
 use crate::rng::Rng;
 use crate::time::Micros;
 
-/// Redirects that are followed without a pause. Members may disagree for a moment after an
-/// election.
+/// The number of consecutive redirects that are followed without a backoff. Just after an election, members may
+/// disagree about the leader and redirect in a circle.
 const MAX_REDIRECTS: u32 = 3;
 
-/// After this many requests to retry, the clerk connects to another member.
+/// The number of consecutive failures after which a further "try again" reply makes the clerk connect to
+/// another member.
 const MAX_REFUSALS: u32 = 4;
 
-/// The endpoints in random order, and the pause between attempts.
+/// The known endpoints in shuffled order, and the state of the exponential backoff.
 #[derive(Debug)]
 pub(super) struct Endpoints {
     known: Vec<String>,
     next: usize,
-    /// The target of a redirect. It is tried once, before all others.
+    /// The target of the latest redirect, which is tried once before all other endpoints.
     preferred: Option<String>,
     rng: Rng,
     failures: u32,
-    /// Redirects since the last success.
+    /// The number of redirects since the last success.
     redirects: u32,
     backoff: (Micros, Micros),
 }
@@ -40,10 +42,10 @@ impl Endpoints {
         self.known.is_empty()
     }
 
-    /// The endpoint to connect to next.
+    /// Returns the endpoint to connect to next, or `None` if there are no endpoints.
     pub(super) fn pick(&mut self) -> Option<String> {
         if let Some(preferred) = self.preferred.take() {
-            // If it fails the search goes on behind it.
+            // If the preferred endpoint fails, continue with the endpoint that follows it in the list.
             if let Some(at) = self.known.iter().position(|known| *known == preferred) {
                 self.next = at + 1;
             }
@@ -54,27 +56,28 @@ impl Endpoints {
         self.known.get(at).cloned()
     }
 
-    /// Records a redirect to the leader. Returns `false` after too many redirects in a row: then a
-    /// pause is better.
+    /// Records a redirect to `endpoint`, which will be tried next. Returns `false` after too many consecutive
+    /// redirects, in which case the caller should back off first.
     pub(super) fn prefer(&mut self, endpoint: &str) -> bool {
         self.preferred = Some(endpoint.into());
         self.redirects = self.redirects.saturating_add(1);
         self.redirects <= MAX_REDIRECTS
     }
 
-    /// Records a success.
+    /// Records a success, which resets the backoff and the redirect count.
     pub(super) fn succeeded(&mut self) {
         self.failures = 0;
         self.redirects = 0;
     }
 
-    /// Whether so many attempts failed that another endpoint should be tried.
+    /// Returns whether at least `MAX_REFUSALS` attempts in a row have failed, so that another endpoint should
+    /// be tried.
     pub(super) fn fails_on(&self) -> bool {
         self.failures >= MAX_REFUSALS
     }
 
-    /// Records a failure, and returns how long to pause. Half of the pause is random, so that
-    /// clerks do not all return at once.
+    /// Records a failure and returns the backoff. Random jitter shortens the backoff by up to half, so that
+    /// clerks do not all retry at the same moment.
     pub(super) fn failed(&mut self) -> Micros {
         let (least, most) = self.backoff;
         let whole = least.saturating_mul(1 << self.failures.min(20)).min(most);
@@ -92,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn all_are_tried_in_a_drawn_order_and_a_redirect_comes_first() {
+    fn endpoints_are_tried_in_shuffled_order_and_a_redirect_target_comes_first() {
         let mut e = endpoints(3);
         let round: Vec<String> = (0..3).filter_map(|_| e.pick()).collect();
         let mut sorted = round.clone();

@@ -1,35 +1,43 @@
-//! The clerk: a client that finds the leader, retries, and runs each write exactly once. It is a
-//! state machine over RESP bytes, without I/O. The command line, the simulator and the tests use
-//! the same one.
+//! A client for the Redis protocol that finds the leader, retries, and runs each write exactly once. This
+//! client is called the *clerk*. It is a state machine that consumes and produces RESP bytes, and does no I/O
+//! itself. The command line, the simulator and the tests all use it.
 //!
 //! ```text
 //!  call ──► waiting ──► sent ──► reply ──► Done(Ok)
 //!              ▲          │
-//!              │          ├─ MOVED, CLUSTERDOWN, TRYAGAIN: not done ──► pause, choose an endpoint, send again
+//!              │          ├─ MOVED, CLUSTERDOWN, TRYAGAIN: not done ──► back off, choose an endpoint, send again
 //!              │          ├─ connection lost, UNDETERMINED ──► read, or write of a session: send again
 //!              └──────────┘                                    write without a session:   Done(Err(Undetermined))
 //! ```
 //!
 //! # Exactly once
 //!
-//! With [`Config::session`], every write is sent as `ONCE session seq ack …`. A write gets its
-//! sequence number when it is first sent, and keeps it for every retry. The state machine runs it
-//! the first time, and returns the same reply for every repetition. `ack` is the lowest number
-//! whose reply the client still expects, so that the servers can discard older replies. A write
-//! that has reached its deadline is not expected any more: if it has not run before a later write
-//! does, it never runs.
+//! With [`Config::session`], every write is sent as `ONCE session seq ack …`. A write gets its sequence number
+//! `seq` when it is first sent, and keeps it for every retry. The state machine runs the write the first time,
+//! and returns the same reply for every repetition. `ack` is the lowest sequence number whose reply the client
+//! still expects, so that the servers can discard older replies. The client stops expecting a reply once the
+//! write has reached its deadline. If such a write has not run by the time a later write does, it never runs.
 //!
-//! If the session has expired, it cannot be found out whether a write that was sent has run. Such a
-//! write ends with [`ClerkError::Undetermined`] and is *never* sent in another session. Writes that
-//! were not sent, or were refused each time, get numbers in the next session.
+//! If the session has expired, there is no way to find out whether a write that was sent has run. Such a write
+//! fails with [`ClerkError::Undetermined`] and is *never* sent in another session. Writes that were not sent,
+//! or were refused each time, get new sequence numbers in the next session.
 //!
-//! The number of sessions is limited. Close the session with [`Clerk::close_session`] when you no
+//! The number of sessions in a cluster is limited. Close the session with [`Clerk::close_session`] when you no
 //! longer need the clerk.
 //!
 //! # Order
 //!
-//! Calls that are pending together are concurrent. They are sent in the order of the calls, but one
-//! that is refused is sent again after the others. If the order matters, wait for each result.
+//! Calls that are pending at the same time are concurrent. They are sent in the order in which they were made,
+//! but a refused call is sent again after the others. If the order matters, wait for each result before you
+//! make the next call.
+//!
+//! # The files
+//!
+//! * `mod.rs` defines the configuration, events, actions and errors.
+//! * `clerk.rs` has the state machine, which connects, opens the session, sends calls and interprets replies.
+//! * `calls.rs` stores the pending calls and assigns their sequence numbers.
+//! * `endpoints.rs` chooses the endpoint to connect to and computes the backoff.
+//! * `tests.rs` tests the clerk against scripted servers.
 
 mod calls;
 mod clerk;
@@ -57,40 +65,38 @@ pub type LinkId = u64;
 /// Settings of a clerk. All times are in microseconds.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// The known members as `host:port`, in any order. `seed` decides in which order they are
-    /// tried.
+    /// The addresses of the known members as `host:port`, in any order. The clerk shuffles them with `seed`.
     pub endpoints: Vec<String>,
-    /// A random number. Sessions are named after it, so every clerk needs its own, and so does a
-    /// process after a restart.
+    /// A random number from which session nonces are derived. Every clerk needs a different seed, including the
+    /// clerk of a restarted process.
     pub seed: u128,
-    /// Whether writes are sent in a session, which runs each exactly once.
+    /// Whether writes are sent within a session, which makes each write run exactly once.
     pub session: bool,
-    /// After this time without a write, the clerk opens a new session, because the old one may have
-    /// expired. Must be shorter than the session timeout of the servers, which is an hour by
-    /// default.
+    /// If no write has been sent for this long, the clerk opens a new session, because the old session may have
+    /// expired. Must be shorter than the servers' session timeout, which is an hour by default.
     pub session_idle: Micros,
-    /// The longest time that a call may take. After it, the call ends with [`ClerkError::TimedOut`]
-    /// or [`ClerkError::Undetermined`].
+    /// The maximum duration of a call, including retries. After this time, the call fails with
+    /// [`ClerkError::TimedOut`] or [`ClerkError::Undetermined`].
     pub call_timeout: Micros,
-    /// The longest time in which a connection has to open.
+    /// How long the clerk waits for a connection to open.
     pub connect_timeout: Micros,
-    /// The clerk closes a connection if a reply takes longer than this. Must be longer than the
-    /// servers' own request timeout, so that they can still answer `UNDETERMINED`. Once more than 16 MiB of
-    /// a reply have arrived, it counts from the last bytes.
+    /// How long the clerk waits for a reply before it closes the connection. Must be longer than the servers'
+    /// own request timeout, so that they can still answer `UNDETERMINED`. Once more than 16 MiB of a reply have
+    /// arrived, the timeout restarts whenever more bytes arrive.
     pub reply_timeout: Micros,
-    /// The first pause before a retry. It doubles with each failure.
+    /// The initial backoff before a retry. The backoff doubles with each failure.
     pub backoff_min: Micros,
-    /// The longest pause.
+    /// The maximum backoff before a retry.
     pub backoff_max: Micros,
-    /// The highest number of pending calls, including those that are not sent yet. In a session, at
-    /// most 256 are sent at once.
+    /// The maximum number of pending calls, including calls that have not been sent yet. Within a session, at
+    /// most 256 writes are in flight at once.
     pub max_calls: usize,
-    /// The longest reply, in bytes.
+    /// The maximum size of a reply, in bytes.
     pub max_reply: usize,
 }
 
 impl Config {
-    /// Settings with defaults for a client in the same network as the cluster.
+    /// Creates a configuration whose defaults suit a client in the same network as the cluster.
     pub fn new(endpoints: Vec<String>, seed: u128) -> Self {
         Self {
             endpoints,
@@ -108,62 +114,64 @@ impl Config {
     }
 }
 
-/// An input of a clerk.
+/// An input to a clerk: a network event or a timer.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Event {
     /// A connection has opened.
     Connected {
-        /// The connection.
+        /// The id of the connection that has opened.
         link: LinkId,
     },
-    /// Bytes have arrived. Those of a connection that the clerk has closed are ignored.
+    /// Bytes have arrived on a connection. They are ignored if the clerk has already closed that connection.
     Received {
-        /// The connection.
+        /// The id of the connection on which the bytes arrived.
         link: LinkId,
-        /// The bytes, in pieces of any size.
+        /// The received bytes. The stream may be split into chunks of any size.
         bytes: Bytes,
     },
     /// A connection could not be opened, or has closed.
     Disconnected {
-        /// The connection.
+        /// The id of the connection that has failed or closed.
         link: LinkId,
     },
-    /// The time of the last `WakeAt` has come. Stepping this too early does no harm.
+    /// The timer requested by the latest `WakeAt` has fired. Passing this event too early is harmless.
     Wake,
 }
 
-/// An output of a clerk.
+/// An output of a clerk: I/O to perform, a timer to set, or the result of a call.
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub enum Action {
-    /// Open a connection, then step `Event::Connected` or `Event::Disconnected`.
+    /// Open a connection, and report the result to the clerk as `Event::Connected` or `Event::Disconnected`.
     Connect {
         /// The id for the new connection.
         link: LinkId,
-        /// `host:port`.
+        /// The address to connect to, as `host:port`.
         endpoint: String,
     },
-    /// Write to a connection, after everything that was sent on it before.
+    /// Write bytes to a connection, after all bytes of earlier `Send` actions for that connection.
     Send {
-        /// The connection.
+        /// The id of the connection to write to.
         link: LinkId,
-        /// The bytes.
+        /// The bytes to write.
         bytes: Bytes,
     },
-    /// Close a connection, even if it is still being opened. No event has to follow.
+    /// Close a connection, even if it is still being opened. The driver need not report `Event::Disconnected`
+    /// afterwards.
     Close {
-        /// The connection.
+        /// The id of the connection to close.
         link: LinkId,
     },
-    /// A call has ended. Each call ends exactly once.
+    /// A call has finished. Each call produces exactly one `Done`.
     Done {
-        /// The call.
+        /// The id of the call that has finished.
         call: CallId,
-        /// Its result. An `Ok` is never a [`Value::Error`].
+        /// The reply, or the reason why the call failed. An `Ok` never holds a [`Value::Error`].
         result: Result<Value, ClerkError>,
     },
-    /// Step `Event::Wake` at this time. Replaces every earlier `WakeAt`.
+    /// Set a timer, and pass `Event::Wake` to the clerk at this time. Replaces the timer of any earlier
+    /// `WakeAt`.
     WakeAt(Micros),
 }
 
@@ -172,7 +180,7 @@ pub enum Action {
 pub enum CallKind {
     /// The command changes no data, so it can be sent again.
     Read,
-    /// The command may change data. It is sent again only in a session.
+    /// The command may change data. After a lost reply, it is sent again only if it runs within a session.
     Write,
 }
 
@@ -180,16 +188,16 @@ pub enum CallKind {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ClerkError {
-    /// The server refused the command with this error (its code and text). It was not done, and
-    /// would be refused again.
+    /// The server refused the command with this error reply (code and text). The command did not run, and a
+    /// retry would be refused too.
     Command(Bytes),
-    /// Not done: no server accepted it before the deadline.
+    /// The command did not run: no server accepted it before the deadline.
     TimedOut,
-    /// Unknown: it may have run once, or not at all.
+    /// The outcome is unknown: the command may have run once, or not at all.
     Undetermined,
-    /// Not started: [`Config::max_calls`] calls are pending.
+    /// The call was not started, because [`Config::max_calls`] calls are already pending.
     TooMany,
-    /// Not started: [`Config::endpoints`] is empty.
+    /// The call was not started, because [`Config::endpoints`] is empty.
     NoEndpoint,
 }
 

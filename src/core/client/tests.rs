@@ -1,4 +1,5 @@
-//! The clerk against scripted servers.
+//! Tests of the RESP clerk. Each test plays the servers by hand: it checks the requests that the clerk sends,
+//! and supplies the replies.
 
 use bytes::Bytes;
 
@@ -7,7 +8,7 @@ use crate::codec::resp::Value;
 use crate::rng::Rng;
 use crate::time::Micros;
 
-/// A clerk and what it has asked for.
+/// A test harness that holds a clerk, a simulated clock, and the actions that the clerk has emitted.
 struct Script {
     clerk: Clerk,
     now: Micros,
@@ -42,7 +43,8 @@ impl Script {
         self.clerk.step(self.now, event, &mut self.actions);
     }
 
-    /// Takes the actions: what is sent and asked for, each in a line.
+    /// Drains the clerk's actions, and returns the network actions as text separated by "; ", such as
+    /// `close; connect d`. Call results go to `ends`, and timers to `wake`.
     fn asked(&mut self) -> String {
         let mut lines = Vec::new();
         for action in core::mem::take(&mut self.actions) {
@@ -81,7 +83,7 @@ impl Script {
         self.step(Event::Received { link, bytes });
     }
 
-    /// Lets the time of the next wake-up come.
+    /// Advances the clock to the clerk's next timer, and fires that timer.
     fn sleep(&mut self) {
         let asked = self.asked();
         assert_eq!(asked, "", "something was asked for before the sleep");
@@ -89,14 +91,14 @@ impl Script {
         self.step(Event::Wake);
     }
 
-    /// Connects and opens session 70.
+    /// Completes the clerk's connection attempt, and answers its `SESSION OPEN` with session id 70.
     fn open_session(&mut self) {
         self.connect();
         assert!(self.asked().starts_with("SESSION OPEN "));
         self.reply(":70");
     }
 
-    /// The calls that have ended since the last look.
+    /// Returns the calls that have finished since this method was last called, with their results.
     fn ended(&mut self) -> Vec<(CallId, Result<Value, ClerkError>)> {
         let asked = self.asked();
         assert_eq!(asked, "", "something was asked for");
@@ -104,7 +106,7 @@ impl Script {
     }
 }
 
-/// The arguments of requests, without lengths.
+/// Returns the arguments of RESP-encoded requests, joined by spaces and without the length headers.
 fn words(bytes: &[u8]) -> String {
     let text = core::str::from_utf8(bytes).unwrap();
     let arguments: Vec<&str> =
@@ -133,7 +135,7 @@ fn a_write_opens_a_session_and_runs_in_it() {
 }
 
 #[test]
-fn a_lost_reply_is_asked_for_again_under_the_same_number() {
+fn write_is_retried_with_the_same_sequence_number_after_a_lost_reply() {
     let mut s = Script::new(true);
     let call = s.write("INCR n");
     s.open_session();
@@ -150,9 +152,9 @@ fn a_lost_reply_is_asked_for_again_under_the_same_number() {
 }
 
 #[test]
-fn refusal_of_a_retry_leaves_the_first_attempt_unknown() {
-    // Counterexample: the first sending was appended and its reply lost; the second found the disk full, and the clerk reported
-    // that nothing was done.
+fn refused_retry_does_not_fail_a_write_whose_first_attempt_may_have_run() {
+    // Regression test: the first attempt was appended to the log but its reply was lost, the retry was refused
+    // with a full disk, and the clerk wrongly reported that the write had not run.
     let mut s = Script::new(true);
     let call = s.write("INCR n");
     s.open_session();
@@ -166,7 +168,7 @@ fn refusal_of_a_retry_leaves_the_first_attempt_unknown() {
     assert_eq!(s.asked(), "ONCE 70 1 1 INCR n");
     s.reply(":1");
     assert_eq!(s.ended(), [(call, Ok(Value::Integer(1)))]);
-    // A call that was never sent before is certainly not done.
+    // If the first attempt of a call is refused, the call has certainly not run, and the error is returned.
     let call = s.write("INCR n");
     assert_eq!(s.asked(), "ONCE 70 2 2 INCR n");
     s.reply("-MISCONF the disk has no room; nothing was done");
@@ -175,7 +177,7 @@ fn refusal_of_a_retry_leaves_the_first_attempt_unknown() {
 }
 
 #[test]
-fn a_refused_connection_says_nothing_about_an_earlier_attempt() {
+fn tls_or_denied_error_does_not_fail_a_write_that_may_have_run() {
     for refusal in ["-ERR this port speaks TLS only", "-DENIED clients need a certificate"] {
         let mut s = Script::new(true);
         s.write("INCR n");
@@ -190,7 +192,7 @@ fn a_refused_connection_says_nothing_about_an_earlier_attempt() {
 }
 
 #[test]
-fn a_lost_reply_to_the_opening_gives_the_same_session() {
+fn session_open_is_retried_with_the_same_nonce_after_a_lost_reply() {
     let mut s = Script::new(true);
     s.write("INCR n");
     s.connect();
@@ -243,7 +245,8 @@ fn without_a_session_a_refused_write_is_sent_again() {
     assert_eq!(s.ended(), [(call, Ok(Value::Integer(1)))]);
 }
 
-/// Found by the simulator: a member that cannot send on to the leader said so for ever, and was asked for ever.
+/// Regression test for a bug that the simulator found: a member that could not forward to the leader kept
+/// answering `TRYAGAIN`, and the clerk kept retrying at that member forever.
 #[test]
 fn endless_tryagain_moves_to_another_member() {
     let mut s = Script::new(false);
@@ -262,7 +265,7 @@ fn endless_tryagain_moves_to_another_member() {
 }
 
 #[test]
-fn a_redirect_is_followed_at_once_when_everything_sent_is_answered() {
+fn redirect_is_followed_without_backoff_once_all_replies_have_arrived() {
     let mut s = Script::new(false);
     let (first, second) = (s.write("INCR n"), s.write("INCR m"));
     s.connect();
@@ -280,7 +283,7 @@ fn a_redirect_is_followed_at_once_when_everything_sent_is_answered() {
 }
 
 #[test]
-fn redirects_in_a_circle_are_slowed_down() {
+fn clerk_backs_off_after_more_than_three_consecutive_redirects() {
     let mut s = Script::new(false);
     s.read("GET n");
     for _ in 0..3 {
@@ -327,7 +330,7 @@ fn session_expiry_fails_only_sent_calls() {
 }
 
 #[test]
-fn writes_that_are_not_under_way_survive_an_expired_session() {
+fn unsent_and_refused_writes_move_to_a_new_session_after_session_expiry() {
     let mut s = Script::new(true);
     let (refused, sent) = (s.write("INCR n"), s.write("INCR m"));
     s.open_session();
@@ -346,7 +349,7 @@ fn writes_that_are_not_under_way_survive_an_expired_session() {
 }
 
 #[test]
-fn a_session_that_was_long_idle_is_not_used_again() {
+fn clerk_opens_a_new_session_after_the_idle_timeout() {
     let mut s = Script::new(true);
     s.write("INCR n");
     s.open_session();
@@ -364,7 +367,7 @@ fn a_session_that_was_long_idle_is_not_used_again() {
 }
 
 #[test]
-fn a_session_is_closed_when_nothing_is_under_way_in_it() {
+fn close_session_closes_the_session_only_if_no_write_is_pending() {
     let mut s = Script::new(true);
     assert_eq!(s.clerk.close_session(s.now, &mut s.actions), None);
     s.write("INCR n");
@@ -382,7 +385,7 @@ fn a_session_is_closed_when_nothing_is_under_way_in_it() {
 }
 
 #[test]
-fn timeout_distinguishes_not_done_from_unknown() {
+fn timed_out_write_is_undetermined_only_if_it_may_have_run() {
     for (sent, replies, expected) in [
         (false, None, ClerkError::TimedOut),
         (true, None, ClerkError::Undetermined),
@@ -423,7 +426,7 @@ fn timeout_distinguishes_not_done_from_unknown() {
 }
 
 #[test]
-fn a_write_that_was_given_up_is_not_waited_for() {
+fn timed_out_write_is_acknowledged_and_its_late_reply_is_ignored() {
     let endpoints = vec!["a:1".to_string()];
     let mut s = Script::with(Config { call_timeout: 1_000, ..Config::new(endpoints, 7) });
     s.write("INCR n");
@@ -440,7 +443,7 @@ fn a_write_that_was_given_up_is_not_waited_for() {
 }
 
 #[test]
-fn an_early_wake_is_harmless() {
+fn early_wake_event_only_sets_the_timer_again() {
     let mut s = Script::new(true);
     s.write("INCR n");
     s.connect();
@@ -451,7 +454,7 @@ fn an_early_wake_is_harmless() {
 }
 
 #[test]
-fn a_silent_server_is_left() {
+fn clerk_reconnects_after_a_connect_timeout_or_a_reply_timeout() {
     let mut s = Script::new(true);
     let call = s.write("INCR n");
     assert_eq!(s.asked().split(' ').next(), Some("connect"));
@@ -475,9 +478,10 @@ fn a_silent_server_is_left() {
     assert_eq!(s.ended(), [(call, Ok(Value::Integer(1)))]);
 }
 
-/// Found by the simulator: calls with less patience than a member that was cut off asked it for ever.
+/// Regression test for a bug that the simulator found: if calls timed out before a partitioned member sent its
+/// refusal, the clerk ignored the refusal and used that member forever.
 #[test]
-fn a_member_that_refuses_later_than_calls_wait_is_left_for_another() {
+fn clerk_switches_members_when_a_refusal_arrives_after_the_call_timed_out() {
     let endpoints = vec!["a:1".to_string(), "b:2".to_string()];
     for (reply, next) in [("-CLUSTERDOWN no leader", "close"), ("-MOVED 0 b:2", "close; connect b")] {
         let mut s = Script::with(Config { call_timeout: 1_000, ..Config::new(endpoints.clone(), 1) });
@@ -499,7 +503,7 @@ fn a_member_that_refuses_later_than_calls_wait_is_left_for_another() {
 }
 
 #[test]
-fn bytes_that_are_no_reply_end_the_connection() {
+fn malformed_or_unsolicited_reply_closes_the_connection() {
     for (bytes, is_asked) in
         [("what?", true), (":1\r\n:2\r\n:3", true), ("-ERR max number of clients reached", false)]
     {
@@ -516,7 +520,7 @@ fn bytes_that_are_no_reply_end_the_connection() {
 }
 
 #[test]
-fn too_many_calls_and_no_endpoints_are_refused_at_once() {
+fn call_fails_immediately_at_max_calls_or_without_endpoints() {
     let mut s = Script::with(Config { max_calls: 1, ..Config::new(vec!["a:1".into()], 1) });
     s.read("GET a");
     let second = s.read("GET b");
@@ -527,10 +531,10 @@ fn too_many_calls_and_no_endpoints_are_refused_at_once() {
     assert_eq!(s.ended(), [(call, Err(ClerkError::NoEndpoint))]);
 }
 
-/// A server that keeps sessions, loses replies and refuses at will: each write runs once or, if it is reported
-/// undetermined, at most once.
+/// Runs the clerk against a server that randomly loses replies, refuses requests and expires sessions. A
+/// successful write must have run exactly once, and a write reported as undetermined at most once.
 #[test]
-fn whatever_the_servers_do_each_write_runs_at_most_once() {
+fn each_write_runs_at_most_once_under_random_server_faults() {
     use alloc::collections::BTreeMap;
     let mut lost = 0;
     for seed in 0..200 {
@@ -604,7 +608,7 @@ fn whatever_the_servers_do_each_write_runs_at_most_once() {
 }
 
 #[test]
-fn a_long_reply_has_no_timeout_while_it_arrives() {
+fn large_reply_does_not_time_out_while_its_bytes_keep_arriving() {
     let mut s = Script::new(false);
     let call = s.read("LRANGE k 0 -1");
     s.connect();

@@ -1,15 +1,16 @@
-//! What a build announces in the handshake in addition to its [`Facts`](super::peer::Facts): the
-//! process, and what the build supports.
+//! The announcement: the part of the handshake between nodes that identifies the sender's process and states
+//! which versions its build supports. It is sent in addition to the sender's [`Facts`](super::peer::Facts).
 //!
-//! Release 0.1.0 refuses a handshake with an additional field, but it skips CBOR tags before the
-//! list of fields. So the announcement is encoded in three tags:
+//! Release 0.1.0 rejects a handshake that has an additional field, but it skips CBOR tags in front of the list
+//! of fields. To stay compatible with that release, the announcement is encoded as three tags:
 //!
 //! ```text
 //! [version, kind, tag("QUOR" · link level · cluster version)( tag(process)( tag(machine)( [field, …] ) ) )]
 //! ```
 //!
-//! Once a cluster has a catalog, two more tags follow: term and index of its newest amendment.
-//! A handshake without these tags comes from a build that supports only what release 0.1.0 does.
+//! Once a cluster has a catalog (its replicated metadata), two more tags follow: the term and the index of the
+//! newest entry that changed the catalog. A handshake without any tags comes from a build that supports only
+//! what release 0.1.0 supports.
 
 use bytes::Bytes;
 
@@ -21,39 +22,42 @@ use crate::raft::{CLUSTER_VERSION, LogId, Version};
 /// The highest [`PeerMessage::level`] that this build supports.
 pub const LINK_LEVEL: u16 = 4;
 
-/// "QUOR", the first half of the first tag.
+/// The ASCII bytes "QUOR" in the upper 32 bits of the first CBOR tag, which mark the tag as an announcement.
 const MARK: u64 = 0x5155_4f52 << 32;
 
-/// Bytes of version and kind before the fields of a handshake: the header of a list of three, and
-/// two small numbers.
+/// The number of bytes that precede the fields in an encoded handshake: one byte each for the header of the
+/// three-element CBOR list, the version and the message kind.
 const BEFORE_FIELDS: usize = 3;
 
-/// What a process announces about itself and its build.
+/// The process id and the supported versions that a node sends to its peer in the handshake.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Announcement {
-    /// The highest [`PeerMessage::level`] that it supports.
+    /// The highest [`PeerMessage::level`] that the sender's build supports.
     pub link_level: u16,
-    /// The highest cluster version that it supports, including its state machine.
+    /// The highest cluster version that the sender's build supports, including the feature level of its state
+    /// machine.
     pub can_do: Version,
-    /// A random number that identifies the process, even among those that have run on the same
-    /// disk. `None` if it was not announced.
+    /// A random number that identifies the sender's process, and distinguishes it from earlier processes that
+    /// used the same disk. `None` if the sender did not announce it.
     pub process: Option<u64>,
-    /// The newest entry that changes the [`Catalog`](crate::replica::Catalog), if it knows of one.
+    /// The id of the newest log entry known to the sender that changes the
+    /// [`Catalog`](crate::replica::Catalog), if there is any.
     pub amendment: Option<LogId>,
 }
 
 impl Announcement {
-    /// What a build supports that announces nothing.
+    /// The values assumed for a peer whose handshake has no announcement: it supports only what the first
+    /// release supports.
     pub const SILENT: Self = Self { link_level: 0, can_do: Version::FIRST, process: None, amendment: None };
 
-    /// The announcement of this build, for the process number `process` and a state machine of
-    /// level `machine`.
+    /// Returns this build's announcement for the process with the random id `process`, whose state machine
+    /// supports the feature level `machine`.
     pub const fn of_this_build(process: u64, machine: u64) -> Self {
         let can_do = Version::new(CLUSTER_VERSION, machine);
         Self { link_level: LINK_LEVEL, can_do, process: Some(process), amendment: None }
     }
 
-    /// Encodes a message of the handshake (`Hello`, `Welcome` or `Refuse`) with this announcement.
+    /// Encodes a handshake message (`Hello`, `Welcome` or `Refuse`) as a frame that includes this announcement.
     pub fn seal(&self, message: &PeerMessage) -> Frame {
         let payload = sealed(message);
         let Some((before, fields)) = payload.split_at_checked(BEFORE_FIELDS) else {
@@ -110,9 +114,10 @@ mod tests {
         frame.0.iter().flatten().copied().skip(8).collect::<Vec<u8>>().into()
     }
 
-    /// The reading of a frame has not changed since 0.1.0: what it accepts here it accepts there.
+    /// `PeerMessage::open` decodes handshakes the same way as in release 0.1.0, so this test shows that the
+    /// release accepts handshakes with an announcement.
     #[test]
-    fn a_build_that_knows_no_announcement_reads_the_same_message() {
+    fn announcement_round_trips_and_does_not_change_the_decoded_handshake() {
         for process in [None, Some(0), Some(7), Some(u64::MAX)] {
             let machine = process.map_or(0, |process| process / 2);
             let said = Announcement {
@@ -130,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_announcement_means_the_first_release() {
+    fn handshake_without_announcement_tags_yields_the_first_release_defaults() {
         for message in greetings() {
             let payload = payload(&message.seal(|_| Bytes::new()));
             assert_eq!(Announcement::read(&payload), Announcement::SILENT);

@@ -1,6 +1,6 @@
-//! Client requests that a node forwards to the leader, and the replies. Like log entries, they are
-//! encoded as a fixed header in little-endian, followed by the bytes. One frame contains many of
-//! them.
+//! The wire format of client requests that a node forwards to the leader, and of the leader's replies. Like a
+//! log entry, each is encoded as a fixed little-endian header followed by its payload. One frame can carry many
+//! requests or replies.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -15,26 +15,29 @@ use crate::time::Micros;
 /// A client request, forwarded by the node that the client is connected to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Forwarded {
-    /// The sender's id for the request, which its process never reuses. Requests for the pieces of a
-    /// reply have the id of its read.
+    /// The id that the forwarding node gave the request. A process never reuses an id, except that requests for
+    /// further chunks of a streamed reply carry the id of the original read.
     pub id: u64,
-    /// The client's connection to the sender. Requests of one connection are ordered.
+    /// The id of the client's connection to the forwarding node. Requests from the same connection keep their
+    /// order.
     pub connection: u64,
-    /// The pipeline epoch of [`node::Event::Request`](crate::node::Event::Request).
+    /// The pipeline epoch of the client's connection, as in
+    /// [`node::Event::Request`](crate::node::Event::Request). After a write is refused, all later writes with
+    /// the same epoch are refused too.
     pub epoch: u32,
-    /// The time that is left for the request, in microseconds. A deadline would not do, because the
-    /// clocks of two nodes are unrelated.
+    /// The time left until the request times out, in microseconds. This is a duration and not a deadline,
+    /// because the clocks of two nodes are unrelated.
     pub budget: Micros,
-    /// The request.
+    /// The client's request.
     pub request: Request,
 }
 
 /// The outcome of a forwarded request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answered {
-    /// [`Forwarded::id`].
+    /// The [`Forwarded::id`] of the request that is answered.
     pub id: u64,
-    /// The outcome.
+    /// The outcome of the request at the leader.
     pub outcome: Outcome,
 }
 
@@ -44,9 +47,10 @@ pub const FORWARDED_HEADER: usize = 60;
 /// Size of the header of an encoded [`Answered`], in bytes.
 pub const ANSWERED_HEADER: usize = 28;
 
-/// Marks the kind of a request whose bytes begin with its owner. Sent from cluster version 6 on.
+/// A flag in the header's `kind` field: the payload starts with the id of the session's owner. Sent only from
+/// cluster version 6 on.
 const OWNED: u32 = 0x100;
-/// The bytes of an owner.
+/// The size of an encoded owner id (a `u128`), in bytes.
 const OWNER: usize = 16;
 
 const MALFORMED: FrameError = FrameError::Malformed("a forwarded request ends early or has an unknown kind");
@@ -54,12 +58,12 @@ const MALFORMED_REPLY: FrameError =
     FrameError::Malformed("a forwarded reply ends early or has an unknown kind");
 
 impl Forwarded {
-    /// The number of bytes that [`pack`](Self::pack) appends.
+    /// Returns the number of bytes that [`pack`](Self::pack) appends.
     pub fn packed_len(&self) -> usize {
         FORWARDED_HEADER + self.request.owner().map_or(0, |_| OWNER) + payload(&self.request).len()
     }
 
-    /// Appends the encoded request.
+    /// Appends the encoded request to `out`.
     pub fn pack(&self, out: &mut BytesMut) {
         let (kind, session, seq, ack) = match self.request.bare() {
             Request::Write(_) => (0, 0, 0, 0),
@@ -67,17 +71,18 @@ impl Forwarded {
             Request::OpenSession { .. } => (2, 0, 0, 0),
             Request::CloseSession { session } => (3, *session, 0, 0),
             Request::Read(_) => (4, 0, 0, 0),
-            // Sent from cluster version 4 on, which every member knows then.
+            // Kind 6 is sent only from cluster version 4 on, when every member can decode it.
             Request::Amend(_) => (6, 0, 0, 0),
-            // Sent only to a leader that has sent a piece.
+            // Kinds 7 and 8 are sent only to a leader that has already sent a chunk of a streamed reply, and so
+            // can decode them.
             Request::NextPiece => (7, 0, 0, 0),
             Request::DropPieces => (8, 0, 0, 0),
-            // Sent from cluster version 6 on.
+            // Kinds 9 and 10 are sent only from cluster version 6 on.
             Request::Block { is_query, waited, .. } => (9, u64::from(*is_query), *waited, 0),
             Request::Unblock => (10, 0, 0, 0),
-            // Sent from cluster version 7 on.
+            // Kind 11 is sent only from cluster version 7 on.
             Request::Part { offset, len, .. } => (11, *offset, *len, 0),
-            // These are not sent on; a reader refuses them.
+            // The remaining requests are never forwarded. They map to kind 5, which `unpack` rejects.
             Request::ReadLocal(_)
             | Request::Reconfigure(_)
             | Request::Transfer(_)
@@ -97,7 +102,7 @@ impl Forwarded {
         out.put_u64_le(session);
         out.put_u64_le(seq);
         out.put_u64_le(ack);
-        // Requests are bounded far below 4 GiB before they are forwarded.
+        // The cast cannot truncate: requests are limited to far less than 4 GiB before they are forwarded.
         out.put_u32_le((len - FORWARDED_HEADER) as u32);
         if let Some(owner) = owner {
             out.put_u128_le(owner);
@@ -105,8 +110,8 @@ impl Forwarded {
         out.put_slice(payload(&self.request));
     }
 
-    /// Decodes everything in `packed`, as [`pack`](Self::pack) wrote it. The commands share its
-    /// memory.
+    /// Decodes a sequence of requests that [`pack`](Self::pack) has written. The decoded commands are slices of
+    /// `packed`, not copies.
     pub fn unpack(packed: &Bytes) -> Result<Vec<Self>, FrameError> {
         let mut rest = packed.clone();
         let mut all = Vec::new();
@@ -149,18 +154,18 @@ impl Forwarded {
     }
 }
 
-/// The command or query in a request, as bytes.
+/// Returns the bytes of the command or query in `request`.
 pub fn payload(request: &Request) -> &[u8] {
     request.payload()
 }
 
 impl Answered {
-    /// The number of bytes that [`pack`](Self::pack) appends.
+    /// Returns the number of bytes that [`pack`](Self::pack) appends.
     pub fn packed_len(&self) -> usize {
         ANSWERED_HEADER + reply(&self.outcome).len()
     }
 
-    /// Appends the encoded outcome.
+    /// Appends the encoded outcome to `out`.
     pub fn pack(&self, out: &mut BytesMut) {
         let (kind, value) = match &self.outcome {
             Outcome::Reply(_) => (0, 0),
@@ -169,7 +174,7 @@ impl Answered {
             Outcome::SessionClosed => (2, 0),
             Outcome::Session(error) => (3, session_code(*error)),
             Outcome::Refused(Refused::NotLeader(leader)) => (5, leader.0),
-            // What is not sent on is not answered from elsewhere; a reader refuses it.
+            // Outcomes of requests that are never forwarded map to kind 7, which `unpack` rejects.
             Outcome::Reconfigured(_)
             | Outcome::Transferred
             | Outcome::Raised(_)
@@ -184,13 +189,14 @@ impl Answered {
         out.put_u64_le(self.id);
         out.put_u64_le(kind);
         out.put_u64_le(value);
-        // Replies are bounded far below 4 GiB by the state machine's own limits and by the frame's.
+        // The cast cannot truncate: the state machine's limits and the frame size limit keep replies far below
+        // 4 GiB.
         out.put_u32_le(data.len() as u32);
         out.put_slice(data);
     }
 
-    /// Decodes everything in `packed`, as [`pack`](Self::pack) wrote it. The replies share its
-    /// memory.
+    /// Decodes a sequence of outcomes that [`pack`](Self::pack) has written. The decoded replies are slices of
+    /// `packed`, not copies.
     pub fn unpack(packed: &Bytes) -> Result<Vec<Self>, FrameError> {
         let mut rest = packed.clone();
         let mut all = Vec::new();
@@ -253,7 +259,7 @@ const fn session_error(code: u64) -> Option<SessionError> {
 
 const fn refused_code(refused: Refused) -> u64 {
     match refused {
-        // Kind 5 carries it, with the leader.
+        // `NotLeader` never gets here: `Answered::pack` encodes it as kind 5, together with the leader's id.
         Refused::NotLeader(_) | Refused::NoLeader => 0,
         Refused::Busy => 1,
         Refused::TooLarge => 2,
@@ -262,11 +268,11 @@ const fn refused_code(refused: Refused) -> u64 {
         Refused::Stopping => 5,
         Refused::TimedOut => 6,
         Refused::Transferring => 7,
-        // Only for scripts, which no build sends that lacks this code.
+        // Only scripts get this refusal, and every build that forwards scripts knows code 8.
         Refused::NotRaised => 8,
-        // Likewise for blocking commands.
+        // Only blocking commands get this refusal, and every build that forwards them knows code 9.
         Refused::TooManyBlocked => 9,
-        // Kind 7 stands for them.
+        // Unreachable in practice: `Answered::pack` encodes these three refusals as kind 7.
         Refused::Change(_) | Refused::Transfer(_) | Refused::Raise(_) => u64::MAX,
     }
 }
@@ -344,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn every_request_and_every_outcome_comes_back() {
+    fn forwarded_requests_and_outcomes_round_trip() {
         assert_eq!(Forwarded::unpack(&packed_requests()), Ok(requests()));
         let mut out = BytesMut::new();
         answers().iter().for_each(|a| a.pack(&mut out));
@@ -352,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_of_local_state_is_never_taken_from_a_peer() {
+    fn forwarded_read_local_request_is_rejected_as_malformed() {
         let mut all = requests();
         all[0].request = Request::ReadLocal(Bytes::new());
         let mut out = BytesMut::new();
@@ -361,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn any_cut_is_refused_or_a_prefix() {
+    fn truncated_batch_of_requests_is_rejected_or_decodes_to_a_prefix() {
         let (whole, all) = (packed_requests(), requests());
         for cut in 0..whole.len() {
             if let Ok(prefix) = Forwarded::unpack(&whole.slice(..cut)) {
@@ -371,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn arbitrary_bytes_never_panic() {
+    fn decoding_arbitrary_bytes_never_panics() {
         let mut rng = Rng::new(11);
         for _ in 0..2_000 {
             let mut image = BytesMut::from(&packed_requests()[..]);

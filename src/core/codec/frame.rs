@@ -1,4 +1,4 @@
-//! Frames between nodes: length, checksum, payload.
+//! Splits the byte stream between two nodes into frames. Each frame has a length, a checksum and a payload:
 //!
 //! ```text
 //! ┌─────────────┬──────────────────────────────────┬───────────┐
@@ -7,8 +7,8 @@
 //! └─────────────┴──────────────────────────────────┴───────────┘
 //! ```
 //!
-//! TCP has only a weak checksum, which does not cover the way from the network card to the program.
-//! This one does. It detects accidental changes, not malicious ones.
+//! TCP's own checksum is weak, and does not protect the data between the network card and the program. The
+//! frame's checksum covers the whole path. It detects accidental corruption, but not deliberate tampering.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -23,21 +23,20 @@ use crate::raft::Packed;
 /// Size of the header before the payload, in bytes.
 pub const FRAME_HEADER: usize = 8;
 
-/// If the first part is at most this long, it is copied behind the header. A short message then
-/// takes one write and one allocation.
+/// The maximum length of a payload's first part that is copied into the header's buffer, in bytes. A short
+/// message then needs only one write and one allocation.
 const INLINE: usize = 1024;
 
-/// Bytes that a decoder allocates at a time.
+/// The number of bytes that a decoder allocates at a time.
 const CHUNK: usize = 64 * 1024;
 
-/// An encoded frame, in pieces that have to be written one after the other.
+/// An encoded frame, as a list of buffers that must be written to the connection in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Frame(pub SmallVec<[Bytes; 2]>);
 
 impl Frame {
-    /// Encodes a frame whose payload consists of `parts`. Long parts are not copied. The payload
-    /// must be shorter than 4 GiB, which every valid configuration ensures. Otherwise, all decoders
-    /// reject the frame.
+    /// Encodes a frame whose payload is the concatenation of `parts`. Long parts are not copied. The payload
+    /// must be shorter than 4 GiB, which every valid configuration ensures; decoders reject a longer frame.
     pub fn seal(parts: impl IntoIterator<Item = Bytes>) -> Self {
         let mut chunks: SmallVec<[Bytes; 2]> = SmallVec::new();
         chunks.push(Bytes::new());
@@ -59,8 +58,8 @@ impl Frame {
         Self(chunks)
     }
 
-    /// Encodes a frame without copying `bytes`, which starts with [`FRAME_HEADER`] unused bytes,
-    /// followed by the first part of the payload. `rest` is the second part.
+    /// Encodes a frame without copying. `bytes` must hold [`FRAME_HEADER`] spare bytes, which are overwritten
+    /// with the header, followed by the start of the payload. `rest` is the remainder of the payload.
     pub(super) fn seal_in_place(mut bytes: Vec<u8>, rest: Packed) -> Self {
         if let Some((head, payload)) = bytes.split_first_chunk_mut() {
             *head = header(payload, rest.chunks());
@@ -68,13 +67,13 @@ impl Frame {
         Self(rest.behind(bytes.into()))
     }
 
-    /// The size of the encoded frame, in bytes.
+    /// Returns the size of the encoded frame, in bytes.
     pub fn wire_len(&self) -> usize {
         self.0.iter().map(Bytes::len).fold(0, usize::saturating_add)
     }
 }
 
-/// The header of a payload that is `first` and then `rest`.
+/// Returns the frame header (length and checksum) for a payload that consists of `first` followed by `rest`.
 fn header(first: &[u8], rest: &[Bytes]) -> [u8; FRAME_HEADER] {
     let checksum = checksum::of_chunks(first, rest, 0);
     let length = rest.iter().map(Bytes::len).fold(first.len(), usize::saturating_add);
@@ -85,10 +84,10 @@ fn header(first: &[u8], rest: &[Bytes]) -> [u8; FRAME_HEADER] {
     header
 }
 
-/// Splits the input of a connection into frames.
+/// Splits the bytes received on a connection into frames, and verifies their checksums.
 ///
-/// Payloads share the memory of the input. Besides the [space](Self::space) that it is asked for, the
-/// decoder uses at most twice the size of the longest frame plus 64 KiB.
+/// The returned payloads are slices of the input buffer, not copies. Apart from the [space](Self::space) that
+/// the caller requests, the decoder uses at most twice the size of the longest frame plus 64 KiB.
 #[derive(Debug)]
 pub struct Decoder {
     input: Input,
@@ -96,7 +95,7 @@ pub struct Decoder {
     failed: Option<FrameError>,
 }
 
-/// Why the input from a node is invalid.
+/// The reason why data received from another node cannot be decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum FrameError {
@@ -133,7 +132,8 @@ impl Decoder {
         Self { input: Input::new(CHUNK), max_frame, failed: None }
     }
 
-    /// Space for at least `min` bytes of input. Read into it, then call [`advance`](Self::advance).
+    /// Returns a buffer of at least `min` bytes. Read from the socket into it, then call
+    /// [`advance`](Self::advance).
     pub fn space(&mut self, min: usize) -> &mut [u8] {
         let needed = match self.header() {
             Some((length, _)) if length <= self.max_frame => FRAME_HEADER.saturating_add(length),
@@ -142,7 +142,7 @@ impl Decoder {
         self.input.space(min, needed)
     }
 
-    /// Marks the first `n` bytes of the last [`space`](Self::space) as read.
+    /// Records that `n` bytes were written to the buffer that [`space`](Self::space) last returned.
     pub fn advance(&mut self, n: usize) {
         self.input.advance(n);
     }
@@ -174,8 +174,9 @@ impl Decoder {
         Ok(Some(payload))
     }
 
-    /// The number of bytes of an incomplete frame. Call it after [`next_frame`](Self::next_frame)
-    /// has returned `None`. If the number has grown, the other node is alive.
+    /// Returns how many bytes of an incomplete frame have arrived. Call this after
+    /// [`next_frame`](Self::next_frame) has returned `None`. A growing number shows that the peer is alive,
+    /// even while a long frame is still in transit.
     pub fn unfinished(&self) -> usize {
         self.input.filled().len()
     }
@@ -203,7 +204,8 @@ mod tests {
         frame.0.concat()
     }
 
-    /// Reads `bytes` in pieces of the lengths that `cut` gives; the payloads, and the error that ended it.
+    /// Feeds `bytes` to a decoder in chunks whose lengths `cut` chooses. Returns the decoded payloads, and the
+    /// error that stopped the decoder, if any.
     fn decode(bytes: &[u8], mut cut: impl FnMut() -> usize) -> (Vec<Bytes>, Option<FrameError>) {
         let mut decoder = Decoder::new(1 << 20);
         let mut frames = Vec::new();
@@ -238,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn the_layout_is_length_checksum_payload() {
+    fn frame_is_encoded_as_length_then_checksum_then_payload() {
         let frame = Frame::seal([Bytes::from_static(b"abc")]);
         let mut expected = vec![3, 0, 0, 0];
         expected.extend_from_slice(&(xxhash_rust::xxh3::xxh3_64(b"abc") as u32).to_le_bytes());
@@ -248,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn the_division_into_parts_is_not_seen_and_long_parts_are_not_copied() {
+    fn seal_gives_the_same_bytes_for_any_split_and_does_not_copy_long_parts() {
         let whole: Bytes = (0..5000u32).map(|i| i as u8).collect::<Vec<_>>().into();
         let one = wire(&Frame::seal([whole.clone()]));
         for cut in [0, 1, INLINE, INLINE + 1, 4999, 5000] {
@@ -262,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn any_division_of_the_stream_gives_the_same_frames() {
+    fn decoder_returns_the_same_frames_for_any_read_sizes() {
         let (payloads, stream) = samples();
         for step in [1, 2, 3, 7, 8, 9, 64, 4096, 100_000] {
             let (frames, error) = decode(&stream, || step);
@@ -277,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn any_corruption_is_an_error_or_waits() {
+    fn frame_with_a_flipped_bit_is_rejected_or_stays_incomplete() {
         let payload: Bytes = (0..100u8).collect::<Vec<_>>().into();
         let good = wire(&Frame::seal([payload.clone()]));
         for byte in 0..good.len() {
@@ -296,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn a_length_past_the_limit_is_refused_before_anything_is_allocated_for_it() {
+    fn frame_over_the_length_limit_is_rejected_before_any_allocation() {
         let mut decoder = Decoder::new(1000);
         let space = decoder.space(8);
         space[..4].copy_from_slice(&1001u32.to_le_bytes());

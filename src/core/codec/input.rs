@@ -1,50 +1,55 @@
-//! The input buffer of a connection. It is filled from a socket, and read without copying.
+//! The input buffer of a connection. The driver reads from a socket into it, and a parser takes complete
+//! messages out of it without copying.
 
 use alloc::vec::Vec;
 use core::mem;
 
 use bytes::{Buf, Bytes, BytesMut};
 
-/// So many chunks of a long message's buffer are cleared ahead of what has arrived.
+/// How many chunks of a large buffer are zeroed ahead of the received bytes, ready for the next read.
 const AHEAD: usize = 8;
 
-/// With so many bytes of a message, the buffer gets its whole length: a later copy would take too long for a step.
+/// Once this number of bytes of a message have arrived, the buffer grows to the message's full announced length
+/// at once. Growing it again later would copy too much data and stall the event loop.
 const TRUSTED: usize = 2 << 20;
 
 /// A buffer between a socket and a parser.
 ///
-/// The bytes that are taken out share its allocation. An allocation of more than two chunks is made
-/// only for a message that needs it, or if that much space is asked for. It grows with the bytes that
-/// arrive, so that announcing a large length costs nothing, and is released as soon as its bytes are
-/// taken.
+/// Bytes that are taken out share the buffer's allocation. The buffer allocates `chunk` bytes at a time, and
+/// grows beyond two chunks only if a message needs that much or the caller asks for it. Such a large allocation
+/// grows with the bytes that actually arrive, so a peer cannot use up memory just by announcing a large length.
+/// It is released as soon as its bytes have been taken out.
 #[derive(Debug)]
 pub struct Input {
-    /// Initialised bytes: the first `filled` are the connection's, the rest is space.
+    /// The initialised memory. The first `filled` bytes are received data, and the rest is free space for the
+    /// next read.
     buffer: BytesMut,
     filled: usize,
     chunk: usize,
-    /// Whether the allocation is longer than two chunks.
+    /// Whether the allocation is larger than two chunks, and should be released once it is nearly empty.
     large: bool,
 }
 
 impl Input {
-    /// Creates an empty buffer, which allocates `chunk` bytes at a time when it is first used.
+    /// Creates an empty buffer. Memory is allocated on first use, `chunk` bytes at a time.
     pub fn new(chunk: usize) -> Self {
         Self { buffer: BytesMut::new(), filled: 0, chunk: chunk.max(1), large: false }
     }
 
-    /// Space for at least `min` bytes of input, and at least one. `needed` is the total length that
-    /// the parser waits for, or 0 if it does not know. The buffer grows towards it in steps of eight
-    /// times what has arrived, so that a message of a few chunks is copied once.
+    /// Returns free space to read into: at least `min` bytes, and never empty. `needed` is the total length of
+    /// the message that the parser is waiting for, or 0 if that is unknown. The buffer grows towards `needed`
+    /// in steps of eight times the bytes received so far, so a message of a few chunks is copied only once.
     pub fn space(&mut self, min: usize, needed: usize) -> &mut [u8] {
         let step = if self.filled < TRUSTED { self.filled.saturating_mul(8).max(self.chunk) } else { needed };
         let least = self.filled.saturating_add(min.max(1));
         let whole = least.max(needed.min(step));
         if self.buffer.len() < whole {
-            // With `min` to spare, the last read of a long message does not move it again.
+            // When the buffer grows to the full message length, reserve `min` extra bytes. Otherwise the last
+            // read, which again asks for `min` bytes, would reallocate and copy the whole message.
             let is_last = whole == needed && whole > self.buffer.capacity();
             self.reserve(if is_last { whole.saturating_add(min) } else { whole });
-            // Of a long message only what may arrive next is cleared: memory that is touched for the first time costs time.
+            // Zero only the part of a large buffer that the next reads may fill, because touching fresh memory
+            // for the first time is slow.
             let ahead = self.filled.saturating_add(AHEAD * self.chunk);
             let usable = self.buffer.capacity().min(ahead).max(least);
             self.buffer.resize(usable.max(self.buffer.len()), 0);
@@ -58,7 +63,7 @@ impl Input {
         if let Some(space) = self.buffer.get_mut(self.filled..whole) {
             space.copy_from_slice(bytes);
         } else {
-            // Not through `space`, which would clear what is written next.
+            // Grow the buffer directly. `space` would first zero the bytes that are about to be overwritten.
             self.buffer.truncate(self.filled);
             self.reserve(whole);
             self.buffer.extend_from_slice(bytes);
@@ -79,7 +84,7 @@ impl Input {
         }
     }
 
-    /// Makes the allocation long enough for `whole` bytes.
+    /// Makes sure that the buffer has a capacity of at least `whole` bytes, and reallocates if necessary.
     fn reserve(&mut self, whole: usize) {
         if self.buffer.capacity() >= whole {
             return;
@@ -89,7 +94,8 @@ impl Input {
         if !self.large && !large && self.buffer.try_reclaim(more) {
             return;
         }
-        // Doubling keeps the cost of copying in proportion to what arrives, whatever the pieces.
+        // Doubling the capacity keeps the total cost of copying linear in the bytes received, however small the
+        // reads are.
         let room = if large { self.filled.saturating_mul(2) } else { self.chunk };
         let mut fresh = BytesMut::with_capacity(whole.max(room));
         fresh.extend_from_slice(self.filled());
@@ -97,13 +103,13 @@ impl Input {
         self.buffer = fresh;
     }
 
-    /// Marks the first `n` bytes of the last [`space`](Self::space) as read. If `n` exceeds that
-    /// space, all of it is marked.
+    /// Records that `n` bytes were written to the slice that [`space`](Self::space) last returned. `n` is
+    /// clamped to the length of that slice.
     pub fn advance(&mut self, n: usize) {
         self.filled = self.filled.saturating_add(n).min(self.buffer.len());
     }
 
-    /// The bytes that are not taken yet.
+    /// Returns the received bytes that have not been taken out yet.
     pub fn filled(&self) -> &[u8] {
         self.buffer.get(..self.filled).unwrap_or_default()
     }
@@ -125,7 +131,8 @@ impl Input {
         self.shrink();
     }
 
-    /// Lets a large allocation go once little waits in it.
+    /// Releases a large allocation once at most one chunk of data is left in it. The remaining data is copied
+    /// to a small buffer.
     fn shrink(&mut self) {
         if self.large && self.filled <= self.chunk {
             let mut fresh = BytesMut::with_capacity(if self.filled == 0 { 0 } else { self.chunk });
@@ -135,7 +142,7 @@ impl Input {
         }
     }
 
-    /// If the buffer has no allocation, takes one from `spares`.
+    /// Takes an allocation from the pool `spares`, if this buffer has none.
     pub fn lend(&mut self, spares: &mut Vec<BytesMut>) {
         if self.buffer.capacity() == 0
             && let Some(spare) = spares.pop()
@@ -144,8 +151,9 @@ impl Input {
         }
     }
 
-    /// If the buffer is empty, moves its allocation to `spares`, which grows to at most `most`
-    /// elements. Bytes that were taken out earlier stay valid.
+    /// Returns this buffer's allocation to the pool `spares`, if the buffer is empty. The allocation is dropped
+    /// instead if it is large, or if the pool already has `most` elements. Bytes that were taken out earlier
+    /// stay valid.
     pub fn give_back(&mut self, spares: &mut Vec<BytesMut>, most: usize) {
         if self.filled == 0 && self.buffer.capacity() > 0 {
             let spare = mem::take(&mut self.buffer);
@@ -163,7 +171,7 @@ impl Input {
         }
     }
 
-    /// The size of the buffer's own allocation, in bytes.
+    /// Returns the capacity of the buffer, in bytes.
     pub fn capacity(&self) -> usize {
         self.buffer.capacity()
     }
@@ -174,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn moving_an_allocation_keeps_taken_bytes() {
+    fn taken_bytes_stay_valid_when_the_allocation_moves_to_another_buffer() {
         let (mut one, mut other) = (Input::new(64), Input::new(64));
         let mut spares = Vec::new();
         fill(&mut one, b"helloyou");
@@ -187,7 +195,8 @@ mod tests {
         other.lend(&mut spares);
         fill(&mut other, b"WORLD");
         assert_eq!((&hello[..], other.filled()), (&b"hello"[..], &b"WORLD"[..]));
-        // Who has one takes no other, and who waits for none gives none.
+        // A buffer that already has an allocation takes nothing from the pool, and a full pool accepts no more
+        // allocations.
         spares.push(BytesMut::with_capacity(8));
         other.lend(&mut spares);
         assert_eq!((other.filled(), spares.len()), (&b"WORLD"[..], 1));
@@ -198,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_allocation_is_not_kept() {
+    fn large_allocation_is_not_returned_to_the_pool() {
         let (mut input, mut spares) = (Input::new(64), Vec::new());
         input.space(1000, 0);
         input.give_back(&mut spares, 1);
@@ -217,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_are_taken_in_fill_order() {
+    fn input_returns_bytes_in_the_order_they_were_received() {
         let mut input = Input::new(8);
         fill(&mut input, b"hello, ");
         fill(&mut input, b"world");
@@ -230,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn pushed_bytes_follow_filled_bytes() {
+    fn push_appends_after_the_bytes_already_received() {
         let mut input = Input::new(8);
         fill(&mut input, b"he");
         input.push(b"llo");
@@ -243,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn given_buffer_is_adopted_if_possible() {
+    fn give_adopts_an_unshared_buffer_without_copying_if_the_input_is_empty() {
         let mut input = Input::new(8);
         input.give(Bytes::from(b"alone".to_vec()));
         input.give(Bytes::from_static(b", shared"));
@@ -259,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn taking_does_not_copy_and_a_chunk_is_used_again() {
+    fn take_does_not_copy_and_the_allocation_is_reused() {
         let mut input = Input::new(64);
         fill(&mut input, b"abcdef");
         let at = input.filled().as_ptr();
@@ -279,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_of_a_few_chunks_is_copied_once() {
+    fn message_of_a_few_chunks_causes_only_one_reallocation() {
         let mut input = Input::new(64);
         fill(&mut input, &[b'x'; 64]);
         input.space(1, 200);
@@ -292,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_of_unknown_length_is_copied_a_few_times_only() {
+    fn long_message_of_unknown_length_causes_few_reallocations() {
         let mut input = Input::new(64);
         let mut capacities = alloc::collections::BTreeSet::new();
         for _ in 0..10_000 {
@@ -321,16 +330,16 @@ mod tests {
     }
 
     #[test]
-    fn advance_past_the_space_is_held_to_the_space() {
+    fn advance_is_clamped_to_the_available_space() {
         let mut input = Input::new(8);
         let n = input.space(1, 0).len();
         input.advance(n + 100);
         assert_eq!(input.filled().len(), n);
     }
 
-    /// Counterexample: a message of one to two chunks was read in pieces of the least size.
+    /// Regression test: a message between one and two chunks long was read in many reads of the minimum size.
     #[test]
-    fn the_rest_of_a_message_is_one_read_and_is_not_moved_again() {
+    fn rest_of_a_message_fits_in_one_read_without_another_reallocation() {
         for len in (1_100..8_000).step_by(100) {
             let mut input = Input::new(1_000);
             let first = input.space(64, 0).len();

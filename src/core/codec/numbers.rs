@@ -1,8 +1,9 @@
-//! CBOR for unsigned integers and short lists of them, of which the most frequent messages consist.
+//! A fast CBOR codec for unsigned integers and short lists of them, which is all that the most frequent peer
+//! messages contain.
 //!
-//! ciborium supports everything that serde can describe, but takes a thousand instructions for a
-//! message. These functions support only one form, and encode it exactly as ciborium does.
-//! Everything else is left to ciborium.
+//! ciborium supports everything that serde can describe, but needs about a thousand instructions per message.
+//! These functions handle only the common case, and produce exactly the same bytes as ciborium. Callers fall
+//! back to ciborium for everything else.
 
 use alloc::vec::Vec;
 
@@ -10,22 +11,22 @@ const UNSIGNED: u8 = 0 << 5;
 const ARRAY: u8 = 4 << 5;
 const TAG: u8 = 6 << 5;
 
-/// Adds a number, in the shortest form.
+/// Appends `number` as a CBOR unsigned integer, in its shortest encoding.
 pub(super) fn put(out: &mut Vec<u8>, number: u64) {
     put_head(out, UNSIGNED, number);
 }
 
-/// Adds the head of a list of `len` items, which are to follow.
+/// Appends the header of a CBOR array of `len` items. The caller appends the items.
 pub(super) fn put_list(out: &mut Vec<u8>, len: usize) {
     put_head(out, ARRAY, len as u64);
 }
 
-/// Adds a tag, which says something of the item that is to follow.
+/// Appends a CBOR tag, which annotates the item that follows it.
 pub(super) fn put_tag(out: &mut Vec<u8>, tag: u64) {
     put_head(out, TAG, tag);
 }
 
-/// Bytes that a number, or the head of a list of so many, takes.
+/// Returns the encoded size in bytes of the integer `value`, or of the header of an array with `value` items.
 pub(super) const fn len(value: u64) -> usize {
     match value {
         0..=23 => 1,
@@ -49,22 +50,25 @@ fn put_head(out: &mut Vec<u8>, major: u8, value: u64) {
     out.extend_from_slice(value.to_be_bytes().get(9 - len..).unwrap_or_default());
 }
 
-/// Takes a number off the front, in any of its forms; `None` for anything else.
+/// Consumes a CBOR unsigned integer of any width from the front of `from`. Returns `None` if the next item is
+/// something else.
 pub(super) fn take(from: &mut &[u8]) -> Option<u64> {
     take_head(from, UNSIGNED)
 }
 
-/// Takes the head of a list of known length off the front; `None` for anything else.
+/// Consumes the header of a definite-length CBOR array from the front of `from`, and returns the array's
+/// length. Returns `None` if the next item is something else.
 pub(super) fn take_list(from: &mut &[u8]) -> Option<u64> {
     take_head(from, ARRAY)
 }
 
-/// Takes a tag off the front; `None` for anything else.
+/// Consumes a CBOR tag from the front of `from`. Returns `None` if the next item is something else.
 pub(super) fn take_tag(from: &mut &[u8]) -> Option<u64> {
     take_head(from, TAG)
 }
 
-/// Takes a list of exactly `N` numbers off the front; `None` for anything else.
+/// Consumes a CBOR array of exactly `N` unsigned integers from the front of `from`. Returns `None` if the next
+/// item is something else.
 pub(super) fn take_all<const N: usize>(from: &mut &[u8]) -> Option<[u64; N]> {
     if take_list(from)? != N as u64 {
         return None;
@@ -96,7 +100,7 @@ fn take_head(from: &mut &[u8], major: u8) -> Option<u64> {
 mod tests {
     use super::*;
 
-    /// Those where the form changes, and their neighbours.
+    /// The boundary values at which the size of a CBOR integer changes, and their neighbours.
     const EDGES: [u64; 13] = [
         0,
         1,
@@ -114,7 +118,7 @@ mod tests {
     ];
 
     #[test]
-    fn numbers_and_lists_are_written_as_ciborium_does() {
+    fn integers_and_arrays_encode_to_the_same_bytes_as_with_ciborium() {
         for (a, b) in EDGES.iter().flat_map(|a| EDGES.iter().map(move |b| (*a, *b))) {
             let (mut ours, mut theirs) = (Vec::new(), Vec::new());
             put_list(&mut ours, 2);
@@ -129,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn longer_forms_are_read_as_ciborium_does() {
+    fn non_minimal_integer_encodings_decode_to_the_same_values_as_with_ciborium() {
         for image in
             [&b"\x81\x18\x05"[..], b"\x81\x19\x00\x05", b"\x98\x01\x05", b"\x81\x1b\0\0\0\0\0\0\0\x05"]
         {
@@ -139,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_else_is_not_taken() {
+    fn take_all_rejects_truncated_input_and_other_cbor_types() {
         for image in [
             &b""[..],
             b"\x80",

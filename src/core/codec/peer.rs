@@ -1,12 +1,13 @@
-//! Messages between nodes, one for each frame.
+//! The messages that nodes exchange, and their encoding. Each frame carries one message:
 //!
 //! ```text
 //! payload = [version, kind, [field, …]]   CBOR, a header of a few dozen bytes
-//!           packed bytes …                entries, a piece of a snapshot or forwarded requests, which are not copied
+//!           packed bytes …                entries, a snapshot chunk or forwarded requests, which are not copied
 //! ```
 //!
-//! The version comes first, so that a frame of another version gets a clear error. The header
-//! contains the number of packed bytes, and a frame with another length is rejected.
+//! The version comes first, so that a frame of an unsupported version gets a clear error. Bulk data follows the
+//! header as raw *packed* bytes. The header states their length, and a frame whose packed part has a different
+//! length is rejected.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -22,51 +23,52 @@ use crate::raft::{
     DiskId, Entries, LogId, LogIndex, Message, NodeId, Packed, Promise, SnapshotProgress, Stamp,
 };
 
-/// The version of the frames between nodes that this build supports.
+/// The version of the node-to-node frame format that this build supports.
 pub const PEER_VERSION: u16 = 1;
 
-/// The most bytes of a payload without its packed part. This is enough for the largest
-/// configuration that a log entry can contain.
+/// The maximum size of a message's CBOR header (the payload without its packed bulk data), in bytes. This is
+/// enough for the largest cluster configuration that a log entry can contain.
 pub const MAX_HEADER: usize = 256 << 10;
 
-/// The longest text of a refusal, in bytes.
+/// The maximum length of the text in a `Refuse` message, in bytes.
 pub const MAX_TEXT: usize = 1024;
 
-/// The identity of the sender, which both sides send first on a connection.
+/// The identity of a node, which each side sends in the handshake at the start of a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Facts {
-    /// The id of the node.
+    /// The sender's node id.
     pub node: NodeId,
-    /// Its disk.
+    /// The random id of the sender's data directory.
     pub disk: DiskId,
-    /// The cluster that its disk belongs to, or `None` before the cluster is formed.
+    /// The id of the cluster that the sender's disk belongs to, or `None` before the cluster is formed.
     pub cluster: Option<u128>,
-    /// How many times a process has started with this disk.
+    /// How many times a process has started on the sender's disk.
     pub boots: u64,
-    /// The last log index on its disk.
+    /// The index of the last log entry on the sender's disk.
     pub last: LogIndex,
-    /// A hash of the founding members' ids and addresses in its settings.
+    /// A hash of the ids and addresses of the founding members, as listed in the sender's settings.
     pub founders: u128,
-    /// Whether it knows that the disks of all founding members belong to the cluster.
+    /// Whether the sender knows that the disks of all founding members have joined the cluster.
     pub complete: bool,
 }
 
-/// What a refusal means for the node that receives it.
+/// What a node should conclude when a peer refuses its handshake.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Severity {
-    /// The reason may be temporary. The node tries again.
+    /// The reason may be temporary, so the refused node should try again.
     Retry,
-    /// Like `Retry`. In addition: according to the configuration that is committed at this index,
-    /// the receiver is not a member. If it was one before, it has been removed.
+    /// The receiver is not a member in the configuration that is committed at this index. If it was a member
+    /// before that index, it has been removed. Otherwise it tries again, as for `Retry`.
     Stranger(LogIndex),
-    /// A member of a formed cluster rejects the receiver's identity. The sender may know only an
-    /// old configuration, so that a majority has to agree.
+    /// The sender rejects the receiver's identity. The sender's configuration may be outdated, so the receiver
+    /// accepts this verdict only once a majority of its peers agree.
     Identity,
-    /// According to the configuration that is committed at this index, the receiver's id belongs to
-    /// another disk. This is proof, unless the receiver knows a newer configuration.
+    /// In the configuration that is committed at this index, the receiver's node id belongs to a different
+    /// disk. This verdict is final, unless the receiver knows a newer configuration.
     Replaced(LogIndex),
-    /// The sender remembers data that the receiver's disk has lost. This is proof.
+    /// The sender remembers data that the receiver's disk has since lost. One such refusal is conclusive, and
+    /// needs no confirmation from other nodes.
     Proof,
 }
 
@@ -101,90 +103,98 @@ pub enum PeerMessage {
     Hello(Facts),
     /// The first message of the node that accepted the connection.
     Welcome(Facts),
-    /// Sent instead of a `Welcome`, or in reply to one. The sender then closes the connection.
+    /// Rejects the handshake. Sent instead of a `Welcome`, or in reply to a `Welcome`. The sender then closes
+    /// the connection.
     Refuse {
-        /// The reason, and what an operator can do. At most [`MAX_TEXT`] bytes.
+        /// A message for the operator with the reason and the remedy. At most [`MAX_TEXT`] bytes long.
         text: String,
-        /// What the receiver concludes from it.
+        /// What the receiver should conclude from the refusal.
         severity: Severity,
     },
-    /// The sender's disk now belongs to a cluster.
+    /// Announces that the sender's disk has been initialized for a cluster.
     Formed {
-        /// The cluster.
+        /// The id of the cluster that the sender's disk belongs to.
         cluster: u128,
     },
     /// A Raft message.
     Raft(Message),
-    /// Client requests for the leader, in order.
+    /// Client requests that a node forwards to the leader, in order.
     Forward {
         /// The term in which the sender believes the receiver to be the leader. The receiver
         /// refuses requests of an older term, so that they cannot overtake requests that were sent
         /// to another leader meanwhile.
         term: u64,
-        /// The requests.
+        /// The forwarded requests, in order.
         requests: Vec<Forwarded>,
     },
-    /// Writes for the leader whose entries name their origin, from cluster version 6 on. Otherwise like
-    /// [`Forward`](Self::Forward).
+    /// Like [`Forward`](Self::Forward), but only for writes whose log entries record the forwarding process and
+    /// its request id. The forwarding node can then find its writes in the log. Sent from cluster version 6 on.
     Submit {
         /// The term in which the sender believes the receiver to be the leader.
         term: u64,
-        /// A number that no other process of any node has.
+        /// The id of the sending process, which is unique among all processes of all nodes.
         process: u64,
-        /// The writes. The receiver drops one if it has had a higher id from this process.
+        /// The forwarded writes. The receiver drops a write if it has already seen a higher request id from the
+        /// same process.
         requests: Vec<Forwarded>,
     },
-    /// Requests have waited at this leader for so many microseconds behind heavy work. From cluster version 7 on.
+    /// Reports that a heavy (long-running) command has delayed requests at the sending leader by this number of
+    /// microseconds. Followers extend their request deadlines accordingly. Sent from cluster version 7 on.
     Paused(u64),
-    /// The sender has no leader, and asks for a [`Sighting`](Self::Sighting).
+    /// Asks whether the receiver is in contact with a leader, because the sender is not. The reply is a
+    /// [`Sighting`](Self::Sighting).
     Seeking,
-    /// The reply to [`Seeking`](Self::Seeking).
+    /// The reply to [`Seeking`](Self::Seeking), which tells whether the sender is in contact with a leader.
     Sighting {
-        /// Whether the sender leads, or hears a leader.
+        /// Whether the sender is the leader, or is receiving messages from a leader.
         has_leader: bool,
     },
     /// The outcomes of forwarded requests.
     ForwardReply(Vec<Answered>),
-    /// The digest of the sender's state machine at an applied index, to detect differences.
+    /// A hash of the sender's state machine at an applied index. Nodes compare these digests to detect diverged
+    /// state.
     Digest {
-        /// The index.
+        /// The applied index at which the digest was computed.
         index: LogIndex,
-        /// The digest.
+        /// The hash of the state machine at that index.
         digest: u128,
     },
-    /// What a disk has promised, as far as the sender knows. It is the disk of the sender or of the
-    /// receiver.
+    /// Reports what a disk has acknowledged (its term, vote and committed entries), as far as the sender knows.
+    /// The disk is either the sender's or the receiver's. Nodes use this to detect a disk that was rolled back.
     Promised {
-        /// The disk.
+        /// The id of the disk that the report is about.
         disk: DiskId,
-        /// The promise.
+        /// The term, vote and last committed entry that the disk has acknowledged.
         promise: Promise,
     },
-    /// Checks whether the receiver's process is alive. It returns the number with
+    /// Checks whether the receiver's process is alive. The receiver echoes the number in a
     /// [`Pong`](Self::Pong).
     Ping(u64),
-    /// The reply to a [`Ping`](Self::Ping), with its number.
+    /// The reply to a [`Ping`](Self::Ping), which echoes the ping's number.
     Pong(u64),
-    /// The clocks in the entry before the next entries. If two entries have the same position but
-    /// different clocks, two leaders of the same term have appended them.
+    /// The timestamps of the log entry that precedes the leader's next append. If the receiver has an entry
+    /// with the same term and index but different timestamps, that term has had two leaders.
     Stamped {
-        /// The position of the entry.
+        /// The term and index of the entry.
         at: LogId,
-        /// The clocks of the entry.
+        /// The timestamps of the entry in the sender's log.
         stamp: Stamp,
     },
-    /// How many subscribers these topics have at the sender. It holds while the connection lasts.
+    /// The number of pub/sub subscribers that each of these topics has at the sender. The counts are valid only
+    /// while this connection stays open.
     Subscribers(Vec<(crate::pubsub::Topic, u32)>),
-    /// What the sender's clients [have read](crate::replica::Evictor::take_reads). Packed in little-endian order.
+    /// Hashes of the keys that the sender's clients [have read](crate::replica::Evictor::take_reads), which
+    /// eviction takes into account. Encoded as little-endian integers.
     Reads(Vec<u32>),
-    /// How the sender is.
+    /// The sender's periodic health report.
     Vitals(alloc::boxed::Box<super::vitals::Vitals>),
 }
 
 impl PeerMessage {
-    /// The lowest [link level](super::announcement::LINK_LEVEL) that includes this message. It is
-    /// not sent to a node with a lower level, because a node closes the connection when it receives
-    /// an unknown kind. New kinds of messages get the level of the release that adds them.
+    /// Returns the lowest [link level](super::announcement::LINK_LEVEL) (peer protocol level) that includes
+    /// this message. The message must not be sent to a node with a lower level, because a node closes the
+    /// connection when it receives an unknown kind of message. A new kind of message gets the level of the
+    /// release that adds it.
     #[inline]
     pub const fn level(&self) -> u16 {
         match self {
@@ -207,13 +217,13 @@ impl PeerMessage {
         }
     }
 
-    /// Encodes this message. `pack` encodes its entries. It can return bytes that were encoded
-    /// before, because the same bytes go to all peers and to the disk.
+    /// Encodes this message as a frame. The callback `pack` encodes the message's log entries. It may return
+    /// cached bytes, because the same encoded entries go to all peers and to the disk.
     pub fn seal(&self, pack: impl FnOnce(&Entries) -> Bytes) -> Frame {
         self.seal_chunks(|entries| pack(entries).into())
     }
 
-    /// Like [`seal`](Self::seal), for entries that are packed in pieces.
+    /// Like [`seal`](Self::seal), but `pack` returns the encoded entries as several chunks.
     pub(crate) fn seal_chunks(&self, pack: impl FnOnce(&Entries) -> Packed) -> Frame {
         match self {
             Self::Hello(facts) => header(kind::HELLO, &facts.wire()),
@@ -263,7 +273,8 @@ impl PeerMessage {
         }
     }
 
-    /// Decodes a complete payload. The second value contains its packed bytes.
+    /// Decodes the complete payload of a frame. Returns the message, and the raw packed bytes that follow its
+    /// header.
     pub fn open(payload: &Bytes) -> Result<(Self, Bytes), FrameError> {
         let mut rest: &[u8] = payload;
         let wire = match Wire::of_numbers(&mut rest) {
@@ -283,8 +294,8 @@ impl PeerMessage {
 }
 
 impl Message {
-    /// Encodes this message, for embedders of the bare core that have a transport of their own. The
-    /// form is that of the frames between nodes, without length and checksum. Entries are copied.
+    /// Encodes this message, for programs that use the bare Raft core with their own transport. The format is
+    /// that of a frame between nodes, without the length and the checksum. Log entries are copied.
     pub fn to_bytes(&self) -> Bytes {
         let chunks = seal_raft(self, Packed::of).0;
         let mut out = Vec::with_capacity(chunks.iter().map(Bytes::len).sum());
@@ -292,12 +303,12 @@ impl Message {
         Bytes::from(out).slice(FRAME_HEADER..)
     }
 
-    /// Decodes a message. Its entries share the memory of `bytes`.
+    /// Decodes a message. The decoded log entries are slices of `bytes`, not copies.
     ///
     /// # Errors
     ///
-    /// The bytes are not a message, or one of a version that this build does not know. Treat it as
-    /// lost.
+    /// The bytes are not a Raft message, or have a version that this build does not support. Treat such a
+    /// message as lost.
     pub fn from_bytes(bytes: &Bytes) -> Result<Self, FrameError> {
         match PeerMessage::open(bytes)? {
             (PeerMessage::Raft(message), _) => Ok(message),
@@ -366,13 +377,13 @@ fn seal_raft(message: &Message, pack: impl FnOnce(&Entries) -> Packed) -> Frame 
 
 fn encode(kind: u8, fields: &impl Serialize) -> Bytes {
     let mut out = Vec::with_capacity(64);
-    // Writing numbers, strings and lists into memory cannot fail; a frame cut short by a defect here would be refused by
-    // its reader, which is the right end for it.
+    // Serializing numbers, strings and lists into a `Vec` cannot fail. If a bug did truncate the header, the
+    // receiver would reject the frame, so the error can be ignored.
     let _ = ciborium::into_writer(&(PEER_VERSION, kind, fields), &mut out);
     Bytes::from(out)
 }
 
-/// The payload of a message that is all header, as those of a handshake are.
+/// Returns the encoded payload of a message that has no packed part, such as a handshake message.
 pub(super) fn sealed(message: &PeerMessage) -> Bytes {
     let frame = message.seal(|_| Bytes::new());
     let bytes: Vec<u8> = frame.0.iter().flatten().copied().skip(FRAME_HEADER).collect();
@@ -391,7 +402,8 @@ fn numbers<const N: usize>(kind: u8, fields: [u64; N]) -> Frame {
     Frame::seal_in_place(put_numbers(FRAME_HEADER, kind, fields), Packed::default())
 }
 
-/// What [`encode`] gives for fields that are all numbers, behind `space` zeros, in exactly as much memory as it takes.
+/// Fast path for [`encode`] when all fields are integers. Returns `space` zero bytes (reserved for the frame
+/// header) followed by the same CBOR, in an allocation of exactly that size.
 fn put_numbers<const N: usize>(space: usize, kind: u8, fields: [u64; N]) -> Vec<u8> {
     let head = [3, PEER_VERSION.into(), kind.into(), N as u64];
     let len: usize = head.iter().chain(&fields).map(|&number| numbers::len(number)).sum();
@@ -538,7 +550,7 @@ mod tests {
     }
 
     #[test]
-    fn every_message_comes_back() {
+    fn every_peer_message_round_trips() {
         for message in all() {
             let opened = PeerMessage::open(&payload(&message)).map(|(message, _)| message);
             assert_eq!(opened, Ok(message));
@@ -546,7 +558,7 @@ mod tests {
     }
 
     #[test]
-    fn a_raft_message_has_bytes_of_its_own_and_no_other_passes_for_one() {
+    fn raft_messages_round_trip_and_from_bytes_rejects_other_peer_messages() {
         for message in all() {
             let image = payload(&message);
             match message {
@@ -559,14 +571,14 @@ mod tests {
         }
     }
 
-    /// The header as ciborium alone reads it.
+    /// Decodes a header with ciborium only, bypassing the fast path.
     fn slowly(payload: &Bytes) -> Option<Wire> {
         let mut rest: &[u8] = payload;
         Wire::of_any(&mut rest).ok()
     }
 
     #[test]
-    fn headers_of_numbers_are_written_and_read_as_ciborium_does() {
+    fn fast_path_for_integer_headers_matches_ciborium() {
         let mut rng = Rng::new(7);
         let images: Vec<Bytes> = all().iter().map(payload).collect();
         let mut quick = 0;
@@ -588,7 +600,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_are_slices_of_the_frame() {
+    fn decoded_entries_are_slices_of_the_frame_and_not_copies() {
         let entries_of = |message: PeerMessage| match message {
             PeerMessage::Raft(Message::Append { entries, .. }) => Some(entries).filter(|e| !e.is_empty()),
             _ => None,
@@ -602,7 +614,7 @@ mod tests {
     }
 
     #[test]
-    fn one_byte_more_or_less_is_refused() {
+    fn truncated_message_or_trailing_byte_is_rejected() {
         for message in all() {
             let whole = payload(&message);
             for cut in 0..whole.len() {
@@ -614,14 +626,14 @@ mod tests {
     }
 
     #[test]
-    fn row_22_an_unknown_version_is_refused_by_name() {
+    fn row_22_unknown_format_version_is_rejected_with_a_version_error() {
         let mut out = Vec::new();
         ciborium::into_writer(&(9u16, "whatever comes", 3), &mut out).expect("it fits");
         assert_eq!(PeerMessage::open(&Bytes::from(out)), Err(FrameError::Version(9)));
     }
 
     #[test]
-    fn deep_nesting_and_wild_lengths_are_refused() {
+    fn header_with_deep_nesting_or_huge_lengths_is_rejected() {
         for image in [[0x9b; 4096], [0x81; 4096], [0x7b; 4096], [0xc2; 4096], [0xff; 4096]] {
             assert!(PeerMessage::open(&Bytes::copy_from_slice(&image)).is_err());
         }
@@ -641,7 +653,7 @@ mod tests {
                 image[at] = rng.next_u64() as u8;
             }
             if let Ok((message, _)) = PeerMessage::open(&Bytes::from(image)) {
-                // What is taken for a message can be said again.
+                // Any message that decodes successfully must also encode again without a panic.
                 let _ = payload(&message);
             }
         }

@@ -1,4 +1,5 @@
-//! The packed part of [`PeerMessage::Subscribers`](super::peer::PeerMessage::Subscribers), little-endian:
+//! Encodes the subscriber counts of a [`PeerMessage::Subscribers`](super::peer::PeerMessage::Subscribers)
+//! message. Each pub/sub topic is one record, with little-endian integers:
 //!
 //! ```text
 //! (scope u8 | subscribers u32 | length u32 | name)*

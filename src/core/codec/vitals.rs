@@ -1,4 +1,4 @@
-//! What a node tells the others about itself, once a second.
+//! The health report (`Vitals`) that each node sends to all other nodes once a second.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -9,59 +9,67 @@ use serde::{Deserialize, Serialize};
 use crate::raft::{LogIndex, NodeId, Term};
 use crate::time::Micros;
 
-/// The state of a node, and its measurements since its last report. The driver sets the fields up to
-/// [`free_disk_bytes`](Self::free_disk_bytes), and the node the others.
+/// A node's health report: its current state, and measurements since its previous report. The driver fills in
+/// the fields up to [`free_disk_bytes`](Self::free_disk_bytes), and the node fills in the rest.
 ///
-/// It travels as a map by these names, so later builds can add fields.
+/// The report is encoded as a map keyed by the field names, so that later builds can add fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct Vitals {
-    /// The release and the commit of its program.
+    /// The release version and the git commit of the node's program.
     pub build: String,
-    /// The names under which its clients have asked for the leader. The other nodes announce them too.
+    /// The Sentinel master names under which the node's clients have asked for the leader. The other nodes then
+    /// announce these names too.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub master_names: Vec<String>,
-    /// Another port at the host of its client address, where clients only ask for the leader.
+    /// The node's Sentinel port, on which clients can only ask for the leader. The host is that of the node's
+    /// client address.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub second_port: Option<u16>,
-    /// Commands of its clients per second.
+    /// The number of client commands that the node has handled per second.
     pub requests: u64,
-    /// How long they took on average, without those that block.
+    /// The average latency of client commands in microseconds, not counting blocking commands.
     pub latency_us: Micros,
-    /// How long a sync of its log took on average, or how long the current one has taken if that is more.
+    /// The average duration of an fsync of the log in microseconds, or the time that the fsync in progress has
+    /// taken so far if that is longer.
     pub sync_us: Micros,
-    /// The processor time that it used.
+    /// The CPU time that the process has used since the previous report, in microseconds.
     pub cpu_us: Micros,
-    /// The physical memory of its process.
+    /// The physical memory that the node's process uses, in bytes.
     pub memory_bytes: u64,
-    /// The free space for its directory.
+    /// The free space on the file system of the node's data directory, in bytes.
     pub free_disk_bytes: u64,
-    /// Whether its log has no space.
+    /// Whether the node's disk is too full for its log to grow.
     pub is_disk_full: bool,
-    /// Whether its disk has no space for the log's next segment. Writes succeed while they fit into the present ones.
+    /// Whether the disk lacks the space for the next log segment. Writes still succeed as long as they fit into
+    /// the existing segments.
     #[serde(skip_serializing_if = "core::ops::Not::not")]
     pub lacks_segment: bool,
-    /// Whether its process is at its limit of memory.
+    /// Whether the node's process has reached its memory limit.
     #[serde(skip_serializing_if = "core::ops::Not::not")]
     pub lacks_memory: bool,
-    /// The version of the cluster, as far as it has applied the log.
+    /// The cluster version, according to the log entries that the node has applied.
     pub version: u16,
-    /// Its term.
+    /// The node's current Raft term.
     pub term: Term,
-    /// The leader that it knows.
+    /// The current leader, if the node knows of a leader.
     pub leader: Option<NodeId>,
-    /// The last entry of its log.
+    /// The index of the last entry in the node's log.
     pub last: LogIndex,
-    /// The last entry that it has applied.
+    /// The index of the last entry that the node has applied.
     pub applied: LogIndex,
-    /// How long its process stood still, if that was an election timeout or more.
+    /// How long the node's process was stalled, in microseconds. Stalls shorter than an election timeout are
+    /// not reported.
     pub stall_us: Micros,
-    /// The name of the heavy command that others wait for, and how long it has run.
+    /// The name of the heavy (long-running) command that is blocking other commands, and how long it has been
+    /// running.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub busy_with: Option<(String, Micros)>,
-    /// The round trip to each peer, or 0 until it is known.
+    /// The round-trip time to each peer in microseconds, or 0 until it has been measured.
     pub round_trips_us: BTreeMap<NodeId, Micros>,
-    /// Of a leader: the followers that lack what was committed at its last report, and how many entries each lacks.
+    /// The followers that lag behind, each with the number of entries that it lacks. Only a leader fills this
+    /// in. A follower is listed if it lacks entries that were already committed at the leader's previous
+    /// report.
     pub lags: BTreeMap<NodeId, u64>,
 }

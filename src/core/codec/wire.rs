@@ -1,4 +1,5 @@
-//! The headers of the [messages between nodes](super::peer), field by field.
+//! The wire format of the headers of the [messages between nodes](super::peer): the number of each kind of
+//! message, the order of its fields, and the decoder.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -17,10 +18,11 @@ use crate::raft::{
     SnapshotProgress, Stamp, UnpackError,
 };
 
-/// How deep a header may nest: a snapshot's metadata with its members needs 7.
+/// The maximum nesting depth of a CBOR header. The deepest valid header, a snapshot's metadata with its
+/// members, needs 7 levels.
 const MAX_DEPTH: usize = 16;
 
-/// The number of each kind of message.
+/// The numbers that identify each kind of message on the wire.
 pub(super) mod kind {
     pub(in crate::codec) const HELLO: u8 = 1;
     pub(in crate::codec) const WELCOME: u8 = 2;
@@ -61,7 +63,8 @@ pub(super) mod kind {
     pub(in crate::codec) const PAUSED: u8 = 37;
 }
 
-/// 128 bits as two numbers: shorter than CBOR's big numbers, and of one form only.
+/// A `u128` encoded as its high and low `u64`. This is shorter than a CBOR bignum, and has only one possible
+/// encoding.
 #[derive(Serialize, Deserialize, Clone, Copy)]
 #[cfg_attr(test, derive(Debug, PartialEq))]
 pub(super) struct Halves(u64, u64);
@@ -99,7 +102,7 @@ impl Facts {
     }
 }
 
-/// The fields of each kind, in the order in which they travel.
+/// A decoded message header: one variant per kind of message, with its fields in wire order.
 #[cfg_attr(test, derive(Debug, PartialEq))]
 pub(super) enum Wire {
     Hello(FactsFields),
@@ -142,8 +145,8 @@ pub(super) enum Wire {
 }
 
 impl Wire {
-    /// Takes one of the messages that are sent all the time off the front, all of whose fields are numbers. `None`, with nothing
-    /// taken, for any other, and for what ciborium has to judge.
+    /// Fast path: decodes a header from the front of `from` if it is one of the frequent messages whose fields
+    /// are all integers. Otherwise returns `None` and consumes nothing, and the caller falls back to ciborium.
     pub(super) fn of_numbers(from: &mut &[u8]) -> Option<Self> {
         let mut rest = *from;
         if numbers::take_list(&mut rest)? != 3 || numbers::take(&mut rest)? != PEER_VERSION.into() {
@@ -170,7 +173,7 @@ impl Wire {
         Some(wire)
     }
 
-    /// Takes any message off the front.
+    /// Decodes the header of any kind of message from the front of `from`, using ciborium.
     #[cold]
     pub(super) fn of_any(from: &mut &[u8]) -> Result<Self, FrameError> {
         let Envelope(wire) = ciborium::de::from_reader_with_recursion_limit(from, MAX_DEPTH)
@@ -298,7 +301,8 @@ impl Wire {
     }
 }
 
-/// Version, kind, fields. An unknown version or kind ends the reading there and then: what follows may be of any shape.
+/// Deserializes the `[version, kind, fields]` array of a header. Decoding stops with an error at an unknown
+/// version or kind, because the fields that follow could have any shape.
 struct Envelope(Result<Wire, FrameError>);
 
 impl<'de> Deserialize<'de> for Envelope {

@@ -1,5 +1,6 @@
-//! A backup is a [snapshot file](super::snapshot_format) as a stream: written from a view without a disk,
-//! and read without knowing its length.
+//! Writes and verifies backups. A backup has the format of a [snapshot file](super::snapshot_format), but is
+//! handled as a stream: it is produced from an in-memory view of the state without touching the disk, and can
+//! be read without knowing its length in advance.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -12,7 +13,8 @@ use crate::checksum::Running;
 use crate::raft::SnapshotPoint;
 use crate::replica::{RestoreError, View};
 
-/// The bytes of a backup. Read them on another thread than the node's, as those of any [`View`].
+/// A stream that produces the bytes of a backup. Like any [`View`], it should be read on a thread other than
+/// the node's.
 pub struct Backup {
     head: Option<Vec<u8>>,
     state: Option<Box<dyn View>>,
@@ -21,7 +23,8 @@ pub struct Backup {
 }
 
 impl Backup {
-    /// A backup of `cluster` at `point`. `state` is the view of a whole replica there.
+    /// Creates a backup of `cluster` at the log position `point`. `state` must be a view of the whole replica
+    /// at that position.
     pub fn new(cluster: ClusterId, point: &SnapshotPoint, state: impl View) -> Self {
         let head = Some(format::head(cluster, point));
         Self { head, state: Some(Box::new(state)), hash: Running::new(0), len: 0 }
@@ -55,15 +58,15 @@ impl fmt::Debug for Backup {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum BackupError {
-    /// It does not begin as a snapshot file does.
+    /// The file does not start with the header of a snapshot file.
     Foreign,
-    /// Its format has this version, which this build does not know.
+    /// The file has this format version, which this build does not support.
     Version(u16),
-    /// It does not end as a snapshot file does.
+    /// The file does not end with the trailer of a snapshot file, so it is truncated or its end is damaged.
     CutShort,
     /// A checksum is wrong.
     Damaged,
-    /// The file is whole, but the state machine refuses it.
+    /// The file is intact, but the state machine rejects its content.
     State(RestoreError),
 }
 
@@ -81,30 +84,32 @@ impl fmt::Display for BackupError {
 
 impl core::error::Error for BackupError {}
 
-/// What the file of a verified backup says about itself.
+/// The metadata of a backup that has been verified.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct BackupMeta {
-    /// The cluster that it was taken from.
+    /// The id of the cluster from which the backup was taken.
     pub cluster: ClusterId,
-    /// The last entry in it, and the members at that entry.
+    /// The last log entry that the backup covers, and the cluster's members at that entry.
     pub point: SnapshotPoint,
-    /// Its length in bytes.
+    /// The length of the file, in bytes.
     pub len: u64,
     /// The checksum of the file.
     pub checksum: u64,
 }
 
-/// Verifies a backup, and hands the state in it to a function such as
+/// Verifies a backup as it is streamed in, and passes the serialized state to a callback such as
 /// [`Restorer::push`](crate::replica::Restorer::push).
 pub struct BackupReader<F> {
     push: F,
     head: Option<(ClusterId, SnapshotPoint)>,
-    /// The incomplete head, and later the bytes that may be the last block.
+    /// Bytes that are buffered and not yet passed on: first the incomplete header, and later the last 128 bytes
+    /// seen, which may turn out to be the trailer.
     held: Vec<u8>,
     hash: Running,
     len: u64,
-    /// Reported only if the checksum is right: damage is the likelier cause.
+    /// The first error from the `push` callback. The error is reported only if the checksum matches, because
+    /// otherwise corruption is the likely cause.
     refusal: Result<(), RestoreError>,
 }
 
@@ -115,12 +120,13 @@ impl<F> fmt::Debug for BackupReader<F> {
 }
 
 impl<F: FnMut(&[u8]) -> Result<(), RestoreError>> BackupReader<F> {
-    /// `push` gets bytes before their checksum is verified.
+    /// Creates a reader that passes the state's bytes to `push`. Note that `push` receives them before the
+    /// checksum has been verified.
     pub fn new(push: F) -> Self {
         Self { push, head: None, held: Vec::new(), hash: Running::new(0), len: 0, refusal: Ok(()) }
     }
 
-    /// Adds the next bytes of the file. Fails if its beginning is wrong.
+    /// Processes the next chunk of the file. Fails if the file's header is invalid.
     pub fn push(&mut self, chunk: &[u8]) -> Result<(), BackupError> {
         self.len += chunk.len() as u64;
         self.held.extend_from_slice(chunk);
@@ -152,7 +158,8 @@ impl<F: FnMut(&[u8]) -> Result<(), RestoreError>> BackupReader<F> {
         Ok(())
     }
 
-    /// Verifies the file after its last byte.
+    /// Verifies the length and the checksum after the whole file has been pushed, and returns the backup's
+    /// metadata.
     pub fn finish(self) -> Result<BackupMeta, BackupError> {
         let headless = if self.held.len() < BLOCK { BackupError::Foreign } else { BackupError::CutShort };
         let (cluster, point) = self.head.ok_or(headless)?;
@@ -191,13 +198,13 @@ mod tests {
     }
 
     #[test]
-    fn the_state_comes_back_from_pieces_of_any_length() {
+    fn backup_round_trips_when_read_in_chunks_of_any_size() {
         let file = file();
         (1..=file.len()).for_each(|piece| assert_eq!(read(&file, piece).unwrap(), b"the state"));
     }
 
     #[test]
-    fn no_flipped_bit_no_cut_and_no_added_byte_is_accepted() {
+    fn backup_with_a_flipped_bit_truncation_or_trailing_byte_is_rejected() {
         let file = file();
         for bit in 0..8 * file.len() {
             let mut flipped = file.clone();

@@ -1,9 +1,9 @@
-//! A block: 128 bytes with a magic number, a version and a checksum. The identity, the vote, and
-//! the headers of segments and records are blocks.
+//! Encodes and verifies *blocks*. A block is 128 bytes with a magic number, a version, fields and a checksum.
+//! The identity, the vote, and the headers of segments and records are all stored as blocks.
 //!
-//! The positions of magic, version and checksum (the last eight bytes) are the same in every
-//! version. So a build can distinguish a newer version from corruption, and refuse it by name
-//! (`storage_rows` 22).
+//! The positions of the magic number, the version and the checksum (the last eight bytes) are the same in every
+//! version. A build can therefore tell a block of a newer version from a corrupt block, and report the version
+//! in its error (disk fault 22 in `storage_rows`).
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -11,18 +11,21 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use super::ClusterId;
 use crate::raft::{DiskId, NodeId};
 
-/// Length of a block in bytes. Records begin at multiples of it, so that their headers can be found.
+/// The length of a block in bytes. Log records start at multiples of this length, so that recovery can find
+/// their headers by scanning.
 pub(super) const BLOCK: usize = 128;
 const CHECKED: usize = BLOCK - 8;
-/// The version of every file; the identity has a [later one](super::raise) besides.
+/// The format version of all blocks. Only the identity file also has a [later version](super::raise), which it
+/// gets after a cluster upgrade.
 pub(super) const VERSION: u16 = 1;
 
-/// `len` rounded up to whole blocks, or the largest number.
+/// Rounds `len` up to a multiple of the block size. Saturates at `u64::MAX`.
 pub(super) fn align(len: u64) -> u64 {
     len.checked_next_multiple_of(BLOCK as u64).unwrap_or(u64::MAX)
 }
 
-/// Whose files these are: in every file, and in every record's checksum (`storage_rows` 11 and 18).
+/// The cluster, node and disk that a data directory belongs to. These ids are stored in its files and seed
+/// every record's checksum, so that foreign data is detected (disk faults 11 and 18 in `storage_rows`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Owner {
     pub(super) cluster: ClusterId,
@@ -31,7 +34,8 @@ pub(super) struct Owner {
 }
 
 impl Owner {
-    /// The seed of the checksums of a segment's records: a record verifies nowhere else.
+    /// Returns the checksum seed for the records of `segment`. The seed depends on the owner and the segment
+    /// number, so a record fails verification in any other segment or directory.
     pub(super) fn seed(&self, segment: u64) -> u64 {
         let mut key = [0; 48];
         let parts: [&[u8]; 4] = [
@@ -50,7 +54,8 @@ impl Owner {
     }
 }
 
-/// A block that is being written. Fields follow each other, little-endian.
+/// A builder for a block. Fields are appended one after the other in little-endian, and `seal` adds the
+/// checksum.
 #[derive(Debug, Clone)]
 pub(super) struct Sealer {
     bytes: [u8; BLOCK],
@@ -58,12 +63,12 @@ pub(super) struct Sealer {
 }
 
 impl Sealer {
-    /// An empty block of the first version.
+    /// Starts a block with the given magic number and format version 1.
     pub(super) fn new(magic: [u8; 4]) -> Self {
         Self::of_version(magic, VERSION)
     }
 
-    /// An empty block of `version`.
+    /// Starts a block with the given magic number and format `version`.
     pub(super) fn of_version(magic: [u8; 4], version: u16) -> Self {
         Self { bytes: [0; BLOCK], at: 0 }.put(&magic).put(&version.to_le_bytes()).put(&[0; 2])
     }
@@ -78,22 +83,22 @@ impl Sealer {
         self
     }
 
-    /// Adds a number.
+    /// Appends a `u64` field.
     pub(super) fn u64(self, value: u64) -> Self {
         self.put(&value.to_le_bytes())
     }
 
-    /// Adds a long number.
+    /// Appends a `u128` field.
     pub(super) fn u128(self, value: u128) -> Self {
         self.put(&value.to_le_bytes())
     }
 
-    /// Adds whose block it is.
+    /// Appends the cluster, disk and node ids of `owner`.
     pub(super) fn owner(self, owner: &Owner) -> Self {
         self.u128(owner.cluster).u128(owner.disk.0).u64(owner.node.0)
     }
 
-    /// The whole block.
+    /// Computes the checksum with `seed`, and returns the finished block.
     pub(super) fn seal(mut self, seed: u64) -> [u8; BLOCK] {
         if let Some((checked, checksum)) = self.bytes.split_last_chunk_mut::<8>() {
             *checksum = xxh3_64_with_seed(checked, seed).to_le_bytes();
@@ -101,28 +106,29 @@ impl Sealer {
         self.bytes
     }
 
-    /// The whole block, for a write.
+    /// Like `seal`, but returns the block as `Bytes` for a disk write.
     pub(super) fn seal_bytes(self, seed: u64) -> Bytes {
         Bytes::copy_from_slice(&self.seal(seed))
     }
 }
 
-/// Why bytes are not a block of this build.
+/// The reason why some bytes cannot be read as a block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Unreadable {
-    /// Something else, or nothing.
+    /// There is no block of the expected type: the bytes are too short, or the magic number differs.
     Absent,
-    /// The magic is right and the checksum is not.
+    /// The magic number matches, but the checksum does not.
     Checksum,
-    /// A sound block of a version that this build does not know.
+    /// The block is intact, but has a format version that this build does not support.
     Version(u16),
 }
 
-/// The fields of a verified block, in order.
+/// A cursor that reads the fields of a verified block in the order in which they were written.
 #[derive(Debug, Clone)]
 pub(super) struct Fields<'a>(&'a [u8]);
 
-/// Verifies the block of the first version at the start of `bytes`.
+/// Verifies the block at the start of `bytes`, and returns its fields. Any format version other than 1 is an
+/// error.
 pub(super) fn open(bytes: &[u8], magic: [u8; 4], seed: u64) -> Result<Fields<'_>, Unreadable> {
     match open_any(bytes, magic, seed)? {
         (VERSION, fields) => Ok(fields),
@@ -130,7 +136,8 @@ pub(super) fn open(bytes: &[u8], magic: [u8; 4], seed: u64) -> Result<Fields<'_>
     }
 }
 
-/// Verifies the block at the start of `bytes`, whatever its version, which is returned too.
+/// Verifies the block at the start of `bytes`, and returns its format version and its fields. Accepts any
+/// version.
 pub(super) fn open_any(bytes: &[u8], magic: [u8; 4], seed: u64) -> Result<(u16, Fields<'_>), Unreadable> {
     let (block, _) = bytes.split_first_chunk::<BLOCK>().ok_or(Unreadable::Absent)?;
     let Some((fields, checksum)) = block.split_last_chunk::<8>() else { return Err(Unreadable::Absent) };
@@ -147,7 +154,8 @@ pub(super) fn open_any(bytes: &[u8], magic: [u8; 4], seed: u64) -> Result<(u16, 
     Ok((version, rest))
 }
 
-/// Makes a block one of a later version, soundly sealed: for whoever tests what is then refused.
+/// Rewrites `block` with a future format version and a valid checksum, for tests of how unknown versions are
+/// refused.
 #[cfg(any(test, feature = "sim"))]
 pub(super) fn raise_version(block: &mut [u8; BLOCK]) {
     block[4..6].copy_from_slice(&(VERSION + 8).to_le_bytes());
@@ -158,23 +166,24 @@ pub(super) fn raise_version(block: &mut [u8; BLOCK]) {
 
 impl Fields<'_> {
     fn take<const N: usize>(&mut self) -> [u8; N] {
-        // A block is longer than the fields of any of its uses; past its end there would be zeros.
+        // The fields of every type of block fit into 128 bytes, so this never reads past the end. If it did, it
+        // would yield zeros instead of panicking.
         let (head, rest) = self.0.split_first_chunk().unwrap_or((&[0; N], &[]));
         self.0 = rest;
         *head
     }
 
-    /// The next number.
+    /// Reads the next field as a `u64`.
     pub(super) fn u64(&mut self) -> u64 {
         u64::from_le_bytes(self.take())
     }
 
-    /// The next long number.
+    /// Reads the next field as a `u128`.
     pub(super) fn u128(&mut self) -> u128 {
         u128::from_le_bytes(self.take())
     }
 
-    /// Whose block it is.
+    /// Reads the next three fields as the cluster, disk and node ids of the block's owner.
     pub(super) fn owner(&mut self) -> Owner {
         let cluster = self.u128();
         let disk = DiskId(self.u128());
@@ -188,7 +197,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_block_comes_back_and_any_flipped_bit_is_refused() {
+    fn block_round_trips_and_any_flipped_bit_is_detected() {
         let block = Sealer::new(*b"QTST").u64(7).u128(9).seal(3);
         let mut fields = open(&block, *b"QTST", 3).unwrap();
         assert_eq!((fields.u64(), fields.u128()), (7, 9));
@@ -203,14 +212,14 @@ mod tests {
     }
 
     #[test]
-    fn row_22_unknown_version_differs_from_corruption() {
+    fn row_22_block_of_an_unknown_version_is_not_reported_as_corrupt() {
         let mut block = Sealer::new(*b"QTST").u64(7).seal(0);
         raise_version(&mut block);
         assert_eq!(open(&block, *b"QTST", 0).unwrap_err(), Unreadable::Version(9));
     }
 
     #[test]
-    fn row_11_seeds_differ_by_cluster_node_disk_and_segment() {
+    fn row_11_checksum_seed_depends_on_cluster_node_disk_and_segment() {
         let owner = Owner { cluster: 1, node: NodeId(1), disk: DiskId(1) };
         let seeds = [
             owner.seed(1),

@@ -1,4 +1,5 @@
-//! Pieces of snapshot files that are sent from one node to another.
+//! Disk jobs for transferring a snapshot between nodes: the sender reads the file in chunks, and the receiver
+//! writes them. Also has the job that removes a file.
 
 use bytes::Bytes;
 
@@ -6,10 +7,11 @@ use super::steps::Steps;
 use super::{DiskError, DiskJob, DiskOp, DiskReply, DiskResult, FileName};
 use crate::raft::{SnapshotId, SnapshotMeta};
 
-/// Written bytes of a received snapshot are synced about this often, so that no flush at its end stalls the log's.
+/// A snapshot that is being received is fsynced about once per this number of bytes. One large fsync at the end
+/// would stall the fsyncs of the log.
 const SYNC_EVERY: u64 = 1 << 20;
 
-/// Job: reads a piece of a snapshot file.
+/// A disk job that reads one chunk of a snapshot file.
 #[derive(Debug)]
 pub struct ReadChunk {
     op: Option<DiskOp>,
@@ -19,8 +21,8 @@ pub struct ReadChunk {
 }
 
 impl ReadChunk {
-    /// Reads up to `len` bytes at `offset` of the file of `snapshot`. Fewer are returned only at
-    /// the end of the file.
+    /// Creates a job that reads `len` bytes at `offset` from the file of `snapshot`. The chunk is shorter only
+    /// at the end of the file.
     pub fn new(snapshot: &SnapshotMeta, offset: u64, len: u64) -> Self {
         let file = FileName::snapshot(snapshot.id.last);
         let expected = len.min(snapshot.len.saturating_sub(offset));
@@ -28,7 +30,7 @@ impl ReadChunk {
         Self { op, file, expected, outcome: Ok(Bytes::new()) }
     }
 
-    /// Returns the bytes when the job is done.
+    /// Returns the chunk that was read. Call this after the job has finished.
     pub fn take(self) -> Result<Bytes, DiskError> {
         self.outcome
     }
@@ -47,7 +49,7 @@ impl DiskJob for ReadChunk {
     }
 }
 
-/// Job: writes a piece of a snapshot that is being received.
+/// A disk job that writes one chunk of a snapshot that is being received.
 #[derive(Debug)]
 pub struct WriteChunk {
     ops: Steps,
@@ -55,8 +57,8 @@ pub struct WriteChunk {
 }
 
 impl WriteChunk {
-    /// Writes `data` at `offset` of the incoming file of `snapshot`. The file is created at offset
-    /// 0.
+    /// Creates a job that writes `data` at `offset` into the incoming file of `snapshot`. If `offset` is 0, the
+    /// job creates the file first.
     pub fn new(snapshot: SnapshotId, offset: u64, data: Bytes) -> Self {
         let file = FileName::Incoming { index: snapshot.last.index, term: snapshot.last.term };
         let written = offset.saturating_add(data.len() as u64);
@@ -67,7 +69,7 @@ impl WriteChunk {
         Self { ops, written }
     }
 
-    /// Returns the end of this piece when the job is done, in bytes from the start of the file.
+    /// Returns the file offset of the end of the written chunk. Call this after the job has finished.
     pub fn take(self) -> Result<u64, DiskError> {
         self.ops.outcome().map(|()| self.written)
     }
@@ -79,19 +81,19 @@ impl DiskJob for WriteChunk {
     }
 }
 
-/// Job: removes a file and makes that durable.
+/// A disk job that removes a file, and fsyncs the directory to make the removal durable.
 #[derive(Debug)]
 pub struct RemoveFile {
     ops: Steps,
 }
 
 impl RemoveFile {
-    /// Removes `file` if it exists.
+    /// Creates a job that removes `file`. A missing file is not an error.
     pub fn new(file: FileName) -> Self {
         Self { ops: [DiskOp::Remove { file }, DiskOp::SyncDirectory].into_iter().collect() }
     }
 
-    /// Returns the result when the job is done.
+    /// Returns whether the removal succeeded. Call this after the job has finished.
     pub fn take(self) -> Result<(), DiskError> {
         self.ops.outcome()
     }

@@ -1,7 +1,8 @@
-//! Seeded lives of a directory: writes, truncations, switches, upkeep, crashes between and within operations. After every
-//! crash the directory opens, holds everything that was reported durable, and nothing that was never written.
+//! Randomized crash tests. Each seed runs a data directory through writes, truncations, snapshot switches and
+//! maintenance, with crashes between and within disk operations. After every crash, the directory must open,
+//! must hold everything that was reported durable, and must hold nothing that was never written.
 //!
-//! `QUORATE_STORAGE_SEEDS` says how many lives, `QUORATE_STORAGE_FIRST` from which seed.
+//! `QUORATE_STORAGE_SEEDS` sets the number of seeds, and `QUORATE_STORAGE_FIRST` the first seed.
 
 use super::testing::MemoryDisk;
 use super::tests::*;
@@ -9,7 +10,7 @@ use super::*;
 use crate::raft::*;
 use crate::rng::Rng;
 
-/// What a log should hold.
+/// The reference model: the vote, snapshot and entries that the log is expected to hold.
 #[derive(Debug, Clone, PartialEq)]
 struct Model {
     vote: HardState,
@@ -49,14 +50,14 @@ impl Model {
     }
 }
 
-/// One life between two crashes.
+/// The test's state during one run of the process, from recovery until the next crash.
 struct Life {
     log: LogWriter,
-    /// After each batch that was planned; the first is what recovery found.
+    /// The expected content of the log after each planned batch. Element 0 is what recovery found.
     states: Vec<Model>,
-    /// Which boot this is.
+    /// The value of the boot counter during this run.
     boots: u64,
-    /// Batches that were reported durable.
+    /// The number of batches that have been reported as durable.
     done: usize,
     lane: Vec<DiskBatch>,
     upkeep: Option<(Upkeep, Option<DiskResult>)>,
@@ -105,7 +106,7 @@ impl Life {
         persist
     }
 
-    /// Plans something new.
+    /// Plans one random batch, either a `Persist` or an idle mark, and queues it in `lane`.
     fn plan(&mut self, disk: &mut MemoryDisk, rng: &mut Rng) {
         let batch = if rng.chance(1, 5) {
             let Some(batch) = self.log.idle_mark() else { return };
@@ -122,8 +123,9 @@ impl Life {
         self.lane.push(batch);
     }
 
-    /// Performs what the lane holds as a driver may: one batch after the other, or all writes before all syncs; perhaps
-    /// not to its end (if `torn`), and perhaps without a report.
+    /// Performs the queued batches in one of the orders that a driver may use: batch by batch, or all writes
+    /// before all fsyncs. If `torn` is set, it may stop midway and return `false`. Sometimes it also omits the
+    /// report that the batches are durable.
     fn perform(&mut self, disk: &mut MemoryDisk, rng: &mut Rng, torn: bool) -> bool {
         let batches = core::mem::take(&mut self.lane);
         let last = batches.last().map_or(0, |b| b.id);
@@ -162,8 +164,8 @@ impl Life {
         }
     }
 
-    /// What was recovered is the state after some batch that is not older than the last one reported; the vote may be
-    /// a little newer than the log.
+    /// Checks that the recovered log equals the expected state after the last batch that was reported durable,
+    /// or after a later batch. The recovered vote may be newer than the recovered log.
     fn check(&self, found: &Model) -> Result<(), String> {
         let at = (self.done..self.states.len()).rev().find(|&at| found.same_log(&self.states[at]));
         let Some(_) = at else {
@@ -175,7 +177,7 @@ impl Life {
     }
 }
 
-/// Recovery that is interrupted a few times before it comes to its end.
+/// Runs recovery to completion, after interrupting it with a random number of crashes.
 fn recover_through_crashes(disk: &mut MemoryDisk, rng: &mut Rng) -> Model {
     while rng.chance(1, 3) {
         let mut fuel = rng.below(40) as usize;
@@ -202,7 +204,7 @@ fn live(seed: u64) {
             }
         }
         if rng.chance(1, 10) {
-            // The process dies and the memory stays.
+            // Only the process crashes, so unsynced writes survive in the page cache.
         } else {
             disk.crash(rng);
         }
@@ -217,7 +219,7 @@ fn live(seed: u64) {
 }
 
 #[test]
-fn trap_23_and_rows_01_05_09_12_13_16_any_crash_loses_nothing_that_was_durable() {
+fn trap_23_and_rows_01_05_09_12_13_16_random_crashes_never_lose_durable_data() {
     let runs = std::env::var("QUORATE_STORAGE_SEEDS").ok().and_then(|n| n.parse().ok()).unwrap_or(300);
     let first = std::env::var("QUORATE_STORAGE_FIRST").ok().and_then(|n| n.parse().ok()).unwrap_or(0);
     for seed in first..first + runs {
@@ -225,9 +227,9 @@ fn trap_23_and_rows_01_05_09_12_13_16_any_crash_loses_nothing_that_was_durable()
     }
 }
 
-/// Every crash point of recovery and of upkeep, one by one.
+/// Crashes at every single disk operation of recovery and of maintenance in turn.
 #[test]
-fn row_12_a_crash_at_any_operation_of_recovery_or_upkeep_is_harmless() {
+fn row_12_crash_at_any_point_of_recovery_or_maintenance_loses_no_data() {
     for seed in 0..12 {
         let rng = &mut Rng::stream(seed, 5);
         let (mut disk, _) = formed();
@@ -273,9 +275,10 @@ fn row_12_a_crash_at_any_operation_of_recovery_or_upkeep_is_harmless() {
     }
 }
 
-/// Rot anywhere in what a record proves to be synced is a refusal or is healed; it never changes what comes out.
+/// Flips random bits in a directory whose log is proven to be fsynced. Recovery must either refuse the
+/// directory or return exactly the original data.
 #[test]
-fn row_02_rot_of_marked_bytes_is_never_taken_for_a_shorter_log() {
+fn row_02_bit_rot_in_synced_data_never_silently_shortens_the_log() {
     for seed in 0..6 {
         let rng = &mut Rng::stream(seed, 6);
         let (mut disk, _) = formed();
@@ -302,7 +305,7 @@ fn row_02_rot_of_marked_bytes_is_never_taken_for_a_shorter_log() {
             match recover(&mut rotten) {
                 Ok(Opened::Formed { recovered, .. }) => {
                     let found = Model::of(&recovered);
-                    // The mark itself is the one record that nothing follows.
+                    // Only the idle mark has no later record to prove it, and losing the mark loses no data.
                     assert_eq!(found, expected, "seed {seed}: {file} at {at}");
                 }
                 Ok(Opened::Unformed(_)) => panic!("seed {seed}: {file} at {at}: unformed"),
@@ -314,9 +317,9 @@ fn row_02_rot_of_marked_bytes_is_never_taken_for_a_shorter_log() {
 }
 
 #[test]
-fn trap_23_test_fails_without_its_guard() {
+fn trap_23_crash_test_fails_if_files_are_removed_before_the_snapshot_switch() {
     crate::planted::assert_fails(
         "removal-before-the-switch",
-        trap_23_and_rows_01_05_09_12_13_16_any_crash_loses_nothing_that_was_durable,
+        trap_23_and_rows_01_05_09_12_13_16_random_crashes_never_lose_durable_data,
     );
 }

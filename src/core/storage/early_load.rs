@@ -1,4 +1,4 @@
-//! Loads the newest snapshot while the log is still being read.
+//! Speeds up startup by loading the newest snapshot while the log is still being read.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -8,11 +8,10 @@ use super::{DiskJob, DiskOp, DiskReply, DiskResult, FileName, Identity, LoadSnap
 use crate::raft::SnapshotMeta;
 use crate::replica::Restorer;
 
-/// Job: loads the newest snapshot in the directory, which is nearly always the one that the log
-/// needs. It runs concurrently with the [`Recovery`](super::Recovery) that reads the log and
-/// decides whether the result can be used. It writes nothing and returns no errors: if it fails,
-/// the snapshot is loaded again with [`LoadSnapshot`](super::LoadSnapshot), which reports the
-/// error.
+/// A disk job that speculatively loads the newest snapshot in the directory, which is nearly always the
+/// snapshot that the log needs. The job runs concurrently with [`Recovery`](super::Recovery), whose result
+/// decides whether the loaded state can be used. The job writes nothing and reports no errors. If it fails, the
+/// snapshot is loaded again with [`LoadSnapshot`](super::LoadSnapshot), which reports the error.
 pub struct EarlyLoad<R: Restorer> {
     phase: Phase<R>,
 }
@@ -30,12 +29,13 @@ impl<R: Restorer> fmt::Debug for EarlyLoad<R> {
 }
 
 impl<R: Restorer> EarlyLoad<R> {
-    /// Loads the newest snapshot into `restorer`.
+    /// Creates a job that loads the newest snapshot into `restorer`.
     pub fn new(restorer: R) -> Self {
         Self { phase: Phase::List(restorer) }
     }
 
-    /// Returns the state when the job is done, if it belongs to `snapshot`.
+    /// Returns the loaded state if it is that of `snapshot` in the cluster of `identity`, and `None` otherwise.
+    /// Call this after the job has finished.
     pub fn take(self, identity: &Identity, snapshot: &SnapshotMeta) -> Option<R::State> {
         let Phase::Load { file, load } = self.phase else { return None };
         let (cluster, found, state) = load.take_found()?;
@@ -45,7 +45,7 @@ impl<R: Restorer> EarlyLoad<R> {
         same.then_some(state)
     }
 
-    /// The newest snapshot among these.
+    /// Starts loading the newest snapshot among `files`, if there is any snapshot.
     fn open(files: Vec<(FileName, u64)>, restorer: R) -> Phase<R> {
         let snapshots = files.into_iter().filter(|(file, _)| matches!(file, FileName::Snapshot { .. }));
         match snapshots.max() {

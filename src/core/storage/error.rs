@@ -1,4 +1,5 @@
-//! Why a directory or a snapshot cannot be used, and what an operator can do.
+//! The errors of opening a data directory and of loading a snapshot. Where an operator can fix the problem, the
+//! message says how.
 
 use core::fmt;
 
@@ -7,102 +8,103 @@ use super::{ClusterId, DiskError, FileName};
 use crate::raft::{DiskId, LogIndex, NodeId};
 use crate::replica::RestoreError;
 
-/// Why a data directory cannot be opened. Nothing in the directory was changed, except if it
-/// belongs to no cluster yet and the disk failed.
+/// The reason why a data directory cannot be opened. The directory has not been modified, unless it belongs to
+/// no cluster yet and a disk operation failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum OpenError {
-    /// The disk failed. This is never treated as an empty log (`storage_rows` 8).
+    /// A disk operation failed. A read error is never treated as an empty log (disk fault 8 in `storage_rows`).
     Disk(DiskError),
     /// The directory belongs to another node.
     WrongNode {
-        /// The file that says so.
+        /// The file that contains the other node's id.
         file: FileName,
-        /// The node in the file.
+        /// The node id that is stored in the file.
         found: NodeId,
-        /// The node that was started.
+        /// The id of the node that tried to open the directory.
         expected: NodeId,
     },
-    /// A file belongs to another disk, so it was copied here.
+    /// A file carries the id of another disk, so it must have been copied from another data directory.
     WrongDisk {
-        /// The file.
+        /// The file that carries the wrong disk id.
         file: FileName,
-        /// The disk in the file.
+        /// The disk id that is stored in the file.
         found: DiskId,
-        /// This disk.
+        /// The disk id of this data directory.
         expected: DiskId,
     },
     /// A file belongs to another cluster.
     WrongCluster {
-        /// The file.
+        /// The file that carries the wrong cluster id.
         file: FileName,
-        /// The cluster in the file.
+        /// The cluster id that is stored in the file.
         found: ClusterId,
-        /// This cluster.
+        /// The cluster id of this data directory.
         expected: ClusterId,
     },
-    /// A file has a version that this build does not support (`storage_rows` 22).
+    /// A file has a format version that this build does not support (disk fault 22 in `storage_rows`).
     Version {
-        /// The file.
+        /// The file with the unsupported version.
         file: FileName,
-        /// Its version.
+        /// The format version that is stored in the file.
         found: u16,
     },
     /// Both copies of the identity are unreadable, or the file is missing although there is a log.
     IdentityLost,
-    /// The directory belongs to no cluster, but the command needs one that does.
+    /// The directory does not belong to a cluster yet, but the operation requires a member's directory.
     Unformed,
-    /// Every copy of the last vote is unreadable (`storage_rows` 16).
+    /// Every copy of the latest vote is unreadable (disk fault 16 in `storage_rows`).
     VoteLost,
-    /// A record that was synced is unreadable (`storage_rows` 2).
+    /// A log record that is known to have been fsynced is unreadable (disk fault 2 in `storage_rows`).
     SyncedRecordLost {
-        /// The segment.
+        /// The segment file that should contain the record.
         file: FileName,
-        /// Its offset in the segment, in bytes.
+        /// The offset of the record in the segment, in bytes.
         offset: u64,
-        /// The first log index that is lost.
+        /// The index of the first log entry that is lost.
         index: LogIndex,
-        /// The reason.
+        /// A description of what is wrong at that offset.
         what: &'static str,
     },
-    /// A segment is shorter than the length that was allocated and synced (`storage_rows` 2).
+    /// A segment file is shorter than the length that was preallocated and fsynced (disk fault 2 in
+    /// `storage_rows`).
     SegmentShortened {
-        /// The segment.
+        /// The segment file that is too short.
         file: FileName,
-        /// Its length in bytes.
+        /// The actual length of the file, in bytes.
         found: u64,
-        /// The length that was synced.
+        /// The length that was preallocated and fsynced, in bytes.
         expected: u64,
     },
-    /// The log has a gap (`storage_rows` 13).
+    /// Entries are missing in the middle of the log (disk fault 13 in `storage_rows`).
     Gap {
-        /// The segment after the gap.
+        /// The segment file in which the log continues after the gap.
         file: FileName,
         /// The offset in the segment, in bytes.
         offset: u64,
-        /// The index that is missing.
+        /// The index of the first missing entry.
         expected: LogIndex,
-        /// The index that was found instead.
+        /// The index of the entry that was found in its place.
         found: LogIndex,
     },
     /// A record has a valid checksum, but this build cannot decode it.
     Malformed {
-        /// The segment.
+        /// The segment file that contains the record.
         file: FileName,
-        /// Its offset in the segment, in bytes.
+        /// The offset of the record in the segment, in bytes.
         offset: u64,
-        /// The log index.
+        /// The log index that recovery expected next when it reached the record.
         index: LogIndex,
-        /// The reason.
+        /// A description of what could not be decoded.
         what: &'static str,
     },
     /// The snapshot that precedes the log is missing or has the wrong length.
     SnapshotLost {
-        /// The file.
+        /// The name of the snapshot file.
         file: FileName,
-        /// Its length in bytes, or `None` if it is missing.
+        /// The actual length of the file in bytes, or `None` if the file is missing.
         found: Option<u64>,
-        /// The correct length in bytes.
+        /// The length that the log records for the snapshot, in bytes.
         expected: u64,
     },
     /// `take` was called before the job was done, which is a bug in the caller.
@@ -110,7 +112,8 @@ pub enum OpenError {
 }
 
 impl OpenError {
-    /// Whether a file is this directory's (`storage_rows` 18).
+    /// Checks that the owner ids `found` in `file` match those of this data directory (disk fault 18 in
+    /// `storage_rows`).
     pub(super) fn check_owner(file: FileName, expected: &Owner, found: &Owner) -> Result<(), Self> {
         if found.cluster != expected.cluster {
             return Err(Self::WrongCluster { file, found: found.cluster, expected: expected.cluster });
@@ -125,7 +128,7 @@ impl OpenError {
     }
 }
 
-/// What to do about a disk that lost what it promised.
+/// The advice that is appended to the errors that mean that the disk has lost fsynced data.
 const CURE: &str = "this disk lost synced data: remove this node from the cluster and add it again with an empty \
                     data directory";
 
@@ -194,20 +197,20 @@ impl From<DiskError> for OpenError {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LoadError {
-    /// The disk failed.
+    /// A disk operation failed.
     Disk(DiskError),
-    /// The file is not the expected snapshot.
+    /// The file is damaged, or contains a different snapshot than expected.
     Corrupt {
-        /// The file.
+        /// The name of the snapshot file.
         file: FileName,
-        /// The reason.
+        /// A description of the check that failed.
         what: &'static str,
     },
     /// The file has a version that this build does not support.
     Version {
-        /// The file.
+        /// The name of the snapshot file.
         file: FileName,
-        /// The version.
+        /// The format version that is stored in the file.
         found: u16,
     },
     /// The checksums match, but the state machine rejects the bytes.

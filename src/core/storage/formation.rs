@@ -1,4 +1,4 @@
-//! Formation: initializes the directory of a node that joins a cluster.
+//! Initializes the data directory of a node that founds or joins a cluster. This step is called *formation*.
 
 use alloc::collections::VecDeque;
 
@@ -12,13 +12,13 @@ use super::writer::{LogEnd, LogWriter};
 use super::{ClusterId, DiskError, DiskJob, DiskOp, DiskResult, FileName, Identity, Settings};
 use crate::raft::Recovered;
 
-/// The number of the first spare.
+/// The file number of the first spare (preallocated) segment.
 const FIRST_SPARE: u64 = 1;
 
-/// Job: writes the vote record, a spare segment, the first segment with the founding entries, and
-/// finally the identity with the cluster's id. Each is synced before the next. If a crash comes
-/// before the identity, the directory still belongs to no cluster, and the next formation
-/// overwrites what was written.
+/// A disk job that initializes a data directory for a cluster. It writes the vote record, a spare segment, the
+/// first segment with the cluster's initial entries, and finally the identity with the cluster's id. Each file
+/// is fsynced before the next is written. After a crash before the identity is written, the directory still
+/// belongs to no cluster, and the next formation overwrites the leftovers.
 #[derive(Debug)]
 pub struct Formation {
     steps: Steps,
@@ -28,9 +28,10 @@ pub struct Formation {
 }
 
 impl Formation {
-    /// Initializes the directory of `identity` for `cluster`. [`Recovery`](super::Recovery) must
-    /// have found it unformed. `recovered` is [`Recovered::formed`] for a new cluster. For an
-    /// existing cluster it is an empty log, which may start after a snapshot whose file is durable.
+    /// Creates a job that initializes the directory of `identity` for `cluster`. [`Recovery`](super::Recovery)
+    /// must have reported the directory as unformed. For a new cluster, `recovered` is [`Recovered::formed`].
+    /// For an existing cluster it is an empty log, which may start after a snapshot whose file is already
+    /// durable.
     pub fn new(settings: Settings, identity: Identity, cluster: ClusterId, recovered: &Recovered) -> Self {
         let owner = Owner { cluster, node: identity.node, disk: identity.disk };
         let formed = Identity { cluster: Some(cluster), ..identity };
@@ -51,21 +52,22 @@ impl Formation {
         allocate(&mut steps, FileName::Temporary(0), settings.segment_len(), [first]);
         steps.push(DiskOp::Rename { from: FileName::Temporary(0), to: FileName::Segment(1) });
         steps.push(DiskOp::SyncDirectory);
-        // The generation of an unformed directory's identity is its boot count: each recovery writes it once.
+        // Until formation, the identity file is written exactly once per boot, so its generation (its write
+        // counter) equals the boot count.
         let mut stored =
             Stored { identity, generation: identity.boots, version: VERSION, sound: CopyOf::First };
         stored.replace(formed).into_iter().for_each(|op| steps.push(op));
         Self { steps, finished: false, identity: formed, log }
     }
 
-    /// Returns the result when the job is done.
+    /// Returns the new identity and the writer for the log. Call this after the job has finished.
     pub fn take(self) -> Result<(Identity, LogWriter), DiskError> {
         self.steps.outcome()?;
         if self.finished { Ok((self.identity, self.log)) } else { Err(DiskError::Io(None, 0)) }
     }
 }
 
-/// Plans a file of `len` bytes with `writes` in it, synced.
+/// Appends the operations that create `file` with `len` zero bytes, perform `writes` on it, and fsync it.
 fn allocate(steps: &mut Steps, file: FileName, len: u64, writes: impl IntoIterator<Item = DiskOp>) {
     steps.push(DiskOp::Create { file });
     steps.push(DiskOp::Zero { file, offset: 0, len });
@@ -73,7 +75,7 @@ fn allocate(steps: &mut Steps, file: FileName, len: u64, writes: impl IntoIterat
     steps.push(DiskOp::Sync { file });
 }
 
-/// The end of a log that has no segment yet.
+/// Returns the initial writer state for an empty log that has no segment yet.
 fn nothing() -> LogEnd {
     LogEnd {
         sequence: 0,

@@ -1,12 +1,15 @@
-//! Syncs that find no space. What was written may be lost, and the next sync succeeds without it (fsync(2)): whatever the job, it
-//! does not take that for done, and who begins it anew writes all of it again.
+//! Tests of fsyncs that fail because the disk is full. After such a failure the written data may be lost,
+//! although the next fsync succeeds (see fsync(2)). Every job must therefore report the failure, and a retry
+//! must write all the data again.
 
 use super::testing::MemoryDisk;
 use super::tests::{form, formed, identity, load, recover, reopen, run_of, save_job};
 use super::*;
 use crate::raft::LogId;
 
-/// Does something on copies of `disk`, each time with another of its syncs failing; `done` says whether it was reported as done.
+/// Runs `done` on copies of `disk`, failing the first fsync in the first run, the second fsync in the second
+/// run, and so on. `done` returns whether its operation reported success, which must be the case only if no
+/// fsync failed.
 fn with_each_sync_failing(disk: &MemoryDisk, mut done: impl FnMut(&mut MemoryDisk) -> bool) {
     for number in 0.. {
         let mut disk = disk.clone();
@@ -28,7 +31,7 @@ fn is_whole(disk: &mut MemoryDisk, file: FileName) -> bool {
 }
 
 #[test]
-fn row_07_a_snapshot_that_a_sync_has_lost_is_saved_anew() {
+fn row_07_snapshot_is_removed_after_a_failed_fsync_and_can_be_saved_again() {
     let last = LogId::new(1, 9);
     with_each_sync_failing(&formed().0, |disk| {
         let outcome = disk.finish(save_job(last, 600_000)).take();
@@ -43,7 +46,7 @@ fn row_07_a_snapshot_that_a_sync_has_lost_is_saved_anew() {
 }
 
 #[test]
-fn row_07_a_received_snapshot_that_a_sync_has_lost_is_not_installed() {
+fn row_07_received_snapshot_is_not_installed_after_a_failed_fsync() {
     let (mut disk, _) = formed();
     let snapshot = disk.finish(save_job(LogId::new(1, 9), 10_000)).take().unwrap();
     let last = snapshot.id.last;
@@ -63,7 +66,7 @@ fn row_07_a_received_snapshot_that_a_sync_has_lost_is_not_installed() {
 }
 
 #[test]
-fn row_07_a_spare_that_a_sync_has_lost_is_made_anew() {
+fn row_07_spare_segment_is_discarded_after_a_failed_fsync() {
     let (disk, mut log) = formed();
     with_each_sync_failing(&disk, |disk| {
         let spares = log.segments().1;
@@ -77,7 +80,7 @@ fn row_07_a_spare_that_a_sync_has_lost_is_made_anew() {
 }
 
 #[test]
-fn formation_restarts_after_a_failed_sync() {
+fn directory_initialization_can_be_completed_after_a_failed_fsync() {
     let mut empty = MemoryDisk::default();
     recover(&mut empty).unwrap();
     with_each_sync_failing(&empty, |disk| {
@@ -86,7 +89,7 @@ fn formation_restarts_after_a_failed_sync() {
         let done =
             disk.finish(Formation::new(super::tests::settings(), identity, 1, &recovered)).take().is_ok();
         if !done {
-            // The process has ended. What it left may be in the memory only, and is what the next one finds.
+            // Simulate a process restart. The next process also sees data that is only in the page cache.
             let mut next = disk.clone();
             match recover(&mut next) {
                 Ok(Opened::Formed { mend, .. }) => drop(next.finish(mend).take().unwrap()),
@@ -101,7 +104,7 @@ fn formation_restarts_after_a_failed_sync() {
 }
 
 #[test]
-fn row_05_repair_rewrites_bytes_lost_by_a_sync() {
+fn row_05_repair_rewrites_the_data_that_a_failed_fsync_has_lost() {
     let (mut disk, mut log) = formed();
     log.write(&mut disk, run_of(1, 2..=9, 100));
     with_each_sync_failing(&disk, |disk| {
@@ -117,7 +120,7 @@ fn row_05_repair_rewrites_bytes_lost_by_a_sync() {
 }
 
 #[test]
-fn no_space_in_a_sync_counts_as_lost_bytes() {
+fn no_space_error_from_an_fsync_is_converted_to_not_synced() {
     let file = FileName::Vote;
     assert_eq!(DiskError::NoSpace(file).of_sync(), DiskError::NotSynced(file));
     assert_eq!(DiskError::Io(None, 5).of_sync(), DiskError::Io(None, 5));

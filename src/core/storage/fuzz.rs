@@ -1,4 +1,4 @@
-//! Entry points for fuzzing: directories and snapshots with arbitrary bytes.
+//! Fuzz targets that feed arbitrary bytes to the recovery of a data directory and to the snapshot loader.
 
 use alloc::vec::Vec;
 
@@ -22,7 +22,7 @@ fn entry(index: u64) -> Entry {
     Entry { id: LogId::new(1, index), kind: EntryKind::Command, stamp: Stamp::default(), data }
 }
 
-/// A member's directory with a log of a few segments.
+/// Builds a valid data directory whose log spans a few segments.
 fn directory() -> Option<MemoryDisk> {
     let mut disk = MemoryDisk::default();
     let Ok(Opened::Unformed(identity)) = disk.finish(Recovery::new(SETTINGS)).take() else { return None };
@@ -45,9 +45,9 @@ fn directory() -> Option<MemoryDisk> {
     Some(disk)
 }
 
-/// Opens a directory that `input` describes as a sequence of changes to a valid one: bytes that are
-/// overwritten, and files that are shortened, removed or replaced. Recovery may refuse the
-/// directory, but it must end and not panic. Returns whether the directory was opened.
+/// Damages a valid data directory as `input` describes, and then runs recovery on it. `input` is a sequence of
+/// edits that overwrite bytes, or truncate, remove, rename or replace files. Recovery may refuse the directory,
+/// but must terminate without a panic. Returns whether the directory was opened.
 pub fn recover_arbitrary(input: &[u8]) -> bool {
     let Some(mut disk) = directory() else { return false };
     let mut rest = input;
@@ -66,7 +66,8 @@ pub fn recover_arbitrary(input: &[u8]) -> bool {
                 let to = if what > 127 { FileName::Spare(number) } else { FileName::Segment(number) };
                 drop(disk.perform(DiskOp::Rename { from: name, to }));
             }
-            // Edits that keep the checksum right reach what lies behind it.
+            // Recompute the block's checksum after the edit, so that the fuzzer also reaches the code after the
+            // checksum test.
             4 => disk.spoil(name, |file| edit(file, offset, bytes, true)),
             _ => disk.spoil(name, |file| edit(file, offset, bytes, false)),
         }
@@ -98,7 +99,7 @@ fn edit(file: &mut [u8], offset: usize, bytes: &[u8], seal: bool) {
     }
 }
 
-/// Takes any bytes and yields nothing.
+/// A `Restorer` that accepts and discards all bytes.
 struct Sink;
 
 impl Restorer for Sink {
@@ -111,10 +112,10 @@ impl Restorer for Sink {
     }
 }
 
-/// Loads a snapshot that `input` describes. The CBOR of its header is `input` up to the first pair
-/// of equal bytes, and its state is the rest. The checksums are valid, so that the bytes reach the
-/// decoders. Returns whether the snapshot was loaded, which is possible only if the header
-/// describes the requested one.
+/// Builds a snapshot file from `input` and loads it. The bytes of `input` before the first pair of equal bytes
+/// become the header's CBOR, and the rest becomes the state. The checksums are valid, so that the bytes reach
+/// the decoders. Returns whether the snapshot was loaded, which is possible only if the header describes the
+/// requested snapshot.
 pub fn load_arbitrary(input: &[u8]) -> bool {
     use super::snapshot_format as format;
     let split = input.windows(2).position(|pair| pair[0] == pair[1]).unwrap_or(input.len());

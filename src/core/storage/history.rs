@@ -1,6 +1,7 @@
-//! Reads the entries of segments that a log has left behind, for going back in time.
+//! Reads log entries from old segment files, for point-in-time recovery.
 //!
-//! Unlike recovery it goes on after a missing or damaged record. The indexes of its entries then have a gap.
+//! Unlike crash recovery, this reader continues after a missing or damaged record. The returned entries then
+//! have a gap in their indexes.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -12,43 +13,47 @@ use super::block::{BLOCK, align};
 use super::record::{self, RecordHeader, SegmentHeader};
 use crate::raft::{Entries, Entry, LogIndex};
 
-/// Turns the segments of one disk into entries, without those that a later leader has replaced.
+/// Decodes the segments of one disk into log entries, omitting entries that a later leader has overwritten.
 #[derive(Debug)]
 pub struct HistoryReader {
     identity: Identity,
-    /// The number of the next record.
+    /// The sequence number of the next expected record.
     next: u64,
-    /// The entries that are not known to be committed.
+    /// The entries that have been read but are not known to be committed yet. A later record may still replace
+    /// them.
     tail: VecDeque<Entry>,
-    /// The last index that was returned.
+    /// The index of the last entry that has been returned as committed.
     returned: LogIndex,
 }
 
 impl HistoryReader {
-    /// The bytes at the start of a segment that [`first_record`](Self::first_record) needs.
+    /// The number of bytes from the start of a segment that [`first_record`](Self::first_record) needs.
     pub const HEAD: usize = BLOCK;
 
-    /// For the segments of this disk.
+    /// Creates a reader for the segments of the disk with the given `identity`.
     pub fn new(identity: Identity) -> Self {
         Self { identity, next: 0, tail: VecDeque::new(), returned: 0 }
     }
 
-    /// The number of the first record of a segment. `None` if `head` is not the start of this disk's segment `number`.
+    /// Returns the sequence number of a segment's first record. Returns `None` if `head` is not the start of
+    /// segment `number` of this disk.
     pub fn first_record(&self, number: u64, head: &[u8]) -> Option<u64> {
         self.header(number, head).map(|header| header.first)
     }
 
-    /// Reads the next segment in the order of their numbers, and returns the entries that it shows to be committed.
+    /// Reads one segment, and returns the entries that its records show to be committed. Segments must be
+    /// passed in ascending order of their numbers.
     ///
-    /// `end` is the lowest [first record](Self::first_record) of all later segments. Records from there on were cut off
-    /// after a crash.
+    /// `end` is the lowest [first record](Self::first_record) of all later segments. Records with that sequence
+    /// number or higher are ignored, because they were discarded after a crash.
     pub fn read(&mut self, number: u64, bytes: &Bytes, end: u64) -> Vec<Entry> {
         let mut committed = Vec::new();
         let Some(mut header) = self.header(number, bytes).filter(|it| it.first < end) else {
             return committed;
         };
         if core::mem::replace(&mut self.next, header.first) != header.first {
-            // The missing records may have replaced them.
+            // Records are missing before this segment. They may have replaced the uncommitted entries, so those
+            // must be dropped.
             self.tail.clear();
         }
         let mut offset = BLOCK;
@@ -60,7 +65,7 @@ impl HistoryReader {
         committed
     }
 
-    /// The entries after the last segment that may not be committed.
+    /// Returns the entries that remain after the last segment and are not known to be committed.
     pub fn finish(self) -> Vec<Entry> {
         self.tail.into()
     }
@@ -71,7 +76,8 @@ impl HistoryReader {
             .filter(|it| it.number == number && Some(it.owner) == self.identity.owner())
     }
 
-    /// Returns where the next record begins.
+    /// Reads the record at `offset`, and appends newly committed entries to `out`. Returns the offset of the
+    /// next record, or `None` if there is no valid record at `offset`.
     fn record(
         &mut self,
         segment: &mut SegmentHeader,
@@ -112,7 +118,8 @@ mod tests {
 
     const DISK: Identity = Identity { node: NodeId(1), disk: DiskId(2), cluster: Some(3), boots: 1 };
 
-    /// Each record has the term and index of one entry, and a commit index.
+    /// Builds a segment with one record for each `[term, index, commit]` in `records`. Each record holds a
+    /// single entry.
     fn segment(number: u64, first: u64, records: &[[u64; 3]]) -> Bytes {
         let owner = DISK.owner().unwrap();
         let mut bytes =
@@ -145,7 +152,8 @@ mod tests {
         bytes.into()
     }
 
-    /// The terms and indexes, if the second segment begins with this record.
+    /// Reads a fixed first segment, and then a second segment with the records `second`, numbered from `first`.
+    /// Returns the term and index of each resulting entry.
     fn read(first: u64, second: &[[u64; 3]]) -> Vec<[u64; 2]> {
         let mut reader = HistoryReader::new(DISK);
         let mut all = reader.read(1, &segment(1, 1, &[[1, 1, 0], [1, 2, 1], [1, 3, 1]]), first);
@@ -154,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn history_has_no_entry_that_was_replaced_or_may_have_been() {
+    fn history_omits_entries_that_were_or_may_have_been_overwritten() {
         assert_eq!(read(4, &[[2, 2, 1], [2, 3, 2]]), [[1, 1], [2, 2], [2, 3]], "by a new leader");
         assert_eq!(read(3, &[]), [[1, 1], [1, 2]], "after a crash");
         assert_eq!(read(9, &[[2, 4, 4]]), [[1, 1], [2, 4]], "in a missing segment");

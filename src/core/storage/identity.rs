@@ -1,8 +1,8 @@
-//! The identity file, which says to which node and cluster a data directory belongs.
+//! The identity file, which records the node and the cluster that a data directory belongs to.
 //!
-//! It contains two copies of one block, in different 4 KiB blocks. A change writes and syncs the
-//! first copy, then the second. So one of them is always complete, and corruption of one leaves the
-//! other.
+//! The file contains two copies of the same block, in different 4 KiB pages. An update writes and fsyncs one
+//! copy, and then the other. One copy is therefore always complete, and the file also survives corruption of
+//! either copy.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -20,54 +20,58 @@ pub type ClusterId = u128;
 /// The content of an identity file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Identity {
-    /// The node.
+    /// The id of the node that owns the directory.
     pub node: NodeId,
-    /// The id of this disk, a random number from the creation of the directory.
+    /// The id of this disk: a random number that was chosen when the directory was created.
     pub disk: DiskId,
-    /// The cluster, or `None` before it is formed.
+    /// The id of the cluster, or `None` if the directory does not belong to a cluster yet.
     pub cluster: Option<ClusterId>,
-    /// How many times this directory was recovered, including the current one. It is synced before
-    /// anything else is written. If another node remembers a higher number, this disk was set back
-    /// to an earlier state.
+    /// The boot counter: how many times this directory has been opened, including the current time. The counter
+    /// is fsynced before anything else is written. If another node remembers a higher value, this disk has been
+    /// rolled back to an earlier state.
     pub boots: u64,
 }
 
-/// Settings of the storage.
+/// The settings for opening and writing a data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Settings {
     /// The node that the directory must belong to.
     pub node: NodeId,
     /// A new random id for the disk, used only if the directory is empty.
     pub fresh_disk: DiskId,
-    /// Size of a segment in bytes, at least 4 KiB. 16 MiB is a good value.
+    /// The size of a log segment in bytes, at least 4 KiB. 16 MiB is a good value.
     pub segment_bytes: u64,
-    /// Most bytes of encoded entries in a record.
-    /// [`LogWriter::has_room`](super::LogWriter::has_room) returns `false` for more.
+    /// The maximum size of the encoded entries in one log record, in bytes.
+    /// [`LogWriter::has_room`](super::LogWriter::has_room) returns `false` for anything larger.
     pub max_record_bytes: usize,
 }
 
 impl Settings {
-    /// The length of a segment that is used: whole blocks, and not absurdly few.
+    /// Returns the effective segment size: `segment_bytes`, clamped to between 4 KiB and 1 TiB and rounded up
+    /// to whole blocks.
     pub(super) fn segment_len(&self) -> u64 {
         block::align(self.segment_bytes.clamp(4096, 1 << 40))
     }
 }
 
 const MAGIC: [u8; 4] = *b"QIDN";
-/// The version of the identity once the log was raised: see [`raise`](super::raise).
+/// The format version of the identity file after the cluster version has been upgraded. See
+/// [`raise`](super::raise).
 pub(super) const RAISED: u16 = 2;
-/// Distance of the copies: they never share a sector or a page.
+/// The distance between the two copies in bytes, chosen so that they never share a sector or a page.
 const STRIDE: u64 = 4096;
-/// Length of the file in bytes.
+/// The length of the identity file, in bytes.
 pub(super) const IDENTITY_LEN: u64 = STRIDE + block::BLOCK as u64;
 
 impl Identity {
-    /// Reads the contents of the file `identity`. `None` if they are damaged, or of a newer build.
+    /// Parses the contents of the file `identity`. Returns `None` if they are damaged, or were written by a
+    /// newer build.
     pub fn from_bytes(bytes: &Bytes) -> Option<Self> {
         Stored::read(bytes, &mut Vec::new()).ok().map(|stored| stored.identity)
     }
 
-    /// Whose files lie in the directory, once it is formed.
+    /// Returns the cluster, node and disk ids that the directory's files must carry, or `None` if the directory
+    /// belongs to no cluster yet.
     pub(super) fn owner(&self) -> Option<Owner> {
         self.cluster.map(|cluster| Owner { cluster, node: self.node, disk: self.disk })
     }
@@ -84,18 +88,20 @@ impl Identity {
     }
 }
 
-/// An identity and which writing of the file it is from.
+/// An identity as it is stored on disk. `generation` counts the updates of the file, so that the newer of the
+/// two copies can be recognized.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Stored {
     pub(super) identity: Identity,
     pub(super) generation: u64,
-    /// The version of its blocks.
+    /// The format version of the file's blocks.
     pub(super) version: u16,
-    /// Which copy says so; the other one may be torn.
+    /// The copy from which this identity was read, and which is therefore known to be intact. The other copy
+    /// may be torn.
     pub(super) sound: CopyOf,
 }
 
-/// One of the two copies.
+/// Selects one of the two copies in the identity file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum CopyOf {
     First,
@@ -112,8 +118,9 @@ impl CopyOf {
 }
 
 impl Stored {
-    /// The operations that make `identity` what the file says. The copy that is known to be sound is written last, when
-    /// the other one is synced.
+    /// Returns the disk operations that replace the stored identity with `identity`. The copy that is known to
+    /// be intact is overwritten last, after the other copy has been fsynced, so a crash always leaves a valid
+    /// copy.
     pub(super) fn replace(&mut self, identity: Identity) -> [DiskOp; 4] {
         self.identity = identity;
         self.generation = self.generation.saturating_add(1);
@@ -125,7 +132,7 @@ impl Stored {
         }
     }
 
-    /// Both copies, for `file`.
+    /// Returns the operations that write both copies to `file`, without an fsync.
     pub(super) fn writes(&self, file: FileName) -> [DiskOp; 2] {
         let block = self.identity.seal(self.generation, self.version);
         [CopyOf::First, CopyOf::Second].map(|copy| DiskOp::WriteAt {
@@ -135,7 +142,8 @@ impl Stored {
         })
     }
 
-    /// What a whole identity file says.
+    /// Parses a whole identity file, and returns its newest valid copy. Adds a message to `notes` for each
+    /// unreadable copy.
     pub(super) fn read(file: &Bytes, notes: &mut Vec<String>) -> Result<Self, OpenError> {
         let mut newest: Option<Self> = None;
         let mut version = None;
@@ -185,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn either_copy_is_enough_the_newer_wins_and_the_loss_of_both_is_a_refusal() {
+    fn identity_is_read_from_the_newest_valid_copy_and_fails_if_both_are_corrupt() {
         let identity = Identity { node: NodeId(1), disk: DiskId(2), cluster: None, boots: 1 };
         let mut stored = Stored { identity, generation: 1, version: 1, sound: CopyOf::Second };
         let mut bytes = file(&stored.writes(FileName::Identity));
@@ -209,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn the_copy_that_is_sound_is_written_last() {
+    fn identity_update_overwrites_the_intact_copy_last() {
         let identity = Identity { node: NodeId(1), disk: DiskId(2), cluster: None, boots: 1 };
         let stored = Stored { identity, generation: 1, version: 1, sound: CopyOf::First };
         let whole = file(&stored.writes(FileName::Identity));

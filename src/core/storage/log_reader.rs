@@ -1,5 +1,10 @@
-//! Reads the segments of a log in order and finds its end. Then it checks whether anything after
-//! the end proves that a synced record is lost.
+//! Reads the segments of a log in order, and finds the end of the log: the first position without a valid next
+//! record.
+//!
+//! A bad record at that position is either a write that a crash interrupted, which is safe to cut off, or
+//! corruption of acknowledged data. To tell the two apart, the reader scans everything after the end. If any
+//! valid header there says that a record beyond the end was fsynced, the disk has lost data and the directory
+//! is refused.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -13,23 +18,24 @@ use super::segments::{Segment, Segments};
 use super::{DiskError, DiskOp, FileName, OpenError};
 use crate::raft::{Entries, Entry};
 
-/// Bytes that are read at once, unless a record is longer.
+/// The number of bytes that are read from the disk at once, unless a record is longer.
 const CHUNK: u64 = 256 << 10;
 const HEADER: u64 = BLOCK as u64;
 
-/// Where a log ends and what lies behind.
+/// The position at which the valid log ends, and the reason why it ends there.
 #[derive(Debug, Clone, Copy)]
 struct End {
-    /// Position of the segment in the list.
+    /// The index in `LogReader::files` of the segment in which the log ends.
     at: usize,
     offset: u64,
-    /// What is wrong with the bytes there.
+    /// A description of why the bytes at this position are not a valid next record.
     what: &'static str,
-    /// The vote of the record there is missing.
+    /// Whether the log ends because the record here refers to a vote that is not on the disk.
     vote: bool,
 }
 
-/// Bytes of the log that nothing proves to be synced: they are written again (`storage_rows` 5).
+/// A record or segment header that is not proven to have been fsynced. Recovery writes it again, because it may
+/// exist only in the page cache (disk fault 5 in `storage_rows`).
 #[derive(Debug, Clone)]
 pub(super) struct Unproven {
     sequence: u64,
@@ -38,53 +44,59 @@ pub(super) struct Unproven {
     pub(super) bytes: Bytes,
 }
 
-/// A log that was read, and what has to be repaired before anything rests on it.
+/// The result of reading a log: its content, and the repairs that are needed before the log can be used.
 #[derive(Debug)]
 pub(super) struct ReadLog {
     pub(super) replay: Replay,
     pub(super) segments: Segments,
-    /// The last record.
+    /// The sequence number of the last valid record.
     pub(super) sequence: u64,
-    /// Whether the last record says that all before it is synced.
+    /// Whether the last record is an idle mark: an empty record which states that all earlier records were
+    /// fsynced.
     pub(super) marked: bool,
     pub(super) unproven: VecDeque<Unproven>,
-    /// The segment in which the log ends, the end, and the length of the file.
+    /// The end of the log, as the segment number, the offset in that segment, and the length of the segment
+    /// file.
     pub(super) end: (u64, u64, u64),
-    /// Bytes behind the end that were written there and are no part of the log; 0 for none.
+    /// The number of bytes of incomplete writes after the end of the log in the same segment, or 0 if there are
+    /// none.
     pub(super) torn: u64,
-    /// Segments behind the end; whether they hold records that may be of use to a person.
+    /// The numbers of the segments after the end of the log, each with a flag that is set if the segment holds
+    /// data worth keeping for inspection.
     pub(super) behind: Vec<(u64, bool)>,
-    /// The oldest segment.
+    /// The number of the oldest segment.
     pub(super) oldest: u64,
 }
 
 #[derive(Debug)]
 enum Mode {
-    /// Whether the segment at this position goes on with the log.
+    /// Check the header of the segment at this index in `files`, to see whether it continues the log.
     Header(usize),
     Records,
     Scan(usize, u64),
 }
 
-/// Reads a log: [`next`](Self::next) until there is no operation, then [`finish`](Self::finish).
+/// A state machine that reads a log. Call [`next`](Self::next) until it returns no further operation, and then
+/// call [`finish`](Self::finish).
 #[derive(Debug)]
 pub(super) struct LogReader {
     owner: Owner,
-    /// No life is later.
+    /// The directory's boot counter. A valid record cannot have a higher boot number (`life`).
     boots: u64,
-    /// The newest vote on the disk.
+    /// The generation of the newest vote record on the disk.
     vote: u64,
-    /// Numbers and lengths, ascending.
+    /// The number and file length of each segment, in ascending order.
     files: Vec<(u64, u64)>,
     mode: Mode,
     at: usize,
     offset: u64,
-    /// The bytes read last: position of the segment, offset, bytes.
+    /// The read buffer: the index of the segment in `files`, the offset in that segment, and the bytes that
+    /// were last read from there.
     window: (usize, u64, Bytes),
     asked: u64,
     end: Option<End>,
     life: u64,
-    /// The last record that a sound block says is synced.
+    /// The highest record sequence number that any valid block states to have been fsynced.
     proven: u64,
     torn: u64,
     behind: Vec<(u64, bool)>,
@@ -97,7 +109,8 @@ pub(super) struct LogReader {
 }
 
 impl LogReader {
-    /// A reader of the segments `files`, which are ascending. `proven` is what the vote record says is synced.
+    /// Creates a reader for the segments `files`, given as `(number, length)` in ascending order. `proven` is
+    /// the sequence number of the last record that the vote record states to have been fsynced.
     pub(super) fn new(owner: Owner, boots: u64, vote: u64, proven: u64, files: Vec<(u64, u64)>) -> Self {
         Self {
             owner,
@@ -123,7 +136,8 @@ impl LogReader {
         }
     }
 
-    /// The next read, given the bytes of the last one; `None` when everything was read.
+    /// Processes the bytes of the previous read, and returns the next read to perform. Returns `None` when
+    /// everything has been read.
     pub(super) fn next(&mut self, read: Option<Bytes>) -> Result<Option<DiskOp>, OpenError> {
         if let Some(bytes) = read {
             if bytes.len() as u64 != self.asked {
@@ -145,7 +159,8 @@ impl LogReader {
         }
     }
 
-    /// Removes committed entries from what was read, until `kept` bytes are left.
+    /// Removes and yields the oldest committed entries that have been read, until at most `kept` bytes of
+    /// entries remain in memory or the next entry is uncommitted.
     pub(super) fn take_committed(&mut self, kept: usize) -> impl Iterator<Item = Entry> {
         core::iter::from_fn(move || self.replay.take_committed(kept))
     }
@@ -158,7 +173,8 @@ impl LogReader {
         FileName::Segment(self.file(at).0)
     }
 
-    /// `len` bytes at `offset`, which the file has; or the operation that reads them.
+    /// Returns `len` bytes at `offset` of segment `at` if they are in the read buffer. Otherwise returns, as
+    /// `Err`, the disk operation that reads them. The range must lie within the file.
     fn want(&mut self, at: usize, offset: u64, len: u64) -> Result<Bytes, DiskOp> {
         let (window_at, start, bytes) = &self.window;
         let from = offset.checked_sub(*start).and_then(|from| usize::try_from(from).ok());
@@ -182,7 +198,8 @@ impl LogReader {
         self.mode = Mode::Header(self.at + 1);
     }
 
-    /// Judges the header of the segment at `at`: the log goes on in it, or has ended before it.
+    /// Checks the header of segment `at`. If the segment continues the log, starts reading its records.
+    /// Otherwise starts scanning the data after the end of the log.
     fn header(&mut self, at: usize) -> Result<Result<(), DiskOp>, OpenError> {
         let (number, len) = self.file(at);
         let scan = self.end.map_or(Mode::Scan(at, 0), |end| Mode::Scan(end.at, end.offset));
@@ -213,7 +230,8 @@ impl LogReader {
         Ok(Ok(()))
     }
 
-    /// The header of the segment at `at`, if it is one of this log's present lives.
+    /// Parses the header of segment `at`. Returns `None` if the header is invalid or stale, which means that it
+    /// has a different segment number or a boot number out of range.
     fn open_segment(&self, at: usize, bytes: &[u8]) -> Result<Option<SegmentHeader>, OpenError> {
         let file = self.name(at);
         match SegmentHeader::open(bytes) {
@@ -223,7 +241,8 @@ impl LogReader {
                 if header.number != number || !(self.life..=self.boots).contains(&header.life) {
                     return Ok(None);
                 }
-                // A tear leaves the length alone: it was synced before the header was written.
+                // A torn write cannot shorten the file, because its length was fsynced before the header was
+                // written. A shorter file has therefore lost data.
                 let expected = header.allocated;
                 if found < expected {
                     return Err(OpenError::SegmentShortened { file, found, expected });
@@ -235,7 +254,8 @@ impl LogReader {
         }
     }
 
-    /// Judges the next record of the current segment.
+    /// Verifies the next record of the current segment. Adds the record to the log if it is valid, and
+    /// otherwise marks the end of the segment's records.
     fn record(&mut self) -> Result<Result<(), DiskOp>, OpenError> {
         let (number, len) = self.file(self.at);
         let left = len.saturating_sub(self.offset);
@@ -266,7 +286,8 @@ impl LogReader {
             self.ends("the vote that the record was written after is missing", true);
             return Ok(Ok(()));
         }
-        // A length is believed only as far as the file goes, before anything is allocated (`storage_rows` 10).
+        // Check the record's length against the file size before allocating, so that a corrupt length cannot
+        // exhaust memory (disk fault 10 in `storage_rows`).
         let total =
             header.body_len().and_then(|body| body.checked_add(HEADER)).filter(|&total| total <= left);
         let Some(total) = total else {
@@ -291,7 +312,7 @@ impl LogReader {
         OpenError::Malformed { file: self.name(self.at), offset: self.offset, index, what }
     }
 
-    /// Takes a sound record into the log.
+    /// Adds a record whose checksums are valid to the log that is being rebuilt.
     fn accept(&mut self, header: &RecordHeader, bytes: &Bytes, body: &Bytes) -> Result<(), OpenError> {
         let switch_len = usize::try_from(header.switch_len).unwrap_or(usize::MAX).min(body.len());
         let packed = body.slice(switch_len..);
@@ -341,7 +362,8 @@ impl LogReader {
         }
     }
 
-    /// The record says what is synced; all later ones, and itself, remain unproven.
+    /// Updates the queue of records that are not proven to be fsynced: adds this record, and removes all
+    /// records up to its header's `synced` number.
     fn prove(&mut self, header: &RecordHeader, bytes: &Bytes) {
         self.proven = self.proven.max(header.synced);
         let (segment, offset) = (self.file(self.at).0, self.offset);
@@ -352,7 +374,8 @@ impl LogReader {
         }
     }
 
-    /// Looks at one block behind the end of the log, and goes on to the next.
+    /// Inspects one block after the end of the log, and advances to the next block. The scan looks for headers
+    /// which prove that a lost record was fsynced, and measures the extent of incomplete writes.
     fn scan(&mut self, at: usize, offset: u64) -> Result<Result<(), DiskOp>, OpenError> {
         let (number, len) = self.file(at);
         let behind = self.end.is_none_or(|end| at > end.at);
@@ -390,7 +413,9 @@ impl LogReader {
         Ok(Ok(()))
     }
 
-    /// How far a block behind the end reaches, if it was written there in this life or is the torn record itself.
+    /// Inspects a record header that was found after the end of the log. Returns the record's length if it is a
+    /// valid header that would have continued this log, or one block if it is the torn header at the end
+    /// itself. Returns `None` for stale data.
     fn judge_behind(&mut self, at: usize, offset: u64, bytes: &[u8]) -> Result<Option<u64>, OpenError> {
         let number = self.file(at).0;
         match RecordHeader::open(bytes, self.owner.seed(number)) {
@@ -410,12 +435,14 @@ impl LogReader {
         }
     }
 
-    /// The verdict, when everything was read.
+    /// Returns the log that was read, or an error if a record that was fsynced is missing. Call this after
+    /// everything has been read.
     pub(super) fn finish(self) -> Result<ReadLog, OpenError> {
         let index = self.replay.next_index();
         let end = self.end.unwrap_or(End { at: 0, offset: 0, what: "the oldest segment", vote: false });
-        // The oldest segment's first record is always synced: before the founding entry was, there was no cluster, and
-        // an older segment goes only when the next one's first record is synced.
+        // A log without any record has lost data too, because the first record of the oldest segment is always
+        // fsynced. Formation fsyncs it before the directory joins a cluster, and an old segment is removed only
+        // after the first record of the next segment is fsynced.
         if self.records == 0 || self.proven > self.sequence {
             if end.vote {
                 return Err(OpenError::VoteLost);

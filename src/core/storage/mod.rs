@@ -1,83 +1,102 @@
-//! The log, the vote and snapshots as bytes and disk operations. This module does no I/O itself: it
-//! plans operations and checks the bytes that were read. The driver performs the operations, and so
-//! does the simulator, on a disk that crashes.
+//! Stores the log, the vote and snapshots so that they survive a crash at any moment, and detects when the disk
+//! has lost or corrupted them.
+//!
+//! This module does no I/O itself: it plans disk operations, and checks the bytes that were read. The driver
+//! performs the operations on real files. The simulator performs the same operations on a disk that crashes. In
+//! this module, to *sync* means to call fsync or fdatasync.
 //!
 //! # The directory
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `identity` | node, disk, cluster, boot counter: two copies, written and synced one after the other |
-//! | `vote` | term and vote: two copies of each version, in slots that rotate |
-//! | `promises` | what the disks of all members have promised, as far as this node knows |
+//! | `identity` | node id, disk id, cluster id and boot counter: two copies, written and synced one after the other |
+//! | `vote` | term and vote: two copies of each version, in slots that are used in rotation |
+//! | `promises` | the term, vote and committed index that each member's disk is known to have acknowledged |
 //! | `segment-…` | the log: a header, then records |
-//! | `spare-…` | a segment that is allocated ahead |
-//! | `snapshot-…` | a state with its position, clocks and configuration |
-//! | `spare-snapshot` | the previous snapshot's file, which the next one overwrites |
+//! | `spare-…` | a preallocated file that will become a segment |
+//! | `snapshot-…` | a state with its log position, timestamps and configuration |
+//! | `spare-snapshot` | the previous snapshot's file, which the next snapshot overwrites |
 //! | `incoming-…`, `temporary-…` | incomplete files, which are useless after a crash |
-//! | `cut-…` | what recovery cut off the end of the log, for inspection |
+//! | `cut-…` | what recovery cut off the end of the log, kept for inspection |
 //!
-//! A [`LogWriter`] turns each [`Persist`](crate::raft::Persist) into one [`DiskBatch`]: first the
-//! vote record and its sync, then one record (group commit) and its sync. A record consists of a
-//! header of 128 bytes with its own checksum, the snapshot switch if there is one, and the encoded
-//! entries, which are not copied. Records start at multiples of 128 bytes. The gaps between them
-//! are neither written nor read. To truncate the log, a record is written whose first index is
-//! already in the log.
+//! A [`LogWriter`] turns each [`Persist`](crate::raft::Persist) into one [`DiskBatch`]: first the vote record
+//! and its sync, then one log record (group commit) and its sync. A record consists of a header of 128 bytes
+//! with its own checksum, an optional *snapshot switch* (which makes the log continue from a new snapshot), and
+//! the encoded entries, which are not copied. Records start at multiples of 128 bytes. The gaps between them
+//! are neither written nor read. To truncate the log, the writer appends a record whose first index is already
+//! in the log.
 //!
 //! # Invariants
 //!
-//! 1. *Records are numbered* consecutively, across segments and boots. The log is the longest
-//!    sequence of valid records without a gap in these numbers, starting with the oldest segment. A
-//!    record outside this sequence was never reported durable, or the disk has lost it.
-//! 2. *Each record contains the number of the last record that was synced before it was created*
-//!    (`synced`), and so do segment headers, vote records and the idle mark that is written when
-//!    the log becomes idle. If any valid block shows that a record after the end of the sequence
-//!    was synced, the directory is refused. Otherwise the rest is an incomplete write, which is
-//!    saved to a `cut-…` file and cleared. A driver may write several batches before it syncs, so
-//!    the incomplete write can be in a segment that is not the last. Later segments then contain
-//!    nothing that was reported durable, and are kept aside as a whole.
-//! 3. *A record is valid in one place only.* Its checksums are seeded with cluster, node, disk and
-//!    segment number. Its header contains the segment number and the boot that wrote it. Boots
-//!    never decrease along the log, so a leftover record of an earlier boot never follows a newer
-//!    record, even if clearing it did not reach the disk. A segment number is never used by two
-//!    boots, so a reused file contains no valid record, and needs no zeros.
-//! 4. *Each record refers to the last vote that was planned before it.* While that vote is not on
-//!    the disk, the record does not count, in whatever order they were written.
-//! 5. *The first record of each segment repeats the snapshot that precedes the log.* So the newest
-//!    segments are sufficient. The oldest segment is removed when a durable snapshot covers all its
-//!    entries **and** the first record of the next segment is durable. Segments are removed one at
-//!    a time, and each removal is synced, so that a crash leaves no gap. A later switch covers the
-//!    entries between the first repeated snapshot and the oldest remaining segment. Otherwise there
-//!    is a [`Gap`](OpenError::Gap).
-//! 6. *A snapshot file* is durable under its name before a switch refers to it. It stays until a
-//!    switch to a later one is durable and nothing pins it. Then the next snapshot overwrites it.
-//! 7. *A slot for votes is reused* only when a later vote is known to be durable, however many are
-//!    being written.
-//! 8. *Everything is read and checked before anything is written.* [`Recovery`] checks the
-//!    directory, [`LoadSnapshot`] (or [`EarlyLoad`], concurrently) the snapshot, and only then
-//!    [`Mend`] writes. It can be interrupted at any point and repeated. Whatever is not proven to
-//!    be synced is written again, the same bytes in the same place, and synced before anything
-//!    depends on it: after a failed sync, it may have been read from memory only.
+//! 1. *Records are numbered* consecutively, across segments and boots. The log is the longest sequence of valid
+//!    records without a gap in these numbers, starting with the oldest segment. A record outside this sequence
+//!    was never reported durable, or the disk has lost it.
+//! 2. *Each record contains the number of the last record that was synced before it was created* (`synced`). So
+//!    do segment headers, vote records, and the *idle mark*, an empty record that is written when the log
+//!    becomes idle. If any valid block shows that a record after the end of the sequence was synced, the
+//!    directory is refused. Otherwise the rest is an incomplete write, which is saved to a `cut-…` file and
+//!    cleared. A driver may write several batches before it syncs, so the incomplete write can be in a segment
+//!    that is not the last. Later segments then contain nothing that was reported durable, and are set aside as
+//!    a whole.
+//! 3. *A record is valid only where it was written.* Its checksums are seeded with the cluster, node, disk and
+//!    segment number. Its header contains the segment number and the boot that wrote it. Boot numbers never
+//!    decrease along the log, so a leftover record of an earlier boot never follows a newer record, even if
+//!    clearing it did not reach the disk. A segment number is never used by two boots, so a reused file
+//!    contains no valid record, and need not be zeroed.
+//! 4. *Each record refers to the last vote that was planned before it.* A record does not count unless that
+//!    vote is on the disk, whichever of the two was written first.
+//! 5. *The first record of each segment repeats the switch to the snapshot that precedes the log*, so recovery
+//!    needs only the newest segments. The oldest segment is removed when a durable snapshot covers all its
+//!    entries **and** the first record of the next segment is durable. Segments are removed one at a time, and
+//!    each removal is synced, so that a crash leaves no gap. If entries are missing between the first repeated
+//!    snapshot and the oldest remaining segment, a later switch must cover them. Otherwise there is a
+//!    [`Gap`](OpenError::Gap).
+//! 6. *A snapshot file* is durable under its final name before a switch refers to it. The file stays until a
+//!    switch to a later snapshot is durable and nothing pins it. Then the next snapshot overwrites it.
+//! 7. *A vote slot is reused* only when a later vote is known to be durable, however many votes are being
+//!    written.
+//! 8. *Everything is read and checked before anything is written.* [`Recovery`] checks the directory,
+//!    [`LoadSnapshot`] (or [`EarlyLoad`], concurrently) checks the snapshot, and only then does [`Mend`] write
+//!    its repairs. The repair can be interrupted at any point and repeated. Whatever is not proven to be synced
+//!    is written again, with the same bytes at the same offset, and synced before anything depends on it. The
+//!    reason is that after a failed sync, such data may exist only in the page cache.
 //!
 //! # Assumptions about the disk
 //!
-//! A successful sync makes the bytes of the file durable, and a sync of the directory its names. A
-//! crash may tear an unsynced write anywhere, and keep any subset of such writes and names. A write
-//! does not change synced bytes next to it, even in the same sector (like "powersafe overwrite" in
-//! SQLite). So records of one segment may share a sector, but not a block of 128 bytes.
+//! A successful sync of a file makes its bytes durable, and a sync of the directory makes its file names
+//! durable. A crash may tear an unsynced write anywhere, and may keep any subset of the unsynced writes and
+//! name changes. A write does not change synced bytes next to it, even in the same sector (like "powersafe
+//! overwrite" in SQLite). Records of one segment may therefore share a sector, but not a block of 128 bytes.
 //!
-//! A failed sync is never retried, even if the disk was only full: written data may be lost
-//! although the next sync succeeds. For the log, the vote and the identity, the process ends, and
-//! recovery writes again (invariant 8). A file that is not needed yet (a snapshot that is being
-//! saved or received, a spare) is created again if the disk was full.
+//! A failed sync is never retried, even if the disk was only full, because written data may be lost although
+//! the next sync succeeds. If the file is part of the log, the vote or the identity, the process ends, and
+//! recovery writes the data again (invariant 8). A file that is not needed yet (a spare, or a snapshot that is
+//! being saved or received) is created again if the disk was full.
 //!
 //! # What cannot be detected
 //!
-//! Corruption of the last record looks like an incomplete write until something proves that the
-//! record was synced. Until then, the record is cut off. This window is short: the next record, the
-//! next vote or the idle mark ends it. The mark does not prove that it was synced itself, but it
-//! contains no entries. Similarly, corruption of both copies of the newest vote is detected only if
-//! the log contains a record that was written after it. Otherwise, the previous vote is taken for
-//! the newest.
+//! Corruption of the last record looks like an incomplete write until something proves that the record was
+//! synced. Until then, recovery cuts the record off. This window is short: the next record, the next vote or
+//! the idle mark ends it. Nothing proves that the idle mark itself was synced, but it contains no entries.
+//! Similarly, corruption of both copies of the newest vote is detected only if the log contains a record that
+//! was written after that vote. Otherwise, the previous vote is taken to be the newest.
+//!
+//! # The files
+//!
+//! | purpose | files |
+//! | --- | --- |
+//! | disk operations, jobs and errors | `op.rs`, `steps.rs`, `error.rs` |
+//! | formats | `block.rs`, `record.rs`, `snapshot_format.rs` |
+//! | the small files | `identity.rs`, `vote.rs`, `promises.rs` |
+//! | locking out older builds after an upgrade | `raise.rs` |
+//! | writing the log | `writer.rs`, `segments.rs`, `upkeep.rs` |
+//! | initializing a directory | `formation.rs`, `refounding.rs` |
+//! | reading and repairing a directory at startup | `recovery.rs`, `log_reader.rs`, `replay.rs`, `reapply.rs`, `repair.rs` |
+//! | saving, loading and verifying snapshots | `snapshot_save.rs`, `snapshot_load.rs`, `early_load.rs`, `snapshot_check.rs` |
+//! | sending snapshots between nodes | `chunk.rs` |
+//! | backups and point-in-time recovery | `backup.rs`, `history.rs` |
+//! | test support | `testing.rs`, `survey.rs`, `fuzz.rs` |
+//! | tests | `tests.rs`, `crash_tests.rs`, `full_disk_tests.rs` |
 
 mod backup;
 mod block;

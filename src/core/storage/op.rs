@@ -1,5 +1,5 @@
-//! The operations that storage needs of a disk. There is one flat directory, and the library
-//! chooses the names.
+//! The interface between the storage and its driver: file names, disk operations, and their results. All files
+//! are in one flat directory, and the library chooses their names.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -15,38 +15,40 @@ const SPARE_SNAPSHOT: &str = "spare-snapshot";
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum FileName {
-    /// To which node and cluster the directory belongs: `identity`.
+    /// The file `identity`, which records the node and the cluster that the directory belongs to.
     Identity,
-    /// Term and vote: `vote`.
+    /// The file `vote`, which holds the current term and vote.
     Vote,
-    /// What the disks of all members have promised: `promises`.
+    /// The file `promises`, which records the term, vote and committed index that each member's disk has
+    /// acknowledged.
     Promises,
-    /// A segment of the log with its number: `segment-<16 hex>`.
+    /// The log segment with this number: `segment-<16 hex>`.
     Segment(u64),
-    /// A segment filled with zeros for later use: `spare-<16 hex>`.
+    /// A preallocated file that will become a log segment: `spare-<16 hex>`.
     Spare(u64),
     /// A snapshot with its last index and term: `snapshot-<index 16 hex>-<term 16 hex>`.
     Snapshot {
-        /// The last log index that it covers.
+        /// The index of the last log entry that the snapshot covers.
         index: u64,
-        /// The term of that index.
+        /// The term of the last log entry that the snapshot covers.
         term: u64,
     },
-    /// A snapshot that is not needed any more, which the next one overwrites: `spare-snapshot`.
+    /// The file of an obsolete snapshot, which is kept so that the next snapshot can overwrite it:
+    /// `spare-snapshot`.
     SpareSnapshot,
     /// A snapshot that is being received from a leader: `incoming-<index 16 hex>-<term 16 hex>`.
     Incoming {
-        /// The last log index that it covers.
+        /// The index of the last log entry that the snapshot covers.
         index: u64,
-        /// The term of that index.
+        /// The term of the last log entry that the snapshot covers.
         term: u64,
     },
-    /// What recovery cut off the end of the log, for inspection: `cut-<segment 16 hex>-<offset 16
-    /// hex>`.
+    /// Bytes that recovery has cut off the end of the log, kept for inspection:
+    /// `cut-<segment 16 hex>-<offset 16 hex>`.
     Cut {
-        /// The segment.
+        /// The number of the segment from which the bytes were cut.
         segment: u64,
-        /// The offset of the cut, in bytes.
+        /// The offset in that segment at which the cut was made, in bytes.
         offset: u64,
     },
     /// A file that is being written, and is useless before it is renamed: `temporary-<16 hex>`.
@@ -71,13 +73,13 @@ impl fmt::Display for FileName {
 }
 
 impl FileName {
-    /// The file of the snapshot whose last entry is `last`.
+    /// Returns the file name of the snapshot whose last entry is `last`.
     pub const fn snapshot(last: LogId) -> Self {
         Self::Snapshot { index: last.index, term: last.term }
     }
 
-    /// Parses the name of a file. Returns `None` for a file that is not part of the storage, which
-    /// is never touched.
+    /// Parses a file name. Returns `None` for a name that the storage does not use; such files are never
+    /// touched.
     pub fn parse(name: &str) -> Option<Self> {
         let hex = |s: &str| (s.len() == 16).then(|| u64::from_str_radix(s, 16).ok()).flatten();
         let pair = |s: &str| s.split_once('-').and_then(|(a, b)| Some((hex(a)?, hex(b)?)));
@@ -108,57 +110,58 @@ pub enum DiskOp {
     List,
     /// Reads up to `len` bytes at `offset`. Fewer are returned only at the end of the file.
     ReadAt {
-        /// The file.
+        /// The file to read from.
         file: FileName,
-        /// The position of the first byte.
+        /// The file offset of the first byte to read.
         offset: u64,
-        /// The number of bytes.
+        /// The maximum number of bytes to read.
         len: u64,
     },
-    /// Creates an empty file. An existing one is emptied.
+    /// Creates an empty file. If the file already exists, it is truncated.
     Create {
-        /// The file.
+        /// The file to create.
         file: FileName,
     },
-    /// Renames `from` to `to`, to be overwritten and then [truncated](Self::Truncate). Its bytes
-    /// are useless. Overwriting existing bytes changes no metadata, which syncs of other files
-    /// would have to wait for. If `from` does not exist, or has another hard link, such as in a
-    /// backup, `to` is created as by [`Create`](Self::Create).
+    /// Reuses the disk space of an obsolete file: renames `from` to `to`, which will be overwritten and then
+    /// [truncated](Self::Truncate). The old content does not matter. Overwriting allocated space changes no
+    /// file system metadata, so fsyncs of other files are not delayed. If `from` does not exist, or has another
+    /// hard link (for example in a backup), `to` is created as by [`Create`](Self::Create).
     Recycle {
-        /// The old name, which does not exist afterwards.
+        /// The name of the obsolete file. This name does not exist after the operation.
         from: FileName,
-        /// The new name.
+        /// The name under which the file is reused.
         to: FileName,
     },
-    /// Writes all `data` at `offset`. Writing only a part is an error.
+    /// Writes all of `data` at `offset`. A partial write is an error.
     WriteAt {
-        /// The file, which exists.
+        /// The file to write to, which must exist.
         file: FileName,
-        /// The position of the first byte.
+        /// The file offset of the first byte to write.
         offset: u64,
-        /// The bytes, in pieces.
+        /// The buffers to write, one after the other.
         data: SmallVec<[Bytes; 2]>,
     },
-    /// Writes `len` zeros at `offset`, so that later writes there change no metadata.
+    /// Writes `len` zeros at `offset`. This preallocates the space, so that later writes there change no file
+    /// system metadata.
     Zero {
-        /// The file, which exists.
+        /// The file to write to, which must exist.
         file: FileName,
-        /// The position of the first byte.
+        /// The file offset of the first byte to zero.
         offset: u64,
-        /// The number of bytes.
+        /// The number of zero bytes to write.
         len: u64,
     },
-    /// Shortens the file to `len` bytes. A shorter file stays as it is. A driver should free much
-    /// space in small pieces, as for [`Remove`](Self::Remove).
+    /// Shortens the file to `len` bytes. A shorter file stays as it is. As for [`Remove`](Self::Remove), a
+    /// driver should free a large amount of space in small steps.
     Truncate {
-        /// The file, which exists.
+        /// The file to truncate, which must exist.
         file: FileName,
         /// The new length in bytes.
         len: u64,
     },
     /// Makes the bytes and the length of the file durable (fdatasync).
     Sync {
-        /// The file.
+        /// The file to make durable.
         file: FileName,
     },
     /// Renames a file, and replaces an existing `to`. This is durable only after
@@ -169,13 +172,13 @@ pub enum DiskOp {
         /// The new name.
         to: FileName,
     },
-    /// Removes a file. A missing file is not an error. A driver should free the space of a long
-    /// file in small pieces, because syncs of other files wait meanwhile.
+    /// Removes a file. A missing file is not an error. A driver should free the space of a large file in small
+    /// steps, because freeing space delays the fsyncs of other files.
     Remove {
-        /// The file.
+        /// The file to remove.
         file: FileName,
     },
-    /// Makes created, renamed and removed names durable.
+    /// Fsyncs the directory, which makes earlier file creations, renames and removals durable.
     SyncDirectory,
 }
 
@@ -183,9 +186,9 @@ pub enum DiskOp {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum DiskReply {
-    /// The operation returns no data.
+    /// The operation succeeded, and returns no data.
     Done,
-    /// The result of [`DiskOp::List`]: names, in ascending order, with lengths in bytes.
+    /// The result of [`DiskOp::List`]: the name and the length in bytes of each file, sorted by name.
     Files(Vec<(FileName, u64)>),
     /// The result of [`DiskOp::ReadAt`].
     Bytes(Bytes),
@@ -199,11 +202,12 @@ pub enum DiskError {
     NotFound(FileName),
     /// The disk is full. The operation was not done, and may be repeated.
     NoSpace(FileName),
-    /// The disk was full during a sync. Data that was written before may be lost, although it can
-    /// be read, and although a later sync succeeds (fsync(2)). The file has to be created again, or
-    /// the process has to end.
+    /// The disk was full during an fsync. Data that was written earlier may be lost, even if it can still be
+    /// read and a later fsync succeeds (see fsync(2)). The file must be written again from scratch, or the
+    /// process must exit.
     NotSynced(FileName),
-    /// Any other error, with the error number of the operating system, or 0.
+    /// Any other I/O error. Holds the affected file (`None` for the directory), and the operating system's
+    /// error number or 0.
     Io(Option<FileName>, i32),
 }
 
@@ -224,13 +228,13 @@ impl fmt::Display for DiskError {
 impl core::error::Error for DiskError {}
 
 impl DiskError {
-    /// Whether the disk was full, so that the operation may succeed later.
+    /// Returns whether the error was caused by a full disk, so that the operation may succeed later.
     pub const fn is_full(&self) -> bool {
         matches!(self, Self::NoSpace(_) | Self::NotSynced(_))
     }
 
-    /// Converts an error of a [sync](DiskOp::Sync), for drivers that return
-    /// [`NoSpace`](Self::NoSpace) for every kind of operation.
+    /// Converts [`NoSpace`](Self::NoSpace) into `NotSynced`, and leaves other errors unchanged. Apply this to
+    /// the error of a [sync](DiskOp::Sync) if the driver reports `NoSpace` for every kind of operation.
     pub fn of_sync(self) -> Self {
         match self {
             Self::NoSpace(file) => Self::NotSynced(file),
@@ -242,25 +246,26 @@ impl DiskError {
 /// The result of one operation.
 pub type DiskResult = Result<DiskReply, DiskError>;
 
-/// The number of a batch of the log lane. It increases by one.
+/// The sequence number of a `DiskBatch`. Each batch has the number of the previous batch plus one.
 pub type BatchId = u64;
 
-/// Operations of the log lane. Batches are performed in the order of their ids. The driver may
-/// perform several before it syncs, and combine equal syncs. It must report a batch only after all
-/// syncs of that batch are done.
+/// A batch of disk operations that write the log and the vote. Batches must be performed in the order of their
+/// ids. The driver may perform the writes of several batches before it fsyncs, and may merge fsyncs of the same
+/// file. It must report a batch as done only after all fsyncs of that batch have finished.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DiskBatch {
-    /// Report this id after all operations are done, or with the first error.
+    /// The id that the driver reports when all operations have finished, or together with the first error.
     pub id: BatchId,
-    /// The operations, in order.
+    /// The operations to perform, in order.
     pub ops: Vec<DiskOp>,
 }
 
-/// A sequence of disk operations in which the next one depends on the result of the last. Recovery,
-/// saving and loading a snapshot, and creating a spare segment are jobs. They run concurrently with
-/// the log lane.
+/// A sequence of disk operations in which each operation may depend on the result of the previous operation.
+/// Recovery, saving and loading a snapshot, and creating a spare segment are jobs. Jobs run concurrently with
+/// the batches that write the log.
 pub trait DiskJob {
-    /// The next operation, given the result of the last (`None` at the start); `None` when the job is done or has failed.
-    /// Its outcome stays inside until it is taken by who made the job.
+    /// Returns the next operation to perform, given the result of the previous operation (`None` on the first
+    /// call). Returns `None` when the job has finished or failed. The job keeps its outcome until the code that
+    /// created it takes the outcome out.
     fn next(&mut self, last: Option<DiskResult>) -> Option<DiskOp>;
 }

@@ -1,4 +1,5 @@
-//! What the disks of all members have promised, as far as this node knows: the file `promises`.
+//! The file `promises`, in which a node records what each member's disk has acknowledged: its term, vote and
+//! last committed entry. This knowledge helps to detect a disk that was rolled back.
 //!
 //! ```text
 //! ┌──────────────────────────────┬──────────────────────────────┐
@@ -6,9 +7,9 @@
 //! └──────────────────────────────┴──────────────────────────────┘
 //! ```
 //!
-//! Each version overwrites the older half, so that an incomplete write leaves the previous version.
-//! Promises only grow, so every valid block of either half counts. The file adds evidence to what
-//! other nodes say. If a part of it is unreadable, the directory is not refused.
+//! Each update overwrites the older half, so that an incomplete write leaves the previous version intact.
+//! Acknowledged state only grows, so every valid block of either half counts. The file only adds evidence to
+//! what other nodes report, so the directory is not refused if part of the file is unreadable.
 
 use alloc::vec::Vec;
 
@@ -24,10 +25,11 @@ const MAGIC: [u8; 4] = *b"QPRM";
 const FILE: FileName = FileName::Promises;
 const HALF: u64 = (MAX_MEMBERS * BLOCK) as u64;
 
-/// Its checksums are no record's: segments count from 1.
+/// The segment number that seeds this file's checksums. Real segments are numbered from 1, so no log record has
+/// the same seed.
 const PLACE: u64 = 0;
 
-/// Job: reads the file.
+/// A disk job that reads the `promises` file.
 #[derive(Debug, Default)]
 pub struct ReadPromises {
     asked: bool,
@@ -35,17 +37,18 @@ pub struct ReadPromises {
     error: Option<DiskError>,
 }
 
-/// The content of the file. It is checked when the identity is known.
+/// The raw content of the `promises` file. The blocks are verified later, by `open`, because their checksums
+/// depend on the directory's identity.
 #[derive(Debug, Clone, Default)]
 pub struct FoundPromises(Bytes);
 
 impl ReadPromises {
-    /// Reads the file of a directory, if it exists.
+    /// Creates a job that reads the directory's `promises` file, if that file exists.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Returns the content when the job is done.
+    /// Returns the content of the file. Call this after the job has finished.
     ///
     /// # Errors
     ///
@@ -72,13 +75,14 @@ impl DiskJob for ReadPromises {
 }
 
 impl FoundPromises {
-    /// The promises for the directory of `identity`. A disk may occur twice.
+    /// Returns the acknowledged state of each disk, from all blocks that are valid for the directory of
+    /// `identity`. A disk may appear twice, once from each half of the file.
     pub fn open(&self, identity: &Identity) -> Vec<(DiskId, Promise)> {
         let Some(owner) = identity.owner() else { return Vec::new() };
         self.0.chunks(BLOCK).filter_map(|block| read(block, &owner)).collect()
     }
 
-    /// Whether the file has its full length, so that it can be overwritten.
+    /// Returns whether the file has its full length, so that it can be overwritten in place.
     pub fn is_whole(&self) -> bool {
         self.0.len() as u64 == 2 * HALF
     }
@@ -92,15 +96,16 @@ fn read(block: &[u8], owner: &Owner) -> Option<(DiskId, Promise)> {
     Some((disk, Promise { term, vote, held: fields.u64() }))
 }
 
-/// Job: writes the promises of all disks.
+/// A disk job that writes the acknowledged state of all members' disks to the `promises` file.
 #[derive(Debug)]
 pub struct WritePromises {
     ops: Steps,
 }
 
 impl WritePromises {
-    /// Writes the first 128 of `promises` into the file for the directory of `identity`. `writing`
-    /// must increase with each version. `in_place` means that the file exists in its full length.
+    /// Creates a job that writes the first 128 items of `promises` to the file in the directory of `identity`.
+    /// `writing` is a counter that selects which half of the file is overwritten, and must increase with each
+    /// write. Set `in_place` if the file already exists at its full length.
     pub fn new(
         identity: &Identity,
         promises: impl Iterator<Item = (DiskId, Promise)>,
@@ -127,7 +132,8 @@ impl WritePromises {
         Self { ops }
     }
 
-    /// Returns the result when the job is done. After an error, the file has to be created again.
+    /// Returns whether the write succeeded. Call this after the job has finished. After an error, the file has
+    /// to be created again.
     ///
     /// # Errors
     ///
@@ -177,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn both_halves_count_and_a_missing_file_promises_nothing() {
+    fn promises_are_read_from_both_halves_and_a_missing_file_reads_as_empty() {
         let mut disk = MemoryDisk::default();
         let nothing = found(&mut disk);
         assert!(!nothing.is_whole() && nothing.open(&identity(1)).is_empty());
@@ -192,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_block_is_as_if_it_had_never_been_heard() {
+    fn damaged_block_in_the_promises_file_is_ignored() {
         let mut disk = MemoryDisk::default();
         write(&mut disk, 10, 0, false);
         let FoundPromises(bytes) = found(&mut disk);

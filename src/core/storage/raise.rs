@@ -1,16 +1,17 @@
-//! Prevents older builds from opening a directory after the cluster version was raised.
+//! Prevents older builds from opening a data directory after the cluster version has been upgraded.
 //!
-//! While the raise is in the log, release 0.1.0 refuses the log. Before a snapshot replaces that
-//! part of the log, the identity is written with a newer block version, which release 0.1.0 refuses
-//! by name without changing anything. This must not happen earlier: a raise that is not committed
-//! can be truncated, and then the older build may start again.
+//! As long as the upgrade entry is in the log, release 0.1.0 refuses the log. Before a snapshot replaces that
+//! part of the log, the identity file is rewritten with a newer format version. Release 0.1.0 refuses that
+//! version with a clear error, and changes nothing. The identity must not be rewritten earlier: an uncommitted
+//! upgrade entry can be truncated, and the older build must then be able to start again.
 
 use super::identity::{IDENTITY_LEN, RAISED, Stored};
 use super::steps::Steps;
 use super::{DiskError, DiskJob, DiskOp, DiskReply, DiskResult, FileName};
 use alloc::vec::Vec;
 
-/// Job: raises the version of a directory's identity, unless it was raised before.
+/// A disk job that rewrites the identity file with the newer format version, unless the file already has that
+/// version.
 #[derive(Debug, Default)]
 pub struct RaiseIdentity {
     asked: bool,
@@ -19,12 +20,12 @@ pub struct RaiseIdentity {
 }
 
 impl RaiseIdentity {
-    /// Raises the identity of the directory in which the job runs.
+    /// Creates a job that upgrades the identity file of the directory in which it runs.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Returns the result when the job is done.
+    /// Returns whether the job succeeded. Call this after the job has finished.
     ///
     /// # Errors
     ///

@@ -1,7 +1,9 @@
-//! Applies the beginning of a long log while it is read, so that a restart never holds all of it.
+//! Applies the older part of a long log while reading it, so that a restart never holds the whole log in
+//! memory.
 //!
-//! Recovery learns only at the end of the log which snapshot counts. So it checks all entries and keeps the
-//! last ones, and this job reads the others again.
+//! Recovery only learns at the end of the log which snapshot the log continues from, so it cannot apply entries
+//! on its first pass. It verifies all entries and keeps only the newest in memory. The job in this module then
+//! reads the older entries a second time, and applies them.
 
 use alloc::boxed::Box;
 
@@ -10,22 +12,24 @@ use super::{DiskError, DiskJob, DiskOp, DiskReply, DiskResult, OpenError};
 use crate::raft::{Configuration, EntryKind, Fault, LogIndex};
 use crate::replica::{Replay, Replayed, StateMachine};
 
-/// The committed entries behind the snapshot that recovery has not kept.
+/// The committed entries after the snapshot that recovery has verified but not kept in memory. `last` is the
+/// index of the last such entry.
 #[derive(Debug)]
 pub(crate) struct Skipped {
-    /// A reader at the beginning of the log.
+    /// A fresh reader that is positioned at the start of the log.
     pub(super) reader: Box<LogReader>,
     pub(super) last: LogIndex,
 }
 
-/// Why the entries could not be applied.
+/// The reason why the skipped entries could not be applied: the log is unreadable, or an entry caused a fault.
 #[derive(Debug)]
 pub(crate) enum ReapplyError {
     Log(OpenError),
     Entry(Fault),
 }
 
-/// Job: applies the [`Skipped`] entries. It writes nothing.
+/// A disk job that reads the [`Skipped`] entries again and applies them to the state machine. The job writes
+/// nothing.
 pub(crate) struct Reapply<S: StateMachine> {
     skipped: Skipped,
     replayed: Replayed<S>,
@@ -33,7 +37,7 @@ pub(crate) struct Reapply<S: StateMachine> {
 }
 
 impl<S: StateMachine> Reapply<S> {
-    /// Starts from the state and the configuration of the snapshot.
+    /// Creates the job. `replay` and `configuration` are the state and the membership at the snapshot.
     pub(crate) fn new(skipped: Skipped, replay: Replay<S>, configuration: Configuration) -> Self {
         Self { skipped, replayed: Replayed { replay, configuration, bytes: 0 }, error: None }
     }

@@ -1,10 +1,10 @@
-//! The encoding of segments and records.
+//! The on-disk format of log segments and of their records.
 //!
-//! A segment starts with a block that contains its owner, its number and the number of its first
-//! record. A record consists of a block (its header, with its own checksum), the snapshot switch as
-//! CBOR if there is one, and the encoded entries. The header contains one checksum for both. The
-//! next record starts at the next multiple of [`BLOCK`]. The bytes between them are neither written
-//! nor read.
+//! A segment starts with a 128-byte block that contains its owner, its number and the sequence number of its
+//! first record. A record consists of a header block with its own checksum, an optional snapshot switch as
+//! CBOR, and the encoded entries. The header contains one checksum that covers both the switch and the entries.
+//! The next record starts at the next multiple of [`BLOCK`]. The padding between records is neither written nor
+//! read.
 
 use alloc::vec::Vec;
 
@@ -14,10 +14,11 @@ use super::block::{self, BLOCK, Fields, Owner, Sealer, Unreadable};
 use crate::raft::{LogIndex, SnapshotMeta, SnapshotSwitch, Term};
 
 const SEGMENT_MAGIC: [u8; 4] = *b"QSEG";
-/// How a record begins: what recovery looks for behind the end of a log.
+/// The magic number at the start of every record. Recovery searches for it when it scans the data after the end
+/// of the log.
 pub(super) const RECORD_MAGIC: [u8; 4] = *b"QREC";
 
-/// Where a record's header has the lengths of its snapshot switch and its entries.
+/// The byte offsets of the fields `switch_len` and `packed_len` within an encoded record header.
 #[cfg(any(test, feature = "sim"))]
 pub(super) const LENGTHS: [u64; 2] = [80, 88];
 
@@ -25,15 +26,16 @@ pub(super) const LENGTHS: [u64; 2] = [80, 88];
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct SegmentHeader {
     pub(super) owner: Owner,
-    /// Its number, as in the file's name.
+    /// The segment's number, which is also part of its file name.
     pub(super) number: u64,
-    /// The boot that began it.
+    /// The value of the boot counter when the segment was started.
     pub(super) life: u64,
-    /// The number of its first record.
+    /// The sequence number of the segment's first record.
     pub(super) first: u64,
-    /// The last record that was known to be synced then.
+    /// The sequence number of the last record that was known to be fsynced when the segment was started.
     pub(super) synced: u64,
-    /// Bytes of the file that were allocated ahead and synced; 0 if none were.
+    /// The length of the file that was preallocated and fsynced, in bytes, or 0 if the file was not
+    /// preallocated.
     pub(super) allocated: u64,
 }
 
@@ -62,33 +64,35 @@ impl SegmentHeader {
     }
 }
 
-/// The header of a record, without its checksums.
+/// The fields of a log record's header. The header's own checksum is added by `seal`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct RecordHeader {
-    /// The segment it was written to.
+    /// The number of the segment that the record was written to.
     pub(super) segment: u64,
-    /// The boot that wrote it. Along a log it never falls: a record of an older life than the one before it is a
-    /// leftover (`storage_rows` 9).
+    /// The value of the boot counter when the record was written. This never decreases along the log, so a
+    /// record with a lower value than its predecessor is a stale leftover (disk fault 9 in `storage_rows`).
     pub(super) life: u64,
-    /// Its number: one more than the record before it, across segments.
+    /// The record's sequence number, which is one more than that of the previous record, even across segments.
     pub(super) sequence: u64,
-    /// The number of the last record that was known to be synced when this one was made.
+    /// The sequence number of the last record that was known to be fsynced when this record was created.
     pub(super) synced: u64,
-    /// The last vote that must be durable when this record is.
+    /// The generation of the latest vote record when this record was created. The record counts only if that
+    /// vote is on the disk too.
     pub(super) vote: u64,
-    /// Index of the first entry; 0 without entries. Where the log has it already, it is cut there.
+    /// The index of the record's first entry, or 0 if it has no entries. If the log already contains this
+    /// index, the log is truncated there.
     pub(super) first: LogIndex,
-    /// Term of the last entry.
+    /// The term of the record's last entry.
     pub(super) last_term: Term,
-    /// How many entries.
+    /// The number of entries in the record.
     pub(super) count: u64,
-    /// The commit index, as a hint.
+    /// The commit index when the record was written. This is only a hint: the true commit index may be higher.
     pub(super) commit: LogIndex,
-    /// Bytes of the snapshot switch.
+    /// The length of the encoded snapshot switch in bytes, or 0 if the record has none.
     pub(super) switch_len: u64,
-    /// Bytes of the packed entries.
+    /// The length of the encoded entries, in bytes.
     pub(super) packed_len: u64,
-    /// The checksum of both.
+    /// The checksum of the record's body, which is the snapshot switch followed by the entries.
     pub(super) body: u64,
 }
 
@@ -131,47 +135,50 @@ impl RecordHeader {
         }
     }
 
-    /// Bytes of the body, or `None` when no file is so long.
+    /// Returns the length of the record's body in bytes, or `None` if the sum overflows.
     pub(super) fn body_len(&self) -> Option<u64> {
         self.switch_len.checked_add(self.packed_len)
     }
 }
 
-/// Whether bytes that are no sound record were written as one to `segment`: a torn header of it, not the rest of an
-/// older life of the file.
+/// Returns whether `bytes`, which are not a valid record header, look like a torn header that was written to
+/// `segment`. Stale data in a recycled file has a different segment number.
 pub(super) fn looks_torn(bytes: &[u8], segment: u64) -> bool {
     bytes.starts_with(&RECORD_MAGIC) && bytes.get(8..16).is_some_and(|number| number == segment.to_le_bytes())
 }
 
-/// A snapshot switch as CBOR: the pair of its fields.
+/// Encodes a snapshot switch as the CBOR pair `(snapshot, keeps_suffix)`.
 pub(super) fn pack_switch(switch: &SnapshotSwitch) -> Vec<u8> {
     let mut out = Vec::new();
-    // Writing to memory does not fail, and none of these types refuses to be written; if one did, the empty form would
-    // be refused by recovery by name.
+    // Serializing these types into a `Vec` cannot fail. If it ever did, write no bytes rather than truncated
+    // CBOR.
     if ciborium::into_writer(&(&switch.snapshot, switch.keeps_suffix), &mut out).is_err() {
         out.clear();
     }
     out
 }
 
-/// What [`pack_switch`] wrote, all of `bytes`.
+/// Decodes a snapshot switch that [`pack_switch`] has encoded. Returns `None` if `bytes` is invalid or has
+/// trailing data.
 pub(super) fn unpack_switch(mut bytes: &[u8]) -> Option<SnapshotSwitch> {
-    // Room for the longest name of a field; without it ciborium clears 4 KiB for each switch.
+    // A small scratch buffer is enough for the longest field name. By default, ciborium would zero a 4 KiB
+    // buffer for each switch.
     let mut scratch = [0; 256];
     let (snapshot, keeps_suffix): (SnapshotMeta, bool) =
         ciborium::de::from_reader_with_buffer(&mut bytes, &mut scratch).ok()?;
     bytes.is_empty().then_some(SnapshotSwitch { snapshot, keeps_suffix })
 }
 
-/// The first bytes of a record, in one piece: the header, behind the segment's header if it is the first there, and the
-/// snapshot switch. The packed entries follow, uncopied.
+/// Encodes the start of a record into one buffer: the segment header (only for a segment's first record), the
+/// record header, and the snapshot switch. The caller writes the encoded entries after this buffer, without
+/// copying them.
 pub(super) fn head(
     segment: Option<&SegmentHeader>,
     header: &RecordHeader,
     seed: u64,
     switch: &[u8],
 ) -> Bytes {
-    // Exactly as much as is written: freezing then needs no second allocation.
+    // Allocate exactly the final size, so that `freeze` needs no second allocation.
     let blocks = if segment.is_some() { 2 } else { 1 };
     let mut out = BytesMut::with_capacity(blocks * BLOCK + switch.len());
     if let Some(segment) = segment {

@@ -1,8 +1,8 @@
-//! Recovery: reads and checks a data directory, and repairs it after a crash.
+//! Opens a data directory at startup: reads and checks it, and repairs what a crash has left behind.
 //!
-//! These are two jobs, so that everything is checked before anything is written. That includes the
-//! state of the snapshot, which is loaded between them. If the directory is refused, nothing was
-//! changed.
+//! The work is split into two jobs, `Recovery` and `Mend`, so that everything is checked before anything is
+//! written. That includes the snapshot, which is loaded between the two jobs. If the directory is refused, it
+//! has not been modified.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -31,15 +31,17 @@ use crate::raft::{DiskId, NodeId, Recovered, SnapshotMeta};
 pub enum Opened {
     /// The directory belongs to no cluster yet.
     Unformed(Identity),
-    /// The directory belongs to a member. Nothing was written to it.
+    /// The directory belongs to a cluster member. Nothing has been written to it yet.
     Formed {
-        /// Its identity, as `mend` will write it.
+        /// The directory's identity, with the incremented boot counter that `mend` will write.
         identity: Identity,
-        /// The state with which the Raft core starts. Load its snapshot first.
+        /// The state with which the Raft core starts. If it refers to a snapshot, load that snapshot before
+        /// running `mend`.
         recovered: Recovered,
-        /// Run this job next. It returns the log.
+        /// The repair job, which must run before the log is used. It returns the `LogWriter`.
         mend: Mend,
-        /// Messages for the operator: what was cut off, and which copies were unreadable.
+        /// Messages for the operator about log tails that are cut off, and about unreadable copies of the
+        /// identity or the vote.
         notes: Vec<String>,
     },
 }
@@ -56,16 +58,18 @@ enum Phase {
     Done(Box<Result<Opened, OpenError>>),
 }
 
-/// Job: reads and checks a data directory. It needs memory for the log and one record.
+/// A disk job that reads and checks a data directory. It needs enough memory for the log plus one record.
 ///
-/// It writes only to a directory that belongs to no cluster yet: it creates the identity, or counts
-/// the boot. The caller must hold the lock of the directory (`storage_rows` 17).
+/// The job writes only if the directory belongs to no cluster yet, and then only to create the identity file or
+/// to increment its boot counter. The caller must hold the directory's lock (disk fault 17 in `storage_rows`).
 #[derive(Debug)]
 pub struct Recovery {
     settings: Settings,
-    /// It only looks, at whoever's directory this is.
+    /// Whether the job only inspects the directory. It then writes nothing, and accepts the directory of any
+    /// node.
     inspects: bool,
-    /// The most bytes of entries that it keeps, unless they are not committed.
+    /// The maximum size of the entries that are kept in memory, in bytes. Uncommitted entries are kept even
+    /// beyond this limit.
     kept: usize,
     phase: Phase,
     files: Vec<(FileName, u64)>,
@@ -76,27 +80,29 @@ pub struct Recovery {
 type Next = Result<(Phase, Option<DiskOp>), OpenError>;
 
 impl Recovery {
-    /// Reads the directory of the node in `settings`.
+    /// Creates a job that reads the directory of the node named in `settings`.
     pub fn new(settings: Settings) -> Self {
         let (files, notes) = (Vec::new(), Vec::new());
         Self { settings, inspects: false, kept: usize::MAX, phase: Phase::Start, files, stored: None, notes }
     }
 
-    /// Keeps only the last `bytes` of the log. The caller has to apply what [was skipped](Mend::skipped).
+    /// Limits the entries that are kept in memory to the last `bytes` bytes of the log. The caller must then
+    /// apply the older entries that [were skipped](Mend::skipped).
     pub(crate) fn keeping(self, bytes: usize) -> Self {
         Self { kept: bytes, ..self }
     }
 
-    /// Reads the directory of any node, without running it. Nothing is written. A directory that
+    /// Creates a job that reads the directory of any node for inspection, and writes nothing. A directory that
     /// belongs to no cluster is an [error](OpenError::Unformed).
     pub fn inspecting() -> Self {
-        // Nothing of this is used for a directory that is not written to: the mending that comes with it is not to be run.
+        // Dummy settings are enough, because an inspection never writes. The caller must not run the `Mend` job
+        // that it returns.
         let settings =
             Settings { node: NodeId(0), fresh_disk: DiskId(0), segment_bytes: 0, max_record_bytes: 0 };
         Self { inspects: true, ..Self::new(settings) }
     }
 
-    /// Returns the result when the job is done.
+    /// Returns what was found in the directory. Call this after the job has finished.
     pub fn take(self) -> Result<Opened, OpenError> {
         match self.phase {
             Phase::Done(outcome) => *outcome,
@@ -136,7 +142,8 @@ impl Recovery {
             let len = len.min(IDENTITY_LEN);
             return Ok((Phase::Identity, Some(DiskOp::ReadAt { file, offset: 0, len })));
         }
-        // An unfinished identity leaves nothing but its temporary file. A log without an identity is another matter.
+        // There is no identity file. A crash while it was first created leaves only a temporary file, so any
+        // other file means that the identity was lost.
         if self.files.iter().any(|f| !matches!(f.0, FileName::Temporary(_))) {
             return Err(OpenError::IdentityLost);
         }
@@ -173,8 +180,9 @@ impl Recovery {
             };
             return Ok(read_vote(owner, VoteReader::default(), 0, len));
         }
-        // A formation that was interrupted left at most a vote record, the first segment and a spare, and goes over them
-        // again. Anything else means that this is an old copy of the identity of a member.
+        // The identity names no cluster. An interrupted formation leaves at most a vote record, the first
+        // segment and a spare, which the next formation overwrites. Any other file means that this is a
+        // member's directory whose identity file is outdated.
         let formed = self.files.iter().any(|f| match f.0 {
             FileName::Segment(number) => number > 1,
             FileName::Promises
@@ -234,7 +242,8 @@ impl Recovery {
         }
     }
 
-    /// The directory is sound: plans its mending and what it yields.
+    /// Finishes recovery after the whole log has been read: checks that the snapshot exists, plans the repair,
+    /// and builds the result.
     fn judged(&mut self, owner: Owner, vote: VoteRecord, slot: u64, log: ReadLog) -> Next {
         let Some(mut stored) = self.stored else { return Err(OpenError::IdentityLost) };
         let skipped = log.replay.skipped().map(|last| Skipped { reader: self.log_reader(owner, vote), last });
@@ -246,7 +255,8 @@ impl Recovery {
         let mut votes = VoteSlots::new(vote.generation, slot);
         let (generation, slot) = votes.plan();
         votes.done(generation);
-        // The log is synced before the vote is written, so the vote can vouch for all of it.
+        // The repair fsyncs the log before it writes this vote record, so the record can state that the whole
+        // log is fsynced.
         let vote = VoteRecord { generation, synced: log.sequence, ..vote };
         repair.vote(&owner, &vote, slot);
         repair.clean(&self.files, snapshot, self.settings.segment_len());
@@ -284,7 +294,8 @@ impl Recovery {
         })
     }
 
-    /// The snapshot that the log names is there. Its bytes are judged when it is loaded.
+    /// Checks that the snapshot that the log refers to exists and has the right length. Its content is verified
+    /// later, when it is loaded.
     fn check_snapshot(&self, snapshot: &SnapshotMeta) -> Result<FileName, OpenError> {
         let file = FileName::snapshot(snapshot.id.last);
         let found = self.files.iter().find(|f| f.0 == file).map(|f| f.1);
@@ -333,11 +344,13 @@ impl DiskJob for Recovery {
     }
 }
 
-/// Job: counts the boot of a member's directory after [`Recovery`] has checked it, and repairs what
-/// a crash left behind. It can be interrupted at any point. The next recovery then starts again.
+/// A disk job that increments the boot counter and repairs what a crash has left behind. It runs after
+/// [`Recovery`] has checked a member's directory. The job can be interrupted at any point, because the next
+/// recovery plans the repair again.
 #[derive(Debug)]
 pub struct Mend {
-    /// What lies between the snapshot and the recovered entries.
+    /// The committed entries between the snapshot and the recovered entries, if recovery did not keep them in
+    /// memory.
     pub(crate) skipped: Option<Skipped>,
     repair: Repair,
     log: Box<LogWriter>,
@@ -345,7 +358,7 @@ pub struct Mend {
 }
 
 impl Mend {
-    /// Returns the log when the job is done.
+    /// Returns the writer for the repaired log. Call this after the job has finished.
     pub fn take(self) -> Result<LogWriter, DiskError> {
         self.outcome.unwrap_or(Err(DiskError::Io(None, 0))).map(|()| *self.log)
     }

@@ -1,5 +1,5 @@
-//! Founds a new cluster of one node from the state of a cluster that has permanently lost its
-//! majority.
+//! Disaster recovery: creates a new single-node cluster from the state of a cluster that has permanently lost
+//! its majority.
 
 use alloc::string::String;
 use core::{fmt, mem};
@@ -13,25 +13,26 @@ use crate::raft::{
 };
 use crate::replica::View;
 
-/// The state of the old cluster, and the addresses of the node that continues with it.
+/// The state that was salvaged from the old cluster, and the addresses of the node that starts the new cluster.
 #[derive(Debug)]
 pub struct Remains<V> {
-    /// The highest known term.
+    /// The highest term that is known from the old cluster.
     pub term: Term,
-    /// The position of the last applied entry.
+    /// The term and index of the last entry that was applied to the state.
     pub last: LogId,
-    /// The clocks of that entry.
+    /// The timestamps of the last applied entry.
     pub stamp: Stamp,
-    /// The state.
+    /// A view of the salvaged state, which is written as the new cluster's snapshot.
     pub view: V,
-    /// The address of the node for other nodes, as `host:port`.
+    /// The address at which other nodes reach this node, as `host:port`.
     pub peer_address: String,
-    /// The address of the node for clients, as `host:port`.
+    /// The address at which clients reach this node, as `host:port`.
     pub client_address: String,
 }
 
 impl<V> Remains<V> {
-    /// Where the snapshot of the new cluster stands: under a configuration of this node and this disk alone.
+    /// Returns the term, the snapshot metadata and the state for the new cluster. The snapshot's configuration
+    /// has this node, with its new disk id, as the only voter.
     fn split(self, identity: &Identity) -> (Term, SnapshotPoint, V) {
         let Self { term, last, stamp, view, peer_address, client_address } = self;
         let member = Member { disk: identity.disk, peer_address, client_address };
@@ -40,25 +41,24 @@ impl<V> Remains<V> {
     }
 }
 
-/// Which job is under way.
+/// The stage of a refounding, with the disk job that is running in that stage.
 enum Phase<V: View> {
-    /// An identity that belongs to no cluster.
+    /// Creating an identity file that names no cluster yet.
     Identity(Recovery, Remains<V>),
-    /// The state.
+    /// Saving the salvaged state as a snapshot.
     Snapshot(SaveSnapshot<V>, Identity, Term),
-    /// Vote, log, and last the identity with the cluster's id.
+    /// Writing the vote, the log, and finally the identity with the new cluster's id.
     Log(Formation),
     Done(Result<Identity, OpenError>),
 }
 
-/// Job: founds a cluster of one node in an empty directory. It writes the snapshot, a vote, an
-/// empty log after the snapshot, and finally the identity with the cluster's id. Each is synced
-/// before the next.
+/// A disk job that creates a single-node cluster in an empty directory. It writes the snapshot, a vote, an
+/// empty log after the snapshot, and finally the identity with the cluster's id. Each file is fsynced before
+/// the next is written.
 ///
-/// If a crash comes before the end, the directory belongs to no cluster or is refused. Only the
-/// state comes from the old cluster. Cluster and disk get new ids, so that nodes of the old and the
-/// new cluster refuse each other (`storage_rows` 18), and no vote or acknowledgement counts in
-/// both.
+/// After a crash midway, the directory either belongs to no cluster or is refused. Only the state comes from
+/// the old cluster. The cluster and the disk get new ids, so that nodes of the old and the new cluster refuse
+/// each other (disk fault 18 in `storage_rows`), and no vote or acknowledgement counts in both.
 pub struct Refounding<V: View> {
     settings: Settings,
     cluster: ClusterId,
@@ -72,13 +72,13 @@ impl<V: View> fmt::Debug for Refounding<V> {
 }
 
 impl<V: View> Refounding<V> {
-    /// Founds `cluster`, an id that no other cluster has. `settings` must contain a new id for the
-    /// disk.
+    /// Creates a job that founds a cluster with the id `cluster`, which must be unique. `settings` must contain
+    /// a new disk id.
     pub fn new(settings: Settings, cluster: ClusterId, remains: Remains<V>) -> Self {
         Self { settings, cluster, phase: Phase::Identity(Recovery::new(settings), remains) }
     }
 
-    /// Returns the new identity when the job is done.
+    /// Returns the identity of the new directory. Call this after the job has finished.
     pub fn take(self) -> Result<Identity, OpenError> {
         match self.phase {
             Phase::Done(outcome) => outcome,
@@ -86,11 +86,11 @@ impl<V: View> Refounding<V> {
         }
     }
 
-    /// What comes after a job that has no more operations.
+    /// Takes the result of the finished job of `phase`, and returns the next phase.
     fn follow(&self, phase: Phase<V>) -> Result<Phase<V>, OpenError> {
         Ok(match phase {
             Phase::Identity(job, remains) => {
-                // A member's directory is not empty.
+                // Refuse a directory that already belongs to a cluster.
                 let Opened::Unformed(identity) = job.take()? else { return Err(OpenError::Unfinished) };
                 let (term, point, view) = remains.split(&identity);
                 let owner = Identity { cluster: Some(self.cluster), ..identity };
@@ -106,7 +106,8 @@ impl<V: View> Refounding<V> {
     }
 }
 
-/// An empty log after `snapshot`. Nobody was voted for in `term`: the votes of the old cluster do not count in this one.
+/// Returns the Raft state of an empty log that follows `snapshot`. No vote is recorded for `term`, because
+/// votes cast in the old cluster do not count in the new cluster.
 fn after(identity: &Identity, term: Term, snapshot: SnapshotMeta) -> Recovered {
     Recovered {
         disk: identity.disk,
@@ -156,7 +157,7 @@ mod tests {
     }
 
     fn entry(term: Term, index: LogIndex) -> Entry {
-        // A write, as a replica puts it into its log, of one byte.
+        // The encoding that a replica uses for a write in its log: the tag 1, followed by a one-byte command.
         let data = vec![1, index as u8].into();
         let stamp = Stamp { unix_ms: 1000 + index, cluster_ms: 10 * index };
         Entry { id: LogId::new(term, index), kind: EntryKind::Command, stamp, data }
@@ -177,7 +178,8 @@ mod tests {
         log.done(batch.id);
     }
 
-    /// The disk of one of three: a snapshot at 5, entries to 9, of which it knows those to 7 to be committed.
+    /// Returns the disk of one node of a three-node cluster. It has a snapshot at index 5, entries up to index
+    /// 9, and a commit index of 7.
     fn old() -> MemoryDisk {
         let mut disk = MemoryDisk::default();
         let Ok(Opened::Unformed(identity)) = recover(&mut disk) else { panic!("it is empty") };
@@ -201,7 +203,7 @@ mod tests {
         disk
     }
 
-    /// What a directory holds, without writing to it.
+    /// Inspects a directory and returns its content. Asserts that the inspection has modified no file.
     fn look(disk: &mut MemoryDisk) -> Result<(Identity, Recovered, Option<Restored<Tape>>), OpenError> {
         let before: Vec<_> = disk.names().collect();
         let before: Vec<_> = before.into_iter().map(|file| (file, disk.bytes(file))).collect();
@@ -221,7 +223,7 @@ mod tests {
         opened
     }
 
-    /// Everything that a disk holds, committed or not.
+    /// Returns the state after applying all entries on `disk`, including the uncommitted entries.
     fn everything(disk: &mut MemoryDisk) -> Replay<Tape> {
         let (_, recovered, restored) = look(disk).unwrap();
         let mut replay = Replay::new(recovered.snapshot.as_ref(), restored).unwrap();
@@ -242,10 +244,11 @@ mod tests {
     }
 
     #[test]
-    fn refounding_keeps_all_data_under_one_voter() {
+    fn refounded_cluster_has_all_the_data_and_a_single_voter() {
         let replay = everything(&mut old());
         assert_eq!(replay.applied(), LogId::new(3, 9));
-        // The founding entry, and those after it, uncommitted ones included.
+        // The state includes every write after the cluster's initial entry, even the uncommitted writes 8
+        // and 9.
         let items: Vec<_> = (2..=9).map(|index| vec![index]).collect();
         assert_eq!(replay.state().items(), items);
 
@@ -266,7 +269,7 @@ mod tests {
         assert_eq!(restored.state(), replay.state());
         assert_eq!(restored.state().seed(), replay.state().seed(), "keys keep their order");
 
-        // Its log goes on behind the snapshot.
+        // The new cluster can append entries after the snapshot.
         let mut member = match disk.finish(Recovery::new(new_settings())).take() {
             Ok(Opened::Formed { mend, recovered, .. }) => (disk.finish(mend).take().unwrap(), recovered),
             other => panic!("{other:?}"),
@@ -281,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn the_one_voter_leads_at_once_and_nothing_is_committed_again() {
+    fn refounded_node_becomes_leader_and_continues_the_log_after_the_snapshot() {
         use crate::raft::{Action, Config, Event, Raft, Role};
         use crate::time::Now;
         let mut disk = MemoryDisk::default();
@@ -304,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crash_at_any_operation_leaves_nothing_that_starts_or_the_whole() {
+    fn crash_during_refounding_leaves_either_no_cluster_or_the_complete_state() {
         let replay = everything(&mut old());
         let mut whole = 0;
         for seed in 0..20 {
@@ -335,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn inspection_never_writes() {
+    fn inspecting_a_directory_never_modifies_it() {
         let mut empty = MemoryDisk::default();
         assert!(matches!(look(&mut empty), Err(OpenError::Unformed)));
         let mut unformed = MemoryDisk::default();
@@ -352,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_fails_and_a_directory_that_is_used_are_refused() {
+    fn refounding_fails_on_a_disk_error_or_in_a_directory_that_is_in_use() {
         let replay = everything(&mut old());
         for (full, fail_syncs) in [(true, false), (false, true)] {
             let mut disk = MemoryDisk::default();

@@ -1,5 +1,5 @@
-//! The repair of a directory that was checked: a sequence of operations, and copies of parts of
-//! files.
+//! Plans and performs the repair of a data directory after recovery has checked it. The repair increments the
+//! boot counter, cuts off incomplete writes, rewrites data that may not be durable, and removes leftover files.
 
 use alloc::collections::VecDeque;
 use alloc::string::String;
@@ -14,9 +14,9 @@ use super::snapshot_save::is_snapshot;
 use super::vote::VoteRecord;
 use super::{DiskError, DiskOp, DiskReply, DiskResult, FileName};
 
-/// Bytes that are copied at once.
+/// The number of bytes that are copied at once.
 const CHUNK: u64 = 256 << 10;
-/// Cuts that are kept for a person; older ones go.
+/// The number of `cut-…` files that are kept for inspection. Older files are removed.
 const MAX_CUTS: usize = 8;
 
 #[derive(Debug)]
@@ -26,7 +26,7 @@ enum Step {
     Write { to: FileName, at: u64 },
 }
 
-/// Operations in order, up to the first error.
+/// A queue of repair steps, which are performed in order until the first error.
 #[derive(Debug, Default)]
 pub(super) struct Repair {
     steps: VecDeque<Step>,
@@ -37,7 +37,8 @@ impl Repair {
         self.steps.push_back(Step::Op(op));
     }
 
-    /// The next operation, given the result of the last.
+    /// Returns the next operation, given the result of the previous operation. Returns `None` when the repair
+    /// is complete.
     pub(super) fn next(&mut self, last: Option<DiskResult>) -> Result<Option<DiskOp>, DiskError> {
         let reply = last.transpose()?;
         let Some(step) = self.steps.pop_front() else { return Ok(None) };
@@ -59,7 +60,8 @@ impl Repair {
         }
     }
 
-    /// Counts the boot. Comes first: every record that is written later bears the new number.
+    /// Plans the increment of the boot counter. This must be the first step, because every record that is
+    /// written later carries the new boot number.
     pub(super) fn count_boot(&mut self, stored: &mut Stored) {
         let boots = stored.identity.boots.saturating_add(1);
         for op in stored.replace(Identity { boots, ..stored.identity }) {
@@ -67,7 +69,8 @@ impl Repair {
         }
     }
 
-    /// Keeps what lies behind the end of the log aside, and clears it (`storage_rows` 1 and 9).
+    /// Plans to save the data after the end of the log in `cut-…` files, and then to erase it from the log
+    /// (disk faults 1 and 9 in `storage_rows`).
     pub(super) fn cut(&mut self, log: &ReadLog, files: &[(FileName, u64)], notes: &mut Vec<String>) {
         let (segment, offset, len) = log.end;
         let file = FileName::Segment(segment);
@@ -78,7 +81,8 @@ impl Repair {
                  ever synced; they are kept in {kept}",
                 log.torn
             ));
-            // A repair that was interrupted may have cleared some of it: the longer copy is kept.
+            // An earlier, interrupted repair may have saved the tail and then zeroed part of it. Keep the
+            // existing copy if it is at least as long.
             if !files.iter().any(|&(name, len)| name == kept && len >= log.torn) {
                 let to = FileName::Temporary(0);
                 self.op(DiskOp::Create { file: to });
@@ -109,8 +113,9 @@ impl Repair {
         }
     }
 
-    /// Writes and syncs again what nothing proves to be on the disk: after a failed sync the bytes that were read may
-    /// have come from memory only (`storage_rows` 5). The same bytes at the same place, so that a crash harms nothing.
+    /// Plans to write and fsync again all records that are not proven to be durable. After a failed fsync,
+    /// recovery may have read them from the page cache only (disk fault 5 in `storage_rows`). The same bytes go
+    /// to the same offsets, so a crash during the rewrite does no harm.
     pub(super) fn rewrite(&mut self, log: &ReadLog) {
         if planted!("tail-is-not-rewritten") {
             return;
@@ -128,11 +133,12 @@ impl Repair {
         if let Some(segment) = written {
             self.op(DiskOp::Sync { file: FileName::Segment(segment) });
         }
-        // The names of these segments may have come from memory too, and the vote that follows vouches for them.
+        // The directory entries of these segments may not be durable either. Fsync them before the next vote
+        // record states that the whole log is durable.
         self.op(DiskOp::SyncDirectory);
     }
 
-    /// Writes the vote anew, in another slot.
+    /// Plans to write the vote record again, to the free slot `slot`, and to fsync it.
     pub(super) fn vote(&mut self, owner: &Owner, record: &VoteRecord, slot: u64) {
         for op in record.writes(owner, FileName::Vote, slot) {
             self.op(op);
@@ -140,8 +146,9 @@ impl Repair {
         self.op(DiskOp::Sync { file: FileName::Vote });
     }
 
-    /// Removes what no start needs: unfinished files, snapshots that the log does not name, spares of another length,
-    /// old cuts. The space of one snapshot is kept for the next. Whatever the directory's names are now is synced.
+    /// Plans to remove the files that are not needed: incomplete files, snapshots that the log does not refer
+    /// to, spare segments of the wrong size, and old `cut-…` files. One obsolete snapshot file is kept for the
+    /// next snapshot to overwrite. Ends with an fsync of the directory.
     pub(super) fn clean(&mut self, files: &[(FileName, u64)], snapshot: Option<FileName>, segment_len: u64) {
         let cuts = files.iter().filter(|(file, _)| matches!(file, FileName::Cut { .. })).count();
         let mut surplus = cuts.saturating_sub(MAX_CUTS);

@@ -1,26 +1,29 @@
-//! Combines the records of a log, in order, into a snapshot and the entries after it.
+//! Rebuilds the Raft log from its on-disk records. Records can append entries, overwrite entries and switch to
+//! a snapshot. Replaying them in order yields the latest snapshot and the entries after it.
 
 use alloc::collections::VecDeque;
 
 use crate::raft::{Entries, Entry, LogIndex, SnapshotMeta, SnapshotSwitch};
 
-/// The log as far as it is read.
+/// The Raft log that results from the records replayed so far.
 #[derive(Debug)]
 pub(super) struct Replay {
     snapshot: Option<SnapshotMeta>,
     entries: VecDeque<Entry>,
-    /// Their packed bytes.
+    /// The total encoded size of `entries`, in bytes.
     bytes: usize,
-    /// The first and the last of the entries that were [taken](Self::take_committed).
+    /// The first and the last index of the entries that have been [taken](Self::take_committed) out to save
+    /// memory.
     taken: Option<(LogIndex, LogIndex)>,
     commit: LogIndex,
-    /// The index that follows.
+    /// The index that the next appended entry is expected to have.
     next: LogIndex,
-    /// Whether entries were seen at all: the first ones may begin anywhere, since segments below a snapshot go.
+    /// Whether any entries have been replayed yet. The first entries may start at any index, because older
+    /// segments are removed once a snapshot covers them.
     begun: bool,
 }
 
-/// Entries do not follow those before them.
+/// The error for a gap in the log: the entry `found` appears where the entry `expected` should be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Gap {
     pub(super) expected: LogIndex,
@@ -28,7 +31,7 @@ pub(super) struct Gap {
 }
 
 impl Replay {
-    /// The empty log.
+    /// Creates an empty log.
     pub(super) fn new() -> Self {
         Self {
             snapshot: None,
@@ -41,12 +44,12 @@ impl Replay {
         }
     }
 
-    /// The index that follows the last one.
+    /// Returns the index after the last entry of the log.
     pub(super) fn next_index(&self) -> LogIndex {
         self.next
     }
 
-    /// The snapshot that the log goes on from, so far.
+    /// Returns the latest snapshot that the replayed records have switched to.
     pub(super) fn snapshot(&self) -> Option<&SnapshotMeta> {
         self.snapshot.as_ref()
     }
@@ -55,17 +58,20 @@ impl Replay {
         self.snapshot.as_ref().map_or(0, |s| s.id.last.index)
     }
 
-    /// The index before the entries.
+    /// Returns the index just before the entries that are held in memory: the last entry that was taken out, or
+    /// else the end of the snapshot.
     fn base(&self) -> LogIndex {
         self.skipped().unwrap_or(self.covered())
     }
 
-    /// The last entry that was taken, unless the snapshot covers it.
+    /// Returns the index of the last entry that `take_committed` has removed, or `None` if there is none or the
+    /// snapshot covers it.
     pub(super) fn skipped(&self) -> Option<LogIndex> {
         self.taken.map(|(_, last)| last).filter(|last| *last > self.covered())
     }
 
-    /// Removes the first entry, if it is committed and there are more than `kept` bytes. No later record changes it.
+    /// Removes and returns the oldest entry, if it is committed and the entries in memory exceed `kept` bytes.
+    /// This is safe, because no later record can overwrite a committed entry.
     pub(super) fn take_committed(&mut self, kept: usize) -> Option<Entry> {
         let index = self.entries.front()?.id.index;
         let is_committed = index <= self.commit || planted!("restart-applies-what-is-not-committed");
@@ -79,7 +85,8 @@ impl Replay {
         self.bytes -= self.entries.drain(range).map(|it| it.packed_len()).sum::<usize>();
     }
 
-    /// Takes a record's snapshot switch. Entries at or below the snapshot go (`storage_rows` 13).
+    /// Replays a record's switch to a new snapshot. Drops the entries that the snapshot covers, or all entries
+    /// if the switch replaces the whole log (disk fault 13 in `storage_rows`).
     pub(super) fn switch(&mut self, switch: SnapshotSwitch) {
         let last = switch.snapshot.id.last.index;
         if switch.keeps_suffix || planted!("recovery-keeps-the-suffix") {
@@ -96,7 +103,8 @@ impl Replay {
         }
     }
 
-    /// Takes a record's entries; where the log has the first one's index already, it is cut there.
+    /// Replays a record's entries. If the log already contains the index of the first entry, the log is
+    /// truncated there first.
     pub(super) fn append(&mut self, entries: &Entries) -> Result<(), Gap> {
         let Some(first) = entries.first().map(|e| e.id.index) else { return Ok(()) };
         if first == 0 || (self.begun && first > self.next) {
@@ -117,12 +125,13 @@ impl Replay {
         Ok(())
     }
 
-    /// Takes a record's commit index.
+    /// Advances the commit index to the value that a record has stored.
     pub(super) fn commit(&mut self, commit: LogIndex) {
         self.commit = self.commit.max(commit);
     }
 
-    /// The snapshot, the entries after it, the commit index within them.
+    /// Returns the snapshot, the entries after it, and the commit index (capped at the last entry). Fails if
+    /// entries are missing after the snapshot.
     pub(super) fn finish(self) -> Result<(Option<SnapshotMeta>, Entries, LogIndex), Gap> {
         let expected = self.covered().saturating_add(1);
         if let Some((found, _)) = self.taken.filter(|(first, _)| *first > expected) {
@@ -168,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_cuts_where_the_log_has_its_first_index() {
+    fn record_that_starts_at_an_existing_index_truncates_the_log() {
         let mut replay = Replay::new();
         replay.append(&entries(1, 1..=4)).unwrap();
         replay.append(&entries(2, 3..=3)).unwrap();
@@ -177,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn row_13_entries_at_or_below_the_snapshot_are_skipped_and_a_gap_is_a_refusal() {
+    fn row_13_replay_drops_entries_covered_by_the_snapshot_and_rejects_a_gap() {
         let mut replay = Replay::new();
         replay.append(&entries(1, 1..=5)).unwrap();
         replay.switch(switch(3, true));
@@ -192,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn row_13_the_oldest_segment_may_begin_behind_its_snapshot_only_if_a_later_one_covers_the_hole() {
+    fn row_13_gap_after_a_snapshot_is_accepted_only_if_a_later_snapshot_covers_it() {
         let mut replay = Replay::new();
         replay.switch(switch(3, true));
         replay.append(&entries(1, 7..=9)).unwrap();
@@ -207,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn the_commit_hint_is_held_within_the_log() {
+    fn recovered_commit_index_is_clamped_between_the_snapshot_and_the_last_entry() {
         let mut replay = Replay::new();
         replay.append(&entries(1, 1..=5)).unwrap();
         replay.commit(9);

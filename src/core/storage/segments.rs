@@ -1,4 +1,4 @@
-//! The segments of the log, and which of them can be removed.
+//! Tracks the segment files of the log, and decides when the oldest segment can be removed.
 
 use alloc::collections::VecDeque;
 
@@ -8,58 +8,61 @@ use crate::raft::LogIndex;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Segment {
     pub(super) number: u64,
-    /// Bytes that it has space for.
+    /// The capacity of the segment, in bytes.
     pub(super) len: u64,
-    /// Whether that space was allocated ahead.
+    /// Whether the segment's file was preallocated.
     pub(super) allocated: bool,
-    /// Bytes that are in use.
+    /// The number of bytes in use, which is also the offset of the next record.
     pub(super) used: u64,
-    /// The number of its first record.
+    /// The sequence number of the segment's first record.
     pub(super) first: u64,
-    /// The highest index of its entries that may still matter; 0 without entries.
+    /// The highest index among the segment's entries that have not been truncated, or 0 if it has no entries.
+    /// The segment is needed until a snapshot covers this index.
     pub(super) last_index: LogIndex,
 }
 
-/// A spare: allocated ahead.
+/// A preallocated file that will become a log segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Spare {
     pub(super) number: u64,
     pub(super) len: u64,
 }
 
-/// The segments of the log, ascending; the last one is being written.
+/// The segments of the log, oldest first. New records are appended to the last segment.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Segments(VecDeque<Segment>);
 
 impl Segments {
-    /// The one that is being written.
+    /// Returns the segment to which records are being appended.
     pub(super) fn current(&self) -> Option<&Segment> {
         self.0.back()
     }
 
-    /// The one that is being written.
+    /// Returns the segment to which records are being appended, for modification.
     pub(super) fn current_mut(&mut self) -> Option<&mut Segment> {
         self.0.back_mut()
     }
 
-    /// Goes on in another one.
+    /// Adds a new segment, which becomes the current segment.
     pub(super) fn push(&mut self, segment: Segment) {
         self.0.push_back(segment);
     }
 
-    /// How many there are.
+    /// Returns the number of segments.
     pub(super) fn count(&self) -> usize {
         self.0.len()
     }
 
-    /// Bytes in use in all of them.
+    /// Returns the total number of bytes in use in all segments.
     pub(super) fn used(&self) -> u64 {
         self.0.iter().map(|s| s.used).sum()
     }
 
-    /// The record `sequence` is durable, and no entry above `index` that was written before it matters any more.
+    /// Records that the durable record `sequence` has truncated the log after `index`, so that older segments
+    /// are not kept for the truncated entries.
     ///
-    /// Only segments that end before that record are concerned; its own one took note when the record was planned.
+    /// This updates only the segments before the segment that holds the record. That segment's `last_index` was
+    /// already lowered when the record was planned.
     pub(super) fn cut(&mut self, sequence: u64, index: LogIndex) {
         let ends = self.0.iter().skip(1).filter(|s| s.first <= sequence).count();
         for segment in self.0.iter_mut().take(ends) {
@@ -67,8 +70,9 @@ impl Segments {
         }
     }
 
-    /// The oldest segment, if no recovery needs it: all its entries are covered by the durable snapshot, and the next
-    /// segment's first record, which repeats the switch, is durable.
+    /// Returns the oldest segment if recovery does not need it. That requires two things: the durable snapshot
+    /// at index `snapshot` covers all its entries, and the next segment's first record, which repeats the
+    /// snapshot's metadata, is durable. `synced` is the sequence number of the last durable record.
     pub(super) fn removable(&self, snapshot: LogIndex, synced: u64) -> Option<Segment> {
         let oldest = self.0.front()?;
         let next = self.0.get(1)?;
@@ -77,7 +81,8 @@ impl Segments {
         ((oldest.last_index <= snapshot || next_too) && next.first <= synced).then_some(*oldest)
     }
 
-    /// The oldest segment is gone.
+    /// Forgets segment `number` after its file has been removed or recycled. Does nothing unless it is the
+    /// oldest segment.
     pub(super) fn remove(&mut self, number: u64) {
         if self.0.front().is_some_and(|s| s.number == number) {
             self.0.pop_front();
@@ -115,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn durable_truncation_frees_only_earlier_segments() {
+    fn log_truncation_lowers_the_last_index_of_earlier_segments_only() {
         let mut segments = segments();
         segments.cut(15, 40);
         let indexes: Vec<_> = segments.0.iter().map(|s| s.last_index).collect();

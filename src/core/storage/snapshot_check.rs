@@ -6,8 +6,8 @@ use super::{DiskJob, DiskOp, DiskResult, FileName, Identity, LoadError, LoadSnap
 use crate::raft::SnapshotMeta;
 use crate::replica::{RestoreError, Restorer};
 
-/// Job: reads the file of a snapshot that this node has saved or installed, and verifies its
-/// length, its header and its checksums. It writes nothing.
+/// A disk job that verifies the length, the header and the checksums of a snapshot file that this node has
+/// saved or installed. The job writes nothing.
 pub struct CheckSnapshot(LoadSnapshot<Nothing>);
 
 impl fmt::Debug for CheckSnapshot {
@@ -17,13 +17,13 @@ impl fmt::Debug for CheckSnapshot {
 }
 
 impl CheckSnapshot {
-    /// Verifies the file of `snapshot` in the directory of `identity`.
+    /// Creates a job that verifies the file of `snapshot` in the directory of `identity`.
     pub fn new(identity: &Identity, snapshot: SnapshotMeta) -> Self {
         let file = FileName::snapshot(snapshot.id.last);
         Self(LoadSnapshot::new(identity, snapshot, file, Nothing))
     }
 
-    /// When the job is done, returns `Ok` if the file is intact.
+    /// Returns `Ok` if the file is intact. Call this after the job has finished.
     pub fn take(self) -> Result<(), LoadError> {
         self.0.take()
     }
@@ -35,7 +35,7 @@ impl DiskJob for CheckSnapshot {
     }
 }
 
-/// Takes any state's bytes, and makes nothing of them.
+/// A `Restorer` that discards all bytes, so that the file is verified without building its state.
 struct Nothing;
 
 impl Restorer for Nothing {

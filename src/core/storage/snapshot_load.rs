@@ -1,4 +1,5 @@
-//! Loads a snapshot.
+//! Loads a snapshot file: reads it in chunks, verifies it, and rebuilds the state. A snapshot from the leader
+//! can be loaded while it is still being received.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -18,7 +19,7 @@ const TAIL: u64 = BLOCK as u64;
 
 #[derive(Debug)]
 enum Phase {
-    /// Reads on at the offset, as far as the file is written.
+    /// Reading the file from `offset` on, as far as it has been written.
     Read,
     Sync,
     Rename,
@@ -29,37 +30,41 @@ enum Phase {
 
 #[derive(Debug)]
 struct Wanted {
-    /// A disk that belongs to none has no snapshot.
+    /// The cluster that the snapshot must belong to. `None` if the directory belongs to no cluster, in which
+    /// case every snapshot is rejected.
     cluster: Option<ClusterId>,
     snapshot: SnapshotMeta,
 }
 
-/// Job: verifies a snapshot file and restores its state, in one pass. A received file is then made
-/// durable under its own name. If verification fails, a received file is removed, and one that was
-/// in use is kept for inspection.
+/// A disk job that verifies a snapshot file and restores its state in one pass. A file that was received from
+/// the leader is then fsynced and renamed to its final name. If verification fails, a received file is removed,
+/// while the node's own snapshot file is kept for inspection.
 ///
-/// The state is returned only after the length and the checksum were verified (`storage_rows` 14).
+/// The state is returned only after the length and the checksum have been verified (disk fault 14 in
+/// `storage_rows`).
 pub struct LoadSnapshot<R: Restorer> {
-    /// What the file has to hold; `None` for any snapshot.
+    /// The snapshot that the file must contain, or `None` to accept any snapshot.
     wanted: Option<Wanted>,
     from: FileName,
-    /// The length of the file in bytes, and how many of them are written.
+    /// The full length of the file in bytes. While the file is being received, only its first `written` bytes
+    /// exist.
     len: u64,
     written: u64,
-    /// What its header says that it holds.
+    /// The cluster id and the metadata from the file's header, once the header has been parsed.
     found: Option<(ClusterId, SnapshotPoint)>,
     restorer: Option<R>,
     phase: Phase,
     offset: u64,
     asked: u64,
     hash: Running,
-    /// The file's first bytes until all of them are read; `None` afterwards.
+    /// A buffer that collects the file's header and metadata. `None` once they have been parsed.
     head: Option<Vec<u8>>,
-    /// The file's last block as far as it is read.
+    /// The bytes of the file's trailer block that have been read so far.
     tail: Vec<u8>,
-    /// The state, when it is whole and the file verified.
+    /// The restored state, available once the whole file has been read and verified.
     state: Option<R::State>,
-    /// The restorer refused bytes: told only if they verify, for otherwise they are just corrupt.
+    /// The error with which the restorer rejected the bytes. The error is reported only if the checksum
+    /// matches, because otherwise the real cause is corruption.
     refused: Option<RestoreError>,
     outcome: Option<Result<R::State, LoadError>>,
 }
@@ -74,37 +79,39 @@ impl<R: Restorer> fmt::Debug for LoadSnapshot<R> {
 }
 
 impl<R: Restorer> LoadSnapshot<R> {
-    /// Loads `snapshot` from the file `from`, which is `Incoming` or `Snapshot`.
+    /// Creates a job that loads `snapshot` from the file `from`, which must be an `Incoming` or a `Snapshot`
+    /// file.
     pub fn new(identity: &Identity, snapshot: SnapshotMeta, from: FileName, restorer: R) -> Self {
         let len = snapshot.len;
         Self::open(Some(Wanted { cluster: identity.cluster, snapshot }), from, len, restorer)
     }
 
-    /// Loads `snapshot` from its `Incoming` file while it is being received. The job is done
-    /// whenever it has read everything that was written. Call [`go_on`](Self::go_on) and run it
-    /// again. It changes the file only when it is complete.
+    /// Creates a job that loads `snapshot` from its `Incoming` file while that file is still being received.
+    /// The job stops whenever it has read everything written so far. When more has been written, call
+    /// [`go_on`](Self::go_on) and run the job again. The job does not rename or remove the file until the file
+    /// is complete.
     pub fn growing(identity: &Identity, snapshot: SnapshotMeta, restorer: R) -> Self {
         let SnapshotId { last, .. } = snapshot.id;
         let from = FileName::Incoming { index: last.index, term: last.term };
         Self { written: 0, ..Self::new(identity, snapshot, from, restorer) }
     }
 
-    /// Continues after the file was written up to `written`. Run the job again.
+    /// Tells the job that the first `written` bytes of the file are available. Run the job again afterwards.
     pub fn go_on(&mut self, written: u64) {
         self.written = written.min(self.len);
     }
 
-    /// The number of bytes that are written but not read.
+    /// Returns the number of bytes that have been written to the file but not read by this job yet.
     pub fn unread(&self) -> u64 {
         self.written.saturating_sub(self.offset)
     }
 
-    /// Whether loading failed before the file was complete.
+    /// Returns whether loading has failed, which can happen before the whole file has been received.
     pub fn has_failed(&self) -> bool {
         matches!(self.phase, Phase::Failed)
     }
 
-    /// Loads whatever snapshot the file of `len` bytes holds.
+    /// Creates a job that loads the file `from` of `len` bytes, whichever snapshot it contains.
     pub(super) fn any(from: FileName, len: u64, restorer: R) -> Self {
         Self::open(None, from, len, restorer)
     }
@@ -129,17 +136,18 @@ impl<R: Restorer> LoadSnapshot<R> {
         }
     }
 
-    /// The state, if the job is done and successful.
+    /// Returns the restored state, if the job has finished successfully.
     pub fn state(&self) -> Option<&R::State> {
         self.outcome.as_ref()?.as_ref().ok()
     }
 
-    /// Returns the result when the job is done.
+    /// Returns the restored state or the error. Call this after the job has finished.
     pub fn take(self) -> Result<R::State, LoadError> {
         self.outcome.unwrap_or(Err(LoadError::Unfinished))
     }
 
-    /// What the file turned out to hold, with its state, when the job is done.
+    /// Returns the cluster id, the metadata and the state that were found in the file, if the job has finished
+    /// successfully.
     pub(super) fn take_found(self) -> Option<(ClusterId, SnapshotMeta, R::State)> {
         let state = self.outcome?.ok()?;
         let (cluster, SnapshotPoint { last, stamp, configuration }) = self.found?;
@@ -151,7 +159,8 @@ impl<R: Restorer> LoadSnapshot<R> {
         Err(LoadError::Corrupt { file: self.from, what })
     }
 
-    /// Asks for the next piece, and at the end for one byte more than there should be; `None` when more is yet to be written.
+    /// Returns the operation that reads the next chunk, or `None` if the job must wait for more of the file to
+    /// be written. The last read asks for one extra byte, to detect a file that is too long.
     fn read(&mut self) -> Option<DiskOp> {
         let unread = self.unread();
         if unread == 0 && self.written < self.len {
@@ -163,14 +172,14 @@ impl<R: Restorer> LoadSnapshot<R> {
         Some(DiskOp::ReadAt { file: self.from, offset: self.offset, len })
     }
 
-    /// Takes a piece; the phase that follows.
+    /// Processes a chunk that has been read, and returns the next phase.
     fn take_chunk(&mut self, chunk: &Bytes) -> Result<Phase, LoadError> {
         match (chunk.len() as u64).cmp(&self.asked) {
             core::cmp::Ordering::Less => return self.corrupt("it is too short"),
             core::cmp::Ordering::Greater => return self.corrupt("it is too long"),
             core::cmp::Ordering::Equal => {}
         }
-        // The last block is not covered by the checksum that it holds.
+        // The trailer holds the checksum and is not covered by it, so hash only the bytes before the trailer.
         let end = self.len.saturating_sub(TAIL).saturating_sub(self.offset);
         let split = usize::try_from(end).unwrap_or(usize::MAX).min(chunk.len());
         self.hash.update(chunk.get(..split).unwrap_or(&[]));
@@ -185,7 +194,8 @@ impl<R: Restorer> LoadSnapshot<R> {
         Ok(if matches!(self.from, FileName::Incoming { .. }) { Phase::Sync } else { Phase::Finish })
     }
 
-    /// Feeds the state's bytes to the restorer; before them the file's first bytes are judged.
+    /// Passes the next bytes of the file to the restorer. The header and the metadata at the start of the file
+    /// are first collected and checked against the expected snapshot.
     fn push(&mut self, chunk: Bytes) -> Result<(), LoadError> {
         let Some(mut head) = self.head.take() else {
             self.restore(&chunk);
@@ -257,7 +267,7 @@ impl<R: Restorer> LoadSnapshot<R> {
         Ok(())
     }
 
-    /// Builds the state of a verified file.
+    /// Finishes restoring the state, after the file has been verified.
     fn finish(&mut self) -> Result<(), LoadError> {
         if let Some(error) = self.refused.take() {
             return Err(LoadError::Restore(error));
@@ -267,7 +277,8 @@ impl<R: Restorer> LoadSnapshot<R> {
         Ok(())
     }
 
-    /// A failure ends the job; what was received and is worth nothing goes.
+    /// Ends the job with `error`. If the file is a completely received snapshot, returns the operation that
+    /// removes it.
     fn fail(&mut self, error: LoadError) -> Option<DiskOp> {
         self.restorer = None;
         self.phase = Phase::Failed;

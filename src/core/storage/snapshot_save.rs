@@ -1,4 +1,5 @@
-//! Saves a snapshot.
+//! Saves a snapshot: streams a view of the state to a temporary file, and renames the file once it is complete
+//! and durable.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -14,19 +15,23 @@ use crate::checksum::Running;
 use crate::raft::{SnapshotId, SnapshotMeta, SnapshotPoint};
 use crate::replica::View;
 
-/// Bytes that are asked of the view at once.
+/// The number of bytes that are requested from the view at once.
 const CHUNK: usize = 256 << 10;
-/// Pieces end at multiples of this. To overwrite a part of a page, the system first reads it from the disk.
+/// Writes of state chunks end at multiples of this page size. To overwrite only part of a page, the operating
+/// system would first have to read that page from the disk.
 const PAGE: usize = 4096;
-/// Written bytes are synced about this often, so that no flush stalls the log's for long. A driver may rest after each.
+/// The default number of bytes that are written between two fsyncs. Frequent small fsyncs avoid stalling the
+/// fsyncs of the log for long. A driver may sleep after each fsync to throttle the snapshot.
 const SYNC_EVERY: u64 = 256 << 10;
-/// The most bytes between two syncs of a snapshot that keeps pace with the log.
+/// The maximum number of bytes between two fsyncs, when `keep_pace` speeds up the snapshot because the log is
+/// growing fast.
 const MAX_SYNC_EVERY: u64 = 8 << 20;
 
-/// From this number on, temporary files are unfinished snapshots; spares have small ones.
+/// Temporary files with this number or higher are unfinished snapshots. Those with lower numbers are used for
+/// other files, such as spare segments.
 const UNFINISHED: u64 = 1 << 63;
 
-/// Whether the file holds a snapshot, or was to hold one.
+/// Returns whether `file` is a snapshot file of any kind: complete, obsolete, or still being saved or received.
 pub(super) const fn is_snapshot(file: FileName) -> bool {
     match file {
         FileName::Snapshot { .. } | FileName::Incoming { .. } | FileName::SpareSnapshot => true,
@@ -54,13 +59,13 @@ enum Phase {
     Failed,
 }
 
-/// Job: writes a view to a temporary file in pieces, each of which is synced, then renames the file
-/// and syncs the directory (`storage_rows` 12). It overwrites the [previous snapshot's
-/// file](FileName::SpareSnapshot) if there is one.
+/// A disk job that saves a snapshot. It writes a view of the state to a temporary file in chunks with frequent
+/// fsyncs, then renames the file and fsyncs the directory (disk fault 12 in `storage_rows`). The job reuses the
+/// [previous snapshot's file](FileName::SpareSnapshot) if that exists.
 ///
-/// Do not save a snapshot at the same position as the current one, unless that one [cannot be
-/// read](crate::raft::Event::SnapshotUnreadable): the Raft core ignores such a snapshot, and it
-/// would replace the current file.
+/// Do not save a snapshot at the same log position as the current snapshot, unless the current snapshot [cannot
+/// be read](crate::raft::Event::SnapshotUnreadable). The Raft core ignores such a snapshot, but its file would
+/// replace the current file.
 pub struct SaveSnapshot<V: View> {
     cluster: u128,
     point: SnapshotPoint,
@@ -83,7 +88,7 @@ impl<V: View> fmt::Debug for SaveSnapshot<V> {
 }
 
 impl<V: View> SaveSnapshot<V> {
-    /// Saves `view`, the state at `point`.
+    /// Creates a job that saves `view`, which must be the state at the log position `point`.
     pub fn new(identity: &Identity, point: SnapshotPoint, view: V) -> Self {
         Self {
             cluster: identity.cluster.unwrap_or(0),
@@ -101,12 +106,13 @@ impl<V: View> SaveSnapshot<V> {
         }
     }
 
-    /// From now on it writes `log_bytes` between two syncs, but 256 KiB at least and 8 MiB at most.
+    /// Sets the number of bytes between two fsyncs to `log_bytes`, clamped to between 256 KiB and 8 MiB. This
+    /// lets the snapshot keep up with a log that is growing fast.
     pub(crate) fn keep_pace(&mut self, log_bytes: u64) {
         self.sync_every = log_bytes.clamp(SYNC_EVERY, MAX_SYNC_EVERY);
     }
 
-    /// Returns the description of the snapshot when the job is done.
+    /// Returns the metadata of the saved snapshot. Call this after the job has finished.
     pub fn take(self) -> Result<SnapshotMeta, DiskError> {
         if let Some(error) = self.error {
             return Err(error);
@@ -126,7 +132,8 @@ impl<V: View> SaveSnapshot<V> {
         DiskOp::WriteAt { file: self.file, offset, data: smallvec![data] }
     }
 
-    /// The next piece of the state, behind the file's first bytes if nothing is written yet; `None` at its end.
+    /// Returns the next chunk to write, or `None` at the end of the state. The first chunk starts with the
+    /// file's header.
     fn chunk(&mut self) -> Option<Bytes> {
         let mut out = mem::take(&mut self.chunk);
         if self.written == 0 && out.is_empty() {

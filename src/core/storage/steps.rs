@@ -1,10 +1,10 @@
-//! A job whose operations are all known at the start.
+//! A helper for simple disk jobs whose operations are all known in advance.
 
 use alloc::collections::VecDeque;
 
 use super::{DiskError, DiskOp, DiskResult};
 
-/// Operations to be performed one after the other, up to the first error.
+/// A queue of disk operations that are performed in order until the first error.
 #[derive(Debug, Default)]
 pub(super) struct Steps {
     ops: VecDeque<DiskOp>,
@@ -17,7 +17,8 @@ impl Steps {
         self.ops.push_back(op);
     }
 
-    /// The next operation, given the result of the last; `None` after the last or after an error.
+    /// Returns the next operation, given the result of the previous operation. Returns `None` when the queue is
+    /// empty or an operation has failed.
     pub(super) fn next(&mut self, last: Option<DiskResult>) -> Option<DiskOp> {
         if let Some(Err(error)) = last {
             self.ops.clear();
@@ -26,7 +27,7 @@ impl Steps {
         self.ops.pop_front()
     }
 
-    /// The error that ended the operations, if one did.
+    /// Returns the error of the operation that failed, or `Ok` if none has failed.
     pub(super) fn outcome(self) -> Result<(), DiskError> {
         self.error.map_or(Ok(()), Err)
     }

@@ -1,6 +1,6 @@
-//! Describes the content of a directory, and which parts are proven to have been synced. Tests that
-//! damage disks use it to know what recovery has to report. It shares the encodings with recovery,
-//! but not its algorithm.
+//! Maps out a data directory for tests: where each record and header is, and which of them are proven to have
+//! been fsynced. Tests that damage a disk use this to predict what recovery must report. The module shares the
+//! encodings with recovery, but not its algorithm, so that it is an independent check.
 
 use alloc::vec::Vec;
 
@@ -15,22 +15,22 @@ use super::vote::{VoteReader, VoteRecord};
 use crate::raft::{Entries, LogIndex, SnapshotSwitch};
 
 const HEADER: u64 = BLOCK as u64;
-/// Copies of identity and vote lie in pages of their own.
+/// The distance in bytes between the two copies of the identity or of a vote. Each copy has its own page.
 const PAGE: u64 = 4096;
 
-/// A part of a file that has a meaning.
+/// A byte range of a file that holds one item, such as a log record or a header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Part {
-    /// The file.
+    /// The file that contains the range.
     pub file: FileName,
-    /// The position of the first byte.
+    /// The file offset at which the range starts.
     pub offset: u64,
-    /// The number of bytes.
+    /// The length of the range, in bytes.
     pub len: u64,
 }
 
 impl Part {
-    /// Whether it overlaps `len` bytes at `offset` of `file`.
+    /// Returns whether this range overlaps the `len` bytes at `offset` in `file`.
     pub fn touches(&self, file: FileName, offset: u64, len: u64) -> bool {
         let ends_before = |start: u64, len: u64, next: u64| start.saturating_add(len) <= next;
         self.file == file
@@ -39,41 +39,42 @@ impl Part {
     }
 }
 
-/// A record of the log.
+/// The location of one log record, and what recovery should conclude if the record is damaged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RecordPart {
-    /// Its position.
+    /// The byte range that the record occupies.
     pub part: Part,
-    /// The log index in the error if this is the first lost record.
+    /// The log index that recovery reports in its error if this is the first lost record.
     pub index: LogIndex,
-    /// Whether another part of the disk proves that it was synced.
+    /// Whether other data on the disk proves that this record was fsynced.
     pub proven: bool,
 }
 
 impl RecordPart {
-    /// The two lengths in its header: of the snapshot switch, and of the entries.
+    /// Returns the byte ranges of the two length fields in the record's header: the length of the snapshot
+    /// switch, and the length of the entries.
     pub fn lengths(&self) -> [Part; 2] {
         record::LENGTHS.map(|at| Part { offset: self.part.offset + at, len: 8, ..self.part })
     }
 }
 
-/// Changes the first block of `file` to a newer version with a valid checksum, as a newer build
-/// would write it. Returns the position of the block, or `None` if there is none (`storage_rows`
-/// 22).
+/// Rewrites the first block of `file` with a newer format version and a valid checksum, as a newer build would
+/// write it. Returns the block's byte range, or `None` if the file is shorter than a block (disk fault 22 in
+/// `storage_rows`).
 pub fn raise_version(file: FileName, bytes: &mut [u8]) -> Option<Part> {
     block::raise_version(bytes.first_chunk_mut()?);
     Some(Part { file, offset: 0, len: HEADER })
 }
 
-/// The valid parts of a member's directory.
+/// The locations of all valid data in a member's data directory.
 #[derive(Debug, Clone, Default)]
 pub struct Survey {
     /// The valid copies of the identity.
     pub identity: Vec<Part>,
     /// The valid copies of the newest vote.
     pub vote: Vec<Part>,
-    /// Whether a later record, which is proven by other means, refers to the newest vote. Its loss
-    /// is then always detected.
+    /// Whether the log proves that a record which refers to the newest vote was fsynced. If so, recovery always
+    /// detects the loss of that vote.
     pub vote_proven: bool,
     /// The headers of the segments, oldest first.
     pub segments: Vec<Part>,
@@ -84,7 +85,8 @@ pub struct Survey {
 }
 
 impl Survey {
-    /// Examines the files of a directory. Returns `None` if it does not belong to a member.
+    /// Examines the files of a data directory. Returns `None` if the directory does not belong to a cluster
+    /// member.
     pub fn of<'a>(files: impl IntoIterator<Item = (FileName, &'a [u8])>) -> Option<Self> {
         let mut files: Vec<(FileName, &[u8])> = files.into_iter().collect();
         files.sort_unstable_by_key(|file| file.0);
@@ -119,13 +121,14 @@ impl Survey {
         Some(survey)
     }
 
-    /// The records that are proven to have been synced.
+    /// Returns the records that are proven to have been fsynced.
     pub fn proven(&self) -> impl Iterator<Item = &RecordPart> {
         self.records.iter().filter(|record| record.proven)
     }
 }
 
-/// The two copies at `offset` and a page later, as far as they are the same.
+/// Returns the byte ranges of the two copies of a block, at `offset` and one page later. Returns no ranges if
+/// the copies differ.
 fn copies(file: FileName, bytes: &[u8], offset: u64) -> Vec<Part> {
     let block = |offset: u64| {
         let start = usize::try_from(offset).ok()?;
@@ -136,20 +139,20 @@ fn copies(file: FileName, bytes: &[u8], offset: u64) -> Vec<Part> {
     if first == second { [offset, offset + PAGE].map(part).into() } else { Vec::new() }
 }
 
-/// On the way through the segments.
+/// The state of the survey's pass through the log segments.
 #[derive(Debug)]
 struct Walk {
     owner: Owner,
     vote: VoteRecord,
     replay: Replay,
-    /// The number of the first record.
+    /// The sequence number of the first record of the log.
     first: u64,
-    /// The number of the next.
+    /// The sequence number that the next record must have.
     next: u64,
     life: u64,
-    /// What the log itself says is synced.
+    /// The highest record sequence number that a segment or record header states to have been fsynced.
     proven: u64,
-    /// The first record that was written after the newest vote.
+    /// The sequence number of the first record that was written after the newest vote.
     after_vote: Option<u64>,
 }
 
@@ -177,7 +180,8 @@ impl Walk {
         }
     }
 
-    /// Takes the record at `offset`, if the log goes on there; its length.
+    /// Adds the record at `offset` to the survey and returns its length. Returns `None` if no valid next record
+    /// is there.
     fn record(&mut self, survey: &mut Survey, number: u64, bytes: &[u8], offset: u64) -> Option<u64> {
         let bytes = bytes.get(usize::try_from(offset).ok()?..)?;
         let seed = self.owner.seed(number);

@@ -1,4 +1,5 @@
-//! A disk in memory that keeps synced and unsynced bytes apart, for tests.
+//! An in-memory disk for tests. It tracks which writes have been fsynced, so that it can simulate what a power
+//! failure loses.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -10,11 +11,11 @@ use crate::rng::Rng;
 
 #[derive(Debug, Clone, Default)]
 struct Inode {
-    /// What a read yields.
+    /// The content of the file as reads see it, including writes that are not fsynced yet.
     cached: Vec<u8>,
-    /// What a power failure leaves for certain.
+    /// The content of the file that has been fsynced, and is certain to survive a power failure.
     durable: Vec<u8>,
-    /// Changes since the last sync.
+    /// The writes and truncations since the last fsync.
     changes: Vec<Change>,
 }
 
@@ -40,22 +41,25 @@ enum Name {
     Remove(FileName),
 }
 
-/// The data directory of a node, in memory. A power failure keeps only what was synced for certain.
+/// An in-memory data directory for tests. After a simulated power failure, only fsynced data is certain to
+/// survive.
 #[derive(Debug, Clone, Default)]
 pub struct MemoryDisk {
     inodes: Vec<Inode>,
     names: BTreeMap<FileName, usize>,
     durable_names: BTreeMap<FileName, usize>,
     changes: Vec<Name>,
-    /// The next syncs fail, and what they should have synced is lost with the memory.
+    /// While this is set, every fsync of a file fails. The unsynced writes stay readable, but never become
+    /// durable.
     pub(crate) fail_syncs: bool,
-    /// After so many more syncs one finds no space, and what it should have synced is lost with the memory.
+    /// If `Some(n)`, the next `n` fsyncs of files succeed and the following fsync fails with a full disk. Its
+    /// unsynced writes stay readable, but never become durable.
     pub(crate) full_in_sync: Option<usize>,
-    /// Zeroing fails for want of space.
+    /// While this is set, `Zero` operations (preallocation) fail with `NoSpace`.
     pub(crate) full: bool,
-    /// Every write counts as synced at once.
+    /// Whether unsynced writes are not tracked, for a disk that never crashes. See `unbreakable`.
     is_unbreakable: bool,
-    /// Reads of this file fail.
+    /// A file whose reads fail with an I/O error.
     pub(crate) unreadable: Option<FileName>,
 }
 
@@ -85,8 +89,8 @@ fn apply(names: &mut BTreeMap<FileName, usize>, change: Name) {
 }
 
 impl MemoryDisk {
-    /// A disk for a node that never loses power. It keeps each file once, and not also as it was last synced, so
-    /// it is faster. Do not [crash](Self::crash) it.
+    /// Creates a faster disk for a node that never loses power. The disk stores only the current content of
+    /// each file, and no separate fsynced copy. Do not [crash](Self::crash) it.
     #[doc(hidden)]
     pub fn unbreakable() -> Self {
         Self { is_unbreakable: true, ..Self::default() }
@@ -112,7 +116,7 @@ impl MemoryDisk {
         Ok(())
     }
 
-    /// Performs one operation.
+    /// Performs one disk operation on the in-memory files, and returns its result.
     pub fn perform(&mut self, op: DiskOp) -> DiskResult {
         match op {
             DiskOp::List => {
@@ -150,7 +154,8 @@ impl MemoryDisk {
             DiskOp::Zero { file, offset, len } if self.is_unbreakable => {
                 let (bytes, end) = (&mut self.inode(file)?.cached, (offset + len) as usize);
                 if bytes.is_empty() {
-                    // The allocator hands out zeros without touching them.
+                    // A fresh zeroed allocation is cheaper than `fill`, because the allocator need not touch
+                    // the memory.
                     *bytes = alloc::vec![0; end];
                 } else {
                     bytes.resize(bytes.len().max(end), 0);
@@ -187,7 +192,7 @@ impl MemoryDisk {
             DiskOp::SyncDirectory => {
                 self.durable_names = self.names.clone();
                 self.changes.clear();
-                // No crash can bring the removed files back.
+                // The removals are durable, so no crash can bring those files back. Free their memory.
                 for (number, inode) in self.inodes.iter_mut().enumerate() {
                     if !inode.cached.is_empty() && !self.names.values().any(|named| *named == number) {
                         *inode = Inode::default();
@@ -198,7 +203,8 @@ impl MemoryDisk {
         Ok(DiskReply::Done)
     }
 
-    /// The power fails: of what was not synced any subset of the changes survives, each torn anywhere.
+    /// Simulates a power failure. A random subset of the unsynced changes survives, and each surviving write
+    /// may be torn at any byte.
     pub fn crash(&mut self, rng: &mut Rng) {
         let mut names = self.durable_names.clone();
         for change in self.changes.drain(..) {
@@ -234,7 +240,7 @@ impl MemoryDisk {
         self.durable_names = names;
     }
 
-    /// The power fails and nothing survives but what was synced.
+    /// Simulates a power failure that loses all changes that were not fsynced.
     pub fn lose_unsynced(&mut self) {
         self.changes.clear();
         self.names = self.durable_names.clone();
@@ -244,7 +250,8 @@ impl MemoryDisk {
         }
     }
 
-    /// Runs a job to its end, or until `fuel` operations are performed; whether it came to its end.
+    /// Runs `job` until it finishes, or until it has performed `fuel` operations. Returns whether the job has
+    /// finished.
     pub(crate) fn run(&mut self, job: &mut impl DiskJob, fuel: &mut usize) -> bool {
         let mut last = None;
         while let Some(op) = job.next(last) {
@@ -257,23 +264,24 @@ impl MemoryDisk {
         true
     }
 
-    /// Performs the operations of a batch, up to the first that fails.
+    /// Performs the operations of `batch` in order, and stops at the first error.
     pub fn write_batch(&mut self, batch: &DiskBatch) -> Result<(), DiskError> {
         batch.ops.iter().try_for_each(|op| self.perform(op.clone()).map(drop))
     }
 
-    /// Runs a job to its end.
+    /// Runs `job` to completion, and returns it so that the caller can take its result.
     pub fn finish<J: DiskJob>(&mut self, mut job: J) -> J {
         self.run(&mut job, &mut usize::MAX.clone());
         job
     }
 
-    /// The names of all files.
+    /// Returns the names of all files.
     pub fn names(&self) -> impl Iterator<Item = FileName> {
         self.names.keys().copied()
     }
 
-    /// Changes the bytes of a file, if it exists, as a faulty disk does.
+    /// Simulates corruption by applying `spoil` to the content of `file`. Does nothing if the file does not
+    /// exist.
     pub fn spoil(&mut self, file: FileName, spoil: impl FnOnce(&mut Vec<u8>)) {
         if let Ok(inode) = self.inode(file) {
             spoil(&mut inode.cached);
@@ -281,7 +289,7 @@ impl MemoryDisk {
         }
     }
 
-    /// The bytes of a file. A missing one has none.
+    /// Returns the content of `file`, or an empty vector if the file does not exist.
     pub fn bytes(&self, file: FileName) -> Vec<u8> {
         self.names.get(&file).map(|inode| self.inodes[*inode].cached.clone()).unwrap_or_default()
     }

@@ -1,4 +1,5 @@
-//! Storage as a whole, on a disk that crashes.
+//! End-to-end tests of the storage on an in-memory disk that can crash and be corrupted. A test whose name
+//! starts with `row_NN` covers disk fault NN in `storage_rows`.
 
 use bytes::{Bytes, BytesMut};
 
@@ -45,7 +46,8 @@ pub(super) fn recover(disk: &mut MemoryDisk) -> Result<Opened, OpenError> {
     disk.finish(Recovery::new(settings())).take()
 }
 
-/// Reads a directory and mends it, unless the fuel ends before; whether it came to its end.
+/// Runs recovery and then the repair, but performs at most `fuel` disk operations. Returns whether the work has
+/// finished.
 pub(super) fn recover_within(disk: &mut MemoryDisk, fuel: &mut usize) -> bool {
     let mut recovery = Recovery::new(settings());
     disk.run(&mut recovery, fuel)
@@ -55,7 +57,7 @@ pub(super) fn recover_within(disk: &mut MemoryDisk, fuel: &mut usize) -> bool {
         }
 }
 
-/// An open member.
+/// The result of opening and repairing a member's data directory.
 pub(super) struct Member {
     pub(super) identity: Identity,
     pub(super) recovered: Recovered,
@@ -114,7 +116,8 @@ impl LogWriter {
         self.done(batch.id);
     }
 
-    /// Goes on from a snapshot of the state after `index`, and lets go what that makes superfluous.
+    /// Compacts the log: saves a snapshot at `index`, switches the log to it, and removes the files that have
+    /// become obsolete.
     fn compact(&mut self, disk: &mut MemoryDisk, index: LogIndex) {
         let snapshot = save(disk, LogId::new(1, index), 10);
         let switch = SnapshotSwitch { snapshot, keeps_suffix: true };
@@ -142,7 +145,7 @@ fn vote(term: Term) -> HardState {
     HardState { term, vote: Some(NodeId(term % 3 + 1)) }
 }
 
-/// A view of `len` bytes, and a restorer that takes them back.
+/// A `View` that produces `left` bytes of test data.
 #[derive(Debug)]
 pub(super) struct Bits {
     left: usize,
@@ -203,14 +206,14 @@ fn indexes(recovered: &Recovered) -> Vec<(u64, u64)> {
     recovered.entries.iter().map(|e| (e.id.index, e.id.term)).collect()
 }
 
-/// Offsets of the blocks of `file` that begin a record.
+/// Returns the offsets of all record headers in `file`.
 fn records(disk: &mut MemoryDisk, file: FileName) -> Vec<usize> {
     let bytes = disk.bytes(file);
     (0..bytes.len()).step_by(128).filter(|&at| bytes[at..].starts_with(b"QREC")).collect()
 }
 
 #[test]
-fn a_formed_directory_opens_with_its_founding_entry_and_counts_boots() {
+fn new_directory_opens_with_its_initial_entry_and_increments_the_boot_counter() {
     let (mut disk, _) = formed();
     let first = reopen(&mut disk);
     assert_eq!((first.identity.boots, first.identity.cluster), (2, Some(CLUSTER)));
@@ -256,7 +259,7 @@ fn batches_are_numbered_from_one_and_do_not_copy_entries() {
 }
 
 #[test]
-fn row_01_a_torn_tail_is_cut_kept_aside_and_reported() {
+fn row_01_torn_log_tail_is_truncated_saved_to_a_file_and_reported() {
     let (mut disk, mut log) = formed();
     log.write(&mut disk, run_of(1, 2..=3, 100));
     let batch = log.plan(None, None, run_of(1, 4..=5, 200));
@@ -276,7 +279,7 @@ fn row_01_a_torn_tail_is_cut_kept_aside_and_reported() {
 }
 
 #[test]
-fn row_02_a_bad_record_that_was_synced_is_a_refusal_that_names_it() {
+fn row_02_corrupt_synced_record_fails_recovery_with_its_file_and_index() {
     let (mut disk, mut log) = formed();
     log.write(&mut disk, run_of(1, 2..=3, 100));
     log.write(&mut disk, run_of(1, 4..=5, 100));
@@ -299,10 +302,10 @@ fn row_02_a_bad_record_that_was_synced_is_a_refusal_that_names_it() {
     assert!(matches!(refusal(&mut disk), OpenError::SyncedRecordLost { .. }), "zeros prove nothing");
 }
 
-/// A tear leaves a file's length alone, since its space was allocated and synced ahead: a shorter file has lost records,
-/// although nothing behind its end is left to say so.
+/// A torn write cannot change a segment's length, because the file was preallocated and fsynced. A shorter file
+/// has therefore lost records, even though no later record is left to prove that.
 #[test]
-fn row_02_a_segment_that_was_cut_short_is_a_refusal_that_names_it() {
+fn row_02_truncated_segment_fails_recovery_with_its_file_name() {
     let (mut disk, mut log) = formed();
     log.write(&mut disk, run_of(1, 2..=3, 100));
     let file = FileName::Segment(1);
@@ -316,7 +319,7 @@ fn row_02_a_segment_that_was_cut_short_is_a_refusal_that_names_it() {
 }
 
 #[test]
-fn row_02_any_subset_of_unsynced_records_is_only_a_tear() {
+fn row_02_hole_among_unsynced_records_is_treated_as_a_torn_write() {
     let (mut disk, mut log) = formed();
     log.write(&mut disk, run_of(1, 2..=3, 100));
     for batch in [log.plan(None, None, run_of(1, 4..=4, 50)), log.plan(None, None, run_of(1, 5..=5, 50))] {
@@ -333,7 +336,7 @@ fn row_02_any_subset_of_unsynced_records_is_only_a_tear() {
 }
 
 #[test]
-fn row_03_an_idle_mark_proves_the_last_record_and_is_written_once() {
+fn row_03_idle_mark_is_written_once_and_exposes_corruption_of_the_last_record() {
     let (mut disk, mut log) = formed();
     log.write(&mut disk, run_of(1, 2..=3, 100));
     let outstanding = log.plan(None, None, run_of(1, 4..=4, 10));
@@ -355,7 +358,7 @@ fn row_03_an_idle_mark_proves_the_last_record_and_is_written_once() {
 }
 
 #[test]
-fn row_03_every_segment_keeps_space_for_the_mark() {
+fn row_03_every_segment_reserves_space_for_the_idle_mark() {
     let (mut disk, mut log) = formed();
     for index in 2..200 {
         log.write(&mut disk, run_of(1, index..=index, (index as usize * 37) % 900));
@@ -365,7 +368,7 @@ fn row_03_every_segment_keeps_space_for_the_mark() {
 }
 
 #[test]
-fn row_05_cached_bytes_are_rewritten_and_synced() {
+fn row_05_recovery_rewrites_and_fsyncs_data_that_is_only_in_the_page_cache() {
     let (mut disk, mut log) = formed();
     log.write(&mut disk, run_of(1, 2..=3, 100));
     let batch = log.plan(Some(vote(4)), None, run_of(4, 4..=5, 100));
@@ -383,7 +386,7 @@ fn row_05_cached_bytes_are_rewritten_and_synced() {
 }
 
 #[test]
-fn row_07_admission_pauses_without_a_spare_segment() {
+fn row_07_log_reports_no_space_until_a_spare_segment_can_be_allocated() {
     let (mut disk, mut log) = formed();
     assert!(log.has_room(1000) && log.has_room(100_000));
     assert!(!log.has_room((1 << 20) + 1), "longer than a record may be");
@@ -411,7 +414,7 @@ fn row_07_admission_pauses_without_a_spare_segment() {
 }
 
 #[test]
-fn row_07_the_vote_file_and_the_next_segment_are_allocated_ahead() {
+fn row_07_vote_file_and_next_segment_are_preallocated() {
     let (mut disk, mut log) = formed();
     let len = disk.bytes(FileName::Vote).len();
     for term in 1..20 {
@@ -425,7 +428,7 @@ fn row_07_the_vote_file_and_the_next_segment_are_allocated_ahead() {
 }
 
 #[test]
-fn row_08_a_read_error_is_never_taken_for_an_empty_log() {
+fn row_08_read_error_fails_recovery_instead_of_yielding_an_empty_log() {
     let (mut disk, mut log) = formed();
     log.write(&mut disk, run_of(1, 2..=3, 100));
     for file in [FileName::Identity, FileName::Vote, FileName::Segment(1)] {
@@ -435,7 +438,7 @@ fn row_08_a_read_error_is_never_taken_for_an_empty_log() {
 }
 
 #[test]
-fn row_09_recycled_records_never_follow_new_ones() {
+fn row_09_stale_records_of_an_earlier_boot_are_not_replayed_after_new_records() {
     let (mut disk, mut log) = formed();
     log.write(&mut disk, run_of(1, 2..=2, 60));
     for index in 3..6 {
@@ -448,14 +451,15 @@ fn row_09_recycled_records_never_follow_new_ones() {
     let before = disk.bytes(file);
     let mut member = reopen(&mut disk);
     assert!(records(&mut disk, file).len() == 2, "cleared");
-    // Even if the clearing had not reached the disk, the life of the leftovers gives them away.
+    // Restore the stale records, as if zeroing them had not reached the disk. Recovery must still reject them,
+    // because of their older boot number.
     disk.spoil(file, |bytes| bytes[at[3]..].copy_from_slice(&before[at[3]..]));
     member.log.write(&mut disk, run_of(2, 3..=3, 60));
     assert_eq!(indexes(&reopen(&mut disk).recovered), [(1, 0), (2, 1), (3, 2)]);
 }
 
 #[test]
-fn row_09_a_recycled_segment_needs_no_zeros() {
+fn row_09_recycled_segment_recovers_cleanly_without_being_zeroed() {
     let (mut disk, mut log) = formed();
     let mut index = 1;
     for _ in 0..6 {
@@ -474,7 +478,7 @@ fn row_09_a_recycled_segment_needs_no_zeros() {
 }
 
 #[test]
-fn as_many_spares_are_kept_as_the_log_was_long() {
+fn number_of_spare_segments_follows_the_log_length_between_snapshots() {
     let (mut disk, mut log) = formed();
     let mut index = 1;
     let mut spares_after = |entries: u64| {
@@ -489,13 +493,13 @@ fn as_many_spares_are_kept_as_the_log_was_long() {
     let kept = spares_after(12);
     assert!(kept > 4, "{kept}");
     assert!(spares_after(12) > 4, "again");
-    // Where it is shorter from then on they go, one for each segment that it needs.
+    // Once the log stays short, the excess spare segments are used up and not replaced.
     let last = (0..20).map(|_| spares_after(1)).last();
     assert!(last <= Some(4), "{last:?}");
 }
 
 #[test]
-fn row_10_a_wild_length_is_bounded_by_the_file() {
+fn row_10_record_whose_length_exceeds_the_file_is_ignored() {
     let (mut disk, mut log) = formed();
     log.write(&mut disk, run_of(1, 2..=2, 60));
     let file = FileName::Segment(1);
@@ -518,7 +522,7 @@ fn row_10_a_wild_length_is_bounded_by_the_file() {
 }
 
 #[test]
-fn row_10_a_record_longer_than_a_segment_gets_one_of_its_own() {
+fn row_10_record_larger_than_the_segment_size_gets_its_own_segment() {
     let (mut disk, mut log) = formed();
     log.write(&mut disk, run_of(1, 2..=2, 400_000));
     log.write(&mut disk, run_of(1, 3..=3, 10));
@@ -530,18 +534,20 @@ fn row_10_a_record_longer_than_a_segment_gets_one_of_its_own() {
 }
 
 #[test]
-fn row_11_a_record_of_another_place_or_time_does_not_verify() {
+fn row_11_recovery_ignores_stale_and_misdirected_records() {
     let (mut disk, mut log) = formed();
     log.write(&mut disk, run_of(1, 2..=2, 60));
     log.write(&mut disk, run_of(1, 3..=3, 60));
     let file = FileName::Segment(1);
     let at = records(&mut disk, file);
     let end = log.segments.current().unwrap().used as usize;
-    // A stale write: were it taken for the next record, it would cut the log.
+    // A stale write: copy an earlier record to the end of the log. If recovery accepted the copy, it would
+    // truncate the log.
     let mut doubled = disk.clone();
     doubled.spoil(file, |bytes| bytes.copy_within(at[1]..at[2], end));
     assert_eq!(indexes(&reopen(&mut doubled).recovered), [(1, 0), (2, 1), (3, 1)]);
-    // A misdirected one: the next record, of the segment of that number in another directory.
+    // A misdirected write: a record with the right sequence and segment numbers, but from another cluster's
+    // directory.
     let mut other = MemoryDisk::default();
     let Ok(Opened::Unformed(identity)) = recover(&mut other) else { panic!() };
     let mut foreign = other.finish(Formation::new(settings(), identity, 0xc2, &founding())).take().unwrap().1;
@@ -555,7 +561,7 @@ fn row_11_a_record_of_another_place_or_time_does_not_verify() {
 }
 
 #[test]
-fn row_12_and_formation_a_crash_anywhere_in_it_is_harmless() {
+fn row_12_directory_initialization_survives_a_crash_at_any_operation() {
     for seed in 0..4 {
         for stop in 0.. {
             let mut rng = Rng::stream(seed, stop as u64);
@@ -590,7 +596,7 @@ fn row_12_and_formation_a_crash_anywhere_in_it_is_harmless() {
 }
 
 #[test]
-fn row_13_a_missing_segment_is_a_refusal() {
+fn row_13_missing_segment_fails_recovery() {
     let (mut disk, mut log) = formed();
     for index in 2..40 {
         log.write(&mut disk, run_of(1, index..=index, 300));
@@ -610,7 +616,7 @@ fn row_13_a_missing_segment_is_a_refusal() {
 }
 
 #[test]
-fn row_13_unnamed_snapshot_is_ignored_and_a_missing_one_is_refused() {
+fn row_13_unreferenced_snapshot_is_ignored_and_missing_snapshot_fails_recovery() {
     let (mut disk, mut log) = formed();
     log.write(&mut disk, run_of(1, 2..=9, 10));
     let snapshot = save(&mut disk, LogId::new(1, 6), 100);
@@ -637,7 +643,7 @@ fn row_13_unnamed_snapshot_is_ignored_and_a_missing_one_is_refused() {
 }
 
 #[test]
-fn row_14_any_flipped_bit_or_lost_byte_of_a_snapshot_is_found() {
+fn row_14_any_flipped_bit_or_truncation_of_a_snapshot_is_detected() {
     let mut disk = MemoryDisk::default();
     let meta = save(&mut disk, LogId::new(1, 6), 700);
     let file = snapshot_file(&meta);
@@ -659,7 +665,7 @@ fn row_14_any_flipped_bit_or_lost_byte_of_a_snapshot_is_found() {
 }
 
 #[test]
-fn row_14_early_load_counts_only_for_the_named_snapshot() {
+fn row_14_early_load_returns_a_state_only_if_it_matches_the_requested_snapshot() {
     fn early(disk: &mut MemoryDisk, identity: &Identity, snapshot: &SnapshotMeta) -> Option<Vec<u8>> {
         disk.finish(EarlyLoad::new(Collect::default())).take(identity, snapshot)
     }
@@ -677,7 +683,7 @@ fn row_14_early_load_counts_only_for_the_named_snapshot() {
         assert_eq!(early(&mut disk, &identity(), &wanted), None, "{wanted:?}");
     }
 
-    // The name is what the log would go by.
+    // The log refers to a snapshot by its file name, so the right content under another name must be rejected.
     let mut renamed = disk.clone();
     let to = FileName::Snapshot { index: 5, term: 1 };
     renamed.perform(DiskOp::Rename { from: snapshot_file(&older), to }).unwrap();
@@ -699,10 +705,10 @@ fn row_14_early_load_counts_only_for_the_named_snapshot() {
     assert_eq!(early(&mut MemoryDisk::default(), &identity(), &newer), None, "there is none");
 }
 
-/// The snapshot that the log goes on from is loaded between recovery and mending: when it does not verify, the directory is
-/// refused as it was found, boot counter and vote included.
+/// The snapshot is loaded between recovery and repair. Recovery must not write anything, not even the boot
+/// counter or the vote, so that a corrupt snapshot leaves the directory exactly as it was found.
 #[test]
-fn row_14_nothing_is_written_before_the_snapshot_could_be_refused() {
+fn row_14_recovery_writes_nothing_before_the_snapshot_is_verified() {
     let (mut disk, _) = formed();
     let before = disk.clone();
     let Ok(Opened::Formed { identity, mend, .. }) = recover(&mut disk) else { panic!("not formed") };
@@ -712,7 +718,7 @@ fn row_14_nothing_is_written_before_the_snapshot_could_be_refused() {
     assert!(repair_and_count(&mut disk, mend) == identity.boots && identity.boots > 1);
 }
 
-/// Mends, and yields the boot that the directory has counted.
+/// Runs the repair job, and returns the boot counter that it has stored on the disk.
 fn repair_and_count(disk: &mut MemoryDisk, mend: Mend) -> u64 {
     disk.finish(mend).take().expect("a disk in order");
     let Ok(Opened::Formed { identity, .. }) = recover(disk) else { panic!("not formed") };
@@ -720,7 +726,7 @@ fn repair_and_count(disk: &mut MemoryDisk, mend: Mend) -> u64 {
 }
 
 #[test]
-fn row_14_a_received_snapshot_is_durable_under_its_name_before_it_is_loaded() {
+fn row_14_received_snapshot_is_durable_under_its_final_name_once_loaded() {
     let mut sender = MemoryDisk::default();
     let meta = save(&mut sender, LogId::new(3, 60), 2_500_000);
     let mut disk = MemoryDisk::default();
@@ -746,7 +752,7 @@ fn row_14_a_received_snapshot_is_durable_under_its_name_before_it_is_loaded() {
 }
 
 #[test]
-fn a_received_snapshot_is_loaded_while_it_is_written_and_like_a_whole_one() {
+fn incoming_snapshot_is_loaded_and_verified_while_its_chunks_arrive() {
     let mut sender = MemoryDisk::default();
     let meta = save(&mut sender, LogId::new(3, 60), 700_000);
     let all = sender.bytes(snapshot_file(&meta)).to_vec();
@@ -765,7 +771,7 @@ fn a_received_snapshot_is_loaded_while_it_is_written_and_like_a_whole_one() {
             load.go_on(written);
             load = disk.finish(load);
             assert!(load.has_failed() || load.unread() == 0);
-            // Pieces are still to come: the file stays until all of it can be judged.
+            // Even a corrupt incoming file must not be removed while more chunks are still to be written to it.
             assert!(written == meta.len || !disk.bytes(from).is_empty());
         }
         (load.take(), disk)
@@ -783,7 +789,7 @@ fn a_received_snapshot_is_loaded_while_it_is_written_and_like_a_whole_one() {
 }
 
 #[test]
-fn row_14_the_older_snapshot_stays_until_the_switch_is_durable_and_while_it_is_pinned() {
+fn row_14_old_snapshot_is_kept_while_pinned_or_until_its_replacement_is_durable() {
     let (mut disk, mut log) = formed();
     log.write(&mut disk, run_of(1, 2..=9, 10));
     let mut metas = Vec::new();
@@ -809,11 +815,11 @@ fn row_14_the_older_snapshot_stays_until_the_switch_is_durable_and_while_it_is_p
 }
 
 #[test]
-fn the_next_snapshot_is_written_over_the_one_before_the_last() {
+fn new_snapshot_reuses_the_file_of_an_obsolete_snapshot() {
     let (mut disk, mut log) = formed();
     log.write(&mut disk, run_of(1, 2..=9, 10));
     let mut metas: Vec<SnapshotMeta> = Vec::new();
-    // Longer and shorter than what it is written over.
+    // The sizes make some snapshots longer, and some shorter, than the file that they overwrite.
     for (index, len) in [(2, 300_000), (3, 700_000), (4, 500_000), (5, 100), (6, 600_000)] {
         let mut job = save_job(LogId::new(1, index), len);
         assert!(matches!(job.next(None), Some(DiskOp::Recycle { from: FileName::SpareSnapshot, .. })));
@@ -837,7 +843,7 @@ fn the_next_snapshot_is_written_over_the_one_before_the_last() {
 }
 
 #[test]
-fn a_spare_is_pressing_before_the_log_needs_it() {
+fn creating_a_spare_segment_becomes_urgent_before_the_current_segment_is_full() {
     let (mut disk, mut log) = formed();
     assert!(!log.is_spare_pressing(), "one is there, and the segment is nearly empty");
     log.write(&mut disk, run_of(1, 2..=2, 1500));
@@ -847,7 +853,7 @@ fn a_spare_is_pressing_before_the_log_needs_it() {
 }
 
 #[test]
-fn row_07_a_full_disk_gives_the_space_of_the_next_snapshot_to_the_log() {
+fn row_07_spare_snapshot_file_is_removed_when_the_disk_is_too_full_for_a_segment() {
     let (mut disk, mut log) = formed();
     log.maintain(&mut disk);
     disk.perform(DiskOp::Create { file: FileName::SpareSnapshot }).unwrap();
@@ -862,7 +868,7 @@ fn row_07_a_full_disk_gives_the_space_of_the_next_snapshot_to_the_log() {
 }
 
 #[test]
-fn unnamed_snapshot_is_removed_after_a_later_one() {
+fn unreferenced_snapshot_is_removed_once_a_later_snapshot_is_durable() {
     let (mut disk, mut log) = formed();
     log.write(&mut disk, run_of(1, 2..=9, 10));
     let overtaken = save(&mut disk, LogId::new(1, 4), 100);
@@ -879,7 +885,7 @@ fn unnamed_snapshot_is_removed_after_a_later_one() {
 }
 
 #[test]
-fn a_durable_switch_that_replaces_the_log_frees_its_segments() {
+fn segments_are_freed_once_a_snapshot_that_replaces_the_log_is_durable() {
     let (mut disk, mut log) = formed();
     for index in 2..40 {
         log.write(&mut disk, run_of(1, index..=index, 300));
@@ -897,7 +903,7 @@ fn a_durable_switch_that_replaces_the_log_frees_its_segments() {
 }
 
 #[test]
-fn row_14_a_snapshot_is_synced_in_steps_and_its_failure_leaves_nothing() {
+fn row_14_snapshot_is_fsynced_incrementally_and_a_failed_save_leaves_no_file() {
     let mut disk = MemoryDisk::default();
     let mut job = save_job(LogId::new(1, 6), 5 << 20);
     let (mut last, mut unsynced, mut most) = (None, 0, 0);
@@ -918,9 +924,9 @@ fn row_14_a_snapshot_is_synced_in_steps_and_its_failure_leaves_nothing() {
     assert_eq!(disk.names().count(), 0);
 }
 
-/// Counterexample: the log grew by gigabytes while a snapshot of 100 MiB waited for its 400 syncs.
+/// Regression test: the log grew by gigabytes while a snapshot of 100 MiB waited for its 400 fsyncs.
 #[test]
-fn a_snapshot_keeps_pace_with_the_log_within_bounds() {
+fn snapshot_fsync_interval_scales_with_log_growth_within_its_limits() {
     let (mut disk, mut job) = (MemoryDisk::default(), save_job(LogId::new(1, 6), 12 << 20));
     let mut logged = [2 << 20, u64::MAX, 1_000, 0].into_iter();
     let (mut last, mut unsynced, mut steps) = (None, 0, Vec::new());
@@ -940,7 +946,7 @@ fn a_snapshot_keeps_pace_with_the_log_within_bounds() {
 }
 
 #[test]
-fn row_16_the_loss_of_the_vote_is_a_refusal_never_term_zero() {
+fn row_16_lost_vote_file_fails_recovery_instead_of_resetting_the_term() {
     let (mut disk, mut log) = formed();
     let batch = log.plan(Some(vote(3)), None, Entries::empty());
     perform(&mut disk, &batch);
@@ -962,7 +968,7 @@ fn row_16_the_loss_of_the_vote_is_a_refusal_never_term_zero() {
 }
 
 #[test]
-fn row_16_a_vote_that_a_synced_record_was_written_after_cannot_be_lost_unnoticed() {
+fn row_16_lost_vote_is_detected_if_a_synced_log_record_depends_on_it() {
     let (mut disk, mut log) = formed();
     let old = disk.bytes(FileName::Vote);
     let batch = log.plan(Some(vote(3)), None, run_of(3, 2..=2, 10));
@@ -978,7 +984,7 @@ fn row_16_a_vote_that_a_synced_record_was_written_after_cannot_be_lost_unnoticed
 }
 
 #[test]
-fn row_16_a_log_that_a_vote_knows_to_be_synced_cannot_be_lost_unnoticed() {
+fn row_16_corrupt_log_record_is_detected_if_a_later_vote_marks_it_as_synced() {
     let (mut disk, mut log) = formed();
     log.write(&mut disk, run_of(1, 2..=2, 10));
     let batch = log.plan(Some(vote(3)), None, Entries::empty());
@@ -989,7 +995,7 @@ fn row_16_a_log_that_a_vote_knows_to_be_synced_cannot_be_lost_unnoticed() {
 }
 
 #[test]
-fn row_03_a_restart_proves_the_whole_log() {
+fn row_03_corruption_of_the_last_record_is_detected_after_a_restart() {
     let (mut disk, mut log) = formed();
     log.write(&mut disk, run_of(1, 2..=2, 10));
     reopen(&mut disk);
@@ -999,7 +1005,7 @@ fn row_03_a_restart_proves_the_whole_log() {
 }
 
 #[test]
-fn row_18_a_foreign_directory_or_file_is_refused_by_name() {
+fn row_18_file_of_another_node_disk_or_cluster_is_rejected_with_its_owner_id() {
     let (disk, _) = formed();
     let other = Settings { node: NodeId(2), ..settings() };
     let error = disk.clone().finish(Recovery::new(other)).take().unwrap_err();
@@ -1031,7 +1037,7 @@ fn row_18_a_foreign_directory_or_file_is_refused_by_name() {
 }
 
 #[test]
-fn row_22_an_unknown_version_is_refused_by_name() {
+fn row_22_unknown_format_version_is_rejected_with_a_version_error() {
     use xxhash_rust::xxh3::xxh3_64_with_seed;
     let (disk, _) = formed();
     let owner = block::Owner { cluster: CLUSTER, node: NodeId(1), disk: DiskId(77) };
@@ -1053,7 +1059,7 @@ fn row_22_an_unknown_version_is_refused_by_name() {
 }
 
 #[test]
-fn leftovers_are_cleaned_and_spares_adopted() {
+fn recovery_removes_leftover_files_and_reuses_spare_segments() {
     let (mut disk, mut log) = formed();
     log.maintain(&mut disk);
     for file in [

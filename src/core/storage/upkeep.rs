@@ -1,5 +1,5 @@
-//! Maintenance of the data directory: creates spare segments, and removes files that are not needed
-//! any more.
+//! Background maintenance of the data directory: preallocates spare segments, and removes or recycles files
+//! that are not needed any more.
 
 use smallvec::SmallVec;
 
@@ -8,22 +8,23 @@ use super::steps::Steps;
 use super::{DiskError, DiskJob, DiskOp, DiskResult, FileName};
 use crate::raft::LogId;
 
-/// One thing that is due.
+/// A maintenance task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Task {
-    /// Make a spare.
+    /// Create and preallocate a new spare segment.
     Spare(Spare),
-    /// Make a spare of the oldest segment. Its bytes stay: no record of it verifies under another number.
+    /// Rename the oldest segment to a spare. The file need not be zeroed, because its old records fail their
+    /// checksums under a new segment number.
     Recycle { segment: u64, spare: Spare },
     /// Remove the oldest segment.
     Remove { segment: u64 },
-    /// Keep the space of a snapshot for the next one.
+    /// Rename an obsolete snapshot to `spare-snapshot`, so that the next snapshot can reuse its disk space.
     RecycleSnapshot(LogId),
 }
 
 impl Task {
-    /// What to do. Each removal is synced before the next may begin: after a crash the oldest segments are gone without
-    /// a gap.
+    /// Returns the disk operations of this task. Each task ends with an fsync of the directory, so segments
+    /// disappear strictly oldest first, and a crash cannot leave a gap in the log.
     fn steps(self) -> SmallVec<[DiskOp; 5]> {
         let sync = DiskOp::SyncDirectory;
         match self {
@@ -43,7 +44,8 @@ impl Task {
     }
 }
 
-/// Makes a spare: its space is allocated and synced before it gets its name (`storage_rows` 12).
+/// Returns the operations that create a spare segment. The file is zeroed and fsynced under a temporary name
+/// before it is renamed, so a crash cannot leave an incomplete spare (disk fault 12 in `storage_rows`).
 pub(super) fn new_spare(spare: Spare) -> SmallVec<[DiskOp; 5]> {
     let file = FileName::Temporary(spare.number);
     SmallVec::from_buf([
@@ -55,14 +57,14 @@ pub(super) fn new_spare(spare: Spare) -> SmallVec<[DiskOp; 5]> {
     ])
 }
 
-/// Job: a maintenance task from [`LogWriter::upkeep`](super::LogWriter::upkeep). Return it with
-/// [`LogWriter::upkeep_done`](super::LogWriter::upkeep_done).
+/// A disk job that performs a maintenance task from [`LogWriter::upkeep`](super::LogWriter::upkeep). Pass the
+/// finished job to [`LogWriter::upkeep_done`](super::LogWriter::upkeep_done).
 #[derive(Debug)]
 pub struct Upkeep {
     task: Task,
     steps: Steps,
     finished: bool,
-    /// What is to be removed after a failure.
+    /// The cleanup operations, which are set once the creation of a spare segment has failed.
     cleaning: Option<Steps>,
 }
 
@@ -71,12 +73,12 @@ impl Upkeep {
         Self { task, steps: task.steps().into_iter().collect(), finished: false, cleaning: None }
     }
 
-    /// Whether it writes a whole segment of zeros.
+    /// Returns whether this job creates a new spare segment, which means writing a whole segment of zeros.
     pub fn makes_spare(&self) -> bool {
         matches!(self.task, Task::Spare(_))
     }
 
-    /// What was to be done, and how it went.
+    /// Returns the task and its result. A job that has not finished counts as failed.
     pub(super) fn take(self) -> (Task, Result<(), DiskError>) {
         let outcome = self.steps.outcome();
         let unfinished = Err(DiskError::Io(None, 0));
@@ -88,12 +90,14 @@ impl DiskJob for Upkeep {
     fn next(&mut self, last: Option<DiskResult>) -> Option<DiskOp> {
         let failed = self.cleaning.is_none() && matches!(last, Some(Err(_)));
         if let (true, Task::Spare(spare)) = (failed, self.task) {
-            // The log needs the space of the next snapshot more than that does.
+            // Remove the incomplete spare, and also the file that is reserved for the next snapshot, because
+            // the log needs the disk space more urgently.
             let files = [FileName::Temporary(spare.number), FileName::SpareSnapshot];
             self.cleaning = Some(files.map(|file| DiskOp::Remove { file }).into_iter().collect());
         }
         let next = match &mut self.cleaning {
-            // Whether the remains could be removed changes nothing: recovery removes them too.
+            // Record the original error, and then start the cleanup. Errors during the cleanup are ignored,
+            // because recovery also removes temporary files.
             Some(cleaning) if failed => {
                 self.steps.next(last);
                 cleaning.next(None)

@@ -1,9 +1,10 @@
-//! The vote record: term and vote, in a small file of their own (`storage_rows` 16).
+//! The `vote` file, which stores the Raft term and vote separately from the log (disk fault 16 in
+//! `storage_rows`).
 //!
-//! Each version (a *generation*) consists of two copies of one block, in different 4 KiB blocks, so
-//! that corruption of one leaves the other. Generations rotate through slots. A slot is free when a
-//! later generation is known to be durable. So the newest durable vote is never overwritten, and
-//! neither are later ones that are still being written.
+//! Each version of the vote (a *generation*) is written as two copies of one block, in different 4 KiB pages,
+//! so that it survives corruption of either copy. Successive generations go to different slots of the file. A
+//! slot becomes free only when a later generation is known to be durable. The newest durable vote is therefore
+//! never overwritten, and neither are later votes that are still being written.
 
 use alloc::collections::VecDeque;
 use alloc::string::String;
@@ -18,23 +19,25 @@ use crate::raft::{HardState, NodeId};
 const MAGIC: [u8; 4] = *b"QVOT";
 const PAGE: u64 = 4096;
 const SLOT: u64 = 2 * PAGE;
-/// Slots that a fresh vote file has space for.
+/// The number of slots in a new vote file.
 const SLOTS: u64 = 4;
-/// Length of a fresh vote file in bytes; allocated ahead, so that a full disk cannot refuse a vote (`storage_rows` 7).
+/// The length of a new vote file, in bytes. The file is preallocated, so that a node can still vote when its
+/// disk is full (disk fault 7 in `storage_rows`).
 pub(super) const VOTE_LEN: u64 = SLOTS * SLOT;
 
-/// One vote record.
+/// A version of the term and vote, as it is stored in the vote file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct VoteRecord {
     pub(super) state: HardState,
-    /// Counts the writings.
+    /// A counter that increases with each write of the vote. The record with the highest generation is the
+    /// current vote.
     pub(super) generation: u64,
-    /// The last record of the log that was known to be synced.
+    /// The sequence number of the last log record that was known to be fsynced when this vote was written.
     pub(super) synced: u64,
 }
 
 impl VoteRecord {
-    /// The writes of both copies.
+    /// Returns the operations that write both copies of this record to `slot` of `file`.
     pub(super) fn writes(&self, owner: &Owner, file: FileName, slot: u64) -> [DiskOp; 2] {
         let block = Sealer::new(MAGIC)
             .owner(owner)
@@ -52,7 +55,8 @@ impl VoteRecord {
     }
 }
 
-/// Which slots are free, and which are on their way.
+/// Tracks which slots of the vote file are free, which slot holds the durable vote, and which slots are being
+/// written. `durable` and `pending` hold `(generation, slot)` pairs.
 #[derive(Debug, Clone)]
 pub(super) struct VoteSlots {
     durable: (u64, u64),
@@ -62,19 +66,20 @@ pub(super) struct VoteSlots {
 }
 
 impl VoteSlots {
-    /// Slots of a file in which `generation` is durable in `slot`.
+    /// Creates the state for a vote file whose newest durable record has `generation` and is in `slot`.
     pub(super) fn new(generation: u64, slot: u64) -> Self {
         let slots = SLOTS.max(slot.saturating_add(1));
         let free = (0..slots).rev().filter(|&s| s != slot).collect();
         Self { durable: (generation, slot), pending: VecDeque::new(), free, slots }
     }
 
-    /// The newest generation, durable or not.
+    /// Returns the newest generation that has been planned, whether or not it is durable yet.
     pub(super) fn newest(&self) -> u64 {
         self.pending.back().unwrap_or(&self.durable).0
     }
 
-    /// The generation and the slot of the next writing. Without a free slot the file grows.
+    /// Allocates the generation and the slot for the next write. If no slot is free, the file grows by one
+    /// slot.
     pub(super) fn plan(&mut self) -> (u64, u64) {
         let slot = self.free.pop().unwrap_or_else(|| {
             self.slots = self.slots.saturating_add(1);
@@ -85,7 +90,8 @@ impl VoteSlots {
         planned
     }
 
-    /// Everything up to `generation` is durable.
+    /// Records that all votes up to `generation` are durable, and frees the slots of the votes that they
+    /// replace.
     pub(super) fn done(&mut self, generation: u64) {
         while let Some(&next) = self.pending.front().filter(|next| next.0 <= generation) {
             self.pending.pop_front();
@@ -95,7 +101,7 @@ impl VoteSlots {
     }
 }
 
-/// What a vote file turned out to hold: the newest record and its slot. Pieces of the file are read in order.
+/// Scans a vote file chunk by chunk, and finds its newest valid record and that record's slot.
 #[derive(Debug, Default)]
 pub(super) struct VoteReader {
     newest: Option<(VoteRecord, u64)>,
@@ -103,10 +109,10 @@ pub(super) struct VoteReader {
 }
 
 impl VoteReader {
-    /// Bytes of the file that are best read at once.
+    /// The number of bytes of the vote file to read at once.
     pub(super) const CHUNK: u64 = 64 * PAGE;
 
-    /// Takes the piece at `offset`, a multiple of [`CHUNK`](Self::PIECE).
+    /// Scans the chunk of the file that starts at `offset`, which must be a multiple of [`CHUNK`](Self::PIECE).
     pub(super) fn push(&mut self, owner: &Owner, offset: u64, chunk: &[u8]) -> Result<(), OpenError> {
         for (page, bytes) in (offset / PAGE..).zip(chunk.chunks(PAGE as usize)) {
             let mut fields = match block::open(bytes, MAGIC, 0) {
@@ -134,7 +140,7 @@ impl VoteReader {
         Ok(())
     }
 
-    /// The newest record and its slot; a refusal when there is none.
+    /// Returns the newest valid record and its slot, or `VoteLost` if the file has no valid record.
     pub(super) fn finish(self, notes: &mut Vec<String>) -> Result<(VoteRecord, u64), OpenError> {
         if self.newest.is_some() && self.copies < 2 {
             notes.push("vote: one of the two copies was unreadable; both are rewritten".into());
@@ -151,7 +157,7 @@ mod tests {
     use crate::raft::DiskId;
 
     #[test]
-    fn row_16_a_slot_is_reused_only_when_a_later_vote_is_durable() {
+    fn row_16_vote_slot_is_reused_only_after_a_later_vote_is_durable() {
         let mut slots = VoteSlots::new(1, 0);
         let mut used = alloc::collections::BTreeSet::from([0]);
         for generation in 2..20 {
@@ -168,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn row_16_either_copy_of_the_newest_is_enough_and_the_loss_of_all_is_a_refusal() {
+    fn row_16_vote_survives_one_corrupt_copy_and_an_empty_vote_file_is_an_error() {
         let owner = Owner { cluster: 1, node: NodeId(1), disk: DiskId(3) };
         let mut file = vec![0u8; VOTE_LEN as usize];
         let put = |file: &mut Vec<u8>, generation: u64, slot| {

@@ -1,4 +1,6 @@
-//! Turns each `Persist` of the Raft core into a batch of disk operations.
+//! Plans the writes of the log. The `LogWriter` turns each `Persist` action of the Raft core into a batch of
+//! disk operations, and tracks which batches are durable. From that it decides which segments and snapshots can
+//! be removed, and when to preallocate spare segments.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -16,47 +18,50 @@ use super::{BatchId, DiskBatch, DiskError, DiskOp, FileName, Settings, Upkeep};
 use crate::checksum;
 use crate::raft::{LogId, LogIndex, Packed, Persist, Recovered, SnapshotId, SnapshotMeta, SnapshotSwitch};
 
-/// Spares that are kept ready.
+/// The number of spare (preallocated) segments that are kept ready.
 const SPARES: usize = 2;
-/// Old segments beyond so many spares are removed instead of recycled, unless the log was longer than that.
+/// Obsolete segments are recycled until there are this number of spares, and removed after that. The limit is
+/// higher if the log had more segments at the last snapshot (see `span`).
 const MAX_SPARES: usize = 4;
-/// Without a spare, so much of the current segment is left for what admission does not ask about: the no-op of a new
-/// leader, a configuration, the snapshot switch that makes room. Bytes.
+/// The number of bytes of the current segment that client writes may not use when there is no spare segment.
+/// The reserve is for records that bypass the space check: a new leader's no-op, a configuration change, and
+/// the snapshot switch that frees space.
 const RESERVE: u64 = 64 << 10;
 
-/// What a batch makes durable.
+/// A batch that has been planned but not reported as done, with the state that becomes durable when it is.
 #[derive(Debug, Clone)]
 struct Outstanding {
     batch: BatchId,
-    /// The last record that is planned.
+    /// The sequence number of the last record that was planned up to and including this batch.
     sequence: u64,
-    /// The last vote that is planned.
+    /// The generation of the last vote that was planned up to and including this batch.
     vote: u64,
-    /// The snapshot that the log goes on from, when the batch changed it.
+    /// The last entry of the snapshot to which this batch switches the log, if the batch switches snapshots.
     switch: Option<LogId>,
-    /// No entry above this that was written before the batch matters, when that changed.
+    /// If this batch truncates the log, the index after which all previously written entries are discarded.
     cut: Option<LogIndex>,
 }
 
-/// Where a log ends: what a writer starts from.
+/// The state at the end of an existing log, from which a `LogWriter` continues.
 #[derive(Debug)]
 pub(super) struct LogEnd {
-    /// The last record; all of them are durable.
+    /// The sequence number of the last record. All records are durable before the writer is used.
     pub(super) sequence: u64,
-    /// Whether a record says so.
+    /// Whether the log already ends with an idle mark, which states that all earlier records are fsynced.
     pub(super) marked: bool,
-    /// The highest commit index in a record.
+    /// The highest commit index that any record has stored.
     pub(super) commit: LogIndex,
     pub(super) last_index: LogIndex,
     pub(super) segments: Segments,
     pub(super) spares: VecDeque<Spare>,
-    /// The next free number of a spare.
+    /// The file number to use for the next spare segment.
     pub(super) next_spare: u64,
     pub(super) snapshot: Option<SnapshotMeta>,
     pub(super) votes: VoteSlots,
 }
 
-/// Plans the writes of the log lane. See the [module](super) for its invariants.
+/// Plans the disk operations that write the log and the vote. See the [module](super) for the invariants that
+/// it maintains.
 #[derive(Debug)]
 pub struct LogWriter {
     owner: Owner,
@@ -64,32 +69,34 @@ pub struct LogWriter {
     segment_len: u64,
     max_record_bytes: usize,
     next_batch: BatchId,
-    /// The last record that is planned.
+    /// The sequence number of the last record that has been planned, whether or not it is durable yet.
     sequence: u64,
-    /// The last record that is known to be durable.
+    /// The sequence number of the last record that is known to be durable.
     synced: u64,
-    /// Whether the last planned record only says what is synced.
+    /// Whether the last planned record is an up-to-date idle mark, so that no further mark is needed.
     marked: bool,
-    /// The highest commit index in a planned record, or for the next idle mark.
+    /// The highest commit index in a planned record, or a higher index that the next idle mark will store.
     commit: LogIndex,
     last_index: LogIndex,
     pub(super) segments: Segments,
     spares: VecDeque<Spare>,
     next_spare: u64,
-    /// How many segments the log had when the last snapshot became durable: it will need as many until the next one, and
-    /// to make a spare costs as much as to write what goes into it.
+    /// The number of segments that the log had when the last snapshot became durable. The log will probably
+    /// need as many again before the next snapshot, so up to this number of old segments are recycled. Zeroing
+    /// a new spare would cost as much I/O as filling it with records.
     span: usize,
     votes: VoteSlots,
-    /// The snapshot that the log goes on from, durable or not; every segment's first record repeats it.
+    /// The latest snapshot to which the log has switched, even if that switch is not durable yet. The first
+    /// record of every new segment repeats it.
     snapshot: Option<SnapshotMeta>,
-    /// The same, as far as it is durable.
+    /// The last entry of the latest snapshot whose switch record is durable.
     durable_snapshot: Option<LogId>,
-    /// Snapshot files that are there.
+    /// The snapshot files that exist in the directory, each identified by its last entry.
     files: Vec<LogId>,
     pins: Vec<SnapshotId>,
     outstanding: VecDeque<Outstanding>,
     upkeep_busy: bool,
-    /// The last spare could not be made: the disk is full.
+    /// Whether the last attempt to create a spare segment failed because the disk is full.
     starved: bool,
 }
 
@@ -122,17 +129,17 @@ impl LogWriter {
         }
     }
 
-    /// Returns the batch that makes `persist` durable. `packed` is `persist.entries`, encoded by
-    /// [`Entries::pack`]; it is not copied. Ids are consecutive from 1, and shared with
-    /// [`idle_mark`](Self::idle_mark). A batch ends with the syncs that it needs. If nothing
-    /// changes, it has no operations.
+    /// Returns the batch of disk operations that makes `persist` durable. `packed` must be `persist.entries` as
+    /// encoded by [`Entries::pack`], and is not copied. Batch ids are consecutive from 1, and come from the
+    /// same counter as those of [`idle_mark`](Self::idle_mark). A batch ends with the fsyncs that it needs. If
+    /// `persist` changes nothing, the batch has no operations.
     ///
     /// [`Entries::pack`]: crate::raft::Entries::pack
     pub fn persist(&mut self, persist: &Persist, packed: Bytes) -> DiskBatch {
         self.persist_chunks(persist, packed.into())
     }
 
-    /// Like [`persist`](Self::persist), for entries that are packed in pieces.
+    /// Like [`persist`](Self::persist), but takes the encoded entries as several chunks.
     pub(crate) fn persist_chunks(&mut self, persist: &Persist, packed: Packed) -> DiskBatch {
         let mut ops = Vec::new();
         if let Some(state) = persist.vote {
@@ -155,9 +162,10 @@ impl LogWriter {
         self.batch(ops, switch.map(|s| s.snapshot.id.last), cut)
     }
 
-    /// The bytes of the first segment of a log that has none: its header, the snapshot that it goes on from, if there is one,
-    /// and the founding entries, if any (a node that joins a cluster gets all of them from its leader). They are durable, and so
-    /// is `spare`, before the writer is used.
+    /// Initializes a new log, and returns the content of its first segment: the segment header, and one record
+    /// with the snapshot and the entries of `recovered`. Both may be absent, because a node that joins a
+    /// cluster gets all entries from the leader. The caller must make these bytes and `spare` durable before it
+    /// uses the writer.
     pub(super) fn found(&mut self, recovered: &Recovered, spare: Spare) -> SmallVec<[Bytes; 2]> {
         let mut packed = BytesMut::new();
         recovered.entries.pack(&mut packed);
@@ -169,9 +177,11 @@ impl LogWriter {
         self.note(&persist);
         self.durable_snapshot = persist.snapshot.as_ref().map(|switch| switch.snapshot.id.last);
         let mut ops = Vec::new();
-        // Formation allocates the file of the first segment itself.
+        // `Formation` preallocates the first segment's file itself. Add a placeholder spare, so that `append`
+        // treats the segment as preallocated.
         self.spares.push_front(Spare { number: 0, len: self.segment_len });
-        // A record even without entries: a log without any record has lost its first one.
+        // Write a record even if there are no entries, because recovery treats a log without any record as data
+        // loss.
         self.append(header_of(&persist), persist.snapshot.as_deref(), packed.freeze().into(), &mut ops);
         self.synced = self.sequence;
         self.add_spare(spare);
@@ -179,7 +189,8 @@ impl LogWriter {
         ops.into_iter().find_map(data).unwrap_or_default()
     }
 
-    /// Takes note of what `persist` does to the log; returns the index above which older entries do not matter any more.
+    /// Updates the writer's last index and snapshot for `persist`. If `persist` truncates the log, returns the
+    /// index after which the old entries are discarded.
     fn note(&mut self, persist: &Persist) -> Option<LogIndex> {
         let mut cut = None;
         if let Some(switch) = &persist.snapshot {
@@ -202,7 +213,8 @@ impl LogWriter {
             self.last_index = first.saturating_add(persist.entries.len() as u64 - 1);
         }
         if let (Some(cut), Some(current)) = (cut, self.segments.current_mut()) {
-            // What replaces these entries is written before any later segment, and a segment goes only when a later one
+            // Lowering `last_index` before the truncation is durable is safe. The truncating record is written
+            // no later than the next segment's first record, and this segment is removed only after that record
             // is durable.
             current.last_index = current.last_index.min(cut);
         }
@@ -217,7 +229,8 @@ impl LogWriter {
         DiskBatch { id, ops }
     }
 
-    /// Plans a record at the end of the log, in the current segment or in the next.
+    /// Plans a record at the end of the log. The record goes into the current segment if it fits, and otherwise
+    /// starts a new segment.
     fn append(
         &mut self,
         header: RecordHeader,
@@ -256,8 +269,8 @@ impl LogWriter {
         }
     }
 
-    /// Begins the next segment with the record. Its first record repeats the snapshot that the log goes on from, so that
-    /// no older segment is needed to know it.
+    /// Starts a new segment, with this record as its first record. The record repeats the switch to the current
+    /// snapshot, so that recovery finds the snapshot even after the older segments have been removed.
     fn append_next(&mut self, header: RecordHeader, switch: Vec<u8>, packed: Packed, ops: &mut Vec<DiskOp>) {
         let switch = if switch.is_empty() { self.repeated_switch() } else { switch };
         let number = self.segments.current().map_or(1, |s| next_number(s.number, self.life));
@@ -289,7 +302,8 @@ impl LogWriter {
         self.snapshot.as_ref().map(repeat).unwrap_or_default()
     }
 
-    /// Numbers the record, seals it, and takes note of the space that it uses in the current segment, `number`.
+    /// Assigns the next sequence number to a record, encodes it, and accounts for its space in the current
+    /// segment, whose number is `number`. Returns the buffers to write.
     fn record(
         &mut self,
         number: u64,
@@ -320,7 +334,7 @@ impl LogWriter {
         packed.behind(head)
     }
 
-    /// Reports that `batch`, and all before it, are durable.
+    /// Tells the writer that `batch` and all earlier batches are durable.
     pub fn done(&mut self, batch: BatchId) {
         while self.outstanding.front().is_some_and(|next| next.batch <= batch) {
             let Some(next) = self.outstanding.pop_front() else { return };
@@ -336,17 +350,19 @@ impl LogWriter {
         }
     }
 
-    /// Whether there is allocated space for a record with `bytes` bytes of encoded entries
-    /// (`storage_rows` 7). Include everything that was accepted but is not persisted yet.
+    /// Returns whether there is preallocated space for a record with `bytes` bytes of encoded entries (disk
+    /// fault 7 in `storage_rows`). `bytes` must include all entries that were accepted but are not persisted
+    /// yet.
     ///
-    /// A record that is longer than a segment gets its own segment, which grows beyond the
-    /// allocated space. It is accepted if the last spare segment could be created.
+    /// A record that is longer than a segment gets its own segment, which grows beyond the preallocated space.
+    /// Such a record is accepted if a spare segment is ready and the last attempt to create a spare did not
+    /// find the disk full.
     pub fn has_room(&self, bytes: usize) -> bool {
         bytes <= self.max_record_bytes && self.room().is_some_and(|room| bytes as u64 <= room)
     }
 
-    /// The most bytes for which it [has room](Self::has_room), as far as the disk limits them.
-    /// `None` if not even a record without entries fits.
+    /// Returns the maximum number of bytes of entries that [fit on the disk](Self::has_room), ignoring the
+    /// limit on the record size. Returns `None` if not even an empty record fits.
     #[inline]
     pub(crate) fn room(&self) -> Option<u64> {
         const HEADER: u64 = BLOCK as u64;
@@ -354,7 +370,7 @@ impl LogWriter {
         if !self.spares.is_empty() && !self.starved {
             return Some(u64::MAX);
         }
-        // An idle mark must fit behind the record.
+        // Reserve two headers: the record's own, and an idle mark after the record.
         let here = (current.len / HEADER * HEADER).checked_sub(current.used.saturating_add(2 * HEADER));
         match self.spares.front() {
             Some(spare) => here.max(spare.len.checked_sub(self.repeated_switch_bound() + 2 * HEADER)),
@@ -362,13 +378,15 @@ impl LogWriter {
         }
     }
 
-    /// Whether space is missing only because the next segment is still being created.
+    /// Returns whether more space is on its way: there is no spare segment at the moment, but the disk is not
+    /// known to be full.
     pub fn makes_room(&self) -> bool {
         self.spares.is_empty() && !self.starved
     }
 
-    /// Whether the log may soon need the spare that is being created: it has none, or only one and
-    /// is well into its segment. Without a spare, writes are refused when the segment is full.
+    /// Returns whether a new spare segment is needed urgently. That is the case if there is no spare, or if
+    /// there is only one and the current segment is more than a quarter full. Without a spare, writes are
+    /// refused once the current segment is full.
     pub fn is_spare_pressing(&self) -> bool {
         match self.spares.len() {
             0 => true,
@@ -377,12 +395,13 @@ impl LogWriter {
         }
     }
 
-    /// Whether the disk was full at the last attempt to create a spare.
+    /// Returns whether the last attempt to create a spare segment failed because the disk was full.
     pub fn is_starved(&self) -> bool {
         self.starved
     }
 
-    /// The newest snapshot that the log is known to continue from after a crash.
+    /// Returns the last entry of the newest snapshot whose switch record is durable. After a crash, the log
+    /// continues from this snapshot or a later snapshot.
     pub(crate) fn durable_snapshot(&self) -> Option<LogId> {
         self.durable_snapshot
     }
@@ -396,14 +415,15 @@ impl LogWriter {
         bound as u64
     }
 
-    /// Returns the next maintenance task, one at a time. Files that the durable snapshot has
-    /// replaced are reused or removed first, then spares are created. Call this again after
-    /// [`upkeep_done`](Self::upkeep_done).
+    /// Returns the next maintenance task, or `None` if nothing is due or a task is still running. Files that
+    /// the durable snapshot has made obsolete are recycled or removed first, and then spare segments are
+    /// created. Call this again after [`upkeep_done`](Self::upkeep_done).
     pub fn upkeep(&mut self) -> Option<Upkeep> {
         self.next_upkeep(true)
     }
 
-    /// The same. Unless it `recycles`, old segments do not become spares.
+    /// Like `upkeep`, but if `recycles` is `false`, obsolete segments are removed instead of being reused as
+    /// spares.
     pub(crate) fn next_upkeep(&mut self, recycles: bool) -> Option<Upkeep> {
         if self.upkeep_busy {
             return None;
@@ -437,9 +457,9 @@ impl LogWriter {
         (self.spares.len() < SPARES).then_some(Task::Spare(spare))
     }
 
-    /// Takes a finished maintenance task, and returns its error. If the disk is
-    /// [full](DiskError::is_full), continue, and ask for the next task later (for example after a
-    /// second). Any other error means that the disk has failed.
+    /// Records the result of a finished maintenance task, and returns its error, if any. If the disk is
+    /// [full](DiskError::is_full), the caller should keep running and ask for the next task later, for example
+    /// after a second. Any other error means that the disk has failed.
     pub fn upkeep_done(&mut self, upkeep: Upkeep) -> Option<DiskError> {
         self.upkeep_busy = false;
         let (task, outcome) = upkeep.take();
@@ -467,10 +487,12 @@ impl LogWriter {
         self.starved = false;
     }
 
-    /// Returns a record which says that everything before it is synced, to be written when the log
-    /// becomes idle (`storage_rows` 3). `None` if that is recorded already, while a batch is not
-    /// done, or if there is no space. Every segment reserves space for it, except one that was
-    /// written without being allocated ahead.
+    /// Returns a batch that writes an *idle mark*: an empty record which states that all earlier records are
+    /// fsynced. Write the mark when the log becomes idle, so that recovery can tell corruption of the last
+    /// record from a torn write (disk fault 3 in `storage_rows`).
+    ///
+    /// Returns `None` if the log is already marked, if a batch is still outstanding, or if there is no space.
+    /// Every preallocated segment reserves space for the mark.
     pub fn idle_mark(&mut self) -> Option<DiskBatch> {
         if self.marked || !self.outstanding.is_empty() || self.synced != self.sequence {
             return None;
@@ -484,7 +506,8 @@ impl LogWriter {
             commit: self.commit,
             ..Default::default()
         };
-        // A segment's first record repeats the snapshot, which a mark alone does not.
+        // The first record of a segment must repeat the snapshot switch, so a bare mark is written only into a
+        // segment that already has a record.
         let begun = current.used > BLOCK as u64;
         if begun && current.used.saturating_add(BLOCK as u64) <= current.len {
             self.append_here(current, header, &[], Packed::default(), &mut ops);
@@ -497,47 +520,49 @@ impl LogWriter {
         Some(self.batch(ops, None, None))
     }
 
-    /// Lets the next idle mark say that the log is committed up to `index`. A node that restarts without
-    /// a majority applies only what its disk knows to be committed.
+    /// Makes the next idle mark record that the log is committed up to `index`. This matters for a node that
+    /// restarts without a majority, because it can apply only the entries that its disk records as committed.
     pub(crate) fn note_commit(&mut self, index: LogIndex) {
         if index > self.commit && !planted!("idle-mark-lacks-the-commit") {
             (self.marked, self.commit) = (false, index);
         }
     }
 
-    /// Registers the file of a snapshot that was saved or received. It is removed when the log
-    /// continues from a later one. That can happen before the log ever refers to it, if a snapshot
-    /// from the leader arrives first.
+    /// Registers the file of a snapshot that was saved or received, so that it is cleaned up once the log has
+    /// switched to a later snapshot. The log may never refer to this snapshot at all, if a snapshot from the
+    /// leader arrives first.
     pub fn keep_track(&mut self, snapshot: SnapshotId) {
         if !self.files.contains(&snapshot.last) {
             self.files.push(snapshot.last);
         }
     }
 
-    /// Keeps the file of a snapshot until it is unpinned as often as it was pinned.
+    /// Protects the file of `snapshot` from removal until `unpin` has been called once for each call of `pin`.
     pub fn pin(&mut self, snapshot: SnapshotId) {
         self.pins.push(snapshot);
     }
 
-    /// Removes one pin.
+    /// Undoes one call of `pin` for `snapshot`.
     pub fn unpin(&mut self, snapshot: SnapshotId) {
         if let Some(at) = self.pins.iter().position(|pin| *pin == snapshot) {
             self.pins.swap_remove(at);
         }
     }
 
-    /// Bytes of the log that a recovery has to read.
+    /// Returns the number of bytes in use in all segments, which is the amount of log that recovery would have
+    /// to read.
     pub fn live_bytes(&self) -> u64 {
         self.segments.used()
     }
 
-    /// The number of segments and of spares.
+    /// Returns the number of log segments and the number of spare segments.
     pub fn segments(&self) -> (usize, usize) {
         (self.segments.count(), self.spares.len())
     }
 }
 
-/// What the header of a record says about `persist`.
+/// Returns a record header with the fields that describe `persist`: first index, last term, entry count and
+/// commit index.
 fn header_of(persist: &Persist) -> RecordHeader {
     RecordHeader {
         first: persist.entries.first().map_or(0, |e| e.id.index),
@@ -548,13 +573,14 @@ fn header_of(persist: &Persist) -> RecordHeader {
     }
 }
 
-/// The number of the segment after `number`: never one that an earlier life may have used. A spare may hold a whole
-/// segment whose renaming was lost in a crash; under another number nothing of it verifies.
+/// Returns the number for the segment after `number`. The upper 32 bits are at least the boot counter `life`,
+/// so the number was never used by an earlier boot. This matters because a crash can undo the rename of a spare
+/// that was already filled with records. Under a new segment number, those stale records fail their checksums.
 fn next_number(number: u64, life: u64) -> u64 {
     number.saturating_add(1).max(life << 32)
 }
 
-/// Whether a record of `len` bytes fits, and an idle mark behind it.
+/// Returns whether `segment` has space for a record of `len` bytes followed by an idle mark.
 fn fits(segment: &Segment, len: u64) -> bool {
     align(segment.used.saturating_add(len)).saturating_add(BLOCK as u64) <= segment.len
 }

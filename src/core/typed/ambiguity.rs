@@ -1,14 +1,15 @@
-//! Finds the values that CBOR would change without an error.
+//! Detects values that would silently change in a round trip through CBOR.
 //!
-//! Serde writes `Some(x)` as just `x`, and `None`, `()` and unit structs all as null. So `Some(None)` and
-//! `Some(())` come back as `None`. In a snapshot, that would make the node that loads it differ from the others.
-//! This serializer writes nothing. It walks through a value, and fails at a null directly within a `Some`.
+//! Serde writes `Some(x)` as just `x`, and writes `None`, `()` and unit structs all as null. `Some(None)` and
+//! `Some(())` are therefore decoded as `None`. In a snapshot, that would make the node that loads it diverge
+//! from the other nodes. The serializer in this module writes nothing: it walks through a value, and fails if
+//! it finds a null directly within a `Some`.
 
 use core::fmt;
 
 use serde::ser::{self, Serialize};
 
-/// Whether `value` has a `Some` that would be read back as `None`.
+/// Returns whether `value` contains a `Some` that would be decoded as `None`.
 pub(super) fn is_ambiguous<T: Serialize>(value: &T) -> bool {
     matches!(value.serialize(Walk::OUTSIDE), Err(Stop::Ambiguous))
 }
@@ -16,7 +17,8 @@ pub(super) fn is_ambiguous<T: Serialize>(value: &T) -> bool {
 #[derive(Debug)]
 enum Stop {
     Ambiguous,
-    /// The value's own error, which the real serializer reports.
+    /// The value's `Serialize` implementation has failed. This is ignored here, because the real serializer
+    /// reports the same error.
     Custom,
 }
 
@@ -36,7 +38,8 @@ impl ser::Error for Stop {
 
 #[derive(Clone, Copy)]
 struct Walk {
-    /// Whether nothing would be written between a `Some` and the current value.
+    /// Whether the current value is directly inside a `Some`, apart from newtype structs, which CBOR does not
+    /// encode.
     is_in_some: bool,
 }
 
@@ -48,7 +51,7 @@ impl Walk {
     }
 }
 
-/// Methods of the serializer that ignore their arguments, and return `$result`.
+/// Generates `Serializer` methods that ignore their arguments and return `Ok($result)`.
 macro_rules! accept {
     ($output:ty = $result:expr; $($name:ident($($type:ty),*))*) => {$(
         #[inline]
@@ -119,7 +122,8 @@ impl ser::Serializer for Walk {
     }
 }
 
-/// The traits for the members of a collection or a struct.
+/// Implements serde's traits for compound types (`SerializeSeq`, `SerializeMap` and so on) by checking each
+/// element.
 macro_rules! members {
     ($($trait:ident: $($method:ident($($name:ty)?))+;)*) => {$(
         impl ser::$trait for Walk {

@@ -1,4 +1,5 @@
-//! Values as CBOR, with errors as text for people.
+//! Encodes and decodes serde values as CBOR, with human-readable error messages. The strict functions reject
+//! values that would lose information.
 
 use alloc::format;
 use alloc::string::String;
@@ -10,18 +11,19 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use super::ambiguity::is_ambiguous;
 
-/// Values of up to this many bytes are decoded without allocating a buffer.
+/// Inputs of up to this number of bytes are decoded with a scratch buffer on the stack, without an allocation.
 const SHORT: usize = 256;
 
-/// The most bytes of that buffer. Only types that ask for a borrowed string, such as a URL, must fit into it.
+/// The maximum size of the decoder's scratch buffer, in bytes. Only strings that a type deserializes as a
+/// borrowed `&str`, such as a URL, must fit into this buffer.
 const MAX_BUFFER: usize = 1 << 20;
 
 /// Appends `value` to `out` as CBOR.
 ///
 /// # Errors
 ///
-/// The value has a `Some(None)` or a `Some(())`, which CBOR cannot tell from `None`, or its `Serialize` has
-/// failed. `out` is then unchanged.
+/// The value contains a `Some(None)` or a `Some(())`, which CBOR cannot distinguish from `None`, or its
+/// `Serialize` implementation has failed. `out` is then unchanged.
 pub fn encode<T: Serialize>(value: &T, out: &mut Vec<u8>) -> Result<(), String> {
     if is_ambiguous(value) {
         return Err("it has a Some(None) or a Some(()), which would come back as None; use an enum".into());
@@ -29,7 +31,7 @@ pub fn encode<T: Serialize>(value: &T, out: &mut Vec<u8>) -> Result<(), String> 
     encode_leniently(value, out)
 }
 
-/// Like [`encode`], but lets `Some(None)` become `None`.
+/// Like [`encode`], but accepts `Some(None)`, which will be decoded as `None`.
 pub(super) fn encode_leniently<T: Serialize>(value: &T, out: &mut Vec<u8>) -> Result<(), String> {
     let start = out.len();
     ciborium::into_writer(value, &mut *out).map_err(|error| {
@@ -41,15 +43,15 @@ pub(super) fn encode_leniently<T: Serialize>(value: &T, out: &mut Vec<u8>) -> Re
     })
 }
 
-/// Decodes one CBOR value that fills `bytes`.
+/// Decodes `bytes` as exactly one CBOR value.
 ///
-/// Serde skips unknown fields by default. This function refuses them, because an old build that skips a
-/// new field of a command would do something else than the other nodes. It cannot see into types with
-/// `#[serde(flatten)]`, `tag` or `untagged`: give those `#[serde(deny_unknown_fields)]`.
+/// Serde skips unknown fields by default. This function rejects them, because an old build that skipped a new
+/// field of a command would apply the command differently from the other nodes. The check cannot see into types
+/// with `#[serde(flatten)]`, `tag` or `untagged`, so give those types `#[serde(deny_unknown_fields)]`.
 ///
 /// # Errors
 ///
-/// Says why the bytes are not a `T` of this build.
+/// Returns a message that explains why the bytes are not a valid `T` for this build.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     decode_leniently(bytes).map(|Strict(value)| value)
 }
@@ -71,7 +73,7 @@ pub(super) fn decode_leniently<T: DeserializeOwned>(mut bytes: &[u8]) -> Result<
     }
 }
 
-/// A value that had no unknown field, at any depth.
+/// A wrapper whose deserialization fails if the value has an unknown field at any depth.
 struct Strict<T>(T);
 
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for Strict<T> {

@@ -1,8 +1,9 @@
-//! A replicated state with typed commands: write a [`Model`], and serde does the rest.
+//! A replicated state with typed commands. The application implements [`Model`], and this module handles all
+//! serialization through serde.
 //!
-//! A [`StateMachine`] takes commands as bytes and writes its own snapshots. That suits a large state, but
-//! most programs have an ordinary Rust value and an enum of commands. [`Typed`] turns such a [`Model`] into
-//! a state machine. Commands, queries, replies and snapshots are all encoded as CBOR.
+//! A [`StateMachine`] takes commands as bytes and writes its own snapshots. That suits a large state, but most
+//! programs have an ordinary Rust value and an enum of commands. [`Typed`] turns such a [`Model`] into a state
+//! machine. Commands, queries, replies and snapshots are all encoded as CBOR.
 //!
 //! ```
 //! use quorate_core::node::testing::Cluster;
@@ -33,22 +34,25 @@
 //!
 //! # Changing the types
 //!
-//! The log keeps commands, and a restart applies them again. So every later build must decode every command
-//! that was ever written, and do the same with it. Never rename or remove a variant or a field of a command.
-//! You may add variants, and fields with `#[serde(default)]`.
+//! The log stores commands, and a restart applies them again. Every later build must therefore decode every
+//! command that was ever written, and apply it with the same effect. Never rename or remove a variant or a
+//! field of a command. You may add variants, and fields with `#[serde(default)]`.
 //!
-//! A node that meets a command with an unknown variant or field halts before that command, and says that it
-//! needs a newer build. Skipping the command would make its state differ from the others' for ever. To
-//! upgrade one node at a time without that halt, give the new command a [level](Model::level).
+//! A node that encounters a command with an unknown variant or field halts before applying it, and reports that
+//! it needs a newer build. Skipping the command would make its state diverge from the other nodes permanently.
+//! To upgrade one node at a time without such a halt, give the new command a [feature level](Model::level).
 //!
-//! The same holds for the state: a build loads no snapshot with a field that it does not know. So never remove
-//! a field of the state. Give a new one `#[serde(default, skip_serializing_if = "…")]`, so that old builds can
-//! load snapshots until the field is first used.
+//! The same applies to the state: a build refuses to load a snapshot with a field that it does not know. Never
+//! remove a field of the state. Give a new field `#[serde(default, skip_serializing_if = "…")]`, so that old
+//! builds can load snapshots until the field is first used.
 //!
 //! # The files
 //!
-//! `cbor.rs` encodes and decodes values, and `snapshot.rs` whole states. `ambiguity.rs` finds the values that
-//! CBOR would change.
+//! * `mod.rs` has the `Model` trait and the `Typed` adapter.
+//! * `cbor.rs` encodes and decodes values.
+//! * `snapshot.rs` encodes and decodes whole states.
+//! * `ambiguity.rs` detects values that would not survive a round trip through CBOR.
+//! * `tests.rs` has the tests, and a small key-value model that other tests use too.
 
 mod ambiguity;
 mod cbor;
@@ -76,80 +80,86 @@ use crate::time::Millis;
 
 /// A state that a cluster replicates, with the types of its commands, queries and replies.
 ///
-/// [`Default`] is the state of a new cluster. For a snapshot, the node clones the state between two steps
-/// and serializes the clone on another thread. Heartbeats wait for that clone, so keep large parts behind
-/// an `Arc` or in a persistent collection. Beyond some hundred megabytes, implement [`StateMachine`]
-/// instead, which writes a snapshot in chunks.
+/// The [`Default`] value is the state of a new cluster. To take a snapshot, the node clones the state on its
+/// own thread, and serializes the clone on another thread. Heartbeats are delayed during the clone, so keep
+/// large parts behind an `Arc` or in a persistent collection. For a state of more than a few hundred megabytes,
+/// implement [`StateMachine`] instead, which writes a snapshot in chunks.
 ///
 /// # The rules
 ///
-/// * **Be deterministic.** The same commands must lead to the same state and the same replies on every
-///   node. Read no clock: [`Context`] has the time. Draw no random numbers: put them into the command. Let
-///   nothing depend on the order of a `HashMap` or `HashSet`, and put neither into a reply.
-/// * **Do not panic.** The command is in the log by then, so it would end every node, and again at each
-///   restart. Return an error as the reply.
-/// * **Use no `Some(None)` and no `Some(())`.** CBOR cannot tell them from `None`, so use an enum or a `bool`.
-///   Such a command or reply makes its call fail, and such a state ends the node at its next snapshot.
+/// * **Be deterministic.** The same commands must lead to the same state and the same replies on every node. Do
+///   not read a clock: [`Context`] has the time. Do not generate random numbers: put them into the command. Do
+///   not depend on the iteration order of a `HashMap` or `HashSet`, and do not put either into a reply.
+/// * **Do not panic.** The command is already in the log, so a panic would crash every node, and crash it again
+///   at each restart. Return an error as the reply instead.
+/// * **Do not use `Some(None)` or `Some(())`.** CBOR cannot distinguish them from `None`, so use an enum or a
+///   `bool`. In a command or a reply, such a value makes the call fail. In the state, it crashes the node at
+///   its next snapshot.
 pub trait Model: Default + Clone + Serialize + DeserializeOwned + Send + 'static {
-    /// What changes the state. Commands are written to the log.
+    /// The type of the requests that change the state. Commands are written to the log.
     type Command: Serialize + DeserializeOwned + Send;
-    /// What reads the state. Queries are not written to the log.
+    /// The type of the requests that only read the state. Queries are not written to the log.
     type Query: Serialize + DeserializeOwned;
     /// The result of a command or a query.
     type Reply: Serialize + DeserializeOwned;
 
-    /// The highest [level](Self::level) among the commands of this build.
+    /// The highest [feature level](Self::level) of any command that this build supports.
     const LEVEL: u64 = 0;
 
     /// Applies a committed command. Every node calls this, with the same commands in the same order.
     fn apply(&mut self, context: Context, command: Self::Command) -> Self::Reply;
 
-    /// Answers a query. Only one node calls this.
+    /// Answers a read-only query. Each query runs on only one node.
     fn query(&self, context: Context, query: Self::Query) -> Self::Reply;
 
-    /// The first [`LEVEL`](Self::LEVEL) whose builds know `command`.
+    /// Returns the feature level that `command` requires: the lowest [`LEVEL`](Self::LEVEL) of a build that
+    /// supports it.
     ///
     /// For example, a release adds `Command::Rename`. It sets `LEVEL` to 1, and returns 1 for that command.
-    /// Callers then get [`CallError::NotUpgraded`] for it, until all members run the new build and the cluster
-    /// [was raised](crate::replica::Request::Raise). A new cluster begins at the level of its founders.
+    /// Callers then get [`CallError::NotUpgraded`] for the command, until all members run the new build and the
+    /// cluster [has been upgraded](crate::replica::Request::Raise). A new cluster starts at the level of its
+    /// founding members.
     fn level(command: &Self::Command) -> u64 {
         let _ = command;
         0
     }
 
-    /// When the state has to change without a command, such as at the end of a lease. Milliseconds of Unix
-    /// time, or `None` for never. This is called often, so it must be cheap.
+    /// Returns the next time at which the state must change without a command, for example when a lease
+    /// expires. The time is in Unix milliseconds, and `None` means never. This is called often, so it must be
+    /// cheap.
     fn next_deadline(&self) -> Option<Millis> {
         None
     }
 
-    /// Does all that is due at [`Context::unix_ms`]. Every node calls this at the same entry of the log, once
-    /// the [deadline](Self::next_deadline) has come.
+    /// Performs all time-based changes that are due at [`Context::unix_ms`]. Once the time from
+    /// [`next_deadline`](Self::next_deadline) has been reached, every node calls this at the same position in
+    /// the log.
     fn expire(&mut self, context: Context) {
         let _ = context;
     }
 
-    /// A hash of the state, by which a node that differs from the majority notices that and halts. This is
-    /// called after each step, so keep a running hash in the state. By default no node is compared.
+    /// Returns a hash of the state. Nodes compare their hashes, and a node whose state differs from the
+    /// majority halts. This is called after each batch of events, so maintain a running hash in the state. The
+    /// default returns a constant, so no divergence is detected.
     fn digest(&self) -> u128 {
         0
     }
 }
 
-/// A [`StateMachine`] whose commands, queries and replies are these types in CBOR.
+/// A [`StateMachine`] whose commands, queries and replies are the CBOR encodings of the associated types.
 ///
 /// The typed methods of the [test cluster](crate::node::testing::Cluster) and of `quorate-tokio` work with any
-/// such machine. [`Typed`] is one. Implement this trait yourself if your state writes its own snapshots, and
+/// such machine, including [`Typed`]. Implement this trait yourself if your state writes its own snapshots, and
 /// use [`decode`] and [`encode`] in its methods.
 pub trait TypedMachine: StateMachine {
-    /// See [`Model::Command`].
+    /// The type of the requests that change the state. See [`Model::Command`].
     type Command: Serialize + DeserializeOwned;
-    /// See [`Model::Query`].
+    /// The type of the requests that only read the state. See [`Model::Query`].
     type Query: Serialize + DeserializeOwned;
-    /// See [`Model::Reply`].
+    /// The result type of commands and queries. See [`Model::Reply`].
     type Reply: Serialize + DeserializeOwned;
 
-    /// See [`Model::level`].
+    /// Returns the feature level that `command` requires. See [`Model::level`].
     fn level(command: &Self::Command) -> u64 {
         let _ = command;
         0
@@ -175,7 +185,8 @@ pub fn encode_checked<T: Serialize + DeserializeOwned>(value: &T) -> Result<Byte
 ///
 /// # Errors
 ///
-/// [`CallError::UnreadableReply`] if the node's build has other types than this one.
+/// [`CallError::UnreadableReply`] if the node that answered runs a build with incompatible query or reply
+/// types.
 pub fn decode_reply<T: DeserializeOwned>(outcome: Outcome) -> Result<T, CallError> {
     let reply = match outcome {
         Outcome::Reply(reply) if !reply.is_empty() => reply,
@@ -187,11 +198,12 @@ pub fn decode_reply<T: DeserializeOwned>(outcome: Outcome) -> Result<T, CallErro
     cbor::decode_leniently(&reply).map_err(CallError::UnreadableReply)
 }
 
-/// A [`Model`] as a [`StateMachine`]. It dereferences to the model.
+/// An adapter that implements [`StateMachine`] for a [`Model`]. It dereferences to the model.
 pub struct Typed<M: Model> {
     model: M,
-    /// The command that [`understands`](StateMachine::understands) has just decoded, with the hash of its bytes.
-    /// It is applied next, and decoding is the largest part of a simple command's cost.
+    /// A cache of the command that [`understands`](StateMachine::understands) decoded last, keyed by the hash
+    /// of its bytes. That command is normally applied next, and decoding is most of the cost of a simple
+    /// command.
     decoded: Cell<Option<(u64, M::Command)>>,
 }
 
@@ -225,11 +237,11 @@ impl<M: Model> TypedMachine for Typed<M> {
     }
 }
 
-/// The format of a snapshot: this number and the model, as a CBOR array.
+/// The version of the snapshot format. A snapshot is a CBOR array of this number and the model.
 const SNAPSHOT_FORMAT: u32 = 1;
 
-// A command or query that cannot be decoded gets an empty reply, and so does a reply that cannot be encoded.
-// No CBOR value is empty, so `decode_reply` can tell.
+// If a command or query cannot be decoded, or its reply cannot be encoded, the reply is left empty. No CBOR
+// value is empty, so `decode_reply` recognizes this as an error.
 impl<M: Model> StateMachine for Typed<M> {
     type View = TypedView<M>;
     type Restorer = TypedRestorer<M>;

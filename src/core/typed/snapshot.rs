@@ -1,4 +1,4 @@
-//! A whole state as a snapshot: its CBOR, followed by 16 bytes of XXH3.
+//! Serializes a whole state as a snapshot: the state's CBOR encoding, followed by a 16-byte XXH3 checksum.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -11,37 +11,40 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::cbor;
 use crate::replica::RestoreError;
 
-/// Whether a state may lose something on its way through a snapshot.
+/// Selects whether saving and restoring a state may silently lose information.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rules {
-    /// An unknown field and a `Some(None)` are errors, because a node that lost them would differ from the others.
+    /// Unknown fields and `Some(None)` are errors, because a node that dropped them would diverge from the
+    /// other nodes.
     Strict,
-    /// Unknown fields are skipped, and `Some(None)` becomes `None`. Released builds treat an `App` so.
+    /// Unknown fields are skipped, and `Some(None)` becomes `None`. Released builds handle the state of an
+    /// `App` this way.
     Lenient,
 }
 
-/// Serializes a value at the first [`read`](Self::read), which happens outside the node's steps.
+/// Produces the bytes of a snapshot. The value is serialized lazily, in the first call of [`read`](Self::read),
+/// so that the work does not block the node's thread.
 #[derive(Debug)]
 pub struct Writer<T> {
     value: Option<T>,
     rules: Rules,
     bytes: Vec<u8>,
-    /// How many of the bytes were read.
+    /// The number of bytes that `read` has already returned.
     offset: usize,
 }
 
 impl<T: Serialize + DeserializeOwned> Writer<T> {
-    /// Keeps `value` until it is read.
+    /// Creates a writer for `value`, without serializing it yet.
     pub const fn new(value: T, rules: Rules) -> Self {
         Self { value: Some(value), rules, bytes: Vec::new(), offset: 0 }
     }
 
-    /// See [`View::read`](crate::replica::View::read).
+    /// Appends the next chunk of the snapshot to `out`. See [`View::read`](crate::replica::View::read).
     ///
     /// # Panics
     ///
-    /// If the value cannot be serialized, or cannot be read back. The node would otherwise replace its log by
-    /// a snapshot that it can never load, and notice the loss only at its next start.
+    /// If the value cannot be serialized, or cannot be deserialized again. The node would otherwise replace its
+    /// log with a snapshot that it can never load, and would notice the loss only at its next start.
     pub fn read(&mut self, target: usize, out: &mut Vec<u8>) -> bool {
         if let Some(value) = self.value.take() {
             let encoded = match self.rules {
@@ -67,7 +70,7 @@ impl<T: Serialize + DeserializeOwned> Writer<T> {
     }
 }
 
-/// Reads all that a [`Writer`] has written.
+/// Verifies and decodes the complete output of a [`Writer`].
 ///
 /// # Errors
 ///

@@ -1,4 +1,5 @@
-//! Tests of typed state machines, and the store that the tests of the test cluster use too.
+//! Tests of typed state machines. Also defines `Store`, a small key-value model that the tests of the test
+//! cluster use too.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +30,7 @@ pub(crate) fn append(key: &str, value: &str) -> Command {
 impl Model for Store {
     type Command = Command;
     type Query = String;
-    /// The value of the key.
+    /// Every command and query returns the current value of its key.
     type Reply = String;
 
     fn apply(&mut self, context: Context, command: Command) -> String {
@@ -47,7 +48,7 @@ impl Model for Store {
     }
 }
 
-/// The commands of a later build of the store.
+/// The command type of a hypothetical later build of `Store`, with a new field and a new variant.
 #[derive(Serialize, Deserialize)]
 enum Newer {
     Put { key: String, value: String, only_if_absent: bool },
@@ -67,7 +68,7 @@ fn an_old_build_halts_before_a_command_with_an_unknown_variant_or_field() {
 }
 
 #[test]
-fn a_value_that_cannot_be_read_back_is_refused_before_it_is_sent() {
+fn encode_checked_rejects_a_value_that_cannot_be_deserialized() {
     #[derive(Serialize, Deserialize)]
     struct Lossy {
         #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -86,7 +87,7 @@ fn a_value_that_cannot_be_read_back_is_refused_before_it_is_sent() {
 }
 
 #[test]
-fn a_some_that_would_come_back_as_none_is_refused_at_any_depth() {
+fn encode_rejects_a_nested_some_that_would_decode_as_none() {
     #[derive(Serialize, Deserialize)]
     struct Wrapper(Option<u8>);
     #[derive(Serialize, Deserialize)]
@@ -99,9 +100,10 @@ fn a_some_that_would_come_back_as_none_is_refused_at_any_depth() {
     assert!(encode_checked(&Some(())).is_err() && encode_checked(&Some([(), ()])).is_ok());
 }
 
-/// Otherwise a node that has halted at a newer command would skip it by the leader's snapshot.
+/// Without this check, a node that has halted at an unknown command could skip that command by installing the
+/// leader's snapshot.
 #[test]
-fn an_old_build_loads_no_snapshot_with_a_field_that_it_does_not_know() {
+fn old_build_rejects_a_snapshot_with_an_unknown_field() {
     #[derive(Serialize, Deserialize)]
     struct Old {
         count: u8,
@@ -121,7 +123,7 @@ fn an_old_build_loads_no_snapshot_with_a_field_that_it_does_not_know() {
 }
 
 #[test]
-fn apply_takes_its_own_command_and_not_the_last_that_was_understood() {
+fn apply_ignores_the_decode_cache_if_it_holds_a_different_command() {
     let (mut store, context) = (Typed::<Store>::empty(0), Context::at(1, 1));
     assert!(store.understands(&encode_checked(&put("k", "skipped")).unwrap()));
     store.apply(context, &encode_checked(&put("k", "applied")).unwrap(), &mut Vec::new());
@@ -129,7 +131,7 @@ fn apply_takes_its_own_command_and_not_the_last_that_was_understood() {
 }
 
 #[test]
-fn a_query_of_another_build_gets_an_error_and_halts_nothing() {
+fn undecodable_query_returns_an_error_and_does_not_halt_the_node() {
     let mut cluster = Cluster::<Typed<Store>>::of(1);
     let outcome = cluster.call(crate::clerk::Call::Read(encode_checked(&7).unwrap())).unwrap();
     assert!(matches!(decode_reply::<String>(outcome), Err(CallError::UnreadableReply(_))));
@@ -149,7 +151,7 @@ fn restored(bytes: &[u8]) -> Result<Store, RestoreError> {
 }
 
 #[test]
-fn a_snapshot_comes_back_from_chunks_of_any_length_and_damage_is_found() {
+fn snapshot_round_trips_for_any_chunk_size_and_corruption_is_detected() {
     let store = Store([("k".into(), "v".repeat(10_000))].into());
     for chunk in [0, 1, 4096, usize::MAX] {
         assert_eq!(restored(&snapshot_of(store.clone(), chunk)), Ok(store.clone()));
@@ -160,9 +162,9 @@ fn a_snapshot_comes_back_from_chunks_of_any_length_and_damage_is_found() {
     assert_eq!(restored(&[]), Err(RestoreError::Length));
 }
 
-/// Directories that were written with this format must open for ever.
+/// Pins the encoding: data directories that were written in this format must stay readable by all later builds.
 #[test]
-fn commands_and_snapshots_keep_their_bytes() {
+fn encoding_of_commands_and_snapshots_is_stable() {
     assert_eq!(encode_checked(&put("k", "a")).unwrap(), &b"\xa1\x63Put\xa2\x63key\x61k\x65value\x61a"[..]);
     let body = b"\x82\x01\xa1\x61k\x61a";
     let file = [&body[..], &xxhash_rust::xxh3::xxh3_128(body).to_le_bytes()].concat();
@@ -171,7 +173,7 @@ fn commands_and_snapshots_keep_their_bytes() {
 
 #[test]
 #[should_panic(expected = "does not survive serialization: missing field `items`. No snapshot was saved")]
-fn a_state_that_cannot_be_read_back_never_replaces_the_log() {
+fn taking_a_snapshot_panics_if_the_state_cannot_be_deserialized() {
     #[derive(Default, Clone, Serialize, Deserialize)]
     struct Lossy {
         #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -188,7 +190,7 @@ fn a_state_that_cannot_be_read_back_never_replaces_the_log() {
 }
 
 #[test]
-fn a_deadline_ends_a_lease_on_all_nodes_without_a_command() {
+fn next_deadline_expires_a_lease_on_all_nodes_without_a_command() {
     #[derive(Default, Clone, Serialize, Deserialize)]
     struct Lease(Option<Millis>);
     impl Model for Lease {

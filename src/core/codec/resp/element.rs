@@ -1,34 +1,39 @@
-//! An element of a reply. Replies of both protocol versions consist of these.
+//! Reads one RESP element: a line, a length-prefixed string, a null, or the header of an aggregate such as an
+//! array. Replies in both RESP2 and RESP3 are sequences of these elements.
 
 use super::reply::ReplyError;
 use super::request::parse_integer;
 
-/// Longest line of a reply: an error, a simple string, a number.
+/// The maximum length of a single-line element (an error, a simple string or a number), in bytes.
 const MAX_LINE: usize = 64 * 1024;
 
-/// The first element of some bytes. The elements of an aggregate follow it.
+/// A single RESP element. For an aggregate this is only the header, and the nested elements follow it in the
+/// input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Element<'a> {
-    /// `+ - : , # (`: kind and text.
+    /// A single-line element (`+ - : , # (`), with its type byte and its text.
     Line(u8, &'a [u8]),
-    /// `$ = !`: kind and text.
+    /// A length-prefixed string (`$ = !`), with its type byte and its content.
     Blob(u8, &'a [u8]),
-    /// `_`, and the old `$-1` and `*-1`.
+    /// A null: `_` in RESP3, or `$-1` and `*-1` in RESP2.
     Null,
-    /// `* ~ > % |`: kind, and how many elements follow (two for each pair of a map).
+    /// The header of an aggregate (`* ~ > % |`), with its type byte and the number of nested elements that
+    /// follow. Each pair of a map counts as two elements.
     Aggregate(u8, usize),
 }
 
-/// What [`read`] found.
+/// The result of [`read`]: a complete element, or a request for more input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Read<'a> {
-    /// An element, and its length in bytes.
+    /// A complete element, and its encoded length in bytes.
     Whole(Element<'a>, usize),
-    /// At least so many bytes are needed (or one more than there are, if that is not known).
+    /// The element is incomplete, and needs at least this number of bytes in total. If its length is not known
+    /// yet, the number is one more than the bytes available.
     Needs(usize),
 }
 
-/// Reads the element at the start of `bytes`; blobs of more than `max_blob` bytes are an error.
+/// Reads the element at the start of `bytes`. A length-prefixed string of more than `max_blob` bytes is an
+/// error.
 pub(super) fn read(bytes: &[u8], max_blob: usize) -> Result<Read<'_>, ReplyError> {
     let more = Ok(Read::Needs(bytes.len().saturating_add(1)));
     let Some((&kind, rest)) = bytes.split_first() else { return more };

@@ -1,15 +1,16 @@
-//! Inline commands: a line of words, quoted as in redis-cli and in Redis's configuration file.
+//! Splits an inline command, such as `SET key "a b"`, into its arguments. The quoting rules are those of
+//! redis-cli and of Redis's configuration file.
 
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-/// Splits a line (without its line break) into words and appends them to `argv`. Returns `false`
-/// if a quote is not closed.
+/// Splits `line` (without its line break) into arguments, and appends them to `argv`. Returns `false` if the
+/// quotes are unbalanced.
 ///
-/// Double quotes support `\n \r \t \b \a \xHH` and escaped characters, single quotes only `\'`. A
-/// closing quote must be followed by white space or the end of the line. Words without quotes share
-/// the memory of the line.
+/// Double quotes support the escapes `\n \r \t \b \a \xHH`, and a backslash before any other character. Single
+/// quotes support only `\'`. A closing quote must be followed by white space or the end of the line. Unquoted
+/// arguments are slices of `line`, not copies.
 pub fn split_inline(line: &Bytes, argv: &mut Vec<Bytes>) -> bool {
     let mut at = 0;
     loop {
@@ -29,17 +30,20 @@ pub fn split_inline(line: &Bytes, argv: &mut Vec<Bytes>) -> bool {
     }
 }
 
-/// The space of C's `isspace`, and NUL, at which Redis stops reading a line.
+/// Returns whether `byte` is white space as defined by C's `isspace`, or NUL, at which Redis stops reading a
+/// line.
 fn is_space(byte: &u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\n' | b'\r' | 0x0b | 0x0c | 0)
 }
 
-/// What ends a word that has begun outside of quotes: not all space does.
+/// Returns whether `byte` ends an unquoted argument. As in Redis, vertical tab and form feed do not, although
+/// they are white space.
 fn ends_word(byte: &u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\n' | b'\r' | 0)
 }
 
-/// One word from `start`, and where it ends.
+/// Parses the argument that begins at `start`. Returns it with the offset just past its end, or `None` if its
+/// quotes are unbalanced.
 fn word(line: &Bytes, start: usize) -> Option<(Bytes, usize)> {
     let mut at = start;
     while line.get(at).is_some_and(|b| !ends_word(b) && !matches!(b, b'"' | b'\'')) {
@@ -69,7 +73,8 @@ fn word(line: &Bytes, start: usize) -> Option<(Bytes, usize)> {
     Some((unquoted.into(), at))
 }
 
-/// The inside of quotes from `at`; where it ends, behind the closing quote.
+/// Unescapes the quoted text that begins at `at`, and appends it to `out`. Returns the offset just past the
+/// closing quote, or `None` if the quote is not closed.
 fn quoted(line: &[u8], mut at: usize, quote: u8, out: &mut Vec<u8>) -> Option<usize> {
     loop {
         let byte = *line.get(at)?;
@@ -127,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn words_are_split_as_redis_splits_them() {
+    fn inline_command_is_split_into_arguments_as_in_redis() {
         let cases: [(&[u8], &[&[u8]]); 11] = [
             (b"", &[]),
             (b"  \t ", &[]),

@@ -1,15 +1,27 @@
-//! RESP, the protocol of Redis clients. The gateway parses requests and writes replies. The clerk
-//! and the tests write requests and parse replies.
+//! Parses and writes RESP, the protocol of Redis clients. The gateway (the server side) parses requests and
+//! writes replies. The clerk (the client side) and the tests write requests and parse replies.
 //!
 //! # Why not `redis-protocol`
 //!
-//! The crate `redis-protocol` 6.0 parses *replies*. Inline commands (`PING\r\n`) are an error, and
-//! requests that Redis refuses, such as arrays of integers, are accepted. It has no limits:
-//! `*9999999999` and `$536870913` wait for more input. Its errors are not those of Redis, such as
-//! `Protocol error: invalid multibulk length`, which clients look for. It parses an incomplete
-//! request again from its start after every read: 10 MB of 1 KiB arguments in reads of 16 KiB take
-//! 105 ms, and 7 ms in one piece. And 200,000 nested arrays (800 KB) overflow the stack and abort
-//! the process. The grammar is small, so it is implemented here.
+//! The crate `redis-protocol` 6.0 is designed to parse *replies*, and does not suit a server:
+//!
+//! * It rejects inline commands (`PING\r\n`), and accepts requests that Redis refuses, such as arrays of
+//!   integers.
+//! * It has no limits: `*9999999999` and `$536870913` make it wait for more input.
+//! * Its errors differ from those of Redis, such as `Protocol error: invalid multibulk length`, which clients
+//!   look for.
+//! * It parses an incomplete request again from the start after every read. 10 MB of 1 KiB arguments take 105
+//!   ms in reads of 16 KiB, but 7 ms in a single read.
+//! * 200,000 nested arrays (800 KB) overflow the stack and abort the process.
+//!
+//! The grammar is small, so it is implemented here.
+//!
+//! # The files
+//!
+//! * `request.rs` parses requests, and `inline.rs` splits inline commands into arguments.
+//! * `reply.rs` parses replies into a `Value`, and `value.rs` converts Rust types into a `Value`.
+//! * `element.rs` reads a single RESP element, for `reply.rs` and `resp2.rs`.
+//! * `write.rs` writes RESP3 elements, and `resp2.rs` converts RESP3 replies to RESP2.
 
 mod element;
 mod inline;

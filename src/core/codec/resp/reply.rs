@@ -1,4 +1,5 @@
-//! Parses replies, for the clerk, the command line and the tests.
+//! Parses RESP2 and RESP3 replies into `Value` trees. Used by the clerk (the retrying client), the command line
+//! and the tests.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -10,43 +11,43 @@ use smallvec::SmallVec;
 use super::element::{Element, Read, read};
 use crate::codec::input::Input;
 
-/// Deepest nesting of a reply.
+/// The maximum nesting depth of a reply.
 const MAX_DEPTH: usize = 32;
 
-/// A reply of either protocol version.
+/// A parsed RESP2 or RESP3 reply.
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub enum Value {
-    /// `_`, `$-1`, `*-1`.
+    /// A null: `_` in RESP3, or `$-1` and `*-1` in RESP2.
     Null,
-    /// `+`.
+    /// A simple string (`+`).
     Simple(Bytes),
-    /// `-` or `!`: the code and the text.
+    /// A simple error (`-`) or a bulk error (`!`). Holds the error code followed by the message.
     Error(Bytes),
-    /// `:`.
+    /// An integer (`:`).
     Integer(i64),
-    /// `$`.
+    /// A bulk string (`$`).
     Bulk(Bytes),
-    /// `*`.
+    /// An array (`*`).
     Array(Vec<Value>),
-    /// `%`, in the order of the reply.
+    /// A map (`%`), with its pairs in the order in which they were received.
     Map(Vec<(Value, Value)>),
-    /// `~`, in the order of the reply.
+    /// A set (`~`), with its members in the order in which they were received.
     Set(Vec<Value>),
-    /// `>`: a message that is not a reply to a request.
+    /// A push message (`>`), which the server sends on its own and not in reply to a request.
     Push(Vec<Value>),
-    /// `#`.
+    /// A boolean (`#`).
     Boolean(bool),
-    /// `,`.
+    /// A floating-point number (`,`).
     Double(f64),
-    /// `(`: its digits.
+    /// A big number (`(`), as its decimal digits.
     BigNumber(Bytes),
-    /// `=`: a format of three letters and the text.
+    /// A verbatim string (`=`): its three-letter format, such as `txt`, and its text.
     Verbatim(Bytes, Bytes),
 }
 
 impl Value {
-    /// Parses a whole reply. Its strings share the memory of `bytes`.
+    /// Parses one complete reply. The strings in the result are slices of `bytes`, not copies.
     ///
     /// # Errors
     ///
@@ -57,7 +58,7 @@ impl Value {
         if at == bytes.len() { Ok(value) } else { Err(ReplyError::Malformed) }
     }
 
-    /// The text of a simple, bulk or verbatim string.
+    /// Returns the text of a simple, bulk or verbatim string, or `None` for any other type.
     pub fn text(&self) -> Option<&Bytes> {
         match self {
             Self::Simple(text) | Self::Bulk(text) | Self::Verbatim(_, text) => Some(text),
@@ -65,7 +66,8 @@ impl Value {
         }
     }
 
-    /// The first word of an error, such as `ERR`, `MOVED` or `UNDETERMINED`.
+    /// Returns the first word of an error reply, such as `ERR`, `MOVED` or `UNDETERMINED`. Returns `None` if
+    /// this value is not an error.
     pub fn error_code(&self) -> Option<&[u8]> {
         match self {
             Self::Error(text) => text.split(|&b| b == b' ').next(),
@@ -78,9 +80,9 @@ impl Value {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ReplyError {
-    /// No kind of element starts with this byte.
+    /// An element starts with this byte, which is not a RESP type byte.
     Kind(u8),
-    /// A length, a number or a line break is wrong, or the reply is too short or too long.
+    /// A length, a number or a line break is invalid, or the input is shorter or longer than one reply.
     Malformed,
     /// A line, a string or a count exceeds its limit.
     TooLong,
@@ -101,14 +103,14 @@ impl fmt::Display for ReplyError {
 
 impl core::error::Error for ReplyError {}
 
-/// Splits the input of a connection into replies. It reads each element twice, however the input is
-/// divided: once to find the end of the reply, and once to build its value.
+/// An incremental parser that splits the input of a connection into replies. However the input is split across
+/// reads, each element is parsed only twice: once to find the end of the reply, and once to build its value.
 #[derive(Debug)]
 pub struct ReplyParser {
     max_reply: usize,
-    /// Bytes of the current reply that hold whole elements.
+    /// The number of bytes of the current reply that have already been scanned as complete elements.
     scanned: usize,
-    /// For each aggregate that is open, how many elements are still to come.
+    /// The number of elements still missing from each unfinished aggregate, outermost first.
     open: SmallVec<[usize; 8]>,
     needed: usize,
     failed: Option<ReplyError>,
@@ -120,13 +122,13 @@ impl ReplyParser {
         Self { max_reply, scanned: 0, open: SmallVec::new(), needed: 0, failed: None }
     }
 
-    /// How many bytes the next step needs, or 0 if that is unknown.
+    /// Returns how many bytes of input the parser needs before it can make progress, or 0 if that is unknown.
     pub fn needed(&self) -> usize {
         self.needed
     }
 
-    /// Returns the next complete reply, or `None` if more input is needed. Its strings share the
-    /// memory of the input. After an error, the connection must be closed.
+    /// Returns the next complete reply, or `None` if more input is needed. The reply's strings are slices of
+    /// the input buffer. After an error, the connection must be closed.
     pub fn next_reply(&mut self, input: &mut Input) -> Result<Option<Value>, ReplyError> {
         if let Some(error) = self.failed {
             return Err(error);
@@ -148,7 +150,8 @@ impl ReplyParser {
         Value::parse(&bytes).map(Some)
     }
 
-    /// Steps over one element; `true` when it was the reply's last. `needed` is not 0 when it is not whole.
+    /// Scans the next element of the current reply, and returns whether it completes the reply. If the element
+    /// has not fully arrived, sets `needed` and returns `false`.
     fn scan_element(&mut self, waiting: &[u8]) -> Result<bool, ReplyError> {
         let rest = waiting.get(self.scanned..).unwrap_or_default();
         self.needed = 0;
@@ -167,7 +170,8 @@ impl ReplyParser {
             return Err(ReplyError::TooLong);
         }
         let inside = match element {
-            // The element that an attribute describes comes behind it, in its place.
+            // An attribute (`|`) is followed by the element that it annotates. Count that element as part of
+            // the attribute, so that both together fill one position in the parent.
             Element::Aggregate(b'|', count) => count.checked_add(1).ok_or(ReplyError::TooLong)?,
             Element::Aggregate(_, count) => count,
             _ => 0,
@@ -190,7 +194,7 @@ impl ReplyParser {
     }
 }
 
-/// Builds the value at `at`, which moves behind it. `bytes` hold whole elements only.
+/// Builds the value that starts at offset `at`, and advances `at` past it. An incomplete element is an error.
 fn build(bytes: &Bytes, at: &mut usize, depth: usize) -> Result<Value, ReplyError> {
     if depth > MAX_DEPTH {
         return Err(ReplyError::TooDeep);
@@ -208,7 +212,8 @@ fn build(bytes: &Bytes, at: &mut usize, depth: usize) -> Result<Value, ReplyErro
         Element::Blob(b'!', text) => Value::Error(bytes.slice_ref(text)),
         Element::Blob(_, text) => Value::Bulk(bytes.slice_ref(text)),
         Element::Aggregate(kind, count) => {
-            // Every element takes at least three bytes, so a count alone allocates nothing.
+            // Every element takes at least three bytes. Capping the capacity by the remaining input keeps a
+            // bogus count from causing a huge allocation.
             let mut elements = Vec::with_capacity(count.min(rest.len() / 3));
             for _ in 0..count {
                 elements.push(build(bytes, at, depth + 1)?);
@@ -283,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn every_type_is_read_in_any_division() {
+    fn every_reply_type_is_parsed_for_any_read_size() {
         let stream = b"+OK\r\n-ERR no\r\n:-5\r\n$3\r\na\rb\r\n$-1\r\n*-1\r\n_\r\n#t\r\n,1.5\r\n,inf\r\n(123\r\n=5\r\ntxt:a\r\n!5\r\nERR x\r\n\
             *2\r\n*0\r\n%1\r\n$1\r\nk\r\n~1\r\n:1\r\n>1\r\n+m\r\n*2\r\n|1\r\n+ttl\r\n:3\r\n:7\r\n:8\r\n*0\r\n";
         let text = |s: &'static str| Bytes::from_static(s.as_bytes());
@@ -316,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn depth_and_length_are_limited() {
+    fn reply_that_exceeds_the_depth_or_length_limit_is_rejected() {
         let deep = |n: usize| {
             let mut bytes = b"*1\r\n".repeat(n);
             bytes.extend_from_slice(b":1\r\n");
@@ -339,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn arbitrary_bytes_do_not_panic_and_any_division_gives_the_same() {
+    fn random_input_never_panics_and_parses_the_same_for_any_read_size() {
         const ALPHABET: &[u8] = b"+-:$*%~>|_#,(=!0123t\r\n\r\n\r\n";
         for seed in 0..2000 {
             let mut rng = Rng::new(seed);

@@ -1,4 +1,5 @@
-//! Parses requests: arrays of bulk strings, and inline commands.
+//! Parses client requests: RESP arrays of bulk strings, and inline commands. The parser is incremental,
+//! enforces size limits, and reports errors with the same texts as Redis.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -8,17 +9,17 @@ use bytes::{Buf, Bytes};
 use super::inline::split_inline;
 use crate::codec::input::Input;
 
-/// Arrays of so many arguments are a few.
+/// The maximum number of arguments of a request that the fast path (`whole_array`) handles.
 const FEW: usize = 8;
 
-/// The limits of a request.
+/// The size limits that the parser enforces on each request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RequestLimits {
-    /// The longest inline command, and the longest line with a length, in bytes (Redis: 64 KiB).
+    /// The maximum length of an inline command, and of a `*` or `$` length line, in bytes (Redis: 64 KiB).
     pub line: usize,
-    /// The highest number of arguments (Redis up to 6.2: 1,024 × 1,024).
+    /// The maximum number of arguments (Redis up to 6.2: 1,024 × 1,024).
     pub arguments: usize,
-    /// The most bytes of all arguments together (Redis: 512 MiB for each argument).
+    /// The maximum total size of all arguments, in bytes (Redis: 512 MiB for each argument).
     pub bytes: usize,
 }
 
@@ -28,7 +29,7 @@ impl Default for RequestLimits {
     }
 }
 
-/// Why a request is invalid. `Display` gives the text of Redis, without `ERR`.
+/// The reason why a request is invalid. `Display` gives the same message as Redis, without the `ERR` prefix.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ProtocolError {
@@ -38,15 +39,16 @@ pub enum ProtocolError {
     BulkLength,
     /// An argument starts with this byte instead of `$`.
     ExpectedDollar(u8),
-    /// An inline command exceeds its limit.
+    /// An inline command exceeds the maximum line length.
     TooBigInline,
-    /// The line after `*` exceeds its limit.
+    /// The line that starts with `*` exceeds the maximum line length.
     TooBigMultibulkCount,
-    /// The line after `$` exceeds its limit.
+    /// The line that starts with `$` exceeds the maximum line length.
     TooBigBulkCount,
     /// A quote in an inline command is not closed.
     UnbalancedQuotes,
-    /// All arguments together exceed their limit. Redis closes the connection without an error.
+    /// The total size of the arguments exceeds the limit. In this case Redis closes the connection without
+    /// sending an error.
     TooBigRequest,
 }
 
@@ -58,7 +60,7 @@ impl fmt::Display for ProtocolError {
             Self::BulkLength => f.write_str("invalid bulk length"),
             Self::ExpectedDollar(b'\r' | b'\n') => f.write_str("expected '$', got ' '"),
             Self::ExpectedDollar(got @ b' '..=b'~') => write!(f, "expected '$', got '{}'", char::from(*got)),
-            // Redis sends the byte itself; an error's text stays readable here.
+            // Redis echoes the raw byte. Escape it instead, so that the error message stays printable.
             Self::ExpectedDollar(got) => write!(f, "expected '$', got '{}'", got.escape_ascii()),
             Self::TooBigInline => f.write_str("too big inline request"),
             Self::TooBigMultibulkCount => f.write_str("too big mbulk count string"),
@@ -71,18 +73,18 @@ impl fmt::Display for ProtocolError {
 
 impl core::error::Error for ProtocolError {}
 
-/// Splits the input of a connection into requests. It reads each byte once, however the input is
-/// divided.
+/// An incremental parser that splits the input of a connection into requests. It remembers its position between
+/// calls, so a request that arrives in many reads is not parsed again from the start.
 #[derive(Debug)]
 pub struct RequestParser {
     limits: RequestLimits,
-    /// Arguments still to come of an array; 0 between requests.
+    /// The number of arguments still missing from the current array, or 0 between requests.
     arguments_left: usize,
-    /// The length of the argument that comes next, once it is read.
+    /// The length of the next argument, if its `$` line has already been parsed.
     bulk: Option<usize>,
-    /// Bytes of the current request's arguments.
+    /// The total announced size of the current request's arguments so far, in bytes.
     bytes: usize,
-    /// Waiting bytes that hold no line break.
+    /// The number of bytes of the current line that have already been searched for a line break.
     scanned: usize,
     failed: Option<ProtocolError>,
 }
@@ -93,17 +95,17 @@ impl RequestParser {
         Self { limits, arguments_left: 0, bulk: None, bytes: 0, scanned: 0, failed: None }
     }
 
-    /// Changes the limits for what is parsed from now on.
+    /// Replaces the limits. The new limits apply to all input that has not been parsed yet.
     #[doc(hidden)]
     pub fn limit(&mut self, limits: RequestLimits) {
         self.limits = limits;
     }
 
-    /// Parses the next request into `arguments`. Returns `true` once it is complete; clear
-    /// `arguments` before the next call. Returns `false` if more input is needed; `arguments` must
-    /// then stay as it is. Empty requests are skipped.
+    /// Parses the next request into `arguments`. Returns `true` once the request is complete, and the caller
+    /// must then clear `arguments` before the next call. Returns `false` if more input is needed, and the
+    /// caller must then leave `arguments` unchanged. Empty requests are skipped.
     ///
-    /// Arguments share the memory of the input. After an error, the connection must be closed.
+    /// The arguments are slices of the input buffer, not copies. After an error, the connection must be closed.
     /// Every later call returns the same error.
     pub fn parse(&mut self, input: &mut Input, arguments: &mut Vec<Bytes>) -> Result<bool, ProtocolError> {
         if let Some(error) = self.failed {
@@ -130,39 +132,43 @@ impl RequestParser {
         result
     }
 
-    /// Whether a request has arrived in part.
+    /// Returns whether part of a request has arrived that has not been returned as a complete request yet.
     pub fn is_midway(&self, input: &Input) -> bool {
         self.arguments_left > 0 || !input.filled().is_empty()
     }
 
-    /// The bytes of the arguments that were taken from an incomplete array.
+    /// Returns the total size in bytes of the arguments that have already been parsed from an incomplete array.
     #[doc(hidden)]
     pub fn taken(&self) -> usize {
         if self.is_in_array() { self.bytes.saturating_sub(self.bulk.unwrap_or(0)) } else { 0 }
     }
 
-    /// Whether it has failed at bytes that are no request, however long one may be.
+    /// Returns whether parsing has failed because the input is malformed, as opposed to a well-formed request
+    /// that merely exceeds a size limit.
     #[doc(hidden)]
     pub fn has_found_garbage(&self, input: &Input) -> bool {
         use ProtocolError::{BulkLength, MultibulkLength, TooBigRequest};
-        // The input begins with the line that has failed.
+        // After an error, the input still starts with the offending line. A digit after its type byte means
+        // that the length was merely too large.
         let is_number = input.filled().get(1).is_some_and(u8::is_ascii_digit);
         self.failed
             .is_some_and(|it| !(is_number && matches!(it, BulkLength | MultibulkLength | TooBigRequest)))
     }
 
-    /// Whether an array has arrived in part.
+    /// Returns whether the parser is in the middle of an array, with some arguments still missing.
     pub fn is_in_array(&self) -> bool {
         self.arguments_left > 0
     }
 
-    /// How many bytes the next step needs, or 0 if that is unknown.
+    /// Returns how many bytes of input the current argument needs, including its CRLF, or 0 if its length is
+    /// not known yet.
     pub fn needed(&self) -> usize {
         self.bulk.map_or(0, |length| length.saturating_add(2))
     }
 
-    /// How long the input has to be for the next step, if that is known before the input is parsed: the
-    /// lengths of a request stand before its arguments. Otherwise 0.
+    /// Returns how many bytes `input` must hold before parsing can make progress, or 0 if that is unknown.
+    /// Unlike `needed`, this also peeks at the length lines of a request that has not been parsed yet, so that
+    /// the caller can size the buffer early.
     #[doc(hidden)]
     pub fn needed_of(&self, input: &Input) -> usize {
         match self.needed() {
@@ -171,7 +177,8 @@ impl RequestParser {
         }
     }
 
-    /// Where the first argument ends that is not there yet, if the waiting request begins with a few others.
+    /// Returns the offset at which the first incomplete argument of the buffered request will end. Looks only
+    /// at the first `FEW` arguments, and returns `None` if these are all complete or cannot be parsed.
     fn first_incomplete(&self, waiting: &[u8]) -> Option<usize> {
         let (count, mut at) =
             waiting.first().filter(|&&first| first == b'*').and_then(|_| short_length(waiting))?;
@@ -185,8 +192,8 @@ impl RequestParser {
         None
     }
 
-    /// Takes an array of a few arguments that waits whole and whose lengths are short lines, as nearly all are; `false`, and
-    /// nothing is taken, for every other.
+    /// Fast path for nearly all requests: parses an array that is completely buffered, has at most `FEW`
+    /// arguments, and has only short length lines. For any other input, returns `false` and consumes nothing.
     fn whole_array(&mut self, input: &mut Input, arguments: &mut Vec<Bytes>) -> bool {
         let mut spans = [(0, 0); FEW];
         let Some((count, end)) = self.few_bulks(input.filled(), &mut spans) else { return false };
@@ -196,14 +203,15 @@ impl RequestParser {
         self.scanned = 0;
         let mut taken = input.take(end);
         arguments.extend(before.iter().map(|&(start, length)| taken.slice(start..start + length)));
-        // The last takes over what the others share with it.
+        // Reuse `taken` itself for the last argument, which saves one reference count update.
         taken.advance(*start);
         taken.truncate(*length);
         arguments.push(taken);
         true
     }
 
-    /// Where the arguments of such an array are: how many, and the array's end.
+    /// Locates the arguments for `whole_array`, and stores the offset and length of each in `spans`. Returns
+    /// the number of arguments and the offset of the array's end, or `None` if the fast path does not apply.
     fn few_bulks(&self, waiting: &[u8], spans: &mut [(usize, usize); FEW]) -> Option<(usize, usize)> {
         let (count, mut at) = short_length(waiting)?;
         let mut bytes = 0;
@@ -218,7 +226,7 @@ impl RequestParser {
             .then_some((count, at))
     }
 
-    /// The line of a `*`.
+    /// Parses the `*<count>` line that starts an array. Returns `false` if the line is incomplete.
     fn multibulk(&mut self, input: &mut Input) -> Result<bool, ProtocolError> {
         if let Some((count, end)) = short_length(input.filled())
             && count <= self.limits.arguments
@@ -248,7 +256,8 @@ impl RequestParser {
         Ok(true)
     }
 
-    /// The arguments of an array: all that are whole are taken at once and then divided.
+    /// Parses the arguments of the current array, and returns whether the array is complete. All complete
+    /// arguments are taken from the input as one buffer, which is then sliced.
     fn bulks(&mut self, input: &mut Input, arguments: &mut Vec<Bytes>) -> Result<bool, ProtocolError> {
         let mut spans: smallvec::SmallVec<[(usize, usize); 16]> = smallvec::SmallVec::new();
         let mut at = 0;
@@ -283,7 +292,8 @@ impl RequestParser {
         Ok(true)
     }
 
-    /// The line of a `$` at `at`, which moves behind it.
+    /// Parses the `$<length>` line at offset `at`, and advances `at` past it. Returns `None` if the line is
+    /// incomplete.
     fn bulk_length(&mut self, waiting: &[u8], at: &mut usize) -> Result<Option<usize>, ProtocolError> {
         let rest = waiting.get(*at..).unwrap_or_default();
         if rest.first() == Some(&b'$')
@@ -322,7 +332,7 @@ impl RequestParser {
         Ok(Some(length))
     }
 
-    /// An inline command.
+    /// Parses an inline command. Returns `false` if its line is incomplete.
     fn inline(&mut self, input: &mut Input, arguments: &mut Vec<Bytes>) -> Result<bool, ProtocolError> {
         let Some(end) = self.line_end(input.filled(), 0, b'\n', ProtocolError::TooBigInline)? else {
             return Ok(false);
@@ -336,7 +346,8 @@ impl RequestParser {
         if split_inline(&line, arguments) { Ok(true) } else { Err(ProtocolError::UnbalancedQuotes) }
     }
 
-    /// Where the first `mark` is; what was searched before is not searched again.
+    /// Returns the offset of the first `mark` byte in `waiting`, without searching again the bytes that an
+    /// earlier call has searched. Fails with `too_big` if the line exceeds the limit.
     fn line_end(
         &mut self,
         waiting: &[u8],
@@ -354,8 +365,9 @@ impl RequestParser {
     }
 }
 
-/// The number of a whole line that is one byte and up to seven digits without a leading zero, as nearly all lines of
-/// lengths are, and where the line ends. `None` for every other line, right or wrong: those take the long way.
+/// Fast path for length lines such as `*3\r\n` and `$12\r\n`: one type byte, then up to seven digits without a
+/// leading zero. Returns the number and the length of the line. Returns `None` for any other line, valid or
+/// not, which the general parser then handles.
 #[inline(always)]
 pub(super) fn short_length(line: &[u8]) -> Option<(usize, usize)> {
     match *line {
@@ -396,7 +408,7 @@ pub fn parse_integer(text: &[u8]) -> Option<i64> {
         if !digit.is_ascii_digit() {
             return None;
         }
-        // Counted downwards, because the least number has no positive counterpart.
+        // Accumulate a negative value, because `i64::MIN` has no positive counterpart.
         value = value.checked_mul(10)?.checked_sub(i64::from(digit - b'0'))?;
     }
     if digits.len() == text.len() { value.checked_neg() } else { Some(value) }
@@ -410,7 +422,8 @@ mod tests {
 
     const LIMITS: RequestLimits = RequestLimits { line: 64 * 1024, arguments: 1024, bytes: 1 << 20 };
 
-    /// All requests of `bytes` when they arrive in pieces of the lengths that `cut` gives, and the error that ended it.
+    /// Feeds `bytes` to a parser in chunks whose lengths `cut` chooses. Returns the parsed requests, and the
+    /// error that stopped the parser, if any.
     fn parse(bytes: &[u8], mut cut: impl FnMut() -> usize) -> (Vec<Vec<Bytes>>, Option<ProtocolError>) {
         let mut input = Input::new(1024);
         let mut parser = RequestParser::new(LIMITS);
@@ -446,7 +459,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_are_parsed_in_any_division() {
+    fn requests_are_parsed_the_same_for_any_read_size() {
         assert_eq!(shown(b"*2\r\n$3\r\nGET\r\n$1\r\na\r\nPING\r\n"), "[b\"GET\", b\"a\"] [b\"PING\"]");
         assert_eq!(
             shown(b"*1\r\n$4\r\nPINGxxPING\r\n"),
@@ -459,7 +472,7 @@ mod tests {
     }
 
     #[test]
-    fn an_array_of_any_length_is_parsed_in_any_division() {
+    fn arrays_below_and_above_the_fast_path_limit_are_parsed_for_any_read_size() {
         for count in 1..=FEW + 2 {
             let mut bytes = format!("*{count}\r\n").into_bytes();
             (0..count).for_each(|n| bytes.extend_from_slice(format!("$2\r\n{n:02}\r\n").as_bytes()));
@@ -469,7 +482,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_apply_to_complete_requests() {
+    fn size_limits_also_apply_to_a_request_that_arrives_in_one_read() {
         let parse = |limits, bytes: &[u8]| {
             let mut input = Input::new(64);
             input.push(bytes);
@@ -484,7 +497,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_are_worded_as_redis_words_them() {
+    fn protocol_errors_have_the_same_messages_as_in_redis() {
         let cases: [(&[u8], &str); 16] = [
             (b"*x\r\n", "invalid multibulk length"),
             (b"*\r\nPING\r\n", "invalid multibulk length"),
@@ -522,7 +535,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_says_how_long_it_will_be_before_it_is_parsed() {
+    fn needed_of_predicts_the_input_length_of_an_unparsed_request() {
         let needed = |bytes: &[u8]| {
             let mut input = Input::new(1 << 10);
             input.push(bytes);
@@ -537,7 +550,7 @@ mod tests {
     }
 
     #[test]
-    fn arguments_share_the_input_and_a_large_one_is_not_scanned_again_and_again() {
+    fn large_argument_is_parsed_across_many_reads_and_arguments_are_not_copied() {
         let value = vec![b'v'; 1_000_000];
         let mut bytes = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1000000\r\n".to_vec();
         bytes.extend_from_slice(&value);
@@ -556,7 +569,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_those_of_string2ll() {
+    fn parse_integer_accepts_the_same_inputs_as_redis_string2ll() {
         for (text, value) in [("0", Some(0)), ("7", Some(7)), ("-1", Some(-1)), ("12345", Some(12345))] {
             assert_eq!(parse_integer(text.as_bytes()), value);
         }
@@ -571,7 +584,7 @@ mod tests {
     }
 
     #[test]
-    fn arbitrary_bytes_do_not_panic_and_any_division_gives_the_same() {
+    fn random_input_never_panics_and_parses_the_same_for_any_read_size() {
         const ALPHABET: &[u8] = b"*$+-:0123 \r\n\r\n\"'\\xaPING";
         for seed in 0..500 {
             let mut rng = Rng::new(seed);

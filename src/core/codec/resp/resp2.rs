@@ -1,4 +1,5 @@
-//! Converts replies from RESP3 to RESP2.
+//! Converts replies from RESP3 to RESP2, for clients that use the older protocol. Also finds the end of an
+//! encoded reply without building its value.
 
 use alloc::vec::Vec;
 
@@ -7,11 +8,16 @@ use super::reply::ReplyError;
 use super::request::short_length;
 use super::write;
 
-/// Appends the RESP3 reply `reply` to `out` as RESP2. `_` becomes `$-1`, a map of n pairs an array
-/// of 2n, a set or push an array, a boolean an integer, a double, big number or verbatim string a
-/// bulk string, and a blob error an error. Attributes are left out. This needs no recursion,
-/// because in both versions the elements follow their header.
+/// Converts the RESP3 reply `reply` to RESP2, and appends it to `out`.
 ///
+/// * `_` becomes `$-1`.
+/// * A map of n pairs becomes an array of 2n elements, and a set or a push becomes an array.
+/// * A boolean becomes an integer.
+/// * A double, a big number or a verbatim string becomes a bulk string.
+/// * A blob error becomes a simple error.
+/// * Attributes are dropped.
+///
+/// The conversion needs no recursion, because in both versions the nested elements simply follow their header.
 /// On an error, `out` stays unchanged.
 pub fn downgrade(reply: &[u8], out: &mut Vec<u8>) -> Result<(), ReplyError> {
     match reply.first() {
@@ -33,21 +39,24 @@ pub fn downgrade(reply: &[u8], out: &mut Vec<u8>) -> Result<(), ReplyError> {
     result
 }
 
-/// Like [`downgrade`], for a reply that comes in parts.
+/// A streaming version of [`downgrade`], for a reply that is produced in chunks.
 #[derive(Debug, Default)]
 #[doc(hidden)]
 pub struct Downgrade {
-    /// The bytes that remain of a bulk string.
+    /// The number of bytes still to come of a bulk string that the previous chunk cut off.
     in_string: usize,
 }
 
 impl Downgrade {
-    /// Passes the next `len` bytes if they are all within a string, and so need no conversion.
+    /// Returns `true` and counts the next `len` bytes as handled if they all lie within a bulk string. The
+    /// caller can then send those bytes unchanged, without calling `convert`.
     pub fn passes(&mut self, len: usize) -> bool {
         self.in_string.checked_sub(len).map(|rest| self.in_string = rest).is_some()
     }
 
-    /// Converts the next bytes, and returns how many. It leaves an element that is cut off, unless that is a bulk string.
+    /// Converts the next chunk of the reply, appends the result to `out`, and returns the number of bytes
+    /// consumed. An incomplete element at the end is left for the next call, except for a bulk string, which is
+    /// passed through as far as it has arrived.
     pub fn convert(&mut self, part: &[u8], out: &mut Vec<u8>) -> Result<usize, ReplyError> {
         let (string, rest) = part.split_at(self.in_string.min(part.len()));
         self.in_string -= string.len();
@@ -65,8 +74,8 @@ impl Downgrade {
     }
 }
 
-/// Converts at most `wanted` elements with all that is inside them. Returns how many are missing, and the bytes of one
-/// that is cut off.
+/// Converts up to `wanted` elements from `rest`, including their nested elements. Returns the number of
+/// elements still missing, and the remaining bytes of an incomplete element.
 fn convert<'a>(
     mut rest: &'a [u8],
     mut wanted: usize,
@@ -101,8 +110,9 @@ fn convert<'a>(
     }
 }
 
-/// Splits off the bulk strings at the start of `bytes`, at most `wanted`, and counts them off. Long
-/// replies consist of these, and both versions write them alike.
+/// Splits `bytes` after its leading bulk strings (at most `wanted`), and subtracts their number from `wanted`.
+/// Long replies consist mostly of bulk strings, which are identical in RESP2 and RESP3 and can be copied in one
+/// go.
 #[inline]
 fn strings<'a>(bytes: &'a [u8], wanted: &mut usize) -> (&'a [u8], &'a [u8]) {
     let mut rest = bytes;
@@ -114,7 +124,8 @@ fn strings<'a>(bytes: &'a [u8], wanted: &mut usize) -> (&'a [u8], &'a [u8]) {
     bytes.split_at(bytes.len() - rest.len())
 }
 
-/// What follows the bulk string at the start of `bytes`. `None` leaves the element to [`read`].
+/// Fast path: returns the bytes after the complete bulk string at the start of `bytes`. Returns `None` for
+/// anything else, which the caller then passes to [`read`].
 #[inline(always)]
 fn behind_string(bytes: &[u8]) -> Option<&[u8]> {
     let end = match *bytes {
@@ -128,7 +139,8 @@ fn behind_string(bytes: &[u8]) -> Option<&[u8]> {
     bytes.get(end..)?.strip_prefix(b"\r\n")
 }
 
-/// What follows the next `count` elements, with all that is inside them; `None` if not all of that is there.
+/// Skips `count` elements, including their nested elements, and returns the remaining bytes. Returns `None` if
+/// the elements are incomplete.
 fn skip(bytes: &[u8], count: usize) -> Result<Option<&[u8]>, ReplyError> {
     let (mut rest, mut wanted) = (bytes, count);
     loop {
@@ -146,7 +158,8 @@ fn skip(bytes: &[u8], count: usize) -> Result<Option<&[u8]>, ReplyError> {
     }
 }
 
-/// The length of the first reply in `replies`, of either version. `None` if it is incomplete.
+/// Returns the length in bytes of the first RESP2 or RESP3 reply in `replies`, or `None` if that reply is
+/// incomplete.
 pub fn reply_length(replies: &[u8]) -> Result<Option<usize>, ReplyError> {
     if let Some(length) = common_length(replies) {
         return Ok(Some(length));
@@ -154,7 +167,7 @@ pub fn reply_length(replies: &[u8]) -> Result<Option<usize>, ReplyError> {
     Ok(skip(replies, 1)?.map(|rest| replies.len().saturating_sub(rest.len())))
 }
 
-/// The same for what most replies are, in a short way.
+/// Fast path of `reply_length` for the most common replies: `+OK` and bulk strings.
 fn common_length(replies: &[u8]) -> Option<usize> {
     if replies.starts_with(b"+OK\r\n") {
         return Some(5);
@@ -162,7 +175,7 @@ fn common_length(replies: &[u8]) -> Option<usize> {
     behind_string(replies).map(|rest| replies.len() - rest.len())
 }
 
-/// Whether `reply` is exactly one complete reply of either version.
+/// Returns whether `reply` is exactly one complete RESP2 or RESP3 reply.
 pub fn is_whole_reply(reply: &[u8]) -> bool {
     skip(reply, 1).is_ok_and(|rest| rest.is_some_and(<[u8]>::is_empty))
 }
@@ -176,7 +189,7 @@ mod tests {
     use crate::rng::Rng;
 
     #[test]
-    fn every_type_has_its_older_form() {
+    fn every_resp3_type_is_converted_to_its_resp2_form() {
         let cases: [(&str, &str); 19] = [
             ("+OK\r\n", "+OK\r\n"),
             ("-ERR x\r\n", "-ERR x\r\n"),
@@ -207,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_reply_is_refused_without_output() {
+    fn downgrade_rejects_an_invalid_reply_and_leaves_the_output_unchanged() {
         for bad in [
             "",
             "*1\r\n",
@@ -244,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reply_has_a_length_when_it_is_whole_and_no_sooner() {
+    fn reply_length_is_none_until_the_reply_is_complete() {
         let replies = b"*2\r\n$3\r\na\rb\r\n%1\r\n+k\r\n_\r\n:1\r\n";
         let first = replies.len() - 4;
         for cut in 0..=replies.len() {
@@ -285,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn arbitrary_bytes_do_not_panic_and_depth_needs_no_stack() {
+    fn downgrade_survives_random_input_and_very_deep_nesting() {
         const ALPHABET: &[u8] = b"+-:$*%~>|_#,(=!0123t\r\n\r\n\r\n";
         for seed in 0..2000 {
             let mut rng = Rng::new(seed);

@@ -1,4 +1,4 @@
-//! Values from Rust's types.
+//! `From` conversions that build a RESP `Value` from ordinary Rust types.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -7,13 +7,13 @@ use bytes::Bytes;
 
 use super::Value;
 
-/// What an integer that does not fit into 64 bits becomes: the largest one.
+/// The value to which an integer is clamped if it does not fit into an `i64`.
 const LARGEST: i64 = i64::MAX;
 
 macro_rules! integers {
     ($($kind:ty)*) => {
         $(impl From<$kind> for Value {
-            /// An integer, or the largest one if it is larger.
+            /// Converts to a RESP integer. Values above `i64::MAX` are clamped to `i64::MAX`.
             fn from(number: $kind) -> Self {
                 Self::Integer(i64::try_from(number).unwrap_or(LARGEST))
             }
@@ -24,7 +24,7 @@ macro_rules! integers {
 integers!(i32 i64 u32 u64 usize);
 
 impl From<bool> for Value {
-    /// Clients of RESP2 get 1 or 0.
+    /// Converts to a RESP3 boolean, which RESP2 clients receive as 1 or 0.
     fn from(value: bool) -> Self {
         Self::Boolean(value)
     }
@@ -67,7 +67,7 @@ impl From<Vec<u8>> for Value {
 }
 
 impl<T: Into<Value>> From<Option<T>> for Value {
-    /// Nothing is null.
+    /// Converts `None` to a RESP null, and `Some` to the value that it holds.
     fn from(value: Option<T>) -> Self {
         value.map_or(Self::Null, Into::into)
     }
@@ -80,7 +80,7 @@ impl<T: Into<Value>> From<Vec<T>> for Value {
 }
 
 impl From<()> for Value {
-    /// `OK`.
+    /// Converts `()` to the simple string `OK`.
     fn from((): ()) -> Self {
         Self::Simple(Bytes::from_static(b"OK"))
     }

@@ -1,24 +1,26 @@
-//! Writes elements. Each function appends one element to a buffer. Replies are written as RESP3,
-//! and [`downgrade`](super::downgrade)d for a connection that uses RESP2.
+//! Functions that append RESP elements to a buffer. Replies are always written as RESP3, and are converted with
+//! [`downgrade`](super::downgrade) if the connection uses RESP2.
 
 use alloc::vec::Vec;
 use core::fmt::{self, Write};
 
 use super::Value;
 
-/// `+text`. Line breaks become spaces.
+/// Writes a simple string (`+text`). Line breaks in `text` become spaces.
 pub fn simple(out: &mut Vec<u8>, text: &str) {
     out.push(b'+');
     line(out, text.as_bytes());
 }
 
-/// `-text`: a code in capitals, then a text. Line breaks become spaces, as in Redis.
+/// Writes an error (`-text`). `text` is an upper-case error code followed by a message. Line breaks become
+/// spaces, as in Redis.
 pub fn error(out: &mut Vec<u8>, text: &str) {
     out.push(b'-');
     line(out, text.as_bytes());
 }
 
-/// `-…` from pieces that may not be UTF-8. Line breaks become spaces.
+/// Writes an error whose text is the concatenation of `chunks`, which need not be UTF-8. Line breaks become
+/// spaces.
 pub fn error_bytes(out: &mut Vec<u8>, chunks: &[&[u8]]) {
     out.push(b'-');
     for chunk in chunks {
@@ -27,21 +29,22 @@ pub fn error_bytes(out: &mut Vec<u8>, chunks: &[&[u8]]) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// `:number`.
+/// Writes an integer (`:number`).
 pub fn integer(out: &mut Vec<u8>, number: i64) {
     header(out, b':', number);
 }
 
-/// `$length text`.
+/// Writes a bulk string (`$length`, then `text`).
 pub fn bulk(out: &mut Vec<u8>, text: &[u8]) {
     header(out, b'$', text.len() as u64);
-    // Otherwise the line's end would move a long text to an allocation of twice its length.
+    // Reserve space for the CRLF too. Otherwise appending it after a long text could reallocate the buffer at
+    // twice the size.
     out.reserve(text.len() + 2);
     out.extend_from_slice(text);
     out.extend_from_slice(b"\r\n");
 }
 
-/// `=length txt:text`: a text that redis-cli prints as it is.
+/// Writes a verbatim string (`=length txt:text`), which redis-cli prints without quoting or escaping.
 pub fn verbatim(out: &mut Vec<u8>, text: &[u8]) {
     header(out, b'=', text.len() as u64 + 4);
     out.extend_from_slice(b"txt:");
@@ -49,17 +52,17 @@ pub fn verbatim(out: &mut Vec<u8>, text: &[u8]) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// `_`.
+/// Writes a RESP3 null (`_`).
 pub fn null(out: &mut Vec<u8>) {
     out.extend_from_slice(b"_\r\n");
 }
 
-/// `#t` or `#f`.
+/// Writes a RESP3 boolean (`#t` or `#f`).
 pub fn boolean(out: &mut Vec<u8>, value: bool) {
     out.extend_from_slice(if value { b"#t\r\n" } else { b"#f\r\n" });
 }
 
-/// `,number` in the shortest form that gives the same number when it is parsed.
+/// Writes a RESP3 double (`,number`), using the fewest digits that parse back to the same value.
 pub fn double(out: &mut Vec<u8>, value: f64) {
     out.push(b',');
     if value.is_nan() {
@@ -70,27 +73,28 @@ pub fn double(out: &mut Vec<u8>, value: f64) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// `*count`, which is followed by `count` elements.
+/// Writes the header of an array (`*count`). The caller must then write `count` elements.
 pub fn array(out: &mut Vec<u8>, count: usize) {
     header(out, b'*', count as u64);
 }
 
-/// `%pairs`, which is followed by two elements for each pair.
+/// Writes the header of a map (`%pairs`). The caller must then write a key and a value for each pair.
 pub fn map(out: &mut Vec<u8>, pairs: usize) {
     header(out, b'%', pairs as u64);
 }
 
-/// `~count`, which is followed by `count` elements.
+/// Writes the header of a set (`~count`). The caller must then write `count` elements.
 pub fn set(out: &mut Vec<u8>, count: usize) {
     header(out, b'~', count as u64);
 }
 
-/// `>count`, which is followed by `count` elements. The first one names the kind of message.
+/// Writes the header of a push message (`>count`). The caller must then write `count` elements, the first of
+/// which names the kind of message.
 pub fn push(out: &mut Vec<u8>, count: usize) {
     header(out, b'>', count as u64);
 }
 
-/// A request: an array of bulk strings.
+/// Writes a request, as an array of bulk strings.
 pub fn request<A: AsRef<[u8]>>(out: &mut Vec<u8>, arguments: &[A]) {
     array(out, arguments.len());
     for argument in arguments {
@@ -98,7 +102,8 @@ pub fn request<A: AsRef<[u8]>>(out: &mut Vec<u8>, arguments: &[A]) {
     }
 }
 
-/// A whole value. Texts that must be one line lose their line breaks.
+/// Writes a complete `Value`, including all nested values. Line breaks in simple strings and errors become
+/// spaces.
 pub fn value(out: &mut Vec<u8>, value: &Value) {
     let all = |out: &mut Vec<u8>, values: &[Value]| values.iter().for_each(|part| self::value(out, part));
     match value {
@@ -148,7 +153,8 @@ pub fn text(out: &mut Vec<u8>, arguments: fmt::Arguments<'_>) {
             Ok(())
         }
     }
-    // The sink never fails; only a Display of the caller's could.
+    // Writing to a `Vec` never fails. Only a `Display` implementation among the arguments could return an
+    // error.
     let _ = Sink(out).write_fmt(arguments);
 }
 
@@ -171,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_writer_writes_its_element() {
+    fn each_write_function_produces_the_expected_resp_bytes() {
         let mut out = Vec::new();
         simple(&mut out, "OK");
         error(&mut out, "ERR a\r\nb");
