@@ -1,11 +1,13 @@
-//! Names the commit that a release build is made of, so that two builds of one version can be told apart.
+//! Records the git commit of a release build in `QUORATE_COMMIT`, so that two builds of the same version can be
+//! told apart.
 
 use std::env;
 use std::process::Command;
 
 fn main() {
     println!("cargo:rerun-if-changed=build.rs");
-    // A package has no history, and a development build would be made anew with each commit.
+    // Only release builds record the commit, because a development build would otherwise be recompiled after
+    // every commit. A published package has no git history, so its commit is empty too.
     let is_release = env::var("PROFILE").is_ok_and(|profile| profile == "release");
     let commit = if is_release { commit() } else { None };
     println!("cargo:rustc-env=QUORATE_COMMIT={}", commit.unwrap_or_default());

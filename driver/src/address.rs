@@ -1,4 +1,4 @@
-//! Addresses: `host:port`, and the list of a cluster's members.
+//! Parses and validates network addresses (`host:port`) and the list of a cluster's members.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -9,20 +9,22 @@ use quorate::raft::{MAX_ADDRESS, NodeId};
 
 use crate::flags::Usage;
 
-/// Where a node is, and who the others are.
+/// A node's id, data directory and listen addresses, together with the member list that it was started with.
 #[derive(Debug, Clone)]
 pub(crate) struct Site {
     pub(crate) id: NodeId,
     pub(crate) directory: PathBuf,
-    /// The founders, or some members of the cluster that this node joins.
+    /// The founding members of the cluster. For a node that joins an existing cluster, some of the current
+    /// members.
     pub(crate) members: BTreeMap<NodeId, Addresses>,
     pub(crate) listen_client: SocketAddr,
     pub(crate) listen_peer: SocketAddr,
 }
 
 impl Site {
-    /// A warning if this node's name leads to loopback, where the others cannot reach it. Debian maps a machine's own
-    /// name to 127.0.1.1.
+    /// Returns a warning if this node's host name resolves to a loopback address although the cluster has
+    /// members on other machines, which then cannot reach this node. This is common on Debian, which maps a
+    /// machine's own name to 127.0.1.1.
     pub(crate) fn hidden_by_name(&self) -> Option<String> {
         let own = self.members.get(&self.id)?;
         let is_hidden = |(name, at): &(&str, SocketAddr)| {
@@ -39,10 +41,10 @@ impl Site {
     }
 }
 
-/// Most members on a command line.
+/// The maximum number of members in a member list on the command line.
 const MAX_MEMBERS: usize = 31;
 
-/// Splits `host:port` (`[host]:port` for IPv6); the port is not 0.
+/// Splits `host:port` (`[host]:port` for IPv6) into the host and the port. Rejects port 0.
 pub(crate) fn host_port<'a>(flag: &str, text: &'a str) -> Result<(&'a str, u16), Usage> {
     let bad = |why: &str| {
         Usage::flag(flag, format_args!("'{text}' {why}; write host:port, such as 127.0.0.1:7101"))
@@ -64,7 +66,8 @@ pub(crate) fn host_port<'a>(flag: &str, text: &'a str) -> Result<(&'a str, u16),
     Ok((name, port))
 }
 
-/// Checks `host:port` as others are to connect to.
+/// Checks that `text` is a `host:port` address that other machines can connect to. Rejects wildcard addresses
+/// such as `0.0.0.0`, and addresses longer than `MAX_ADDRESS`.
 pub(crate) fn reachable(flag: &str, text: &str) -> Result<(), Usage> {
     let (host, _) = host_port(flag, text)?;
     if text.len() > MAX_ADDRESS {
@@ -77,7 +80,7 @@ pub(crate) fn reachable(flag: &str, text: &str) -> Result<(), Usage> {
     Ok(())
 }
 
-/// Finds where to listen.
+/// Resolves `host:port` to the socket address to listen on. If a name has several addresses, returns the first.
 pub(crate) fn listen(flag: &str, text: &str) -> Result<SocketAddr, Usage> {
     host_port(flag, text)?;
     let found = text
@@ -87,12 +90,12 @@ pub(crate) fn listen(flag: &str, text: &str) -> Result<SocketAddr, Usage> {
     found.ok_or_else(|| Usage::flag(flag, format_args!("'{text}' has no address")))
 }
 
-/// The host of `host:port`, without brackets.
+/// Returns the host part of `host:port`, without the brackets of an IPv6 address.
 pub(crate) fn host(address: &str) -> &str {
     address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']'])
 }
 
-/// The members: `1=peer/client,2=peer/client,…`, each address `host:port`.
+/// Parses a member list of the form `1=peer/client,2=peer/client,…`, where each address is `host:port`.
 pub(crate) fn cluster(flag: &str, text: &str) -> Result<BTreeMap<NodeId, Addresses>, Usage> {
     let mut members = BTreeMap::new();
     let mut addresses = BTreeSet::new();
@@ -133,7 +136,7 @@ pub(crate) fn cluster(flag: &str, text: &str) -> Result<BTreeMap<NodeId, Address
     Ok(members)
 }
 
-/// Addresses of nodes to connect to as a client: `host:port,host:port,…`.
+/// Parses a list of client addresses to connect to: `host:port,host:port,…`.
 pub(crate) fn connect(flag: &str, text: &str) -> Result<Vec<String>, Usage> {
     text.split(',').map(|address| host_port(flag, address).map(|_| address.to_owned())).collect()
 }
@@ -143,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cluster_is_a_list_of_members() {
+    fn member_list_parses_into_node_ids_and_addresses() {
         let members = cluster("cluster", "2=b:1/b:2,1=127.0.0.1:3/[::1]:4").unwrap();
         let ids: Vec<_> = members.keys().map(|id| id.0).collect();
         assert_eq!(ids, [1, 2]);
@@ -151,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_with_a_member_is_said() {
+    fn invalid_member_list_gives_a_one_line_error_naming_the_problem() {
         let table = [
             ("", "has no '='"),
             ("1", "has no '='"),
@@ -177,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_that_no_configuration_takes_is_refused() {
+    fn address_longer_than_255_bytes_is_rejected() {
         let host = "h".repeat(MAX_ADDRESS - 5);
         assert!(reachable("peer", &format!("{host}:7201")).is_ok());
         let Usage(said) = reachable("peer", &format!("{host}:17201")).unwrap_err();

@@ -1,26 +1,27 @@
-//! Parses the values of flags. An error is one line that names the flag, the value and what to do.
+//! Parses the values of command-line flags. Each error is a single line that names the flag and the bad value,
+//! and says how to fix it.
 
 use std::ffi::{OsStr, OsString};
 use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
-/// A command line that cannot be used, in one line.
+/// A usage error: a one-line message that explains why the command line is invalid.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Usage(pub(crate) String);
 
 impl Usage {
-    /// What is wrong with a flag.
+    /// Creates an error of the form `--flag: what`.
     pub(crate) fn flag(flag: &str, what: impl Display) -> Self {
         Self(format!("--{flag}: {what}"))
     }
 
-    /// What [`lexopt`] refuses, and where to read more.
+    /// Wraps a parse error from [`lexopt`], and points to the `--help` of `command`.
     pub(crate) fn refused(command: &str, error: &lexopt::Error) -> Self {
         Self(format!("{error}; see 'quorate {command} --help'"))
     }
 
-    /// A flag that has to be given.
+    /// Creates the error for a required flag that is missing.
     pub(crate) fn missing(command: &str, flag: &str) -> Self {
         Self(format!("--{flag} is missing; see 'quorate {command} --help'"))
     }
@@ -29,7 +30,7 @@ impl Usage {
 /// The default client addresses of a local cluster's nodes.
 pub(crate) const LOCAL_NODES: [&str; 3] = ["127.0.0.1:7101", "127.0.0.1:7102", "127.0.0.1:7103"];
 
-/// A setting that is one of a few words.
+/// A setting whose value is one of a fixed set of keywords, matched case-insensitively.
 pub(crate) trait Choice: Copy + PartialEq + 'static {
     const WORDS: &[(&str, Self)];
 
@@ -46,19 +47,19 @@ pub(crate) trait Choice: Copy + PartialEq + 'static {
     }
 }
 
-/// The name of a file.
+/// Parses a file path. Rejects an empty value.
 pub(crate) fn file(flag: &str, value: OsString) -> Result<PathBuf, Usage> {
     if value.is_empty() { Err(Usage::flag(flag, "names no file")) } else { Ok(value.into()) }
 }
 
-/// The value as text.
+/// Converts a flag's value to a `String`. Fails if the value is not valid UTF-8.
 pub(crate) fn text(flag: &str, value: OsString) -> Result<String, Usage> {
     value
         .into_string()
         .map_err(|value| Usage::flag(flag, format_args!("'{}' is not valid UTF-8", value.to_string_lossy())))
 }
 
-/// A whole number within `range`.
+/// Parses an integer, and checks that it is within `range`.
 pub(crate) fn number(flag: &str, value: &OsStr, range: RangeInclusive<u64>) -> Result<u64, Usage> {
     let parsed = value.to_str().and_then(|text| text.parse().ok()).filter(|n| range.contains(n));
     parsed.ok_or_else(|| {
@@ -68,7 +69,8 @@ pub(crate) fn number(flag: &str, value: &OsStr, range: RangeInclusive<u64>) -> R
     })
 }
 
-/// A number of bytes within `range`: digits, with k, m or g (or KiB, MiB, GiB) for powers of 1,024.
+/// Parses a size in bytes, and checks that it is within `range`. The suffixes k, m and g (or KiB, MiB and GiB)
+/// stand for powers of 1,024.
 pub(crate) fn bytes(flag: &str, value: &OsStr, range: RangeInclusive<u64>) -> Result<u64, Usage> {
     let parsed = value.to_str().and_then(quorate::gateway::parse_size).filter(|n| range.contains(n));
     parsed.ok_or_else(|| {
@@ -86,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_in_bytes_and_in_powers_of_1024() {
+    fn size_flag_accepts_plain_bytes_and_binary_suffixes() {
         let parse = |text: &str| bytes("x", OsStr::new(text), 1..=1 << 40).ok();
         assert_eq!(parse("4096"), Some(4096));
         assert_eq!(parse("64k"), Some(64 << 10));

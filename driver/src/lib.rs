@@ -1,12 +1,15 @@
-//! Serves a replicated state machine to every Redis client: your own, or Quorate's key-value store.
+//! Serves a replicated state machine to any Redis client. The state machine can be your own, or Quorate's
+//! key-value store. There are three ways to use this crate:
 //!
-//! * **A whole program:** [`main`] has the command line of a service, from `dev` to `recover`.
-//! * **Part of your program:** a [`Server`] runs one node on threads of its own, and a [`Handle`] calls it
-//!   from threads and async functions.
-//! * **The command `quorate`:** the key-value store. `cargo install --path driver` installs it.
+//! * **As a whole program:** [`main`] provides the complete command line of a service, from `dev` to `recover`.
+//! * **As a part of your program:** a [`Server`] runs one node on its own threads, and a [`Handle`] sends it
+//!   commands from other threads and from async functions.
+//! * **As the `quorate` command,** which runs the key-value store. Install it with
+//!   `cargo install --path driver`.
 //!
-//! The library [`quorate`] decides, and this crate performs: sockets, files and clocks. The page "Your own
-//! service" of its manual explains how to write, test, upgrade and operate one.
+//! The library [`quorate`] contains the logic and does no I/O. This crate performs the I/O for it: sockets,
+//! files and clocks. The page "Your own service" in the library's manual explains how to write, test, upgrade
+//! and operate a service.
 //!
 //! ```no_run
 //! use quorate_driver::{Answer, App, Call, Command};
@@ -37,41 +40,44 @@
 //!
 //! # Features
 //!
-//! * `cli` (default): the command `quorate`, with its simulator and its benchmark. A service of your own
-//!   needs neither.
-//! * `lua` (part of `cli`): `EVAL` for the key-value store, by mlua. A program can link only one Lua, so leave
-//!   it out beside one of your own.
-//! * `tls` (part of `cli`): [TLS](TlsSettings) for clients, peers and tools, by rustls and aws-lc.
+//! * `cli` (default): the `quorate` command, with its simulator and its benchmark. Your own service does not
+//!   need this feature.
+//! * `lua` (enabled by `cli`): `EVAL` for the key-value store, using mlua. A program can link only one Lua
+//!   interpreter, so disable this feature if your program already links one.
+//! * `tls` (enabled by `cli`): [TLS](TlsSettings) for clients, peers and tools, using rustls and aws-lc.
 //!
 //! # The source
 //!
-//! The data directory and its threads are in the crate `quorate-files`. Within this crate, a module imports only
-//! from the rows below its own.
+//! The data directory and the disk threads are in the crate `quorate-files`. Within this crate, a module
+//! imports only modules from lower rows of this table. `main.rs` is the entry point of the `quorate` binary.
 //!
 //! | modules | purpose |
 //! | --- | --- |
 //! | `cli` | the command line: a file or folder for each subcommand |
-//! | `server`, `tools` | a node as a value; and what runs outside a node: clients, local clusters, recovery |
+//! | `server`, `tools` | starting and stopping a node; code that runs outside a node: clients, local clusters, recovery |
 //! | `event_loop` | the thread that steps the node and performs its actions; start reading here |
 //! | `monitor`, `settings` | probes, metrics and reports to systemd; the table of settings and their sources |
-//! | `handle`, `timed`, `lua` | calls from other threads; the timing of slow commands; the interpreter of scripts |
-//! | `clients`, `peer` | connections of clients; links between nodes |
+//! | `handle`, `timed`, `lua` | calls from other threads; the timing of slow commands; the Lua interpreter |
+//! | `clients`, `peer` | client connections; links between nodes |
 //! | `tls`, `net` | certificates and handshakes; listeners and slabs |
-//! | `os`, `address` | clocks, signals and the log on standard error; `host:port` and lists of members |
+//! | `os`, `address` | clocks, signals and logging to standard error; parsers for `host:port` and member lists |
 //! | `flags` | parsers for the values of flags |
 //!
 //! # Versions
 //!
-//! Semantic versioning covers what this page lists, and the flags, commands and exit codes of the programs.
-// One call in `clients/ring/queue.rs` is exempt.
+//! Semantic versioning covers the items that this page lists, and the flags, commands and exit codes of the
+//! programs.
+// Two system calls need unsafe code and allow it locally: in `clients/ring/queue.rs` and in
+// `net/send_queue.rs`.
 #![deny(unsafe_code)]
-// They panic when the reader has gone away, as in `quorate help | head -1`.
+// `println!` and `eprintln!` panic when the reader of a pipe has exited, as in `quorate help | head -1`.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod address;
 pub mod cli;
 mod clients;
-/// The data directory and its threads, under the names that they have had in this crate.
+/// Re-exports the data directory and the disk threads from `quorate-files`, so that their released paths in
+/// this crate keep working.
 #[doc(hidden)]
 pub mod disk {
     pub use quorate_files::{Files as Disk, directory_lock, job_lane, log_lane};
@@ -121,7 +127,7 @@ pub use settings::Settings;
 pub use tls::{AuthClients, PeerTlsMode, TlsFiles, TlsMode, TlsSettings};
 pub use tools::{blocking_client, fleet};
 
-/// The README's examples, as tests.
+/// Runs the README's examples as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../../README.md")]
 struct Readme;

@@ -1,4 +1,8 @@
-//! A node of a cluster for any [`Service`], as a value.
+//! Runs one node of a cluster inside a program, for any [`Service`].
+//!
+//! `Server` is the builder, and `Running` controls the started node. Startup has three stages, which
+//! `quorate serve` shares: `Checked` reads files and resolves names, `Prepared` binds the sockets and locks the
+//! data directory, and `Prepared::open` creates the event loop.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -32,13 +36,13 @@ use crate::settings::Settings;
 use crate::timed::Timed;
 use crate::tls::{Loaded, Side, TlsReloader, TlsSettings};
 
-/// How other threads reach a running node.
+/// The handles through which other threads call a running node and reload its TLS settings.
 type Handles = (Handle, Weak<TlsReloader>);
 
-/// The listen backlog, if the system allows so many.
+/// The listen backlog to request. The operating system may cap it at a lower value.
 const BACKLOG: i32 = 4096;
 
-/// One node of a cluster, not started yet.
+/// A builder for one node of a cluster. Call `start` to run the node.
 ///
 /// ```no_run
 /// use quorate::kv::KvStore;
@@ -69,28 +73,29 @@ impl<S> fmt::Debug for Server<S> {
     }
 }
 
-/// Why a server did not start, or has ended by itself.
+/// The reason why a server failed to start, or stopped without being asked to.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum ServerError {
-    /// A setting, an address or the data directory cannot be used. Nothing was started. The text begins
-    /// with the flag that `serve` has for the setting.
+    /// A setting, an address or the data directory cannot be used. Nothing was started. The message begins with
+    /// the `serve` flag that corresponds to the setting.
     Setting(String),
-    /// The system refused something that every server needs.
+    /// The operating system refused to create a poll instance, a thread or a socket.
     System(io::Error),
-    /// The node has halted. The fault says what to do.
+    /// The node has halted after a fatal error. The `Fault` tells the operator what to do.
     Halted(Fault),
     /// The node did not stop in time: its disk may have stalled.
     Late,
-    /// The state machine or the node has panicked, with this message. All acknowledged writes are safe. If a
-    /// command has caused the panic, it does so again at each start, until the state machine is fixed.
+    /// The state machine or the node panicked with this message. All acknowledged writes are safe. If a command
+    /// caused the panic, replaying the log causes it again at every start, until the state machine is fixed.
     Panicked(String),
 }
 
 impl fmt::Display for ServerError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            // A program has no flags, but its settings have the same names.
+            // A program that embeds the server has no flags, but its settings have the same names, so strip the
+            // dashes.
             Self::Setting(text) => f.write_str(text.strip_prefix("--").unwrap_or(text)),
             Self::System(error) => write!(f, "the system refused a poll, a thread or a socket: {error}"),
             Self::Halted(fault) => fault.fmt(f),
@@ -118,11 +123,12 @@ impl From<event_loop::StartError> for ServerError {
 }
 
 impl<S: Service> Server<S> {
-    /// Node `id`, with its data in `directory`. `members` lists the founding nodes as
-    /// `1=PEER/CLIENT,2=PEER/CLIENT,…`, each address `host:port`. A restart takes the same values.
+    /// Creates a server for node `id`, with its data in `directory`. `members` lists the founding nodes as
+    /// `1=PEER/CLIENT,2=PEER/CLIENT,…`, where each address is `host:port`. Pass the same values after a
+    /// restart.
     ///
-    /// A node that is not in the list joins the cluster of the others, and waits until
-    /// `MEMBER ADD` adds it. It needs [`Settings::listen_client`] and [`Settings::listen_peer`].
+    /// A node that is not in the list joins the cluster of the listed nodes, and waits until `MEMBER ADD` adds
+    /// it. Such a node needs [`Settings::listen_client`] and [`Settings::listen_peer`].
     pub fn new(id: u64, directory: impl Into<PathBuf>, members: &str) -> Self {
         Self {
             id,
@@ -134,7 +140,7 @@ impl<S: Service> Server<S> {
         }
     }
 
-    /// Changes settings.
+    /// Applies the closure `change` to the server's settings.
     ///
     /// ```
     /// # use quorate::kv::KvStore;
@@ -147,18 +153,18 @@ impl<S: Service> Server<S> {
         self
     }
 
-    /// Receives the lines of the log, which otherwise go to standard error. It runs on a thread of its own:
-    /// a slow one delays nothing, and loses lines.
+    /// Sends the node's log lines to the callback `line` instead of standard error. The callback runs on its
+    /// own thread. A slow callback does not delay the node, but log lines are dropped.
     pub fn log(self, line: impl FnMut(&Note) + Send + 'static) -> Self {
         Self { log: Some(Box::new(line)), ..self }
     }
 
-    /// Starts the node on threads of its own. Returns when it accepts connections. It may still have to
-    /// wait for the other nodes: calls do that, too, for the request timeout.
+    /// Starts the node on its own threads, and returns once the node accepts connections. The cluster may not
+    /// have a leader yet. In that case calls wait for a leader, up to the request timeout.
     ///
     /// # Errors
     ///
-    /// A setting, an address or the directory cannot be used, or the disk is damaged.
+    /// Fails if a setting, an address or the data directory cannot be used, or if the data on disk is damaged.
     pub fn start(self) -> Result<Running, ServerError> {
         self.settings.check()?;
         let site = self.site()?;
@@ -208,8 +214,8 @@ impl<S: Service> Server<S> {
     }
 }
 
-/// Determines where a node listens: at the addresses in its settings, or else at its own in the list of
-/// members.
+/// Determines the addresses on which a node listens: those in `settings` if they are given, otherwise the
+/// node's own addresses (`own`) from the member list.
 pub(crate) fn locate(
     id: NodeId,
     directory: PathBuf,
@@ -221,7 +227,7 @@ pub(crate) fn locate(
         let (flag, text) = match (given, own) {
             (Some(given), _) => (flag, given),
             (None, Some(own)) => ("cluster", own),
-            // A node that joins is not in the list of members.
+            // A joining node is not in the member list, so its listen addresses must be given explicitly.
             (None, None) => return Err(Usage::missing("serve", flag)),
         };
         let address = address::listen(flag, text)?;
@@ -248,7 +254,7 @@ pub(crate) fn locate(
     Ok(site)
 }
 
-/// A node's sockets and its directory, before anything runs.
+/// The bound sockets and the locked data directory of a node that has not been started yet.
 pub(crate) struct Prepared {
     pub(crate) site: Site,
     pub(crate) disk: Disk,
@@ -260,7 +266,7 @@ pub(crate) struct Prepared {
     checked: Checked,
 }
 
-/// The files and addresses that the settings name, read and resolved.
+/// The result of validating the settings: the loaded TLS and ACL files, and the resolved listen addresses.
 pub(crate) struct Checked {
     tls: Loaded,
     users: Message,
@@ -269,7 +275,7 @@ pub(crate) struct Checked {
 }
 
 impl Checked {
-    /// Reads files and resolves names. Changes nothing.
+    /// Validates the settings, reads the files that they name, and resolves addresses. Has no side effects.
     pub(crate) fn new(site: &Site, settings: &Settings, commands: &Commands) -> Result<Self, Usage> {
         settings.check()?;
         let sentinel = settings
@@ -278,7 +284,8 @@ impl Checked {
             .map(|text| address::listen("listen-sentinel", text))
             .transpose()?;
         let mut exposed = site.clone();
-        // Both ports share one policy, which has to suit the one that other machines reach.
+        // The Sentinel port and the client port share one TLS policy. If the Sentinel port is reachable from
+        // other machines, derive the policy from its address.
         if let Some(address) = sentinel.filter(|at| !at.ip().is_loopback()) {
             settings.tls.check_exposure(settings.insecure, "listen-sentinel", address, Side::Clients)?;
             exposed.listen_client = address;
@@ -297,7 +304,8 @@ impl Checked {
 }
 
 impl Prepared {
-    /// Listening comes first: an address that cannot be used leaves nothing behind on the disk.
+    /// Binds all listeners, then opens the data directory. Binding comes first so that an unusable address
+    /// leaves no files on disk.
     pub(crate) fn new(site: Site, settings: &Settings, commands: &Commands) -> Result<Self, ServerError> {
         let checked = Checked::new(&site, settings, commands)?;
         let client_listener = bind("listen-client", site.listen_client)?;
@@ -324,7 +332,7 @@ impl Prepared {
         })
     }
 
-    /// Makes the node, which begins to read its disk.
+    /// Creates the event loop and its node, which starts to recover its state from disk.
     pub(crate) fn open<S: Service>(
         self,
         settings: &Settings,
@@ -358,8 +366,8 @@ impl Prepared {
 
 pub(crate) fn bind(flag: &str, address: SocketAddr) -> Result<TcpListener, Usage> {
     let listener = TcpListener::bind(address).and_then(|listener| {
-        // The standard library's backlog is 128. A client that finds it full retries after a second. After a
-        // failover thousands connect at once, and some would wait for many seconds.
+        // The standard library's backlog is only 128, and a client that finds the backlog full retries after a
+        // second. After a failover thousands of clients connect at once, so some would wait for many seconds.
         rustix::net::listen(&listener, BACKLOG)?;
         Ok(listener)
     });
@@ -371,7 +379,7 @@ pub(crate) fn bind(flag: &str, address: SocketAddr) -> Result<TcpListener, Usage
     })
 }
 
-/// A node that runs. When this value is dropped, the node goes on.
+/// A running node. Dropping this value does not stop the node.
 #[derive(Debug)]
 pub struct Running {
     handle: Handle,
@@ -382,34 +390,36 @@ pub struct Running {
 }
 
 impl Running {
-    /// Calls commands and asks the node for its state, from any thread.
+    /// Returns a handle through which any thread can run commands and query the node's status.
     pub fn handle(&self) -> Handle {
         self.handle.clone()
     }
 
-    /// Changes the settings of TLS and reads their files, as SIGHUP does for `serve`. Files that change are
-    /// also read without this call, within two seconds.
+    /// Applies `change` to the TLS settings and reloads the certificate files, as SIGHUP does for `serve`.
+    /// Modified files are also reloaded automatically within two seconds.
     ///
     /// # Errors
     ///
-    /// A setting or a file cannot be used, and the old ones stay; or the node has ended.
+    /// Fails if a setting or a file is invalid, in which case the old settings stay in effect, or if the node
+    /// has stopped.
     pub fn reload_tls(&self, change: impl FnOnce(&mut TlsSettings)) -> Result<(), ServerError> {
         let tls_reloader =
             self.tls_reloader.upgrade().ok_or_else(|| Usage("tls: the node has ended".into()))?;
         Ok(tls_reloader.change(change)?)
     }
 
-    /// Stops the node: it hands leadership over, answers what is in progress, and frees its directory.
+    /// Stops the node gracefully: the node transfers leadership, answers the requests in progress, and unlocks
+    /// its data directory.
     ///
     /// # Errors
     ///
-    /// The node has halted or panicked before, or it has not ended after `within`.
+    /// Fails if the node had already halted or panicked, or if it has not stopped after `within`.
     pub fn stop(self, within: Duration) -> Result<(), ServerError> {
         self.stopper.stop();
         let until = Instant::now() + within;
         let ended = match self.results.recv_timeout(within) {
             Err(RecvTimeoutError::Timeout) => {
-                // A second request stops the node at once.
+                // The graceful stop has timed out. A second stop request forces the node to stop immediately.
                 self.stopper.stop();
                 self.results.recv_timeout(within.max(Duration::from_millis(100)))
             }
@@ -418,11 +428,11 @@ impl Running {
         self.end(ended.map_err(|_| ServerError::Late), until)
     }
 
-    /// Waits until the node ends by itself, which it does only if it cannot go on.
+    /// Blocks until the node stops by itself, which happens only after a fatal error.
     ///
     /// # Errors
     ///
-    /// The node has halted or panicked.
+    /// Returns the reason: the node has halted or panicked.
     pub fn wait(self) -> Result<(), ServerError> {
         let ended = self.results.recv().map_err(|_| ServerError::Late);
         self.end(ended, Instant::now() + Duration::from_secs(1))
@@ -434,7 +444,8 @@ impl Running {
         until: Instant,
     ) -> Result<(), ServerError> {
         let ended = ended?;
-        // The thread has sent its result and is about to end.
+        // The node's thread has sent its result and is about to exit. Wait for the exit, but not beyond
+        // `until`.
         while !self.thread.is_finished() && Instant::now() < until {
             thread::sleep(Duration::from_millis(1));
         }

@@ -1,5 +1,5 @@
-//! A wrapper that records slow commands of a state machine. The library has no clock, so the driver
-//! measures them.
+//! A wrapper around a state machine that records slow commands for `SLOWLOG`. The library has no clock, so the
+//! driver does the timing.
 
 use std::any::Any;
 use std::cell::Cell;
@@ -16,18 +16,20 @@ use quorate::time::Millis;
 
 use crate::os::clock::micros;
 
-/// A state machine that measures the time of each command.
+/// Wraps the state machine `S` and measures how long its commands take.
 #[derive(Debug)]
 pub struct Timed<S> {
     pub(crate) state: S,
-    /// How much work the command or query is that runs next, as far as the state machine could tell.
+    /// The state machine's estimate of the work for the next command or query, in nanoseconds. `u64::MAX` if
+    /// there is no estimate.
     expected: Cell<u64>,
-    /// From how many microseconds on a command is slow.
+    /// The duration in microseconds at or above which a command counts as slow.
     threshold: Cell<u64>,
-    /// The slow commands since they were last taken: at most as many as the slow log keeps.
-    /// Forks add their scripts.
+    /// The slow commands recorded since the last `take_slow`, at most `SlowLog::MAX`. Shared with forks (copies
+    /// of the state on which scripts run), which record their slow scripts here.
     slow: Arc<Mutex<Vec<SlowCommand>>>,
-    /// The state itself times the commands that a fork applies.
+    /// Whether this is a fork, a copy of the state on which scripts run. A fork does not time the commands that
+    /// it applies, because the original state applies and times them too.
     is_fork: bool,
 }
 
@@ -42,33 +44,36 @@ impl<S> Timed<S> {
         }
     }
 
-    /// `None` if no command is slow.
+    /// Sets the duration at which a command counts as slow. `None` disables recording.
     pub(crate) fn set_threshold(&self, threshold: Option<Duration>) {
         self.threshold.set(threshold.map_or(u64::MAX, micros));
     }
 
-    /// The slow commands since the last call of this function.
+    /// Returns and clears the slow commands recorded since the previous call.
     pub fn take_slow(&self) -> Vec<SlowCommand> {
         self.slow.lock().map(|mut slow| mem::take(&mut *slow)).unwrap_or_default()
     }
 }
 
 impl<S: StateMachine> Timed<S> {
-    /// The clock at the start of a command that is worth timing. One that takes a hundred times its expected work
-    /// has lost the processor, and to read a clock twice would cost more than most commands do.
+    /// Returns the current time if the next command is worth timing: its estimated work is at least 1 % of the
+    /// threshold.
+    ///
+    /// Cheaper commands are not timed, because reading the clock twice would cost more than most of them do. If
+    /// such a command takes 100 times its estimate, the cause is that the thread was descheduled.
     fn start(&self) -> Option<Instant> {
         (self.expected.replace(u64::MAX) >= self.threshold.get().saturating_mul(1_000 / 100))
             .then(Instant::now)
     }
 
-    /// Notes a command that has run since `start`, if that is long.
+    /// Records the command if the time since `start` reaches the threshold.
     fn note(&self, packed: &[u8], start: Option<Instant>) {
         if let Some(start) = start.filter(|_| !self.is_fork) {
             self.note_spent(packed, micros(start.elapsed()));
         }
     }
 
-    /// Notes a command that took `spent` microseconds, if that is long.
+    /// Records the command if its duration, `spent` microseconds, reaches the threshold.
     pub(crate) fn note_spent(&self, packed: &[u8], spent: u64) {
         if spent >= self.threshold.get()
             && let Ok(mut slow) = self.slow.lock()
@@ -255,7 +260,7 @@ impl<S: StateMachine> StateMachine for Timed<S> {
     }
 }
 
-/// Builds a timed state machine.
+/// Restores the inner state machine from a snapshot and wraps it in `Timed`.
 #[derive(Debug)]
 pub struct TimedRestorer<S: StateMachine>(S::Restorer);
 
@@ -278,7 +283,8 @@ mod tests {
     use quorate::replica::Whole;
     use std::thread;
 
-    /// Takes its time for everything, and counts the pieces that it was told to do.
+    /// A test state machine whose every command sleeps long enough to be slow. The field sums the limits passed
+    /// to `expire`.
     #[derive(Debug)]
     struct SleepTimer(usize);
 
@@ -359,9 +365,10 @@ mod tests {
         }
     }
 
-    /// What a trait does by default, a wrapper that forgets it does as well: nothing would say so.
+    /// If the wrapper failed to forward a trait method that has a default, it would silently use the default.
+    /// The compiler cannot catch that.
     #[test]
-    fn all_that_a_state_machine_may_do_is_passed_on() {
+    fn timed_forwards_optional_trait_methods_to_the_inner_state_machine() {
         let mut timed = Timed::<SleepTimer>::empty(1);
         assert_eq!((timed.next_deadline(), timed.work(b"four")), (Some(7), 4));
         assert_eq!(timed.size(), StateSize { keys: 3, mortal: 2 });
@@ -376,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_little_work_is_not_timed_and_what_nobody_has_asked_about_is() {
+    fn commands_are_timed_unless_their_estimated_work_is_small() {
         let mut timed = Timed::<SleepTimer>::empty(1);
         let mut out = Vec::new();
         let mut run = |timed: &mut Timed<SleepTimer>| {
@@ -391,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn what_takes_long_is_noted_once_whether_it_writes_or_reads() {
+    fn slow_writes_and_slow_reads_are_each_recorded_once() {
         let restored = Timed::<SleepTimer>::restorer().finish().expect("it takes all");
         for mut timed in [Timed::<SleepTimer>::empty(1), restored] {
             let packed = parse(&["get", "key"].map(|word| word.as_bytes().to_vec().into()));

@@ -1,4 +1,5 @@
-//! Which clients may connect, and which may stay.
+//! Admission control: accepts new clients, refuses them above `max_clients` or in protected mode, and closes or
+//! unblocks existing connections when an operator asks for it.
 
 use std::io::{self, Write};
 use std::mem;
@@ -18,26 +19,31 @@ use crate::os::clock::micros;
 use crate::os::stderr::LogLevel;
 use crate::tls::{Finished, Port, Stream};
 
-/// The connections above the limit that are reserved for administrators, if the cluster has users.
+/// The number of extra connections above `max_clients` that are reserved for administrators. The reserve is
+/// used only if ACL users are defined.
 const RESERVE: usize = 8;
 
-/// The reply to a client above the limit.
+/// The error sent to a client that connects when `max_clients` is reached.
 const FULL: &[u8] = b"-ERR max number of clients reached\r\n";
 
-/// The most clients above the limit that may complete a handshake in order to get that reply.
+/// The maximum number of clients above `max_clients` that may complete a TLS handshake, only to receive the
+/// `FULL` error.
 const TO_BE_REFUSED: usize = 32;
 
-/// The reply to a remote client while no password is set. Encryption alone would let anybody in.
+/// The error sent to a remote client without a certificate while no password is set. TLS encryption alone does
+/// not authenticate clients.
 const DENIED: &[u8] = b"-DENIED no password is set for the user 'default', so only this machine may connect: log in \
     from here and run CONFIG SET requirepass, or give an aclfile, or show a certificate, or start with --insecure\r\n";
 
-/// The reply to such a client while the node may not have read the password yet.
+/// The error sent instead of `DENIED` while the node is loading, because the node may not have read the
+/// password from disk yet.
 const LOADING: &[u8] = b"-LOADING this node is loading its data; nothing was done\r\n";
 
-/// The interval of warnings about the limit, in microseconds.
+/// The minimum time between two warnings that `max_clients` is reached, in microseconds.
 const WARNING_INTERVAL: Micros = 60_000_000;
 
-/// Connections that were refused since the start.
+/// The numbers of connections refused since startup: because of `max_clients` (`full`), and because of
+/// protected mode (`denied`).
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Refused {
     pub(crate) full: u64,
@@ -65,7 +71,7 @@ impl Clients {
         }
     }
 
-    /// Adds the connections whose handshakes are done. The caller logs an error as a warning.
+    /// Adds the connections whose TLS handshakes have finished. The caller logs a returned error as a warning.
     pub(crate) fn add_after_handshakes(&mut self, now: Now, process: &Process) -> io::Result<()> {
         let mut result = Ok(());
         while let Some(Finished { stream, address, .. }) = self.handshakes.try_next() {
@@ -76,8 +82,8 @@ impl Clients {
         result
     }
 
-    /// Changes what the port speaks. If it requires TLS, clients of plain text get their pending replies
-    /// and are closed.
+    /// Applies a new TLS policy to the client port. If the policy requires TLS, existing plaintext clients
+    /// receive their pending replies and are then closed.
     pub(crate) fn enforce(&mut self, port: Port, is_protected: bool) {
         // A Unix socket has no IP address, and needs no TLS.
         let is_plain = |client: &Client| !client.stream.is_tls() && client.stream.socket.local_addr().is_ok();
@@ -92,11 +98,17 @@ impl Clients {
     }
 
     fn refuse(&mut self, now: Micros, mut stream: Stream, reply: &[u8]) {
-        // The socket is new and its buffer empty: this does not block, and nothing can be done if it fails.
+        // The socket is new and its send buffer is empty, so this write does not block. Nothing can be done if
+        // it fails.
         let _ = stream.write(reply);
         self.lingering.add(now, stream.finish(), lingering_close::LONG, false);
     }
 
+    /// Admits a new connection as a client, or refuses it with an error reply.
+    ///
+    /// A remote client is denied in protected mode if it has no certificate and the default user has no
+    /// password. Above `max_clients`, a client is admitted only into the administrators' reserve, where it must
+    /// log in quickly. A returned error is a warning for the caller to log.
     #[cold]
     fn add(&mut self, now: Now, mut stream: Stream, from: SocketAddr, process: &Process) -> io::Result<()> {
         self.received += 1;
@@ -126,9 +138,10 @@ impl Clients {
         self.clients.insert_with(|key, index| {
             let interest = Interest::READABLE | Interest::WRITABLE;
             registry.register(&mut stream.socket, Token(first + 2 * index), interest).ok()?;
-            // A client that has just connected has mostly sent its first command already.
+            // Read immediately: a new client has usually sent its first command already.
             ready.push(key);
-            // Its first step starts the time for the login, even if it stays silent.
+            // Step the connection even if the client sends nothing, because the first step starts the login
+            // timeout.
             self.touched.push(key);
             let shown = |address: std::net::SocketAddr| {
                 let path = self.listeners.iter().filter(|_| from == LOCAL).find_map(|it| it.unix_address());
@@ -172,7 +185,8 @@ impl Clients {
         if is_full { self.warn_of_limit(now.mono) } else { Ok(()) }
     }
 
-    /// Returns the warning once a minute, because refused clients keep retrying.
+    /// Returns the `max_clients` warning as an error, at most once a minute, because refused clients keep
+    /// retrying.
     fn warn_of_limit(&mut self, now: Micros) -> io::Result<()> {
         if self.warned_full_at.is_some_and(|at| now < at.saturating_add(WARNING_INTERVAL)) {
             return Ok(());
@@ -185,7 +199,8 @@ impl Clients {
         )))
     }
 
-    /// Makes room in the reserve. If it is full, drops its oldest connection that has not logged in.
+    /// Returns whether the administrators' reserve can take another connection. If the reserve is full, tries
+    /// to free a slot by dropping its oldest connection that has not logged in.
     fn make_room_in_reserve(&mut self, now: Micros) -> bool {
         if self.reserve.len() < RESERVE {
             return true;
@@ -216,7 +231,8 @@ impl Clients {
         }
     }
 
-    /// Closes connections after their pending replies, and returns their number.
+    /// Implements `CLIENT KILL`: closes the connections that match `victims` after their pending replies.
+    /// Returns the number of matching connections.
     pub(crate) fn kill<S: StateMachine>(
         &mut self,
         now: Now,
@@ -232,7 +248,8 @@ impl Clients {
         keys.len()
     }
 
-    /// Ends the blocking command of a connection. Returns whether it had one.
+    /// Implements `CLIENT UNBLOCK`: ends the blocking command of connection `key`. Returns whether the
+    /// connection was blocked.
     pub(crate) fn unblock<S: StateMachine>(
         &mut self,
         now: Now,
@@ -241,7 +258,7 @@ impl Clients {
         context: &Context<'_>,
         events: &mut Vec<node::Event<S>>,
     ) -> bool {
-        // The client names the id, so it need not be one that was given out.
+        // The id in `key` comes from a client, so it may not belong to any connection.
         let waits = self.clients.iter().any(|(other, client)| other == key && client.connection.is_waiting());
         if waits {
             self.notify(now, key, Event::Unblock { is_error }, context, events);
@@ -249,7 +266,8 @@ impl Clients {
         waits
     }
 
-    /// Steps all connections. Those that wait for their turn with new input need no wake-up.
+    /// Sends `event` to every connection. `Event::Wake` is skipped for connections that are already queued for
+    /// a step because they have new input.
     pub(crate) fn notify_all<S: StateMachine>(
         &mut self,
         now: Now,

@@ -1,6 +1,7 @@
-//! The first read or write of a turn, for many clients at once through the [ring](super::ring).
+//! Performs the first read or write of an event loop turn for many clients in one system call, through the
+//! [ring](super::ring).
 //!
-//! It is only a shortcut: each client then does the rest with system calls of its own.
+//! This is only a fast path. Whatever a client has left to read or write afterwards uses ordinary system calls.
 
 use std::mem;
 use std::os::fd::AsFd;
@@ -12,11 +13,12 @@ use super::Clients;
 use super::client::Client;
 use super::ring::BATCH;
 
-/// With fewer clients, the ring would save one system call at most.
+/// The minimum number of clients for a batch. With fewer, `io_uring` would save at most one system call.
 const MIN_CLIENTS: usize = 3;
 
 impl Clients {
-    /// Reads from those of `keys` that send short requests in plain text.
+    /// Reads in batches from the clients in `keys` that do not use TLS and have recently sent only short
+    /// requests.
     pub(super) fn read_batch<S: StateMachine>(&mut self, keys: &[u64], events: &mut Vec<node::Event<S>>) {
         let Some(mut ring) = self.ring.take_if(|_| keys.len() >= MIN_CLIENTS) else { return };
         let chosen = self.choose(keys, Client::can_read_in_batch);
@@ -33,7 +35,7 @@ impl Clients {
         (self.ring, self.chosen) = (Some(ring), chosen);
     }
 
-    /// Writes to those of `keys` that use plain text.
+    /// Writes in batches to the clients in `keys` that do not use TLS.
     pub(super) fn write_batch<S: StateMachine>(&mut self, keys: &[u64], events: &mut Vec<node::Event<S>>) {
         let Some(mut ring) = self.ring.take_if(|_| keys.len() >= MIN_CLIENTS) else { return };
         let chosen = self.choose(keys, Client::can_write_in_batch);

@@ -1,4 +1,5 @@
-//! One client: its socket, its [`Connection`], and the reads and writes between them.
+//! The state of a single client: its socket, its [`Connection`], and the code that copies bytes between the
+//! two.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
@@ -11,31 +12,33 @@ use crate::net::read_size::ReadSize;
 use crate::net::work_list::WorkList;
 use crate::tls::Stream;
 
-/// Bytes read from one connection in one turn.
+/// The maximum bytes to read from one connection in one turn of the event loop.
 const READ_PER_TURN: usize = 128 << 10;
 
-/// Bytes written to one connection in one turn.
+/// The maximum bytes to write to one connection in one turn of the event loop.
 const WRITE_PER_TURN: u64 = 4 << 20;
 
-/// Least space for one read.
+/// The minimum buffer space for one read, in bytes.
 const READ_SPACE: usize = 4096;
 
-/// Most space for one read of short commands. A long command announces its own length.
+/// The maximum buffer space for one read of short commands, in bytes. A long command gets more space, because
+/// its header announces its length.
 pub(super) const MAX_READ_SPACE: usize = 16 << 10;
 
-/// A read that brings more than this shows that the client has sent a long command.
+/// A read of more than this many bytes indicates that the client has sent a long command.
 const LONG_READ: usize = 4 * MAX_READ_SPACE;
 
-/// How long the client of a closing connection may read none of its output, unless that has the reply to a
-/// write. Microseconds.
+/// How long a closing connection waits for a client that reads none of its output, in microseconds. If the
+/// output contains the reply to a write, `Connection::PATIENCE` applies instead.
 const CLOSING: Micros = 2_000_000;
 
-/// The space for the next read of a client whose reads have brought `recent` bytes.
+/// Returns the buffer size for the next read of a client whose recent reads returned `recent` bytes.
 fn read_space(recent: usize) -> usize {
     if recent <= LONG_READ {
         return recent.clamp(READ_SPACE, MAX_READ_SPACE);
     }
-    // Another long command is likely. With room for its beginning too, it takes one read and no copy.
+    // The next command is probably long too. Reserve enough space for all of it, so that it needs only one read
+    // and no copy.
     (recent + MAX_READ_SPACE + READ_SPACE).min(READ_PER_TURN)
 }
 
@@ -43,27 +46,30 @@ fn read_space(recent: usize) -> usize {
 pub(super) struct Client {
     pub(super) stream: Stream,
     pub(super) connection: Connection,
-    /// The socket may have input. It is not read while the connection wants none.
+    /// Whether the socket may have unread input. The socket is read only while the connection wants input.
     pub(super) readable: bool,
     pub(super) writable: bool,
     pub(super) read_size: ReadSize,
-    /// The poll has reported a hang-up, so reading continues after a short read, up to the end.
+    /// Whether the poll has reported a hang-up or an error. If so, reading continues after a short read, until
+    /// the end of the stream.
     pub(super) ending: bool,
-    /// Nothing more is read.
+    /// Whether the input has ended, so that the socket is not read again.
     pub(super) ended: bool,
-    /// The connection has input that it has not parsed.
+    /// Whether the connection has received input that it has not parsed yet.
     pub(super) fresh: bool,
-    /// The connection closes once its output is written.
+    /// Whether the connection closes as soon as its output is written.
     pub(super) closing: bool,
-    /// Its input stays unparsed, and no more is read, until the node has room for long writes.
+    /// Whether the client is held back because the node is congested. Its input is not parsed, and its socket
+    /// is not read, until the node can take large writes again.
     pub(super) is_held: bool,
-    /// No more is read until it has a turn for its long input.
+    /// Whether the client is waiting for permission to send a large command while memory is tight (see
+    /// `memory.rs`). Its socket is not read meanwhile.
     pub(super) awaits_turn: bool,
     pub(super) in_ready: bool,
     pub(super) in_touched: bool,
     pub(super) in_answered: bool,
     pub(super) in_dirty: bool,
-    /// The entry of this connection among the timers.
+    /// The time under which this connection is registered in `Clients::timers`, if any.
     pub(super) timer: Option<Micros>,
     pub(super) close_by: Option<Micros>,
 }
@@ -74,14 +80,17 @@ impl Client {
             && (self.connection.wants_input() || (!self.writable && self.connection.may_read_ahead()))
     }
 
-    /// Gives the client of a closing connection time to read more of its output.
+    /// Restarts the timeout within which the client of a closing connection must read more of its output.
     pub(super) fn extend_closing(&mut self, now: Now) {
         let patience = if self.connection.owes_reply() { Connection::PATIENCE } else { CLOSING };
         self.close_by = Some(now.mono.saturating_add(patience));
     }
 
-    /// Tries to write although the poll has not reported space. The kernel reports that only when a third of
-    /// its buffer is free, so a slow reader may look like one that has stopped. Returns whether bytes were taken.
+    /// Tries to write even though the poll has not reported the socket as writable. Returns whether the socket
+    /// accepted any bytes, which proves that the client is reading.
+    ///
+    /// The kernel reports a socket as writable only when a third of its buffer is free, so a slow reader can
+    /// look as if it had stopped.
     pub(super) fn has_read_more(&mut self, now: Now, total: &mut u64) -> bool {
         let before = *total;
         self.writable |= !self.connection.output().is_empty();
@@ -90,12 +99,13 @@ impl Client {
         has_read
     }
 
-    /// Whether it has recently sent more than a few short commands at once.
+    /// Returns whether a recent read from this client returned more than a few short commands' worth of bytes.
     pub(super) fn has_long_input(&self) -> bool {
         self.read_size.get() >= READ_SPACE
     }
 
-    /// Adds the client to the lists for reading and writing, where it has work.
+    /// Adds the client to `ready` if it can read, and to `dirty` if it can write, unless it is already in that
+    /// list.
     pub(super) fn queue(&mut self, key: u64, ready: &mut WorkList, dirty: &mut WorkList) {
         if self.readable && !self.in_ready && self.wants_input() {
             self.in_ready = true;
@@ -107,8 +117,9 @@ impl Client {
         }
     }
 
-    /// Sets the timer. A timer that moves to a later time keeps its old entry until that fires, because most
-    /// timers move with each command.
+    /// Registers the connection's next wake-up time in `timers`. If the time has only moved later, the old
+    /// entry is kept and fires early. This avoids updating the set for every command, since most commands move
+    /// the time.
     pub(super) fn arm(&mut self, key: u64, timers: &mut BTreeSet<(Micros, u64)>) {
         let wake_at = self.connection.wake_at().into_iter().chain(self.close_by).min();
         if let Some(at) = wake_at.filter(|at| self.timer.is_none_or(|timer| *at < timer)) {
@@ -119,7 +130,8 @@ impl Client {
         }
     }
 
-    /// Reads up to the limit of a turn, or `once`. `readable` stays set if there may be more.
+    /// Reads from the socket, up to `READ_PER_TURN` bytes, or only a single time if `once` is set. `readable`
+    /// stays set if the socket may have more input.
     pub(super) fn read(&mut self, once: bool, total: &mut u64) -> io::Result<()> {
         let mut left = if once { 1 } else { READ_PER_TURN };
         while self.readable && left > 0 && !self.ended {
@@ -131,12 +143,13 @@ impl Client {
         Ok(())
     }
 
-    /// Whether one read of the ring is likely to get all of its input.
+    /// Returns whether the client can be read in an `io_uring` batch: it does not use TLS, and its input
+    /// probably fits into one batch read.
     pub(super) fn can_read_in_batch(&self) -> bool {
         self.readable && !self.stream.is_tls() && self.read_size.get() < ring::SPACE && self.wants_input()
     }
 
-    /// Takes what the ring has read.
+    /// Copies the bytes that an `io_uring` batch has read into the connection's input buffer.
     pub(super) fn receive(&mut self, read: io::Result<&[u8]>, total: &mut u64) -> io::Result<()> {
         let copied = read.map(|bytes| {
             self.connection.space(ring::SPACE)[..bytes.len()].copy_from_slice(bytes);
@@ -145,7 +158,7 @@ impl Client {
         self.count_read(copied, ring::SPACE, total).map(drop)
     }
 
-    /// Takes the result of a read into `room` bytes of the connection's space. Returns the bytes read.
+    /// Updates the client's state after a read into a buffer of `room` bytes. Returns the number of bytes read.
     fn count_read(&mut self, read: io::Result<usize>, room: usize, total: &mut u64) -> io::Result<usize> {
         match read {
             Ok(0) => self.ended = true,
@@ -173,12 +186,13 @@ impl Client {
         Ok(())
     }
 
-    /// Whether the ring can write its output.
+    /// Returns whether the client has output that can be written in an `io_uring` batch, which excludes TLS.
     pub(super) fn can_write_in_batch(&self) -> bool {
         self.writable && !self.stream.is_tls() && !self.connection.output().is_empty()
     }
 
-    /// Takes the result of a write of all its output.
+    /// Updates the client's state after an attempt to write all of its output. A short write means that the
+    /// socket is full.
     pub(super) fn after_write(&mut self, written: io::Result<usize>, total: &mut u64) -> io::Result<()> {
         match written {
             Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
@@ -200,7 +214,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_client_with_long_commands_gets_space_for_a_whole_one() {
+    fn read_buffer_exceeds_16_kib_only_after_a_long_command() {
         let kib = [0, 10, 64, 84, 8192].map(|recent| read_space(recent << 10) >> 10);
         assert_eq!(kib, [4, 10, 16, 104, 128]);
     }

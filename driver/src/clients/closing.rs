@@ -1,5 +1,5 @@
-//! The ends of sockets. A connection decides whether it may end, and this file makes sure that the replies which it
-//! has written to the kernel reach the client too.
+//! Closes client sockets without losing replies. The `Connection` decides when it may close. This file makes
+//! sure that replies which are still in the kernel's send buffer reach the client too.
 
 use quorate::gateway;
 use quorate::node;
@@ -9,33 +9,36 @@ use quorate::time::{Micros, Now};
 use super::{Client, Clients, lingering_close};
 
 impl Clients {
-    /// Checks whether the clients that are owed a reply, and seem silent for `patience`, have read after all.
+    /// Checks whether clients that are owed the reply to a write, and have shown no progress for `patience`,
+    /// are in fact still reading. The check is an attempt to write to their sockets.
     pub(super) fn probe_silent_clients(&mut self, now: Now, patience: Micros) {
         let is_silent = |it: &Client| it.connection.owes_reply() && !it.connection.is_reading(now, patience);
         for key in self.keys(is_silent) {
             let Some(client) = self.clients.get_mut(key) else { continue };
             if client.has_read_more(now, &mut self.bytes_out) {
-                // The next flush goes on with it, also if nothing is left to write.
+                // Queue the client for the next flush even if no output is left, because the flush also closes
+                // finished connections and resets timers.
                 client.in_dirty = true;
                 self.dirty.push(key);
             }
         }
     }
 
-    /// Whether a planned stop has to wait, because the reply to a write is on its way to a client that reads.
+    /// Returns whether a graceful shutdown has to wait because the reply to a write is still being delivered to
+    /// a client that is reading.
     pub(crate) fn are_delivering(&mut self, now: Now, can_serve: bool) -> bool {
         self.probe_silent_clients(now, gateway::Stop::PATIENCE);
         self.lingering.is_delivering(now.mono, gateway::Stop::PATIENCE)
             || self.clients.iter().any(|(_, client)| client.connection.delays_stop(now, can_serve))
     }
 
-    /// The number of clients that have not got the reply to a write.
+    /// Returns the number of clients that have not yet been sent the reply to a write.
     pub(crate) fn owed_replies(&self) -> usize {
         self.clients.iter().filter(|(_, client)| client.connection.owes_reply()).count()
     }
 
-    /// Closes a connection without writing the rest of its output. Replies to writes that the kernel has taken
-    /// still reach a client that reads.
+    /// Closes a connection without writing the rest of its output. If all replies to writes are already in the
+    /// kernel's send buffer, uses a lingering close so that they still reach the client.
     #[cold]
     pub(super) fn cut<S: StateMachine>(&mut self, now: Micros, key: u64, events: &mut Vec<node::Event<S>>) {
         if self
@@ -49,7 +52,8 @@ impl Clients {
         }
     }
 
-    /// Closes a connection whose last reply is written.
+    /// Closes a connection whose last reply has been written. Uses a lingering close unless the client has
+    /// already closed its end.
     #[cold]
     pub(super) fn close<S: StateMachine>(&mut self, now: Micros, key: u64, events: &mut Vec<node::Event<S>>) {
         let Some(client) = self.remove(key, events) else { return };
@@ -61,7 +65,9 @@ impl Clients {
         }
     }
 
-    /// Drops a client and its socket, because the socket has failed or the client has stopped reading.
+    /// Removes a client and tells the node that the connection is closed. Dropping the returned client closes
+    /// its socket immediately, which is appropriate when the socket has failed or the client has stopped
+    /// reading.
     #[cold]
     pub(super) fn remove<S: StateMachine>(
         &mut self,

@@ -1,10 +1,12 @@
-//! Limits the audit lines of refused logins and commands, which anybody can cause.
+//! Rate-limits the audit log lines about denied logins and commands, because any client could otherwise flood
+//! the log with them.
 
 use std::mem;
 
 use quorate::time::Micros;
 
-/// In this time, so many denials get a line of their own. One more line counts the others.
+/// The length of a rate-limiting period, in microseconds. In each period the first `MOST` denials are logged
+/// individually, and one summary line counts the rest.
 const PERIOD: Micros = 10_000_000;
 const MOST: u64 = 100;
 
@@ -12,12 +14,12 @@ const MOST: u64 = 100;
 pub(super) struct Denials {
     count: u64,
     period_ends: Micros,
-    /// The last line that was left out.
+    /// The text of the most recent denial, which the summary line quotes.
     last: String,
 }
 
 impl Denials {
-    /// Returns an audit line unless it is left out.
+    /// Returns `line` if it should be logged, or `None` if it is a denial above the rate limit.
     pub(super) fn admit(&mut self, now: Micros, line: String) -> Option<String> {
         let Some(denial) = line.strip_prefix("audit: denied ") else { return Some(line) };
         if self.count == 0 {
@@ -28,7 +30,7 @@ impl Denials {
         (self.count <= MOST).then_some(line)
     }
 
-    /// The line for those that were left out, once their period has ended.
+    /// Returns the summary line for the suppressed denials, if there were any and their period has ended.
     #[inline]
     pub(super) fn summary(&mut self, now: Micros) -> Option<String> {
         let more = (now >= self.period_ends).then(|| mem::take(&mut self.count).saturating_sub(MOST))?;
@@ -41,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flood_is_counted_in_one_line_and_hides_no_allowed_command() {
+    fn flood_of_denials_is_summarized_but_allowed_commands_are_still_logged() {
         let mut denials = Denials::default();
         let logged = (0..50_000).filter_map(|n| denials.admit(n, format!("audit: denied addr={n}"))).count();
         assert_eq!((logged, denials.summary(PERIOD - 1)), (100, None));

@@ -1,11 +1,12 @@
 //! Lingering close: keeps a socket open after its last reply while the client may still be sending.
 //!
-//! If a socket is closed while unread bytes wait in it, the last reply is lost. A client in the
-//! middle of a command that is too long would see a broken pipe, and no reason. So the driver reads
-//! and drops further bytes for a limited time, until the client closes the connection.
+//! Closing a socket that has unread input makes the kernel reset the connection, and the client loses the last
+//! reply. For example, a client that is in the middle of sending an oversized command would see a broken pipe
+//! instead of the error message. To avoid that, the driver reads and discards further input for a limited time,
+//! until the client closes the connection.
 //!
-//! The reset that destroys the last reply also destroys all output that the kernel has not sent yet. A socket
-//! that may hold the reply to a write therefore stays for as long as its client goes on reading.
+//! A reset also discards all output that the kernel has not sent yet. A socket whose send buffer may hold the
+//! reply to a write therefore stays open for as long as its client keeps reading.
 
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Read};
@@ -17,22 +18,25 @@ use quorate::time::Micros;
 
 use crate::net::send_queue::unacknowledged;
 
-/// The most lingering sockets. Beyond that, the oldest that has delivered its replies is closed.
+/// The maximum number of lingering sockets. Above this, the oldest socket that has no undelivered replies is
+/// closed.
 const MAX_SOCKETS: usize = 256;
 
-/// The interval between reads, in microseconds.
+/// The interval between two rounds of reading from the lingering sockets, in microseconds.
 const ROUND: Micros = 5_000;
 
 /// The size of one read, in bytes.
 const CHUNK: usize = 64 << 10;
 
-/// The most reads in a round, but one for each socket.
+/// The number of reads in one round, divided among all lingering sockets. Each socket gets at least one read.
 const CHUNKS: usize = 64;
 
-/// A client that is silent for this long has seen the end. Microseconds.
+/// A client that sends nothing for this many microseconds is assumed to have seen the end of the stream, so its
+/// socket is closed.
 const SILENCE: Micros = 2_000_000;
 
-/// How long a socket lingers, in microseconds: enough for the rest of a command, or only for the way of the reply.
+/// The maximum time that a socket lingers, in microseconds. `LONG` lets the client finish sending a large
+/// command. `SHORT` only lets the last reply reach the client.
 pub(super) const LONG: Micros = 30_000_000;
 pub(super) const SHORT: Micros = 250_000;
 
@@ -41,7 +45,8 @@ struct Socket {
     stream: TcpStream,
     silent_since: Micros,
     ends_at: Micros,
-    /// While the kernel may hold the reply to a write: its bytes for the client, and when they last became fewer.
+    /// Set while the kernel's send buffer may hold the reply to a write: the number of unacknowledged bytes,
+    /// and the time at which that number last decreased.
     undelivered: Option<(usize, Micros)>,
 }
 
@@ -54,10 +59,11 @@ pub(crate) struct Lingering {
 }
 
 impl Lingering {
-    /// Shuts the socket down for writing, and waits at most `time` for the client to close. It must be
-    /// deregistered from the poll. If it `has_replies` to writes, it also waits until the client has those.
+    /// Shuts down the write half of `stream`, and waits at most `time` for the client to close its end. If
+    /// `has_replies` is set, the send buffer may hold replies to writes, and the socket also stays open until
+    /// the client has received them. The caller must have deregistered the socket from the poll.
     pub(crate) fn add(&mut self, now: Micros, stream: TcpStream, time: Micros, has_replies: bool) {
-        // The client is gone already.
+        // If the shutdown fails, the client has already disconnected.
         if stream.shutdown(Shutdown::Write).is_err() {
             return;
         }
@@ -69,29 +75,33 @@ impl Lingering {
         let (ends_at, undelivered) = (now.saturating_add(time), has_replies.then_some((usize::MAX, now)));
         let mut socket = Socket { stream, silent_since: now, ends_at, undelivered };
         socket.check_delivery(now);
-        // Only the first socket sets the time, or a stream of short connections would postpone the round for ever.
+        // Only the first socket schedules the next round of reads. Otherwise a steady stream of short
+        // connections would postpone the round forever.
         if self.waiting.is_empty() {
             self.next_round = now.saturating_add(ROUND);
         }
         self.waiting.push_back(socket);
     }
 
-    /// The sockets beyond the usual number. They count as clients, so that they cannot use up the file descriptors.
+    /// Returns the number of lingering sockets above `MAX_SOCKETS`. These count against `max_clients`, so that
+    /// they cannot exhaust the file descriptors.
     pub(crate) fn excess(&self) -> usize {
         self.waiting.len().saturating_sub(MAX_SOCKETS)
     }
 
-    /// Whether the kernel holds the reply to a write for a client that has read within `patience`.
+    /// Returns whether a socket's send buffer may still hold the reply to a write for a client that has read
+    /// something within the last `patience` microseconds.
     pub(crate) fn is_delivering(&self, now: Micros, patience: Micros) -> bool {
         self.waiting.iter().filter_map(|it| it.undelivered).any(|(_, read_at)| now < read_at + patience)
     }
 
-    /// When to call [`turn`](Self::turn).
+    /// Returns the time at which [`turn`](Self::turn) must be called next, or `None` if no socket is lingering.
     pub(crate) fn wake_at(&self) -> Option<Micros> {
         (!self.waiting.is_empty()).then_some(self.next_round)
     }
 
-    /// Reads and discards input, if a round is due.
+    /// If the next round is due, discards the input of all lingering sockets and closes those that are
+    /// finished.
     pub(crate) fn turn(&mut self, now: Micros) {
         if self.waiting.is_empty() || now < self.next_round {
             return;
@@ -107,11 +117,12 @@ impl Lingering {
 }
 
 impl Socket {
-    /// Discards input. Returns whether the socket stays open.
+    /// Reads and discards up to `chunks` buffers of input. Returns whether the socket should stay open.
     fn drain(&mut self, now: Micros, buffer: &mut [u8], chunks: usize) -> bool {
         for _ in 0..chunks {
             match self.stream.read(buffer) {
-                // A client that has sent its last byte causes no reset.
+                // The client has closed its end and sends nothing more, so closing the socket cannot cause a
+                // reset.
                 Ok(0) => return false,
                 Ok(_) => self.silent_since = now,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,
@@ -123,12 +134,12 @@ impl Socket {
         self.undelivered.is_some() || (now < self.ends_at && now < self.silent_since.saturating_add(SILENCE))
     }
 
-    /// Stops waiting for the delivery once it is complete, or the client has stopped reading.
+    /// Updates `undelivered`, and clears it once the client has acknowledged all output or has stopped reading.
     fn check_delivery(&mut self, now: Micros) {
         let Some((before, read_at)) = self.undelivered else { return };
         let left = unacknowledged(&self.stream);
         let read_at = if left < before { now } else { read_at };
-        // The end of the stream counts as a byte.
+        // Compare with 1 rather than 0, because the kernel counts the FIN as one unacknowledged byte.
         self.undelivered = (left > 1 && now < read_at + Connection::PATIENCE).then_some((left, read_at));
     }
 }
@@ -149,13 +160,14 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_still_sends_gets_the_last_reply() {
+    fn client_that_is_still_sending_receives_the_final_error_reply() {
         let (mut client, mut server) = pair();
         client.write_all(&[7; 100_000]).unwrap();
         server.write_all(b"-ERR too long\r\n").unwrap();
         let mut lingering = Lingering::default();
         lingering.add(0, server, LONG, false);
-        // More than the sockets' buffers hold: it arrives only if it is read.
+        // The client sends more than the socket buffers hold, so its write finishes only if the server keeps
+        // reading.
         let sender = std::thread::spawn(move || {
             client.write_all(&vec![7; 32 << 20]).unwrap();
             let mut text = String::new();
@@ -164,7 +176,7 @@ mod tests {
         });
         let mut now = 0;
         while lingering.wake_at().is_some() {
-            // Time stands still while the client sends.
+            // Keep the simulated time from advancing, so that no timeout fires while the client is sending.
             lingering.turn(lingering.next_round.min(LONG / 2));
             lingering.next_round = 0;
             now += 1;
@@ -178,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn further_sockets_do_not_postpone_a_round() {
+    fn adding_a_lingering_socket_does_not_postpone_the_next_read() {
         let ((_one, first), (_other, second)) = (pair(), pair());
         let mut lingering = Lingering::default();
         lingering.add(0, first, LONG, true);
@@ -187,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_client_is_closed_in_time() {
+    fn lingering_socket_of_a_silent_client_closes_after_the_timeout() {
         let (_silent, server) = pair();
         let mut lingering = Lingering::default();
         lingering.add(0, server, LONG, false);
@@ -199,14 +211,14 @@ mod tests {
 
     #[test]
     #[cfg(target_os = "linux")]
-    fn a_socket_stays_while_its_client_reads_the_replies_to_writes() {
+    fn lingering_socket_stays_open_until_write_replies_are_delivered() {
         let (mut client, mut server) = pair();
         let written: usize = std::iter::from_fn(|| server.write(&[7; 64 << 10]).ok()).sum();
         let mut lingering = Lingering::default();
         lingering.add(0, server, LONG, true);
         lingering.turn(LONG + ROUND);
         assert!(lingering.is_delivering(LONG, Connection::PATIENCE));
-        // A closed socket would answer this with a reset.
+        // If the server had closed its socket, this write would trigger a reset and the replies would be lost.
         client.write_all(b"LPOP jobs\r\n").unwrap();
         assert_eq!(client.read_to_end(&mut Vec::new()).unwrap(), written);
     }

@@ -1,10 +1,11 @@
-//! Keeps all clients within `maxmemory-clients`.
+//! Keeps the total memory of all clients within `maxmemory-clients`.
 //!
-//! A crowd that sends long commands at once has done nothing wrong, and its bytes can wait in the sockets. So while
-//! memory is tight, such clients take turns. If the budget is exceeded all the same, the largest are closed.
+//! Many clients that send large commands at the same time are not misbehaving, and their bytes can wait in the
+//! socket buffers. So while memory is tight, such clients take turns: only a few at a time get an upload turn
+//! (`Turn`) and are read. If the budget is still exceeded, the connections that use the most memory are closed.
 //!
-//! [`ClientMemory`](quorate::gateway::ClientMemory) decides about everything else: whom to evict, and whose write
-//! may run next when the replies to writes have used up their part of the budget.
+//! [`ClientMemory`](quorate::gateway::ClientMemory) makes the other decisions: which clients to evict, and
+//! which client's write may run next when the replies to writes have used up their share of the budget.
 
 use std::collections::VecDeque;
 
@@ -15,16 +16,20 @@ use quorate::time::{Micros, Now};
 
 use super::{Client, Clients};
 
-/// From so many bytes of input on, a client needs a turn.
+/// While memory is tight, a client with at least this many bytes of buffered input must wait for an upload turn
+/// before more is read.
 const LONG_INPUT: usize = 32 << 10;
 
-/// There is one turn for so many bytes of the budget. A command of more than half of that counts for several.
+/// The number of bytes of the memory budget per concurrent upload turn. A command larger than half of this
+/// counts as several turns.
 const BYTES_PER_TURN: usize = 32 << 20;
 
-/// A turn ends with its command, or if it brings less than [`LONG_INPUT`] in this time. Microseconds.
+/// A client loses its upload turn if it sends fewer than [`LONG_INPUT`] bytes within this many microseconds.
+/// Otherwise the turn lasts until the command is complete.
 const PATIENCE: Micros = 250_000;
 
-/// The clients whose long input is being read, and those that wait for that.
+/// The clients that may currently send large commands (`turns`), and the queue of clients that are waiting to
+/// do so.
 #[derive(Debug, Default)]
 pub(super) struct Uploads {
     turns: Vec<Turn>,
@@ -34,13 +39,14 @@ pub(super) struct Uploads {
 #[derive(Debug)]
 struct Turn {
     key: u64,
-    /// The client's input when the turn was last renewed.
+    /// The number of bytes in the client's input buffer when the turn was last renewed.
     input: usize,
     ends_at: Micros,
 }
 
 impl Turn {
-    /// Whether it goes on, now that its client has so much `input`.
+    /// Extends the upload turn if the client has made enough progress, given that it has `input` bytes
+    /// buffered. Returns whether the turn continues. A shrinking buffer means that the command is complete.
     fn renew(&mut self, now: Micros, input: usize) -> bool {
         if input >= self.input + LONG_INPUT {
             (self.input, self.ends_at) = (input, now + PATIENCE);
@@ -50,15 +56,17 @@ impl Turn {
 }
 
 impl Clients {
-    /// Sets the budget, and the [hard limit](quorate::gateway::ClientMemory::set_hard_limit) for replies to writes.
-    /// Both are bytes, and 0 is none.
+    /// Sets the memory budget of all clients, and the [hard
+    /// limit](quorate::gateway::ClientMemory::set_hard_limit) for replies to writes. Both are in bytes, and 0
+    /// means unlimited.
     pub(crate) fn limit_memory(&mut self, budget: u64, hard_limit: u64) {
         let bytes = |limit| usize::try_from(limit).ok().filter(|it| *it > 0).unwrap_or(usize::MAX);
         self.memory.set_limit(bytes(budget));
         self.memory.set_hard_limit(bytes(hard_limit).max(bytes(budget)));
     }
 
-    /// Does what the budget asks for at the end of a turn.
+    /// Enforces the memory budget at the end of an event loop turn: evicts clients if necessary, and lets
+    /// waiting writes and uploads proceed if memory allows.
     pub(super) fn keep_budget<S: StateMachine>(&mut self, now: Now, events: &mut Vec<node::Event<S>>) {
         if self.memory.may_be_exceeded() {
             self.evict(now, events);
@@ -75,13 +83,15 @@ impl Clients {
         self.take_turns(now.mono);
     }
 
-    /// Whether a client may only be read as far as short commands need.
+    /// Returns whether reads from this client are throttled: more than a quarter of the budget is in use, and
+    /// the client has no upload turn. A throttled client can still send short commands.
     #[inline]
     pub(super) fn is_rationed(&self, key: u64) -> bool {
         self.memory.used() > self.memory.limit() / 4 && self.uploads.turns.iter().all(|turn| turn.key != key)
     }
 
-    /// Lets a rationed client wait for a turn if it needs one.
+    /// Queues a throttled client for an upload turn if it has buffered at least `LONG_INPUT` bytes and has more
+    /// to send.
     #[cold]
     pub(super) fn line_up(&mut self, key: u64) {
         let client = self.clients.get_mut(key).filter(|it| it.readable && it.wants_input());
@@ -91,7 +101,8 @@ impl Clients {
         }
     }
 
-    /// Ends turns and begins others, unless the node is congested.
+    /// Ends the upload turns that are finished or have timed out. Then gives turns to waiting clients as far as
+    /// the budget allows, unless the node is congested.
     fn take_turns(&mut self, now: Micros) {
         let Uploads { turns, waiting } = &mut self.uploads;
         turns.retain_mut(|turn| {
@@ -117,7 +128,7 @@ impl Clients {
         }
     }
 
-    /// Ends the largest connections if all together exceed the budget.
+    /// Evicts the connections that use the most memory if the total exceeds the budget.
     #[cold]
     fn evict<S: StateMachine>(&mut self, now: Now, events: &mut Vec<node::Event<S>>) {
         for key in self.memory.victims(self.clients.iter().map(|(_, client)| &client.connection)) {
@@ -135,7 +146,8 @@ impl Clients {
         }
     }
 
-    /// Drops the clients that keep the memory for the replies to writes, and do not read.
+    /// Disconnects clients that have stopped reading while their unread replies to writes occupy the memory
+    /// budget.
     #[cold]
     fn drop_stalled<S: StateMachine>(&mut self, now: Now, events: &mut Vec<node::Event<S>>) {
         self.probe_silent_clients(now, Connection::PATIENCE);
@@ -160,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_turn_ends_with_its_command_or_when_bytes_only_trickle() {
+    fn upload_turn_ends_when_the_command_completes_or_input_is_too_slow() {
         let goes_on = |now, input| Turn { key: 0, input: LONG_INPUT, ends_at: PATIENCE }.renew(now, input);
         assert!(goes_on(1, LONG_INPUT) && goes_on(PATIENCE, 2 * LONG_INPUT));
         assert!(!goes_on(1, 0) && !goes_on(PATIENCE, LONG_INPUT + 1));

@@ -1,5 +1,21 @@
-//! Client connections: moves bytes between sockets and [`gateway::Connection`]s, and requests and
-//! replies between those and the node.
+//! The I/O for client connections: moves bytes between sockets and [`gateway::Connection`]s, and moves requests
+//! and replies between the connections and the node.
+//!
+//! In each turn (iteration) of the event loop, `Clients` reads from the ready sockets, lets the connections
+//! parse their input, hands the node's replies to the connections, and flushes their output. Each phase has a
+//! work list, so idle clients cost nothing. Each phase also limits its work per turn, so that clients cannot
+//! delay heartbeats.
+//!
+//! | file | purpose |
+//! | --- | --- |
+//! | `admission` | accepts or refuses connections; `CLIENT KILL` and `CLIENT UNBLOCK` |
+//! | `client` | the state of one client, and the reads and writes on its socket |
+//! | `batch_io` | reads from or writes to many clients at once, using `ring` |
+//! | `ring` | the wrapper around `io_uring` |
+//! | `memory` | enforces `maxmemory-clients` |
+//! | `closing` | closes sockets without losing the replies to writes |
+//! | `lingering_close` | keeps a closed connection's socket open until the last reply has arrived |
+//! | `denials` | rate-limits the audit log lines about denied logins and commands |
 
 mod admission;
 mod batch_io;
@@ -34,18 +50,21 @@ use crate::net::work_list::WorkList;
 use crate::os::stderr::LogLevel;
 use crate::tls::{self, Handshakes};
 
-/// The most bytes of commands, and of replies that need no node, in one turn. Further clients wait for the next
-/// turn, because copying and sending more would delay heartbeats.
+/// The maximum bytes of commands, and of replies that do not involve the node, to process in one turn of the
+/// event loop. The remaining clients wait for the next turn, because copying and sending more would delay
+/// heartbeats.
 const COMMANDS_PER_TURN: usize = 4 << 20;
 
-/// A change of a subscription takes about as long as so many bytes of a command.
+/// The number of bytes that a subscribe or unsubscribe counts against `COMMANDS_PER_TURN`. Changing a
+/// subscription takes about as long as processing a command of this size.
 const LISTEN_BYTES: usize = 1 << 10;
 
-/// The most spare read buffers. A connection holds a buffer only while it has input. A turn that reads from
-/// more clients allocates new ones, which costs more than the rest of a small request.
+/// The maximum size of the pool of spare read buffers. A connection holds a buffer only while it has input. If
+/// one turn of the event loop reads from more clients than this, it must allocate buffers, which costs more
+/// than all the other work for a small request.
 const MAX_SPARES: usize = 1024;
 
-/// All connections of clients.
+/// All client connections of a node, with their listeners.
 #[derive(Debug)]
 pub(crate) struct Clients {
     registry: Registry,
@@ -53,21 +72,23 @@ pub(crate) struct Clients {
     commands: &'static Commands,
     max_clients: usize,
     first_token: usize,
-    /// The port, and perhaps a Unix socket. They share one token.
+    /// The listeners for the client port and, if configured, the Unix socket and the Sentinel port. All share
+    /// one poll token.
     listeners: Vec<Listener>,
-    /// The address of the one among them that is a Sentinel.
+    /// The address of the listener that serves the Redis Sentinel protocol, if there is one.
     pub(crate) sentinel: Option<std::net::SocketAddr>,
-    /// What connections have for each other: sender, receiver and notice.
+    /// Undelivered messages between connections, as `(sender, receiver, message)`.
     notices: Vec<(u64, u64, gateway::Notice)>,
     handshakes: Handshakes,
-    /// Whether clients of other machines need a certificate.
+    /// Whether clients on other machines are denied unless they present a certificate or the default user has a
+    /// password.
     is_protected: bool,
     clients: Slots<Client>,
     lingering: Lingering,
     memory: ClientMemory,
     uploads: Uploads,
     denials: Denials,
-    /// The clients that wait for CLIENT LIST.
+    /// The clients that are waiting for the reply to `CLIENT LIST`.
     listing: VecDeque<u64>,
     /// When the last warning about `max_clients` was logged.
     warned_full_at: Option<Micros>,
@@ -75,25 +96,29 @@ pub(crate) struct Clients {
     ready: WorkList,
     /// Clients with input that their connections have not parsed.
     touched: WorkList,
-    /// Those of them that wait until the node is no longer congested, in order. `None` while it is not.
+    /// The clients with large input whose parsing is postponed while the node is congested, in arrival order.
+    /// `None` while the node is not congested.
     held: Option<Vec<u64>>,
-    /// Clients that got replies in this turn.
+    /// Clients that received replies from the node in this turn of the event loop.
     answered: WorkList,
     /// Clients with output to write.
     dirty: WorkList,
     timers: BTreeSet<(Micros, u64)>,
-    /// Empty between steps. It is kept to avoid allocations.
+    /// A reusable buffer for the actions of a connection's step, kept to avoid allocations. Empty between
+    /// steps.
     actions: gateway::Actions,
-    /// Buffers to read into.
+    /// The pool of spare read buffers, which are lent to connections while they have input.
     spares: Vec<BytesMut>,
     ring: Option<Ring>,
-    /// The clients of the last batch. It is kept to avoid allocations.
+    /// A reusable buffer for the keys of the clients in an `io_uring` batch, kept to avoid allocations.
     chosen: Vec<u64>,
-    /// What connections have asked of the event loop.
+    /// Driver requests from connections, such as `CLIENT KILL` or `CONFIG SET`, which the event loop has yet to
+    /// perform.
     orders: Vec<(node::RequestId, DriverRequest)>,
-    /// The connections above `max_clients`, oldest first.
+    /// The connections that were admitted above `max_clients` so that administrators can still log in, oldest
+    /// first.
     reserve: BTreeSet<u64>,
-    /// How long a client may be idle.
+    /// The idle timeout of clients. `None` disables it.
     timeout: Option<Micros>,
     received: u64,
     pub(crate) refused: Refused,
@@ -104,7 +129,8 @@ pub(crate) struct Clients {
 }
 
 impl Clients {
-    /// The token of a client is `first_token + 2 * index`.
+    /// Creates an empty set of clients. The client in slot `index` gets the poll token
+    /// `first_token + 2 * index`.
     pub(crate) fn new(
         registry: Registry,
         settings: gateway::Settings,
@@ -159,7 +185,8 @@ impl Clients {
         Ok(())
     }
 
-    /// Stops accepting connections. Those that the kernel has established would be reset, so they are taken first.
+    /// Stops accepting connections. Accepts the connections in the kernel's backlog first, because closing the
+    /// listener would reset them.
     pub(crate) fn close_listener(&mut self, now: Now, process: &Process) {
         self.listener_ready();
         let _ = self.accept(now, process);
@@ -170,7 +197,7 @@ impl Clients {
         self.clients.len() == 0
     }
 
-    /// Whether clients have yet to close their ends.
+    /// Returns whether any socket is in a lingering close, waiting for its client to close the other end.
     pub(crate) fn are_lingering(&self) -> bool {
         self.lingering.wake_at().is_some()
     }
@@ -179,7 +206,7 @@ impl Clients {
         self.listeners.iter_mut().for_each(Listener::set_ready);
     }
 
-    /// Adds the figures about clients.
+    /// Copies the client statistics into `process`, for `INFO` and the metrics.
     pub(crate) fn count(&self, process: &mut Process) {
         (process.clients, process.connections_received) = (self.clients.len() as u64, self.received);
         (process.bytes_in, process.bytes_out) = (self.bytes_in, self.bytes_out);
@@ -205,18 +232,18 @@ impl Clients {
         mem::take(&mut self.orders)
     }
 
-    /// Whether bytes wait to be written.
+    /// Returns whether any connection has unwritten output.
     pub(crate) fn has_output(&self) -> bool {
         self.clients.iter().any(|(_, client)| !client.connection.output().is_empty())
     }
 
-    /// Whether [`step`](Self::step) or [`wake`](Self::wake) has a connection to step.
+    /// Returns whether [`step`](Self::step) or [`wake`](Self::wake) has any work to do at `now`.
     pub(crate) fn is_due(&self, now: Now) -> bool {
         let timer = self.timers.first().map(|(at, _)| *at).into_iter().chain(self.lingering.wake_at()).min();
         !self.touched.is_empty() || !self.listing.is_empty() || timer.is_some_and(|at| at <= now.mono)
     }
 
-    /// Whether the next turn has work that the poll will not report.
+    /// Returns whether work is pending that the poll will not report, so the event loop must not sleep.
     pub(crate) fn has_work(&self) -> bool {
         !self.ready.is_empty()
             || !self.touched.is_empty()
@@ -227,7 +254,7 @@ impl Clients {
             || self.listeners.iter().any(Listener::is_ready)
     }
 
-    /// The next time at which [`wake`](Self::wake) or the listener has work.
+    /// Returns the next time at which [`wake`](Self::wake) or a listener has work.
     pub(crate) fn wake_at(&self) -> Option<Micros> {
         let pause = self.listeners.iter().filter_map(Listener::wake_at).min();
         self.timers.first().map(|(at, _)| *at).into_iter().chain(pause).chain(self.lingering.wake_at()).min()
@@ -245,9 +272,11 @@ impl Clients {
         client.queue(key, &mut self.ready, &mut self.dirty);
     }
 
-    /// Reads a bounded number of bytes from each client that wants input. Once the turn `is_late`, the
-    /// remaining clients wait for the next one. A lower limit of clients per turn would gain 10 % for pipelines,
-    /// and lose 14 % for 256 connections.
+    /// Reads a bounded number of bytes from each client that wants input. Once `is_late` reports that the time
+    /// for reading is used up, the remaining clients wait for the next turn of the event loop.
+    ///
+    /// The number of clients per turn is deliberately not limited further: that was measured to gain 10 % of
+    /// throughput with pipelining, but to lose 14 % with 256 connections.
     pub(crate) fn read<S: StateMachine>(
         &mut self,
         events: &mut Vec<node::Event<S>>,
@@ -272,7 +301,8 @@ impl Clients {
             }
             client.connection.lend(&mut self.spares);
             let read = client.read(is_rationed, &mut self.bytes_in);
-            // Only large reads are worth a look at the clock.
+            // Check the time budget only after large reads. For small reads, reading the clock is not worth its
+            // cost.
             if client.read_size.get() >= MAX_READ_SPACE {
                 self.memory.count(&mut client.connection);
                 ends = is_late();
@@ -282,7 +312,8 @@ impl Clients {
         self.ready.give_back(ready);
     }
 
-    /// Queues a client that has new input for its step, and removes one whose read has failed.
+    /// Handles the result of a read: queues the client for parsing if it has new input, or removes the client
+    /// if the read failed.
     fn after_read<S: StateMachine>(
         &mut self,
         key: u64,
@@ -306,7 +337,8 @@ impl Clients {
         }
     }
 
-    /// Begins or ends the time in which clients with long input wait for their turn.
+    /// Turns backpressure on or off. While the node `is_congested`, `step` does not parse the input of clients
+    /// that send large commands. When the congestion ends, those clients are served first.
     #[inline]
     pub(crate) fn hold_long_input(&mut self, is_congested: bool) {
         if is_congested {
@@ -350,7 +382,7 @@ impl Clients {
             self.after_step(now, key, events);
         }
         self.touched.give_back(touched);
-        // Each list takes time for all clients, so a turn makes one.
+        // Building a `CLIENT LIST` reply visits every client, so build at most one per turn of the event loop.
         if let Some(key) = self.listing.pop_front() {
             let mut lines = Vec::new();
             self.clients.iter().for_each(|(_, client)| client.connection.describe(now, &mut lines));
@@ -358,7 +390,7 @@ impl Clients {
         }
     }
 
-    /// Hands a reply of the node to its connection, if that is still there.
+    /// Passes a reply from the node to the connection that sent the request, if the connection still exists.
     pub(crate) fn reply<S: StateMachine>(
         &mut self,
         now: Now,
@@ -370,7 +402,8 @@ impl Clients {
         let key = request.connection;
         let Some(client) = self.clients.get_mut(key) else {
             if matches!(outcome, Outcome::Piece(_)) {
-                // The node made this view after the connection was closed.
+                // The node started this streamed reply after the connection had closed. Report the close again,
+                // so that the node releases the reply's view of the state.
                 events.push(node::Event::ConnectionClosed { connection: key });
             }
             return;
@@ -385,7 +418,7 @@ impl Clients {
         }
     }
 
-    /// Gives a message to its subscribers, and drops those that are too slow.
+    /// Delivers a pub/sub message to the subscribers in `to`, and disconnects subscribers that read too slowly.
     pub(crate) fn deliver<S: StateMachine>(
         &mut self,
         now: Now,
@@ -398,7 +431,8 @@ impl Clients {
             let was_open = client.connection.is_open();
             let stays = client.connection.deliver(now, push);
             if stays && client.connection.is_open() == was_open {
-                // Others are counted after their next write.
+                // Update the memory accounting of a client whose socket is full. Writable clients are accounted
+                // for after their next write.
                 if !client.writable {
                     self.memory.count(&mut client.connection);
                 }
@@ -416,7 +450,8 @@ impl Clients {
         !self.notices.is_empty()
     }
 
-    /// Hands over what connections have for each other.
+    /// Delivers the queued messages between connections. If a receiver has disconnected, notifies the sender
+    /// instead.
     pub(crate) fn relay<S: StateMachine>(
         &mut self,
         now: Now,
@@ -431,7 +466,8 @@ impl Clients {
         }
     }
 
-    /// Finishes a turn's replies once for each connection, because a pipeline gets many of them.
+    /// Runs `after_step` once for each connection that received replies in this turn of the event loop. Running
+    /// it after every reply would be wasteful for pipelines.
     pub(crate) fn after_replies<S: StateMachine>(&mut self, now: Now, events: &mut Vec<node::Event<S>>) {
         let mut answered = self.answered.take();
         for key in answered.drain(..) {
@@ -442,7 +478,8 @@ impl Clients {
         self.answered.give_back(answered);
     }
 
-    /// Wakes the connections whose time has come.
+    /// Wakes the connections whose timers have expired, and drops closing connections whose clients have
+    /// stopped reading.
     pub(crate) fn wake<S: StateMachine>(
         &mut self,
         now: Now,
@@ -518,19 +555,21 @@ impl Clients {
             gateway::Action::TakeSnapshot => events.push(node::Event::TakeSnapshot),
             gateway::Action::Close => {
                 if let Some(client) = self.clients.get_mut(key) {
-                    // The last reply and the end arrive as one, so a pool sees the end before it sends again.
+                    // Cork the socket so that the last reply and the FIN arrive together. A connection pool
+                    // then sees that the connection is closed before it sends another command.
                     #[cfg(target_os = "linux")]
                     let _ = rustix::net::sockopt::set_tcp_cork(&client.stream.socket, true);
                     client.closing = true;
                     client.extend_closing(now);
                 }
             }
-            // An unknown action of a newer library is ignored, and the connection stays open.
+            // Ignore an unknown action from a newer version of the library, and keep the connection open.
             _ => {}
         }
     }
 
-    /// Writes pending output, with one write for each client if its socket accepts everything.
+    /// Writes the pending output of all clients. A client needs only one write if its socket accepts all the
+    /// bytes.
     pub(crate) fn flush<S: StateMachine>(&mut self, now: Now, events: &mut Vec<node::Event<S>>) {
         let mut dirty = self.dirty.take();
         self.write_batch(&dirty, events);
@@ -543,14 +582,15 @@ impl Clients {
             } else if client.closing && client.connection.output().is_empty() {
                 self.close(now.mono, key, events);
             } else {
-                // Its socket was writable, so the client reads.
+                // The socket was writable, which shows that the client is still reading.
                 client.connection.note_progress(now);
                 if client.closing {
                     client.extend_closing(now);
                 }
                 self.memory.count(&mut client.connection);
                 client.queue(key, &mut self.ready, &mut self.dirty);
-                // A connection that was paused by its output resumes once that is written.
+                // A connection that stopped parsing because it had too much output needs a wake-up once that
+                // output is written.
                 client.arm(key, &mut self.timers);
             }
         }
@@ -562,7 +602,8 @@ impl Clients {
     }
 }
 
-/// The length of a request's command, in bytes.
+/// Returns the number of bytes that `event` counts against `COMMANDS_PER_TURN`. For a request, this is the
+/// length of its command.
 fn command_len<S: StateMachine>(event: &node::Event<S>) -> usize {
     match event {
         node::Event::Request {

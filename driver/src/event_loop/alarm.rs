@@ -1,21 +1,23 @@
-//! The node's next wake-up time, and when the node may be woken.
+//! Holds the node's next wake-up time, and decides in which turn of the event loop the node is woken.
 //!
-//! If a process or its machine was paused, the heartbeats of that time are still in its sockets. It
-//! must not take the pause for silence of its leader. So the loop wakes the node only in a turn
-//! whose poll began after the wake-up time: everything that arrived before is read in that turn.
+//! After a stall of the process or its machine, the heartbeats that arrived meanwhile are still waiting in the
+//! sockets. The node must read them before its election timer fires, or it would mistake its own stall for a
+//! silent leader. The loop therefore wakes the node only in a turn whose poll began after the wake-up time,
+//! because that turn reads everything that arrived earlier.
 
 use quorate::time::Micros;
 
-/// If more time passes between the poll and the step, new input may have arrived meanwhile. Microseconds.
+/// The maximum time between the start of the poll and the node's step, in microseconds. After a longer delay
+/// new input may have arrived, so the wake-up is postponed by one turn.
 const MAX_DELAY: Micros = 5_000;
 
-/// The wake-up time.
+/// The timer that wakes the node.
 #[derive(Debug, Default)]
 pub(crate) struct Alarm {
     at: Option<Micros>,
-    /// When the last poll began.
+    /// The time at which the last poll began.
     polled_at: Micros,
-    /// Whether the last turn was delayed and postponed the wake-up.
+    /// Whether the previous turn of the loop postponed the wake-up because the turn was delayed.
     postponed: bool,
 }
 
@@ -25,7 +27,7 @@ impl Alarm {
         self.at = Some(at);
     }
 
-    /// When to wake the node.
+    /// Returns the time at which the node wants to be woken, if any.
     pub(crate) fn at(&self) -> Option<Micros> {
         self.at
     }
@@ -35,10 +37,11 @@ impl Alarm {
         self.polled_at = now;
     }
 
-    /// Whether to wake the node in this turn, after its reads. If so, the wake-up time is cleared.
+    /// Returns whether to wake the node in this turn of the loop, and if so clears the wake-up time. Call this
+    /// after reading the sockets.
     ///
-    /// A turn that was delayed after its poll postpones the wake-up. That never happens twice in a row,
-    /// because a node with constant input must be woken too.
+    /// If the turn was delayed after its poll, the wake-up is postponed so that new input is read first. It is
+    /// never postponed twice in a row, because a node that receives constant input must be woken too.
     pub(crate) fn fires(&mut self, now: Micros) -> bool {
         if self.at.is_none_or(|at| at > self.polled_at) {
             return false;
@@ -57,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_that_comes_after_the_poll_began_is_left_to_the_next_turn() {
+    fn alarm_that_expires_during_a_poll_fires_only_after_the_next_poll() {
         let mut alarm = Alarm::default();
         alarm.set(1_000);
         alarm.begin_poll(900);
@@ -70,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn a_turn_that_was_delayed_reads_once_more_before_it_fires() {
+    fn alarm_waits_for_one_more_poll_after_the_loop_was_stalled() {
         let mut alarm = Alarm::default();
         alarm.set(1_000);
         alarm.begin_poll(1_000);
@@ -81,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn turns_that_are_always_long_do_not_postpone_it_for_ever() {
+    fn alarm_is_never_postponed_twice_in_a_row() {
         let mut alarm = Alarm::default();
         alarm.set(0);
         let rung = (1..=10).filter(|turn| {

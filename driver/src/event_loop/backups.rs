@@ -1,5 +1,7 @@
-//! Serves one backup at a time, for SNAPSHOT or SYNC. A thread reads it from a view of the state as the client asks
-//! for pieces, so it needs no disk, and nothing piles up.
+//! Streams a backup to a client, for `SNAPSHOT` or `SYNC`. Only one backup is open at a time.
+//!
+//! A thread serializes the backup from a point-in-time view of the state, one chunk at a time as the client
+//! asks for it. The backup therefore needs no disk space, and unread data does not accumulate in memory.
 
 use std::cell::Cell;
 use std::io;
@@ -20,32 +22,33 @@ use super::mailbox::{Answer, Mailbox, Message};
 use crate::os::clock::unix_ms;
 use crate::os::process::random_u128;
 
-/// The most bytes of one piece.
+/// The maximum size of one chunk of a backup, in bytes.
 pub(crate) const CHUNK: usize = 256 << 10;
 
-/// A backup that is not read for this long is released, because it keeps old values in memory.
+/// A backup that is not read for this many microseconds is closed, because its view of the state keeps old
+/// values in memory.
 const IDLE_TIMEOUT: Micros = 60_000_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct Backups {
     open: Option<Open>,
-    /// When one was last read to its end, in milliseconds of Unix time.
+    /// The Unix time in milliseconds at which a backup was last read to its end.
     finished: Arc<AtomicU64>,
 }
 
-/// Its thread ends when this is dropped.
+/// The backup that is currently open. Dropping this value ends the backup's thread.
 #[derive(Debug)]
 struct Open {
     id: u64,
-    /// The connection that used it last, and when.
+    /// The id of the connection that last read the backup. `used` is the time of that read.
     reader: u64,
     used: Micros,
-    /// Requests, with offset and count.
+    /// Sends read requests to the backup's thread, as `(request, offset, count)`.
     reads: Sender<(RequestId, u64, u64)>,
 }
 
 impl Backups {
-    /// The connection that reads the open backup.
+    /// Returns the id of the connection that is reading the open backup, if any.
     pub(crate) fn reader(&self) -> Option<u64> {
         self.open.as_ref().map(|open| open.reader)
     }
@@ -54,7 +57,7 @@ impl Backups {
         self.finished.load(Ordering::Relaxed)
     }
 
-    /// Replaces the open backup, and returns the id of the new one.
+    /// Opens a backup of `view`, replacing any open backup. Returns the id of the new backup.
     pub(crate) fn open(
         &mut self,
         now: Micros,
@@ -62,7 +65,8 @@ impl Backups {
         view: impl View,
         mailbox: Mailbox,
     ) -> io::Result<u64> {
-        // Random, so that a client never continues in the backup of a restarted node.
+        // The id is random, so that a client cannot accidentally resume its download from a different backup
+        // after the node has restarted.
         let id = random_u128()? as u64 >> 12;
         let ((reads, requests), finished) = (channel(), Arc::clone(&self.finished));
         let mut stream = Stream { view, start: 0, window: Vec::new() };
@@ -73,7 +77,7 @@ impl Backups {
                     finished.store(unix_ms(), Ordering::Relaxed);
                 }
                 mailbox.post(Message::Reply(request, answer));
-                // Reads ahead while the client verifies this piece.
+                // Read ahead while the client verifies this chunk.
                 stream.fill(2 * CHUNK);
             }
         })?;
@@ -81,7 +85,8 @@ impl Backups {
         Ok(id)
     }
 
-    /// Replaces the open backup by an RDB file, framed as Redis frames one of unknown length.
+    /// Starts streaming `store` as an RDB file, replacing any open backup. The file is framed with
+    /// `$EOF:<mark>`, which Redis uses for an RDB file of unknown length.
     pub(crate) fn open_dump(
         &mut self,
         now: Micros,
@@ -114,13 +119,14 @@ impl Backups {
         Ok(())
     }
 
-    /// Asks for the next piece of that file. Returns `false` if it is gone.
+    /// Requests the next chunk of the RDB file. Returns `false` if this connection has no open file.
     pub(crate) fn read_dump(&mut self, now: Micros, request: RequestId) -> bool {
         let id = self.open.as_ref().filter(|open| open.reader == request.connection).map(|open| open.id);
         id.is_some_and(|id| self.read(now, request, id, 0, 0).is_ok())
     }
 
-    /// Passes a read to the thread, which posts the reply.
+    /// Passes a read request to the backup's thread, which posts the reply to the mailbox. Fails if backup `id`
+    /// is not open.
     pub(crate) fn read(
         &mut self,
         now: Micros,
@@ -147,8 +153,8 @@ impl Backups {
     }
 }
 
-/// A view, and its bytes from the start of the last piece. A client asks for that piece again if its
-/// connection broke.
+/// Reads a view of the state sequentially. `window` keeps the bytes from the start of the last chunk, at offset
+/// `start`, so that a client can request that chunk again after its connection broke.
 struct Stream<V> {
     view: V,
     start: u64,
@@ -179,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_piece_can_be_read_again_and_no_earlier_one() {
+    fn backup_allows_rereading_the_last_chunk_but_not_earlier_chunks() {
         let mut stream = Stream { view: b"abcde".to_vec(), start: 0, window: Vec::new() };
         for (offset, expected) in [
             (0, Some("ab")),
@@ -196,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn silence_releases_a_backup() {
+    fn backup_is_closed_after_the_idle_timeout() {
         let open = Open { id: 1, reader: 7, used: 5, reads: channel().0 };
         let mut backups = Backups { open: Some(open), ..Backups::default() };
         for (now, reader) in [(IDLE_TIMEOUT, Some(7)), (IDLE_TIMEOUT + 5, None)] {

@@ -1,58 +1,62 @@
-//! When the event loop polls for its next event instead of sleeping.
+//! Decides when the event loop busy-polls for its next event instead of sleeping.
 //!
-//! For a client nearby that sends one read after the other, falling asleep and waking up cost more than
-//! the reads. So after many short waits in a row, a leader polls for a moment before it sleeps. An idle
-//! node never does, nor one with many busy clients, nor one that waits for disks or distant machines.
+//! If a nearby client sends one read after another, going to sleep and waking up costs more than the reads
+//! themselves. So after many short waits in a row, a leader busy-polls briefly before it sleeps. A node does
+//! not busy-poll if it is idle, has many busy clients, or is waiting for disks or distant machines.
 //!
-//! Waits for the next request are judged apart from those within a request. A client that writes
-//! sequentially lets the leader wait long for disks, but not for its next write. Polling for that gains 1
-//! to 2 %; polling for the disks gains nothing measurable.
+//! Waits for the next request are tracked separately from waits during a request. With a client that writes
+//! sequentially, the leader waits long for the disks but only briefly for the next write. Busy-polling for the
+//! next write gains 1 to 2 % of throughput, while busy-polling for the disks gains nothing measurable.
 //!
-//! It does not yield the processor meanwhile: on a busy machine it would not get it back in time.
-//! Followers do not poll: where nodes share processors, that slows a single reader by a third.
+//! The loop does not yield the CPU while it polls, because on a busy machine it would not get the CPU back in
+//! time. Followers never busy-poll: where nodes share CPUs, that slows a single reading client by a third.
 
 use quorate::time::Micros;
 
-/// A short wait earns one credit, up to this many. The loop polls while it has half of them.
+/// The maximum credit. Each short wait earns one credit, and the loop busy-polls while it has at least half of
+/// the maximum.
 const MAX_CREDIT: u32 = 32;
 
-/// Any other wait costs this many credits. So in the long run at most one wait in nine is polled in vain.
+/// The credit lost for a wait that was not short. With this cost, in the long run at most one wait in nine is
+/// busy-polled without success.
 const MISS_COST: u32 = 8;
 
-/// More events than a message and a timer indicate concurrent clients, which share the wake-ups anyway.
+/// The maximum number of events with which a wait counts as short: one message and one timer. More events
+/// indicate concurrent clients, which share the cost of a wake-up anyway.
 const MAX_EVENTS: usize = 2;
 
-/// What a wait is for.
+/// What the event loop is waiting for.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Awaited {
-    /// No request is in progress.
+    /// The loop is waiting for a new request, because none is in progress.
     Request,
-    /// Peers or the disk have to answer for a request.
+    /// The loop is waiting for peers or the disk to complete a request in progress.
     Progress,
 }
 
-/// How a wait may begin.
+/// The busy-polling parameters for one wait of the event loop.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Polling {
     pub(crate) awaited: Awaited,
-    /// The longest time to poll for. 0 for never.
+    /// The maximum time to busy-poll before sleeping. 0 disables busy-polling.
     pub(crate) limit: Micros,
 }
 
-/// Learns from past waits of one kind whether polling pays.
+/// Predicts whether busy-polling is worthwhile, from the durations of recent waits of one kind.
 #[derive(Debug, Default)]
 pub(crate) struct BusyPoll {
     credit: u32,
 }
 
 impl BusyPoll {
-    /// Whether the next wait is likely to be short.
+    /// Returns whether the next wait is likely to be short enough for busy-polling.
     pub(crate) fn pays(&self) -> bool {
         self.credit >= MAX_CREDIT / 2
     }
 
-    /// Records a wait that took `waited` and ended with `events` events. Polling may take `limit`. A sleep
-    /// includes its wake-up, so it counts as short up to twice the limit.
+    /// Records a wait that lasted `waited` microseconds and returned `events` events. A busy-polled wait counts
+    /// as short if it took less than `limit`. A wait that slept counts as short below twice the limit, because
+    /// it includes the wake-up latency.
     pub(crate) fn count(&mut self, events: usize, waited: Micros, limit: Micros) {
         let is_short = waited < if self.pays() { limit } else { limit.saturating_mul(2) };
         self.credit = if is_short && events <= MAX_EVENTS {
@@ -67,7 +71,7 @@ impl BusyPoll {
 mod tests {
     use super::*;
 
-    /// How many of 900 waits, which repeat this pattern, are polled for.
+    /// Simulates 900 waits that cycle through the durations in `waits`, and returns how many were busy-polled.
     fn polled(policy: &mut BusyPoll, waits: &[Micros]) -> usize {
         let mut count = 0;
         for &waited in waits.iter().cycle().take(900) {
@@ -78,24 +82,24 @@ mod tests {
     }
 
     #[test]
-    fn a_quick_exchange_is_polled_for_until_it_ends() {
+    fn busy_polling_starts_after_short_waits_and_stops_after_long_waits() {
         let mut policy = BusyPoll::default();
         assert_eq!(polled(&mut policy, &[20]), 900 - 16);
         assert_eq!(polled(&mut policy, &[30_000]), 3);
     }
 
     #[test]
-    fn writes_that_wait_for_a_disk_are_not_polled_for() {
+    fn busy_polling_stays_off_when_every_third_wait_is_long() {
         assert_eq!(polled(&mut BusyPoll::default(), &[300, 20, 20]), 0);
     }
 
     #[test]
-    fn polling_that_keeps_the_sender_from_the_processor_stays_rare() {
+    fn busy_polling_is_rare_when_waits_slightly_exceed_the_limit() {
         assert_eq!(polled(&mut BusyPoll::default(), &[70]), 99);
     }
 
     #[test]
-    fn concurrent_clients_end_the_polling() {
+    fn busy_polling_stops_when_clients_are_concurrent() {
         let mut policy = BusyPoll { credit: MAX_CREDIT };
         (0..3).for_each(|_| policy.count(MAX_EVENTS + 1, 0, 50));
         assert!(!policy.pays());

@@ -1,7 +1,7 @@
-//! Notices a disk that has failed, hangs, is slow or is full.
+//! Detects a disk that has failed, hangs, is slow or is full.
 //!
-//! A sync that spans a pause of the process, as by `kill -STOP`, seems to take as long as the pause. The disk is
-//! not blamed for that time.
+//! If the process is suspended during an fsync, for example by `kill -STOP`, the fsync appears to last as long
+//! as the suspension. That time is not attributed to the disk.
 
 use std::time::Duration;
 
@@ -14,23 +14,26 @@ use super::EventLoop;
 use crate::disk::sync_times::STALLED;
 use crate::timed::Timed;
 
-/// A longer sync of the log is logged as a warning, because it delays elections and clients. Microseconds.
+/// An fsync of the log that takes at least this many microseconds is logged as a warning, because it delays
+/// elections and clients.
 const SLOW_SYNC: Micros = 200_000;
 
-/// The time of a finished sync is read within this time, by the next check or the next report.
+/// The maximum delay, in microseconds, between the end of an fsync and the next disk check or health report
+/// that reads its duration.
 const READ_WITHIN: Micros = 2_000_000;
 
-/// When the process has last continued after a pause.
+/// The time at which the process last resumed after being suspended (SIGCONT), if ever.
 #[derive(Debug, Default, Clone, Copy)]
 pub(super) struct Resumption(Option<Micros>);
 
 impl Resumption {
-    /// Whether a sync that took `time`, and is read `now`, may have spanned the pause.
+    /// Returns whether the suspension of the process may have overlapped an fsync that took `time` and whose
+    /// duration is read at `now`.
     pub(super) fn explains(self, now: Micros, time: Micros) -> bool {
         self.0.is_some_and(|at| now.saturating_sub(at) < READ_WITHIN.saturating_add(time))
     }
 
-    /// The part of a wait up to `now` that lies after the pause.
+    /// Returns the part of `wait`, which ends at `now`, that passed after the process resumed.
     pub(super) fn limit(self, now: Micros, wait: Duration) -> Duration {
         self.0.map_or(wait, |at| wait.min(Duration::from_micros(now.saturating_sub(at))))
     }
@@ -51,7 +54,8 @@ where
     Job<Timed<S>>: Send,
     Garbage<Timed<S>>: Send,
 {
-    /// Treats a dead disk thread as a failed disk, and logs slow syncs as warnings (`storage_rows` 6).
+    /// Halts the node with a disk fault if a disk thread has died. Also logs a warning if an fsync hangs or was
+    /// slow (row 6 of `storage_rows`).
     #[cold]
     pub(super) fn check_lanes(&mut self) {
         if !self.log.is_alive() || !self.jobs.are_alive() {
@@ -75,7 +79,8 @@ where
         }
     }
 
-    /// Notifies the node when the disk becomes full or has space again. A full disk has not failed.
+    /// Notifies the node when the disk becomes full or has free space again. A full disk is not treated as a
+    /// disk failure.
     pub(super) fn check_disk_space(&mut self) {
         let is_full = self.log.is_full() || self.jobs.wait_for_room();
         if is_full != self.seen.full_log {
@@ -86,7 +91,7 @@ where
 }
 
 #[test]
-fn the_disk_is_blamed_only_for_the_time_after_a_pause() {
+fn time_while_the_process_was_suspended_does_not_count_as_fsync_latency() {
     let (pause, wait) = (Resumption(Some(10_000_000)), Duration::from_secs(9));
     assert!(pause.explains(10_030_000, 5_225_000));
     assert!(!pause.explains(20_000_000, 5_225_000) && !Resumption(None).explains(0, 5_225_000));

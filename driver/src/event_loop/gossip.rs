@@ -1,4 +1,7 @@
-//! Runs the [`Gossip`] and the [`Mover`] of a leader. Each line has a thread, so that a dead group delays no other.
+//! Runs the [`Gossip`] and the [`Mover`] (slot migration) on the leader of a group in a sharded cluster.
+//!
+//! Their messages are sent over blocking client connections. Each destination (`Line`) has its own thread, so
+//! that an unreachable group does not delay the messages to other groups.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -20,32 +23,38 @@ use crate::tls::{Side, TlsFiles};
 use crate::tools::blocking_client::{BlockingConnection, Connector};
 use crate::tools::server_error::ServerError;
 
-/// How often the row of the group is compared with its table.
+/// How often the leader compares its group's current state with the group's entry in the shard table, in
+/// microseconds.
 const REPORT: Micros = 100_000;
 
-/// How often one of the other groups is asked. A group that has lost its data serves all slots until it is asked.
+/// How often the leader sends a gossip request to the next of the other groups, in microseconds. The interval
+/// is short because a group that has lost its data serves all slots until it receives such a request.
 const ROUND: Micros = 100_000;
 
-/// The time for a connection.
+/// The timeout for connecting to a node of another group.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// The least time between two warnings of missed messages.
+/// The minimum time between two warnings that another group has missed pub/sub messages, in microseconds.
 const QUIET: Micros = 10_000_000;
 
-/// It lives while its node leads. Its threads end with it.
+/// The gossip and migration state of a leader. Exists only while this node leads. Dropping it ends the sender
+/// threads.
 #[derive(Debug)]
 pub(super) struct Post {
     gossip: Gossip,
     mover: Mover,
-    /// Tells its answers from those for an earlier one.
+    /// The time at which this value was created. Answers carry this time, so that late answers from an earlier
+    /// period of leadership can be ignored.
     since: Micros,
     report_at: Micros,
     quiet_until: Micros,
     lines: BTreeMap<Line, Sender<GossipMessage>>,
-    /// When the mover or the courier needs a step.
+    /// The time at which `mover` or `gossip` needs its next step.
     pub(super) due: Option<Micros>,
 }
 
+/// The destination of a sender thread: another group for gossip (`News`), or the target of the current slot
+/// migration (`Keys`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Line {
     News(GroupId),
@@ -55,7 +64,8 @@ enum Line {
 impl Post {
     fn answered(&mut self, now: Micros, line: Line, answer: Result<Value, String>) {
         if answer.is_err() {
-            // The next thread has the present settings.
+            // Drop the sender thread after a failure. The next message starts a new thread with the current
+            // settings.
             self.lines.remove(&line);
         }
         match line {
@@ -127,7 +137,7 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
             }
         }
         for call in calls {
-            // The table shows whether it was done.
+            // Ignore the reply. A later step sees in the shard table whether the command took effect.
             drop(crate::Handle::new(self.calls.inbox(), self.commands).request(match call {
                 Call::Write(command) => Request::Write(command),
                 Call::Read(query) => Request::Read(query),
@@ -143,6 +153,8 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
     }
 }
 
+/// Runs a sender thread: sends each gossip message, reusing the connection while the address stays the same,
+/// and posts each answer to the event loop.
 fn carry(
     letters: Receiver<GossipMessage>,
     (since, line): (Micros, Line),
@@ -175,7 +187,8 @@ fn carry(
     }
 }
 
-/// Reads the files each time, so that new certificates and passwords need no restart.
+/// Connects to a node of another group. Reads the certificate and password files for every connection, so that
+/// changing them needs no restart.
 fn connect(settings: &Settings, address: &str) -> io::Result<BlockingConnection> {
     let (tls, mut connector) = (&settings.tls, Connector::default());
     if tls.requires(Side::Clients) || settings.shard_tls_ca_file.is_some() {

@@ -1,4 +1,5 @@
-//! Messages from other threads to the event loop, which opens no file itself.
+//! The channel through which helper threads send messages to the event loop. For example, the loop does not
+//! read configuration files itself, so a thread reads them and sends their contents here.
 
 use std::any::Any;
 use std::path::{Path, PathBuf};
@@ -13,35 +14,37 @@ use crate::flags::Usage;
 use crate::os::wakeup::Wakeup;
 use crate::tls::Policy;
 
-/// A client's reply in RESP3, or the text of its error.
+/// The reply for a client, encoded in RESP3, or the text of an error reply.
 pub(crate) type Answer = Result<Vec<u8>, String>;
 
 #[derive(Debug)]
 pub(crate) enum Message {
     Gossip(super::gossip::Answer),
     Tls(Box<Policy>),
-    /// The setting `aclfile`, and the users in it.
+    /// The path from the `aclfile` setting, and the users that the file defines.
     Users(Option<PathBuf>, UserFile),
-    /// New values, as CONFIG SET takes them.
+    /// New values for settings, as name-value pairs in the format of `CONFIG SET`.
     Settings(Vec<(&'static str, String)>),
     Reply(RequestId, Answer),
-    /// The result of `Order::Encode`.
+    /// The result of encoding a large command on a helper thread (`Order::Encode`).
     Encoded(RequestId, Outcome),
-    /// A part of a reply, but not its last.
+    /// A chunk of a streamed reply, other than the last chunk.
     Piece(RequestId, Vec<u8>),
     Script(Box<ScriptDone>),
-    /// A `TaskDone` of the node's state machine.
+    /// The result of a background task: a type-erased `TaskDone` for the node's state machine.
     Task(Box<dyn Any + Send>),
-    /// A task has panicked, and so must the loop: the state is lost.
+    /// A background task has panicked. The event loop must panic too, because the state that the task borrowed
+    /// is lost.
     Panic(Box<dyn Any + Send>),
 }
 
 impl Message {
-    /// Reads a file of users. Without one, there are none.
+    /// Reads the ACL file at `path` into a `Users` message. If `path` is `None`, the message has no users.
     pub(crate) fn users(path: Option<&Path>, commands: &Commands) -> Result<Self, Usage> {
         let read = |path: &Path| {
             let text = crate::os::text::read(path)?;
-            // An editor may be rewriting it, and without its line the default user needs no password.
+            // Reject an empty file, because an editor may be in the middle of rewriting it. Accepting it would
+            // leave the default user without a password.
             if text.trim().is_empty() {
                 return Err(format!(
                     "{} is empty; for no users, write a comment (#) into it",
@@ -68,7 +71,7 @@ impl Mailbox {
     }
 
     pub(crate) fn post(&self, message: Message) {
-        // This fails only if the loop has ended.
+        // Sending fails only if the event loop has ended.
         let _ = self.messages.send(message);
         self.wakeup.notify();
     }

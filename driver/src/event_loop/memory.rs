@@ -1,4 +1,5 @@
-//! Keeps the process within its limit of memory: measures it, and passes on what [`MemoryBudget`] derives.
+//! Keeps the process within its memory limit: measures the memory usage, and passes the limits that
+//! [`MemoryBudget`] derives from it to the node and the clients.
 
 use quorate::budget::{CLIENTS, MemoryBudget, Pressure};
 use quorate::replica::StateMachine;
@@ -8,7 +9,8 @@ use super::EventLoop;
 use crate::os::memory::{self, Gauge};
 use crate::timed::Timed;
 
-/// How often a busy loop measures. It allocates a few MiB in this time at most.
+/// How often a busy event loop measures its memory usage, in microseconds. The loop allocates at most a few MiB
+/// in this time.
 const PERIOD: Micros = 5_000;
 
 #[derive(Debug)]
@@ -16,7 +18,7 @@ pub(super) struct Memory {
     pub(super) memory_budget: MemoryBudget,
     pub(super) due: Micros,
     gauge: Option<Gauge>,
-    /// The `maxmemory` and the limit that were last logged.
+    /// The values of `maxmemory` and of the process's memory limit that were last logged.
     logged: Option<(u64, Option<u64>)>,
 }
 
@@ -27,7 +29,8 @@ impl Memory {
 }
 
 impl<S: StateMachine> EventLoop<Timed<S>> {
-    /// Applies the settings that depend on the limit.
+    /// Determines the process's memory limit, from the settings or else from the cgroup, and applies the
+    /// settings that depend on it.
     pub(super) fn configure_memory(&mut self) {
         self.memory.memory_budget.limit =
             self.settings.memory_limit.or_else(memory::cgroup_limit).filter(|it| *it > 0);
@@ -53,7 +56,9 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
         self.clients.limit_memory(self.memory_of_clients(), self.most_unread_replies());
     }
 
-    /// The bytes of unread replies to writes at which the process is about to be killed. 0 while it has room.
+    /// Returns the hard limit in bytes for unread replies to writes, which keeps the process from being killed
+    /// for lack of memory. Returns 0 (unlimited) if the process has a memory limit and is not critically close
+    /// to it.
     fn most_unread_replies(&self) -> u64 {
         match self.memory.memory_budget {
             MemoryBudget { limit: Some(limit), pressure: Pressure::Critical, .. } => limit / 4,
@@ -70,7 +75,8 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
         }
     }
 
-    /// Logs what was derived, once the cluster's settings are known and after each change.
+    /// Logs the derived memory limits, and warns if `maxmemory` does not fit. Logs once when the cluster's
+    /// settings are known, and again after each change.
     pub(super) fn log_memory(&mut self) {
         let it = self.memory.memory_budget;
         let (inputs, is_first) = (Some((it.maxmemory, it.limit)), self.memory.logged.is_none());

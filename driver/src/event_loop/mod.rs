@@ -1,65 +1,78 @@
-//! The event loop: one thread, one poll, and one step of the node per turn.
+//! The event loop: a single thread that polls all sockets and steps the node once per turn (loop iteration).
 //!
-//! A node is one process with one event loop and a few helper threads. Only the loop
-//! uses sockets and the [`Node`](quorate::node::Node). The threads do everything that may take
-//! long.
+//! A node is one process with one event loop and a few helper threads. Only the loop serves the client and peer
+//! sockets and uses the [`Node`](quorate::node::Node). Everything that may take long runs on a helper thread.
 //!
 //! # One turn of the loop, in order
 //!
-//! 1. **Sleep** until a socket is ready, a thread wakes the loop, or the next deadline of the node,
-//!    a client or a link has come. If work is left from the last turn, the poll does not wait.
-//!    During a quick exchange, a leader polls for a moment first ([`Settings::busy_poll`]).
-//! 2. **Read.** Accept new connections, and read a limited number of bytes from each ready socket,
-//!    so that no node and no client can starve the others. A socket with more data stays in a list
-//!    for the next turn. Frames of other nodes become events immediately. Bytes of clients go to
-//!    their [`Connection`](quorate::gateway::Connection)s. Then collect the results of the disk
-//!    threads.
-//! 3. **Read the clock** after everything that may have waited in a socket. So a loop that was
-//!    paused does not take the pause for silence of its leader.
-//! 4. **Step** the client connections, and add their requests to the batch. If the wake-up time had
-//!    come before the poll, add `Wake` at the end. Then step the node once with the whole batch.
-//!    Commands that take long are recorded ([`timed`](crate::timed)).
-//! 5. **Perform** the actions: batches go to the log thread, jobs to the job threads, frames to the
-//!    queues of their links, and replies through the client connections to their output buffers.
-//! 6. **Flush**: one vectored write for each link, and one write for each client with output. The
-//!    rest waits until the socket is writable. Many clients share one system call (`clients/ring`), for
-//!    their reads too.
+//! 1. **Sleep** until a socket is ready, a thread wakes the loop, or the next timer of the node, a client or a
+//!    link expires. If work is left from the last turn, the poll does not wait. When requests follow each other
+//!    quickly, a leader busy-polls briefly before it sleeps ([`Settings::busy_poll`]).
+//! 2. **Read.** Accept new connections, and read a limited number of bytes from each ready socket, so that no
+//!    peer and no client can starve the others. A socket with more data stays in a list for the next turn.
+//!    Frames from other nodes become events immediately. Bytes from clients go to their
+//!    [`Connection`](quorate::gateway::Connection)s. Then collect the results of the disk threads.
+//! 3. **Read the clock,** after all input that may have been waiting in a socket. This order keeps a loop that
+//!    was stalled from mistaking its own stall for a silent leader.
+//! 4. **Step** the client connections, and add their requests to the batch of events. If the node's wake-up
+//!    time had passed before the poll, add `Wake` at the end. Then step the node once with the whole batch.
+//!    Slow commands are recorded ([`timed`](crate::timed)).
+//! 5. **Perform** the actions: log batches go to the log thread, jobs to the job threads, frames to the queues
+//!    of their links, and replies through the client connections to their output buffers.
+//! 6. **Flush:** one vectored write for each link, and one write for each client with output. Whatever does not
+//!    fit waits until the socket is writable. With `io_uring`, many clients share one system call for their
+//!    writes and their reads (`clients/ring`).
 //!
-//! So a single write takes three turns of its leader: one for the request, one for the follower's
-//! answer, and one for its own disk. Each turn has one poll, and one read and one write for each
+//! A single write therefore takes three turns on the leader: one for the request, one for the follower's
+//! response, and one for the leader's own fsync. Each turn has one poll, and one read and one write for each
 //! socket involved. Under load, all requests of a turn share this cost.
 //!
 //! # Threads
 //!
-//! | thread | does | why |
+//! | thread | work | reason |
 //! | --- | --- | --- |
-//! | main | the loop | |
-//! | [`log`](crate::disk::log_lane) | writes and syncs the log; all waiting batches share one sync | a stalled disk does not stall the loop |
-//! | [`jobs`](crate::disk::job_lane) | loads the newest snapshot at the start; then creates spare segments, and reads and writes chunks of snapshots | recovery does not wait for the snapshot, nor the log for other files |
-//! | [`snapshots`](crate::disk::job_lane) | recovery; loads snapshots, and saves them at leisure | nothing waits for a snapshot |
-//! | `garbage` | frees large data | the loop does not wait for that, nor memory for a snapshot |
-//! | `reclaim` | frees the space of removed files in small pieces | the log's syncs do not wait behind it |
-//! | `history` | removes old history, and reads the free space | a file system may take long to answer |
-//! | `resolver` | resolves the names of other nodes, if there are any | a slow name server stalls nothing |
-//! | `handshakes` | TLS handshakes; one thread for clients and one for peers | thousands of new clients delay no heartbeat |
-//! | `certificates` | reads certificates that have changed | the loop opens no file |
-//! | `gossip` | sends the letters of a leader to one other group | a dead group delays nothing |
-//! | `backup` | reads a view of the state for SNAPSHOT READ | the loop only copies the pieces |
-//! | `script` | runs one long script on its fork of the state | reads and heartbeats go on |
-//! | `task`, `encode` | runs one heavy entry or query; encodes one long command | heartbeats go on |
-//! | `http`, `notify` | probes, metrics, and reports to systemd | they answer even if the loop does not |
-//! | `stderr` | writes the log for operators | a pipe that nobody reads stalls nothing |
+//! | main | runs the loop | |
+//! | [`log`](crate::disk::log_lane) | writes and fsyncs the log; all waiting batches share one fsync | a stalled disk does not stall the loop |
+//! | [`jobs`](crate::disk::job_lane) | loads the newest snapshot at startup; then creates spare segments, and reads and writes snapshot chunks | recovery does not wait for the snapshot, and the log does not wait for other files |
+//! | [`snapshots`](crate::disk::job_lane) | runs recovery; loads snapshots, and saves them in the background | nothing waits for a snapshot |
+//! | `garbage` | frees large values | the loop does not wait for the freeing, and the freeing does not wait for a snapshot |
+//! | `reclaim` | frees the disk space of deleted files in small steps | the log's fsyncs do not wait behind a large deletion |
+//! | `history` | removes old history, and measures the free disk space | a file system may take long to answer |
+//! | `resolver` | resolves the host names of other nodes, if there are any | a slow name server stalls nothing |
+//! | `handshakes` | performs TLS handshakes; one thread for clients and one for peers | thousands of new clients do not delay heartbeats |
+//! | `certificates` | reloads certificates that have changed | the loop never opens these files |
+//! | `courier` | sends a leader's gossip messages to one other group, or migrating keys to their target | a dead group delays nothing else |
+//! | `backup` | serializes a view of the state for `SNAPSHOT READ` | the loop only copies the chunks |
+//! | `script` | runs one long script on a fork (copy) of the state | reads and heartbeats continue |
+//! | `task`, `encode` | runs one heavy entry or query; encodes one long command | heartbeats continue |
+//! | `http`, `notify` | serves probes and metrics; reports to systemd | they work even if the loop is stuck |
+//! | `stderr` | writes the log for operators | a pipe that is not being read stalls nothing |
 //!
-//! The threads return results through channels and wake the loop, which takes a system call only if it
-//! sleeps.
+//! The threads return their results through channels and then wake the loop. Waking costs a system call only if
+//! the loop is asleep.
 //!
 //! # Limits
 //!
-//! These are limited: bytes read from one socket per turn; connections accepted per turn; the number of
-//! clients ([`Setup::max_clients`]); the number of links, the bytes that wait on each, and the time for
-//! connecting, the first frame and closing ([`PeerLimits`](crate::peer::PeerLimits)); and the memory of all
-//! clients ([`Settings::maxmemory_clients`]). The loop stops reading from clients with long input while the
-//! node is [congested](Node::is_congested).
+//! The loop limits the bytes read from one socket per turn; the connections accepted per turn; the number of
+//! clients ([`Setup::max_clients`]); the number of links, the bytes queued on each, and the time for
+//! connecting, for the first frame and for closing ([`PeerLimits`](crate::peer::PeerLimits)); and the memory of
+//! all clients ([`Settings::maxmemory_clients`]). While the node is [congested](Node::is_congested), the loop
+//! stops reading from clients that send large commands.
+//!
+//! # Files
+//!
+//! | file | purpose |
+//! | --- | --- |
+//! | `start`, `stop` | builds the loop; performs a graceful shutdown |
+//! | `alarm` | decides in which turn the node's timer fires |
+//! | `sleep_timer`, `busy_poll` | sleeps in the poll; decides when to busy-poll instead |
+//! | `mailbox` | carries messages from helper threads to the loop |
+//! | `orders` | performs driver requests such as `CONFIG SET`, and handles the mailbox's messages |
+//! | `tasks`, `scripts` | run heavy commands and long scripts on their own threads |
+//! | `backups` | streams a backup or an RDB file to a client |
+//! | `gossip` | sends gossip and migrating keys to the other groups of a sharded cluster |
+//! | `pulse` | produces the health report once a second |
+//! | `disk_health`, `memory` | monitor the disk and the memory usage |
 
 mod alarm;
 pub(crate) mod backups;
@@ -119,90 +132,95 @@ const STOP: Token = Token(1);
 const CLIENT_LISTENER: Token = Token(2);
 const PEER_LISTENER: Token = Token(3);
 const TIMER: Token = Token(4);
-/// Even tokens from here on are links between peers, odd ones clients.
+/// The first poll tokens for connections. From here on, even tokens belong to peer links and odd tokens to
+/// clients.
 const FIRST_LINK: usize = 6;
 const FIRST_CLIENT: usize = 7;
 
-/// Most readiness events of one poll.
+/// The maximum number of readiness events that one poll returns.
 const MAX_EVENTS: usize = 1024;
 
-/// The longest sleep, in microseconds.
+/// The maximum time that the loop sleeps in one poll, in microseconds.
 const MAX_SLEEP: Micros = 1_000_000;
 
-/// From this size on, a write goes to the log thread before it is sent to peers, because sending takes longer
-/// than waking the thread. The other order costs single writes of 100 KiB a tenth of their rate.
+/// Log writes of at least this many bytes go to the log thread before they are sent to peers, because sending
+/// them takes longer than waking the thread. Sending first lowers the throughput of sequential 100 KiB writes
+/// by 10 %.
 const LOG_FIRST_BYTES: usize = 32 << 10;
 
-/// The time per turn for reading long commands, which delays heartbeats. Microseconds.
+/// The maximum time per turn of the loop for reading large commands from clients, in microseconds. Longer
+/// reading would delay heartbeats.
 const READ_TIME: Micros = 10_000;
 
-/// How often the process's memory and processor time are measured, in microseconds.
+/// How often the process's memory usage and CPU time are measured, in microseconds.
 const MEMORY_AGE: Micros = 1_000_000;
 
-/// A node with its sockets, disk threads and clock.
+/// The event loop, which owns a node together with its sockets, disk threads and clock.
 #[derive(Debug)]
 pub struct EventLoop<S: StateMachine> {
-    // Sleep and time.
+    // The poll, timers and clocks.
     poll: Poll,
     sleep_timer: SleepTimer,
     wakeup: Arc<Wakeup>,
     clock: Clock,
     alarm: Alarm,
     now: Now,
-    /// The Unix time of the start.
+    /// The Unix time at which the loop started, in milliseconds.
     started: Millis,
-    /// When the last poll ended.
+    /// The time at which the last poll returned.
     busy_since: Micros,
 
-    // The node.
+    // The node, and the buffers for its events and actions.
     node: Node<S>,
     id: NodeId,
     /// The events for the node's next step.
     events: Vec<Event<S>>,
     actions: Actions<S>,
 
-    // What performs its actions.
+    // The components that perform the node's actions.
     log: LogLane,
-    /// This turn's writes to the log.
+    /// The log writes of the current turn that have not been handed to the log thread yet.
     batches: Vec<DiskBatch>,
     jobs: JobLanes<S>,
     scripts: Scripts,
     post: Option<gossip::Post>,
     peers: Peers,
     clients: Clients,
-    /// Reloads the settings of TLS.
+    /// Reloads the TLS settings and certificates.
     tls_reloader: Option<Arc<TlsReloader>>,
 
-    // Orders and calls.
+    // Driver requests from clients, and messages and calls from other threads.
     mailbox: Mailbox,
     messages: Receiver<Message>,
-    /// The settings in force.
+    /// The settings that are currently in effect.
     settings: Settings,
-    /// Orders that wait until a task has returned the state.
+    /// Backup requests that have to wait, because a background task has borrowed the state machine.
     awaiting_state: Vec<(quorate::node::RequestId, gateway::Order)>,
     backups: Backups,
     history: Arc<crate::disk::history::History>,
     commands: &'static Commands,
-    /// Calls from other threads of this process.
+    /// The calls that other threads of this process have made through a `Handle`.
     calls: Calls,
-    /// The request timeout of those calls.
+    /// The request timeout for calls made through a `Handle`.
     request_timeout: Micros,
 
-    // Reports.
+    // Logging and monitoring.
     stderr: Stderr,
     pulse: pulse::Pulse,
     memory: memory::Memory,
-    /// What clients see of the process.
+    /// The process statistics and state that client connections can read, for example for `INFO`.
     process: Process,
-    /// When its memory and processor time were read.
+    /// The time at which the process's memory usage and CPU time were last measured.
     measured: Option<Micros>,
-    /// Dropped after `calls`, so that no probe waits for a loop that has ended.
+    /// The HTTP server for probes and metrics. Declared after `calls` so that it is dropped later: dropping
+    /// `calls` fails the pending calls, so no probe keeps waiting for a loop that has ended.
     http: Option<Http>,
     notifier: Notifier,
     seen: Seen,
 
-    // Start and stop.
-    /// Bound, but not polled until the node has recovered.
+    // Startup and shutdown.
+    /// The listener for peers, while the node is still recovering. The socket is bound, but is not polled until
+    /// recovery has finished.
     peer_listener: Option<TcpListener>,
     signal: StopSignal,
     stop: Option<gateway::Stop>,
@@ -210,15 +228,15 @@ pub struct EventLoop<S: StateMachine> {
     fault: Option<Fault>,
 }
 
-/// What the loop has already reacted to.
+/// The last observed values of state that the loop watches, so that it reacts only once to each change.
 #[derive(Debug, Default)]
 struct Seen {
-    /// The generation of the users.
+    /// The generation counter of the ACL users, which changes whenever the users change.
     users: u64,
     leader: Option<NodeId>,
     full_log: bool,
     stalled_log: bool,
-    /// The user `default` needs no password.
+    /// Whether users are defined although the `default` user needs no password.
     open_default: bool,
 }
 
@@ -239,8 +257,9 @@ where
             self.read(&readiness);
             self.now = self.clock.now();
             self.step();
-            // Peers come first, because replication takes longer than the local sync. Long entries are the
-            // exception: the disk can work while the sockets copy them.
+            // Send to peers before writing the log, because replication takes longer than the local fsync.
+            // Large entries are the exception: their write starts first, so that the disk works while they are
+            // copied to the sockets.
             if written_bytes(&self.batches) >= LOG_FIRST_BYTES {
                 self.write_log();
             }
@@ -277,7 +296,8 @@ where
         let time = if busy { 0 } else { self.sleep(now) };
         self.alarm.begin_poll(now);
         self.process.busy_us += now.saturating_sub(self.busy_since);
-        // Followers on the leader's machine would take the processors from it and from the client.
+        // Only the leader busy-polls. Followers on the same machine would take CPU time away from the leader
+        // and the client.
         let limit = if self.node.leads() { micros(self.settings.busy_poll) } else { 0 };
         let awaited = if self.node.has_requests() { Awaited::Progress } else { Awaited::Request };
         let polling = Polling { awaited, limit };
@@ -289,7 +309,7 @@ where
         }
     }
 
-    /// The time from `now` to the next deadline.
+    /// Returns how long the loop may sleep from `now` until the next timer expires, at most `MAX_SLEEP`.
     fn sleep(&self, now: Micros) -> Micros {
         let calls = self.calls.wake_at();
         let due = [
@@ -304,7 +324,8 @@ where
         until.min(MAX_SLEEP)
     }
 
-    /// Reads from sockets, threads and signals, each up to its limit per turn.
+    /// Handles readiness events, accepts connections, and reads from sockets and helper threads. Each source
+    /// has a limit per turn of the loop.
     fn read(&mut self, readiness: &Events) {
         for event in readiness {
             match event.token() {
@@ -316,7 +337,8 @@ where
                 Token(t) => self.clients.on_ready((t - FIRST_CLIENT) / 2, event),
             }
         }
-        // This time is for deadlines only. The step reads the clock again, after all input.
+        // This clock reading is used only for timeouts. The clock is read again for the node's step, after all
+        // input.
         let now = Now { mono: self.clock.mono(), ..self.now };
         self.busy_since = now.mono;
         for result in [self.peers.accept(now.mono, &mut self.events), self.clients.accept(now, &self.process)]
@@ -330,7 +352,7 @@ where
         self.take_from_threads();
     }
 
-    /// Collects what other threads have finished.
+    /// Collects the results of the helper threads, and new calls made through a `Handle`.
     fn take_from_threads(&mut self) {
         if !self.wakeup.was_notified() {
             return;
@@ -372,7 +394,8 @@ where
         self.calls.announce(self.node.role());
     }
 
-    /// Steps the connections, then the node with the whole batch, then performs what it asks for.
+    /// Steps the client connections, then steps the node with the whole batch of events, and performs the
+    /// resulting actions.
     fn step(&mut self) {
         let now = self.now;
         if self.clients.is_due(now) {
@@ -414,13 +437,15 @@ where
     fn step_node(&mut self) {
         if !self.events.is_empty() {
             if let Some(replica) = self.node.replica() {
-                // Half of a wait is enough to be its cause.
+                // Record commands that take half of the slow log's threshold, because such a command is enough
+                // to explain why a client's wait reached the threshold.
                 replica.state().set_threshold(self.settings.slowlog_threshold.map(|it| it / 2));
             }
             self.node.step_into(self.now, self.events.drain(..), &mut self.actions);
             let (was_cut_off, was_loading) = (self.process.cut_off, self.process.loading);
             self.process.follow(&self.node);
-            // A waiting command must not see the end of the loading without the table of shards.
+            // Copy the shard table before waking the clients. A command that waited for loading to finish must
+            // not run without the table.
             let have_shards_changed = self.follow_store();
             if was_loading && !self.process.loading {
                 self.notify_clients(|| gateway::Event::Wake);
@@ -440,7 +465,8 @@ where
                 let messages = self.process.switch_master(&self.node.status(), old, new);
                 self.events.extend(messages.into_iter().map(|message| Event::Announce(message.into())));
             }
-            // Before a user who has just lost a right gets messages, or waits again.
+            // Apply ACL changes before performing the actions. Otherwise a user who has just lost a permission
+            // could still receive pub/sub messages, or block again.
             let has_listeners = || !self.node.audience().is_empty() || self.node.blocked_clients() > 0;
             if self.process.access.generation() != self.seen.users && has_listeners() {
                 self.review_users();
@@ -453,7 +479,8 @@ where
         }
     }
 
-    /// Tells the slow log what has kept the state machine busy in the last step.
+    /// Reports the commands that were slow in the last step to the slow log, which uses them to explain why
+    /// clients waited.
     fn note_slow(&mut self) {
         self.process.slow_log.note_leader_work(self.node.leader_work());
         let slow = self.node.replica().map(|replica| replica.state().take_slow());
@@ -462,11 +489,12 @@ where
         }
     }
 
-    /// Performs the actions of a step. The events that they cause go into the next turn's batch.
+    /// Performs the actions from the node's last step. Any events that result are passed to the node in the
+    /// next turn of the loop.
     fn perform(&mut self) {
         let replies = self.actions.iter().any(|action| matches!(action, Action::Reply { .. }));
         if replies {
-            // The latency of the replies includes the step.
+            // Read the clock again, so that the measured latency of the replies includes the node's step.
             self.now = self.clock.now();
             self.count();
         }
@@ -509,7 +537,8 @@ where
                 Action::Warn(note) => self.stderr.warn(note.0),
                 Action::Stopped => self.stopped = true,
                 Action::Halt(fault) => self.fault = Some(fault),
-                // An unknown action of a newer library. Ignoring it could break the library's guarantees.
+                // Halt on an unknown action from a newer version of the library. Ignoring the action could
+                // break the library's guarantees.
                 _ => {
                     self.fault = Some(Fault::Directory(
                         "the library requests an action that this driver does not support".into(),
@@ -523,7 +552,8 @@ where
         }
     }
 
-    /// Hands the log's writes to its thread. A sync on this one would be quicker, and stop all clients if it hung.
+    /// Hands the pending log writes to the log thread. Calling fsync on the event loop's thread would be
+    /// faster, but a hanging disk would then stall all clients.
     fn write_log(&mut self) {
         self.batches.drain(..).for_each(|batch| self.log.submit(batch));
     }
@@ -542,17 +572,17 @@ where
         self.clients.notify_all(self.now, event, &context, &mut self.events);
     }
 
-    /// Updates the figures that clients see of the process.
+    /// Updates the process statistics that clients see, for example in `INFO`.
     fn count(&mut self) {
         count(self.now.mono, &mut self.process, &mut self.measured, &self.clients, self.log.times());
     }
 
-    /// Calls the node from other threads.
+    /// Returns a handle through which other threads can call the node.
     pub(crate) fn handle(&self) -> Handle {
         Handle::new(self.calls.inbox(), self.commands)
     }
 
-    /// The node's number.
+    /// Returns the node's id.
     pub fn id(&self) -> NodeId {
         self.id
     }

@@ -1,4 +1,6 @@
-//! Operators' commands that need the driver, and changes of settings and users.
+//! Performs driver requests: commands such as `CONFIG SET`, `CLIENT KILL` or `SNAPSHOT READ`, which a
+//! connection cannot execute without the driver's help. Also handles the messages from helper threads, and
+//! applies changes to the settings and the ACL users.
 
 use std::any::Any;
 use std::cell::LazyCell;
@@ -24,7 +26,8 @@ fn refused(error: io::Error) -> String {
 }
 
 impl<S: StateMachine> EventLoop<Timed<S>> {
-    /// Performs the queued orders. Orders that their replies unblock wait for the next turn.
+    /// Performs the queued driver requests. If a reply lets a connection issue another driver request, that
+    /// request waits for the next turn of the loop.
     #[cold]
     pub(super) fn perform_orders(&mut self) {
         let is_lent = self.node.replica().is_some_and(|it| it.is_state_lent());
@@ -39,7 +42,8 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
         }
     }
 
-    /// `None` if a thread posts the reply.
+    /// Performs one driver request, and returns its reply or the text of its error. Returns `Ok(None)` if the
+    /// reply is sent separately, usually by a helper thread.
     fn perform_order(&mut self, request: RequestId, order: Order) -> Result<Option<Vec<u8>>, String> {
         Ok(Some(match order {
             Order::Kill(victims) => {
@@ -79,7 +83,7 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
             Order::Find(connection) => format!(":{}\r\n", u8::from(self.clients.has(connection))).into(),
             Order::OpenDump { has_keys } => return self.open_dump(request, has_keys).map(|()| None),
             Order::ReadDump => {
-                // An error would become a part of the file.
+                // Do not send an error reply, because the client would take it for a part of the RDB file.
                 if !self.backups.read_dump(self.now.mono, request) {
                     self.end_order(request, Outcome::Undetermined);
                 }
@@ -218,7 +222,8 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
         self.retain_history();
     }
 
-    /// Notifies all connections that the users have changed.
+    /// Wakes all connections after the ACL users have changed, so that each rechecks its permissions. Warns if
+    /// users are defined but `default` needs no password.
     #[cold]
     pub(super) fn review_users(&mut self) {
         let access = &self.process.access;

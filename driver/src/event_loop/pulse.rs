@@ -1,4 +1,6 @@
-//! What the loop does for operators: it measures its vitals once a second, and logs refused writes and flushes.
+//! Periodic reporting for operators. Once a second, the event loop measures the node's health report
+//! (`Vitals`), and logs when the disk is full or writes are refused. This file also writes an audit line for
+//! each applied `FLUSHALL` or `FLUSHDB`.
 
 use std::any::Any;
 use std::collections::VecDeque;
@@ -20,24 +22,26 @@ use crate::timed::Timed;
 
 const PERIOD: Micros = 1_000_000;
 
-/// The page plots so many periods.
+/// The number of past health reports that are kept for the charts of the status page.
 const KEPT: usize = 120;
 
-/// The time of the last syncs stands for an idle disk for so long.
+/// How long an idle disk keeps reporting its last measured fsync latency, in microseconds.
 const SYNC_AGE: Micros = 10 * PERIOD;
 
 #[derive(Debug, Default)]
 pub(super) struct Pulse {
     at: Micros,
-    /// The counters at that time.
+    /// The values of the counters at the time of the last health report, `at`.
     counters: Counters,
-    /// The average of the last period that had syncs, and when it ended.
+    /// The average fsync latency in the last period that had any fsyncs, and the time at which that period
+    /// ended.
     sync: Option<(Micros, Micros)>,
     refusal: Option<&'static str>,
     was_disk_full: bool,
     pub(super) resumption: Resumption,
     lacked_memory: bool,
-    /// Flushes up to this index were logged, or were in the log at the start.
+    /// The log index up to which `FLUSHALL` and `FLUSHDB` commands need no audit line, because they were
+    /// already logged or were committed before this process started.
     flushed: Option<LogIndex>,
     pub(super) past: VecDeque<Arc<Reports>>,
 }
@@ -45,7 +49,7 @@ pub(super) struct Pulse {
 #[derive(Debug, Default)]
 struct Counters {
     commands: u64,
-    /// The commands that do not block, and the time that they took.
+    /// The number of non-blocking commands. `waited_us` is their total latency.
     prompt: u64,
     waited_us: u64,
     syncs: u64,
@@ -56,7 +60,8 @@ struct Counters {
 impl<S: StateMachine> EventLoop<Timed<S>> {
     #[inline]
     pub(super) fn is_pulse_due(&self) -> bool {
-        // The other nodes have to stop their writers soon.
+        // Report sooner when memory becomes critically low or recovers, because the other nodes must quickly
+        // stop accepting writes from their clients.
         let has_news = self.pulse.lacked_memory != self.lacks_memory();
         self.now.mono.saturating_sub(self.pulse.at) >= if has_news { PERIOD / 50 } else { PERIOD }
     }
@@ -121,7 +126,8 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
         }
     }
 
-    /// A missing leader has its own lines.
+    /// Logs when the node starts or stops refusing writes. Skips the reason `no-leader`, which is logged
+    /// elsewhere.
     fn log_refusal(&mut self) {
         match Health::of(&self.node.status(), &self.process).refusal {
             Some((reason, _)) if reason == Health::REASONS[0] || self.pulse.refusal == Some(reason) => {}
@@ -134,8 +140,11 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
         }
     }
 
-    /// Shows the store to the connections. Also names the entry of each flush, which is what `recover --until` needs.
-    /// Returns whether the connections must see a change of the shards.
+    /// Copies the key-value store's current statistics and shard table into `Process`, where connections can
+    /// read them. Returns whether the connections must be woken because the shards have changed.
+    ///
+    /// Also writes an audit line with the log index of each `FLUSHALL` or `FLUSHDB`. An operator needs that
+    /// index for `recover --until`.
     pub(super) fn follow_store(&mut self) -> bool {
         let Some(replica) = self.node.replica() else { return false };
         let Some(store) = (&replica.state().state as &dyn Any).downcast_ref::<KvStore>() else {

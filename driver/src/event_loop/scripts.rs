@@ -1,4 +1,7 @@
-//! Gives a node of the key-value store its runner of scripts, and each long script a thread.
+//! Connects the Lua interpreter to a node of the key-value store.
+//!
+//! A script first runs directly on the event loop, within a step of the node. If it exceeds a short time limit,
+//! it is restarted as a *long script* on its own thread, so that reads and heartbeats continue.
 
 use std::any::Any;
 use std::sync::LazyLock;
@@ -19,22 +22,25 @@ use crate::timed::Timed;
 #[cfg(not(feature = "lua"))]
 use without::Lua;
 
-/// A script that takes longer is begun again as a long one. So this time is lost, and delays every client.
+/// The maximum time that a script may run on the event loop. A slower script is restarted from the beginning on
+/// its own thread, so this time is wasted, and it delays every client.
 const MOST_IN_STEP: Duration = Duration::from_millis(20);
 
-/// The bytes of a long script before cluster version 7.
+/// The memory limit of a long script before cluster version 7, in bytes.
 const OLD_MEMORY: usize = 128 << 20;
 
-/// The limits of scripts.
+/// The settings and limits with which scripts are run.
 #[derive(Debug)]
 pub(super) struct Scripts {
     gateway: Settings,
     options: Options,
-    /// The time within a step, during which the leader sends no heartbeat.
+    /// The time limit of a script that runs on the event loop. The leader sends no heartbeats during this time.
     in_step: Duration,
-    /// Before cluster version 7: the most time of a long script. It ends before its request times out.
+    /// The time limit of a long script before cluster version 7. It is shorter than the request timeout, so
+    /// that the script ends before its request times out.
     longest: Duration,
-    /// Likewise the nanoseconds for applying its writes. An older build would campaign after more.
+    /// The limit on the estimated time for applying a long script's writes before cluster version 7, in
+    /// nanoseconds. If applying took longer, a node with an older build would start an election.
     most_work: u64,
 }
 
@@ -50,7 +56,7 @@ impl Scripts {
         }
     }
 
-    /// The runner within steps, if `S` is the store.
+    /// Returns the runner for scripts that run on the event loop, or `None` if `S` is not the key-value store.
     pub(super) fn runner<S: StateMachine>(&self) -> Option<Box<dyn Runner<Timed<S>>>> {
         runner_of(
             Engine::new(Lua::new(self.in_step, None), self.gateway.clone())
@@ -59,7 +65,7 @@ impl Scripts {
         )
     }
 
-    /// Runs a long script on a new thread, which posts the result.
+    /// Runs a long script on a new thread, which posts the result to `mailbox`.
     #[cold]
     pub(super) fn start<S: StateMachine>(
         &self,
@@ -87,7 +93,7 @@ impl Scripts {
     }
 }
 
-/// `None` unless `S` is the store.
+/// Wraps `engine` as a script runner for `S`. Returns `None` if `S` is not the key-value store.
 fn runner_of<S: StateMachine>(engine: Engine<Lua>) -> Option<Box<dyn Runner<Timed<S>>>> {
     let runner: Box<dyn Runner<Timed<KvStore>>> = Box::new(TimedEngine(engine));
     (Box::new(runner) as Box<dyn Any>).downcast().ok().map(|same| *same)
@@ -129,7 +135,8 @@ impl Runner<Timed<KvStore>> for TimedEngine {
     }
 }
 
-/// Messages work without an interpreter.
+/// A stub interpreter for builds without the `lua` feature. It rejects every script, but `PUBLISH`, which goes
+/// through the same runner, still works.
 #[cfg(not(feature = "lua"))]
 mod without {
     use super::{Bytes, Duration};

@@ -1,8 +1,9 @@
-//! One timer for many sleeps of the event loop.
+//! Puts the event loop to sleep, and reuses one kernel timer for many sleeps.
 //!
-//! A poll with a timeout starts and cancels a timer of the kernel each time. If that is the processor's
-//! next one, both reprogram the hardware, which is slow in a virtual machine. So on Linux the poll has no
-//! timeout, and a `timerfd` is set only when it would come too late.
+//! A poll with a timeout starts and cancels a kernel timer on every call. If that timer is the CPU's next to
+//! expire, both operations reprogram the hardware, which is slow in a virtual machine. On Linux the poll
+//! therefore has no timeout. Instead a `timerfd` ends the sleep, and it is set again only if it has already
+//! fired or would fire too late.
 
 use std::io;
 use std::time::Duration;
@@ -13,16 +14,18 @@ use quorate::time::Micros;
 use super::busy_poll::{BusyPoll, Polling};
 use crate::os::clock::Clock;
 
-/// Waits on a poll until an event or a deadline.
+/// Waits on a poll until an event arrives or a timeout expires.
 #[derive(Debug)]
 pub(crate) struct SleepTimer {
     timer: Timer,
-    /// One for each kind of wait. `None` on a single processor, which the sender of the next event may need.
+    /// The busy-polling state for each kind of wait (`Awaited`). `None` on a single-CPU machine, where
+    /// busy-polling would take the CPU away from the sender of the next event.
     busy: Option<[BusyPoll; 2]>,
 }
 
 impl SleepTimer {
-    /// Events of `token` only end a sleep.
+    /// Creates the timer and registers it with `poll` under `token`. Events for that token only end a sleep,
+    /// and need no handling.
     pub(crate) fn new(poll: &Poll, token: Token) -> io::Result<Self> {
         Self::with_processors(poll, token, std::thread::available_parallelism().map_or(1, usize::from))
     }
@@ -31,8 +34,8 @@ impl SleepTimer {
         Ok(Self { timer: Timer::new(poll, token)?, busy: (processors > 1).then(Default::default) })
     }
 
-    /// Waits for events, from `now` on for `time` microseconds, rounded up to milliseconds. It may return
-    /// early. It may [poll](super::busy_poll) for the first `limit` microseconds.
+    /// Waits for events for up to `time` microseconds from `now`, rounded up to milliseconds. May return early.
+    /// May [poll](super::busy_poll) in a busy loop for the first `limit` microseconds.
     pub(crate) fn wait(
         &mut self,
         poll: &mut Poll,
@@ -64,7 +67,7 @@ impl SleepTimer {
 #[derive(Debug)]
 struct Timer {
     file: std::os::fd::OwnedFd,
-    /// The timer fires at this time or later.
+    /// The earliest time at which the armed timer fires.
     fires_at: Micros,
 }
 
@@ -83,7 +86,8 @@ impl Timer {
         Ok(Self { file, fires_at: 0 })
     }
 
-    /// Makes sure that the poll returns after `time`, and returns the timeout that it needs for that.
+    /// Arms the timer if necessary, so that the poll returns within `time`. Returns the timeout to pass to the
+    /// poll, which is `None` on Linux.
     fn timeout(&mut self, now: Micros, time: Micros) -> io::Result<Option<Duration>> {
         use rustix::time::{Itimerspec, TimerfdTimerFlags, Timespec, timerfd_settime};
 
@@ -119,7 +123,7 @@ mod tests {
 
     #[test]
     #[cfg(target_os = "linux")]
-    fn the_timer_is_set_only_if_it_has_fired_or_would_be_late() {
+    fn timerfd_is_rearmed_only_if_it_has_fired_or_would_fire_too_late() {
         let mut timer = Timer::new(&Poll::new().unwrap(), Token(0)).unwrap();
         let fires_at = [(0, 9_000), (10, 9_000), (20, 1_000), (1_020, 5_000)].map(|(now, time)| {
             timer.timeout(now, time).unwrap();
@@ -128,13 +132,15 @@ mod tests {
         assert_eq!(fires_at, [9_000, 9_000, 1_020, 6_020]);
     }
 
-    /// For which kinds of waits it polls after 40 rounds of these, each ended by an event.
+    /// Runs 40 rounds of `waits`, each ended by an event. Returns, for each kind of wait, whether the timer
+    /// would busy-poll afterwards.
     fn polls_after(processors: usize, waits: &[Polling]) -> [bool; 2] {
         let (mut poll, clock) = (Poll::new().unwrap(), Clock::start());
         let mut sleep_timer = SleepTimer::with_processors(&poll, Token(0), processors).unwrap();
         let waker = mio::Waker::new(poll.registry(), Token(1)).unwrap();
         let mut events = Events::with_capacity(2);
-        // Every wait begins at 0, and so takes a millisecond at least.
+        // Each wait below passes 0 as its start time, so after this sleep every wait appears to take at least a
+        // millisecond.
         std::thread::sleep(Duration::from_millis(1));
         for &polling in waits.iter().cycle().take(40 * waits.len()) {
             waker.wake().unwrap();
@@ -143,21 +149,21 @@ mod tests {
         sleep_timer.busy.map_or([false; 2], |busy| busy.map(|kind| kind.pays()))
     }
 
-    /// With this limit every wait is short, however busy the machine is.
+    /// A limit so high that every wait counts as short, however busy the test machine is.
     const SHORT: Polling = Polling { awaited: Awaited::Request, limit: Micros::MAX };
 
     #[test]
-    fn a_quick_exchange_is_polled_for_only_with_several_processors() {
+    fn busy_polling_is_disabled_on_a_single_cpu() {
         assert_eq!([1, 2].map(|processors| polls_after(processors, &[SHORT])), [[false; 2], [true, false]]);
     }
 
     #[test]
-    fn long_waits_for_disks_do_not_end_the_polling_for_the_next_request() {
+    fn long_disk_waits_do_not_stop_busy_polling_for_the_next_request() {
         assert_eq!(polls_after(2, &[SHORT, Polling { awaited: Awaited::Progress, limit: 1 }]), [true, false]);
     }
 
     #[test]
-    fn every_wait_ends_without_an_event_of_a_socket() {
+    fn wait_returns_after_its_timeout_when_no_event_arrives() {
         let (mut poll, clock) = (Poll::new().unwrap(), Clock::start());
         let mut sleep_timer = SleepTimer::new(&poll, Token(0)).unwrap();
         for _ in 0..20 {

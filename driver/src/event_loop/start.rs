@@ -1,4 +1,4 @@
-//! Builds an event loop from its parts.
+//! Builds an event loop: starts the disk threads, creates the node, and registers the listeners.
 
 use std::io;
 use std::path::PathBuf;
@@ -33,13 +33,15 @@ use crate::peer::{PeerLimits, Peers};
 use crate::timed::Timed;
 use crate::tls::{Handshakes, Loaded, Side, TlsReloader};
 
-/// The fixed cost of an entry in a restart, about a microsecond, expressed in bytes of short entries.
+/// The fixed cost of replaying one log entry at a restart, about a microsecond, expressed as the number of
+/// bytes of short entries that take equally long to replay.
 const ENTRY_COST: u64 = 128;
 
-/// A disk that takes longer for a sync delays no writes: the disks of the followers may be faster. Microseconds.
+/// The maximum time that new writes are held back for batching while the log is being fsynced, in microseconds.
+/// A slower local disk must not delay writes, because the followers' disks may be faster.
 const GATHERING: u64 = 1_000;
 
-/// What a server is made of.
+/// The settings and resources from which an event loop is built.
 #[derive(Debug)]
 pub struct Setup {
     /// The node's settings.
@@ -48,36 +50,36 @@ pub struct Setup {
     pub gateway: Settings,
     /// The limits of connections between nodes.
     pub peers: PeerLimits,
-    /// Most clients at once.
+    /// The maximum number of simultaneously connected clients.
     pub max_clients: usize,
-    /// The data directory, locked.
+    /// The data directory, which must already be locked.
     pub disk: Disk,
     /// The bound socket on which clients connect.
     pub client_listener: std::net::TcpListener,
-    /// Where peers connect; bound.
+    /// The bound socket on which other nodes connect.
     pub peer_listener: std::net::TcpListener,
-    /// Where notes go.
+    /// The destination of log messages for the operator.
     pub stderr: Stderr,
     /// Receives requests to stop the process.
     pub stop: StopSignal,
 }
 
-/// Why a loop has ended.
+/// The reason why an event loop has ended.
 #[derive(Debug)]
 pub enum End {
     /// A stop was requested.
     Stopped,
-    /// The node has halted.
+    /// The node has halted because of a fatal error.
     Halted(Fault),
 }
 
-/// Why a loop could not start.
+/// The reason why an event loop could not start.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum StartError {
-    /// A setting cannot work.
+    /// The node's configuration is invalid.
     Config(ConfigError),
-    /// The system refused something that every process needs.
+    /// The operating system refused to create a poll instance, a thread or a socket.
     System(io::Error),
 }
 
@@ -104,14 +106,15 @@ where
     Job<Timed<S>>: Send,
     Garbage<Timed<S>>: Send,
 {
-    /// Starts the threads and the node, which begins to read its disk. Its clients get the commands of the
-    /// key-value store.
+    /// Starts the helper threads and the node, which begins to recover its state from disk. Clients can use the
+    /// commands of the key-value store.
     #[cold]
     pub fn start(setup: Setup) -> Result<Self, StartError> {
         Self::serving(setup, &Commands::KEY_VALUE, &crate::Settings::default())
     }
 
-    /// The same with other commands. `settings` say whether `io_uring` and `O_DIRECT` may be used.
+    /// Like `start`, but serves the command table `commands`. `settings` determine, among other things, whether
+    /// `io_uring` and `O_DIRECT` may be used.
     #[cold]
     pub(crate) fn serving(
         setup: Setup,
@@ -134,7 +137,8 @@ where
         if let Some(runner) = scripts.runner() {
             node.run_scripts(runner);
         }
-        // A size that the operator has set counts plain bytes.
+        // With the default `snapshot_log_bytes`, measure the log by how long a restart would take to replay it.
+        // A value that the operator has set is taken literally, as bytes.
         if log_bytes == crate::Settings::default().snapshot_log_bytes {
             node.measure_log_by_restart(ENTRY_COST);
         }
@@ -163,7 +167,8 @@ where
         setup.peer_listener.set_nonblocking(true)?;
         let listeners =
             (TcpListener::from_std(setup.client_listener), TcpListener::from_std(setup.peer_listener));
-        // Clients wait or get LOADING errors during recovery. Peers cannot connect until it ends.
+        // Listen for clients immediately: during recovery they wait or get `LOADING` errors. The peer listener
+        // is polled only after recovery.
         let mut clients = clients;
         clients.listen(Socket::Tcp(listeners.0), CLIENT_LISTENER)?;
         let mut process = Process::default();
@@ -244,7 +249,7 @@ where
         self.clients.listen(Socket::Tcp(TcpListener::from_std(listener)), CLIENT_LISTENER)
     }
 
-    /// Applies the settings, TLS and the users. Call it before [`run`](Self::run).
+    /// Applies the settings, the TLS configuration and the ACL users. Call this before [`run`](Self::run).
     pub(crate) fn equip(&mut self, settings: crate::Settings, tls: Loaded, users: Message) -> io::Result<()> {
         self.configure(settings);
         self.receive(users);
@@ -256,7 +261,7 @@ where
         Ok(())
     }
 
-    /// Reports the node's health to HTTP clients and to systemd.
+    /// Starts the threads that report the node's health over HTTP and to systemd.
     pub(crate) fn report(
         &mut self,
         directory: PathBuf,
@@ -270,7 +275,7 @@ where
         notifier.watch(probe)
     }
 
-    /// Changes the settings of TLS from other threads.
+    /// Returns a handle through which other threads can change the TLS settings.
     pub(crate) fn tls_reloader(&self) -> Weak<TlsReloader> {
         self.tls_reloader.as_ref().map_or_else(Weak::new, Arc::downgrade)
     }

@@ -1,4 +1,5 @@
-//! Performs a planned stop. [`Stop`] has its stages, and decides when each ends.
+//! Performs a graceful shutdown. [`Stop`] defines the stages and decides when each stage ends; this file
+//! performs the I/O for each stage.
 
 use quorate::gateway::{self, Stop, StopFacts, StopStage};
 use quorate::node::{Event, Garbage, Job};
@@ -19,7 +20,7 @@ where
         self.now = self.clock.now();
         for _ in 0..self.signal.take() {
             if let Some(stop) = &mut self.stop {
-                // A second request stops the node at once.
+                // A second stop request skips the graceful shutdown and stops the node immediately.
                 return stop.force();
             }
             self.stderr.note("stopping");
@@ -29,7 +30,7 @@ where
         }
     }
 
-    /// Passes the stages that are over. Returns whether the loop ends.
+    /// Advances the shutdown through all stages that are complete. Returns whether the event loop should exit.
     #[cold]
     pub(super) fn advance_stop(&mut self) -> bool {
         while let Some(stop) = &mut self.stop {

@@ -1,4 +1,5 @@
-//! Runs what is too long for a step on threads of its own: heavy entries and queries, and the encoding of long commands.
+//! Runs work that would block the event loop for too long on separate threads: heavy (expensive) entries and
+//! queries, and the encoding of large commands.
 
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::mpsc::channel;
@@ -6,13 +7,15 @@ use std::thread;
 
 use super::mailbox::{Mailbox, Message};
 
-/// An entry or a query is heavy from the work of so many steps on.
+/// An entry or query counts as heavy, and runs on its own thread, if its estimated work is at least this many
+/// times the work budget of one step.
 pub(super) const HEAVY_STEPS: u64 = 3;
 
-/// That of a main thread.
+/// The stack size of a task's thread, which matches the usual stack size of a main thread.
 const STACK_BYTES: usize = 8 << 20;
 
-/// Posts the result of `work`. The node waits for it, so this thread does the work if the system refuses another.
+/// Runs `work` on a new thread called `name`, and posts the result to `mailbox`. If the thread cannot be
+/// spawned, runs `work` on the current thread instead, because the node is waiting for the result.
 #[cold]
 pub(super) fn start(name: &str, mailbox: &Mailbox, work: impl FnOnce() -> Message + Send + 'static) {
     let (mailbox, (give, take)) = (mailbox.clone(), channel::<Box<dyn FnOnce() + Send>>());

@@ -1,4 +1,5 @@
-//! The event loop's side of a handle: takes its orders, and sends calls again that found no leader.
+//! The event loop's side of a `Handle`: turns calls into requests to the node, collects the replies, and
+//! retries calls that were refused, for example because there was no leader.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,35 +14,37 @@ use quorate::time::Micros;
 use super::{Answer, Facts, Inbox, LoopRequest, OldForm, Orders, Sender};
 use crate::os::wakeup::Wakeup;
 
-/// How the store answers an operation above its level.
+/// The start of the store's error reply to an operation that requires a higher feature level than the cluster
+/// has.
 const UNKNOWN_OPCODE: &[u8] = b"-ERR no command of this version has the opcode";
 
-/// Connections of calls have numbers from here on. Those of clients are far lower.
+/// The first connection id used for calls. The ids of client connections are far lower, so the two never
+/// collide.
 const FIRST: u64 = 1 << 63;
 
-/// How long to wait before a call that found no leader is tried again. Microseconds.
+/// The delay before a refused call is retried, in microseconds.
 const PAUSE: Micros = 20_000;
 
-/// The calls in progress.
+/// The calls from `Handle`s that are in progress.
 pub(crate) struct Calls {
     inbox: Arc<Inbox>,
     next: u64,
     under_way: BTreeMap<u64, Call>,
-    /// To be tried again.
+    /// The connection ids of the calls that will be retried at `again_at`.
     again: Vec<u64>,
     again_at: Option<Micros>,
-    /// Those that wait for another role than the one they know.
+    /// The pending `Handle::next_role` calls, each with the role that its caller already knows.
     watchers: Vec<(Option<RoleChange>, Sender)>,
 }
 
 struct Call {
     request: Request,
-    /// The level that the cluster must have.
+    /// The minimum feature level that the cluster must have for this command.
     level: u64,
     old_form: OldForm,
-    /// Until when it may be tried again.
+    /// The deadline of the call, after which it is not retried.
     until: Micros,
-    /// What has arrived of a long reply.
+    /// The chunks of a long reply that have arrived so far.
     chunks: Vec<Bytes>,
     slot: Sender,
 }
@@ -70,17 +73,18 @@ impl Calls {
         Arc::clone(&self.inbox)
     }
 
-    /// Whether a request is one of these.
+    /// Returns whether `request` belongs to a call from a `Handle`, as opposed to a client connection.
     pub(crate) const fn have(request: RequestId) -> bool {
         request.connection >= FIRST
     }
 
-    /// When [`retry`](Self::retry) has something to do.
+    /// Returns the time at which [`retry`](Self::retry) must be called next, if any.
     pub(crate) fn wake_at(&self) -> Option<Micros> {
         self.again_at
     }
 
-    /// Takes new orders. `level` is that to which the cluster was raised, and calls may wait for `patience`.
+    /// Processes the new requests in the inbox. `level` is the cluster's current feature level, and `patience`
+    /// is the timeout of each call in microseconds.
     pub(crate) fn take<S: StateMachine>(
         &mut self,
         now: Micros,
@@ -94,7 +98,8 @@ impl Calls {
             match order {
                 LoopRequest::Status(slot) => slot.fill(Answer::Facts(Box::new(facts()))),
                 LoopRequest::Role(known, slot) => {
-                    // A caller that waits with a timeout asks again and again.
+                    // Remove abandoned watchers first. A caller that waits with a timeout drops its `Pending`
+                    // and asks again, so they would pile up.
                     self.watchers.retain(|(_, old)| Arc::strong_count(&old.slot) > 1);
                     self.watchers.push((known, slot));
                 }
@@ -111,7 +116,7 @@ impl Calls {
         }
     }
 
-    /// Answers the watchers that know another role.
+    /// Answers the pending `next_role` calls whose known role differs from `role`.
     #[inline]
     pub(crate) fn announce(&mut self, role: RoleChange) {
         if !self.watchers.is_empty() {
@@ -120,8 +125,9 @@ impl Calls {
         }
     }
 
-    /// Sends a call to the node. One that needs a higher `level` waits instead: a node that has just started
-    /// may not have applied the raise yet.
+    /// Sends a call to the node. If the call needs a higher feature level than `level`, retries it until its
+    /// deadline instead of failing it, because a node that has just started may not have applied the upgrade
+    /// entry yet.
     fn send<S: StateMachine>(&mut self, now: Micros, level: u64, mut call: Call, events: &mut Vec<Event<S>>) {
         self.next += 1;
         if matches!(call.request, Request::Unblock) {
@@ -144,7 +150,8 @@ impl Calls {
         self.under_way.insert(self.next, call);
     }
 
-    /// Handles the outcome of a request.
+    /// Handles the node's outcome for a call: requests the next chunk of a long reply, schedules a retry, or
+    /// answers the caller.
     pub(crate) fn answer<S: StateMachine>(
         &mut self,
         now: Micros,
@@ -175,7 +182,7 @@ impl Calls {
             None => (false, outcome),
         };
         if has_old_form || (may_help(&call.request, &outcome) && !is_over && call.chunks.is_empty()) {
-            // It was certainly not done.
+            // The request was definitely not executed, so report that if the node stops before the retry.
             call.slot.otherwise = Answer::Gone;
             self.again.push(connection);
             self.again_at.get_or_insert(now.saturating_add(PAUSE));
@@ -190,7 +197,7 @@ impl Calls {
         }
     }
 
-    /// Sends those again that found no leader.
+    /// Resends the calls that are waiting for a retry, once the retry delay has passed.
     pub(crate) fn retry<S: StateMachine>(&mut self, now: Micros, level: u64, events: &mut Vec<Event<S>>) {
         if self.again_at.is_none_or(|at| at > now) {
             return;
@@ -214,7 +221,7 @@ impl Drop for Calls {
     }
 }
 
-/// Whether a request that was refused may succeed soon.
+/// Returns whether `outcome` is a temporary refusal of a command, so that a retry may succeed.
 fn may_help(request: &Request, outcome: &Outcome) -> bool {
     let is_command = matches!(request, Request::Write(_) | Request::Read(_) | Request::Once { .. });
     is_command
@@ -230,7 +237,7 @@ mod tests {
     use crate::handle::{outcome, pending, value};
 
     #[test]
-    fn a_call_above_the_level_of_the_cluster_waits_for_the_raise_until_its_timeout() {
+    fn call_needing_a_higher_feature_level_waits_for_the_upgrade_until_timeout() {
         for level_later in [0, 1] {
             let (inbox, under_way) = (Arc::<Inbox>::default(), BTreeMap::new());
             let mut calls = Calls {
@@ -259,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn flushall_is_sent_as_flushdb_only_to_a_store_that_has_one_database() {
+    fn flushall_falls_back_to_flushdb_only_on_a_single_database_store() {
         for level in [0, 1] {
             let (inbox, under_way) = (Arc::<Inbox>::default(), BTreeMap::new());
             let mut calls = Calls {
@@ -281,7 +288,7 @@ mod tests {
             let order =
                 LoopRequest::Request { request: form(1), level: 0, old_form: Some(Ok(form(0))), slot };
             calls.inbox.orders().waiting.push(order);
-            // This node believes in level 0 either way.
+            // The calling node assumes feature level 0, whatever the store's real level is.
             calls.take(0, 0, 10 * PAUSE, || unreachable!(), &mut events);
             let mut sent = Vec::new();
             while let Some(Event::Request { id, request: Request::Write(command), .. }) = events.pop() {

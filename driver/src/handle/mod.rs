@@ -1,7 +1,11 @@
-//! Calls to a node from other threads of its process.
+//! Lets other threads of the same process send commands to a node, without a socket.
 //!
-//! A call is a request of the node like that of a client, on a connection of its own: it waits for no
-//! other, and a refusal of another one does not concern it.
+//! A `Handle` puts each call into a shared inbox and wakes the event loop. The loop turns the call into a
+//! request to the node, like a client's request, and the caller waits for the result through a `Pending`. Each
+//! call gets its own connection id, so it never waits for another call, and is not affected when another call
+//! is refused.
+//!
+//! This file has the caller's side. `calls.rs` has the event loop's side.
 
 mod calls;
 
@@ -25,7 +29,7 @@ use crate::clients;
 use crate::os::process;
 use crate::os::wakeup::Wakeup;
 
-/// Calls a node of the same process. Clones call the same node.
+/// A handle for sending commands to a node in the same process. Clones of a handle refer to the same node.
 #[derive(Clone)]
 pub struct Handle {
     inbox: Arc<Inbox>,
@@ -38,15 +42,15 @@ impl fmt::Debug for Handle {
     }
 }
 
-/// Why a call has no value.
+/// The reason why a call returned no value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CallError {
-    /// The command was not done. The text says why.
+    /// The command was not executed. The message gives the reason.
     NotDone(String),
-    /// The command was done, and the service has refused it with this error, such as `ERR no such queue`.
+    /// The service executed the command and replied with this error, such as `ERR no such queue`.
     Refused(String),
-    /// It is unknown whether the command was done: the leader or the time was lost meanwhile.
+    /// The command may or may not have been executed, because the leader was lost or the request timed out.
     NotKnown,
 }
 
@@ -62,27 +66,27 @@ impl fmt::Display for CallError {
 
 impl std::error::Error for CallError {}
 
-/// What a node and its process know of themselves.
+/// A snapshot of the status of a node and of its process.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Facts {
-    /// The node.
+    /// The status of the node.
     pub node: Status,
-    /// The process.
+    /// The statistics and state of the process.
     pub process: Process,
     pub(crate) gauges: Gauges,
 }
 
-/// What the event loop knows for the metrics alone.
+/// Values from the event loop that are needed only for monitoring.
 #[derive(Debug, Clone)]
 pub(crate) struct Gauges {
-    /// Unix times in milliseconds.
+    /// The Unix time in milliseconds at which the node started. `last_backup` has the same unit.
     pub(crate) started: Millis,
     pub(crate) last_backup: Millis,
     pub(crate) refused: clients::Refused,
-    /// With clients, and with peers.
+    /// The numbers of failed TLS handshakes, as `[clients, peers]`.
     pub(crate) failed_handshakes: [u64; 2],
-    /// The reports of the last seconds, the oldest first.
+    /// The health reports of the recent past, one set per second, oldest first.
     pub(crate) past: std::collections::VecDeque<Arc<quorate::node::Reports>>,
 }
 
@@ -91,16 +95,16 @@ impl Handle {
         Self { inbox, commands }
     }
 
-    /// To a node that has ended.
+    /// Returns a handle that is not connected to any node. Its calls fail as if the node had stopped.
     pub(crate) fn of_nobody() -> Self {
         Self { inbox: Arc::default(), commands: &Commands::KEY_VALUE }
     }
 
-    /// Runs a command of the service: its name and its arguments. Commands of the server, such as `INFO`,
-    /// are for clients only.
+    /// Runs a command of the service, given as its name followed by its arguments. Server commands such as
+    /// `INFO` are available only to network clients.
     ///
-    /// A write is never sent twice. While there is no leader, the call waits for one, for the request
-    /// timeout at most.
+    /// A write is never sent twice. While there is no leader, the call waits for an election, up to the request
+    /// timeout.
     pub fn call<A: AsRef<[u8]>>(&self, command: &[A]) -> Pending<Value> {
         let argv: Vec<Bytes> = command.iter().map(|word| Bytes::copy_from_slice(word.as_ref())).collect();
         let draw = || process::random_u128().unwrap_or_default() as u64;
@@ -123,23 +127,24 @@ impl Handle {
         pending
     }
 
-    /// Sends a request as it is: a command in the service's own encoding, a command of a session, which
-    /// runs exactly once, or a change of the membership.
+    /// Sends a raw request to the node: a command in the service's own encoding, a command within a session
+    /// (which runs exactly once), or a membership change.
     pub fn request(&self, request: Request) -> Pending<Outcome> {
         let (slot, pending) = pending(outcome);
         self.inbox.push(LoopRequest::Request { request, level: 0, old_form: None, slot });
         pending
     }
 
-    /// What the node and its process know of themselves, for metrics and tests.
+    /// Returns the current status of the node and its process, for metrics and tests.
     pub fn status(&self) -> Pending<Facts> {
         let (slot, pending) = pending(facts);
         self.inbox.push(LoopRequest::Status(slot));
         pending
     }
 
-    /// The node's role, its term and the leader that it knows, as soon as they differ from `known`. With `None`,
-    /// the result comes at once. The wait has no timeout, and fails when the node ends.
+    /// Waits until the node's role, term or known leader differs from `known`, and returns the new values. If
+    /// `known` is `None`, returns the current values immediately. The wait has no timeout, and fails when the
+    /// node stops.
     ///
     /// ```no_run
     /// # fn example(handle: quorate_driver::Handle) {
@@ -151,8 +156,8 @@ impl Handle {
     /// # }
     /// ```
     ///
-    /// A leader that is cut off learns of that only after an election timeout, so two nodes may believe for a
-    /// moment that they lead. Give the term to outside systems as a fencing token.
+    /// A partitioned leader notices the partition only after an election timeout, so two nodes may briefly both
+    /// believe that they are the leader. Pass the term to external systems as a fencing token.
     pub fn next_role(&self, known: Option<RoleChange>) -> Pending<RoleChange> {
         let (slot, pending) = pending(role);
         self.inbox.push(LoopRequest::Role(known, slot));
@@ -160,8 +165,8 @@ impl Handle {
     }
 }
 
-/// The result of a call that may still be in progress: a [`Future`], and [`wait`](Self::wait) for threads.
-/// If it is dropped, the call goes on.
+/// The result of a call that may still be in progress. Async code can await it as a [`Future`], and threads can
+/// block on [`wait`](Self::wait). Dropping it does not cancel the call.
 #[must_use = "a call tells by this whether it was done"]
 pub struct Pending<T> {
     slot: Arc<Slot>,
@@ -175,19 +180,20 @@ impl<T> fmt::Debug for Pending<T> {
 }
 
 impl<T> Pending<T> {
-    /// The value, unless the call fails or takes longer than `patience`.
+    /// Blocks for at most `patience`. Returns `None` if the call fails or times out.
     pub(crate) fn wait_at_most(self, patience: std::time::Duration) -> Option<T> {
         let waited =
             self.slot.filled.wait_timeout_while(self.slot.state(), patience, |state| state.answer.is_none());
         (self.convert)(waited.unwrap_or_else(PoisonError::into_inner).0.answer.take()?).ok()
     }
 
-    /// Waits for the result. It comes after the request timeout at the latest, but a long reply takes
-    /// as long as its pieces do.
+    /// Blocks until the result is available. The result arrives within the request timeout, except that a long
+    /// reply takes as long as is needed to stream all its chunks.
     ///
     /// # Errors
     ///
-    /// The command was not done, was refused, or has an unknown outcome.
+    /// Fails if the command was not executed, if the service replied with an error, or if the outcome is
+    /// unknown.
     pub fn wait(self) -> Result<T, CallError> {
         let mut state = self.slot.state();
         loop {
@@ -214,7 +220,7 @@ impl<T> Future for Pending<T> {
     }
 }
 
-/// Where the answer to a call is put.
+/// The shared cell in which the event loop stores the answer to a call.
 #[derive(Default)]
 struct Slot {
     state: Mutex<State>,
@@ -227,32 +233,33 @@ struct State {
     waker: Option<Waker>,
 }
 
-/// What comes of an order.
+/// The event loop's answer to a `LoopRequest`.
 enum Answer {
     Outcome(Outcome),
-    /// A long reply. The caller's thread joins it.
+    /// The chunks of a long reply. They are concatenated on the caller's thread.
     Pieces(Vec<Bytes>),
     Facts(Box<Facts>),
     Role(RoleChange),
-    /// The command cannot be sent, for this reason.
+    /// The command could not be sent. The string gives the reason.
     Impossible(String),
-    /// The node ended before it took the order.
+    /// The node stopped while the request was not in progress, so the request was not executed.
     Gone,
-    /// The node ended while the request was in progress.
+    /// The node stopped while the request was in progress, so the outcome is unknown.
     Lost,
 }
 
 impl Slot {
     fn state(&self) -> MutexGuard<'_, State> {
-        // Each critical section leaves it whole, whatever panicked elsewhere.
+        // Ignore mutex poisoning: every critical section leaves the state consistent, whatever panicked
+        // elsewhere.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// The node's end of a call, which answers even if it is forgotten.
+/// The event loop's end of a call. Dropping it answers the call, so a caller never waits forever.
 struct Sender {
     slot: Arc<Slot>,
-    /// What to say then.
+    /// The answer that the caller receives when this sender is dropped.
     otherwise: Answer,
 }
 
@@ -324,9 +331,10 @@ fn value(answer: Answer) -> Result<Value, CallError> {
     }
 }
 
-/// An order for the event loop.
+/// A request from a `Handle` to the event loop.
 enum LoopRequest {
-    /// For a cluster that was raised to this level.
+    /// A request for the node, which may be sent only once the cluster has been upgraded to feature level
+    /// `level`.
     Request {
         request: Request,
         level: u64,
@@ -337,7 +345,7 @@ enum LoopRequest {
     Role(Option<RoleChange>, Sender),
 }
 
-/// Orders from other threads that the event loop has not taken.
+/// The queue of requests from other threads that the event loop has not picked up yet.
 #[derive(Default)]
 pub(crate) struct Inbox {
     orders: Mutex<Orders>,
@@ -346,7 +354,7 @@ pub(crate) struct Inbox {
 #[derive(Default)]
 struct Orders {
     waiting: Vec<LoopRequest>,
-    /// None once the loop has ended.
+    /// Wakes the event loop. `None` once the loop has ended.
     wakeup: Option<Arc<Wakeup>>,
 }
 
@@ -357,9 +365,10 @@ impl Inbox {
 
     fn push(&self, order: LoopRequest) {
         let mut orders = self.orders();
-        // After the loop has ended, the order is dropped, which fails its call.
+        // If the loop has ended, drop the request, which makes its call fail.
         let Some(wakeup) = orders.wakeup.clone() else { return };
-        // Probes give up while the loop is busy, and their questions must not pile up.
+        // Health probes time out while the loop is busy. Remove the status requests that they have abandoned,
+        // so that these do not pile up.
         if matches!(order, LoopRequest::Status(_)) {
             orders
                 .waiting
@@ -371,6 +380,7 @@ impl Inbox {
     }
 }
 
-/// What is sent instead if the store does not know a command's opcode, or why nothing can be. The log decides
-/// that, because this node may lag behind the cluster's level.
+/// The fallback for a command that also has an older encoding: the request to send if the store replies that it
+/// does not know the new opcode, or the error to report if the old encoding cannot express the command. The
+/// store's reply decides, and not this node's feature level, because this node may lag behind the cluster.
 type OldForm = Option<Result<Request, kv::CommandError>>;

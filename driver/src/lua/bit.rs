@@ -1,4 +1,4 @@
-//! `bit`: operations on numbers as signed integers of 32 bits.
+//! The Lua library `bit`: bitwise operations that treat numbers as signed 32-bit integers.
 
 use mlua::{Lua, Result, Table, Variadic};
 
@@ -6,7 +6,7 @@ fn bits(number: f64) -> i32 {
     number.round_ties_even() as i64 as i32
 }
 
-/// A negative width asks for capitals.
+/// Implements `bit.tohex`. A negative `width` selects uppercase digits.
 fn tohex(_: &Lua, (number, width): (f64, Option<f64>)) -> Result<String> {
     let width = width.map_or(8, bits);
     let digits = format!("{:08x}", bits(number)).split_off(8 - width.unsigned_abs().min(8) as usize);

@@ -1,4 +1,8 @@
-//! The limits of the running script. Once one is met, every check fails, so `pcall` cannot go on.
+//! Enforces the time and memory limits of the script that is running on this thread.
+//!
+//! Once a limit is exceeded, every later check fails too, so a script cannot catch the error with `pcall` and
+//! continue. A script runs either on the event loop, with tight limits, or as a *long script* on its own
+//! thread.
 
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
@@ -8,16 +12,19 @@ use quorate::replica::StopFlag;
 use quorate::script::Abort;
 use rustix::time::{ClockId, clock_gettime};
 
-/// The bytes that a script may allocate, garbage included, besides its arguments, within a step.
-/// Some functions of C are bounded by nothing else.
+/// The memory limit in bytes of a script that runs on the event loop. It includes garbage, but not the script's
+/// arguments. This limit is also the only bound on the running time of some C functions.
 const MEMORY_IN_STEP: usize = 8 << 20;
 
-/// Reading the processor's time is a system call, which short scripts are spared.
+/// The CPU time is read only once a script has run for this long. Reading it is a system call, which short
+/// scripts should not pay for.
 const SHORT: Duration = Duration::from_micros(500);
 
-/// The clock is read after so many instructions, and after the lower number once a script has a long string:
-/// one instruction can then take milliseconds.
-/// The second pair is for long scripts, which delay no heartbeat.
+/// The number of Lua instructions between two checks of the clock, indexed by
+/// `[is long script][has a long string]`.
+///
+/// Once a script has a long string, a single instruction can take milliseconds, so the clock is checked more
+/// often. Long scripts run on their own thread and cannot delay heartbeats, so they are checked less often.
 const INSTRUCTIONS: [[u32; 2]; 2] = [[50, 3], [1000, 200]];
 const LONG: usize = 512 << 10;
 
@@ -25,7 +32,7 @@ thread_local! {
     static HAS_LONG: Cell<bool> = const { Cell::new(false) };
     static BEGUN: Cell<Option<(Instant, Duration)>> = const { Cell::new(None) };
     static PROCESSOR: Cell<Option<Duration>> = const { Cell::new(None) };
-    /// That of a long script.
+    /// The flag that tells a long script to stop. `None` for a script on the event loop.
     static STOP: RefCell<Option<StopFlag>> = const { RefCell::new(None) };
     static VALUES: Cell<u8> = const { Cell::new(0) };
     static IS_LONG: Cell<bool> = const { Cell::new(false) };
@@ -43,7 +50,8 @@ pub(super) fn begin(limit: Duration, long: Option<(StopFlag, usize)>) {
     ABORT.set(None);
 }
 
-/// Runs `work` of a long script for at most `time`. `None` if it needs more.
+/// Runs `work` with the time limit temporarily lowered to at most `time` from now. Returns `None` if this is a
+/// long script and `work` has exceeded that time.
 pub(super) fn within<T>(time: Duration, work: impl FnOnce() -> T) -> Option<T> {
     let (old, end) = (BEGUN.get(), elapsed() + time);
     BEGUN.set(old.map(|(at, limit)| (at, limit.min(end))));
@@ -65,12 +73,14 @@ pub(super) fn set_hook(lua: &Lua, has_long: bool) -> mlua::Result<()> {
     lua.set_global_hook(triggers, |_, _| check().map(|()| VmState::Continue))
 }
 
-/// The script gets a string of `len` bytes.
+/// Records that the script receives a string of `len` bytes. After a long string, the clock is checked more
+/// often.
 pub(super) fn note_string(lua: &Lua, len: usize) -> mlua::Result<()> {
     if len >= LONG { set_hook(lua, true) } else { Ok(()) }
 }
 
-/// The next script begins without long strings.
+/// Restores the normal frequency of clock checks before the next script, in case the last script had a long
+/// string.
 pub(super) fn relax(lua: &Lua) -> mlua::Result<()> {
     if HAS_LONG.get() { set_hook(lua, false) } else { Ok(()) }
 }
@@ -83,8 +93,10 @@ pub(super) fn processor_time() -> Duration {
     clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }
 
-/// Fails if the time is over. Within a step, a script must have had a processor for half of it: a pause of the
-/// process does not make it a long one.
+/// Returns an error if the script has been aborted or has run out of time.
+///
+/// A script on the event loop is aborted only if it has also used the CPU for half of its time limit. Otherwise
+/// a stall of the whole process would turn a short script into a long script.
 pub(super) fn check() -> mlua::Result<()> {
     verdict().or_else(abort)?;
     let Some((begun, limit)) = BEGUN.get() else { return Ok(()) };
@@ -102,12 +114,14 @@ pub(super) fn check() -> mlua::Result<()> {
     Ok(())
 }
 
-/// The same, for a library function that builds `bytes` outside of Lua's memory.
+/// Like `check`, but also aborts the script if `bytes` exceeds its memory limit. Used by library functions that
+/// build a result outside of Lua's heap.
 pub(super) fn check_with(bytes: usize) -> mlua::Result<()> {
     if bytes > memory() { abort(Abort::Memory) } else { check() }
 }
 
-/// The same for each of many small values. It reads the clock only now and then.
+/// A cheaper `check_with` for functions that process many small values. Checks only on every 32nd call, unless
+/// `bytes` is large.
 pub(super) fn check_value(bytes: usize) -> mlua::Result<()> {
     if VALUES.replace(VALUES.get().wrapping_add(1)).is_multiple_of(32) || bytes > LONG {
         check_with(bytes)
@@ -116,10 +130,11 @@ pub(super) fn check_value(bytes: usize) -> mlua::Result<()> {
     }
 }
 
-/// Lets `build` make values of `len` bytes of input. It must not use nil or NaN as a key.
+/// Runs `build`, which creates Lua values from `len` bytes of input. `build` must not use nil or NaN as a table
+/// key.
 ///
-/// Under a limit of memory, mlua wraps each operation in a protected call, which takes longer than the operation. So the
-/// limit is off if the input cannot reach it.
+/// While a memory limit is set, mlua wraps each operation in a protected call, which takes longer than the
+/// operation itself. The limit is therefore switched off during `build` if the input is too small to reach it.
 pub(super) fn building<T>(lua: &Lua, len: usize, build: impl FnOnce() -> mlua::Result<T>) -> mlua::Result<T> {
     const MOST_FOR_BYTE: usize = 128;
     let limit = lua.set_memory_limit(0)?;
@@ -130,7 +145,8 @@ pub(super) fn building<T>(lua: &Lua, len: usize, build: impl FnOnce() -> mlua::R
     lua.set_memory_limit(limit).and(built)
 }
 
-/// Like [`check`], before a function of C that may take longer than a step has.
+/// Called before a C function that may run for too long for the event loop. Aborts a script on the event loop,
+/// so that it restarts as a long script. For a long script, this is the same as [`check`].
 pub(super) fn check_long() -> mlua::Result<()> {
     if IS_LONG.get() { check() } else { abort(Abort::Time) }
 }

@@ -1,4 +1,5 @@
-//! `cmsgpack`: `pack`, and `unpack` with its relatives, for MessagePack.
+//! The Lua library `cmsgpack`, which encodes and decodes MessagePack: `pack`, `unpack`, `unpack_one` and
+//! `unpack_limit`.
 
 use mlua::{Lua, MultiValue, Result, String, Table, Value};
 use quorate::script::Abort;
@@ -7,10 +8,11 @@ use rmp::{Marker, decode, encode};
 use super::values::{MAX_DEPTH, key};
 use super::{budget, cjson, fail};
 
-/// As in Redis, deeper tables are packed as nil.
+/// The maximum nesting depth for `pack`. As in Redis, tables that are nested more deeply are packed as nil.
 const PACKED_DEPTH: usize = 16;
 
-/// The most results of one call. mlua must hold them all at once.
+/// The maximum number of values that one call returns. The limit is needed because mlua must hold all of them
+/// at once.
 pub(super) const MAX_RESULTS: usize = 1000;
 
 pub(super) fn library(lua: &Lua) -> Result<Table> {
@@ -33,7 +35,8 @@ pub(super) fn library(lua: &Lua) -> Result<Table> {
     ])
 }
 
-/// The offset of the remaining bytes or -1, and at most `most` values.
+/// Implements `unpack_limit` and `unpack_one`. Returns the offset of the remaining bytes (-1 if none remain),
+/// followed by at most `most` decoded values.
 fn unpack_some(lua: &Lua, (bytes, most, from): (String, usize, Option<usize>)) -> Result<MultiValue> {
     let (bytes, mut values) = (bytes.as_bytes(), MultiValue::new());
     let Some(mut rest) = bytes.get(from.unwrap_or(0)..) else {

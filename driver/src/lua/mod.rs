@@ -1,15 +1,20 @@
-//! Lua 5.1, as scripts for Redis expect it, within limits of time and memory.
+//! Runs Lua 5.1 scripts in the environment that Redis provides, with limits on time and memory.
 //!
-//! ```text
-//!  vm           compiles and runs             sandbox.lua   what scripts see, and cannot change
-//!  redis        redis.call and its relatives  values        replies as Lua values, and back
-//!  budget       ends a script                 strings       find, match and gsub, over `pattern`
-//!  libraries.lua                              what FUNCTION LOAD sees
-//!  bit, cjson, cmsgpack, structs              the other libraries of Redis
-//! ```
+//! A Lua hook checks the clock every few instructions, but hooks do not run inside C functions. Every library
+//! function whose running time is not bounded by the memory limit is therefore either reimplemented in Rust, or
+//! guarded by a check in the sandbox.
 //!
-//! A hook looks at the clock, but not within a function of C. So each library function whose time is not
-//! bounded by memory is replaced, or checked in the sandbox.
+//! | file | purpose |
+//! | --- | --- |
+//! | `vm` | compiles, caches and runs scripts and function libraries |
+//! | `sandbox.lua` | the read-only environment that scripts see |
+//! | `libraries.lua` | the environment that a library sees during `FUNCTION LOAD` |
+//! | `budget` | the time and memory limits, which abort a script |
+//! | `redis` | `redis.call` and related functions |
+//! | `values` | converts replies to Lua values and back |
+//! | `strings`, `pattern` | interruptible `find`, `match` and `gsub`, and the pattern matcher behind them |
+//! | `bit`, `cjson`, `cmsgpack`, `structs` | the other libraries that Redis offers to scripts |
+//! | `fuzz` | fuzz targets for the pattern matcher, `cmsgpack` and `struct` |
 
 mod bit;
 mod budget;
@@ -35,7 +40,8 @@ use quorate::script::{Abort, Function, Host, Interpreter, Script};
 use vm::Vm;
 
 thread_local! {
-    /// A node can move to another thread and a VM cannot. It is only a cache of compiled scripts.
+    /// The Lua VM is thread-local, because a node can move to another thread and a VM cannot. Losing the VM is
+    /// harmless: it only caches compiled scripts.
     static VM: Cell<Option<Box<Vm>>> = const { Cell::new(None) };
 }
 
@@ -45,13 +51,16 @@ pub(crate) struct Lua {
 }
 
 impl Lua {
-    /// A `long` script has its flag, and the bytes that it may allocate. Others run within a step.
+    /// Creates an interpreter with the time limit `limit`. For a long script, which runs on its own thread,
+    /// `long` holds its stop flag and its memory limit in bytes. For scripts that run on the event loop, `long`
+    /// is `None`.
     pub(crate) fn new(limit: Duration, long: Option<(StopFlag, usize)>) -> Self {
         Self { limit, long }
     }
 }
 
-/// Lets `work` append a reply. A VM that has failed or is bloated is dropped, with all its garbage.
+/// Runs `work`, which appends a reply to `out`, with this thread's VM. Afterwards the VM is dropped with all
+/// its garbage if it has failed or has grown too large.
 fn with_vm(
     out: &mut Vec<u8>,
     work: impl FnOnce(&mut Vm, &mut Vec<u8>) -> mlua::Result<bool>,
@@ -59,7 +68,8 @@ fn with_vm(
     let start = out.len();
     let ended = VM.take().map_or_else(Vm::new, Ok).and_then(|mut vm| {
         let ended = work(&mut vm, out);
-        // A long script must not cost the short ones their compiled code.
+        // Keep the VM after a timeout, so that one slow script does not discard the compiled code of all other
+        // scripts.
         let is_sound = budget::verdict().map_or_else(|abort| abort == Abort::Time, |()| ended.is_ok());
         VM.set(Some(vm).filter(|vm| is_sound && !vm.is_bloated()));
         ended
@@ -76,7 +86,7 @@ fn with_vm(
     }
 }
 
-/// An error without its tracebacks.
+/// Returns the root cause of `error`, without the tracebacks that mlua wraps around it.
 fn cause(error: &mlua::Error) -> &mlua::Error {
     match error {
         mlua::Error::CallbackError { cause: inner, .. } => cause(inner),
@@ -119,7 +129,8 @@ impl Interpreter for Lua {
     fn load(&mut self, library: Script<'_>) -> Result<Result<Vec<Function>, String>, Abort> {
         let mut loaded = Err("ERR the interpreter failed".into());
         let load = || with_vm(&mut Vec::new(), |vm, _| vm.load(library).map(|it| loaded = it).map(|()| true));
-        // A library only registers functions, so one that takes this long is in a loop.
+        // Loading a library only registers its functions, so a library that needs three seconds must be stuck
+        // in a loop.
         match budget::within(Duration::from_secs(3), load) {
             Some(ended) => ended.map(|_| loaded),
             None => Ok(Err("ERR Error registering functions: FUNCTION LOAD timeout".into())),

@@ -1,7 +1,8 @@
-//! The patterns of Lua 5.1 (manual, §5.4.1). Those of C can take years, and no hook interrupts them.
+//! An interruptible matcher for Lua 5.1 patterns (Lua manual, §5.4.1). Lua's own matcher in C can backtrack for
+//! years on some patterns, and no hook can interrupt it.
 //!
-//! A pattern is a list of items without alternatives. The search walks it, and keeps the lengths that are left to
-//! try in a list of its own, so it needs no stack.
+//! A pattern is a sequence of items without alternation. The search matches the items in order, and keeps its
+//! backtracking points in a `Vec`, so it needs no recursion.
 
 use std::ops::Range;
 
@@ -16,9 +17,9 @@ const MAX_LEN: usize = 64 << 10;
 enum Class<'a> {
     Any,
     Byte(u8),
-    /// What follows a `%`.
+    /// An escape such as `%d` or `%.`, holding the byte after the `%`.
     Escaped(u8),
-    /// What stands between brackets.
+    /// A set such as `[a-z_]`, holding the bytes between the brackets.
     Set(&'a [u8]),
 }
 
@@ -80,7 +81,7 @@ impl<'a> Class<'a> {
 
 #[derive(Clone, Copy)]
 enum Item<'a> {
-    /// As many bytes as possible, from the first number to the second.
+    /// Matches as many bytes of the class as possible, between a minimum and a maximum count.
     Greedy(Class<'a>, usize, usize),
     Lazy(Class<'a>),
     Open(usize),
@@ -94,7 +95,7 @@ enum Item<'a> {
 #[derive(Clone)]
 pub(super) struct Capture {
     pub(super) range: Range<usize>,
-    /// `()`, which captures where it is.
+    /// Whether this is the position capture `()`, which yields a position instead of a substring.
     pub(super) is_position: bool,
 }
 
@@ -102,15 +103,17 @@ pub(super) struct Capture {
 pub(super) struct Pattern<'a> {
     items: Vec<Item<'a>>,
     pub(super) is_anchored: bool,
-    /// Of the last match.
+    /// The captures of the last match.
     pub(super) captures: Vec<Capture>,
-    /// Items that can end elsewhere: each with its earliest end, and the one that is being tried.
+    /// The backtracking stack, with an entry for each item that could match a different length:
+    /// `(item index, earliest end, end being tried)`.
     choices: Vec<(usize, usize, usize)>,
     steps: usize,
 }
 
 impl<'a> Pattern<'a> {
-    /// For `gmatch`, `^` is no anchor.
+    /// Parses a pattern. `gmatch` passes `false` for `may_anchor`, because it treats a leading `^` as a
+    /// literal.
     pub(super) fn parse(text: &'a [u8], may_anchor: bool) -> Result<Self> {
         if text.len() > MAX_LEN {
             return fail("pattern too complex");
@@ -154,7 +157,7 @@ impl<'a> Pattern<'a> {
         if open.is_empty() { Ok(this) } else { fail("unfinished capture") }
     }
 
-    /// The first match that begins at `from` or later.
+    /// Returns the range of the first match that begins at or after offset `from`.
     pub(super) fn find(&mut self, text: &[u8], from: usize) -> Result<Option<Range<usize>>> {
         for start in (from..=text.len()).take(if self.is_anchored { 1 } else { usize::MAX }) {
             let mut place = Some((0, start));
@@ -186,7 +189,8 @@ impl<'a> Pattern<'a> {
         Ok(byte.is_some_and(|byte| class.has(*byte)))
     }
 
-    /// Where an item that begins `at` ends at its first try.
+    /// Matches `item` at offset `at`, and returns the offset at which its first attempt ends, or `None` if it
+    /// does not match. Pushes a backtracking point if another length is possible.
     fn advance(&mut self, item: usize, text: &[u8], at: usize) -> Result<Option<usize>> {
         self.spend(1)?;
         let mut end = at;
@@ -226,7 +230,8 @@ impl<'a> Pattern<'a> {
         Ok(Some(end))
     }
 
-    /// The item and the position with which the next try goes on.
+    /// Backtracks to the most recent item that can match a different length. Returns the index of the next item
+    /// and the offset at which to continue, or `None` if no choice is left.
     fn go_back(&mut self, text: &[u8]) -> Result<Option<(usize, usize)>> {
         while let Some((item, least, end)) = self.choices.pop() {
             let other = match self.items[item] {

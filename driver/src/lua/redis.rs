@@ -1,4 +1,4 @@
-//! The functions of the table `redis` that need Rust. The sandbox adds the others.
+//! The functions of Lua's `redis` table that are implemented in Rust. `sandbox.lua` adds the rest.
 
 use std::cell::{Cell, RefCell};
 
@@ -13,17 +13,17 @@ use super::{budget, fail, values};
 scoped_thread_local!(static mut HOST: for<'a> &'a mut (dyn Host + 'a));
 
 thread_local! {
-    /// Set by `redis.setresp(3)`.
+    /// Whether the running script has selected RESP3 replies with `redis.setresp(3)`.
     pub(super) static RESP3: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Runs a script whose commands go to `host`.
+/// Runs `script` with `host` as the executor of its `redis.call` commands.
 pub(super) fn serving<T>(host: &mut dyn Host, script: impl FnOnce() -> T) -> T {
     RESP3.set(false);
     HOST.set(host, script)
 }
 
-/// Memory that one command after the other uses.
+/// Buffers that are reused for each command of a script, to avoid allocations.
 #[derive(Default)]
 struct Space {
     argv: Vec<Bytes>,
@@ -33,7 +33,8 @@ struct Space {
 }
 
 impl Space {
-    /// Takes the words of a command. Returns the error if there are none.
+    /// Converts the Lua arguments of `redis.call` into `argv`. Returns an error message if there are no
+    /// arguments, or if an argument is neither a string nor a number.
     fn take(&mut self, arguments: impl IntoIterator<Item = Result<Value>>) -> Result<Option<&'static str>> {
         self.argv.clear();
         self.bytes.reserve(1 << 10);
@@ -42,7 +43,7 @@ impl Space {
             let argument = argument?;
             match (&argument, values::number(&argument)) {
                 (Value::String(text), _) => self.bytes.extend_from_slice(&text.as_bytes()),
-                // The sum makes 0 of -0.
+                // Adding 0.0 turns -0.0 into 0.0.
                 (_, Some(number)) => {
                     self.digits.clear();
                     values::write_number(&mut self.digits, number + 0.0);
@@ -59,7 +60,7 @@ impl Space {
         Ok(self.argv.is_empty().then_some("ERR Please specify at least one argument for this redis lib call"))
     }
 
-    /// The reply to a command, and whether it is an error.
+    /// Runs a command. Returns its reply as a Lua value, and whether the reply is an error.
     fn command(
         &mut self,
         lua: &Lua,
@@ -83,7 +84,8 @@ impl Space {
     }
 }
 
-/// A command whose words are too many for the arguments of a function.
+/// Runs a command whose `count` arguments are passed in a table, because there are too many for mlua to take as
+/// function arguments.
 fn listed_command(lua: &Lua, (argv, count): (Table, usize)) -> Result<(Value, bool)> {
     Space::default().command(lua, (1..=count).map(|at| argv.raw_get(at)))
 }

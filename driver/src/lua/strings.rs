@@ -1,4 +1,5 @@
-//! The functions of `string` whose versions in C can run for too long.
+//! Replacements for the functions of Lua's `string` library whose C versions could run for too long without
+//! being interrupted.
 
 use std::cell::Cell;
 use std::ops::Range;
@@ -8,7 +9,8 @@ use mlua::{Lua, MultiValue, Result, String, Table, Value};
 use super::pattern::Pattern;
 use super::{budget, fail};
 
-/// Each `gsub` that calls back into Lua holds up to 36 of mlua's 8,000 values: see `MAX_VALUES` of the sandbox.
+/// The maximum nesting depth of `gsub` callbacks. mlua can hold only 8,000 values at once, and each `gsub` that
+/// calls back into Lua holds up to 36 of them. See `MAX_VALUES` in `sandbox.lua`.
 const MAX_NESTING: u8 = 8;
 
 thread_local! {
@@ -44,13 +46,14 @@ fn position(at: usize) -> Value {
     Value::Number(at as f64)
 }
 
-/// The offset of a position that counts from 1, or from the end.
+/// Converts the Lua position `init` into a byte offset in `text`. Positions count from 1, and negative
+/// positions count from the end.
 fn offset(text: &[u8], init: Option<f64>) -> usize {
     let init = init.unwrap_or(1.0).trunc();
     (if init < 0.0 { text.len() as f64 + init } else { init - 1.0 } as usize).min(text.len())
 }
 
-/// The captures of the last match, or `whole` if the pattern has none.
+/// Returns the captures of the last match as Lua values, or the range `whole` if the pattern has no captures.
 fn captures(
     lua: &Lua,
     pattern: &Pattern<'_>,
@@ -95,7 +98,7 @@ fn first_match(lua: &Lua, (text, sought, init): (String, String, Option<f64>)) -
     }
 }
 
-/// For `gmatch`: the offset at which the next search begins, and the captures.
+/// Performs one iteration of `gmatch`. Returns the offset at which the next search begins, and the captures.
 fn match_from(
     lua: &Lua,
     (text, sought, from): (String, String, usize),
@@ -133,7 +136,8 @@ fn gsub(
     Ok((lua.create_string(out)?, count))
 }
 
-/// What a function or a table makes of a match. `None` keeps it.
+/// Computes the replacement for a `gsub` match by calling the function `with`, or by indexing the table `with`.
+/// Returns `None` if the matched text stays unchanged.
 fn replacement(lua: &Lua, with: &Value, mut captures: MultiValue) -> Result<Option<String>> {
     let depth = NESTING.replace(NESTING.get() + 1);
     let value: Result<Value> = match with {
@@ -150,7 +154,7 @@ fn replacement(lua: &Lua, with: &Value, mut captures: MultiValue) -> Result<Opti
     }
 }
 
-/// Appends `template` with the captures in place of `%0` to `%9`.
+/// Appends `template` to `out`, with `%0` to `%9` replaced by the captures.
 fn expand(
     mut template: &[u8],
     pattern: &Pattern<'_>,

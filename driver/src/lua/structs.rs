@@ -1,4 +1,5 @@
-//! `struct`: `pack`, `unpack` and `size`, with the sizes of a little-endian machine of 64 bits.
+//! The Lua library `struct`: `pack`, `unpack` and `size`. Native sizes and byte order are those of a 64-bit
+//! little-endian machine.
 
 use mlua::{Lua, MultiValue, Result, String, Table, Value};
 
@@ -13,10 +14,10 @@ pub(super) fn library(lua: &Lua) -> Result<Table> {
     ])
 }
 
-/// One letter of a format.
+/// A field of a format string, such as `i4` or `s`.
 struct Field {
     message: u8,
-    /// 0 if the data decides.
+    /// The size of the field in bytes, or 0 if the size depends on the data (`s` and `c0`).
     size: usize,
     alignment: usize,
     is_big_endian: bool,
@@ -97,7 +98,7 @@ fn pack(lua: &Lua, (format, mut values): (String, MultiValue)) -> Result<String>
     lua.create_string(out)
 }
 
-/// The values, and the position behind them.
+/// Implements `struct.unpack`. Returns the decoded values, followed by the position of the first unread byte.
 fn unpack(lua: &Lua, (format, data, from): (String, String, Option<u32>)) -> Result<MultiValue> {
     let (data, mut values, mut at) =
         (data.as_bytes(), MultiValue::new(), from.unwrap_or(1).max(1) as usize - 1);

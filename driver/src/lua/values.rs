@@ -1,4 +1,4 @@
-//! Replies as values of Lua, and values as replies, by the rules of Redis.
+//! Converts RESP replies to Lua values and Lua values to RESP replies, following Redis's conversion rules.
 
 use mlua::{Lua, Result, Table, Value};
 use quorate::codec::resp::{parse_integer, write};
@@ -7,10 +7,12 @@ use quorate::script::{Abort, MAX_EFFECTS};
 use super::redis::RESP3;
 use super::{budget, fail};
 
-/// How deeply values may be nested, in replies and in the libraries. They are walked on the stack.
+/// The maximum nesting depth of values in replies, `cjson` and `cmsgpack`. The limit protects the stack,
+/// because values are traversed recursively.
 pub(super) const MAX_DEPTH: usize = 200;
 
-/// Lua has one kind of number, and mlua two.
+/// Returns `value` as a float if it is a number. Lua 5.1 has only one number type, but mlua distinguishes
+/// integers from floats.
 pub(super) fn number(value: &Value) -> Option<f64> {
     match *value {
         Value::Integer(whole) => Some(whole as f64),
@@ -19,12 +21,13 @@ pub(super) fn number(value: &Value) -> Option<f64> {
     }
 }
 
-/// Appends a number as Redis passes it from a script to a command or a client.
+/// Appends `number` to `out`, formatted as Redis formats a number that a script passes to a command or returns
+/// to a client.
 pub(super) fn write_number(out: &mut Vec<u8>, number: f64) {
     if number.is_nan() { out.extend(b"nan") } else { quorate::kv::write_double(out, number) }
 }
 
-/// A number as C prints it with `%.{precision}g`.
+/// Formats `number` as C's `printf` does with `%.{precision}g`.
 pub(super) fn digits(number: f64, precision: usize) -> String {
     if precision >= 14 && number.abs() < 1e14 && number == (number as i64) as f64 {
         return (number as i64).to_string();
@@ -44,7 +47,7 @@ pub(super) fn digits(number: f64, precision: usize) -> String {
     }
 }
 
-/// Fails where Lua would.
+/// Checks that `value` can be a table key. Like Lua, rejects nil and NaN.
 pub(super) fn key(value: Value) -> Result<Value> {
     match value {
         Value::Nil => fail("table index is nil"),
@@ -53,13 +56,13 @@ pub(super) fn key(value: Value) -> Result<Value> {
     }
 }
 
-/// Takes one reply of the store from the start of `rest`.
+/// Parses one RESP reply from the start of `rest` into a Lua value, and advances `rest` past it.
 pub(super) fn of_reply(lua: &Lua, rest: &mut &[u8]) -> Result<Value> {
     let head = rest.iter().position(|byte| *byte == b'\n').and_then(|end| rest.split_off(..=end));
     let Some([kind, line @ .., b'\r', b'\n']) = head else { return fail("a reply is cut short") };
     let len = || parse_integer(line).unwrap_or(0).max(0) as usize;
     let named = |name: &str, value: Value| lua.create_table_from([(name, value)]).map(Value::Table);
-    // A null array reads as any other null.
+    // Treat the null array `*-1` like any other null.
     let kind = if *kind == b'*' && line == b"-1" { b'_' } else { *kind };
     match (kind, RESP3.get()) {
         (b':', _) => Ok(Value::Number(parse_integer(line).unwrap_or(0) as f64)),
@@ -106,18 +109,18 @@ pub(super) fn of_reply(lua: &Lua, rest: &mut &[u8]) -> Result<Value> {
     }
 }
 
-/// As much of a text as Redis shows in an error or a status.
+/// Returns `text` up to its first NUL byte, where Redis truncates error and status replies.
 fn one_line(text: &[u8]) -> &[u8] {
     text.split(|byte| *byte == 0).next().unwrap_or_default()
 }
 
-/// The same without line breaks at its end.
+/// Returns `text` up to its first NUL byte, without trailing line breaks.
 pub(super) fn error_line(text: &[u8]) -> &[u8] {
     let text = one_line(text);
     &text[..text.iter().rposition(|byte| !b"\r\n".contains(byte)).map_or(0, |last| last + 1)]
 }
 
-/// Appends what a script returns, in RESP3.
+/// Appends a script's return value to `out` as a RESP3 reply.
 pub(super) fn to_reply(value: &Value, out: &mut Vec<u8>) -> Result<()> {
     Writer { end: out.len().saturating_add(budget::memory().max(MAX_EFFECTS)), out, values: 0 }
         .value(value, 0)
@@ -139,7 +142,7 @@ impl Writer<'_> {
             budget::check()?;
         }
         match (value, number(value)) {
-            // As C converts on x86.
+            // Match the conversion in C on x86, where NaN and out-of-range numbers become `i64::MIN`.
             (_, Some(number)) => {
                 write::integer(self.out, if number < 2_f64.powi(63) { number as i64 } else { i64::MIN })
             }
@@ -194,6 +197,8 @@ impl Writer<'_> {
         Ok(())
     }
 
+    /// Appends an array, map or set. The number of items is known only after they have been written, so the
+    /// header is appended last and then rotated to the front.
     fn aggregate<const N: usize>(
         &mut self,
         head: fn(&mut Vec<u8>, usize),

@@ -1,4 +1,4 @@
-//! A Lua state with the sandbox, and the scripts that it has compiled.
+//! A sandboxed Lua VM, with a cache of the scripts and function libraries that it has compiled.
 
 use std::collections::BTreeMap;
 
@@ -9,13 +9,14 @@ use quorate::script::{self, Abort, Script};
 
 use super::{bit, budget, cause, cjson, cmsgpack, redis, strings, structs, values};
 
-/// A VM is replaced when it keeps more scripts or bytes.
+/// A VM is discarded and recreated once it caches more than `MAX_SCRIPTS` scripts and libraries, or uses more
+/// than `MAX_KEPT` bytes.
 const MAX_SCRIPTS: usize = 4096;
 const MAX_KEPT: usize = 16 << 20;
 
 pub(super) struct Vm {
     scripts: BTreeMap<[u8; 20], RegistryKey>,
-    /// What each library has registered.
+    /// The table of functions that each library has registered, keyed by the library's SHA-1.
     libraries: BTreeMap<[u8; 20], RegistryKey>,
     load: Function,
     compile: Function,
@@ -56,7 +57,8 @@ impl Vm {
         self.scripts.len() + self.libraries.len() > MAX_SCRIPTS || self.lua.used_memory() > MAX_KEPT
     }
 
-    /// Runs Lua code. The limit is off otherwise, because mlua then protects each of its operations.
+    /// Runs `work` with the script's memory limit in force. The limit is off at other times, because mlua wraps
+    /// every operation in a slow protected call while a limit is set.
     fn limited<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
         self.lua.set_memory_limit(
             self.lua.used_memory().saturating_add(budget::memory()).min(isize::MAX as usize),
@@ -66,7 +68,8 @@ impl Vm {
         result
     }
 
-    /// The function of a script, or `None` after its error was appended.
+    /// Returns the compiled script from the cache, or compiles it. If compilation fails, appends an error reply
+    /// to `out` and returns `None`.
     pub(super) fn compiled(&mut self, script: Script<'_>, out: &mut Vec<u8>) -> Result<Option<Function>> {
         if let Some(known) = self.scripts.get(script.sha) {
             return self.lua.registry_value(known);
@@ -82,7 +85,8 @@ impl Vm {
         Ok(function)
     }
 
-    /// Runs a library. Returns what it has registered, or the text of its error.
+    /// Compiles and runs the code of a function library. Returns the table of functions that it has registered,
+    /// or an error message.
     fn register(&mut self, library: Script<'_>) -> Result<std::result::Result<Table, String>> {
         let text = self.lua.create_string(library.body)?;
         let chunk = match self
@@ -103,7 +107,8 @@ impl Vm {
         }
     }
 
-    /// The functions of a library, or the text of its error.
+    /// Loads a library for `FUNCTION LOAD`. Returns the name, flags and description of each function, or an
+    /// error message.
     pub(super) fn load(
         &mut self,
         library: Script<'_>,
@@ -115,7 +120,8 @@ impl Vm {
                 |at| row.raw_get(at).map(|it: Option<mlua::String>| it.map(|it| it.as_bytes().to_vec()));
             (function.name, function.flags, function.description) =
                 (text(1)?.unwrap_or_default(), row.raw_get(2)?, text(3)?);
-            // In Lua, many functions can share one long description.
+            // Count the copied descriptions against the memory limit. In Lua many functions can share one long
+            // string, but here each gets its own copy.
             bytes += function.description.as_ref().map_or(0, Vec::len);
             budget::check_with(bytes).map(|()| function)
         };
@@ -125,7 +131,8 @@ impl Vm {
         }
     }
 
-    /// A function of a library, or `None` after the library's error was appended.
+    /// Returns the function `name` of `library`, loading the library first if necessary. If loading fails,
+    /// appends an error reply to `out` and returns `None`.
     fn registered(
         &mut self,
         library: Script<'_>,
@@ -139,7 +146,8 @@ impl Vm {
         all.map(|all| all.raw_get(self.lua.create_string(name)?)).transpose()
     }
 
-    /// Appends the reply of a script, or of the function `name` of a library. Returns whether it could be compiled.
+    /// Runs a script, or the function `name` of a library, and appends its reply to `out`. Returns `false` if
+    /// the code could not be compiled.
     pub(super) fn run(
         &mut self,
         script: Script<'_>,
@@ -170,7 +178,8 @@ impl Vm {
         match self.limited(|| self.run.call(call))? {
             (true, value) => values::to_reply(&value, out)?,
             (false, Value::Table(failure)) => {
-                // Lua forgets the caller of a tail call.
+                // After a tail call Lua does not know the caller's line number. Fall back to line 1 for a
+                // one-line script, and to `?` otherwise.
                 let unknown = if script.body.trim_ascii_end().contains(&b'\n') { "?" } else { "1" };
                 let (text, line): (mlua::String, Option<String>) = (failure.raw_get(1)?, failure.raw_get(2)?);
                 let place = format!(
@@ -181,7 +190,8 @@ impl Vm {
                 );
                 write::error_bytes(out, &[values::error_line(&text.as_bytes()), place.as_bytes()]);
             }
-            // The handler of errors is not called without memory or stack.
+            // The error did not pass through the error handler, which happens when Lua is out of memory or
+            // stack.
             (false, _) => budget::abort(Abort::Memory)?,
         }
         Ok(true)
@@ -192,7 +202,7 @@ fn lossy(text: &Value) -> String {
     text.as_string().map(mlua::String::to_string_lossy).unwrap_or_default()
 }
 
-/// The line at which the script is.
+/// Returns the line number that the user's script is currently executing, if it can be found on the call stack.
 fn line(lua: &Lua) -> Option<usize> {
     let of = |frame: &mlua::Debug<'_>| {
         frame.current_line().filter(|_| frame.source().source.is_some_and(|it| it.starts_with("@user_")))
@@ -200,10 +210,11 @@ fn line(lua: &Lua) -> Option<usize> {
     (1..16).map_while(|level| lua.inspect_stack(level, of)).flatten().next()
 }
 
-/// An error of a Rust function as the string that scripts expect.
+/// Converts an error raised by a Rust function into the error string that scripts expect.
 fn text_of(lua: &Lua, error: Value) -> Result<Value> {
     budget::check()?;
-    // If a script could catch this, its result would depend on whether it runs within a step.
+    // Do not let a script catch an out-of-memory error. The memory limit is lower on the event loop than on a
+    // script's own thread, so the result would depend on where the script ran.
     if matches!(&error, Value::String(text) if *text == "not enough memory") {
         return budget::abort(Abort::Memory);
     }

@@ -1,5 +1,6 @@
-//! The status page, the probes and the metrics, on threads of their own: they answer even if the event loop does
-//! not. Nobody logs in, and no key or value is shown.
+//! The HTTP server for the status page, the health probes and the metrics. It runs on its own threads, so it
+//! responds even if the event loop does not. There is no authentication, and no response contains keys or
+//! values.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};
@@ -16,22 +17,23 @@ use super::probe::Probe;
 use super::{metrics, page};
 use crate::tls::Stream;
 
-/// The most connections. Beyond that the oldest is closed, so that silent ones cannot block a probe.
+/// The maximum number of HTTP connections. Above this the oldest is closed, so that idle connections cannot
+/// lock out a health probe.
 const MAX_CONNECTIONS: usize = 16;
 
-/// The longest request, in bytes.
+/// The maximum size of an HTTP request, in bytes.
 const MAX_REQUEST: usize = 4096;
 
-/// How long a connection may last.
+/// The maximum time that an HTTP connection stays open.
 const MAX_TIME: Duration = Duration::from_secs(5);
 
-/// The page may load nothing but its own JSON.
+/// The Content-Security-Policy, which lets the status page load nothing except its own JSON data.
 const POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; connect-src 'self'; img-src data:";
 
 const LISTENER: Token = Token(0);
 const END: Token = Token(1);
 
-/// The server. Its port is free once this is dropped.
+/// The running HTTP server. Dropping it stops the server and frees its port.
 #[derive(Debug)]
 pub(crate) struct Http {
     end: Waker,
@@ -58,7 +60,7 @@ impl Drop for Http {
     }
 }
 
-/// A connection. Dropping it ends the thread that serves it.
+/// An HTTP connection. Dropping it closes the socket and joins the thread that serves it.
 struct Connection {
     socket: TcpStream,
     began: Instant,
@@ -81,7 +83,7 @@ impl Connection {
 impl Drop for Connection {
     fn drop(&mut self) {
         let _ = self.socket.shutdown(Shutdown::Both);
-        // Waiting for it bounds the number of threads.
+        // Join the thread, so that the number of threads never exceeds the number of connections.
         let _ = self.thread.take().map(JoinHandle::join);
     }
 }
@@ -98,7 +100,7 @@ fn accept(mut poll: Poll, listener: &TcpListener, probe: &Arc<Probe>) {
                 .into_iter()
                 .for_each(|connection| connections.push_front(connection));
         }
-        // It fails only if a signal interrupts it.
+        // Polling fails only if a signal interrupts it, so the error can be ignored.
         let _ = poll.poll(&mut events, Some(pause));
     }
 }
@@ -123,13 +125,14 @@ fn serve(socket: TcpStream, probe: &Probe) -> io::Result<()> {
         }
     };
     stream.write_all(response.as_bytes())?;
-    // Closing a socket with unread bytes would destroy the response.
+    // Discard the remaining input before closing. Closing a socket with unread bytes resets the connection, and
+    // the client could lose the response.
     let socket = stream.finish();
     socket.shutdown(Shutdown::Write)?;
     io::copy(&mut socket.take(1 << 20), &mut io::sink()).map(drop)
 }
 
-/// `None` while the request is incomplete.
+/// Returns the HTTP response to the request in `bytes`, or `None` if the request is still incomplete.
 fn respond(bytes: &[u8], probe: &Probe) -> Option<String> {
     let mut headers = [httparse::EMPTY_HEADER; 64];
     let mut request = httparse::Request::new(&mut headers);

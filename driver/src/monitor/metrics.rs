@@ -1,4 +1,4 @@
-//! The metrics of a node in Prometheus's text format 0.0.4. No label's value comes from a client.
+//! Renders a node's metrics in the Prometheus text format 0.0.4. Label values never come from clients.
 
 use std::fmt::{Display, Write};
 
@@ -10,7 +10,7 @@ use crate::handle::Facts;
 use crate::os::json::quoted;
 use crate::os::process;
 
-/// A name, a description and a value. Names of counters end in `_total`.
+/// A metric's name, its help text, and a function that reads its value. The names of counters end in `_total`.
 type MetricSpec<T> = (&'static str, &'static str, fn(&T) -> u64);
 
 #[rustfmt::skip]
@@ -68,7 +68,7 @@ const NODE: &[MetricSpec<Facts>] = &[
     ("process_start_time_seconds", "The Unix time at which the node started.", |it| it.gauges.started / 1000),
 ];
 
-/// All metrics. If the event loop does not answer, only those that do not need it.
+/// Renders all metrics. If the event loop does not respond, renders only the metrics that do not depend on it.
 pub(super) fn page(probe: &Probe) -> String {
     let (mut page, facts, syncs) = (Page::default(), probe.facts(), &probe.syncs);
     let is_ready = probe.readiness(facts.as_ref()).iter().all(|check| check.is_ok);
@@ -134,7 +134,7 @@ fn seconds(micros: u64) -> f64 {
 #[derive(Default)]
 struct Page {
     text: String,
-    /// The metric that is being written.
+    /// The name of the metric family whose samples are being written.
     name: &'static str,
 }
 

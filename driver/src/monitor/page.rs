@@ -1,4 +1,4 @@
-//! The page for browsers, and the JSON that it keeps asking for.
+//! The HTML status page, and the JSON document that the page polls for its data.
 
 use quorate::gateway::Health;
 use quorate::node::Vitals;

@@ -1,4 +1,5 @@
-//! Whether a node is alive, and whether it is ready for clients and for the restart of the next node.
+//! The liveness and readiness checks of a node. A node is ready if it can serve clients, and if a rolling
+//! restart may proceed to the next node.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -14,21 +15,23 @@ use crate::disk::log_lane::SyncTimes;
 use crate::handle::{Facts, Handle};
 use crate::tls::TlsReloader;
 
-/// How long the event loop has for an answer. Kubernetes gives a probe one second.
+/// How long a probe waits for the event loop to respond. Kubernetes times a probe out after one second, and a
+/// readiness check may wait twice.
 const ANSWER: Duration = Duration::from_millis(450);
 
-/// Looks at a node from another thread.
+/// Checks the health of a node from another thread.
 #[derive(Debug)]
 pub(crate) struct Probe {
     handle: Handle,
     pub(super) syncs: Arc<SyncTimes>,
     pub(super) tls_reloader: Weak<TlsReloader>,
     pub(super) directory: PathBuf,
-    /// Whether the node has passed a barrier since its start.
+    /// Whether a barrier request has succeeded since startup, which proves that the node has caught up with the
+    /// leader.
     has_caught_up: AtomicBool,
 }
 
-/// One line of an answer.
+/// The result of one health check, shown as one line of the probe's response.
 #[derive(Debug)]
 pub(crate) struct Check {
     pub(crate) is_ok: bool,
@@ -55,12 +58,13 @@ impl Probe {
         Self { handle, syncs, tls_reloader, directory, has_caught_up: AtomicBool::new(false) }
     }
 
-    /// `None` if the event loop does not answer in time.
+    /// Fetches the node's status. Returns `None` if the event loop does not respond in time.
     pub(crate) fn facts(&self) -> Option<Facts> {
         self.handle.status().wait_at_most(ANSWER)
     }
 
-    /// Never depends on a leader or a disk, because a restart cures neither.
+    /// Checks only that the event loop responds. Liveness does not depend on the leader or the disk, because
+    /// restarting the node would fix neither.
     pub(crate) fn liveness(facts: Option<&Facts>) -> Check {
         check(facts.is_some(), if facts.is_some() { "loop answers" } else { "loop does not answer" })
     }
@@ -99,7 +103,8 @@ impl Probe {
             0 => check(false, "caught-up not confirmed by a leader"),
             behind => check(false, format!("caught-up {behind} entries behind")),
         });
-        // All nodes share such a refusal. If all were taken out of service, nobody could read or delete.
+        // Refused writes are only a warning, because all nodes refuse them at the same time. If that made every
+        // node unready, clients could not read or delete data either.
         checks.push(match Health::of(node, process).refusal {
             Some((_, why)) => Check { is_ok: true, text: format!("warning writes are refused: {why}") },
             None => check(true, "writes are accepted"),

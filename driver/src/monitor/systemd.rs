@@ -1,4 +1,5 @@
-//! Reports to systemd for `Type=notify`: see sd_notify(3). Without `NOTIFY_SOCKET` it does nothing.
+//! Sends status notifications to systemd for services with `Type=notify`; see sd_notify(3). Does nothing unless
+//! `NOTIFY_SOCKET` is set.
 
 use std::env;
 use std::ffi::OsStr;
@@ -12,7 +13,7 @@ use rustix::time::{ClockId, clock_gettime};
 
 use super::probe::Probe;
 
-/// The longest time between two reports.
+/// The maximum time between two notifications to systemd.
 const PERIOD: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, Default)]
@@ -30,7 +31,7 @@ impl Notifier {
 
     pub(crate) fn send(&self, state: &str) {
         if let Some((socket, address)) = self.0.as_deref() {
-            // A manager that does not listen must not stop the node.
+            // Ignore errors: the node must keep running even if systemd is not listening.
             let _ = socket.send_to_addr(state.as_bytes(), address);
         }
     }
@@ -40,7 +41,8 @@ impl Notifier {
         self.send(&format!("RELOADING=1\nMONOTONIC_USEC={}", now.as_micros()));
     }
 
-    /// Feeds the watchdog while the node is alive, and asks for more time while it loads.
+    /// Starts a thread that pings systemd's watchdog while the event loop responds, and extends the startup
+    /// timeout while the node is recovering.
     pub(crate) fn watch(self, probe: Arc<Probe>) -> io::Result<()> {
         if self.0.is_none() {
             return Ok(());

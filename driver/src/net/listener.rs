@@ -1,5 +1,5 @@
-//! A listening socket. It accepts a limited number of connections per turn, and pauses when the
-//! process has no free file descriptors.
+//! A listening socket that accepts a limited number of connections per turn of the event loop, and backs off
+//! when the process runs out of file descriptors.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -10,16 +10,17 @@ use mio::{Interest, Registry, Token};
 use quorate::time::Micros;
 use rustix::net::sockopt;
 
-/// Most connections taken in one turn of the loop.
+/// The maximum number of connections accepted in one turn of the event loop.
 const MAX_PER_TURN: usize = 64;
 
-/// How long to pause after a failed accept, in microseconds.
+/// The backoff after a failed `accept`, in microseconds.
 const PAUSE: Micros = 100_000;
 
-/// A silent connection is probed by the kernel after this time, so that a vanished host is noticed.
+/// The default idle time after which the kernel sends TCP keepalive probes, to detect a host that has
+/// disappeared.
 pub(crate) const KEEPALIVE: Duration = Duration::from_secs(60);
 
-/// The address of every client of a Unix socket.
+/// The placeholder address for clients of a Unix socket, which have no IP address.
 pub(crate) const LOCAL: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
 #[derive(Debug)]
@@ -37,13 +38,13 @@ impl Socket {
     }
 }
 
-/// The result of an accept.
+/// The result of `Listener::accept`.
 pub(crate) enum Accepted {
     /// A new connection.
     Stream(TcpStream, SocketAddr),
-    /// No connection waits, or the limit of this turn is reached.
+    /// No connection is waiting, or the limit for this turn of the event loop has been reached.
     Enough,
-    /// A connection waits, but cannot be accepted now.
+    /// A connection is waiting but cannot be accepted, for example for lack of file descriptors.
     Failed(io::Error),
 }
 
@@ -51,17 +52,18 @@ pub(crate) enum Accepted {
 #[derive(Debug)]
 pub(crate) struct Listener {
     socket: Socket,
-    /// More connections may wait.
+    /// Whether more connections may be waiting in the backlog.
     ready: bool,
-    /// The end of the pause after a failed accept.
+    /// The time at which the backoff after a failed `accept` ends.
     paused_until: Option<Micros>,
     left: usize,
-    /// For new connections. `None` for no probes.
+    /// The TCP keepalive time for new connections. `None` disables keepalive.
     pub(crate) keepalive: Option<Duration>,
 }
 
 impl Listener {
-    /// How the clients of a Unix socket are shown, as in Redis.
+    /// Returns the address to display for clients of a Unix socket: `path:0`, as in Redis. Returns `None` for a
+    /// TCP listener.
     pub(crate) fn unix_address(&self) -> Option<String> {
         let Socket::Unix(socket) = &self.socket else { return None };
         Some(format!("{}:0", socket.path.to_string_lossy().replace(char::is_whitespace, "_")))
@@ -80,17 +82,18 @@ impl Listener {
         self.ready = true;
     }
 
-    /// Whether the next turn should accept without a new event of the poll.
+    /// Returns whether the next turn of the event loop should call `accept` even without a new event from the
+    /// poll.
     pub(crate) fn is_ready(&self) -> bool {
         self.ready && self.paused_until.is_none()
     }
 
-    /// When the pause ends, if there is one.
+    /// Returns the time at which the current backoff ends, if there is one.
     pub(crate) fn wake_at(&self) -> Option<Micros> {
         self.paused_until
     }
 
-    /// Begins a turn.
+    /// Starts a new turn of the event loop: resets the accept limit, and ends the backoff if it has expired.
     pub(crate) fn turn(&mut self, now: Micros) {
         self.left = MAX_PER_TURN;
         if self.paused_until.is_some_and(|until| until <= now) {
@@ -98,7 +101,7 @@ impl Listener {
         }
     }
 
-    /// Takes the next connection.
+    /// Accepts the next connection.
     pub(crate) fn accept(&mut self, now: Micros) -> Accepted {
         while self.is_ready() && self.left > 0 {
             match self.socket.accept() {
@@ -109,7 +112,8 @@ impl Listener {
                 }
                 Err(error) => match error.kind() {
                     io::ErrorKind::WouldBlock => self.ready = false,
-                    // This connection ended before it was accepted. The next one may succeed.
+                    // The call was interrupted, or the client disconnected before it was accepted. Try the next
+                    // connection.
                     io::ErrorKind::Interrupted | io::ErrorKind::ConnectionAborted => self.left -= 1,
                     _ => {
                         self.paused_until = Some(now + PAUSE);
@@ -122,7 +126,7 @@ impl Listener {
     }
 }
 
-/// Sets the options of every connection: `TCP_NODELAY` and keepalive probes.
+/// Sets the socket options that every connection uses: `TCP_NODELAY` and TCP keepalive.
 pub(crate) fn prepare(stream: &TcpStream) {
     prepare_with(stream, Some(KEEPALIVE));
 }
@@ -133,7 +137,8 @@ fn prepare_with(stream: &TcpStream, keepalive: Option<Duration>) {
     let _ = sockopt::set_socket_keepalive(stream, keepalive.is_some());
     #[cfg(not(target_os = "openbsd"))]
     if let Some(idle) = keepalive {
-        // As in Redis, a vanished host is dropped after twice that time. The kernel's own probes take 11 minutes.
+        // As in Redis, send three probes at intervals of `idle / 3`, so that a dead host is dropped after twice
+        // `idle`. With the kernel's defaults, probing would take 11 minutes.
         let _ = sockopt::set_tcp_keepidle(stream, idle);
         let _ = sockopt::set_tcp_keepintvl(stream, Duration::from_secs((idle.as_secs() / 3).max(1)));
         let _ = sockopt::set_tcp_keepcnt(stream, 3);
@@ -145,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_silent_host_is_dropped_after_twice_the_keepalive_time() {
+    fn tcp_keepalive_drops_a_dead_host_after_twice_the_idle_time() {
         let listener = TcpListener::bind(LOCAL).unwrap();
         let stream = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         for (seconds, dropped_after) in [(1, 4), (3, 6), (60, 120)] {

@@ -1,15 +1,16 @@
 //! Predicts the size of a connection's next read.
 
-/// The highest prediction from a message that arrived in pieces. If a short message follows, clearing a
-/// larger buffer costs more than the copy that it could save.
+/// The maximum size predicted from a message that arrived over several reads. If a short message follows,
+/// zeroing a larger buffer would cost more than the copy that the buffer could save.
 const MAX_MESSAGE: usize = 256 << 10;
 
-/// The predicted size. It rises to a larger read at once, and falls halfway to a smaller one.
+/// The predicted size of the next read, in bytes. It jumps up to a larger read immediately, and moves halfway
+/// down towards a smaller read.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct ReadSize(usize);
 
 impl ReadSize {
-    /// Bytes that the next read may bring.
+    /// Returns the predicted size of the next read, in bytes.
     pub(crate) fn get(self) -> usize {
         self.0
     }
@@ -19,8 +20,9 @@ impl ReadSize {
         self.0 = bytes.max(usize::midpoint(self.0, bytes));
     }
 
-    /// Records a read that added `bytes` to the `begun` bytes of a message. The next message of that length
-    /// then takes one read, and is not copied into a larger buffer.
+    /// Records a read of `bytes` that continued a message of which `begun` bytes had already arrived. The
+    /// prediction covers both, so that the next message of that length needs only one read and no copy into a
+    /// larger buffer.
     pub(crate) fn record_continued(&mut self, begun: usize, bytes: usize) {
         self.record(bytes.max(begun.saturating_add(bytes).min(MAX_MESSAGE)));
     }
@@ -31,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_grows_at_once_and_falls_soon() {
+    fn predicted_read_size_grows_immediately_and_decays_by_halves() {
         let mut read_size = ReadSize::default();
         read_size.record(1_000);
         assert_eq!(read_size.get(), 1_000);
@@ -42,7 +44,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_in_pieces_counts_whole_up_to_a_limit() {
+    fn predicted_read_size_covers_a_split_message_up_to_a_limit() {
         let mut read_size = ReadSize::default();
         read_size.record_continued(0, 65_536);
         read_size.record_continued(65_536, 36_944);

@@ -1,13 +1,13 @@
-//! How much of a socket's output the kernel still holds.
+//! Asks the kernel how much of a socket's output has not reached the peer yet.
 //!
-//! A write returns when the kernel has taken the bytes, and the kernel takes megabytes. If the socket is closed
-//! before the peer has them, and the peer then sends anything, the kernel resets the connection and drops them.
-//! A consumer that pipelines its pops loses jobs that way. No safe wrapper offers the ioctl that tells when
-//! closing is harmless, so this file has unsafe code.
+//! A write returns as soon as the kernel has buffered the bytes, and the kernel buffers megabytes. If the
+//! socket is closed before the peer has received them, and the peer then sends anything, the kernel resets the
+//! connection and discards the buffered output. A queue consumer that pipelines its pops would lose jobs that
+//! way. The ioctl that tells when closing is safe has no safe wrapper, so this file contains unsafe code.
 
 use std::os::fd::AsFd;
 
-/// The bytes that were written to `socket` and that its peer has not acknowledged. 0 if that is unknown.
+/// Returns the number of bytes written to `socket` that its peer has not acknowledged, or 0 if that is unknown.
 #[cfg(target_os = "linux")]
 #[allow(unsafe_code)]
 pub(crate) fn unacknowledged(socket: impl AsFd) -> usize {

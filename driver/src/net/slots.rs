@@ -2,13 +2,15 @@
 
 use slab::Slab;
 
-/// The lower bits of a key are the entry's index. The upper bits are a counter.
+/// The number of low bits of a key that hold the entry's index. The high bits hold an insertion counter, which
+/// makes each key unique.
 const INDEX_BITS: u32 = 16;
 
-/// Most entries at once.
+/// The maximum number of entries at any one time.
 pub(crate) const MAX_SLOTS: usize = 1 << INDEX_BITS;
 
-/// Entries are found by index, for the tokens of sockets, and by key, for references that may outlive them.
+/// A slab whose entries can be looked up by index or by key. Indexes are reused and serve as poll tokens. Keys
+/// are never reused, so a stale key finds nothing.
 #[derive(Debug)]
 pub(crate) struct Slots<T> {
     slab: Slab<(u64, T)>,
@@ -24,8 +26,8 @@ impl<T> Slots<T> {
         self.slab.len()
     }
 
-    /// Inserts what `make` builds from the new key and index. Returns `None` if it builds nothing or the slab
-    /// is full.
+    /// Calls `make` with a new key and index, inserts the value that it returns, and returns the key. Returns
+    /// `None` if `make` returns `None` or the slab is full.
     pub(crate) fn insert_with(&mut self, make: impl FnOnce(u64, usize) -> Option<T>) -> Option<u64> {
         let entry = self.slab.vacant_entry();
         let index = entry.key();
@@ -48,7 +50,7 @@ impl<T> Slots<T> {
         (*held == key).then_some(value)
     }
 
-    /// The key of the entry at `index`.
+    /// Returns the key of the entry at `index`.
     pub(crate) fn key_at(&self, index: usize) -> Option<u64> {
         self.slab.get(index).map(|(key, _)| *key)
     }
@@ -76,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_index_is_reused_and_a_key_is_not() {
+    fn slab_reuses_indexes_but_never_keys() {
         let mut slots = Slots::new();
         let first = slots.insert_with(|_, _| Some('a')).unwrap();
         assert_eq!(slots.remove(first), Some('a'));
@@ -90,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_insert_takes_no_slot() {
+    fn failed_insert_leaves_the_slab_empty() {
         let mut slots = Slots::<char>::new();
         assert_eq!(slots.insert_with(|_, _| None), None);
         assert_eq!(slots.len(), 0);

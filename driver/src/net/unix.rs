@@ -1,4 +1,4 @@
-//! A Unix socket for clients.
+//! The Unix domain socket on which local clients can connect.
 
 use std::fs::{self, Permissions};
 use std::io::{self, ErrorKind};
@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use mio::net::{TcpStream, UnixListener, UnixStream};
 use rustix::net::{self, AddressFamily, SocketAddrUnix, SocketType};
 
-/// Its file is removed when it is dropped.
+/// A listening Unix socket. Dropping it removes the socket file.
 #[derive(Debug)]
 pub(crate) struct UnixSocket {
     pub(super) listener: UnixListener,
@@ -17,7 +17,8 @@ pub(crate) struct UnixSocket {
 }
 
 impl UnixSocket {
-    /// Replaces a socket that a killed process has left, and no other file.
+    /// Binds a socket at `path` with the file permissions `mode`. Replaces a stale socket file left by a killed
+    /// process, but never any other file.
     pub(crate) fn bind(path: &Path, mode: u32, backlog: i32) -> io::Result<Self> {
         let is_socket = fs::symlink_metadata(path).is_ok_and(|it| it.file_type().is_socket());
         if is_socket
@@ -30,13 +31,15 @@ impl UnixSocket {
         rustix::io::ioctl_fionbio(&socket, true)?;
         net::bind(&socket, &SocketAddrUnix::new(path)?)?;
         let this = Self { listener: UnixListener::from_std(socket.into()), path: path.into() };
-        // Nobody can connect before it listens.
+        // Set the permissions before `listen`, so that no client can connect while the file has the default
+        // permissions.
         fs::set_permissions(path, Permissions::from_mode(mode))?;
         net::listen(&this.listener, backlog)?;
         Ok(this)
     }
 
-    /// Reads, writes and shutdowns are the same calls for both kinds of sockets, so all clients have one type.
+    /// Accepts a connection and wraps it as a `TcpStream`, so that all clients have the same type. This works
+    /// because read, write and shutdown are the same system calls for both kinds of socket.
     pub(super) fn accept(&self) -> io::Result<TcpStream> {
         self.listener.accept().map(|(stream, _)| TcpStream::from_std(OwnedFd::from(stream).into()))
     }
@@ -44,7 +47,7 @@ impl UnixSocket {
 
 impl Drop for UnixSocket {
     fn drop(&mut self) {
-        // The next start removes it otherwise.
+        // Ignore errors: the next `bind` removes a stale socket file.
         let _ = fs::remove_file(&self.path);
     }
 }

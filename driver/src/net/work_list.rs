@@ -1,9 +1,9 @@
-//! The keys of the connections that have work in the next turn.
+//! A list of the keys of the connections that have work to do in the next turn of the event loop.
 
 use std::mem;
 
-/// A double-buffered list: keys that are pushed during a pass wait for the next pass. It allocates only to
-/// grow.
+/// A double-buffered list of connection keys: keys that are pushed during a pass over the list wait for the
+/// next pass. The list allocates only when it grows.
 #[derive(Debug, Default)]
 pub(crate) struct WorkList {
     keys: Vec<u64>,
@@ -19,12 +19,13 @@ impl WorkList {
         self.keys.is_empty()
     }
 
-    /// Takes all keys. [`give_back`](Self::give_back) returns the buffer after the pass.
+    /// Takes all keys for one pass. Hand the buffer to [`give_back`](Self::give_back) afterwards, so that it is
+    /// reused.
     pub(crate) fn take(&mut self) -> Vec<u64> {
         mem::replace(&mut self.keys, mem::take(&mut self.spare))
     }
 
-    /// Keeps the memory of a list that was taken.
+    /// Keeps the buffer that `take` returned, to reuse its allocation.
     pub(crate) fn give_back(&mut self, mut taken: Vec<u64>) {
         taken.clear();
         self.spare = taken;
@@ -36,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_pushed_during_a_pass_wait_for_the_next_and_buffers_are_reused() {
+    fn work_list_defers_keys_pushed_during_a_pass_and_reuses_its_buffers() {
         let mut list = WorkList::default();
         let mut memory = std::collections::BTreeSet::new();
         for turn in 0..10 {

@@ -1,4 +1,4 @@
-//! Handles Ctrl-C and SIGTERM for commands that must clean up.
+//! Catches Ctrl-C and SIGTERM for command-line tools that must clean up before they exit.
 
 use std::io::{self, Read};
 use std::os::unix::net::UnixStream;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::low_level::pipe;
 
-/// The readable end of a pipe into which both signals put a byte.
+/// Detects SIGINT and SIGTERM. Holds the read end of a pipe to which both signal handlers write a byte.
 #[derive(Debug)]
 pub(crate) struct Interrupt {
     reader: UnixStream,
@@ -16,7 +16,7 @@ pub(crate) struct Interrupt {
 }
 
 impl Interrupt {
-    /// Handles both signals until the process ends.
+    /// Installs handlers for SIGINT and SIGTERM, which stay in place until the process exits.
     pub(crate) fn watch() -> io::Result<Self> {
         let (reader, writer) = UnixStream::pair()?;
         writer.set_nonblocking(true)?;
@@ -25,10 +25,10 @@ impl Interrupt {
         Ok(Self { reader, seen: AtomicBool::new(false) })
     }
 
-    /// Whether a signal has arrived, now or earlier. Waits at most `timeout`.
+    /// Waits up to `timeout` for a signal. Returns whether a signal has arrived, during this call or earlier.
     pub(crate) fn wait(&self, timeout: Duration) -> bool {
         if !self.seen.load(Ordering::Relaxed) {
-            // A read timeout cannot be zero, so the socket becomes non-blocking instead.
+            // `set_read_timeout` rejects a zero timeout, so make the socket non-blocking in that case.
             let _ = self.reader.set_nonblocking(timeout.is_zero());
             let _ = self.reader.set_read_timeout(Some(timeout).filter(|p| !p.is_zero()));
             let came = matches!((&self.reader).read(&mut [0; 16]), Ok(1..));

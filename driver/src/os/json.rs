@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-/// A JSON string.
+/// Returns `text` as a quoted and escaped JSON string.
 pub(crate) fn quoted(text: &str) -> String {
     let mut quoted = String::from("\"");
     for c in text.chars() {
@@ -21,7 +21,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn strings_are_escaped() {
+    fn json_strings_escape_quotes_backslashes_and_control_characters() {
         assert_eq!(quoted("a\"b\\c\nd"), "\"a\\\"b\\\\c\\u000ad\"");
     }
 }

@@ -1,4 +1,5 @@
-//! The memory that this process may use, and what it uses.
+//! Finds the memory limit of this process's cgroup, measures the process's resident memory, and signals a
+//! memory shortage to the allocator's thread.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -9,8 +10,8 @@ use std::time::Duration;
 static SHORTAGE: Condvar = Condvar::new();
 static WAITERS: Mutex<()> = Mutex::new(());
 
-/// Waits until a node of this process is short of memory, but no longer than `timeout`. A thread of the program can
-/// then make its allocator return freed memory to the system.
+/// Blocks until a node in this process runs low on memory, or until `timeout` has passed. A program can call
+/// this in a background thread, and then tell its allocator to return freed memory to the operating system.
 pub fn await_memory_shortage(timeout: Duration) {
     drop(SHORTAGE.wait_timeout(WAITERS.lock().unwrap_or_else(PoisonError::into_inner), timeout));
 }
@@ -19,12 +20,14 @@ pub(crate) fn report_shortage() {
     SHORTAGE.notify_all();
 }
 
-/// The lowest limit of this process's cgroup and those above it, in bytes.
+/// Returns the lowest memory limit of this process's cgroup and its ancestors, in bytes.
 pub(crate) fn cgroup_limit() -> Option<u64> {
     limit_of(&fs::read_to_string("/proc/self/cgroup").ok()?, Path::new("/sys/fs/cgroup"))
 }
 
-/// A container may have its own cgroup at `root`, whatever path `cgroups` names.
+/// Returns the lowest memory limit for `cgroups`, the text of `/proc/self/cgroup`. Checks every ancestor
+/// directory up to `root`, because a container may have its own cgroup mounted at `root`, whatever path
+/// `cgroups` names.
 fn limit_of(cgroups: &str, root: &Path) -> Option<u64> {
     let of_line = |line: &str| {
         let (controllers, path) = line.split_once(':')?.1.split_once(":/")?;
@@ -34,11 +37,12 @@ fn limit_of(cgroups: &str, root: &Path) -> Option<u64> {
             |path| fs::read_to_string(root.join(controllers).join(path).join(file)).ok()?.trim().parse().ok();
         Path::new(path).ancestors().filter_map(read).min()
     };
-    // Version 1 shows a huge number for no limit.
+    // cgroup v1 reports a huge number when there is no limit.
     cgroups.lines().filter_map(of_line).min().filter(|bytes: &u64| *bytes < 1 << 60)
 }
 
-/// Reads the resident memory that the kernel cannot reclaim, with one system call.
+/// Measures the process's resident memory, excluding file-backed pages that the kernel can reclaim. Each
+/// measurement takes one system call.
 #[derive(Debug)]
 pub(crate) struct Gauge(File);
 
@@ -61,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_lowest_limit_counts_in_both_versions_of_cgroups() {
+    fn cgroup_limit_is_the_lowest_of_all_ancestors_in_v1_and_v2() {
         let root = tempfile::tempdir().unwrap();
         for (file, text) in [
             ("pod/memory.max", "700\n"),

@@ -1,5 +1,18 @@
-//! What the driver needs of the operating system: clocks, signals, limits, the log on standard error, and
-//! text files.
+//! The driver's interface to the operating system.
+//!
+//! | file | purpose |
+//! | --- | --- |
+//! | `signals` | a node's signals: stop, reload and resume |
+//! | `interrupt` | Ctrl-C handling for command-line tools |
+//! | `wakeup` | wakes the event loop from another thread |
+//! | `stderr` | the operator's log on standard error |
+//! | `json` | quotes strings for JSON output |
+//! | `process` | CPU time, memory usage, the limit of open files, and random numbers |
+//! | `memory` | the cgroup's memory limit, and a fast measurement of resident memory |
+//! | `text` | reads text files in common encodings |
+//! | `temporary` | temporary directories |
+//!
+//! The module `clock` is re-exported from `quorate-files`.
 
 pub(crate) mod interrupt;
 pub(crate) mod json;

@@ -1,5 +1,9 @@
-//! Requests to stop: SIGTERM, SIGINT, or the end of standard input for a node that must end with
-//! its parent. Requests to reload: SIGHUP. The end of a pause: SIGCONT.
+//! Handles the signals of a running node.
+//!
+//! * SIGTERM and SIGINT request a stop. So does the end of standard input, for a node that must exit with its
+//!   parent process.
+//! * SIGHUP requests a reload of the settings.
+//! * SIGCONT shows that the process has resumed after being suspended.
 
 use std::io::{self, Read};
 use std::os::unix::net::UnixStream as StdUnixStream;
@@ -25,7 +29,7 @@ pub(crate) fn on_hangup(mut reload: impl FnMut() + Send + 'static) -> io::Result
     thread::Builder::new().name("reload".into()).spawn(wait).map(drop)
 }
 
-/// The readable end of a pipe. Every request to stop writes a byte to it.
+/// Receives requests to stop the node. Each request writes one byte to a pipe that the event loop polls.
 #[derive(Debug)]
 pub struct StopSignal {
     reader: UnixStream,
@@ -33,21 +37,21 @@ pub struct StopSignal {
     was_resumed: Arc<AtomicBool>,
 }
 
-/// Requests a stop.
+/// A handle through which another thread can ask the node to stop.
 #[derive(Debug)]
 pub(crate) struct Stopper(StdUnixStream);
 
 impl Stopper {
-    /// Requests a stop. A second request ends the node at once.
+    /// Requests a graceful stop. A second request stops the node immediately.
     pub(crate) fn stop(&self) {
-        // An error is harmless: a full pipe holds requests already, and a closed one means that the node has
-        // ended.
+        // Errors are harmless: a full pipe already holds stop requests, and a closed pipe means that the node
+        // has ended.
         let _ = io::Write::write(&mut &self.0, b"s");
     }
 }
 
 impl StopSignal {
-    /// No signals: only a [`Stopper`] requests a stop.
+    /// Creates a stop signal without installing signal handlers, so that only a [`Stopper`] can request a stop.
     pub(crate) fn new() -> io::Result<Self> {
         let (reader, writer) = StdUnixStream::pair()?;
         reader.set_nonblocking(true)?;
@@ -59,8 +63,9 @@ impl StopSignal {
         self.writer.try_clone().map(Stopper)
     }
 
-    /// Handles SIGTERM and SIGINT for the rest of the process. SIGHUP stops nothing: it means that
-    /// settings should be reloaded, or that the terminal is gone.
+    /// Creates a stop signal that SIGTERM and SIGINT trigger for the rest of the process's life. Also keeps
+    /// SIGHUP from terminating the process, because it only means that the settings should be reloaded or that
+    /// the terminal is gone.
     pub fn install() -> io::Result<Self> {
         let signal = Self::new()?;
         pipe::register(SIGTERM, signal.writer.try_clone()?)?;
@@ -70,12 +75,13 @@ impl StopSignal {
         Ok(signal)
     }
 
-    /// Whether the process was stopped and has continued since the last call.
+    /// Returns whether the process has received SIGCONT, and so has resumed after a suspension, since the last
+    /// call.
     pub(crate) fn take_resumption(&self) -> bool {
         self.was_resumed.swap(false, Ordering::Relaxed)
     }
 
-    /// Treats the end of standard input as a request to stop, too.
+    /// Starts a thread that requests a stop when standard input is closed.
     pub fn watch_stdin(&self) -> io::Result<()> {
         let writer = self.writer.try_clone()?;
         thread::Builder::new().name("parent".into()).spawn(move || {
@@ -90,7 +96,7 @@ impl StopSignal {
         registry.register(&mut self.reader, token, Interest::READABLE)
     }
 
-    /// How many requests have come since the last call.
+    /// Returns the number of stop requests that have arrived since the last call.
     pub(crate) fn take(&mut self) -> usize {
         let mut bytes = [0; 16];
         let mut requests = 0;

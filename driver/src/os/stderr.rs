@@ -1,7 +1,7 @@
-//! The log for operators: one line on standard error for each note.
+//! The log for operators, which writes each message as one line to standard error.
 //!
-//! A thread writes the lines, so a slow or missing reader cannot stall the event loop. If too many
-//! lines wait, they are dropped and counted, and the count is logged.
+//! A separate thread writes the lines, so a slow or missing reader cannot stall the event loop. If too many
+//! lines are queued, new lines are dropped, and the number of dropped lines is logged.
 
 use std::fmt::Display;
 use std::io::{self, Write};
@@ -18,24 +18,24 @@ use super::clock::unix_ms;
 use super::json::quoted;
 use crate::flags::Choice;
 
-/// Most lines that wait to be written.
+/// The maximum number of lines in the queue. Further lines are dropped.
 const MAX_WAITING: usize = 1024;
 
-/// How long [`Stderr::finish`] waits for the last lines.
+/// How long [`Stderr::finish`] waits for the queued lines to be written.
 const FINISH: Duration = Duration::from_millis(500);
 
-/// How much is logged. Audit lines are always logged.
+/// The verbosity of the log. Audit lines are logged at every level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum LogLevel {
-    /// Failed requests of an operator, and faults that end the node.
+    /// Logs only an operator's requests that failed, and faults that stop the node.
     Error,
-    /// Also problems that the node survives.
+    /// Logs errors, and problems that the node survives.
     Warn,
-    /// Also starts, elections and reloads.
+    /// Logs errors and warnings, as well as starts, elections and reloads.
     #[default]
     Info,
-    /// Also new connections, and administrative commands that change nothing.
+    /// Logs everything, including new connections and administrative commands that change nothing.
     Debug,
 }
 
@@ -44,14 +44,15 @@ impl Choice for LogLevel {
         &[("error", Self::Error), ("warn", Self::Warn), ("info", Self::Info), ("debug", Self::Debug)];
 }
 
-/// The form of the lines on standard error.
+/// The format of the log lines on standard error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum LogFormat {
-    /// Time, node and message.
+    /// Plain text with the time, the node's id and the message.
     #[default]
     Text,
-    /// An object with `time`, `level`, `node` and `message`. That of an audit line also has its fields in `audit`.
+    /// A JSON object per line, with the members `time`, `level`, `node` and `message`. An audit line also has
+    /// its fields in the member `audit`.
     Json,
 }
 
@@ -59,10 +60,10 @@ impl Choice for LogFormat {
     const WORDS: &[(&str, Self)] = &[("text", Self::Text), ("json", Self::Json)];
 }
 
-/// Accepts lines. Clones write to the same place.
+/// A handle for writing log lines. All clones send their lines to the same writer thread.
 #[derive(Debug, Clone)]
 pub struct Stderr {
-    /// `None` ends the thread.
+    /// The queue to the writer thread. Sending `None` stops the thread.
     lines: SyncSender<Option<Line>>,
     shared: Arc<Shared>,
 }
@@ -76,7 +77,7 @@ struct Shared {
 
 #[derive(Debug)]
 struct Line {
-    /// When it was written.
+    /// The Unix time in milliseconds at which the line was logged.
     unix_ms: Millis,
     level: LogLevel,
     is_json: bool,
@@ -95,7 +96,7 @@ impl Shared {
 }
 
 impl Line {
-    /// The text on one line, after its level.
+    /// Formats the message as a single line, with a prefix for errors and warnings.
     fn plain(&self) -> String {
         let level = match self.level {
             LogLevel::Error => "error: ",
@@ -106,23 +107,23 @@ impl Line {
     }
 }
 
-/// Takes the lines of the log.
+/// A callback that receives the log lines instead of standard error.
 pub(crate) type Log = Box<dyn FnMut(&Note) + Send>;
 
-/// Where lines go.
+/// The function to which the writer thread passes each line.
 type Sink = Box<dyn FnMut(Line) + Send>;
 
-/// The writing thread.
+/// The handle of the thread that writes the log lines.
 #[derive(Debug)]
 pub struct Writer(JoinHandle<()>);
 
 impl Stderr {
-    /// Starts the thread. Each line begins with the time and `prefix`.
+    /// Starts the writer thread. Each line begins with a timestamp and `prefix`.
     pub fn start(prefix: &str) -> io::Result<(Self, Writer)> {
         Self::printing(prefix.into(), 0)
     }
 
-    /// The same for a node.
+    /// Starts the writer thread for node `id`, with the prefix `node <id>:`.
     pub(crate) fn of_node(id: u64) -> io::Result<(Self, Writer)> {
         Self::printing(format!("node {id}:"), id)
     }
@@ -138,12 +139,13 @@ impl Stderr {
                 ),
                 false => format!("{time} {prefix} {}", line.plain()),
             };
-            // One write, so that lines of several nodes do not mix. A failure cannot be reported.
+            // Use a single write per line, so that the lines of several nodes do not interleave. A failure is
+            // ignored, because there is nowhere to report it.
             let _ = io::stderr().write_all((text + "\n").as_bytes());
         }))
     }
 
-    /// Starts the thread, which gives each line to `log` instead.
+    /// Starts a writer thread that passes each line to `log` instead of printing it.
     pub(crate) fn to(mut log: Log) -> io::Result<(Self, Writer)> {
         Self::spawn(Box::new(move |line| log(&Note(line.plain()))))
     }
@@ -170,7 +172,7 @@ impl Stderr {
         self.shared.is_json.load(Ordering::Relaxed)
     }
 
-    /// Writes a line, or drops and counts it if too many wait.
+    /// Logs a line at the level `Info`. If the queue is full, the line is dropped and counted.
     pub fn note(&self, text: impl Display) {
         self.log(LogLevel::Info, text);
     }
@@ -189,7 +191,8 @@ impl Stderr {
         }
     }
 
-    /// Writes a line at every level, so that CONFIG SET cannot hide what follows it.
+    /// Logs an audit line regardless of the log level, so that a client cannot hide its later actions by
+    /// lowering the level with `CONFIG SET`.
     pub(crate) fn audit(&self, text: impl Display) {
         self.send(LogLevel::Info, text);
     }
@@ -200,7 +203,7 @@ impl Stderr {
         }
     }
 
-    /// Writes the waiting lines, for a limited time, and ends the thread.
+    /// Waits a limited time for the queued lines to be written, and stops the writer thread.
     pub fn finish(self, writer: Writer) {
         let give_up = Instant::now() + FINISH;
         while !writer.0.is_finished() && Instant::now() < give_up {
@@ -224,13 +227,14 @@ fn write(waiting: &Receiver<Option<Line>>, shared: &Shared, mut sink: Sink) {
     }
 }
 
-/// Milliseconds of Unix time as `2026-01-31T23:59:59.999Z`.
+/// Formats a Unix time in milliseconds as, for example, `2026-01-31T23:59:59.999Z`.
 pub(crate) fn timestamp(unix_ms: u64) -> String {
     let time = i64::try_from(unix_ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
     format!("{:.3}", time.unwrap_or(jiff::Timestamp::MAX))
 }
 
-/// The verdict and the `name=value` pairs of an audit line, as a further member of a JSON object.
+/// Converts the verdict and the `name=value` pairs of an audit line into the JSON member `,"audit":{…}`.
+/// Returns `None` if `line` does not have that form.
 fn audit_fields(line: &str) -> Option<String> {
     let (verdict, mut rest) = line.strip_prefix("audit: ")?.split_once(' ')?;
     let mut fields = format!(r#","audit":{{"verdict":{}"#, quoted(verdict));
@@ -259,7 +263,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn timestamps_at_the_calendars_edges() {
+    fn timestamps_are_correct_around_leap_days_and_year_ends() {
         assert_eq!(timestamp(0), "1970-01-01T00:00:00.000Z");
         assert_eq!(timestamp(951_782_399_999), "2000-02-28T23:59:59.999Z");
         assert_eq!(timestamp(951_782_400_000), "2000-02-29T00:00:00.000Z");

@@ -1,4 +1,4 @@
-//! A directory that is removed when its value is dropped.
+//! A temporary directory that is removed on drop.
 
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use super::process::random_u128;
 
-/// A fresh directory below the system's directory for temporary files.
+/// A new, empty directory inside the system's temporary directory. Dropping this value removes it.
 #[derive(Debug)]
 pub(crate) struct TemporaryDirectory {
     path: PathBuf,
@@ -26,7 +26,7 @@ impl TemporaryDirectory {
         &self.path
     }
 
-    /// Keeps the directory for inspection.
+    /// Prevents the removal of the directory, so that it can be inspected later.
     #[cfg(feature = "cli")]
     pub(crate) fn keep(&mut self) {
         self.keep = true;
@@ -36,7 +36,7 @@ impl TemporaryDirectory {
 impl Drop for TemporaryDirectory {
     fn drop(&mut self) {
         if !self.keep {
-            // After an error, the system's own cleanup removes the rest.
+            // Ignore errors: the system's own cleanup of temporary files removes whatever is left.
             let _ = fs::remove_dir_all(&self.path);
         }
     }

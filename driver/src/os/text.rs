@@ -1,15 +1,17 @@
-//! Reads text files as editors save them: UTF-8 or UTF-16, with or without a byte order mark, with any line ends.
+//! Reads text files however an editor has saved them: as UTF-8 or UTF-16, with or without a byte order mark,
+//! and with any line endings.
 
 use std::fs;
 use std::path::Path;
 
-/// The text of a file, with `\n` at the end of lines. An error begins with its name.
+/// Reads a text file, and normalizes its line endings to `\n`. An error message begins with the file's path.
 pub(crate) fn read(path: &Path) -> Result<String, String> {
     let bytes = fs::read(path).map_err(|error| format!("{}: {error}", path.display()))?;
     decode(&bytes).map_err(|why| format!("{}, {why}", path.display()))
 }
 
-/// The same for bytes. An error names the line.
+/// Decodes UTF-8 or UTF-16 text, and normalizes its line endings to `\n`. An error message gives the number of
+/// the invalid line.
 pub(crate) fn decode(bytes: &[u8]) -> Result<String, String> {
     let (text, is_whole) = match bytes {
         [0xff, 0xfe, ..] | [1..=255, 0, ..] => utf16(bytes, u16::from_le_bytes),
@@ -29,7 +31,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<String, String> {
     }
 }
 
-/// The valid beginning, and whether that is all.
+/// Decodes UTF-16. Returns the longest valid prefix, and whether the whole input was valid.
 fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> (String, bool) {
     let text: String =
         char::decode_utf16(bytes.as_chunks().0.iter().copied().map(unit)).map_while(Result::ok).collect();
@@ -42,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_way_to_save_a_text_gives_the_same() {
+    fn text_decodes_identically_for_all_encodings_and_line_endings() {
         for text in ["a\né😀", "\u{feff}a\r\né😀", "a\ré😀"] {
             let wide = |unit: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(unit).collect::<Vec<_>>();
             for bytes in [text.into(), wide(u16::to_le_bytes), wide(u16::to_be_bytes)] {

@@ -1,11 +1,11 @@
-//! Wakes the event loop from another thread. This takes a system call only if the loop sleeps.
+//! Wakes the event loop from another thread. A system call is needed only if the loop is asleep.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering, fence};
 
 use mio::{Poll, Token, Waker};
 
-/// A waker that knows whether the loop sleeps.
+/// A waker that tracks whether the event loop is asleep, to avoid needless system calls.
 #[derive(Debug)]
 pub struct Wakeup {
     waker: Waker,
@@ -15,7 +15,7 @@ pub struct Wakeup {
 }
 
 impl Wakeup {
-    /// Wakes `poll` with an event for `token`.
+    /// Creates a waker that interrupts `poll` with an event for `token`.
     pub fn new(poll: &Poll, token: Token) -> io::Result<Self> {
         Ok(Self {
             waker: Waker::new(poll.registry(), token)?,
@@ -24,39 +24,40 @@ impl Wakeup {
         })
     }
 
-    /// Wakes the loop. Another thread calls this after it has added something that the loop must
-    /// process.
+    /// Wakes the event loop. Another thread calls this after it has queued something for the loop.
     pub fn notify(&self) {
         self.notified.store(true, Ordering::Release);
         // Either this thread sees `asleep`, or the loop sees `notified` when it checks again after setting
-        // `asleep`. The two fences rule out that both miss.
+        // `asleep`. This fence and the fence in `before_sleep` prevent a lost wake-up, in which both miss the
+        // other's store.
         fence(Ordering::SeqCst);
         if self.asleep.swap(false, Ordering::SeqCst) {
-            // A failed wake-up only delays the loop until its next timer.
+            // Ignore errors: a failed wake-up only delays the event loop until its next timer.
             let _ = self.waker.wake();
         }
     }
 
-    /// Whether [`notify`](Self::notify) was called since the last call of this function.
+    /// Returns whether [`notify`](Self::notify) has been called since the last check, and clears the flag.
     pub fn was_notified(&self) -> bool {
-        // Most turns end here, at the price of a plain load.
+        // Fast path: the flag is usually clear, and a plain load is cheaper than a swap.
         self.notified.load(Ordering::Acquire) && self.notified.swap(false, Ordering::AcqRel)
     }
 
-    /// The loop calls this before it checks [`was_notified`](Self::was_notified) for the last time and
-    /// sleeps.
+    /// Marks the event loop as asleep. The loop calls this before its last check of
+    /// [`was_notified`](Self::was_notified) ahead of the poll.
     pub fn before_sleep(&self) {
         self.asleep.store(true, Ordering::SeqCst);
         fence(Ordering::SeqCst);
     }
 
-    /// The loop calls this when it wakes up. Until it sleeps again, a notification takes no system call.
+    /// Marks the event loop as awake. Until the loop sleeps again, notifications need no system call.
     pub fn after_sleep(&self) {
         self.asleep.store(false, Ordering::Relaxed);
     }
 }
 
-/// The threads of the disk know no poll. They take a [`std::task::Waker`].
+/// Lets the disk threads, which know nothing about the poll, wake the event loop through a
+/// [`std::task::Waker`].
 impl std::task::Wake for Wakeup {
     fn wake(self: std::sync::Arc<Self>) {
         self.notify();
@@ -77,7 +78,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn no_notification_is_lost() {
+    fn wakeup_never_loses_a_notification_that_races_with_sleep() {
         const ROUNDS: u32 = 20_000;
         let mut poll = Poll::new().unwrap();
         let wakeup = Arc::new(Wakeup::new(&poll, Token(0)).unwrap());
@@ -110,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_loop_that_is_awake_gets_no_event() {
+    fn notify_creates_a_poll_event_only_while_the_loop_is_asleep() {
         let mut poll = Poll::new().unwrap();
         let wakeup = Wakeup::new(&poll, Token(0)).unwrap();
         let mut events = Events::with_capacity(4);

@@ -1,4 +1,5 @@
-//! How links begin: accepting, dialling, TLS handshakes, and the change from plain text to TLS.
+//! Establishes links between nodes: accepts and dials connections, and hands them to the TLS handshake thread.
+//! Also replaces plaintext links once TLS becomes required.
 
 use std::collections::VecDeque;
 use std::io;
@@ -17,13 +18,15 @@ use crate::net::listener::{Accepted, prepare};
 use crate::net::read_size::ReadSize;
 use crate::tls::{Finished, Port, Stream};
 
-/// Most accepted connections that are in their TLS handshakes.
+/// The maximum number of accepted connections whose TLS handshakes are in progress.
 const MAX_HANDSHAKES: usize = 64;
 
-/// Links of plain text are closed at this interval, so that a leader keeps its majority. Microseconds.
+/// The interval at which plaintext links are closed once TLS is required, in microseconds. Closing them one at
+/// a time lets a leader stay connected to a majority.
 const RETIRE: Micros = 1_000_000;
 
-/// A connection is dead if sent data stays unacknowledged for this long. Milliseconds.
+/// The `TCP_USER_TIMEOUT` of links, in milliseconds: the kernel closes a connection whose sent data stays
+/// unacknowledged for this long.
 #[cfg(any(target_os = "linux", target_os = "android"))]
 pub(super) const USER_TIMEOUT_MS: u32 = 5_000;
 
@@ -49,7 +52,8 @@ impl Peers {
         }
     }
 
-    /// Reports a new link to the node, or a failed dial.
+    /// Adds an established connection as a link, and reports `LinkOpened` to the node. If an outgoing
+    /// connection has failed or cannot be added, reports `DialFailed` instead.
     #[cold]
     fn open<S: StateMachine>(
         &mut self,
@@ -63,14 +67,15 @@ impl Peers {
             return events.extend(dialled.map(|peer| Event::DialFailed { peer }));
         };
         events.push(Event::LinkOpened { link: key, dialled });
-        // The greeting may have been read with the end of the handshake.
+        // The peer's first frame may already be buffered in the TLS session, having been read with the end of
+        // the handshake. The poll would not report it.
         if let Some(link) = self.links.get_mut(key).filter(|link| link.stream.has_more()) {
             link.in_ready = true;
             self.ready.push(key);
         }
     }
 
-    /// Hands a dialled connection to the thread for handshakes.
+    /// Hands an outgoing connection to the handshake thread, which performs the TLS handshake.
     #[cold]
     pub(super) fn secure<S: StateMachine>(&mut self, key: LinkId, events: &mut Vec<Event<S>>) {
         let Some(Link { mut stream, dialled: Some(peer), .. }) = self.links.remove(key) else { return };
@@ -83,16 +88,18 @@ impl Peers {
         }
     }
 
-    /// Changes what node `own` speaks on new connections. If it requires TLS, it begins to close the others.
+    /// Applies a new TLS policy to future connections of this node, whose id is `own`. If the policy starts to
+    /// require TLS, schedules the closing of the existing plaintext links.
     pub(crate) fn enforce(&mut self, now: Micros, own: NodeId, port: Port) {
-        // Nodes that are reloaded together take turns.
+        // Stagger the start by node id, so that nodes which are reloaded together do not close their links at
+        // the same time.
         let turn = now + own.0 % 5 * RETIRE / 5;
         let begins = !self.handshakes.port.requires_tls && self.listener.is_some();
         self.retire_at = self.retire_at.or(begins.then_some(turn)).filter(|_| port.requires_tls);
         self.handshakes.port = port;
     }
 
-    /// Closes one link of plain text. It is dialled again, with TLS.
+    /// Closes one plaintext link, which is then dialled again with TLS.
     #[cold]
     pub(super) fn retire<S: StateMachine>(&mut self, now: Micros, events: &mut Vec<Event<S>>) {
         let is_plain = |link: &Link| !link.stream.is_tls() && link.stage != Stage::Dialling;
@@ -104,7 +111,7 @@ impl Peers {
         }
     }
 
-    /// Connects to a peer. `LinkOpened` or `DialFailed` follows.
+    /// Starts to connect to a peer. The result is reported as a `LinkOpened` or `DialFailed` event.
     #[cold]
     pub(crate) fn dial<S: StateMachine>(
         &mut self,
@@ -119,7 +126,8 @@ impl Peers {
         }
     }
 
-    /// Continues the dials whose names are resolved, and the connections whose handshakes have ended.
+    /// Collects the results of the helper threads: opens the links whose TLS handshakes have finished, and
+    /// connects to the peers whose names have been resolved.
     pub(crate) fn take_from_threads<S: StateMachine>(&mut self, now: Micros, events: &mut Vec<Event<S>>) {
         while let Some(Finished { stream, dialled, .. }) = self.handshakes.try_next() {
             self.open(now, stream, dialled, events);
@@ -176,8 +184,9 @@ impl Peers {
     }
 }
 
-/// Sets `TCP_USER_TIMEOUT`. By default the kernel retransmits for a quarter of an hour, at growing intervals.
-/// After a partition of one minute, the leader's messages would then wait for up to another minute.
+/// Sets `TCP_USER_TIMEOUT`, so that a broken link fails quickly. By default the kernel retransmits for about 15
+/// minutes with exponential backoff. After a one-minute partition, the leader's messages could then be delayed
+/// for up to another minute.
 fn set_user_timeout(stream: &TcpStream) {
     // The connection works without this option, so an error is ignored.
     #[cfg(any(target_os = "linux", target_os = "android"))]
@@ -186,7 +195,8 @@ fn set_user_timeout(stream: &TcpStream) {
     let _ = stream;
 }
 
-/// Whether a dial has succeeded. `false` while it is in progress.
+/// Returns whether a non-blocking connect has succeeded: `Ok(false)` while it is still in progress, and an
+/// error if it has failed.
 pub(super) fn is_connected(stream: &TcpStream) -> io::Result<bool> {
     if let Some(error) = stream.take_error()? {
         return Err(error);

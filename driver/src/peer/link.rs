@@ -1,4 +1,4 @@
-//! One connection to another node: frames from its socket, and frames to it.
+//! A single link to another node: decodes frames from its socket, and writes queued frames to it.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice, Read, Write};
@@ -13,27 +13,28 @@ use quorate::time::Micros;
 use crate::net::read_size::ReadSize;
 use crate::tls::{self, Stream};
 
-/// Bytes read from one connection in one turn.
+/// The maximum bytes to read from one link in one turn of the event loop.
 const READ_PER_TURN: usize = 1 << 20;
 
-/// Least space for one read.
+/// The minimum buffer space for one read, in bytes.
 const READ_SPACE: usize = 4096;
 
-/// Space is prepared in idle time for frames of this many bytes or more.
+/// If the next frame is expected to have at least this many bytes, its buffer is allocated in advance while the
+/// event loop is idle.
 const LONG_FRAME: usize = 32 << 10;
 
-/// Most slices of one vectored write.
+/// The maximum number of slices in one vectored write.
 const MAX_SLICES: usize = 64;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// This node is connecting.
+    /// This node's outgoing TCP connection is not established yet.
     Dialling,
-    /// Connected, without a complete frame so far.
+    /// The connection is established, but no complete frame has arrived yet.
     Greeting,
-    /// Open.
+    /// At least one complete frame has arrived, and the link is in normal use.
     Open,
-    /// Closes when all output is written.
+    /// The link closes as soon as all its output has been written.
     Closing,
 }
 
@@ -42,32 +43,36 @@ pub(super) struct Link {
     pub(super) stream: Stream,
     pub(super) dialled: Option<NodeId>,
     pub(super) stage: Stage,
-    /// When the stage must be over.
+    /// The time at which the link is closed if it is still in its current stage. `None` while the link is
+    /// `Open`.
     pub(super) deadline: Option<Micros>,
     pub(super) decoder: Decoder,
     pub(super) output: VecDeque<Bytes>,
     pub(super) output_bytes: usize,
-    /// Whether the link is in the list for reading, and in that for writing.
+    /// Whether the link is in the work list for reading. `in_dirty` is the equivalent for writing.
     pub(super) in_ready: bool,
     pub(super) in_dirty: bool,
     pub(super) writable: bool,
     pub(super) read_size: ReadSize,
-    /// The poll has reported a hang-up, so reading continues after a short read, up to the end.
+    /// Whether the poll has reported a hang-up or an error. If so, reading continues after a short read, until
+    /// the end of the stream.
     pub(super) ending: bool,
 }
 
-/// How a connection ended.
+/// The reason why a link has ended.
 pub(super) enum End {
     /// The other node closed the connection, or the network broke it.
     Gone,
-    /// The received bytes are invalid.
+    /// The received bytes are not a valid frame.
     Refused(FrameError),
-    /// TLS failed. A refusal of our certificate arrives only after our part of the handshake.
+    /// TLS has failed. This can happen on an established link, because the peer's rejection of our certificate
+    /// arrives only after our side of the handshake is complete.
     Tls(io::Error),
 }
 
 impl Link {
-    /// Reads and decodes up to the limit of a turn. Returns whether there may be more.
+    /// Reads up to `READ_PER_TURN` bytes, and pushes an event for each complete frame. Returns whether the
+    /// socket may have more input.
     pub(super) fn read<S: StateMachine>(
         &mut self,
         key: LinkId,
@@ -76,10 +81,12 @@ impl Link {
         let (mut left, mut frames, mut bytes) = (READ_PER_TURN, 0, 0);
         let mut more = true;
         while more && left > 0 {
-            // The decoder knows the length of a frame that has begun to arrive.
+            // Use the predicted size only between frames. Once a frame has begun to arrive, the decoder knows
+            // its length.
             let begun = self.decoder.unfinished();
             let expected = if begun == 0 { self.read_size.get() } else { 0 };
-            // A read that fills its space needs another one, to learn that nothing follows.
+            // Offer more space than expected. A read that fills its buffer must be followed by another read,
+            // just to learn that no more input is waiting.
             let space = self.decoder.space(expected + READ_SPACE);
             let room = space.len();
             match self.stream.read(space) {
@@ -107,13 +114,15 @@ impl Link {
             self.stage = Stage::Open;
             self.deadline = None;
         } else if bytes > 0 && self.stage == Stage::Open && (more || self.decoder.unfinished() > 0) {
-            // It follows the frames, because a heartbeat among them makes an answer needless.
+            // Report the backlog after the frames. If they include a heartbeat, the node has already responded,
+            // and needs no extra message to show that it is alive.
             events.push(Event::LinkProgress { link: key });
         }
         Ok(more)
     }
 
-    /// Allocates and clears space in idle time, if a long frame is likely to come next.
+    /// Allocates and zeroes the read buffer in advance if a large frame is likely to come next. Called when the
+    /// event loop is idle.
     pub(super) fn prepare(&mut self) {
         if self.read_size.get() >= LONG_FRAME && self.decoder.unfinished() == 0 {
             self.decoder.space(self.read_size.get() + READ_SPACE);
@@ -122,7 +131,7 @@ impl Link {
 
     pub(super) fn write(&mut self) -> io::Result<()> {
         while !self.output.is_empty() {
-            // The usual output is one piece, which needs no array of slices.
+            // Fast path: the output is usually a single buffer, which needs no array of slices.
             let (result, length) = match (self.output.front(), self.output.len()) {
                 (Some(only), 1) => (self.stream.write(only), only.len()),
                 _ => {

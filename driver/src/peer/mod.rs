@@ -1,5 +1,15 @@
-//! Connections between nodes: opens and accepts them, reads complete frames, and writes queued
-//! frames with one vectored write per turn.
+//! The I/O for links, the connections between nodes: dials and accepts them, reads complete frames from them,
+//! and writes the queued frames with one vectored write per turn of the event loop.
+//!
+//! The node decides whom to dial and what to send. This module reports the results as events such as
+//! `LinkOpened`, `LinkFrame` and `LinkClosed`.
+//!
+//! | file | purpose |
+//! | --- | --- |
+//! | `connect` | accepting, dialling, TLS handshakes, and the migration from plaintext to TLS |
+//! | `link` | the reads and writes of a single link |
+//! | `resolver` | resolves host names on a separate thread |
+//! | `tests` | tests on loopback sockets |
 
 mod connect;
 mod link;
@@ -33,20 +43,21 @@ use crate::tls::Handshakes;
 pub struct PeerLimits {
     /// The maximum length of a received frame, in bytes.
     pub max_frame: usize,
-    /// The maximum number of connections, in both directions together.
+    /// The maximum number of connections, counting both incoming and outgoing connections.
     pub max_links: usize,
-    /// The maximum number of bytes that wait on one connection. Beyond that it is closed.
+    /// The maximum number of bytes queued for sending on one connection. A connection that exceeds this is
+    /// closed.
     pub max_output: usize,
     /// How long connecting may take, in microseconds.
     pub dial_timeout: Micros,
-    /// How long the first complete frame may take, in microseconds.
+    /// How long a new connection may take to deliver its first complete frame, in microseconds.
     pub greeting_timeout: Micros,
     /// How long a closing connection may take to write its output, in microseconds.
     pub closing_timeout: Micros,
 }
 
 impl PeerLimits {
-    /// Limits for a node that sends and accepts frames of at most `max_frame` bytes.
+    /// Returns the default limits for a node that sends and accepts frames of at most `max_frame` bytes.
     pub fn new(max_frame: usize) -> Self {
         Self {
             max_frame,
@@ -69,18 +80,20 @@ pub(crate) struct Peers {
     links: Slots<Link>,
     resolver: Resolver,
     handshakes: Handshakes,
-    /// The address that was dialled last, for whose host the peer needs a certificate.
+    /// The address at which each peer was last dialled. The peer's TLS certificate must be valid for that host.
     addresses: BTreeMap<NodeId, String>,
-    /// When to close the next link of plain text, while TLS is required and there are some.
+    /// The time at which the next plaintext link is closed. Set only while TLS is required and plaintext links
+    /// may remain.
     retire_at: Option<Micros>,
     ready: WorkList,
     dirty: WorkList,
-    /// A lower bound of the links' deadlines.
+    /// A lower bound on the earliest timeout of any link, so that `expire` need not scan the links before that
+    /// time.
     deadline: Option<Micros>,
 }
 
 impl Peers {
-    /// The token of a link is `first_token + 2 * index`.
+    /// Creates an empty set of links. The link in slot `index` gets the poll token `first_token + 2 * index`.
     pub(crate) fn new(
         registry: Registry,
         limits: PeerLimits,
@@ -138,12 +151,12 @@ impl Peers {
         }
     }
 
-    /// Whether the next turn has work that the poll will not report.
+    /// Returns whether work is pending that the poll will not report, so the event loop must not sleep.
     pub(crate) fn has_work(&self) -> bool {
         !self.ready.is_empty() || self.listener.as_ref().is_some_and(Listener::is_ready)
     }
 
-    /// The next time at which [`expire`](Self::expire) has work.
+    /// Returns the next time at which [`expire`](Self::expire) or the listener has work.
     pub(crate) fn wake_at(&self) -> Option<Micros> {
         let pause = self.listener.as_ref().and_then(Listener::wake_at);
         self.deadline.into_iter().chain(pause).chain(self.retire_at).min()
@@ -198,7 +211,7 @@ impl Peers {
         self.ready.give_back(ready);
     }
 
-    /// Queues a frame. Nothing is written before [`flush`](Self::flush).
+    /// Queues a frame for sending on link `key`. Nothing is written until [`flush`](Self::flush) is called.
     pub(crate) fn send<S: StateMachine>(&mut self, key: LinkId, frame: Frame, events: &mut Vec<Event<S>>) {
         let Some(link) = self.links.get_mut(key) else { return };
         if link.stage == Stage::Closing {
@@ -219,7 +232,7 @@ impl Peers {
         }
     }
 
-    /// Closes a link when all is written, or when that takes too long.
+    /// Closes a link once its queued output has been written, or after `closing_timeout` at the latest.
     pub(crate) fn close<S: StateMachine>(&mut self, now: Micros, key: LinkId, events: &mut Vec<Event<S>>) {
         let by = now.saturating_add(self.limits.closing_timeout);
         let Some(link) = self.links.get_mut(key) else { return };
@@ -231,10 +244,12 @@ impl Peers {
         self.due_by(by);
     }
 
-    /// Writes pending output, with one vectored write for each link if its socket accepts everything.
+    /// Writes the pending output of all links. A link needs only one vectored write if its socket accepts all
+    /// the bytes.
     pub(crate) fn flush<S: StateMachine>(&mut self, events: &mut Vec<Event<S>>) {
         let mut dirty = self.dirty.take();
-        // Commits wait for the peers that are up to date, and those have the least output.
+        // Write to the links with the least output first. Those lead to the up-to-date followers, whose
+        // responses the next commit is waiting for.
         dirty.sort_by_key(|key| self.links.get_mut(*key).map(|link| link.output_bytes));
         for key in dirty.drain(..) {
             let Some(link) = self.links.get_mut(key) else { continue };
@@ -248,12 +263,14 @@ impl Peers {
         self.dirty.give_back(dirty);
     }
 
-    /// Uses idle time to get ready for long frames.
+    /// Preallocates read buffers for links that are likely to receive a large frame. Called when the event loop
+    /// is idle.
     pub(crate) fn prepare(&mut self) {
         self.links.values_mut().for_each(Link::prepare);
     }
 
-    /// Closes the links whose deadlines have passed.
+    /// Closes the links that have timed out while connecting or closing, and the next plaintext link if that is
+    /// due.
     pub(crate) fn expire<S: StateMachine>(&mut self, now: Micros, events: &mut Vec<Event<S>>) {
         if self.retire_at.is_some_and(|at| at <= now) {
             self.retire(now, events);

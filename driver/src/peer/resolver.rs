@@ -1,5 +1,5 @@
-//! Resolves the addresses of other nodes. Names are resolved by a separate thread, because that may
-//! take long.
+//! Resolves the addresses of other nodes. Host names are resolved on a separate thread, because a DNS lookup
+//! can block for a long time.
 
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -11,10 +11,10 @@ use quorate::raft::NodeId;
 
 use crate::os::wakeup::Wakeup;
 
-/// A node, and the result of resolving its address.
+/// A node's id, and the result of resolving its address.
 pub(crate) type Answer = (NodeId, io::Result<SocketAddr>);
 
-/// Resolves names on a thread that is started with the first of them.
+/// Resolves host names on a background thread, which is started for the first lookup.
 #[derive(Debug)]
 pub(crate) struct Resolver {
     wakeup: Arc<Wakeup>,
@@ -29,7 +29,8 @@ impl Resolver {
         Self { wakeup, questions: None, answers, answer }
     }
 
-    /// Returns a numeric address at once. For a name, [`try_next`](Self::try_next) returns the result later.
+    /// Returns the socket address immediately if `address` is numeric. For a host name, starts a lookup and
+    /// returns `None`; [`try_next`](Self::try_next) returns the result later.
     pub(crate) fn resolve(&mut self, peer: NodeId, address: String) -> Option<SocketAddr> {
         if let Ok(numeric) = address.parse() {
             return Some(numeric);
@@ -45,7 +46,7 @@ impl Resolver {
         None
     }
 
-    /// The next answer, if there is one.
+    /// Returns the result of the next finished lookup, if there is one.
     pub(crate) fn try_next(&self) -> Option<Answer> {
         self.answers.try_recv().ok()
     }
@@ -61,7 +62,8 @@ impl Resolver {
 }
 
 fn look_up(asked: &Receiver<(NodeId, String)>, answer: &Sender<Answer>, wakeup: &Wakeup) {
-    // Successive dials rotate through a name's addresses, so a dead one does not hide the others.
+    // Successive lookups rotate through a name's addresses, so that one dead address does not keep the others
+    // from being tried.
     for (tries, (peer, name)) in asked.iter().enumerate() {
         let found = name.to_socket_addrs().and_then(|all| {
             let all: Vec<_> = all.collect();

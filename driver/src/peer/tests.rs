@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 const LISTENER: Token = Token(1);
 const FIRST: usize = 4;
 
-/// A state machine without state, to give events their type.
+/// An empty state machine, needed only as the type parameter of `Event`.
 #[derive(Debug)]
 struct Nothing;
 
@@ -82,7 +82,7 @@ impl Side {
         (side, address)
     }
 
-    /// One turn as the event loop makes it.
+    /// Runs one turn of the event loop's I/O for peers: poll, accept, read, expire and flush.
     fn turn(&mut self, now: Micros) {
         let mut readiness = Events::with_capacity(16);
         self.poll.poll(&mut readiness, Some(Duration::from_millis(5))).unwrap();
@@ -123,7 +123,7 @@ impl Side {
     }
 }
 
-/// Turns both sides until `done`; a bound ends a test that hangs.
+/// Runs turns on both sides until `done` returns true. Panics after 20 seconds, so that a test cannot hang.
 fn turn_until(a: &mut Side, b: &mut Side, now: Micros, done: impl Fn(&Side, &Side) -> bool) {
     let give_up = Instant::now() + Duration::from_secs(20);
     while !done(a, b) {
@@ -148,7 +148,7 @@ fn connected(limits: PeerLimits) -> (Side, LinkId, Side, LinkId) {
 
 #[test]
 #[cfg(any(target_os = "linux", target_os = "android"))]
-fn the_kernel_gives_up_a_connection_into_a_silent_network_soon() {
+fn tcp_user_timeout_is_set_on_both_ends_of_a_link() {
     let (client, ours, server, theirs) = connected(PeerLimits::new(1 << 20));
     for (mut side, link) in [(client, ours), (server, theirs)] {
         let stream = &side.peers.links.get_mut(link).unwrap().stream.socket;
@@ -157,7 +157,7 @@ fn the_kernel_gives_up_a_connection_into_a_silent_network_soon() {
 }
 
 #[test]
-fn frames_pass_whole_and_in_order_whatever_their_length() {
+fn frames_of_any_length_arrive_intact_and_in_order() {
     let (mut client, link, mut server, _) = connected(PeerLimits::new(1 << 20));
     let payloads: Vec<Vec<u8>> = (0..300).map(|i| vec![i as u8; (i * i * 11) % 200_000]).collect();
     for payload in &payloads {
@@ -168,9 +168,10 @@ fn frames_pass_whole_and_in_order_whatever_their_length() {
     assert!(client.closed().is_none() && server.closed().is_none());
 }
 
-/// Counterexample: a slow follower completed some frames in each turn, none of them a heartbeat, and said nothing.
+/// Regression test: a slow follower completed some frames in every turn, none of them a heartbeat. It reported
+/// no progress, so it sent nothing to its leader.
 #[test]
-fn a_backlog_is_a_sign_of_life_even_if_each_turn_completes_a_frame() {
+fn partial_frame_reports_link_progress_even_after_a_complete_frame() {
     let (mut client, link, mut server, _) = connected(PeerLimits::new(1 << 20));
     let bytes = Bytes::from(frame(vec![1; 100]).0.concat().repeat(3));
     let greeting = bytes.len() / 3;
@@ -184,7 +185,7 @@ fn a_backlog_is_a_sign_of_life_even_if_each_turn_completes_a_frame() {
 }
 
 #[test]
-fn space_is_prepared_only_after_a_long_frame() {
+fn read_buffer_is_preallocated_only_after_a_large_frame() {
     for (len, is_prepared) in [(100, false), (100 << 10, true)] {
         let (mut client, ours, mut server, theirs) = connected(PeerLimits::new(1 << 20));
         client.peers.send(ours, frame(vec![1; len]), &mut client.events);
@@ -196,7 +197,7 @@ fn space_is_prepared_only_after_a_long_frame() {
 }
 
 #[test]
-fn the_link_with_the_least_output_is_written_first() {
+fn flush_writes_the_link_with_the_least_output_first() {
     let (mut client, long, _server, _) = connected(PeerLimits::new(1 << 20));
     let (mut other, address) = Side::listening(PeerLimits::new(1 << 20));
     client.events.clear();
@@ -204,7 +205,7 @@ fn the_link_with_the_least_output_is_written_first() {
     turn_until(&mut client, &mut other, 0, |c, _| c.opened().is_some());
     let short = client.opened().unwrap();
     client.events.clear();
-    // Each write fails, so the links end in the order of their writes.
+    // Make every write fail, so that the order of the `LinkClosed` events reveals the order of the writes.
     for (link, len) in [(long, 200), (short, 100)] {
         client.peers.links.get_mut(link).unwrap().stream.socket.shutdown(Shutdown::Write).unwrap();
         client.peers.send(link, frame(vec![0; len]), &mut client.events);
@@ -218,11 +219,11 @@ fn the_link_with_the_least_output_is_written_first() {
 }
 
 #[test]
-fn a_name_is_resolved_beside_the_loop() {
+fn dialling_a_host_name_resolves_it_and_opens_a_link() {
     let (mut server, address) = Side::listening(PeerLimits::new(1 << 20));
     let port = address.rsplit(':').next().unwrap();
     let mut client = Side::new(PeerLimits::new(1 << 20));
-    // A name may have several addresses; the node dials again as it would.
+    // `localhost` may have several addresses, so dial again after a failure, as the node would.
     let give_up = Instant::now() + Duration::from_secs(20);
     client.peers.dial(0, NodeId(7), format!("localhost:{port}"), &mut client.events);
     while client.opened().is_none() {
@@ -237,7 +238,7 @@ fn a_name_is_resolved_beside_the_loop() {
 }
 
 #[test]
-fn a_refused_dial_is_reported() {
+fn refused_connection_is_reported_as_dial_failed() {
     let (server, address) = Side::listening(PeerLimits::new(1 << 20));
     drop(server);
     let mut client = Side::new(PeerLimits::new(1 << 20));
@@ -260,7 +261,7 @@ fn a_malformed_frame_closes_the_link_with_its_error() {
 }
 
 #[test]
-fn a_link_is_closed_after_what_was_sent_on_it_is_written() {
+fn closing_a_link_first_writes_its_queued_frames() {
     let (mut client, link, mut server, _) = connected(PeerLimits::new(8 << 20));
     let payload = vec![5; 4 << 20];
     client.peers.send(link, frame(payload.clone()), &mut client.events);
@@ -271,7 +272,7 @@ fn a_link_is_closed_after_what_was_sent_on_it_is_written() {
 }
 
 #[test]
-fn a_peer_that_reads_nothing_is_dropped_when_too_much_waits() {
+fn link_is_closed_when_its_queued_output_exceeds_the_limit() {
     let limits = PeerLimits { max_output: 10_000, ..PeerLimits::new(1 << 20) };
     let (mut client, link, _server, _) = connected(limits);
     client.peers.send(link, frame(vec![0; 9_000]), &mut client.events);
@@ -281,7 +282,7 @@ fn a_peer_that_reads_nothing_is_dropped_when_too_much_waits() {
 }
 
 #[test]
-fn a_silent_connection_is_dropped_in_time() {
+fn link_without_a_first_frame_is_closed_after_the_greeting_timeout() {
     let limits = PeerLimits::new(1 << 20);
     let late = limits.greeting_timeout + limits.dial_timeout;
     let (mut client, _, mut server, _) = connected(limits);
@@ -292,7 +293,7 @@ fn a_silent_connection_is_dropped_in_time() {
 }
 
 #[test]
-fn links_are_bounded() {
+fn connections_beyond_max_links_are_closed() {
     let (mut server, address) = Side::listening(PeerLimits { max_links: 2, ..PeerLimits::new(1 << 20) });
     let mut client = Side::new(PeerLimits::new(1 << 20));
     for _ in 0..5 {

@@ -1,8 +1,11 @@
-//! All settings of a server: one [`SettingSpec`] for each.
+//! The settings of a server, each described by one [`SettingSpec`].
 //!
-//! The row feeds the flag `--max-clients`, the line `max-clients = 100` of a configuration file, the
-//! variable `QUORATE_MAX_CLIENTS`, `CONFIG GET max-clients`, and `--help`. A flag counts more than a
-//! variable, a variable more than the file, and the file more than the default.
+//! A single spec defines the flag `--max-clients`, the line `max-clients = 100` in a configuration file, the
+//! environment variable `QUORATE_MAX_CLIENTS`, `CONFIG GET max-clients`, and the entry in `--help`. A flag
+//! overrides an environment variable, a variable overrides the file, and the file overrides the default.
+//!
+//! This file has the `Settings` struct, with its defaults and validation. `row.rs` defines `SettingSpec`,
+//! `rows.rs` is the table of all specs, and `sources.rs` reads flags, variables and configuration files.
 
 mod row;
 mod rows;
@@ -30,98 +33,114 @@ use crate::tls::TlsSettings;
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Settings {
-    /// Where to accept clients, `host:port`. By default the client address of this node in the list of
-    /// members.
+    /// The `host:port` on which to accept clients. Defaults to this node's client address in the member list.
     pub listen_client: Option<String>,
-    /// Where to accept other nodes. By default the peer address in the list of members.
+    /// The `host:port` on which to accept other nodes. Defaults to this node's peer address in the member list.
     pub listen_peer: Option<String>,
-    /// Allow addresses that other machines can reach without TLS, and their clients without a password.
+    /// Whether to allow listening without TLS on addresses that other machines can reach, and to admit remote
+    /// clients without a password.
     pub insecure: bool,
-    /// Forward clients' commands to the leader. Otherwise a follower replies `MOVED`.
+    /// Whether a follower forwards clients' commands to the leader. If not, it replies with `MOVED`.
     pub forward: bool,
-    /// A follower campaigns after one to two such times without a message from the leader.
+    /// The election timeout. A follower that has not heard from the leader starts an election after a random
+    /// time between one and two timeouts.
     pub election_timeout: Duration,
-    /// The interval of an idle leader's messages. Less than half of the election timeout.
+    /// The interval between the heartbeats of an idle leader. Must be less than half of the election timeout.
     pub heartbeat: Duration,
-    /// Answer reads without asking a majority for so long: see `serve --help`. `None` to ask always.
+    /// The duration of the leader lease, during which the leader serves reads without confirming its leadership
+    /// with a majority; see `serve --help`. `None` disables leases.
     pub lease: Option<Duration>,
-    /// A command that is not finished by then gets an error, which says whether it may still take effect.
+    /// The time after which an unfinished command fails. The error says whether the command may still take
+    /// effect.
     pub request_timeout: Duration,
-    /// Save a snapshot when the log has grown by this many bytes. `None` for never. With the default, long
-    /// values count less, because a restart reads them faster: then the log may grow to 512 MiB, if the disk
-    /// has space.
+    /// The growth of the log, in bytes, after which a snapshot is saved. `None` disables automatic snapshots.
+    /// With the default value, large values count for less than their size, because a restart replays them
+    /// faster. The log may then grow to 512 MiB if the disk has enough free space.
     pub snapshot_log_bytes: Option<u64>,
-    /// … and by at least this share of the last snapshot's size, in percent.
+    /// The minimum growth of the log before a snapshot is saved, as a percentage of the last snapshot's size.
+    /// Applies in addition to `snapshot_log_bytes`.
     pub snapshot_growth_percent: u32,
-    /// Bytes of log that are kept before a snapshot, for followers that are a little behind.
+    /// The number of bytes of log entries preceding a snapshot that are kept, so that slightly lagging
+    /// followers can catch up without the snapshot.
     pub trailing_log_bytes: u64,
-    /// The size of a log file, in bytes.
+    /// The size of one log segment file, in bytes.
     pub segment_bytes: u64,
-    /// Keep old log files and snapshots, so that `recover --until` can go back this far.
+    /// How long old log files and snapshots are kept, so that `recover --until` can restore an earlier state.
+    /// `None` keeps no history.
     pub history: Option<Duration>,
-    /// The most bytes of those files. With 0, the directory stays within the manual's rule for `maxmemory`.
+    /// The maximum total size of the files kept for `history`, in bytes. With 0, the data directory stays
+    /// within the disk space that the manual prescribes for the current `maxmemory`.
     pub history_bytes: u64,
-    /// Read and write many client sockets with one system call, where the system allows `io_uring`.
+    /// Whether to batch the reads and writes of many client sockets into one system call, where the system
+    /// allows `io_uring`.
     pub io_uring: bool,
-    /// Write the log with `O_DIRECT`, on ext4 and XFS.
+    /// Whether to write the log with `O_DIRECT`. Takes effect only on ext4 and XFS.
     pub direct_io: bool,
-    /// The most client connections.
+    /// The maximum number of client connections.
     pub max_clients: usize,
-    /// The bytes that they may hold together, or 0 for no limit. Beyond that the largest are closed. The default
-    /// shrinks with a small `memory_limit`.
+    /// The total memory that all client connections may use, in bytes, or 0 for no limit. Above the limit, the
+    /// connections that use the most are closed. The default shrinks if `memory_limit` is small.
     pub maxmemory_clients: u64,
     pub(crate) is_maxmemory_clients_set: bool,
-    /// The file of `--config`.
+    /// The path of the configuration file given with `--config`.
     pub(crate) file: Option<PathBuf>,
-    /// The bytes that the process may use, or 0 for any number. `None` for the limit of its cgroup.
+    /// The memory that the process may use, in bytes, or 0 for no limit. `None` uses the limit of the process's
+    /// cgroup.
     pub memory_limit: Option<u64>,
-    /// Certificates, and who needs one.
+    /// The TLS settings: the certificate files, and which connections must use TLS or present a certificate.
     pub tls: TlsSettings,
-    /// A file with the users of this node, in the form of Redis.
+    /// The path of a file that defines this node's users, in Redis's ACL file format.
     pub aclfile: Option<PathBuf>,
-    /// The user as which a leader logs in at other groups.
+    /// The user name with which a leader logs in to the other groups of a sharded cluster.
     pub shard_user: String,
-    /// A file with its password. Without one it does not log in.
+    /// A file that contains the password of `shard_user`. Without this file, the leader does not log in.
     pub shard_password_file: Option<PathBuf>,
-    /// The CAs of the other groups' certificates, if they are not those for clients.
+    /// A file with the CAs that sign the other groups' certificates. Defaults to the CAs for client
+    /// connections.
     pub shard_tls_ca_file: Option<PathBuf>,
-    /// Where to show the status page, and answer `/livez`, `/readyz` and `/metrics`, as `host:port`.
+    /// The `host:port` of the HTTP server for the status page, `/livez`, `/readyz` and `/metrics`.
     pub listen_http: Option<String>,
-    /// Where to be a Sentinel and nothing else, as `host:port`.
+    /// The `host:port` of an additional port on which the node acts only as a Redis Sentinel.
     pub listen_sentinel: Option<String>,
-    /// The port at which clients reach that, if it is mapped to another one.
+    /// The Sentinel port to announce to clients, if port mapping makes it differ from the port in
+    /// `listen_sentinel`.
     pub announce_sentinel: Option<u16>,
-    /// `redis-mode`, and the settings of Redis that concern connections.
+    /// The `redis-mode` setting, and the Redis settings that affect client connections.
     pub options: gateway::Options,
-    /// How many different keys the clients of this node may cache, or 0 for any number.
+    /// The maximum number of distinct keys that this node tracks for client-side caching, or 0 for no limit.
     pub max_tracked_keys: usize,
-    /// A Unix socket on which clients connect too, without TLS.
+    /// The path of a Unix socket on which to accept clients as well, without TLS.
     pub unixsocket: Option<PathBuf>,
-    /// The permission bits of that socket.
+    /// The permission bits of the Unix socket's file.
     pub unixsocketperm: u32,
-    /// The names under which clients in Sentinel mode find the leader, separated by commas.
+    /// The comma-separated master names under which Sentinel clients can look up the leader.
     pub sentinel_names: String,
-    /// Close a client that was idle for so long.
+    /// The idle time after which a client connection is closed. `None` disables the timeout.
     pub timeout: Option<Duration>,
-    /// The kernel probes a client's connection after so much silence, in whole seconds.
+    /// The idle time after which the kernel sends TCP keepalive probes on a client connection, in whole
+    /// seconds.
     pub tcp_keepalive: Option<Duration>,
-    /// Send quick sequential writes to a majority at once, and to the other nodes in batches: see
-    /// [`raft::Raft::set_thrifty`]. Off by default: it helps only where nodes share a machine.
+    /// Whether the leader replicates rapid sequential writes immediately only to a majority, and to the other
+    /// nodes in batches; see [`raft::Raft::set_thrifty`]. Off by default, because it helps only if nodes share
+    /// a machine.
     pub thrifty: bool,
-    /// While events follow each other within this time, a leader polls for the next one instead of
-    /// sleeping. Zero for never.
+    /// While events arrive less than this time apart, the leader busy-polls for the next event instead of
+    /// sleeping. Zero disables busy-polling.
     pub busy_poll: Duration,
-    /// A script is aborted after so long. Before cluster version 7, four fifths of the request timeout bound it too.
+    /// The time after which a script is aborted. Before cluster version 7, scripts are also limited to four
+    /// fifths of the request timeout.
     pub script_timeout: Duration,
-    /// How long a stopping node waits for a harmless moment to close each connection.
+    /// How long a stopping node waits for each client connection to reach a point where it can be closed
+    /// without interrupting a command.
     pub drain: Duration,
-    /// A command whose client waits so long enters SLOWLOG.
+    /// Commands for which the client waits at least this long are added to `SLOWLOG`. `None` disables the slow
+    /// log.
     pub slowlog_threshold: Option<Duration>,
-    /// The most entries of SLOWLOG, up to 10,000.
+    /// The maximum number of entries in `SLOWLOG`, at most 10,000.
     pub slowlog_max_len: usize,
-    /// How much is logged.
+    /// The verbosity of the log.
     pub log_level: LogLevel,
-    /// The form of the log on standard error.
+    /// The format of the log on standard error.
     pub log_format: LogFormat,
 }
 
@@ -176,7 +195,8 @@ impl Default for Settings {
     }
 }
 
-/// The settings of `serve`, with those that identify the node.
+/// The complete configuration of `serve`: the `Settings`, plus the values that identify the node and its
+/// cluster.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Chosen {
     pub(crate) id: Option<u64>,
@@ -185,12 +205,13 @@ pub(crate) struct Chosen {
     pub(crate) join: Option<String>,
     pub(crate) settings: Settings,
     pub(crate) id_is_of_host: bool,
-    /// For each setting that was given: its effective text, and its source.
+    /// The settings that were given explicitly, by name. Each has the text of its effective value, and the
+    /// source that it came from.
     pub(crate) given: BTreeMap<&'static str, (String, String)>,
 }
 
 impl Chosen {
-    /// The value of a setting as text, if it has one.
+    /// Returns the value of the setting `row` as text, or `None` if it has no value.
     pub(crate) fn value(&self, row: &SettingSpec) -> Option<String> {
         match (row.name, row.show) {
             (_, Some(show)) => Some(show(&self.settings).short()),
@@ -200,22 +221,23 @@ impl Chosen {
         }
     }
 
-    /// The settings of one kind whose values are not those in `old`.
+    /// Returns the names and new values of the settings that differ from `old`, among those in the category
+    /// `changes`.
     pub(crate) fn differences(&self, old: &Self, changes: Changes) -> Vec<(&'static str, String)> {
         let rows = ROWS.iter().filter(|row| row.changes == changes && self.value(row) != old.value(row));
         rows.map(|row| (row.name, self.value(row).unwrap_or_default())).collect()
     }
 }
 
-/// The warning of a node and of `status`.
+/// The warning that a node and `quorate status` print if `maxmemory` is not set.
 pub(crate) const NO_MAXMEMORY: &str =
     "nothing limits the data, so all nodes can run out of memory together: quorate config maxmemory=SIZE";
 
-/// The columns at which the help texts begin and end.
+/// The column at which the descriptions in `--help` begin. They wrap at `WIDTH`.
 const COLUMN: usize = 28;
 const WIDTH: usize = 102;
 
-/// The part of the help that lists all settings with their defaults.
+/// Renders the section of `--help` that lists all settings with their defaults.
 pub(crate) fn help() -> String {
     let mut out = String::new();
     for row @ SettingSpec { name, value, help, .. } in ROWS {
@@ -241,14 +263,15 @@ pub(crate) fn help() -> String {
 }
 
 impl Settings {
-    /// All values, for CONFIG GET.
+    /// Returns the names and current values of the settings, for `CONFIG GET`.
     pub(crate) fn shown(&self) -> Vec<(&'static str, String)> {
         let value = |row: &'static SettingSpec| Some((row.name, row.show?(self).plain()));
         let file = self.file.as_ref().map(|path| ("config", path.display().to_string()));
         ROWS.iter().filter_map(value).chain(file).collect()
     }
 
-    /// These settings after CONFIG SET. An error has the name of a setting, and what is wrong.
+    /// Returns a copy of these settings with the `CONFIG SET` changes in `values` applied. An error holds the
+    /// name of the offending setting and the reason.
     pub(crate) fn changed(&self, values: &[(&'static str, String)]) -> Result<Self, (&'static str, String)> {
         let mut chosen = Chosen { settings: self.clone(), ..Chosen::default() };
         for &(name, ref value) in values {
@@ -261,7 +284,8 @@ impl Settings {
         Ok(chosen.settings)
     }
 
-    /// Checks the values, and that they fit together. A program may set what no flag accepts.
+    /// Checks that each value is in range and that the values are consistent. The range checks are needed
+    /// because a program can assign values to the fields that no flag would accept.
     pub(crate) fn check(&self) -> Result<(), Usage> {
         for row in ROWS {
             if let Some(shown @ (Shown::Number(_) | Shown::Bytes(_))) = row.show.map(|show| show(self)) {
@@ -314,7 +338,8 @@ impl Settings {
 
     pub(crate) fn gateway(&self) -> gateway::Settings {
         gateway::Settings {
-            // One budget covers all connections.
+            // Disable the per-connection output limit, because `maxmemory-clients` limits all connections
+            // together.
             output_hard_limit: usize::MAX,
             redirect: !self.forward,
             ..gateway::Settings::default()
@@ -328,7 +353,7 @@ mod tests {
     use crate::tls::Side;
 
     #[test]
-    fn the_help_has_every_setting_with_its_default() {
+    fn help_lists_every_setting_with_its_default() {
         let help = help();
         for row in ROWS {
             assert!(help.contains(&format!("  --{} ", row.name)), "{}", row.name);
@@ -345,9 +370,10 @@ mod tests {
         assert!(help.lines().all(|line| line.chars().count() <= WIDTH), "{help}");
     }
 
-    /// Kubernetes gives each process variables such as QUORATE_PORT for a Service of that name.
+    /// For a Service named `quorate`, Kubernetes sets variables such as `QUORATE_PORT` in every pod. These must
+    /// not be mistaken for settings.
     #[test]
-    fn no_setting_has_the_name_of_a_variable_of_kubernetes() {
+    fn setting_names_do_not_collide_with_kubernetes_service_variables() {
         for row in ROWS {
             let name = row.name;
             assert!(
@@ -358,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn other_machines_need_tls_on_that_very_port_or_consent() {
+    fn non_loopback_port_requires_tls_unless_insecure_is_set() {
         let allowed = |settings: &Settings, address: &str| {
             [Side::Clients, Side::Peers].map(|side| {
                 settings.tls.check_exposure(settings.insecure, "x", address.parse().unwrap(), side).is_ok()
@@ -380,14 +406,14 @@ mod tests {
     }
 
     #[test]
-    fn an_id_is_the_number_at_the_end_of_the_hosts_name() {
+    fn node_id_is_derived_from_the_number_that_ends_the_host_name() {
         let ids = [("q-0", 1), ("q2-12.q3.svc", 0), ("q-0", 0), ("q-1a", 1)]
             .map(|(host, more)| rows::id_of_host(host, more).ok());
         assert_eq!(ids, [Some(1), Some(12), None, None]);
     }
 
     #[test]
-    fn the_manual_has_the_table_of_settings() {
+    fn settings_table_in_the_manual_matches_the_code() {
         let line = |row: &SettingSpec| {
             let (default, changes) =
                 (row.default().unwrap_or("–".into()), format!("{:?}", row.changes).to_lowercase());

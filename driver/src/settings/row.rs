@@ -1,31 +1,33 @@
-//! One setting: how it is set, shown and changed.
+//! Defines `SettingSpec`, which describes how one setting is parsed and displayed, and whether it can change at
+//! runtime.
 
 use std::ffi::OsString;
 
 use super::{Chosen, Settings};
 use crate::flags::Usage;
 
-/// What changes a setting while the node runs.
+/// How a setting can be changed while the node is running.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Changes {
-    /// Nothing.
+    /// The setting is read only at startup, so a change needs a restart.
     Start,
-    /// SIGHUP.
+    /// The setting can be changed by a reload (SIGHUP).
     Reload,
-    /// SIGHUP and CONFIG SET.
+    /// The setting can be changed by a reload (SIGHUP) or by `CONFIG SET`.
     Set,
 }
 
-/// One setting.
+/// The description of one setting: its name, help text, parser and formatter.
 #[derive(Debug)]
 pub(crate) struct SettingSpec {
     pub(crate) name: &'static str,
-    /// The placeholder of the value in the help. Empty for a switch.
+    /// The placeholder for the value in `--help`. Empty for a flag that takes no value.
     pub(crate) value: &'static str,
     pub(crate) help: &'static str,
     pub(crate) changes: Changes,
     set: fn(&mut Chosen, &str, OsString) -> Result<(), Usage>,
-    /// Shows the value for CONFIG GET and the help. `None` if the setting has no default to show.
+    /// Returns the current value, for `CONFIG GET` and for the default in `--help`. `None` if the setting has
+    /// no value to show.
     pub(super) show: Option<fn(&Settings) -> Shown>,
 }
 
@@ -39,7 +41,7 @@ pub(super) enum Shown {
 }
 
 impl Shown {
-    /// As in Redis's replies: numbers are digits.
+    /// Formats the value as Redis does in `CONFIG GET`, with sizes as plain numbers of bytes.
     pub(super) fn plain(&self) -> String {
         match self {
             Self::Number(number) | Self::Bytes(number) => number.to_string(),
@@ -49,7 +51,7 @@ impl Shown {
         }
     }
 
-    /// As one would write it.
+    /// Formats the value as a user would type it, for example `64MiB`.
     pub(super) fn short(&self) -> String {
         match self {
             Self::Bytes(bytes) if *bytes > 0 && bytes % (1 << 20) == 0 => format!("{}MiB", bytes >> 20),
@@ -59,7 +61,7 @@ impl Shown {
     }
 }
 
-/// A row that is shown nowhere but in the help.
+/// Creates the spec of a setting that appears in `--help`, but has no default and is not shown by `CONFIG GET`.
 pub(super) const fn about(
     name: &'static str,
     value: &'static str,
@@ -84,12 +86,12 @@ impl SettingSpec {
         Self { changes, ..self }
     }
 
-    /// The default as one would write it.
+    /// Returns the default value as a user would type it.
     pub(crate) fn default(&self) -> Option<String> {
         self.show.map(|show| show(&Settings::default()).short())
     }
 
-    /// Gives the setting a value, as text.
+    /// Parses `value` and stores it in `to`.
     pub(crate) fn set(&self, to: &mut Chosen, value: OsString) -> Result<(), Usage> {
         (self.set)(to, self.name, value)
     }

@@ -1,4 +1,5 @@
-//! The table of all settings.
+//! The table of all settings of `serve`, with the parser, formatter and help text of each. To add a setting,
+//! add one entry to `ROWS`.
 
 use std::ffi::{OsStr, OsString};
 use std::time::Duration;
@@ -16,7 +17,7 @@ fn switch(is_on: bool) -> Shown {
     Shown::Text(if is_on { "yes" } else { "no" })
 }
 
-/// The row of one of the gateway's options.
+/// Creates the spec of a setting that is stored in `gateway::Options`.
 macro_rules! option {
     ($name:literal, $value:literal, $help:literal) => {
         setting($name, $value, set_option, |of| Shown::Own(of.options.get($name).unwrap_or_default()), $help)
@@ -27,7 +28,7 @@ fn set_option(to: &mut Chosen, flag: &str, value: OsString) -> Result<(), Usage>
     to.settings.options.set(flag, &value.to_string_lossy()).map_err(|why| Usage::flag(flag, why))
 }
 
-/// All settings, in the order of the help.
+/// The specs of all settings, in the order in which `--help` lists them.
 pub(crate) const ROWS: &[SettingSpec] = &[
     about(
         "id",
@@ -139,7 +140,7 @@ pub(crate) const ROWS: &[SettingSpec] = &[
     about(
         "insecure",
         "",
-        // As a flag it has no value.
+        // The flag `--insecure` takes no value, so an empty value means yes.
         |to, flag, value| {
             set(&mut to.settings.insecure, if value.is_empty() { Ok(true) } else { yes_or_no(flag, &value) })
         },
@@ -541,12 +542,13 @@ fn yes_or_no(flag: &str, value: &OsStr) -> Result<bool, Usage> {
     }
 }
 
-/// `None` for 0.
+/// Parses a duration in whole seconds, at most `most`. Returns `None` for 0, which disables the setting.
 fn seconds(flag: &str, value: &OsStr, most: u64) -> Result<Option<Duration>, Usage> {
     flags::number(flag, value, 0..=most).map(|seconds| (seconds > 0).then(|| Duration::from_secs(seconds)))
 }
 
-/// The number at the end of a host's name without its domain, plus `offset`.
+/// Derives a node id from a host name: the number at the end of its first label, plus `offset`. For example,
+/// `q-0.q.svc` with offset 1 gives 1.
 pub(super) fn id_of_host(host: &str, offset: u64) -> Result<u64, Usage> {
     let digits = host.split('.').next().and_then(|name| name.rsplit(|c: char| !c.is_ascii_digit()).next());
     match digits.and_then(|digits| digits.parse::<u64>().ok()?.checked_add(offset)) {
@@ -556,7 +558,7 @@ pub(super) fn id_of_host(host: &str, offset: u64) -> Result<u64, Usage> {
     }
 }
 
-/// The setting of this name.
+/// Returns the spec of the setting called `name`.
 pub(crate) fn find(name: &str) -> Option<&'static SettingSpec> {
     ROWS.iter().find(|row| row.name == name)
 }

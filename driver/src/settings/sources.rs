@@ -1,4 +1,5 @@
-//! Where settings come from: a file, the environment, and flags. Later sources override earlier ones.
+//! Reads settings from their three sources: a TOML file, environment variables, and flags. Later sources in
+//! this list override earlier ones.
 
 use std::env;
 use std::ffi::OsString;
@@ -9,29 +10,31 @@ use toml::de::{DeTable, DeValue};
 use super::{Chosen, ROWS, SettingSpec, find};
 use crate::flags::Usage;
 
-/// The variable that names the file.
+/// The environment variable that holds the path of the configuration file.
 const FILE: &str = "QUORATE_CONFIG";
 
-/// The other variables that name no setting of a node: those of the commands that connect.
+/// The `QUORATE_` variables that configure the client subcommands, and so are not settings of a node.
 const OF_CLIENTS: [&str; 3] = ["QUORATE_USER", "QUORATE_PASSWORD", "QUORATE_CONNECT"];
 
-/// The settings that the cluster stores, and that no node has for itself.
+/// The settings that are stored in the cluster's replicated state, and therefore cannot be set for a single
+/// node.
 const OF_CLUSTER: [&str; 4] = ["maxmemory", "maxmemory-policy", "notify-keyspace-events", "requirepass"];
 
-/// A value for a setting, and its source for error messages.
+/// A setting, the value given for it, and a description of its source for error messages.
 pub(crate) type Given = (&'static SettingSpec, OsString, String);
 
-/// The command line's part. The file is read again for each reload.
+/// The settings from the command line. They are kept because each reload combines them again with the
+/// environment and a fresh read of the file.
 #[derive(Debug)]
 pub(crate) struct Sources {
-    /// The file that a flag names.
+    /// The path given with `--config`.
     pub(crate) config: Option<OsString>,
-    /// The other flags.
+    /// The settings given as flags, other than `--config`.
     pub(crate) given: Vec<Given>,
 }
 
 impl Sources {
-    /// Reads all sources.
+    /// Reads the file, the environment and the flags, and merges them in that order.
     pub(crate) fn gather(&self) -> Result<Chosen, Usage> {
         let mut chosen = Chosen::default();
         if let Some(path) = self.config.clone().or_else(|| env::var_os(FILE)).filter(|path| !path.is_empty())
@@ -45,9 +48,10 @@ impl Sources {
     }
 }
 
-/// Applies the settings of one source.
+/// Applies the settings from one source to `to`, overriding earlier values.
 fn take(to: &mut Chosen, source: Vec<Given>) -> Result<(), Usage> {
-    // These two exclude each other, so a source that has one of them replaces both.
+    // `cluster` and `join` are mutually exclusive, so a source that sets either one clears both from earlier
+    // sources.
     if source.iter().any(|(row, ..)| matches!(row.name, "cluster" | "join")) {
         (to.cluster, to.join) = (None, None);
         to.given.retain(|name, _| !matches!(*name, "cluster" | "join"));
@@ -67,8 +71,9 @@ pub(crate) fn variable(setting: &str) -> String {
     format!("QUORATE_{}", setting.to_ascii_uppercase().replace('-', "_"))
 }
 
-/// A warning for each variable that looks like a setting and is none. It is no error, because others may use
-/// the same prefix. The value may be a password, and is not shown.
+/// Returns a warning for each `QUORATE_` environment variable that is not a known setting. Such a variable is
+/// not an error, because other software may use the same prefix. The warning omits the value, which may be a
+/// password.
 pub(crate) fn ignored_variables() -> impl Iterator<Item = String> {
     env::vars_os().filter_map(|(name, value)| {
         let (name, value) = (name.to_str()?, value.to_string_lossy());
@@ -76,7 +81,8 @@ pub(crate) fn ignored_variables() -> impl Iterator<Item = String> {
             || OF_CLIENTS.contains(&name)
             || name.starts_with("QUORATE_CLIENT_")
             || ROWS.iter().any(|row| variable(row.name) == name);
-        // Kubernetes sets these for each Service whose name begins with "quorate".
+        // Kubernetes sets variables of this form for each Service whose name begins with "quorate". Do not warn
+        // about them.
         let is_of_service =
             name.contains("_SERVICE_") || name.contains("_PORT_") || value.starts_with("tcp://");
         if !name.starts_with("QUORATE_") || value.is_empty() || is_read || is_of_service {
@@ -94,7 +100,8 @@ pub(crate) fn ignored_variables() -> impl Iterator<Item = String> {
 fn of_environment(value: impl Fn(&str) -> Option<OsString>) -> Vec<Given> {
     let given = |row: &'static SettingSpec| {
         let name = variable(row.name);
-        // An empty switch would read as its flag, and turn `insecure` on.
+        // Ignore empty variables. An empty `QUORATE_INSECURE` would otherwise be parsed like the bare flag, and
+        // turn `insecure` on.
         Some((row, value(&name).filter(|value| !value.is_empty())?, name))
     };
     ROWS.iter().filter_map(given).collect()
@@ -116,13 +123,15 @@ fn of_file(path: &Path) -> Result<Vec<Given>, Usage> {
     lines(path)?.into_iter().map(given).collect()
 }
 
-/// A path that `file` names: from the working directory, or beside the file if it exists only there.
+/// Resolves a `path` that appears in the configuration file `file`. The path is relative to the working
+/// directory, unless it exists only relative to the directory of `file`.
 pub(crate) fn beside(file: &Path, path: String) -> OsString {
     let near = file.with_file_name(&path);
     if !Path::new(&path).exists() && near.exists() { near.into() } else { path.into() }
 }
 
-/// Reads a file in TOML, with lines such as `max-clients = 100`. Returns the name, the value and the place of each.
+/// Reads a TOML file with lines such as `max-clients = 100`. Returns the name, the value and the location (file
+/// and line) of each setting.
 pub(crate) fn lines(path: &Path) -> Result<Vec<(String, String, String)>, Usage> {
     let shown = path.display();
     let text = crate::os::text::read(path).map_err(Usage)?;
@@ -146,13 +155,15 @@ pub(crate) fn lines(path: &Path) -> Result<Vec<(String, String, String)>, Usage>
             }
             DeValue::String(text) => text.into_owned(),
             DeValue::Integer(number) => match i128::from_str_radix(number.as_str(), number.radix()) {
-                // The digits of a mode are read as octal.
+                // `unixsocketperm` parses its digits as octal, so convert a literal such as `0o660` or `0x1b0`
+                // back to the octal digits `660`.
                 Ok(mode) if number.radix() != 10 && name == "unixsocketperm" => format!("{mode:o}"),
                 Ok(value) => value.to_string(),
                 Err(_) => number.to_string(),
             },
             DeValue::Boolean(is_true) => is_true.to_string(),
-            // The caller has the better error for a name that is no setting.
+            // If the name is not a setting, do not complain about the value's type. The caller reports the
+            // unknown name, which is more helpful.
             _ if find(&name).is_none() => String::new(),
             _ => return Err(Usage(format!("{place}: {name} takes a text or a whole number"))),
         };
@@ -178,15 +189,16 @@ mod tests {
     }
 
     #[test]
-    fn a_file_sets_what_flags_set() {
+    fn config_file_sets_the_same_settings_as_flags() {
         let chosen = file("id = 2\nmax-clients = 100 # few\nlease-ms = \"20\"\ninsecure = true\n").unwrap();
         assert_eq!((chosen.id, chosen.settings.max_clients), (Some(2), 100));
         assert!(chosen.settings.insecure && chosen.settings.lease.is_some());
     }
 
-    /// Counterexample: 0o660 became 432, which lets everybody connect.
+    /// Regression test: `0o660` was converted to decimal 432 and then parsed as octal, which let every user
+    /// connect.
     #[test]
-    fn a_mode_is_the_same_in_each_notation() {
+    fn unixsocketperm_is_the_same_in_octal_hex_binary_and_string_form() {
         for mode in ["660", "0o660", "'0660'", "0x1b0", "0b110_110_000"] {
             assert_eq!(
                 file(&format!("unixsocketperm = {mode}")).unwrap().settings.unixsocketperm,
@@ -197,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_in_a_file_is_said_with_its_line() {
+    fn config_file_errors_name_the_problem_and_the_line() {
         for (text, expected) in [
             ("id = 2\nmax-client = 1\n", "/q.toml, line 2: there is no setting 'max-client'"),
             ("\n\nid = 0\n", "/q.toml, line 3: id: '0' is not a whole number"),
@@ -215,12 +227,12 @@ mod tests {
     }
 
     #[test]
-    fn a_later_source_counts_more() {
+    fn flags_override_variables_and_variables_override_the_file() {
         let mut chosen = file("max-clients = 100\nheartbeat-ms = 5\ncluster = \"1=a:1/a:2\"").unwrap();
         let variables = |name: &str| match name {
             "QUORATE_MAX_CLIENTS" => Some("200".into()),
             "QUORATE_JOIN" => Some("1=b:1/b:2".into()),
-            // What Kubernetes injects for a Service.
+            // Kubernetes injects this variable for a Service named `quorate`.
             "QUORATE_PORT" => Some("tcp://10.0.0.1:7101".into()),
             _ => None,
         };
@@ -234,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn every_setting_is_the_same_from_a_flag_a_variable_and_a_file() {
+    fn every_setting_parses_identically_from_flag_variable_and_file() {
         for row in ROWS {
             let takes = |value: &&str| {
                 row.set(&mut Chosen::default(), value.into()).is_ok()
@@ -268,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_keep_their_base_and_an_empty_variable_is_none() {
+    fn toml_number_formats_are_accepted_and_empty_variables_are_ignored() {
         assert_eq!(["id = 0x10", "id = 1_6"].map(|text| file(text).unwrap().id), [Some(16); 2]);
         assert!(of_environment(|_| Some("".into())).is_empty());
     }

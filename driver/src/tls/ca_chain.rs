@@ -1,20 +1,23 @@
-//! Finds out whether one CA has signed another. webpki builds chains only for certificates that are no CAs.
+//! Checks whether one CA has signed another, directly or through intermediates. webpki cannot do this, because
+//! it builds chains only for end-entity certificates.
 
 use rustls::pki_types::{CertificateDer, SubjectPublicKeyInfoDer};
 
 use super::credentials::PROVIDER;
 
-/// A CA is identified by its key, because unrelated CAs often have the same name.
+/// A CA's public key. CAs are identified by key, because unrelated CAs often have the same name.
 pub(super) type Key = SubjectPublicKeyInfoDer<'static>;
 
 pub(super) fn key(certificate: &CertificateDer<'_>) -> Option<Key> {
     webpki::anchor_from_trusted_cert(certificate).ok().map(|anchor| webpki::spki_for_anchor(&anchor))
 }
 
-/// Whether one of `lower` is one of `upper`, or is signed by one, directly or by way of `known` certificates.
+/// Returns whether any CA in `lower` is also in `upper`, or is signed by a CA in `upper`, directly or through
+/// certificates in `known`.
 pub(super) fn reaches(upper: &[Key], lower: &[Key], known: &[CertificateDer<'_>]) -> bool {
     let (mut signers, mut unreached) = (upper.to_vec(), known.iter().collect::<Vec<_>>());
-    // A system's bundle has many CAs, and they need not be tried against each other.
+    // Skip the certificates of the `upper` CAs themselves. A system bundle has many CAs, and checking each
+    // against all others would be wasted work.
     unreached.retain(|it| key(it).is_some_and(|key| !upper.contains(&key)));
     while let Some(signer) = signers.pop() {
         if lower.contains(&signer) {
@@ -26,7 +29,7 @@ pub(super) fn reaches(upper: &[Key], lower: &[Key], known: &[CertificateDer<'_>]
 }
 
 fn is_signed_by(certificate: &[u8], signer: &Key) -> bool {
-    // RFC 5280, 4.1: the signed part, the algorithm, the signature.
+    // A certificate consists of the signed data, the signature algorithm and the signature (RFC 5280, 4.1).
     let parts = yasna::parse_der(certificate, |reader| {
         reader.read_sequence(|parts| {
             Ok((parts.next().read_der()?, parts.next().read_der()?, parts.next().read_bitvec_bytes()?))

@@ -1,6 +1,8 @@
-//! Turns certificates and keys into configurations of rustls, and decides who is a member.
+//! Builds rustls configurations from certificates and keys, and decides which certificates identify a member of
+//! the cluster.
 //!
-//! Sessions are never resumed: every connection is judged by the CAs and the time of its own handshake.
+//! TLS session resumption is disabled, so that every connection is verified against the CAs and the time of its
+//! own handshake.
 
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -27,8 +29,8 @@ use super::session::{Config, flaw};
 use super::{AuthClients, Files, OwnCertificate, PeerTlsMode, Port, Side, Tls, TlsSettings};
 use crate::flags::Usage;
 
-/// aws-lc takes a quarter of ring's time for a handshake. It is named, because a program that embeds a
-/// server may have installed another default.
+/// The cryptography provider: aws-lc, whose handshakes take a quarter of the time of ring's. It is passed to
+/// rustls explicitly, because a program that embeds a server may have installed another default provider.
 pub(super) static PROVIDER: LazyLock<Arc<CryptoProvider>> =
     LazyLock::new(|| Arc::new(aws_lc_rs::default_provider()));
 
@@ -36,7 +38,8 @@ type Versions = &'static [&'static SupportedProtocolVersion];
 
 static PEER_VERSIONS: Versions = &[&version::TLS13];
 
-/// The ports for clients and for peers. `host` is that of this node's peer address, if it is known.
+/// Builds the TLS configurations of the client port and the peer port. `host` is the host in this node's peer
+/// address, if it is known.
 pub(super) fn ports(
     settings: &TlsSettings,
     [clients, peers]: &[Files; 2],
@@ -57,7 +60,8 @@ pub(super) fn ports(
             );
             return Err(Usage::flag(ours.flag, what));
         }
-        // This is safe if the peer CA signs only members, which no file shows.
+        // If a client CA has signed the peer CA, only warn. That setup is safe as long as the peer CA signs
+        // only members' certificates, which cannot be checked from the files.
         warning = ca_chain::reaches(&of_clients, &of_peers, &known).then(|| {
             format!(
                 "--{}: is signed by a CA of --tls-ca-cert-file, so a client whose certificate it issued could \
@@ -69,7 +73,7 @@ pub(super) fn ports(
     Ok([client_port(settings, clients)?, Port { warning, ..peer_port(settings, peers, host, of_clients)? }])
 }
 
-/// For connections to client ports.
+/// Builds the TLS configuration for outgoing connections to the client ports of nodes.
 pub(crate) fn dialler(files: &Files) -> Result<Arc<dyn Tls>, Usage> {
     let missing =
         || Usage::flag("tls-ca-cert-file", "is missing: TLS needs the CA of the servers' certificates");
@@ -84,7 +88,8 @@ fn client_port(settings: &TlsSettings, files: &Files) -> Result<Port, Usage> {
         (None, _) | (_, AuthClients::No) => WebPkiClientVerifier::no_client_auth(),
         (Some(ca), auth) => Arc::new(OrSelfSigned { ca: verifier(ca, auth)?, trusted: certificates(ca)? }),
     };
-    // Which CAs the clients trust is unknown, so only dates and usage can be judged.
+    // This node does not know which CAs its clients trust, so it can check only the validity period and the key
+    // usage of its own certificate.
     let error = as_server(&own, &RootCertStore::empty(), UnixTime::now()).err().filter(|error| {
         use CertificateError::{ExpiredContext, InvalidPurposeContext, NotValidYetContext};
         let Error::InvalidCertificate(error) = error else { return false };
@@ -172,7 +177,7 @@ fn verifier(ca: &File, auth: AuthClients) -> Result<Arc<dyn ClientCertVerifier>,
     builder.build().map_err(|error| ca.error(format_args!("cannot be used: {error}")))
 }
 
-/// At least one.
+/// Parses the certificates in a PEM file. Fails if the file contains none.
 fn certificates(file: &File) -> Result<Vec<CertificateDer<'static>>, Usage> {
     match CertificateDer::pem_slice_iter(&file.bytes).collect::<Result<Vec<_>, _>>() {
         Ok(all) if all.is_empty() => {
@@ -196,7 +201,7 @@ fn identity((certificate, key): &(File, File)) -> Result<CertifiedKey, Usage> {
     if String::from_utf8_lossy(&key.bytes).contains("ENCRYPTED") {
         return Err(key.error("is encrypted: 'openssl pkey -in FILE' prints it without its password"));
     }
-    // The parser's error is left out: it may quote the key.
+    // Omit the parser's error message, because it may quote the private key.
     let der =
         PrivateKeyDer::from_pem_slice(&key.bytes).map_err(|_| key.error("has no private key in PEM form"))?;
     CertifiedKey::from_der(chain, der, &PROVIDER).map_err(|error| match error {
@@ -208,7 +213,7 @@ fn identity((certificate, key): &(File, File)) -> Result<CertifiedKey, Usage> {
     })
 }
 
-/// Judges a certificate as a client would, except for its name.
+/// Verifies this node's certificate as a TLS client would, except for the host name.
 fn as_server(own: &CertifiedKey, roots: &RootCertStore, now: UnixTime) -> Result<(), Error> {
     let parsed = ParsedCertificate::try_from(own.end_entity_cert()?)?;
     let algorithms = PROVIDER.signature_verification_algorithms.all;
@@ -216,7 +221,8 @@ fn as_server(own: &CertifiedKey, roots: &RootCertStore, now: UnixTime) -> Result
 }
 
 fn rejections(file: &File, own: &CertifiedKey, error: Option<Error>) -> OwnCertificate {
-    // At the end of time every certificate has expired, and the error says when.
+    // To learn the expiry time, verify the certificate at a time in the far future. The resulting "expired"
+    // error contains `not_after`.
     let not_after = match as_server(own, &RootCertStore::empty(), UnixTime::since_unix_epoch(Duration::MAX)) {
         Err(Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => {
             Some(not_after.as_secs().saturating_mul(1000))
@@ -226,19 +232,22 @@ fn rejections(file: &File, own: &CertifiedKey, error: Option<Error>) -> OwnCerti
     OwnCertificate { flag: file.flag, not_after, flaw: error.map(|error| file.error(flaw(&error)).0) }
 }
 
-/// Accepts the certificates of the peer CA that have one of `names`, or all if there are no names.
+/// The verifier for incoming peer connections. Accepts a certificate from the peer CA if it is valid for one of
+/// `names`, or if `names` is empty.
 #[derive(Debug)]
 struct Members {
     ca: Arc<dyn ClientCertVerifier>,
     names: Vec<Name>,
-    /// No member's chain leads through these. The peer CA may have signed one by way of a CA that no file has.
+    /// The keys of the client CAs, which are not allowed as intermediates in a member's chain. The peer CA may
+    /// have signed a client CA through an intermediate that appears in none of the files, and clients could
+    /// then pose as members.
     client_cas: Vec<Key>,
 }
 
 #[derive(Debug)]
 enum Name {
     Exact(ServerName<'static>),
-    /// Any one label before this domain.
+    /// A wildcard `*.domain`, which matches any name with exactly one label before this domain.
     Below(String),
 }
 
@@ -297,7 +306,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wildcard_stands_for_one_label_on_either_side() {
+    fn wildcard_in_peer_names_or_certificate_matches_exactly_one_label() {
         for (wanted, presented, fits) in [
             ("*.q.svc", "Q-0.Q.svc", true),
             ("*.q.svc", "*.q.svc", true),

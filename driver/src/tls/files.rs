@@ -1,4 +1,4 @@
-//! Reads the files of certificates and keys.
+//! Reads the PEM files that contain certificates and private keys.
 
 use std::fmt::Display;
 use std::io::Read;
@@ -7,10 +7,11 @@ use std::path::PathBuf;
 use super::{Side, TlsFiles};
 use crate::flags::Usage;
 
-/// Many times a bundle of all public CAs. Bytes.
+/// The size limit of a PEM file, in bytes. This is many times the size of a bundle of all public CAs.
 const LONGEST: u64 = 4 << 20;
 
-/// A file's bytes, and where they are from. It has no `Debug`, because it may be a key.
+/// The contents of a PEM file, with its path and the flag that named it. Does not implement `Debug`, because
+/// the contents may be a private key.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct File {
     pub(super) flag: &'static str,
@@ -26,23 +27,25 @@ impl File {
         if read.map_err(|error| file.error(format_args!("cannot be read: {error}")))? as u64 == LONGEST {
             return Err(file.error("is too long for a PEM file"));
         }
-        // Some editors write a byte order mark, and `cat` moves it to the middle of a bundle.
+        // Remove all byte order marks. Some editors write one, and concatenating files with `cat` moves it into
+        // the middle of a bundle.
         let text = String::from_utf8_lossy(&file.bytes).replace('\u{feff}', "");
-        // The parser skips a section that begins in the last line of the one before.
+        // Add the line break that is missing when files without a final newline are concatenated. The PEM
+        // parser would skip a section that begins on the last line of the previous section.
         file.bytes = text.replace("----------BEGIN ", "-----\n-----BEGIN ").into_bytes();
         Ok(Some(file))
     }
 
-    /// What is wrong with it.
+    /// Creates an error that names this file's flag and path, followed by `what`.
     pub(super) fn error(&self, what: impl Display) -> Usage {
         Usage::flag(self.flag, format_args!("{} {what}", self.path.display()))
     }
 }
 
-/// The contents of [`TlsFiles`].
+/// The contents of the files named in [`TlsFiles`].
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Files {
-    /// A certificate and its key.
+    /// The certificate chain and its private key.
     pub(super) identity: Option<(File, File)>,
     pub(super) ca: Option<File>,
 }

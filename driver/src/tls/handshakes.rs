@@ -1,9 +1,9 @@
-//! New connections of a port with TLS pass through a thread of their own, which tells TLS from plain text
-//! and performs the handshakes.
+//! Performs TLS handshakes outside the event loop. Every new connection on a port with TLS first goes to a
+//! separate thread, which detects whether it uses TLS or plaintext, and completes the handshake.
 //!
 //! A handshake costs as much as hundreds of commands, and after a failover thousands of clients connect at
-//! once. The event loop does none of this work, and never sees a connection that is refused. Clients and
-//! peers have a thread each, so that no peer waits behind clients.
+//! once. The event loop does none of this work, and never has to serve a refused connection. Clients and peers
+//! have one thread each, so that a peer never waits behind clients.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read, Write};
@@ -25,16 +25,18 @@ use crate::os::clock::Clock;
 use crate::os::stderr::Stderr;
 use crate::os::wakeup::Wakeup;
 
-/// The connections that may be pending beyond the limit, until the thread has dropped as many older ones.
+/// The number of pending connections that may exceed the limit while the handshake thread has yet to drop the
+/// same number of older connections.
 const OVERFLOW: usize = 32;
 
-/// This many bytes of a refused connection are read, so that closing it does not discard the refusal.
+/// The maximum bytes that are read and discarded from a refused connection. Closing a socket with unread input
+/// would reset it, and the other side could lose the error message.
 const DISCARDED: usize = 1 << 20;
 
 const WAKER: Token = Token(0);
 
 impl Side {
-    /// How long a connection may stay pending.
+    /// Returns the time within which a new connection must complete its handshake, in microseconds.
     const fn timeout(self) -> Micros {
         match self {
             Self::Clients => 10_000_000,
@@ -42,7 +44,8 @@ impl Side {
         }
     }
 
-    /// The answer to plain text where it is refused, in the protocol of the port.
+    /// Returns the error message for a plaintext connection to a port that requires TLS, encoded in that port's
+    /// protocol.
     fn tls_only(self) -> Vec<u8> {
         match self {
             Self::Clients => b"-ERR this port speaks TLS only\r\n".to_vec(),
@@ -55,37 +58,39 @@ impl Side {
     }
 }
 
-/// A connection that the thread has finished with.
+/// A connection that the handshake thread returns to the event loop.
 #[derive(Debug)]
 pub(crate) struct Finished {
-    /// `None` if it was refused or has ended.
+    /// The established stream, or `None` if the connection was refused or has closed.
     pub(crate) stream: Option<Stream>,
     pub(crate) address: SocketAddr,
-    /// The peer, if this node opened the connection.
+    /// The id of the peer, if this is an outgoing connection.
     pub(crate) dialled: Option<NodeId>,
-    /// Whether it sent something and was not admitted.
+    /// Whether this counts as a failed handshake: the connection was rejected after TLS or a refusal had begun,
+    /// as opposed to closing in silence.
     has_failed: bool,
 }
 
-/// The event loop's side. The thread starts with the first connection, and ends with this value.
+/// The event loop's handle to a handshake thread. The thread starts with the first connection, and ends when
+/// this value is dropped.
 #[derive(Debug)]
 pub(crate) struct Handshakes {
-    /// What the port speaks.
+    /// The current TLS configuration of the port.
     pub(crate) port: Port,
     side: Side,
     wakeup: Arc<Wakeup>,
     refusals: Refusals,
     clock: Clock,
     thread: Option<Channels>,
-    /// The connections that the thread has not returned yet.
+    /// The number of connections that the handshake thread has not returned yet.
     in_progress: usize,
-    /// Handshakes that failed.
+    /// The number of handshakes that have failed since startup.
     pub(crate) failures: u64,
 }
 
 #[derive(Debug)]
 struct Channels {
-    /// Each new connection, with the current limit of pending ones.
+    /// Sends each new connection to the handshake thread, with the current limit on pending connections.
     arrivals: Sender<(Pending, usize)>,
     finished: Receiver<Finished>,
     waker: Arc<Waker>,
@@ -105,7 +110,8 @@ impl Handshakes {
         }
     }
 
-    /// Takes an accepted connection. If more than `room` are pending, the oldest are dropped.
+    /// Passes an accepted connection to the handshake thread. If more than `room` connections are pending, the
+    /// thread drops the oldest.
     pub(crate) fn accept(&mut self, socket: TcpStream, address: SocketAddr, room: usize) -> io::Result<()> {
         if self.in_progress >= room + OVERFLOW {
             return Ok(());
@@ -114,24 +120,26 @@ impl Handshakes {
         self.submit(Pending { stream: Stream::plain(socket), address, dialled: None, stage }, room)
     }
 
-    /// Takes a connection that was opened to `peer` at `host`.
+    /// Passes an outgoing connection to the handshake thread. The certificate of `peer` must be valid for
+    /// `host`.
     pub(crate) fn dial(&mut self, mut stream: Stream, peer: NodeId, host: &str) -> io::Result<()> {
         stream.secure(self.port.dial.as_ref().ok_or(ErrorKind::Unsupported)?.open(host)?);
         let address = stream.socket.peer_addr()?;
         self.submit(Pending { stream, address, dialled: Some(peer), stage: Stage::Handshake }, usize::MAX)
     }
 
-    /// The next finished connection. Each one wakes the event loop.
+    /// Returns the next connection that the handshake thread has finished, if any. The thread wakes the event
+    /// loop for each.
     pub(crate) fn try_next(&mut self) -> Option<Finished> {
         let mut done = self.thread.as_ref()?.finished.try_recv().ok()?;
         self.in_progress -= 1;
         self.failures += u64::from(done.has_failed);
-        // A reload may have begun to require TLS meanwhile.
+        // Drop a plaintext connection if a reload has made TLS mandatory while the connection was pending.
         done.stream.take_if(|stream| self.port.requires_tls && !stream.is_tls());
         Some(done)
     }
 
-    /// Logs why an established connection failed, unless the same line was logged recently.
+    /// Logs a warning about a failed or closed connection, unless the same line was logged recently.
     pub(crate) fn log(&mut self, line: &str) {
         self.refusals.log(self.clock.mono(), line);
     }
@@ -180,7 +188,7 @@ impl Drop for Handshakes {
     }
 }
 
-/// A connection before the end of its handshake.
+/// A connection whose handshake has not finished.
 #[derive(Debug)]
 struct Pending {
     stream: Stream,
@@ -191,22 +199,23 @@ struct Pending {
 
 #[derive(Debug)]
 enum Stage {
-    /// Its first bytes have not come.
+    /// Waiting for the first bytes, which show whether the other side uses TLS.
     Silent(Port),
     Handshake,
-    /// The refusal is sent. This many more bytes are read and discarded.
+    /// The refusal has been sent. Holds the number of further input bytes to read and discard before closing.
     Refused(usize),
 }
 
 impl Pending {
-    /// Continues until the socket would block. `Ok` if the connection is admitted.
+    /// Advances the connection until its socket would block. Returns `Ok` once the connection is admitted.
     fn advance(&mut self, side: Side) -> io::Result<()> {
         let socket = &mut self.stream.socket;
         match &mut self.stage {
             Stage::Silent(port) => {
                 let mut first = [0; 3];
                 let n = socket.peek(&mut first)?;
-                // No command begins like a ClientHello, and as the length of a frame this exceeds any greeting.
+                // Detect a TLS ClientHello by its first three bytes. No Redis command begins with them, and
+                // read as a frame length they would exceed any first message of a peer.
                 match (&first[..n], &port.accept) {
                     ([], _) => Err(ErrorKind::UnexpectedEof.into()),
                     ([0x16] | [0x16, 3], _) => Err(ErrorKind::WouldBlock.into()),
@@ -243,14 +252,15 @@ impl Pending {
     }
 }
 
-/// The thread.
+/// The state of the handshake thread.
 struct Worker {
     poll: Poll,
-    /// Dropping the waker would cancel the last wake-up.
+    /// Keeps the waker alive. If it were dropped with `Handshakes`, the final wake-up that stops this thread
+    /// would be cancelled.
     _waker: Arc<Waker>,
     side: Side,
     clock: Clock,
-    /// With their deadlines, in the order of their arrival.
+    /// The pending connections with their timeouts. Tokens increase, so the map is in arrival order.
     connections: BTreeMap<Token, (Pending, Micros)>,
     last: Token,
     results: Sender<Finished>,
@@ -263,7 +273,7 @@ impl Worker {
         let mut events = Events::with_capacity(64);
         loop {
             let timeout = self.expire();
-            // It fails only if a signal interrupts it.
+            // Polling fails only if a signal interrupts it, so the error can be ignored.
             let _ = self.poll.poll(&mut events, timeout);
             events.iter().for_each(|event| self.advance(event.token()));
             loop {
@@ -277,7 +287,8 @@ impl Worker {
     }
 
     fn admit(&mut self, mut pending: Pending, room: usize) {
-        // The oldest is dropped, so that silent connections cannot block new ones.
+        // At the limit, time out the oldest incoming connection, so that idle connections cannot lock out new
+        // ones.
         if self.connections.len() >= room
             && let Some((&oldest, _)) = self.connections.iter().find(|(_, (old, _))| old.dialled.is_none())
         {
@@ -301,7 +312,8 @@ impl Worker {
             pending.stage = Stage::Refused(DISCARDED);
             self.advance(token);
         } else if error.kind() != ErrorKind::WouldBlock {
-            // A probe that only connects is not worth a line.
+            // Log only an aborted handshake. A health check that connects and closes without sending anything
+            // is not worth a warning.
             if matches!(pending.stage, Stage::Handshake) {
                 let why =
                     "it ended the handshake without a reason; does it use TLS, and trust our certificate?";
@@ -311,7 +323,8 @@ impl Worker {
         }
     }
 
-    /// Ends the connections whose deadlines have passed, and returns the time until the next deadline.
+    /// Times out the connections that have been pending for too long, and returns the time until the next
+    /// timeout.
     fn expire(&mut self) -> Option<Duration> {
         loop {
             let (&token, (_, deadline)) = self.connections.first_key_value()?;
@@ -325,7 +338,8 @@ impl Worker {
     fn time_out(&mut self, token: Token) {
         let Some((pending, _)) = self.connections.get(&token) else { return };
         let is_admitted = match &pending.stage {
-            // Clients of plain text often connect long before their first command.
+            // Admit a silent connection as plaintext if that is allowed, because plaintext clients often
+            // connect long before their first command.
             Stage::Silent(port) => !port.requires_tls,
             Stage::Handshake => {
                 let why = "it did not complete the handshake in time; does it use TLS?";
@@ -344,7 +358,7 @@ impl Worker {
         };
         let is_admitted = self.poll.registry().deregister(&mut stream.socket).is_ok() && is_admitted;
         let has_failed = !is_admitted && !matches!(stage, Stage::Silent(_));
-        // This fails only if the event loop has ended.
+        // Sending fails only if the event loop has ended.
         let _ = self.results.send(Finished {
             stream: is_admitted.then_some(stream),
             address,

@@ -6,10 +6,10 @@ use quorate::time::Micros;
 
 use crate::os::stderr::Stderr;
 
-/// A line is logged once in this time.
+/// The length of a rate-limiting period, in microseconds. Each distinct line is logged at most once per period.
 const PERIOD: Micros = 60_000_000;
 
-/// The most lines in a period.
+/// The maximum number of lines logged in one period.
 const MOST: usize = 32;
 
 #[derive(Debug)]
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_is_logged_once_a_minute_and_only_so_many() {
+    fn refusal_log_is_deduplicated_and_capped_per_minute() {
         let (to, lines) = std::sync::mpsc::channel();
         let (stderr, _) = Stderr::to(Box::new(move |note| to.send(note.0.clone()).unwrap())).unwrap();
         let mut refusals = Refusals::new(stderr);

@@ -1,5 +1,6 @@
-//! Keeps the [`Policy`] of a running node up to date with its settings and their files. If new ones are
-//! wrong, the old ones stay. The event loop reads no file: it receives each finished policy.
+//! Keeps the [`Policy`] of a running node up to date with its TLS settings and certificate files. If the new
+//! settings or files are invalid, the old policy stays in effect. The event loop does not read the files
+//! itself, but receives each new policy ready to use.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -11,15 +12,16 @@ use crate::flags::{Choice, Usage};
 use crate::os::clock::unix_ms;
 use crate::os::stderr::{Stderr, timestamp};
 
-/// How often the files are read. Kubernetes and cert-manager replace them, and send no signal.
+/// How often the certificate files are checked for changes. Polling is needed because Kubernetes and
+/// cert-manager replace the files without sending a signal.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 const DAY_MS: u64 = 86_400_000;
 
-/// From this long before a certificate expires, a warning is logged each day.
+/// How long before a certificate expires the daily warnings begin, in milliseconds.
 const NOTICE_MS: u64 = 14 * DAY_MS;
 
-/// A policy, and the settings and files from which it was built.
+/// A TLS policy, together with the settings and the file contents from which it was built.
 pub(crate) struct Loaded {
     site: Site,
     settings: TlsSettings,
@@ -49,7 +51,7 @@ impl Loaded {
         self.policy.clients.certificate.iter().chain(&self.policy.peers.certificate)
     }
 
-    /// The modes and the dates, for the log.
+    /// Describes the TLS modes and the certificates' expiry times, for the log.
     fn summary(&self) -> String {
         let tls = &self.settings;
         let modes =
@@ -60,7 +62,7 @@ impl Loaded {
         modes + &self.certificates().filter_map(date).collect::<String>()
     }
 
-    /// The warning about ports that other machines can use without authentication.
+    /// Returns a warning if `--insecure` lets other machines use a port without authentication.
     fn exposure(&self) -> Option<String> {
         let Self { site, settings, policy, .. } = self;
         let auth = settings.auth_clients();
@@ -77,17 +79,19 @@ impl Loaded {
     }
 }
 
-/// The TLS of a running node, for any thread but the event loop's.
+/// The reloadable TLS configuration of a running node. Its methods may block on file I/O, so the event loop's
+/// thread must not call them.
 pub(crate) struct TlsReloader(Mutex<State>);
 
 struct State {
     loaded: Loaded,
     publish: Box<dyn Fn(Policy) + Send>,
     stderr: Stderr,
-    /// Why the last checks of the files failed, and how many failed in a row.
+    /// The error from the latest check of the files, and the number of consecutive checks that have failed with
+    /// that error.
     failure: Option<(Usage, u32)>,
     failures: u64,
-    /// When to check the expiry dates again, in milliseconds of Unix time.
+    /// The Unix time in milliseconds at which to check the certificates' expiry times again.
     next_warning: u64,
 }
 
@@ -98,7 +102,8 @@ impl fmt::Debug for TlsReloader {
 }
 
 impl TlsReloader {
-    /// Watches the files for as long as the result lives, and gives each new policy to `publish`.
+    /// Starts a thread that watches the certificate files, and passes each new policy to `publish`. The thread
+    /// ends when the returned value is dropped.
     pub(crate) fn start(
         loaded: Loaded,
         stderr: Stderr,
@@ -122,13 +127,14 @@ impl TlsReloader {
         Ok(tls_reloader)
     }
 
-    /// Changes the settings, and reads their files.
+    /// Applies `change` to the TLS settings, and reloads their files. After an error, the old policy stays in
+    /// effect.
     pub(crate) fn change(&self, change: impl FnOnce(&mut TlsSettings)) -> Result<(), Usage> {
         let mut state = self.state();
         state.change(change).inspect_err(|_| state.failures += 1)
     }
 
-    /// How this node connects to the client ports of others.
+    /// Returns the TLS configuration with which this node connects to the client ports of other nodes.
     pub(crate) fn dialler(&self) -> Option<Arc<dyn Tls>> {
         self.state().loaded.policy.clients.dial.clone()
     }
@@ -137,24 +143,24 @@ impl TlsReloader {
         self.state().loaded.policy.clients.for_probes.clone()
     }
 
-    /// When the certificates for clients and for peers expire, in milliseconds of Unix time.
+    /// Returns the expiry times of the certificates as `[clients, peers]`, in milliseconds of Unix time.
     pub(crate) fn expiry(&self) -> [Option<u64>; 2] {
         let policy = &self.state().loaded.policy;
         [&policy.clients, &policy.peers].map(|port| port.certificate.as_ref()?.not_after)
     }
 
-    /// Whether the last check has refused the files.
+    /// Returns whether the latest check found the certificate files unusable.
     pub(crate) fn is_failing(&self) -> bool {
         self.state().failure.is_some()
     }
 
-    /// How many reloads have failed.
+    /// Returns the number of reloads that have failed.
     pub(crate) fn failures(&self) -> u64 {
         self.state().failures
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // A change is made on a copy, so a panic leaves the state whole.
+        // Ignore mutex poisoning: changes are made on a copy, so a panic leaves the state consistent.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -164,8 +170,8 @@ impl State {
         let mut settings = self.loaded.settings.clone();
         change(&mut settings);
         let new = Loaded::new(self.loaded.site.clone(), settings, self.loaded.insecure)?;
-        // A certificate that others will refuse does not replace one that works. One that has failed
-        // already does not stand in the way of other changes.
+        // Do not replace a working certificate with one that others would reject. If the old certificate is
+        // already invalid, accept the new one anyway, so that it does not block other changes.
         let has_failed =
             |old: &OwnCertificate| old.flaw.is_some() || old.not_after.is_some_and(|at| at < unix_ms());
         let worked = |own: &&OwnCertificate| {
@@ -187,8 +193,8 @@ impl State {
         if !is_same && let Err(error) = self.change(|_| ()) {
             let count =
                 before.filter(|(old, _)| *old == error).map_or(1, |(_, count)| count.saturating_add(1));
-            // The first failure is not logged, because a certificate and its key are replaced one after the
-            // other.
+            // Log only the second identical failure. A certificate and its key are replaced one after the
+            // other, so a single check may see a mismatched pair.
             if count == 2 {
                 self.failures += 1;
                 self.stderr.error(format_args!("not reloaded, the old certificates stay: {}", error.0));

@@ -1,7 +1,9 @@
-//! Accepts a certificate that stands in the CA file itself, as OpenSSL does.
+//! Accepts a self-signed certificate that is itself listed in the CA file, as OpenSSL does.
 //!
-//! `openssl req -x509` marks its result as a CA, which webpki refuses at the end of a chain. Whoever has that key could
-//! sign any other certificate, so nothing is lost. webpki checks the dates before that mark.
+//! `openssl req -x509` marks the certificate that it creates as a CA, and webpki rejects a CA as an end-entity
+//! certificate. Accepting it does not weaken security, because the holder of that key could sign any other
+//! certificate anyway. webpki checks the validity period before the CA flag, so expired certificates are still
+//! rejected.
 
 use std::sync::Arc;
 
@@ -25,7 +27,7 @@ impl<V: ?Sized> OrSelfSigned<V> {
     }
 }
 
-/// The methods of a verifier that leaves the signatures of the handshake to its field `ca`.
+/// Implements the handshake signature methods of a certificate verifier by delegating to its field `ca`.
 macro_rules! signatures_by_ca {
     () => {
         fn verify_tls12_signature(
@@ -65,7 +67,8 @@ impl<V: ServerCertVerifier> ServerCertVerifier for OrSelfSigned<V> {
         match self.ca.verify_server_cert(certificate, intermediates, name, ocsp, now) {
             Err(error) if self.excuses(certificate, &error) => {
                 match verify_server_name(&certificate.try_into()?, name) {
-                    // Without a subjectAltName, the certificate itself names the server.
+                    // A trusted self-signed certificate without a subjectAltName is accepted for any name,
+                    // because the exact certificate already identifies the server.
                     Err(Error::InvalidCertificate(CertificateError::NotValidForNameContext {
                         presented,
                         ..

@@ -1,4 +1,5 @@
-//! A connection of rustls as a [`Wire`], and its errors in words that say who erred.
+//! Adapts a rustls connection to the [`Wire`] trait, and translates rustls errors into messages that say which
+//! side is at fault.
 
 use std::io::{self, IoSlice, Read, Write};
 use std::panic::{RefUnwindSafe, UnwindSafe};
@@ -39,7 +40,8 @@ struct Session {
     has_ended: bool,
 }
 
-// The blocking clients contain these, and were released with both traits.
+// The public blocking clients contain these types, and were released as `UnwindSafe` and `RefUnwindSafe`, so
+// they must keep both traits.
 impl RefUnwindSafe for Config {}
 impl RefUnwindSafe for Session {}
 impl UnwindSafe for Session {}
@@ -98,7 +100,8 @@ impl Wire for Session {
     }
 }
 
-/// Why a connection failed. "It" is the other side.
+/// Converts a rustls error into a message for the operator. In the messages, "it" refers to the other side of
+/// the connection.
 fn explain(error: &Error) -> io::Error {
     use AlertDescription as Alert;
     let ours = |why: &str| format!("it refuses our certificate: {why}");
@@ -122,7 +125,8 @@ fn explain(error: &Error) -> io::Error {
     })
 }
 
-/// What is wrong with a certificate, as the rest of a sentence about it.
+/// Describes what is wrong with a certificate, as a phrase that completes "the certificate …", such as "has
+/// expired".
 pub(super) fn flaw(error: &Error) -> String {
     let date = |time: &UnixTime| timestamp(time.as_secs().saturating_mul(1000));
     let Error::InvalidCertificate(error) = error else { return format!("cannot be used: {error}") };

@@ -1,4 +1,4 @@
-//! The settings of TLS, and which of them fit together.
+//! The public TLS settings, and the checks that they are consistent with each other.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -6,68 +6,73 @@ use std::path::PathBuf;
 use super::Side;
 use crate::flags::{Choice, Usage};
 
-/// The TLS of a server. By default there is none. All of it can change while the server runs.
+/// The TLS settings of a server. TLS is off by default. All settings can be changed while the server is
+/// running.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TlsSettings {
-    /// For the client port: certificate and key, and the CA if clients show certificates.
+    /// The files for the client port: the server's certificate and key, and the CA if clients present
+    /// certificates.
     pub clients: TlsFiles,
-    /// Whether clients need a certificate. By default they do if there is a CA for them.
+    /// Whether clients must present a certificate. By default they must if `clients.ca` is set.
     pub auth_clients: Option<AuthClients>,
-    /// What the client port accepts. By default only TLS, if there is a certificate.
+    /// Whether the client port also accepts plaintext. By default it accepts only TLS if a certificate is
+    /// configured.
     pub mode: Option<TlsMode>,
-    /// For connections between nodes: all three files, or none. The certificate needs the usages
-    /// `serverAuth` and `clientAuth`, and must be valid for the host of this node's peer address.
+    /// The files for connections between nodes. Set all three or none. The certificate needs the extended key
+    /// usages `serverAuth` and `clientAuth`, and must be valid for the host in this node's peer address.
     pub peers: TlsFiles,
-    /// What nodes speak to each other. By default only TLS, if there is a certificate.
+    /// Whether connections between nodes may also use plaintext. By default they use only TLS if a certificate
+    /// is configured.
     pub peer_mode: Option<PeerTlsMode>,
-    /// A node that connects needs a certificate for one of these names, in which `*.` stands for one
-    /// label. If there are none, every certificate of the peer CA is a member's.
+    /// The names that identify members: a connecting node's certificate must be valid for one of them. `*.`
+    /// matches exactly one label. If the list is empty, any certificate from the peer CA is accepted.
     pub peer_names: Vec<String>,
 }
 
-/// The PEM files of one side of a connection.
+/// The paths of the PEM files for one end of a TLS connection.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// Its own certificate, followed by intermediate ones.
+    /// This end's own certificate, followed by any intermediate certificates.
     pub certificate: Option<PathBuf>,
-    /// The private key of that certificate, not encrypted.
+    /// The unencrypted private key for `certificate`.
     pub key: Option<PathBuf>,
-    /// The CAs whose certificates the other side may show.
+    /// The CA certificates against which the other end's certificate is verified.
     pub ca: Option<PathBuf>,
 }
 
-/// Whether clients need a certificate.
+/// Whether clients must present a TLS certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum AuthClients {
-    /// A handshake without one fails.
+    /// Clients must present a valid certificate, or the handshake fails.
     Yes,
-    /// One that is shown must be valid.
+    /// Clients may connect without a certificate, but a certificate that they present must be valid.
     Optional,
-    /// None is asked for.
+    /// Clients are not asked for a certificate.
     No,
 }
 
-/// What the client port accepts.
+/// Whether the client port accepts plaintext connections as well as TLS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum TlsMode {
-    /// TLS and plain text.
+    /// Accept both TLS and plaintext connections.
     Accept,
-    /// TLS only.
+    /// Accept only TLS connections.
     Require,
 }
 
-/// What nodes speak to each other. A running cluster takes each step on all nodes before the next.
+/// Whether connections between nodes use TLS or plaintext. To enable TLS on a running cluster, go through the
+/// modes in order, and apply each mode on all nodes before the next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum PeerTlsMode {
-    /// Accept both, and dial in plain text.
+    /// Accept both TLS and plaintext connections, and open outgoing connections in plaintext.
     Accept,
-    /// Accept both, and dial with TLS.
+    /// Accept both TLS and plaintext connections, and open outgoing connections with TLS.
     Dial,
-    /// TLS only.
+    /// Use only TLS, for both incoming and outgoing connections.
     Require,
 }
 
@@ -85,7 +90,8 @@ impl Choice for PeerTlsMode {
 }
 
 impl TlsSettings {
-    /// Checks that other machines reach `address`, which `flag` names, only with TLS or by consent.
+    /// Fails if `address` is reachable from other machines and accepts plaintext, unless `insecure` is set.
+    /// `flag` is the setting to name in the error.
     pub(crate) fn check_exposure(
         &self,
         insecure: bool,
@@ -109,12 +115,12 @@ impl TlsSettings {
         Err(Usage::flag(flag, what))
     }
 
-    /// The mode of the client port that is in force; `None` without TLS.
+    /// Returns the effective mode of the client port, or `None` if the port has no certificate.
     pub(crate) fn mode(&self) -> Option<TlsMode> {
         self.clients.certificate.as_ref().map(|_| self.mode.unwrap_or(TlsMode::Require))
     }
 
-    /// The same for peers.
+    /// Returns the effective mode of the peer port, or `None` if the port has no certificate.
     pub(crate) fn peer_mode(&self) -> Option<PeerTlsMode> {
         self.peers.certificate.as_ref().map(|_| self.peer_mode.unwrap_or(PeerTlsMode::Require))
     }
@@ -127,7 +133,7 @@ impl TlsSettings {
         })
     }
 
-    /// Whether plain text is refused on that side.
+    /// Returns whether the port for `side` refuses plaintext connections.
     pub(crate) fn requires(&self, side: Side) -> bool {
         match side {
             Side::Clients => self.mode() == Some(TlsMode::Require),
@@ -135,7 +141,8 @@ impl TlsSettings {
         }
     }
 
-    /// Checks that no setting lacks another one. It would be without effect, and nobody would notice.
+    /// Checks that every TLS setting has the other settings that it depends on. Otherwise the setting would
+    /// silently have no effect.
     pub(crate) fn check(&self) -> Result<(), Usage> {
         let certificate = ("tls-cert-file", self.clients.certificate.is_some());
         let ca = ("tls-ca-cert-file", self.clients.ca.is_some());

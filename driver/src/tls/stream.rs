@@ -1,4 +1,4 @@
-//! A socket with or without TLS, blocking or not.
+//! A socket with optional TLS, usable in both blocking and non-blocking mode.
 
 use std::cell::RefCell;
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
@@ -6,21 +6,22 @@ use std::mem;
 
 use super::Wire;
 
-/// The least and the most bytes of one read of encrypted input.
+/// The minimum size of one read of encrypted input, in bytes. `MOST` is the maximum.
 const LEAST: usize = 4 << 10;
 const MOST: usize = 64 << 10;
 
 thread_local! {
-    /// For encrypted input. rustls would read 4 KiB at a time, and a buffer for each connection would be
-    /// most of its memory.
+    /// A buffer for encrypted input, shared by all connections of a thread. rustls on its own would read only 4
+    /// KiB at a time, and a large buffer per connection would dominate the connection's memory usage.
     static RECEIVED: RefCell<Vec<u8>> = RefCell::new(vec![0; MOST]);
 }
 
-/// Reads and writes like its socket, with two differences under TLS:
+/// A socket with optional TLS. Reads and writes behave as on the plain socket, with two differences under TLS:
 ///
-/// * After a short read there may be more to read: ask [`has_more`](Self::has_more).
-/// * Bytes count as written only once the socket has their records, so no output hides here. Bytes that
-///   were not written may be encrypted already: the next write must begin with them.
+/// * A short read does not mean that the input is exhausted. Check [`has_more`](Self::has_more).
+/// * Bytes are reported as written only once their TLS records are in the socket, so the caller never has to
+///   flush hidden output. Bytes that were not reported as written may already be encrypted, so the next write
+///   must begin with those same bytes.
 #[derive(Debug)]
 pub(crate) struct Stream<S = mio::net::TcpStream> {
     pub(crate) socket: S,
@@ -30,11 +31,11 @@ pub(crate) struct Stream<S = mio::net::TcpStream> {
 #[derive(Debug)]
 struct Layer {
     wire: Box<dyn Wire>,
-    /// Input for whose plain text the last read had no room.
+    /// Encrypted input that has not been decrypted yet, because the last read's buffer was full.
     unread: Vec<u8>,
-    /// Whether the last read took all that the socket had.
+    /// Whether the last read emptied the socket's receive buffer.
     is_drained: bool,
-    /// Bytes that the wire has accepted, and that were not reported as written.
+    /// The number of plaintext bytes that have been encrypted, but not yet reported to the caller as written.
     accepted: usize,
 }
 
@@ -43,12 +44,12 @@ impl<S: Read + Write> Stream<S> {
         Self { socket, tls: None }
     }
 
-    /// Uses TLS from here on. The [`handshake`](Self::handshake) comes next.
+    /// Switches the stream to TLS. Call [`handshake`](Self::handshake) next.
     pub(crate) fn secure(&mut self, wire: Box<dyn Wire>) {
         self.tls = Some(Box::new(Layer { wire, unread: Vec::new(), is_drained: false, accepted: 0 }));
     }
 
-    /// The same connection with another type of socket.
+    /// Converts the underlying socket to another type, and keeps the TLS state.
     #[cfg(feature = "cli")]
     pub(crate) fn map<T>(self, convert: impl FnOnce(S) -> T) -> Stream<T> {
         Stream { socket: convert(self.socket), tls: self.tls }
@@ -58,23 +59,24 @@ impl<S: Read + Write> Stream<S> {
         self.tls.is_some()
     }
 
-    /// Whether the other side has proved who it is.
+    /// Returns whether the other side has presented a verified certificate.
     pub(crate) fn has_certificate(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| tls.wire.has_certificate())
     }
 
-    /// Whether to read again after a short read, without waiting for the poll.
+    /// Returns whether the caller should read again after a short read, without waiting for the poll.
     pub(crate) fn has_more(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| !tls.is_drained || tls.wire.has_ended())
     }
 
-    /// Completes the handshake. After `WouldBlock`, call it again when the socket is ready.
+    /// Completes the TLS handshake. If this returns `WouldBlock`, call it again when the socket is ready.
     pub(crate) fn handshake(&mut self) -> io::Result<()> {
         let Some(tls) = &mut self.tls else { return Ok(()) };
         loop {
             tls.wire.flush(&mut self.socket)?;
             if !tls.wire.is_handshaking() {
-                // The first message may have come with the end of the handshake.
+                // Application data may have arrived together with the end of the handshake, so make `has_more`
+                // return true.
                 tls.is_drained = false;
                 return Ok(());
             }
@@ -82,7 +84,7 @@ impl<S: Read + Write> Stream<S> {
         }
     }
 
-    /// Tells the other side that the output is complete, if the socket has room for that.
+    /// Sends `close_notify` if the socket can take it, and returns the underlying socket.
     pub(crate) fn finish(mut self) -> S {
         if let Some(tls) = &mut self.tls {
             tls.wire.close();
@@ -93,7 +95,8 @@ impl<S: Read + Write> Stream<S> {
 }
 
 impl Layer {
-    /// An end without `close_notify` is a normal end: both protocols know where their messages end.
+    /// Reads and decrypts into `plain`. A connection that ends without `close_notify` is treated as a normal
+    /// end of stream, because RESP and the peer protocol both detect truncated messages themselves.
     fn read(&mut self, socket: &mut (impl Read + Write), plain: &mut [u8]) -> io::Result<usize> {
         self.is_drained = false;
         let unread = mem::take(&mut self.unread);
@@ -105,7 +108,8 @@ impl Layer {
         Ok(filled)
     }
 
-    /// Reads the socket once, and decrypts. `None` at its end.
+    /// Reads from the socket once, and decrypts into `plain`. Returns the number of plaintext bytes, or `None`
+    /// at the end of the stream.
     fn receive(&mut self, socket: &mut (impl Read + Write), plain: &mut [u8]) -> io::Result<Option<usize>> {
         RECEIVED.with_borrow_mut(|received| {
             let room = plain.len().clamp(LEAST, MOST);
@@ -127,12 +131,18 @@ impl Layer {
         mut received: &[u8],
         plain: &mut [u8],
     ) -> io::Result<usize> {
-        // After an error an alert waits, which tells the other side why.
+        // After an error, flush the queued TLS alert, which tells the other side what went wrong.
         let filled = self.wire.read(&mut received, plain).inspect_err(|_| drop(self.wire.flush(socket)))?;
         self.unread = received.to_vec();
         Ok(filled)
     }
 
+    /// Encrypts `plain` and writes it to `socket`. Returns the number of plaintext bytes whose records are
+    /// completely in the socket.
+    ///
+    /// If the socket fills up, bytes that are already encrypted stay counted in `accepted`. The next call,
+    /// which must begin with the same bytes, flushes their records and reports them as written without
+    /// encrypting them again.
     fn write(&mut self, socket: &mut impl Write, mut plain: &mut [IoSlice<'_>]) -> io::Result<usize> {
         let (total, mut written) = (plain.iter().map(|chunk| chunk.len()).sum::<usize>(), 0);
         loop {
@@ -195,7 +205,7 @@ mod tests {
     use super::*;
     use crate::tls::{AuthClients, Files, Side, TlsFiles, TlsSettings, credentials};
 
-    /// A socket that does not block, and has `room` bytes for output.
+    /// An in-memory, non-blocking socket whose output buffer holds `room` bytes.
     #[derive(Default)]
     struct Socket {
         input: VecDeque<u8>,
@@ -251,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn all_that_counts_as_written_is_read_by_the_rules_of_an_edge_triggered_poll() {
+    fn tls_stream_delivers_all_written_bytes_to_an_edge_triggered_reader() {
         for room in [1, 100, 5_000, 70_000, 1 << 20] {
             let mut rng = Rng::stream(room as u64, 0);
             let all: Vec<u8> = (0..300_000).map(|_| rng.next_u64() as u8).collect();
@@ -281,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn an_end_that_arrives_with_the_last_bytes_is_noticed() {
+    fn close_notify_that_arrives_with_the_last_data_is_reported_as_eof() {
         let [mut client, mut server] = connected(1 << 20);
         client.write_all(b"last").unwrap();
         server.socket.input.extend(client.finish().output);

@@ -1,11 +1,12 @@
-//! Reads a backup, or the snapshot file of a node.
+//! Verifies and loads a backup file or a node's snapshot file.
 
 use std::io::{self, Read};
 
 use quorate::replica::{ReplicaRestorer, RestoreError, Restored, Restorer, StateMachine};
 use quorate::storage::{BackupError, BackupMeta, BackupReader};
 
-/// Verifies the checksum, and hands the state to `push`.
+/// Reads the whole file and verifies its checksum, passing the serialized state to `push` in chunks. Returns
+/// the file's metadata.
 pub(crate) fn verify(
     file: &mut dyn Read,
     push: impl FnMut(&[u8]) -> Result<(), RestoreError>,
@@ -23,7 +24,7 @@ pub(crate) fn refused_state(error: RestoreError) -> io::Error {
     io::Error::other(BackupError::State(error))
 }
 
-/// Builds the state, which takes as much memory as a node.
+/// Restores the state machine from a file. This needs as much memory as a running node.
 pub(crate) fn restore<S: StateMachine>(file: &mut dyn Read) -> io::Result<(BackupMeta, Restored<S>)> {
     let mut restorer = ReplicaRestorer::<S>::new();
     let meta = verify(file, |bytes| restorer.push(bytes))?;

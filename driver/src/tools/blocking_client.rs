@@ -1,5 +1,5 @@
-//! Blocking clients for the command line, the demo and the tests: a connection to one node, and a
-//! client of the whole cluster with the library's clerk.
+//! Blocking clients for the command line, the demo and the tests. `BlockingConnection` talks to a single node.
+//! `Client` talks to a whole cluster, using the library's `Clerk` to find the leader and to retry.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -18,16 +18,16 @@ use crate::os::clock::{Clock, micros};
 use crate::os::process::random_u128;
 use crate::tls::{self, Stream};
 
-/// Bytes that are read at a time.
+/// The size of the read buffer, in bytes.
 const CHUNK: usize = 16 << 10;
 
-/// The longest wait without looking at the clock.
+/// The maximum time that a client blocks before it checks its timers again.
 const MAX_WAIT: Duration = Duration::from_millis(500);
 
-/// Only memory and time limit a reply. The buffer grows with the bytes that arrive.
+/// Replies have no size limit other than memory and the timeout. The buffer grows only as bytes arrive.
 const MAX_REPLY: usize = usize::MAX;
 
-/// A connection to one node. It sends a request and waits for the reply.
+/// A blocking connection to one node, which sends a request and waits for its reply.
 #[derive(Debug)]
 pub struct BlockingConnection {
     stream: Stream<TcpStream>,
@@ -36,12 +36,12 @@ pub struct BlockingConnection {
 }
 
 impl BlockingConnection {
-    /// Connects to `address` (`host:port`) by `until`.
+    /// Connects to `address` (`host:port`). Fails if that is not done by the deadline `until`.
     pub fn connect(address: &str, until: Instant) -> io::Result<Self> {
         Self::connect_with(&Connector::default(), address, until)
     }
 
-    /// Like [`connect`](Self::connect), with the TLS and the login of `connector`.
+    /// Like [`connect`](Self::connect), but uses the TLS settings and credentials of `connector`.
     pub fn connect_with(connector: &Connector, address: &str, until: Instant) -> io::Result<Self> {
         let stream = connector.connect(address, || left(until))?;
         Ok(Self { stream, input: Input::new(CHUNK), parser: ReplyParser::new(MAX_REPLY) })
@@ -55,7 +55,7 @@ impl BlockingConnection {
         self.reply(until)
     }
 
-    /// Sends bytes as they are.
+    /// Sends raw bytes, without encoding them as a command.
     pub fn send(&mut self, bytes: &[u8], until: Instant) -> io::Result<()> {
         self.stream.socket.set_write_timeout(Some(left(until)?))?;
         self.stream.write_all(bytes)
@@ -69,7 +69,8 @@ impl BlockingConnection {
                 return Ok(value);
             }
             self.stream.socket.set_read_timeout(Some(left(until)?))?;
-            // The parser knows only the end of the next element, so a long array would be copied for each.
+            // Grow the buffer by doubling. The parser knows only how much the next element needs, so growing by
+            // just that amount would copy a long array once per element.
             let (filled, needed) = (self.input.filled().len(), self.parser.needed());
             let room = (filled + 1).next_power_of_two() - filled;
             match self.stream.read(self.input.space(room, needed)) {
@@ -85,14 +86,14 @@ impl BlockingConnection {
     }
 }
 
-/// The time that is left; an error if none is.
+/// Returns the time that remains before `until`, or a `TimedOut` error if the deadline has passed.
 fn left(until: Instant) -> io::Result<Duration> {
     let left = until.saturating_duration_since(Instant::now());
     if left.is_zero() { Err(io::ErrorKind::TimedOut.into()) } else { Ok(left) }
 }
 
-/// A client of the whole cluster: the library's [`Clerk`] with a blocking socket. It finds the
-/// leader, retries, and runs each write exactly once.
+/// A blocking client for a whole cluster, built on the library's [`Clerk`]. The client finds the leader,
+/// retries after failures, and runs each write exactly once.
 #[derive(Debug)]
 pub struct Client {
     clerk: Clerk,
@@ -108,11 +109,13 @@ pub struct Client {
 }
 
 impl Client {
-    /// A client that knows these nodes (`host:port`). Each call takes at most `timeout`.
+    /// Creates a client that starts from the addresses in `nodes` (`host:port`). Each call takes at most
+    /// `timeout`.
     ///
     /// # Errors
     ///
-    /// The operating system has no random numbers, which the clerk needs for a unique name.
+    /// Fails if the operating system cannot provide the random numbers that the clerk needs for its unique
+    /// name.
     pub fn new(nodes: Vec<String>, timeout: Duration) -> io::Result<Self> {
         let mut config = Config::new(nodes, random_u128()?);
         (config.call_timeout, config.max_reply) = (micros(timeout), MAX_REPLY);
@@ -130,7 +133,7 @@ impl Client {
         })
     }
 
-    /// Opens its connections with the TLS and the login of `connector`.
+    /// Makes the client use the TLS settings and credentials of `connector` for its connections.
     pub fn with_connector(self, connector: Connector) -> Self {
         Self { connector, ..self }
     }
@@ -140,14 +143,13 @@ impl Client {
         self.clerk.lacks_session()
     }
 
-    /// Why TLS with a node failed during the last call, if it did. The clerk then tries other nodes, so
-    /// the call's own error says only that its time ran out.
+    /// Returns the TLS error that occurred during the last call, if any. After a TLS failure the clerk tries
+    /// other nodes, so the call's own error reports only a timeout.
     pub fn tls_error(&self) -> Option<&str> {
         self.tls_error.as_deref()
     }
 
-    /// Runs a command that changes nothing, and waits for its reply. An error reply becomes an
-    /// `Err`.
+    /// Runs a read-only command, and waits for its reply. An error reply becomes an `Err`.
     pub fn read<A: AsRef<[u8]>>(&mut self, command: &[A]) -> Result<Value, ClerkError> {
         self.call(CallKind::Read, command)
     }
@@ -155,7 +157,7 @@ impl Client {
     /// Runs a command exactly once, and waits for its reply. An error reply becomes an `Err`.
     pub fn write<A: AsRef<[u8]>>(&mut self, command: &[A]) -> Result<Value, ClerkError> {
         let mut result = self.call(CallKind::Write, command);
-        // The slot may have moved on from the group that a hint names.
+        // Follow several redirects, because the slot may have moved again from the group that a redirect names.
         for _ in 0..8 {
             if !matches!(&result, Err(ClerkError::Command(text)) if self.change_group(text).is_some()) {
                 break;
@@ -165,7 +167,9 @@ impl Client {
         result
     }
 
-    /// After `ELSEWHERE slot address` the write has certainly not run. It needs a session of the slot's group.
+    /// Handles the redirect `ELSEWHERE slot address` by switching to the group that owns the slot. Returns
+    /// `None` for any other error. The write has definitely not run, so it can be retried, but it needs a new
+    /// session in that group.
     fn change_group(&mut self, error: &[u8]) -> Option<()> {
         let (slot, address) = str::from_utf8(error.strip_prefix(b"ELSEWHERE ")?).ok()?.split_once(' ')?;
         let (slot, (host, port)) = (slot.parse().ok()?, address.rsplit_once(':')?);
@@ -183,15 +187,15 @@ impl Client {
         Some(())
     }
 
-    /// Closes the session of the writes, if there is one. Call this at the end of a short program:
-    /// without it, the session takes up space in the cluster until it expires.
+    /// Closes the session that the client's writes have used, if there is one. Call this at the end of a
+    /// short-lived program. Otherwise the session occupies memory in the cluster until it expires.
     pub fn finish(mut self) {
         self.close_session();
     }
 
     fn close_session(&mut self) {
         if let Some(session) = self.clerk.session() {
-            // If this fails, the session expires by itself.
+            // Ignore a failure: the session eventually expires on its own.
             let _ = self.read(&["SESSION", "CLOSE", &session.to_string()]);
         }
     }
@@ -210,7 +214,7 @@ impl Client {
         }
     }
 
-    /// Performs the clerk's actions, and those that their results cause.
+    /// Performs the clerk's actions, and feeds their results back to the clerk, until no actions remain.
     fn perform(&mut self) {
         while !self.actions.is_empty() {
             let mut answers = Vec::new();
@@ -226,7 +230,8 @@ impl Client {
                     Action::Close { link } => drop(self.links.remove(&link)),
                     Action::Done { result, .. } => self.done = Some(result),
                     Action::WakeAt(at) => self.wake_at = Some(at),
-                    // An unknown action of a newer library is ignored, and the call ends at its deadline.
+                    // Ignore an unknown action from a newer version of the library. At worst, the call times
+                    // out.
                     _ => {}
                 }
             }
@@ -242,7 +247,8 @@ impl Client {
                 self.links.insert(link, stream);
                 vec![Event::Connected { link }]
             }
-            // The clerk gets a refused login as its first reply, and knows whether a retry helps.
+            // Pass a rejected login to the clerk as the connection's first reply, because the clerk knows which
+            // errors are worth a retry.
             Err(error) if error.kind() == io::ErrorKind::Other => {
                 let bytes = format!("-{error}\r\n").into();
                 vec![Event::Connected { link }, Event::Received { link, bytes }, Event::Disconnected { link }]
@@ -258,7 +264,7 @@ impl Client {
         Event::Disconnected { link }
     }
 
-    /// Waits for bytes or for the clerk's next timer.
+    /// Waits until bytes arrive or the clerk's next timer expires, and returns the corresponding event.
     fn wait(&mut self) -> Event {
         let now = self.clock.now().mono;
         let left = self.wake_at.map_or(MAX_WAIT, |at| Duration::from_micros(at.saturating_sub(now)));
@@ -266,7 +272,7 @@ impl Client {
             self.wake_at = None;
             return Event::Wake;
         }
-        // The clerk talks to one node at a time; the newest connection is that one.
+        // The clerk talks to only one node at a time, so read from the newest connection.
         let Some((link, stream)) = self.links.iter_mut().next_back() else {
             std::thread::sleep(left.min(MAX_WAIT));
             return Event::Wake;
@@ -282,7 +288,7 @@ impl Client {
     }
 }
 
-/// Whether a read has found nothing yet.
+/// Returns whether `error` only means that no data has arrived yet.
 fn is_pause(error: &io::Error) -> bool {
     use io::ErrorKind::{Interrupted, TimedOut, WouldBlock};
     matches!(error.kind(), WouldBlock | TimedOut | Interrupted)

@@ -1,4 +1,4 @@
-//! How clients and tools connect to a node: in plain text or with TLS, and as which user.
+//! Opens connections from clients and tools to a node, with optional TLS and login.
 
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -10,7 +10,7 @@ use crate::flags::Usage;
 use crate::tls::{self, Files, Side, Stream, Tls, TlsFiles};
 use crate::tools::server_error::ServerError;
 
-/// Opens connections to client ports. The default speaks plain text.
+/// Opens connections to the client ports of nodes. The default uses plaintext and does not log in.
 #[derive(Debug, Clone, Default)]
 pub struct Connector {
     pub(crate) tls: Option<Arc<dyn Tls>>,
@@ -18,7 +18,7 @@ pub struct Connector {
     pub(crate) login: Option<Login>,
 }
 
-/// The bytes of an AUTH.
+/// An encoded `AUTH` command, including the password.
 #[derive(Clone)]
 pub(crate) struct Login(Vec<u8>);
 
@@ -29,10 +29,12 @@ impl std::fmt::Debug for Login {
 }
 
 impl Login {
-    /// An error of the kind `Other` has the text of the server.
+    /// Sends the `AUTH` command and reads the reply. If the server rejects the login, the error has the kind
+    /// `Other` and contains the server's message.
     fn send(&self, stream: &mut Stream<TcpStream>) -> io::Result<()> {
         stream.write_all(&self.0)?;
-        // Nothing follows the reply before the next command.
+        // A temporary `BufReader` loses no input here, because the server sends nothing after this reply until
+        // the next command.
         let mut line = String::new();
         BufReader::new(stream.take(1024)).read_line(&mut line)?;
         match line.trim_end() {
@@ -45,19 +47,21 @@ impl Login {
 }
 
 impl Connector {
-    /// Speaks TLS, and never falls back to plain text. A server's certificate must be signed by a CA of
-    /// `files`, and be valid for `server_name`, or without one for the host that is dialled.
+    /// Creates a connector that uses TLS and never falls back to plaintext. The server's certificate must be
+    /// signed by a CA in `files`. It must be valid for `server_name`, or for the dialled host if `server_name`
+    /// is `None`.
     ///
     /// # Errors
     ///
-    /// No CA is given, a file cannot be used, or the crate was built without the feature `tls`.
+    /// Fails if no CA is given, if a file cannot be used, or if the crate was built without the feature `tls`.
     pub fn tls(files: &TlsFiles, server_name: Option<&str>) -> io::Result<Self> {
         let tls = Files::read(files, Side::Clients).and_then(|files| tls::dialler(&files));
         let tls = tls.map_err(|Usage(text)| io::Error::new(ErrorKind::InvalidInput, text))?;
         Ok(Self { tls: Some(tls), server_name: server_name.map(Into::into), login: None })
     }
 
-    /// Logs in on each new connection. The user of `requirepass` is `default`.
+    /// Makes each new connection log in with `AUTH`. For a password set with `requirepass`, the user is
+    /// `default`.
     pub fn with_login(self, user: &str, password: impl AsRef<[u8]>) -> Self {
         let mut command = Vec::new();
         quorate::codec::resp::write::request(
@@ -67,7 +71,8 @@ impl Connector {
         Self { login: Some(Login(command)), ..self }
     }
 
-    /// Connects to the first address of `host:port` that answers. `timeout` gives the time for each step.
+    /// Connects to `address` (`host:port`), trying each of its resolved addresses until one accepts. `timeout`
+    /// is called to get the time limit for each stage.
     pub(crate) fn connect(
         &self,
         address: &str,

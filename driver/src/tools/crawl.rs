@@ -1,4 +1,5 @@
-//! Asks some nodes, and all members that they name, at the same time. So one that hangs delays no other.
+//! Discovers the nodes of a cluster: queries the given addresses, and then every member that those nodes name.
+//! All nodes are queried concurrently, so a node that hangs does not delay the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -8,46 +9,51 @@ use std::{io, thread};
 use super::blocking_client::{BlockingConnection, Connector};
 use super::node_info::{NodeInfo, text};
 
-/// The most addresses that one crawl dials.
+/// The maximum number of addresses that one crawl connects to.
 const MAX_NODES: usize = 64;
 
-/// How long connections that are no longer needed may go on. A node would warn of a handshake that breaks off.
+/// How long to wait for connection attempts that are no longer needed. Aborting a TLS handshake would make the
+/// node log a warning.
 pub(crate) const GRACE: Duration = Duration::from_millis(100);
 
 const FOREIGN: &str = "a node of another cluster answers there";
 
-/// A node that has answered, or why it has not.
+/// The result of querying one address: the node's `INFO` and the open connection, or an error.
 #[derive(Debug)]
 pub(crate) struct Visit {
     pub(crate) address: String,
-    /// Its id, by its own word or by that of the others.
+    /// The node's id, as the node itself reported it or, if it did not answer, as other members did.
     pub(crate) id: Option<u64>,
     pub(crate) answer: io::Result<(NodeInfo, BlockingConnection)>,
 }
 
-/// Client addresses, each with the id of its member.
+/// A list of client addresses, each with the id of the member at that address, if known.
 type Members = Vec<(String, Option<u64>)>;
 
-/// The id of a node's cluster, if it has one, and its own id.
+/// A node's identity: the id of its cluster, if it has one, and its node id.
 type Identity = (Option<u128>, u64);
 
-/// Two clusters use the same ids. But a node with an empty directory may be the one that a member means.
+/// Returns whether two nodes may belong to the same cluster. The comparison is needed because different
+/// clusters use the same node ids. A node with an empty directory has no cluster id yet, and matches any
+/// cluster.
 fn is_same_cluster(one: Option<u128>, other: Option<u128>) -> bool {
     one.zip(other).is_none_or(|(one, other)| one == other)
 }
 
-/// Yields each node as soon as it answers, and at the end the addresses that have failed. It leaves out the address
-/// of a member that has answered at another one, as behind a mapped port.
+/// An iterator over the nodes of a cluster. Yields each node as soon as it answers, and finally the addresses
+/// that have failed. Omits a member's address if that member has already answered at another address, for
+/// example through a mapped port.
 ///
-/// A node of another cluster may have taken over the address of a member, for example after `recover`. That address
-/// counts as failed, so that a search for the leader does not end in a cluster which the operator has not named.
+/// A node of another cluster may have taken over a member's address, for example after `recover`. Such an
+/// address counts as failed, so that a search for the leader cannot end up in a cluster that the operator did
+/// not name.
 #[derive(Debug)]
 pub(crate) struct Crawl {
     connector: Connector,
     patience: Duration,
-    /// All dialled addresses, each with the member that is said to be there.
+    /// All addresses dialled so far, each with the member that other nodes reported for it.
     dialled: BTreeMap<String, Option<Identity>>,
-    /// The addresses that the caller gave. Any cluster may answer there.
+    /// The addresses that the caller supplied. A node of any cluster is accepted at these addresses.
     given: BTreeSet<String>,
     yields_other_clusters: bool,
     pending: BTreeMap<String, Instant>,
@@ -59,7 +65,8 @@ pub(crate) struct Crawl {
 }
 
 impl Crawl {
-    /// Each node has the time of `patience`, which includes resolving its name.
+    /// Starts to query `addresses`. Each node must answer within `patience`, which includes the time for
+    /// resolving its name.
     pub(crate) fn new(connector: &Connector, addresses: &[String], patience: Duration) -> Self {
         let ((sender, results), (dialled, pending, failed, answered)) = (channel(), Default::default());
         let mut crawl = Self {
@@ -79,18 +86,20 @@ impl Crawl {
         crawl
     }
 
-    /// Also yields a node of another cluster at a member's address, and follows the members that it names.
+    /// Makes the crawl also yield a node of another cluster that answers at a member's address, and query the
+    /// members that this node names.
     pub(crate) fn with_other_clusters(mut self) -> Self {
         self.yields_other_clusters = true;
         self
     }
 
-    /// All addresses that were given or named so far.
+    /// Returns all addresses that the caller has supplied or that nodes have named so far.
     pub(crate) fn addresses(&self) -> Vec<String> {
         self.dialled.keys().cloned().collect()
     }
 
-    /// Whether the answers so far came from more than one cluster. The visits may hide that.
+    /// Returns whether the answers so far have come from more than one cluster. The yielded visits may not show
+    /// this, because nodes of other clusters are reported as failures.
     pub(crate) fn met_several_clusters(&self) -> bool {
         self.clusters.len() > 1
     }
@@ -105,7 +114,7 @@ impl Crawl {
         let (connector, sender, until) =
             (self.connector.clone(), self.sender.clone(), Instant::now() + self.patience);
         self.pending.insert(address.clone(), until);
-        // Without a thread, the address times out.
+        // If the thread cannot be spawned, the address is reported as timed out.
         let _ = thread::Builder::new().spawn(move || drop(sender.send(visit(&connector, address, until))));
     }
 
@@ -119,7 +128,8 @@ impl Crawl {
             .any(|&(its_cluster, its_id)| its_id == id && is_same_cluster(its_cluster, cluster))
     }
 
-    /// Whether a node of `cluster` is left out, because `address` was named for a member of another one.
+    /// Returns whether the node that answered at `address` must be rejected, because it belongs to `cluster`
+    /// while the address was named for a member of a different cluster.
     fn is_foreign(&self, address: &str, cluster: Option<u128>) -> bool {
         let expected = self.dialled[address].and_then(|(cluster, _)| cluster);
         !self.yields_other_clusters && !self.given.contains(address) && !is_same_cluster(expected, cluster)
@@ -133,7 +143,8 @@ impl Iterator for Crawl {
         while let Some(until) =
             self.pending.iter().filter(|(at, _)| !self.has_answered(at)).map(|(_, until)| *until).max()
         {
-            // The thread's own error says more, so it gets a moment for that.
+            // Wait slightly beyond the deadline, because the thread's own error is more informative than a
+            // generic timeout.
             let left = until.saturating_duration_since(Instant::now()) + Duration::from_millis(50);
             let Ok((visit, members)) = self.results.recv_timeout(left) else { break };
             self.pending.remove(&visit.address);
@@ -182,7 +193,8 @@ fn visit(connector: &Connector, address: String, until: Instant) -> (Visit, Memb
                 .filter_map(|it| it.split_once('='))
                 .map(|(id, at)| (at.into(), id.parse().ok()))
                 .collect(),
-            // The INFO of an older build counts even if it may not list its members.
+            // Older builds have no `member_addresses`, so use `CLUSTER NODES`. If that command returns an error
+            // reply, the node's `INFO` is still used, without a member list.
             None => members_in(&text(&connection.ask(&["CLUSTER", "NODES"], until)?).unwrap_or_default()),
         };
         Ok((info, connection))
@@ -191,7 +203,8 @@ fn visit(connector: &Connector, address: String, until: Instant) -> (Visit, Memb
 }
 
 fn members_in(lines: &str) -> Members {
-    // <id in hexadecimal> <ip>:<port>@<bus port>[,<host>] <flags> …
+    // Each line of `CLUSTER NODES` has the form `<id in hexadecimal> <ip>:<port>@<bus port>[,<host>] <flags>
+    // …`.
     let member = |line: &str| {
         let (name, address) = line.split_once('@')?.0.split_once(' ')?;
         (!address.starts_with(':')).then(|| (address.into(), u64::from_str_radix(name, 16).ok()))
@@ -203,7 +216,7 @@ fn members_in(lines: &str) -> Members {
 mod tests {
     use super::*;
 
-    /// A server that answers one INFO as node `id` of `cluster`. Returns its address.
+    /// Starts a fake server that answers one `INFO` as node `id` of `cluster`. Returns its address.
     fn node(cluster: &str, id: u64, members: &str) -> String {
         use std::io::{Read, Write};
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -226,22 +239,22 @@ mod tests {
     }
 
     #[test]
-    fn nodes_of_two_clusters_with_the_same_id_are_both_yielded() {
+    fn crawl_yields_nodes_with_the_same_id_from_different_clusters() {
         assert_eq!(clusters(crawl(&[node("a", 1, ""), node("b", 1, "")])), [0xa, 0xb].into());
         assert_eq!(crawl(&[node("a", 1, ""), node("a", 1, "")]).count(), 1, "one node at two addresses");
     }
 
     #[test]
-    fn another_cluster_at_the_address_of_a_member_is_yielded_only_on_request() {
+    fn crawl_skips_a_foreign_node_at_a_member_address_unless_asked_to_include_it() {
         let old = || [node("a", 1, &format!("3={}", node("b", 3, "")))];
         assert_eq!(clusters(crawl(&old())), [0xa].into());
         assert_eq!(clusters(crawl(&old()).with_other_clusters()), [0xa, 0xb].into());
     }
 
     #[test]
-    fn a_crawl_asks_each_node_once_and_not_more_than_its_bound() {
+    fn crawl_deduplicates_addresses_and_stops_at_max_nodes() {
         let addresses: Vec<_> = (100..200).flat_map(|port| vec![format!("127.0.0.1:{port}"); 2]).collect();
-        // The time is up before anybody is asked.
+        // With a timeout of zero, every address fails before a connection is attempted.
         let asked: Vec<_> =
             Crawl::new(&Connector::default(), &addresses, Duration::ZERO).map(|it| it.address).collect();
         assert_eq!(

@@ -14,37 +14,37 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-/// The addresses and the directory of one node.
+/// The id, addresses and data directory of one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Place {
-    /// Its number.
+    /// The node's id.
     pub id: u64,
-    /// Where clients connect.
+    /// The `host:port` on which the node accepts clients.
     pub client: String,
-    /// Where peers connect.
+    /// The `host:port` on which the node accepts other nodes.
     pub peer: String,
-    /// Its data directory.
+    /// The node's data directory.
     pub directory: PathBuf,
 }
 
-/// Where the nodes' standard error goes.
+/// The destination of the nodes' standard error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Logs {
-    /// To this process's own.
+    /// The nodes write to this process's standard error.
     Inherit,
-    /// To a file next to each data directory, `node-N.log`.
+    /// Each node writes to a file `node-N.log` next to its data directory.
     Files,
 }
 
-/// Why a node did not start.
+/// The reason why a node failed to start.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum FleetError {
     /// The process could not be started.
     Spawn(io::Error),
-    /// The process ended before it was ready.
+    /// The process of the node with this id exited before it was ready.
     Ended(u64, Option<ExitStatus>),
-    /// The process was not ready in time.
+    /// The node with this id did not become ready before the deadline.
     Late(u64),
 }
 
@@ -61,32 +61,33 @@ impl fmt::Display for FleetError {
 
 impl std::error::Error for FleetError {}
 
-/// A process of a fleet.
+/// The child process of a running node.
 #[derive(Debug)]
 struct Running {
     child: Child,
-    /// The lines of its standard output.
+    /// Receives the lines that the process prints on standard output.
     lines: Receiver<String>,
 }
 
-/// The nodes of one cluster. When this value is dropped, all running processes are killed.
+/// A cluster of nodes that run as child processes. Dropping this value kills all running processes.
 #[derive(Debug)]
 pub struct Fleet {
     executable: PathBuf,
     places: Vec<Place>,
     flags: Vec<String>,
     own_flags: BTreeMap<u64, Vec<String>>,
-    /// Nodes that run another build.
+    /// The executables of the nodes that run a different build than `executable`, by node id.
     own_executables: BTreeMap<u64, PathBuf>,
-    /// The nodes that join, each with the nodes in its `--join` list. `None` stands for all others.
+    /// The nodes that are started with `--join`, each with the ids of the nodes in its `--join` list. `None`
+    /// stands for all other nodes.
     joining: BTreeMap<u64, Option<BTreeSet<u64>>>,
     logs: Logs,
     running: BTreeMap<u64, Running>,
 }
 
 impl Fleet {
-    /// A cluster with nodes at `places`, whose processes run `executable serve` with `flags`.
-    /// Starts nothing.
+    /// Describes a cluster with one node for each of `places`, whose processes will run `executable serve` with
+    /// `flags`. Does not start any process.
     pub fn new(executable: &Path, places: Vec<Place>, flags: Vec<String>, logs: Logs) -> Self {
         Self {
             executable: executable.to_owned(),
@@ -105,18 +106,19 @@ impl Fleet {
         self.own_executables.insert(id, executable.to_owned());
     }
 
-    /// Sets additional flags for later starts of node `id`. They come after the common ones.
+    /// Sets additional flags for later starts of node `id`. They are passed after the flags common to all
+    /// nodes.
     pub fn set_flags(&mut self, id: u64, flags: Vec<String>) {
         self.own_flags.insert(id, flags);
     }
 
-    /// Adds a node, or changes an existing one, so that it starts with `--join` and the addresses
-    /// of all others.
+    /// Adds a node, or changes an existing node, so that it starts with `--join` and the addresses of all other
+    /// nodes.
     pub fn join(&mut self, place: Place) {
         self.add(place, None);
     }
 
-    /// The same with the addresses of only these nodes.
+    /// Like `join`, but the `--join` list contains only the nodes in `others`.
     pub fn join_by(&mut self, place: Place, others: &[u64]) {
         self.add(place, Some(others.iter().copied().collect()));
     }
@@ -128,34 +130,36 @@ impl Fleet {
         }
     }
 
-    /// Changes the place of a node. Its data must already be there.
+    /// Changes the addresses and the data directory of a node. The node's data must already be in the new
+    /// directory.
     pub fn relocate(&mut self, place: Place) {
         self.places.retain(|old| old.id != place.id);
         self.places.push(place);
         self.places.sort_by_key(|place| place.id);
     }
 
-    /// The nodes' places.
+    /// Returns the addresses and data directories of all nodes.
     pub fn places(&self) -> &[Place] {
         &self.places
     }
 
-    /// The place of node `id`.
+    /// Returns the addresses and the data directory of node `id`.
     pub fn place(&self, id: u64) -> Option<&Place> {
         self.places.iter().find(|place| place.id == id)
     }
 
-    /// The client addresses of all nodes.
+    /// Returns the client addresses of all nodes.
     pub fn clients(&self) -> Vec<String> {
         self.places.iter().map(|place| place.client.clone()).collect()
     }
 
-    /// The log file of node `id`, if logs go to [`Logs::Files`].
+    /// Returns the path to which node `id` logs when the fleet uses [`Logs::Files`].
     pub fn log_file(&self, id: u64) -> Option<PathBuf> {
         self.place(id).map(|place| place.directory.with_extension("log"))
     }
 
-    /// The command that runs node `id`, for a person or for [`start`](Self::start).
+    /// Builds the command line that runs the node at `place`. It is used by [`start`](Self::start), and can be
+    /// shown to a user.
     pub fn command(&self, place: &Place) -> Command {
         let known = self.joining.get(&place.id);
         let joins = known.is_some();
@@ -177,7 +181,7 @@ impl Fleet {
         command
     }
 
-    /// Starts node `id`. Does nothing if it runs.
+    /// Starts node `id`. Does nothing if the node is already running.
     pub fn start(&mut self, id: u64) -> Result<(), FleetError> {
         if self.running.contains_key(&id) {
             return Ok(());
@@ -186,7 +190,8 @@ impl Fleet {
         let place = self.place(id).ok_or_else(missing)?;
         let mut command = self.command(place);
         command.arg("--exit-with-parent").stdin(Stdio::piped()).stdout(Stdio::piped());
-        // Ctrl-C must reach only the parent, which then stops its nodes.
+        // Put the node in its own process group, so that Ctrl-C reaches only the parent, which then stops its
+        // nodes.
         command.process_group(0);
         if self.logs == Logs::Files {
             let file = self.log_file(id).ok_or_else(missing)?;
@@ -196,7 +201,7 @@ impl Fleet {
         let stdout = child.stdout.take();
         let (line, lines) = channel();
         thread::spawn(move || {
-            // The pipe is read to its end, so that the node never waits for a reader.
+            // Read the pipe to its end, so that the node never blocks on a full pipe.
             for text in stdout.into_iter().flat_map(|out| BufReader::new(out).lines()).map_while(Result::ok) {
                 let _ = line.send(text);
             }
@@ -232,13 +237,14 @@ impl Fleet {
     /// Kills node `id` with SIGKILL.
     pub fn kill(&mut self, id: u64) {
         if let Some(mut running) = self.running.remove(&id) {
-            // It fails only if the process has ended by itself.
+            // Killing fails only if the process has already exited.
             let _ = running.child.kill();
             let _ = running.child.wait();
         }
     }
 
-    /// Stops node `id` with SIGTERM and returns its exit status. Kills it after `patience`.
+    /// Stops node `id` with SIGTERM, and returns its exit status. If the node is still running after
+    /// `patience`, kills it and returns `None`.
     pub fn stop(&mut self, id: u64, patience: Duration) -> Option<ExitStatus> {
         self.signal(id, Signal::TERM);
         let status = self.wait(id, patience);
@@ -250,12 +256,12 @@ impl Fleet {
     pub fn signal(&self, id: u64, signal: Signal) {
         let pid = self.running.get(&id).and_then(|r| Pid::from_raw(i32::try_from(r.child.id()).ok()?));
         if let Some(pid) = pid {
-            // The child has not been waited for, so its id is still its own.
+            // The child has not been reaped yet, so its process id cannot have been reused.
             let _ = kill_process(pid, signal);
         }
     }
 
-    /// Waits until node `id` ends.
+    /// Waits up to `patience` for node `id` to exit, and returns its exit status.
     pub fn wait(&mut self, id: u64, patience: Duration) -> Option<ExitStatus> {
         let until = Instant::now() + patience;
         loop {
@@ -269,19 +275,19 @@ impl Fleet {
         }
     }
 
-    /// The exit status of node `id`, if it has ended since the last call.
+    /// Returns the exit status of node `id` if it has exited. Each exit is reported only once.
     pub fn ended(&mut self, id: u64) -> Option<ExitStatus> {
         let status = self.running.get_mut(&id)?.child.try_wait().ok().flatten()?;
         self.running.remove(&id);
         Some(status)
     }
 
-    /// The process id of node `id`, if it runs.
+    /// Returns the process id of node `id`, if it is running.
     pub fn pid(&self, id: u64) -> Option<u32> {
         self.running.get(&id).map(|running| running.child.id())
     }
 
-    /// Stops all nodes with SIGTERM at the same time. Kills those that run after `patience`.
+    /// Sends SIGTERM to all nodes at once, and kills those that are still running after `patience`.
     pub fn stop_all(&mut self, patience: Duration) {
         let until = Instant::now() + patience;
         let ids: Vec<_> = self.running.keys().copied().collect();
@@ -304,8 +310,8 @@ impl Drop for Fleet {
     }
 }
 
-/// Places for `nodes` nodes on loopback, in subdirectories of `root`. Client ports start at `base`,
-/// ports for other nodes at `base` + 100.
+/// Returns loopback addresses and data directories under `root` for a cluster of `nodes` nodes. Client ports
+/// start at `base`, and peer ports at `base` + 100.
 pub fn local_places(root: &Path, nodes: u64, base: u16) -> Vec<Place> {
     let port = |n: u64| u16::try_from(n).ok().and_then(|n| base.checked_add(n)).unwrap_or(0);
     let place = |n: u64| Place {
@@ -317,8 +323,8 @@ pub fn local_places(root: &Path, nodes: u64, base: u16) -> Vec<Place> {
     (0..nodes).map(place).collect()
 }
 
-/// The first base, from `first` in steps of `nodes`, for which all ports of [`local_places`] are
-/// currently free.
+/// Returns the first base port for which all ports of [`local_places`] are currently free. Tries `first`, and
+/// then steps up by `nodes`.
 pub fn free_base(nodes: u64, first: u16) -> Option<u16> {
     let step = u16::try_from(nodes).ok()?.max(1);
     let free = |base: &u16| {

@@ -1,4 +1,4 @@
-//! The information that a node reports about itself: the section `quorate` of INFO.
+//! Fetches and parses the `quorate` section of a node's `INFO` reply.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -9,15 +9,15 @@ use quorate::codec::resp::Value;
 use super::blocking_client::BlockingConnection;
 use crate::tools::server_error::ServerError;
 
-/// Names and values, as the node reported them.
+/// The fields of a node's `INFO quorate` reply, as names and values.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NodeInfo(BTreeMap<String, String>);
 
-/// A group of a sharded cluster.
+/// A Raft group of a sharded cluster, with its slots and nodes.
 pub(crate) struct GroupInfo {
     pub(crate) id: u64,
     pub(crate) slots: String,
-    /// Client addresses, that of the leader first.
+    /// The client addresses of the group's nodes, with the leader's first.
     pub(crate) nodes: Vec<String>,
 }
 
@@ -41,64 +41,67 @@ impl GroupInfo {
 }
 
 impl NodeInfo {
-    /// Asks the node at `address`.
+    /// Connects to the node at `address`, and fetches its `INFO quorate`.
     pub fn fetch(address: &str, until: Instant) -> io::Result<Self> {
         Self::ask(&mut BlockingConnection::connect(address, until)?, until)
     }
 
-    /// Asks the node at the other end of `connection`.
+    /// Fetches `INFO quorate` over an existing connection.
     pub fn ask(connection: &mut BlockingConnection, until: Instant) -> io::Result<Self> {
         text(&connection.ask(&["INFO", "quorate"], until)?).map(|text| Self::parse(&text))
     }
 
-    /// Reads the text of INFO.
+    /// Parses the `name:value` lines of an `INFO` reply.
     pub(crate) fn parse(text: &str) -> Self {
         let pairs = text.lines().filter_map(|line| line.split_once(':'));
         Self(pairs.map(|(name, value)| (name.to_owned(), value.trim_end().to_owned())).collect())
     }
 
-    /// A value by its name.
+    /// Returns the value of the field `name`.
     pub fn text(&self, name: &str) -> Option<&str> {
         self.0.get(name).map(String::as_str)
     }
 
-    /// A value that is an integer.
+    /// Returns the value of the field `name`, parsed as an integer.
     pub fn number(&self, name: &str) -> Option<u64> {
         self.text(name)?.parse().ok()
     }
 
-    /// Whether it leads.
+    /// Returns whether the node is the leader.
     pub fn leads(&self) -> bool {
         self.text("raft_role") == Some("leader")
     }
 
-    /// The leader that it knows.
+    /// Returns the id of the leader, if the node knows one.
     pub fn leader(&self) -> Option<u64> {
         self.number("leader_id").filter(|id| *id != 0)
     }
 
-    /// The id of its cluster. A node has none while it reads its disk, or if the disk is empty.
+    /// Returns the id of the node's cluster. A node has no cluster id while it is reading its disk, or if its
+    /// disk is empty.
     pub(crate) fn cluster(&self) -> Option<u128> {
         u128::from_str_radix(self.text("cluster_id")?, 16).ok().filter(|id| *id != 0)
     }
 
-    /// The applied index and the digest of the state. Nodes with the same index must have the same
-    /// digest.
+    /// Returns the applied index and the digest (hash) of the state. Nodes with the same applied index must
+    /// have the same digest.
     pub fn state(&self) -> Option<(u64, &str)> {
         Some((self.number("applied_index")?, self.text("digest")?))
     }
 
-    /// Whether it has the table of a sharded cluster, but is no group: it was restored, given up or removed.
+    /// Returns whether the node has the shard table of a sharded cluster although its group is not part of that
+    /// cluster, because the group was restored, abandoned or removed.
     pub(crate) fn is_outside_its_cluster(&self) -> bool {
         self.number("shard_retired") == Some(1)
     }
 
-    /// Whether slots leave or arrive at its group, or are about to. A plan that its target refuses does not count.
+    /// Returns whether slots are migrating to or from the node's group, or are about to. A planned migration
+    /// that its target refuses does not count.
     pub(crate) fn moves_slots(&self) -> bool {
         self.number("shard_moving") == Some(1) && self.number("shard_waiting") != Some(1)
     }
 
-    /// All groups, if its cluster is sharded.
+    /// Returns all groups of the node's cluster, sorted by id. The list is empty if the cluster is not sharded.
     pub(crate) fn groups(&self) -> Vec<GroupInfo> {
         let group = |(name, line): (&str, &str)| {
             let (slots, nodes) = line.strip_prefix("slots=")?.split_once(",nodes=")?;
@@ -113,7 +116,7 @@ impl NodeInfo {
         all
     }
 
-    /// All pairs, by name.
+    /// Iterates over all fields as `(name, value)`, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.iter().map(|(name, value)| (name.as_str(), value.as_str()))
     }
@@ -132,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_lines_of_info_are_names_and_values() {
+    fn info_reply_parses_into_role_leader_and_state() {
         let info = NodeInfo::parse(
             "# Quorate\r\nraft_role:leader\r\nleader_id:2\r\napplied_index:17\r\ndigest:0a\r\n",
         );

@@ -1,4 +1,5 @@
-//! The earlier states of a stopped node: any snapshot of its directory or its history, with some of the entries after it.
+//! Point-in-time recovery: rebuilds an earlier state of a stopped node. Loads a snapshot from the node's data
+//! directory or its retained history, and replays the following log entries up to the requested index or time.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -14,11 +15,11 @@ use quorate::time::Millis;
 use super::backup_file;
 use crate::disk::history;
 
-/// The last entry to keep.
+/// The target of a point-in-time recovery, which identifies the last log entry to apply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Until {
     Index(LogIndex),
-    /// The last one that is not after this Unix time.
+    /// Stop at the last entry whose timestamp is not later than this Unix time in milliseconds.
     Time(Millis),
 }
 
@@ -33,15 +34,20 @@ impl Until {
 
 pub(crate) struct Past {
     identity: Identity,
-    /// By their last index. The empty state before the log has no file.
+    /// The snapshot files, keyed by the last index that each covers. Index 0 stands for the initial empty
+    /// state, which has no file.
     snapshots: BTreeMap<LogIndex, Option<PathBuf>>,
-    /// Each with the number of the first record that is not its own.
+    /// The log segment files by number. Each has the number of the first record that belongs to a later
+    /// segment, at which reading this segment stops.
     segments: BTreeMap<u64, (PathBuf, u64)>,
-    /// The indexes whose state can be rebuilt, in ascending order. Each range begins at a snapshot.
+    /// The ranges of log indexes whose state can be rebuilt, in ascending order. Each range begins at a
+    /// snapshot.
     pub(crate) reach: Vec<RangeInclusive<LogIndex>>,
 }
 
 impl Past {
+    /// Lists the snapshots and log segments in `directory` and its history folder, and computes `reach` by
+    /// following the consecutive log entries after each snapshot.
     pub(crate) fn read(directory: &Path, identity: Identity) -> io::Result<Self> {
         let mut past =
             Self { identity, snapshots: [(0, None)].into(), segments: BTreeMap::new(), reach: Vec::new() };
@@ -75,7 +81,8 @@ impl Past {
         Ok(past)
     }
 
-    /// The state at that moment, or `None` if it is out of reach.
+    /// Rebuilds the state at `until`. Returns `None` if the remaining snapshots and log entries do not cover
+    /// that point.
     pub(crate) fn at<S: StateMachine>(&self, until: Until) -> io::Result<Option<Replay<S>>> {
         for &base in self.snapshots.keys().rev().filter(|index| until.admits(**index, 0)) {
             let mut replay = self.load::<S>(base)?;
@@ -97,7 +104,8 @@ impl Past {
             let last = replay.applied().index;
             let is_reached = match until {
                 Until::Index(index) => last == index,
-                // The founding entry has no time.
+                // The cluster's first entry has no timestamp, so a state that contains only that entry matches
+                // no time.
                 Until::Time(_) if replay.stamp().unix_ms == 0 => false,
                 Until::Time(time) => {
                     has_next
@@ -110,7 +118,7 @@ impl Past {
         Ok(None)
     }
 
-    /// The state of the snapshot at this index.
+    /// Loads the snapshot whose last index is `index`, or the empty state for index 0.
     fn load<S: StateMachine>(&self, index: LogIndex) -> io::Result<Replay<S>> {
         let Some(Some(path)) = self.snapshots.get(&index) else {
             return Replay::new(None, None).map_err(io::Error::other);
@@ -126,7 +134,7 @@ impl Past {
         Ok(restored.into())
     }
 
-    /// Shows the entries in order, while `visit` returns `true`.
+    /// Calls `visit` for each log entry in order, until `visit` returns `false`.
     fn each_entry(&self, mut visit: impl FnMut(Entry) -> io::Result<bool>) -> io::Result<()> {
         let mut reader = HistoryReader::new(self.identity);
         let mut show = |all: Vec<Entry>| {

@@ -1,5 +1,5 @@
-//! Reads the disk of a node without starting it, and creates a new cluster of one node from it,
-//! after the majority was lost for ever.
+//! Disaster recovery after a majority of the nodes has been lost permanently. Reads a node's data directory
+//! without starting the node, and creates a new single-node cluster from that state.
 
 use std::fmt;
 use std::fs::{self, File};
@@ -20,18 +20,19 @@ use crate::disk::job_lane::run_job;
 use crate::disk::{Disk, SEGMENT_BYTES};
 use crate::os::process;
 
-/// The entries that file systems keep at the top of an empty volume.
+/// The directory entries that file systems create at the root of an empty volume. A directory with only these
+/// counts as empty.
 const OF_VOLUME: [&str; 3] = ["lost+found", ".snapshot", ".zfs"];
 
-/// The advice when a directory is unusable, and no majority is left to add its node again.
+/// The advice that is appended to errors about an unusable data directory.
 const TRY_ANOTHER: &str = "if the cluster has lost its majority, recover it from another node's directory";
 
-/// Why a directory could not be read or created.
+/// The reason why a data directory could not be read or created.
 #[derive(Debug)]
 pub(crate) enum RecoveryError {
     /// The directory cannot be used.
     Directory(String),
-    /// A disk failed.
+    /// A disk operation has failed.
     Disk(String),
 }
 
@@ -75,28 +76,29 @@ impl From<LockError> for RecoveryError {
     }
 }
 
-/// What a disk holds, with everything in its log applied, committed or not.
+/// The contents of a stopped node's data directory, with every entry of its log applied, whether committed or
+/// not.
 #[derive(Debug)]
 pub(crate) struct SourceDisk<S: StateMachine> {
     pub(crate) identity: Identity,
-    /// The highest term that it knows.
+    /// The highest term that the node has seen.
     pub(crate) term: Term,
-    /// The last entry that its snapshot covers, if it has one.
+    /// The last entry that the node's snapshot covers, if it has a snapshot.
     pub(crate) snapshot: Option<LogId>,
-    /// The index up to which it knows its log to be committed.
+    /// The highest log index that the node knew to be committed.
     pub(crate) commit: LogIndex,
-    /// The configuration in force at the end of its log, committed or not.
+    /// The membership configuration at the end of the log, whether committed or not.
     pub(crate) configuration: Configuration,
     pub(crate) replay: Replay<S>,
     /// Warnings for the operator.
     pub(crate) notes: Vec<String>,
-    /// Keeps nodes out of the directory, if it has the file that carries the lock.
+    /// Holds the directory's lock, if it has a lock file, so that no node can start in the directory.
     _disk: Disk,
 }
 
 impl<S: StateMachine> SourceDisk<S> {
-    /// Reads a member's directory, and locks nodes out of it. If it cannot be locked, a note says so. Writes
-    /// nothing.
+    /// Reads a member's data directory without modifying it, and locks it so that no node can start there. If
+    /// the directory has no lock file, adds a warning to `notes`.
     pub(crate) fn read(path: &Path) -> Result<Self, RecoveryError> {
         let disk = Disk::open_to_read(path)?;
         let mut source = Self::read_from(&disk, path)?;
@@ -117,14 +119,15 @@ impl<S: StateMachine> SourceDisk<S> {
         let Opened::Formed { identity, recovered, notes, .. } = opened else {
             return Err(RecoveryError::open(path, &OpenError::Unformed));
         };
-        // The core validates the data as it would at a start, and determines the configuration.
+        // Build a `Raft` instance, which validates the data as at a normal start and determines the
+        // configuration.
         let refused =
             |why: &dyn fmt::Display| RecoveryError::directory(path, format_args!("{why}; {TRY_ANOTHER}"));
         let raft = Raft::new(Config::new(identity.node, 0), recovered.clone(), Now::new(0, 0))
             .map_err(|error| refused(&error))?;
         let (configuration, status) = (raft.configuration().clone(), raft.status());
         if configuration.members.is_empty() {
-            // It joined, and its leader has sent it nothing yet.
+            // The node has joined a cluster, but had not received any entries from the leader yet.
             return Err(RecoveryError::directory(path, "it contains nothing of its cluster's log"));
         }
         let restored = recovered.snapshot.as_ref().map(|meta| {
@@ -141,17 +144,18 @@ impl<S: StateMachine> SourceDisk<S> {
         Ok(Self { identity, term, snapshot, commit, configuration, replay, notes, _disk })
     }
 
-    /// The last entry that it holds.
+    /// Returns the id of the last log entry on this disk.
     pub(crate) fn last(&self) -> LogId {
         self.replay.applied()
     }
 
-    /// How many of its entries are not known to be committed.
+    /// Returns the number of log entries that are not known to be committed.
     pub(crate) fn uncommitted(&self) -> u64 {
         self.last().index.saturating_sub(self.commit)
     }
 
-    /// Creates a new cluster from this disk, whose one node has `addresses`. Returns the cluster's id.
+    /// Creates a new single-node cluster in `destination` from this disk's state. The node gets `addresses`.
+    /// Returns the new cluster's id.
     pub(crate) fn refound(
         &self,
         destination: &Destination,
@@ -162,23 +166,24 @@ impl<S: StateMachine> SourceDisk<S> {
     }
 }
 
-/// The one node of a new cluster, with the state of a disk or a backup.
+/// The only node of a new cluster, with the state from a data directory or a backup.
 pub(crate) struct Founder<'a, S: StateMachine> {
     pub(crate) node: NodeId,
-    /// The highest term that is known.
+    /// The highest term known from the source of the state.
     pub(crate) term: Term,
     pub(crate) replay: &'a Replay<S>,
 }
 
 impl<S: StateMachine> Founder<'_, S> {
-    /// Returns the id of the cluster. No node opens the directory before it is whole and was read again.
+    /// Writes the new cluster's data directory, and returns the cluster's id. No node can open the directory
+    /// until it is complete and has been verified by reading it back.
     pub(crate) fn found(
         &self,
         destination: &Destination,
         addresses: &Addresses,
     ) -> Result<ClusterId, RecoveryError> {
         let disk = destination.begin()?;
-        // A failed cleanup is not reported: the directory stays marked, and the next attempt clears it.
+        // Ignore a failed cleanup: the directory stays marked as unfinished, and the next attempt clears it.
         let cluster =
             self.make(&disk, destination, addresses).inspect_err(|_| drop(destination.abandon(&disk)))?;
         destination.unmark(&disk)?;
@@ -195,8 +200,8 @@ impl<S: StateMachine> Founder<'_, S> {
         let random = || process::random_u128().map_err(|error| RecoveryError::disk(path, error));
         let (cluster, fresh_disk) = (random()?, DiskId(random()?));
         let node = self.node;
-        // Only the first record is written to the log. A node discards a spare segment of another length than
-        // its own.
+        // The two sizes do not have to match the node's settings. Only the first record is written to the log,
+        // and a node discards a spare segment whose length differs from its own segment size.
         let settings = Settings { node, fresh_disk, segment_bytes: SEGMENT_BYTES, max_record_bytes: 0 };
         let remains = Remains {
             term: self.term,
@@ -210,7 +215,8 @@ impl<S: StateMachine> Founder<'_, S> {
         run_job(disk, &mut refounding);
         refounding.take().map_err(|error| RecoveryError::open(path, &error))?;
         if self.replay.version() != Version::FIRST {
-            // Earlier builds must refuse the directory by its identity, before they fail on its snapshot.
+            // Upgrade the identity file too, so that older builds reject the directory up front instead of
+            // failing on a snapshot that they cannot read.
             let mut raise = RaiseIdentity::new();
             run_job(disk, &mut raise);
             raise.take().map_err(|error| RecoveryError::disk(path, error))?;
@@ -223,8 +229,9 @@ impl<S: StateMachine> Founder<'_, S> {
     }
 }
 
-/// The path of a new data directory. It may be a mount point, which cannot be renamed. So it is filled in
-/// place, and has the file [`UNFINISHED`] from before the first write until after the last.
+/// The path of a new data directory. The directory may be a mount point, which cannot be renamed, so it is
+/// filled in place. The marker file [`UNFINISHED`] exists from before the first write until after the last, and
+/// keeps nodes from opening an incomplete directory.
 #[derive(Debug)]
 pub(crate) struct Destination {
     path: PathBuf,
@@ -232,12 +239,12 @@ pub(crate) struct Destination {
 }
 
 impl Destination {
-    /// Checks that the directory `name` is missing or empty, and outside the directory `old`. Creates
-    /// nothing.
+    /// Checks that the directory `name` is missing or empty, and is not inside the directory `old`. Does not
+    /// create anything.
     pub(crate) fn choose(name: &Path, old: &Path) -> Result<Self, RecoveryError> {
         let refused = |what: &str| RecoveryError::Directory(format!("{} {what}", name.display()));
         let destination = Self { path: name.to_owned(), is_new: !name.exists() };
-        // A bare name has the parent "".
+        // `Path::parent` returns "" for a bare file name, which means the current directory.
         let parent = name.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."));
         let found = fs::canonicalize(if destination.is_new { parent } else { name }).map_err(|error| {
             refused(&format!("cannot be created: {}: {error}; create that directory first", parent.display()))
@@ -245,15 +252,15 @@ impl Destination {
         if !destination.is_new {
             destination.leftovers()?;
         }
-        // A missing old directory is reported when it is read.
+        // Ignore a missing `old` directory here. That error is reported when the directory is read.
         if fs::canonicalize(old).is_ok_and(|old| found.starts_with(old)) {
             return Err(refused("is inside the old directory, which must not change"));
         }
         Ok(destination)
     }
 
-    /// The files of an interrupted attempt. Any other file is an error, and so is a node's file in an
-    /// unmarked directory.
+    /// Returns the files that an interrupted recovery has left in the directory. Fails if the directory
+    /// contains unrelated files, or contains a node's files without the `UNFINISHED` marker.
     fn leftovers(&self) -> Result<Vec<FileName>, RecoveryError> {
         let failed = |error: io::Error| RecoveryError::directory(&self.path, error);
         let is_marked = fs::exists(self.path.join(UNFINISHED)).map_err(failed)?;
@@ -275,10 +282,11 @@ impl Destination {
         Ok(files)
     }
 
-    /// Locks, empties and marks the directory.
+    /// Locks the directory, removes the files of an interrupted attempt, and creates the `UNFINISHED` marker.
     fn begin(&self) -> Result<Disk, RecoveryError> {
         let disk = Disk::open_to_fill(&self.path)?;
-        // This checks again, under the lock: a node may have run here while the backup was read.
+        // `clear` checks the directory again, this time under the lock, because a node may have run here while
+        // the backup was being read.
         self.clear(&disk)?;
         let mark = File::create(self.path.join(UNFINISHED)).and_then(|file| file.sync_all());
         mark.map_err(|error| RecoveryError::disk(&self.path, error))?;
@@ -294,17 +302,19 @@ impl Destination {
     }
 
     fn unmark(&self, disk: &Disk) -> Result<(), RecoveryError> {
-        // No crash may keep this removal and lose an earlier change.
+        // Fsync the directory first. Otherwise a crash could persist the removal of the marker but lose an
+        // earlier change.
         self.sync(disk)?;
         fs::remove_file(self.path.join(UNFINISHED))
             .map_err(|error| RecoveryError::disk(&self.path, error))?;
         self.sync(disk)
     }
 
-    /// Removes what this attempt has made.
+    /// Removes the files that a failed attempt has created.
     fn abandon(&self, disk: &Disk) -> Result<(), RecoveryError> {
         self.clear(disk)?;
-        // A directory that was there keeps the mark, or a node that waits for it would start empty.
+        // If the directory existed before, leave the marker in it. Otherwise a node that is waiting for this
+        // directory would start with no data.
         if self.is_new {
             self.unmark(disk)?;
             fs::remove_file(self.path.join(directory_lock::NAME))
@@ -330,12 +340,13 @@ mod tests {
     use std::os::unix::fs::MetadataExt;
     use tempfile::TempDir;
 
-    /// A directory with `old` in it, the first node of a cluster of two that holds its founding entry.
+    /// Creates a temporary directory with a data directory `old` in it. `old` belongs to node 1 of a two-node
+    /// cluster, and its log holds only the founding entry.
     fn old() -> (TempDir, PathBuf) {
         old_with(|_| {})
     }
 
-    /// The same, with something else on its disk.
+    /// Like `old`, but lets `change` modify the state before it is written to disk.
     fn old_with(change: impl FnOnce(&mut Recovered)) -> (TempDir, PathBuf) {
         let root = tempfile::tempdir().unwrap();
         let path = root.path().join("old");
@@ -376,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_made_is_a_cluster_of_its_own_and_the_old_directory_stays_as_it_was() {
+    fn recovery_creates_a_new_cluster_and_leaves_the_old_directory_unchanged() {
         let (root, path) = old();
         let before = contents(&path);
         let source = SourceDisk::<KvStore>::read(&path).unwrap();
@@ -401,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_is_filled_in_place_and_keeps_its_lost_and_found() {
+    fn recovery_fills_an_existing_volume_in_place_and_keeps_lost_and_found() {
         let (root, path) = old();
         let (volume, link) = (root.path().join("volume"), root.path().join("link"));
         fs::create_dir_all(volume.join("lost+found")).unwrap();
@@ -414,12 +425,12 @@ mod tests {
     }
 
     #[test]
-    fn an_interrupted_attempt_is_refused_by_nodes_and_replaced_by_the_next() {
+    fn interrupted_recovery_is_rejected_by_nodes_and_replaced_by_a_retry() {
         let (root, path) = old();
         let source = SourceDisk::<KvStore>::read(&path).unwrap();
         let founder = Founder { node: NodeId(1), term: 0, replay: &source.replay };
         let new = root.path().join("new");
-        // It ends before its first write, and after its last.
+        // Interrupt one attempt before its first write, and another after its last write.
         for has_written in [false, true] {
             let destination = Destination::choose(&new, &path).unwrap();
             let disk = destination.begin().unwrap();
@@ -446,11 +457,12 @@ mod tests {
     }
 
     #[test]
-    fn an_attempt_that_fails_leaves_nothing_that_a_node_would_open() {
+    fn failed_recovery_leaves_no_directory_that_a_node_would_open() {
         let (root, path) = old();
         let source = SourceDisk::<KvStore>::read(&path).unwrap();
         let destination = Destination::choose(&root.path().join("new"), &path).unwrap();
-        // No configuration takes such an address, so that what was written cannot be read.
+        // The address is too long for a configuration entry, so the attempt fails when it reads back what it
+        // has written.
         let addresses = Addresses { peer: "p".repeat(1 << 25), client: "c:1".into() };
         source.refound(&destination, &addresses).unwrap_err();
         assert_eq!(fs::read_dir(root.path()).unwrap().count(), 1);
@@ -463,7 +475,7 @@ mod tests {
     }
 
     #[test]
-    fn a_place_that_cannot_be_made_or_is_used_is_refused() {
+    fn recovery_rejects_a_non_empty_nested_or_uncreatable_destination() {
         let (root, path) = old();
         let used = root.path().join("used");
         fs::create_dir(&used).unwrap();
@@ -475,7 +487,7 @@ mod tests {
     }
 
     #[test]
-    fn without_its_lock_a_directory_is_read_and_a_note_says_what_that_means() {
+    fn directory_without_a_lock_file_is_read_with_a_warning() {
         let (_root, path) = old();
         assert!(SourceDisk::<KvStore>::read(&path).unwrap().notes.is_empty());
         fs::remove_file(path.join(directory_lock::NAME)).unwrap();
@@ -485,7 +497,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_a_node_would_refuse_is_refused() {
+    fn recovery_rejects_a_log_that_fails_raft_validation() {
         let entry = |term, kind, data: &[u8]| Entry {
             id: LogId::new(term, 2),
             kind,
@@ -508,7 +520,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_was_sent_nothing_is_refused() {
+    fn recovery_rejects_a_member_with_an_empty_log() {
         let (_root, path) = old_with(|founding| {
             (founding.entries, founding.commit) = (Entries::empty(), 0);
         });
@@ -517,7 +529,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_that_no_node_left_is_refused() {
+    fn recovery_rejects_an_empty_or_missing_source_directory() {
         let root = tempfile::tempdir().unwrap();
         let error = SourceDisk::<KvStore>::read(root.path()).unwrap_err();
         assert!(matches!(&error, RecoveryError::Directory(text) if text.contains("belongs to no cluster")));

@@ -1,15 +1,16 @@
-//! An error reply as the cause of an [`io::Error`], so that callers decide by its code.
+//! Wraps a server's error reply in an [`io::Error`], so that callers can react to the reply's error code.
 
 use std::{fmt, io};
 
-/// What a port for TLS answers to plain text. It has no code of its own.
+/// The error with which a TLS-only port answers a plaintext client. It has only the generic code `ERR`, so it
+/// is recognized by its full text.
 pub(crate) const TLS_ONLY: &str = "ERR this port speaks TLS only";
 
 #[derive(Debug)]
 pub(crate) struct ServerError(String);
 
 impl ServerError {
-    /// `reply` lacks its `-` and its line end.
+    /// Creates an error from the text of an error reply, without the leading `-` and the line ending.
     pub(crate) fn new(reply: impl AsRef<[u8]>) -> Self {
         Self(String::from_utf8_lossy(reply.as_ref()).into())
     }
@@ -22,12 +23,12 @@ impl ServerError {
         self.0.split(' ').next().unwrap_or_default()
     }
 
-    /// Whether the server refuses the connection or its user.
+    /// Returns whether the server has rejected the connection, the login or the user's permissions.
     pub(crate) fn is_denial(&self) -> bool {
         matches!(self.code(), "NOAUTH" | "NOPERM" | "WRONGPASS" | "DENIED") || self.0 == TLS_ONLY
     }
 
-    /// Whether no retry cures it.
+    /// Returns whether the error is permanent, so that retrying will not help.
     pub(crate) fn is_final(&self) -> bool {
         self.is_denial() || matches!(self.code(), "OOM" | "MISCONF")
     }
@@ -48,7 +49,7 @@ impl From<ServerError> for io::Error {
 }
 
 #[test]
-fn only_the_code_of_a_reply_makes_an_error_final() {
+fn server_error_is_permanent_only_by_its_code_not_by_other_text() {
     let is_final = |error| ServerError::within(&error).is_some_and(ServerError::is_final);
     assert!(is_final(ServerError::new("OOM command not allowed").into()));
     assert!(!is_final(ServerError::new("TRYAGAIN the key 'ROOM 1' is busy").into()));

@@ -1,11 +1,14 @@
-//! Reads or writes many sockets with one system call (`io_uring`).
+//! Reads from or writes to many sockets with one system call, using `io_uring`.
 //!
-//! A client with one request in flight costs one read and one write. With the mitigations of speculative
-//! execution, each system call takes a microsecond to enter and leave the kernel. On a Xeon with such calls,
-//! 64 readers of 1 KiB get 1.06 of a bare relay's rate with the ring, and 0.83 without.
+//! A client with one request in flight costs one read and one write per request. With the mitigations for
+//! speculative execution enabled, each system call spends a microsecond on entering and leaving the kernel. On
+//! such a Xeon, 64 clients that read 1 KiB values reach 1.06 times the throughput of a bare relay with
+//! `io_uring`, and 0.83 times without it.
 //!
-//! Nothing here is asynchronous. No transfer waits for its socket, and all have ended when a function
-//! returns. The poll still says which sockets are ready.
+//! The ring is used synchronously. No transfer waits for its socket, and all transfers have completed when a
+//! function returns. The poll still reports which sockets are ready.
+//!
+//! `queue.rs` talks to the kernel. `unsupported.rs` replaces it on platforms without `io_uring`.
 
 #[cfg_attr(
     not(all(target_os = "linux", any(target_arch = "x86_64", target_arch = "aarch64"))),
@@ -18,41 +21,42 @@ use std::os::fd::BorrowedFd;
 
 use self::queue::Queue;
 
-/// The most sockets of one call.
+/// The maximum number of sockets in one batch.
 pub(crate) const BATCH: usize = 64;
 
-/// The most bytes that one call reads from each socket.
+/// The maximum bytes that one batch reads from each socket.
 pub(crate) const SPACE: usize = 4096;
 
-/// What to do with a socket.
+/// An operation on a socket: a read into a buffer, or a write from a buffer.
 #[allow(dead_code, reason = "without `io_uring`, nothing reads the buffers")]
 enum Transfer<'a> {
     Receive(&'a mut [u8]),
     Send(&'a [u8]),
 }
 
-/// Each result is that of a `read` or `write` that does not block. `Interrupted` means that the
-/// transfer was not tried.
+/// Performs batches of non-blocking reads or writes. Each result means the same as that of a non-blocking
+/// `read` or `write`, except that `Interrupted` means that the transfer was not attempted.
 #[derive(Debug)]
 pub(crate) struct Ring {
     queue: Queue,
-    /// [`SPACE`] bytes for each socket of a batch.
+    /// The receive buffer, with [`SPACE`] bytes for each socket of a batch.
     input: Vec<u8>,
     results: Vec<io::Result<usize>>,
 }
 
 impl Ring {
-    /// `None` if the system has no `io_uring`, or may forbid it.
+    /// Creates a ring. Returns `None` if the system has no `io_uring`, or if a seccomp filter may forbid it.
     pub(crate) fn new() -> Option<Self> {
         Some(Self { queue: Queue::new()?, input: vec![0; BATCH * SPACE], results: Vec::new() })
     }
 
-    /// Whether the kernel still accepts transfers.
+    /// Returns whether the kernel still accepts transfers on this ring.
     pub(crate) fn works(&self) -> bool {
         self.queue.works()
     }
 
-    /// Reads from the first [`BATCH`] sockets. No bytes mean the end of the input.
+    /// Reads from the first [`BATCH`] sockets, and returns one result per socket. An empty slice means the end
+    /// of the stream.
     pub(crate) fn receive<'r>(
         &'r mut self,
         sockets: &mut dyn Iterator<Item = BorrowedFd<'_>>,
@@ -62,7 +66,7 @@ impl Ring {
         self.results.drain(..).zip(self.input.chunks(SPACE)).map(|(read, space)| read.map(|n| &space[..n]))
     }
 
-    /// Writes to the first [`BATCH`] sockets, and returns how many bytes each has taken.
+    /// Writes to the first [`BATCH`] sockets, and returns the number of bytes that each socket accepted.
     pub(crate) fn send<'a>(
         &mut self,
         outputs: impl Iterator<Item = (BorrowedFd<'a>, &'a [u8])>,
@@ -80,7 +84,8 @@ mod tests {
 
     use super::*;
 
-    /// The ring's ends and the other ends. They block, so a transfer that waited would hang its test.
+    /// Returns `count` socket pairs, as the ends that the ring uses and their peers. The sockets are blocking,
+    /// so a transfer that waited for its socket would hang the test.
     fn pairs(count: usize) -> (Vec<UnixStream>, Vec<UnixStream>) {
         (0..count).map(|_| UnixStream::pair().unwrap()).unzip()
     }
@@ -96,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn each_socket_gets_the_result_of_a_read_that_does_not_wait() {
+    fn ring_receive_returns_a_non_blocking_read_result_for_each_socket() {
         let Some(mut ring) = Ring::new() else { return };
         let (own, mut other) = pairs(4);
         other[0].write_all(b"short").unwrap();
@@ -111,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_closed_or_full_socket_does_not_concern_the_others() {
+    fn closed_or_full_socket_does_not_affect_other_sends_in_the_batch() {
         let Some(mut ring) = Ring::new() else { return };
         let (own, mut other) = pairs(3);
         let long = vec![1; 32 << 20];
@@ -125,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn sockets_beyond_a_batch_are_left_alone() {
+    fn ring_skips_sockets_beyond_the_batch_size() {
         let Some(mut ring) = Ring::new() else { return };
         let (own, other) = pairs(BATCH + 1);
         assert_eq!(send(&mut ring, &own, b"x"), [Ok(1); BATCH]);

@@ -1,4 +1,5 @@
-//! The kernel's side of a [`Ring`](super::Ring). It needs unsafe code.
+//! The `io_uring` submission and completion queues behind a [`Ring`](super::Ring). Submitting an entry requires
+//! unsafe code.
 
 use std::os::fd::{AsRawFd, BorrowedFd};
 use std::{fmt, fs, io};
@@ -8,7 +9,8 @@ use rustix::net::{RecvFlags, SendFlags};
 
 use super::{BATCH, Transfer};
 
-/// `None` once the kernel has refused a call. Empty between calls.
+/// An `io_uring` instance, whose queues are empty between calls of `run`. Holds `None` after the kernel has
+/// rejected a submission.
 pub(super) struct Queue(Option<IoUring>);
 
 impl fmt::Debug for Queue {
@@ -22,16 +24,17 @@ impl Queue {
         if !is_unfiltered(&fs::read_to_string("/proc/thread-self/status").ok()?) {
             return None;
         }
-        // Kernels before 5.18 refuse this flag. The oldest of them would also wait for a socket.
+        // The submit-all flag also rules out kernels before 5.18, which reject it. The oldest of those kernels
+        // would wait for a socket that is not ready.
         Some(Self(Some(IoUring::builder().setup_submit_all().build(BATCH as u32).ok()?)))
     }
 
-    /// False once the kernel has refused a call.
+    /// Returns `false` after the kernel has rejected a submission.
     pub(super) fn works(&self) -> bool {
         self.0.is_some()
     }
 
-    /// Performs the first [`BATCH`] transfers, and replaces `results` by theirs.
+    /// Performs the first [`BATCH`] transfers, and replaces the contents of `results` with their results.
     #[allow(unsafe_code)]
     pub(super) fn run<'s, 'b>(
         &mut self,
@@ -39,14 +42,15 @@ impl Queue {
         results: &mut Vec<io::Result<usize>>,
     ) {
         results.clear();
-        // If `transfers` panics, the ring is dropped with the entries that it has.
+        // Take the ring out of `self`, so that a panic in the `transfers` iterator drops the ring together with
+        // its unsubmitted entries, which point to borrowed buffers.
         let Some(mut ring) = self.0.take() else { return };
         let mut entries = ring.submission();
         for (socket, transfer) in transfers.take(BATCH) {
             let entry = entry(socket, transfer).user_data(results.len() as u64);
-            // SAFETY: The socket and the buffer are borrowed for this whole call. The kernel sees the entry
-            // only in `finish`, which returns when all that it has seen have ended. If any is left unseen,
-            // the ring is dropped.
+            // SAFETY: The socket and the buffer are borrowed for this whole call. The entry is submitted to the
+            // kernel only in `finish`, which does not return until every submitted entry has completed. If any
+            // entry remains unsubmitted, the ring is dropped.
             if unsafe { entries.push(&entry) }.is_err() {
                 break;
             }
@@ -57,8 +61,8 @@ impl Queue {
     }
 }
 
-/// Whether a thread with this `status` has no seccomp filter. One may kill the process for a call that
-/// it does not know, as `SystemCallFilter=` of systemd does.
+/// Returns whether `status`, the text of a thread's `/proc` status file, shows no seccomp filter. A filter may
+/// kill the process for a system call that it does not allow, as systemd's `SystemCallFilter=` does.
 fn is_unfiltered(status: &str) -> bool {
     status.lines().filter_map(|line| line.strip_prefix("Seccomp:")).all(|mode| mode.trim() == "0")
 }
@@ -78,7 +82,8 @@ fn entry(socket: BorrowedFd<'_>, transfer: Transfer<'_>) -> squeue::Entry {
     }
 }
 
-/// Submits the entries, and waits for all that the kernel takes. Returns whether it has taken all.
+/// Submits the queued entries, and waits until all that the kernel accepted have completed. Returns whether the
+/// kernel accepted every entry.
 fn finish(ring: &mut IoUring, results: &mut [io::Result<usize>]) -> bool {
     let mut open = results.len();
     while open > 0 {
@@ -104,14 +109,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_thread_with_a_seccomp_filter_gets_no_ring() {
+    fn seccomp_filter_is_detected_in_the_thread_status() {
         let statuses = ["Name:\tq\n", "Seccomp:\t0\nSeccomp_filters:\t0\n", "Name:\tq\nSeccomp:\t2\n"];
         assert_eq!(statuses.map(is_unfiltered), [true, true, false]);
     }
 
-    /// The tests of the ring return early without one, so a bug in `new` would disable them all.
+    /// The tests of `Ring` return early if no ring is available, so a bug in `Queue::new` would silently
+    /// disable all of them.
     #[test]
-    fn a_ring_is_missing_only_if_the_system_denies_it() {
+    fn io_uring_is_used_whenever_the_system_allows_it() {
         let is_allowed = fs::read_to_string("/proc/self/status").is_ok_and(|status| is_unfiltered(&status));
         let is_offered =
             is_allowed && IoUring::<squeue::Entry>::builder().setup_submit_all().build(1).is_ok();

@@ -1,4 +1,4 @@
-//! Stands in for the queue on systems without `io_uring`.
+//! A stub that replaces `queue.rs` on platforms without `io_uring`. `Queue::new` always returns `None`.
 
 use std::io;
 use std::os::fd::BorrowedFd;

@@ -1,4 +1,5 @@
-//! `cjson.decode`. It takes more than JSON, which no library does: any bytes in strings, and the numbers of C.
+//! The parser for `cjson.decode`. It is hand-written because it must accept more than JSON libraries do:
+//! arbitrary bytes in strings, and numbers in C syntax.
 
 use mlua::{Lua, Result, Value};
 use quorate::script::Abort;
@@ -27,7 +28,7 @@ impl Decoder<'_> {
         fail(format!("Expected {expected} but found {found} at character {}", self.len - self.rest.len() + 1))
     }
 
-    /// Skips white space, and takes `token` if that is next.
+    /// Skips whitespace, then consumes `token` if it comes next. Returns whether it did.
     fn take(&mut self, token: &[u8]) -> bool {
         self.rest = self.rest.trim_ascii_start();
         self.rest.strip_prefix(token).inspect(|rest| self.rest = rest).is_some()
@@ -88,7 +89,7 @@ impl Decoder<'_> {
         self.unexpected("the end of a string")
     }
 
-    /// The character behind a backslash.
+    /// Parses the escape sequence after a backslash, and returns the character that it stands for.
     fn escape(&mut self) -> Option<char> {
         let code = *self.rest.split_off_first()?;
         if code != b'u' {

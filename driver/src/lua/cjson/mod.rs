@@ -1,5 +1,8 @@
-//! `cjson`: `encode`, `decode` and `null`. Encoded texts are those of Redis to the byte, because they are stored
-//! and compared.
+//! The Lua library `cjson`: `encode`, `decode` and `null`. The output of `encode` is byte-for-byte identical to
+//! that of Redis, because scripts store and compare it.
+//!
+//! This file has the encoder. `decode.rs` has the decoder, and `settings.rs` has the configuration functions
+//! such as `encode_max_depth`.
 
 mod decode;
 pub(super) mod settings;
@@ -28,7 +31,7 @@ pub(super) fn library(lua: &Lua) -> Result<Table> {
     Ok(library)
 }
 
-/// The number of a table's keys, and the highest one if all are positive integers.
+/// Returns the number of keys in `table`, and its highest key if all keys are positive integers.
 pub(super) fn shape(table: &Table) -> Result<(usize, Option<usize>)> {
     let (mut count, mut highest) = (0, Some(0));
     table.for_each(|key: Value, _: Value| {

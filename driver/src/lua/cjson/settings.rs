@@ -1,4 +1,5 @@
-//! The settings of `cjson`. They end with their script: the next one may run on another leader, which never saw them.
+//! The settings of `cjson`. They are reset for every script, because the next script may run on another leader
+//! that never saw the change.
 
 use std::cell::Cell;
 use std::ops::RangeInclusive;
@@ -10,21 +11,23 @@ use crate::lua::values::MAX_DEPTH;
 
 #[derive(Clone, Copy)]
 pub(super) enum Setting {
-    /// Whether a sparse array becomes an object, and not an error.
+    /// Whether a sparse array is encoded as an object instead of causing an error.
     ConvertsSparse,
-    /// An array is sparse if its highest index exceeds so many times its values. 0 means never.
+    /// An array is sparse if its highest index exceeds its number of values times this ratio. With 0, no array
+    /// is sparse.
     SparseRatio,
-    /// An array up to this index is never sparse.
+    /// An array whose highest index is at most this value is never considered sparse.
     SparseSafe,
     EncodeDepth,
     DecodeDepth,
-    /// The significant digits of a number.
+    /// The number of significant digits with which numbers are encoded.
     Precision,
-    /// What becomes of NaN and infinities: [`OFF`], [`ON`] or `null`.
+    /// How NaN and infinities are encoded: [`OFF`] raises an error, [`ON`] writes them as they are, and the
+    /// third choice writes `null`.
     EncodesInvalid,
-    /// Whether NaN, infinities and hexadecimal numbers are read.
+    /// Whether the decoder accepts NaN, infinities and hexadecimal numbers.
     DecodesInvalid,
-    /// It has no effect.
+    /// The value of `encode_keep_buffer`, which is stored but has no effect.
     KeepsBuffer,
 }
 
@@ -34,13 +37,15 @@ const MOST: usize = i32::MAX as usize;
 
 enum Kind {
     Number(RangeInclusive<usize>),
-    /// The place of a word. `false` and `true` stand for the first two.
+    /// A keyword from this list, stored as its index in the list. `false` and `true` stand for the first two
+    /// keywords.
     Choice(&'static [&'static str]),
 }
 
 const SWITCH: Kind = Kind::Choice(&["off", "on"]);
 
-/// Each function sets the settings for which it has an argument, and returns all of them.
+/// The configuration functions of `cjson`, each with the settings that its arguments correspond to. A call
+/// changes the settings whose arguments are given, and returns the values of all its settings.
 const FUNCTIONS: &[(&str, &[(Setting, Kind)])] = &[
     (
         "encode_sparse_array",
@@ -58,14 +63,14 @@ const FUNCTIONS: &[(&str, &[(Setting, Kind)])] = &[
     ("encode_keep_buffer", &[(Setting::KeepsBuffer, SWITCH)]),
 ];
 
-/// In the order of [`Setting`].
+/// The default values, in the order of the variants of [`Setting`].
 const DEFAULTS: [usize; 9] = [OFF, 2, 10, MAX_DEPTH, MAX_DEPTH, 14, OFF, ON, ON];
 
 thread_local! {
     static VALUES: Cell<[usize; 9]> = const { Cell::new(DEFAULTS) };
 }
 
-/// A script begins.
+/// Restores the default settings. Called before each script.
 pub(in crate::lua) fn reset() {
     VALUES.set(DEFAULTS);
 }
@@ -83,7 +88,7 @@ impl Setting {
 }
 
 impl Kind {
-    /// The error says what is expected.
+    /// Parses a Lua argument as a setting of this kind. The error describes what was expected.
     fn parse(&self, lua: &Lua, value: &Value) -> std::result::Result<usize, String> {
         match (self, value) {
             (Self::Number(range), _) => (lua.convert(value).ok().filter(|it| range.contains(it)))

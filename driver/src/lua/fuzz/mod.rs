@@ -1,5 +1,5 @@
-//! Fuzz targets for the libraries that parse a script's strings. Each runs a script of this directory
-//! in the sandbox, as a client's EVAL would.
+//! Fuzz targets for the Lua libraries that parse strings from scripts. Each target runs a script from this
+//! directory in the sandbox, as a client's `EVAL` would: `patterns.lua`, `cmsgpack.lua` or `struct.lua`.
 
 use std::time::Duration;
 
@@ -13,43 +13,46 @@ use super::Lua;
 use super::cmsgpack::MAX_RESULTS;
 use super::values::MAX_DEPTH;
 
-/// A number that stands for a script's SHA-1, and its text.
+/// A checking script: a unique number that is used in place of its SHA-1, and its source code.
 type Check = (u8, &'static str);
 
 const PATTERNS: Check = (1, include_str!("patterns.lua"));
 const CMSGPACK: Check = (2, include_str!("cmsgpack.lua"));
 const STRUCT: Check = (3, include_str!("struct.lua"));
 
-/// No check with bounded work takes so long, even on a busy machine.
+/// A time limit that no check with bounded work reaches, even on a busy machine.
 const AMPLE: Duration = Duration::from_secs(20);
 
-/// The time for a search that may take years.
+/// The time limit for a pattern search that could otherwise backtrack for years.
 const SHORT: Duration = Duration::from_millis(2);
 
-/// The most tries of a search that Lua's own matcher gets, because nothing can interrupt it.
+/// The maximum number of backtracking attempts for which a search is also run on Lua's own matcher, which
+/// cannot be interrupted.
 const MOST_TRIES: f64 = 200_000.0;
 
 thread_local! {
-    /// [`PATTERNS`] in a Lua that has the string library of C.
+    /// The script [`PATTERNS`], compiled in a Lua VM with the original C string library, as the reference
+    /// implementation.
     static REFERENCE: (Function, mlua::Lua) = {
         let lua = mlua::Lua::new_with(StdLib::TABLE | StdLib::STRING, LuaOptions::new()).expect("a Lua");
         (lua.load(format!("local ARGV = {{...}} {}", PATTERNS.1)).into_function().expect("a script"), lua)
     };
 }
 
-/// Searches and replaces. After one byte for a position, the lines of `data` are a pattern, a
-/// replacement and the text.
+/// Fuzzes pattern search and replacement. The first byte of `data` gives a start position, and the following
+/// lines are the pattern, the replacement and the text.
 ///
 /// # Panics
-/// If a result differs from that of Lua's own matcher.
+/// Panics if a result differs from that of Lua's own matcher.
 pub fn lua_patterns(data: &[u8]) {
     let Some((position, rest)) = data.split_first() else { return };
     let [pattern, template, text] = lines(rest);
     let position = (position.cast_signed() / 4).to_string();
     let arguments = [text, pattern, template, position.as_bytes()];
-    // A pattern of Lua 5.1 cannot contain a zero: C takes it for the end.
+    // Skip the comparison with Lua's matcher if the search could take too long, or if the pattern contains a
+    // NUL byte, which Lua 5.1 treats as the end of the pattern.
     if tries(pattern, text) > MOST_TRIES || pattern.contains(&0) {
-        // The fuzzer's own timeout notices a search that the budget does not end.
+        // If the time limit fails to stop the search, the fuzzer's own timeout reports it.
         let _ = run(PATTERNS, &arguments, SHORT);
         return;
     }
@@ -65,14 +68,16 @@ pub fn lua_patterns(data: &[u8]) {
         results.iter().map(|it| it.as_bytes().escape_ascii().to_string()).collect()
     });
     if ours[0] == "error" {
-        // C notices a mistake only when the search reaches it. But every match does.
+        // Lua's matcher reports a malformed pattern only when the search reaches the malformed part, so it may
+        // return nil instead. It can never return a match, because a match reaches every part.
         assert!(matches!(&*theirs[0], "error" | "nil"), "a valid pattern is refused: {theirs:?}");
     } else {
         assert_eq!(ours, theirs, "ours differ from those of C");
     }
 }
 
-/// An upper bound for the tries of a search: the ways to share `text` among the start and the repetitions.
+/// Returns an upper bound on the backtracking attempts of a search: the number of ways to divide `text` among
+/// the start offset and the pattern's repetitions.
 fn tries(pattern: &[u8], text: &[u8]) -> f64 {
     let choices = 1 + pattern.iter().filter(|byte| b"*+-?".contains(byte)).count();
     (1..=choices).map(|nth| (text.len() + nth) as f64 / nth as f64).product()
@@ -81,7 +86,7 @@ fn tries(pattern: &[u8], text: &[u8]) -> f64 {
 /// Unpacks `data` as MessagePack, and packs the values again.
 ///
 /// # Panics
-/// If `cmsgpack.lua` finds a broken promise, or meets a limit of scripts that `data` cannot reach.
+/// Panics if a check in `cmsgpack.lua` fails, or if the script hits a limit that `data` is too small to reach.
 pub fn lua_cmsgpack(data: &[u8]) {
     let tables = data.iter().filter(|byte| matches!(byte, 0x81..=0x9f | 0xdc..=0xdf)).count();
     match run(CMSGPACK, &[data], AMPLE) {
@@ -90,15 +95,16 @@ pub fn lua_cmsgpack(data: &[u8]) {
     }
 }
 
-/// Unpacks and packs. The lines of `data` are a format, a position and the bytes.
+/// Fuzzes `struct.unpack` and `struct.pack`. The lines of `data` are a format, a start position and the bytes
+/// to unpack.
 ///
 /// # Panics
-/// If `struct.lua` finds a broken promise, or meets a limit of scripts.
+/// Panics if a check in `struct.lua` fails, or if the script hits a limit.
 pub fn lua_struct(data: &[u8]) {
     assert_eq!(run(STRUCT, &lines(data), AMPLE), Ok(Value::Null));
 }
 
-/// Two lines, and the rest.
+/// Splits `data` into its first line, its second line and the remainder.
 fn lines(data: &[u8]) -> [&[u8]; 3] {
     let mut lines = data.splitn(3, |byte| *byte == b'\n');
     [(); 3].map(|()| lines.next().unwrap_or_default())
