@@ -1,4 +1,5 @@
-//! A command line of operands and long flags, read as a whole.
+//! A generic parser for subcommands that take operands and long flags. It collects the whole command line
+//! first, and the subcommand then looks up what it needs.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -15,8 +16,11 @@ pub(super) struct Arguments {
 }
 
 impl Arguments {
-    /// `known` are the flags of `command`, with `=` after those that take a value, and `[=]` after those that may
-    /// have one attached. `None` if help is asked for.
+    /// Parses the command line of `command`. Returns `None` if the user asked for help.
+    ///
+    /// `known` lists the accepted flags. `name=` means that the flag requires a value, and `name[=]` that it
+    /// takes an optional value in the form `--name=value`. If `target` is given, the connection flags are
+    /// accepted too and stored there.
     pub(super) fn parse(
         command: &'static str,
         mut parser: Parser,
@@ -38,7 +42,8 @@ impl Arguments {
                 (Arg::Long(flag), _) if known.contains(&&*format!("{flag}[=]")) => {
                     let flag = String::from(flag);
                     let value = parser.optional_value();
-                    // An empty variable of a script must not turn into the meaning of the bare flag.
+                    // Reject an empty value. Otherwise `--flag=$VAR` with an unset shell variable would mean
+                    // the same as `--flag` without a value.
                     if value.as_ref().is_some_and(|it| it.is_empty()) {
                         return Err(Usage::flag(&flag, "has an empty value"));
                     }
@@ -54,7 +59,7 @@ impl Arguments {
         Ok(Some(arguments))
     }
 
-    /// The operands, if there is one for each of `names`.
+    /// Returns the operands, or a usage error unless there is exactly one operand for each entry of `names`.
     pub(super) fn exactly<const N: usize>(&self, names: [&str; N]) -> Result<&[OsString; N], Usage> {
         let command = self.command;
         self.operands[..].try_into().map_err(|_| {

@@ -1,5 +1,7 @@
-//! `jobs call`: one command of a service, through the clerk, which finds the leader, retries, and runs a
-//! write once.
+//! The `call` subcommand, which sends one command to a service and prints the reply.
+//!
+//! The command goes through the cluster client, which finds the leader, retries, and applies a write exactly
+//! once.
 
 use std::os::unix::ffi::OsStringExt;
 use std::time::Duration;
@@ -46,7 +48,7 @@ pub(crate) fn run<S: Service>(mut parser: Parser) -> Result<(), Failure> {
                 target.take(COMMAND, &flag, &mut parser)?;
             }
             Arg::Value(word) => {
-                // What follows belongs to the command, whatever it looks like.
+                // All remaining arguments belong to the service's command, even if they look like flags.
                 words.push(word.into_vec());
                 words.extend(parser.raw_args().map_err(refused)?.map(OsStringExt::into_vec));
             }
@@ -66,7 +68,7 @@ pub(crate) fn run<S: Service>(mut parser: Parser) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The commands of the service, for the help.
+/// Formats the list of the service's commands for the help text.
 fn commands<S: Service>() -> String {
     let line = |info: &quorate::kv::CommandInfo| {
         let arguments = match info.arity {
@@ -78,7 +80,7 @@ fn commands<S: Service>() -> String {
     S::commands().iter().map(line).collect()
 }
 
-/// Prints a reply as text, its parts on lines of their own.
+/// Prints a reply as text, with each element of an aggregate on its own line.
 fn show(value: &Value, depth: usize) {
     let indent = "  ".repeat(depth);
     match value {
@@ -102,7 +104,8 @@ fn show(value: &Value, depth: usize) {
     }
 }
 
-/// Why a command was not done, or may not have been.
+/// Converts a client error into a `Failure`. The exit code tells whether the command certainly failed or may
+/// have taken effect, and the message adds a hint about the likely cause.
 pub(super) fn failure(error: &ClerkError, client: &Client, target: &ConnectFlags) -> Failure {
     let asked = target.connect.join(", ");
     if let (ClerkError::TimedOut, Some(why)) = (error, client.tls_error()) {

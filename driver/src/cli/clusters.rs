@@ -1,8 +1,8 @@
-//! Notices that nodes which should form one cluster belong to several.
+//! Detects that nodes which should form one cluster belong to several clusters (a split brain).
 //!
-//! `recover` and `snapshot restore` make a new cluster. If a majority of the old nodes starts again,
-//! it goes on as the old cluster, and each of the two looks healthy to itself. Only a command that asks
-//! nodes of both can tell, by their cluster ids.
+//! `recover` and `snapshot restore` create a new cluster. If a majority of the old nodes starts again, they
+//! continue as the old cluster, and each of the two clusters sees itself as healthy. Only a command that
+//! queries nodes of both can detect this, by comparing their cluster ids.
 
 use std::collections::BTreeMap;
 
@@ -16,8 +16,10 @@ directories. 'quorate recover' or 'quorate snapshot restore' has printed the id 
 The manual has the steps under \"Old nodes return\". For groups of a sharded cluster, give one address of
 each to 'quorate shard repair --dry-run'.";
 
-/// Whether two clusters are different groups of one sharded cluster. If a repair has made a serving group forget the
-/// other one, both serve the same slots.
+/// Returns whether two clusters are different groups of one sharded cluster, which is not a split brain.
+///
+/// Groups that still serve must also list each other. If a repair has made one group forget the other, both
+/// serve the same slots.
 fn are_partners(one: &NodeInfo, other: &NodeInfo) -> bool {
     let Some((first, second)) = one.number("shard_group").zip(other.number("shard_group")) else {
         return false;
@@ -29,7 +31,8 @@ fn are_partners(one: &NodeInfo, other: &NodeInfo) -> bool {
     first != second && is_same_table && (has_left || (knows(one, second) && knows(other, first)))
 }
 
-/// Says which nodes are in which cluster, if there are several. Each node comes with its address.
+/// Returns an error message that lists the nodes of each cluster, if `nodes` belong to more than one. Groups of
+/// the same sharded cluster do not count as a split. Each item of `nodes` is an address and that node's INFO.
 pub(super) fn describe_split<'a>(nodes: impl Iterator<Item = (&'a str, &'a NodeInfo)>) -> Option<String> {
     let mut clusters = BTreeMap::<u128, Vec<_>>::new();
     for (address, info) in nodes {
@@ -63,7 +66,7 @@ pub(super) fn describe_split<'a>(nodes: impl Iterator<Item = (&'a str, &'a NodeI
 mod tests {
     use super::*;
 
-    /// Each node is its id, its cluster, and further lines of its INFO.
+    /// Calls `describe_split` on fake nodes, each given as its node id, its cluster id and extra INFO lines.
     fn split(nodes: &[(u64, &str, &str)]) -> Option<String> {
         let parse = |&(id, cluster, more): &(u64, &str, &str)| {
             (format!("db{id}"), NodeInfo::parse(&format!("node_id:{id}\ncluster_id:{cluster}\n{more}")))
@@ -73,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn old_nodes_beside_a_recovered_one_are_two_clusters() {
+    fn old_nodes_and_a_recovered_node_are_reported_as_two_clusters() {
         let text =
             split(&[(2, "a", ""), (1, "a", "raft_role:leader"), (3, "b", "raft_role:leader")]).unwrap();
         let expected = format!(
@@ -85,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_node_and_another_group_are_no_second_cluster() {
+    fn empty_nodes_and_other_shard_groups_are_not_reported_as_a_split() {
         assert_eq!(split(&[(1, "a", ""), (2, "00", "")]), None);
         let first = (1, "a", "shard_group:0\ngroup0:\ngroup1:");
         assert_eq!(split(&[first, (1, "b", "shard_group:1\ngroup0:\ngroup1:")]), None);

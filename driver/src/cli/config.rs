@@ -1,4 +1,5 @@
-//! `quorate config`: shows and sets the cluster's limit of memory.
+//! `quorate config`: shows and sets the cluster's `maxmemory` limit and eviction policy, and warns if a new
+//! limit does not fit the nodes or the data.
 
 use std::time::{Duration, Instant};
 
@@ -26,7 +27,7 @@ The command warns if a node has too little memory for SIZE, or if the data is ab
 Exit codes: 0 done; 2 a flag is invalid; 3 not done, or not known to be done.
 ";
 
-/// How long a node has to say how much memory it has.
+/// The timeout for asking a node how much memory it has.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 pub(super) fn run(parser: Parser) -> Result<(), Failure> {
@@ -54,7 +55,7 @@ pub(super) fn run(parser: Parser) -> Result<(), Failure> {
 
 fn configure(target: &ConnectFlags, set: &[&str]) -> Result<(), Failure> {
     let mut client = target.client()?;
-    // To set a value twice is as good as once, so it needs no session.
+    // CONFIG SET is idempotent, so it is sent like a read, without a session to deduplicate retries.
     let mut ask =
         |command: &[&str]| client.read(command).map_err(|error| call::failure(&error, &client, target));
     if set.len() > 2 {
@@ -75,15 +76,15 @@ fn configure(target: &ConnectFlags, set: &[&str]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The memory of a node, in bytes.
+/// The size of a node's data and the memory available to the node, in bytes.
 struct Memory {
     node: u64,
     data: u64,
-    /// The lower of its machine's memory and its own limit, if either is known.
+    /// The smaller of the machine's memory and the node's memory limit. `None` if neither is known.
     available: Option<u64>,
 }
 
-/// Leaves out the nodes that do not answer.
+/// Asks every node for its data size and available memory. Nodes that do not answer are skipped.
 fn memories(target: &ConnectFlags) -> Result<Vec<Memory>, Failure> {
     let crawl = Crawl::new(&target.credentials.connector()?, &target.connect, PATIENCE);
     let memories = crawl.filter_map(|visit| {
@@ -97,7 +98,8 @@ fn memories(target: &ConnectFlags) -> Result<Vec<Memory>, Failure> {
     Ok(memories.collect())
 }
 
-/// The harm that a limit does which is in force already.
+/// Returns warnings about a `maxmemory` value that has just been set: a node has too little memory for it, or
+/// the data already exceeds it.
 fn warnings(maxmemory: u64, policy: &str, nodes: &[Memory]) -> Vec<String> {
     let mut memory_budget = quorate::budget::MemoryBudget::default();
     memory_budget.maxmemory = maxmemory;
@@ -124,7 +126,7 @@ fn warnings(maxmemory: u64, policy: &str, nodes: &[Memory]) -> Vec<String> {
 }
 
 #[test]
-fn a_limit_above_a_nodes_memory_or_below_the_data_gets_a_warning() {
+fn warns_if_maxmemory_exceeds_node_memory_or_is_below_data_size() {
     let nodes =
         [(1, 64), (2, 24)].map(|(node, gib)| Memory { node, data: 5 << 20, available: Some(gib << 30) });
     let said = |maxmemory| warnings(maxmemory, "noeviction", &nodes).concat();

@@ -1,4 +1,4 @@
-//! The flags that say how a command connects to a cluster.
+//! The connection flags that all client subcommands share: node addresses, timeout, shard group, TLS and login.
 
 use std::env;
 use std::path::PathBuf;
@@ -41,7 +41,8 @@ Defaults
 
 ";
 
-/// Prints the help of a command that takes [`Credentials`].
+/// Prints the help text of a command that takes [`Credentials`], with the sections on the shared connection
+/// flags inserted before the exit codes.
 pub(super) fn print_help(text: impl AsRef<str>) {
     let group = if text.as_ref().contains("--connect") {
         "Shards\n  --group N                talk to this group, whichever group --connect names\n\n"
@@ -51,7 +52,8 @@ pub(super) fn print_help(text: impl AsRef<str>) {
     super::print(text.as_ref().replacen("Exit codes:", &format!("{group}{DEFAULTS}{HELP}"), 1));
 }
 
-/// `--tls`, `--user` and their relatives. No flag takes a password: the list of processes would show it.
+/// The TLS and login flags, such as `--tls` and `--user`. No flag takes the password itself, because it would
+/// be visible in the process list.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Credentials {
     uses_tls: bool,
@@ -60,7 +62,8 @@ pub(super) struct Credentials {
     user: Option<String>,
     password_file: Option<PathBuf>,
     config: Option<PathBuf>,
-    /// The flags that the command line has given.
+    /// The names of the flags given on the command line. These take precedence over environment variables and
+    /// configuration files.
     given: Vec<String>,
 }
 
@@ -70,13 +73,15 @@ impl Credentials {
             || matches!(flag, "user" | "password-file" | "config")
     }
 
-    /// Takes a flag of `command`, and its value.
+    /// Records `flag` and reads its value, if it has one, from `parser`. `command` names the subcommand in
+    /// error messages.
     pub(super) fn take(&mut self, command: &str, flag: &str, parser: &mut Parser) -> Result<(), Usage> {
         self.given.push(flag.into());
         self.set(flag, || parser.value().map_err(|error| Usage::refused(command, &error)))
     }
 
-    /// Fills in what no flag has given. Unless a flag `has_address`, `nodes` are defaults, which it may replace.
+    /// Fills in the settings that were not given as flags, from environment variables and configuration files.
+    /// If `has_address` is false, `nodes` holds the default addresses and may be replaced too.
     pub(super) fn complete(&mut self, nodes: &mut Vec<String>, has_address: bool) -> Result<(), Usage> {
         let defaults = (!has_address).then_some(&nodes[..]);
         for (flag, value, place) in super::defaults::find(self.config.clone(), defaults, self.uses_tls)? {
@@ -110,7 +115,7 @@ impl Credentials {
         Ok(())
     }
 
-    /// Reads the files.
+    /// Builds a connector with these TLS and login settings. Reads the certificate, key and password files.
     pub(super) fn connector(&self) -> Result<Connector, Usage> {
         let connector = match self.uses_tls {
             true => Connector::tls(&self.files, self.server_name.as_deref())
@@ -134,7 +139,10 @@ impl Credentials {
     }
 }
 
-/// An odd password is no error: a user with `nopass` takes any, and a space may belong to it.
+/// Reads a password from `file`, without trailing newlines.
+///
+/// An empty password or surrounding whitespace causes only a warning: a `nopass` user accepts any password, and
+/// the whitespace may be part of the password.
 fn password_in(file: &std::path::Path) -> Result<String, Usage> {
     let text = text::read(file).map_err(|why| Usage::flag("password-file", why))?;
     let password = text.trim_end_matches('\n');
@@ -149,23 +157,24 @@ fn password_in(file: &std::path::Path) -> Result<String, Usage> {
     Ok(password.into())
 }
 
-/// Which nodes are asked, how, and for how long.
+/// The flags that say which nodes a command connects to, with which credentials and timeout.
 #[derive(Debug, Clone)]
 pub(super) struct ConnectFlags {
-    /// Client addresses.
+    /// The client addresses of the nodes to connect to.
     pub(super) connect: Vec<String>,
     pub(super) timeout: Duration,
     pub(super) credentials: Credentials,
     /// The largest allowed timeout, in milliseconds.
     max_ms: u64,
-    /// Whether `--connect` stands on the command line.
+    /// Whether `--connect` was given on the command line.
     pub(super) has_address: bool,
-    /// `--group`.
+    /// The shard group selected with `--group`.
     pub(super) group: Option<u64>,
 }
 
 impl ConnectFlags {
-    /// The defaults.
+    /// Creates the flags with the subcommand's default addresses and timeout. `max_ms` is the largest accepted
+    /// `--timeout-ms`.
     pub(super) fn new(connect: &[&str], timeout: Duration, max_ms: u64) -> Self {
         let connect = connect.iter().map(|&address| address.to_owned()).collect();
         Self {
@@ -182,7 +191,8 @@ impl ConnectFlags {
         matches!(flag, "connect" | "timeout-ms" | "group") || Credentials::takes(flag)
     }
 
-    /// Takes a flag of `command`, and its value.
+    /// Records `flag` and reads its value, if it has one, from `parser`. `command` names the subcommand in
+    /// error messages.
     pub(super) fn take(&mut self, command: &str, flag: &str, parser: &mut Parser) -> Result<(), Usage> {
         let mut value = || parser.value().map_err(|error| Usage::refused(command, &error));
         self.has_address |= flag == "connect";
@@ -197,12 +207,14 @@ impl ConnectFlags {
         Ok(())
     }
 
-    /// Fills in what no flag has given. Call it after the last one.
+    /// Fills in defaults for the flags that were not given, and resolves `--group` to the addresses of that
+    /// group's nodes. Call this after parsing the last flag.
     pub(super) fn complete(&mut self) -> Result<(), Usage> {
         self.credentials.complete(&mut self.connect, self.has_address)?;
         if let Some(id) = self.group {
             let info = self.first_info()?.unwrap_or_default();
-            // The table of a restored copy still has the addresses of the original.
+            // Keep the given addresses if they lead to a restored copy of the group, because the copy's shard
+            // table still lists the addresses of the original nodes.
             if info.number("shard_group") == Some(id) && info.is_outside_its_cluster() {
                 return Ok(());
             }
@@ -216,23 +228,25 @@ impl ConnectFlags {
         Ok(())
     }
 
-    /// The same flags for other nodes.
+    /// Returns a copy of these flags that connects to the addresses in `connect`.
     pub(super) fn at(&self, connect: Vec<String>) -> Self {
         Self { connect, ..self.clone() }
     }
 
-    /// The groups that the first answering node knows. None unless its cluster is sharded.
+    /// Returns the shard groups known to the first node that answers. The list is empty if the cluster is not
+    /// sharded.
     pub(super) fn groups(&self) -> Result<Vec<GroupInfo>, Usage> {
         Ok(self.first_info()?.map(|it| it.groups()).unwrap_or_default())
     }
 
-    /// The groups that a command concerns: none if `--group` is given, or if the cluster is no longer among them.
+    /// Returns the shard groups that a cluster-wide command must visit. The list is empty if `--group` selects
+    /// a single group, or if the connected cluster is not an active group of a sharded cluster.
     pub(super) fn concerned_groups(&self) -> Result<Vec<GroupInfo>, Usage> {
         let info = if self.group.is_some() { None } else { self.first_info()? };
         Ok(info.filter(|it| !it.is_outside_its_cluster()).map(|it| it.groups()).unwrap_or_default())
     }
 
-    /// The INFO of the first node that answers and has data.
+    /// Returns the INFO of the first node that answers and has data.
     fn first_info(&self) -> Result<Option<NodeInfo>, Usage> {
         let connector = self.credentials.connector()?;
         let mut infos = Crawl::new(&connector, &self.connect, self.timeout.min(Duration::from_secs(2)))
@@ -240,7 +254,7 @@ impl ConnectFlags {
         Ok(infos.find(|it| it.number("applied_index").is_some()))
     }
 
-    /// A client of the whole cluster.
+    /// Creates a cluster client with these addresses, credentials and timeout.
     pub(super) fn client(&self) -> Result<Client, Failure> {
         let client = Client::new(self.connect.clone(), self.timeout);
         let client = client.map_err(|error| Failure::Failed { code: NOT_DONE, text: error.to_string() })?;

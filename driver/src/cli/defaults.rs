@@ -1,4 +1,7 @@
-//! Where a command finds what its flags do not say about connecting: in variables, in a file, or at this machine's node.
+//! Finds defaults for the connection flags, so that an operator does not have to repeat them for every command.
+//!
+//! The values come from environment variables, from a client configuration file, or from the settings of the
+//! node that runs on this machine.
 
 use std::cell::OnceCell;
 use std::ffi::OsString;
@@ -14,7 +17,7 @@ use crate::flags::Usage;
 use crate::settings::sources::{self, Sources};
 use crate::tls::{AuthClients, Side};
 
-/// The flags that a variable or a file can give.
+/// The flags that can also be set by an environment variable or a configuration file.
 const FLAGS: [&str; 7] = [
     "connect",
     "tls-ca-cert-file",
@@ -25,15 +28,18 @@ const FLAGS: [&str; 7] = [
     "password-file",
 ];
 
-/// A flag, its value, and where that is from.
+/// A default that was found: the flag's name, its value, and its origin for error messages.
 pub(super) type Found = (&'static str, OsString, String);
 
 fn variable(name: &str) -> Option<OsString> {
     env::var_os(name).filter(|value| !value.is_empty())
 }
 
-/// Later values count more. A file that nobody has named is read only if nobody has named a node either, so that its
-/// password goes to no other cluster. `defaults` are the command's default addresses, unless a flag has given others.
+/// Collects default values for the connection flags. Later entries of the result override earlier entries.
+///
+/// `file` is the value of `--config`. `defaults` holds the command's default addresses, or `None` if
+/// `--connect` was given. Configuration files at the standard paths are read only if the user has named no
+/// address, so that their password is never sent to a different cluster.
 pub(super) fn find(
     file: Option<PathBuf>,
     defaults: Option<&[String]>,
@@ -55,7 +61,8 @@ pub(super) fn find(
     }
     all.retain(|(flag, ..)| *flag != "password-file" || variable("QUORATE_PASSWORD").is_none());
     all.extend(FLAGS.into_iter().filter_map(|flag| {
-        // QUORATE_TLS_CERT_FILE and its relatives are settings of a node.
+        // Insert `CLIENT_` into these names, because variables such as QUORATE_TLS_CERT_FILE configure a node,
+        // not a client.
         let name =
             sources::variable(&if flag.contains('-') { format!("client-{flag}") } else { flag.into() });
         Some((flag, variable(&name)?, name))
@@ -67,7 +74,7 @@ fn first_readable(first: Option<PathBuf>, second: &str) -> Option<PathBuf> {
     first.into_iter().chain([second.into()]).find(|path| fs::File::open(path).is_ok())
 }
 
-/// The addresses that a command dials if it is given none.
+/// The addresses that a command connects to if the user gives none.
 struct Defaults {
     nodes: Vec<SocketAddr>,
     answer: OnceCell<bool>,
@@ -78,7 +85,7 @@ impl Defaults {
         Self { nodes: nodes.iter().flat_map(|it| it.parse()).collect(), answer: OnceCell::new() }
     }
 
-    /// Whether one of them takes a connection.
+    /// Returns whether any default address accepts a TCP connection. The result is cached.
     fn answer(&self) -> bool {
         let answers = |at| TcpStream::connect_timeout(at, Duration::from_millis(200)).is_ok();
         *self.answer.get_or_init(|| self.nodes.iter().any(answers))
@@ -91,7 +98,10 @@ impl Defaults {
     }
 }
 
-/// The settings of this machine's node, but only where the default addresses would fail: scripts rely on those.
+/// Derives connection flags from the configuration file of the node on this machine.
+///
+/// Scripts rely on the default addresses, so the file is used only if those would fail: none of them answers,
+/// or the node there requires TLS and no TLS flag was given.
 fn of_this_machine(defaults: &Defaults, has_tls: bool) -> Vec<Found> {
     let demands_tls = |node: &Node| node.tls_at.as_ref().is_some_and(|at| defaults.lead_to(at));
     let path = first_readable(variable("QUORATE_CONFIG").map(Into::into), "/etc/quorate/quorate.toml");
@@ -122,11 +132,11 @@ fn of_file(path: &Path) -> Result<Vec<Found>, Usage> {
     lines.into_iter().map(take).collect()
 }
 
-/// What the settings of a node mean for a command.
+/// The connection settings derived from a node's configuration file.
 struct Node {
-    /// How to reach it, or else the others that it names.
+    /// The flags for connecting to the node, with the addresses of the other members as fallbacks.
     flags: Vec<Found>,
-    /// Where it listens for clients, if they need TLS.
+    /// The node's listening address for clients, if the node requires them to use TLS.
     tls_at: Option<String>,
 }
 
@@ -158,7 +168,8 @@ fn of_node(path: &Path) -> Result<Node, Usage> {
     Ok(Node { flags: flags.collect(), tls_at })
 }
 
-/// Where this machine listens on the usual port, by Linux's table of sockets, unless 127.0.0.1 leads there.
+/// Finds the local address that listens on the default client port, in `table`, the content of `/proc/net/tcp`.
+/// Returns `None` unless there is exactly one such listener and 127.0.0.1 does not already reach it.
 fn listener(table: &str) -> Option<SocketAddr> {
     const PORT: u16 = 7101;
     let hosts = table.lines().filter_map(|line| {

@@ -1,4 +1,5 @@
-//! `quorate dev`: a local cluster that runs until Ctrl-C.
+//! `quorate dev`: runs a local cluster for trying things out. Each node is a child process, and Ctrl-C stops
+//! them all.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -36,16 +37,16 @@ Exit codes: 0 stopped; 2 a flag is invalid; 3 a node did not start, no leader wa
 have ended.
 ";
 
-/// How long the nodes may take until they accept connections and one of them leads.
+/// The timeout for all nodes to accept connections and elect a leader.
 const START: Duration = Duration::from_secs(30);
 
-/// How long they may take to stop.
+/// The timeout for the nodes to stop.
 const STOP: Duration = Duration::from_secs(5);
 
-/// How often to look whether a node has ended.
+/// The interval between checks for node processes that have exited.
 const LOOK: Duration = Duration::from_millis(200);
 
-/// How often to look whether there is a leader, and how long each node may take to say so.
+/// The interval between checks for a leader at startup. `ANSWER` is the timeout for each node's reply.
 const LOOK_FOR_LEADER: Duration = Duration::from_millis(20);
 const ANSWER: Duration = Duration::from_millis(500);
 
@@ -56,7 +57,7 @@ struct Options {
     groups: Option<u64>,
     data_dir: Option<PathBuf>,
     base_port: Option<u16>,
-    /// For all nodes.
+    /// The `serve` flags that are passed to every node.
     flags: Vec<String>,
 }
 
@@ -120,7 +121,7 @@ fn dev<S: Service>(options: &Options) -> Result<(), Failure> {
     let failed = |text: String| Failure::Failed { code: NOT_DONE, text };
     let (base, connector) = (base_port(options)?, Credentials::default().connector()?);
     let executable = std::env::current_exe().map_err(|e| failed(format!("cannot find this program: {e}")))?;
-    // Before the first node: from here on a signal ends the nodes, too.
+    // Install the signal handler before starting the first node, so that a signal also stops the nodes.
     let interrupt = Interrupt::watch().map_err(|e| failed(format!("cannot watch for signals: {e}")))?;
     let temporary = match &options.data_dir {
         Some(_) => None,
@@ -178,7 +179,8 @@ fn dev<S: Service>(options: &Options) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Gives each node a port for its page and one as a Sentinel, if they are free. Returns the addresses of each kind.
+/// Assigns each node an HTTP port for its status page and a Sentinel port, skipping ports that are in use.
+/// Returns the HTTP addresses and the Sentinel addresses.
 fn offer_ports(fleet: &mut Fleet, base: u16) -> [Vec<String>; 2] {
     let mut all = [Vec::new(), Vec::new()];
     for id in 1..=fleet.places().len() as u64 {
@@ -195,7 +197,8 @@ fn offer_ports(fleet: &mut Fleet, base: u16) -> [Vec<String>; 2] {
     all
 }
 
-/// The port asked for, if it and its neighbours are free, or the first that is.
+/// Chooses the first client port. With `--base-port`, fails unless all ports that the nodes need are free.
+/// Otherwise returns the first free range from the default port on.
 fn base_port(options: &Options) -> Result<u16, Usage> {
     let first = options.base_port.unwrap_or(FIRST_PORT);
     match free_base(options.nodes * options.groups.unwrap_or(1), first) {
@@ -209,8 +212,8 @@ fn base_port(options: &Options) -> Result<u16, Usage> {
     }
 }
 
-/// Waits until all nodes follow the same leader: only then is a first command answered at once by any of them. `None`: it took
-/// too long, or a signal came.
+/// Waits until all nodes follow the same leader, so that any node can answer the user's first command
+/// immediately. Returns the leader's id, or `None` on a timeout or a signal.
 fn wait_for_leader(
     fleet: &mut Fleet,
     connector: &Connector,
@@ -236,7 +239,8 @@ fn wait_for_leader(
     Ok(None)
 }
 
-/// The node that leads and that all nodes, itself among them, name as their leader.
+/// Returns the leader's id if one node is the leader and all nodes, including that node, report it as their
+/// leader.
 fn agreed_leader(infos: &[NodeInfo]) -> Option<u64> {
     let leader = infos.iter().find(|info| info.leads())?.number("node_id")?;
     infos.iter().all(|info| info.leader() == Some(leader)).then_some(leader)
@@ -300,7 +304,7 @@ fn list(fleet: &Fleet) {
     }
 }
 
-/// The command that starts a node by hand.
+/// Returns the shell command with which the user can start a node manually.
 fn shell_line(fleet: &Fleet, place: &crate::tools::fleet::Place) -> String {
     let command = fleet.command(place);
     let words = std::iter::once(command.get_program()).chain(command.get_args());
@@ -316,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_is_up_when_all_its_nodes_follow_one_leader() {
+    fn dev_cluster_is_ready_only_when_all_nodes_agree_on_the_leader() {
         let (leads, follows) = (info(2, "leader", 2), info(1, "follower", 2));
         let waits = info(3, "follower", 0);
         assert_eq!(agreed_leader(&[waits.clone(), waits.clone()]), None);

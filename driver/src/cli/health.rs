@@ -1,4 +1,7 @@
 //! `quorate health`: tests whether the cluster commits a write, for probes and scripts.
+//!
+//! The command sends a write that changes nothing to all given nodes in parallel, and reports the most
+//! informative result.
 
 use std::sync::mpsc::channel;
 use std::thread;
@@ -31,7 +34,8 @@ belong to several clusters.
 Exit codes: 0 writes are accepted; 2 a flag is invalid; 3 they are not, for the printed reason.
 ";
 
-/// How long a node that hangs may delay the look at all nodes. The write has succeeded by then.
+/// The timeout for each node in `survey`. It is short because the probe write has already succeeded, and a hung
+/// node should not delay the result.
 const SURVEY: Duration = Duration::from_millis(500);
 
 pub(crate) fn run(parser: Parser) -> Result<(), Failure> {
@@ -71,7 +75,8 @@ pub(crate) fn run(parser: Parser) -> Result<(), Failure> {
     }
 }
 
-/// Looks for what one short write cannot show: a second cluster, and disks that have space only for short writes.
+/// Checks all nodes for problems that the small probe write cannot reveal: nodes of a second cluster (an
+/// error), and disks so full that only small writes fit (a warning).
 fn survey(connector: &Connector, target: &ConnectFlags) -> Result<(), Failure> {
     let crawl = Crawl::new(connector, &target.connect, SURVEY.min(target.timeout)).with_other_clusters();
     let nodes: Vec<_> = crawl.filter_map(|it| Some((it.address, it.answer.ok()?.0))).collect();
@@ -85,13 +90,16 @@ fn survey(connector: &Connector, target: &ConnectFlags) -> Result<(), Failure> {
     Ok(())
 }
 
+/// The result of probing one node.
 struct Verdict {
     weight: Weight,
     refusal: Option<String>,
-    /// Whether the node refuses this client.
+    /// Whether the node denied access to this client.
     is_denied: bool,
 }
 
+/// How informative a probe's result is, in ascending order: the write failed, it failed for a reason that the
+/// node reports, or it committed.
 #[derive(PartialEq, PartialOrd)]
 enum Weight {
     Failed,
@@ -105,7 +113,8 @@ fn ask(address: &str, connector: &Connector, timeout: Duration) -> Verdict {
         let mut client = Client::new(vec![address.into()], timeout)
             .map_err(|it| it.to_string())?
             .with_connector(connector.clone());
-        // To close nothing twice is as good as once, so it needs no session.
+        // The probe closes session 0, which does not exist. That commits a log entry but changes nothing, so
+        // retries need no deduplication.
         let result = client.read(&["SESSION", "CLOSE", "0"]);
         is_denied = matches!(&result, Err(ClerkError::Command(reply)) if ServerError::new(reply).is_denial());
         result.map_err(|error| match client.tls_error() {
@@ -119,7 +128,8 @@ fn ask(address: &str, connector: &Connector, timeout: Duration) -> Verdict {
     let has_leader = info.as_ref().is_ok_and(|it| it.leader().is_some());
     let cause = info.ok().and_then(|it| it.text("writes_refused").map(String::from));
     let (weight, refusal) = match (committed, cause) {
-        // The entry disproves the lack of a leader. It is too short for a full disk or `maxmemory` to stop it.
+        // The probe has committed, so there is a leader: ignore the refusal reason of a node that knows none.
+        // But so small an entry also passes a full disk and `maxmemory`, so take those causes from INFO.
         (Ok(_), cause) => (Weight::Committed, cause.filter(|_| has_leader)),
         (Err(error), Some(cause)) => (Weight::Explained, Some(format!("{cause}; {error}"))),
         (Err(error), None) => (Weight::Failed, Some(error)),

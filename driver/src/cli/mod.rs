@@ -1,8 +1,31 @@
-//! The `quorate` command, and the command line of every other service. Each subcommand has its own file.
+//! The command line of the `quorate` program, and of any other service that is built on this crate.
 //!
-//! Exit codes: 0 done; 1 the key does not exist; 2 a flag, an address or the data directory is
-//! invalid; 3 a disk failed, or a request was not done; 4 the cluster refuses this node, or it is
-//! unknown whether a request was done; 5 an internal error; 6 this build is too old for the cluster.
+//! `run_for` dispatches the subcommands that every service has. Each subcommand parses its own flags and
+//! returns a `Failure` if it fails, which `exit_code` turns into a message and an exit code.
+//!
+//! Subcommands:
+//!
+//! * `serve/` runs one node, and `dev.rs` runs a local cluster.
+//! * `status.rs` shows the state of each node, and `health.rs` tests whether writes commit.
+//! * `member/` changes the members, the leader and the cluster version.
+//! * `config.rs` shows and sets `maxmemory` and the eviction policy.
+//! * `snapshot/` saves, checks and restores backups. `recover.rs` builds a new cluster from one node's
+//!   directory.
+//! * `shard/` manages the groups of a sharded cluster.
+//! * `call.rs` sends one command to a service.
+//! * `store/` has the subcommands that only the key-value store has (feature `cli`).
+//!
+//! Shared code:
+//!
+//! * `arguments.rs` parses operands and long flags.
+//! * `connect_flags.rs` has the flags for addresses, TLS and login. `defaults.rs` finds their values in
+//!   environment variables and configuration files.
+//! * `nodes.rs` retries a long task on one node after another.
+//! * `clusters.rs` detects nodes that belong to different clusters.
+//!
+//! Exit codes: 0 done; 1 the key does not exist; 2 a flag, an address or the data directory is invalid; 3 a
+//! disk failed, or a request was not done; 4 the cluster refuses this node, or it is unknown whether a request
+//! was done; 5 an internal error; 6 this build is too old for the cluster.
 
 mod arguments;
 mod call;
@@ -38,14 +61,14 @@ pub use store::run;
 use crate::flags::Usage;
 use crate::server::ServerError;
 
-/// There is no such key.
+/// The exit code when the requested key does not exist.
 #[cfg(feature = "cli")]
 pub(crate) const NO_SUCH_KEY: u8 = 1;
 
-/// A request was certainly not done, or the cluster did not answer.
+/// The exit code when a request certainly did not take effect, or the cluster did not answer.
 pub(crate) const NOT_DONE: u8 = 3;
 
-/// It is not known whether a request was done.
+/// The exit code when it is unknown whether a request took effect.
 pub(crate) const NOT_KNOWN: u8 = 4;
 
 const HELP: &str = "\
@@ -77,7 +100,7 @@ About this program:
 'quorate COMMAND --help' explains each command. Clients can be of any kind that speaks to Redis.
 ";
 
-/// How a command ended when it did not end well.
+/// The error with which a subcommand fails.
 #[derive(Debug)]
 pub(crate) enum Failure {
     /// The command line is invalid: exit code 2.
@@ -86,7 +109,7 @@ pub(crate) enum Failure {
     Failed {
         /// The exit code.
         code: u8,
-        /// One line for people; empty if there is nothing to add.
+        /// The error message for the user. Empty if there is nothing to print.
         text: String,
     },
 }
@@ -96,7 +119,8 @@ impl Failure {
         Self::Failed { code: NOT_DONE, text: text.to_string() }
     }
 
-    /// The exit code and the text.
+    /// Returns the exit code and the error message. If the server accepts only TLS, the message also names the
+    /// flags to use.
     fn into_parts(self) -> (u8, String) {
         match self {
             Self::Usage(Usage(text)) => (2, text),
@@ -127,7 +151,8 @@ impl From<ServerError> for Failure {
 /// The name of this program, if it is not `quorate`.
 static NAME: OnceLock<String> = OnceLock::new();
 
-/// A text about commands, with the name of this program.
+/// Replaces `quorate` in a help text or message with the name of this program, so that a custom service shows
+/// its own name.
 fn named(text: &str) -> Cow<'_, str> {
     match NAME.get() {
         Some(name) => text.replace("quorate ", &format!("{name} ")).into(),
@@ -135,7 +160,8 @@ fn named(text: &str) -> Cow<'_, str> {
     }
 }
 
-/// The `main` of a program that serves `S`: the whole command line, from `dev` to `recover`.
+/// Runs the complete command line, from `dev` to `recover`, for the service `S`. Call this from the `main`
+/// function of your program.
 ///
 /// ```no_run
 /// use quorate_driver::{App, Command};
@@ -175,7 +201,7 @@ pub fn main<S: Service>() -> ExitCode {
     exit_code(done).into()
 }
 
-/// Runs one of the commands that every service has.
+/// Runs `command`, which must be one of the subcommands that every service has.
 fn run_for<S: Service>(command: &str, parser: Parser) -> Result<(), Failure> {
     match command {
         "serve" => serve::run::<S>(parser),
@@ -197,7 +223,7 @@ fn run_for<S: Service>(command: &str, parser: Parser) -> Result<(), Failure> {
     }
 }
 
-/// The release and, where it is known, the commit that this program was built from.
+/// Returns the release version of this program, followed by the commit it was built from if that is known.
 pub(crate) fn build() -> String {
     match env!("QUORATE_COMMIT") {
         "" => env!("CARGO_PKG_VERSION").to_owned(),
@@ -205,7 +231,8 @@ pub(crate) fn build() -> String {
     }
 }
 
-/// The exit code for how a command ended, of which people are told.
+/// Converts the result of a subcommand into an exit code, and prints its error message, if any, to standard
+/// error.
 fn exit_code(done: Result<(), Failure>) -> u8 {
     let complain =
         |text: &str| complain(named(&format!("quorate: {text}")).replacen("quorate:", &own_name(), 1));
@@ -221,12 +248,13 @@ fn exit_code(done: Result<(), Failure>) -> u8 {
     }
 }
 
-/// How messages begin.
+/// Returns the prefix of error messages: the program's name and a colon.
 fn own_name() -> String {
     format!("{}:", NAME.get().map_or("quorate", String::as_str))
 }
 
-/// A text that others chose, such as a stored address, as part of one line.
+/// Replaces control characters with `?`, so that untrusted text, such as a stored address, prints on a single
+/// line.
 fn printable(text: &str) -> String {
     text.replace(char::is_control, "?")
 }
@@ -236,12 +264,13 @@ pub(crate) fn print(text: impl AsRef<str>) {
     say(named(text.as_ref().trim_end()));
 }
 
-/// Prints a line on standard error. A failure cannot be reported.
+/// Prints a line to standard error. Write errors are ignored, because there is nowhere to report them.
 fn complain(line: impl Display) {
     let _ = writeln!(std::io::stderr(), "{line}");
 }
 
-/// Prints a line for people, at once. A reader who has gone away does not end the command.
+/// Prints a line to standard output and flushes it. Write errors are ignored, so a closed pipe does not abort
+/// the command.
 pub(crate) fn say(line: impl Display) {
     let mut stdout = std::io::stdout().lock();
     let _ = writeln!(stdout, "{line}").and_then(|()| stdout.flush());

@@ -1,4 +1,4 @@
-//! Runs a long task at one node after the other until one completes it: for backups and imports.
+//! Runs a long task, such as a backup or an import, on one node after another until one of them completes it.
 
 use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
@@ -14,16 +14,16 @@ use crate::tools::crawl::Crawl;
 use crate::tools::node_info::NodeInfo;
 use crate::tools::server_error::ServerError;
 
-/// How long a node has to say who it is.
+/// The timeout for connecting to a node and reading its identity.
 const GREETING: Duration = Duration::from_secs(1);
 
-/// How long it has for a reply: more than its own request timeout.
+/// The timeout for a node's reply. It is longer than the node's own request timeout.
 const REPLY: Duration = Duration::from_secs(10);
 
-/// The time between two rounds.
+/// The delay before trying all nodes again.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Makes an error of an error reply.
+/// Converts a RESP error reply into an `Err`, and passes any other reply through.
 pub(super) fn accepted(reply: Value) -> io::Result<Value> {
     match reply {
         Value::Error(text) => Err(ServerError::new(text).into()),
@@ -34,9 +34,9 @@ pub(super) fn accepted(reply: Value) -> io::Result<Value> {
 pub(super) struct Nodes {
     timeout: Duration,
     connector: Connector,
-    /// Client addresses: the given ones, and all that nodes have named.
+    /// The known client addresses: those given by the user and those learned from the nodes.
     known: RefCell<Vec<String>>,
-    /// When to give up, unless there is progress.
+    /// The time at which to give up. Each call to `progressed` extends it.
     end: Cell<Instant>,
 }
 
@@ -59,7 +59,7 @@ impl Nodes {
         self.end.set(Instant::now() + self.timeout);
     }
 
-    /// When to give up a reply that is asked for now.
+    /// Returns the deadline for the reply to a request that is sent now.
     pub(super) fn until(&self) -> Instant {
         Instant::now() + REPLY.min(self.timeout)
     }
@@ -68,8 +68,13 @@ impl Nodes {
         BlockingConnection::connect_with(&self.connector, address, Instant::now() + GREETING)
     }
 
-    /// Tries nodes whose `leads` is as wished first, and among them those that have applied most. After an
-    /// outer error of `task` the next node follows; its inner result is the end.
+    /// Runs `task` on one node after another until it finishes or the timeout expires.
+    ///
+    /// Nodes that know a leader are tried first. Among them, the leader comes first if `leads` is true, and the
+    /// followers otherwise. Ties go to the highest applied index.
+    ///
+    /// If `task` returns an I/O error, the next node is tried, unless a retry cannot fix that error. If `task`
+    /// returns `Ok`, the inner result is the result of this function.
     pub(super) fn until_done<T>(
         &self,
         leads: bool,

@@ -1,5 +1,8 @@
-//! `quorate recover`: creates a new cluster of one node from one disk, after the majority was lost
-//! for ever. It can also stop at an earlier moment, and make a backup in place of a cluster.
+//! `quorate recover`: creates a new single-node cluster from one node's data directory, after a majority of the
+//! nodes has been lost permanently.
+//!
+//! With `--until`, the command recovers the state at an earlier log index or time (point-in-time recovery).
+//! With `--backup`, it writes a backup file instead of a cluster.
 
 use std::any::Any;
 use std::ffi::OsString;
@@ -56,11 +59,11 @@ asks for confirmation, and prints the next steps.
 Exit codes: 0 done; 2 a flag or a directory is invalid; 3 not done: not confirmed, or a disk failed.
 ";
 
-/// What the command line says.
+/// The parsed command line of `quorate recover`.
 #[derive(Debug, Default)]
 struct Options {
     data_dir: PathBuf,
-    /// `None` for a look only.
+    /// The data directory of the new cluster. `None` with `--dry-run` or `--backup`.
     into: Option<PathBuf>,
     backup: Option<PathBuf>,
     until: Option<Until>,
@@ -90,7 +93,8 @@ pub(crate) fn run<S: Service>(parser: Parser) -> Result<(), Failure> {
                     --dry-run, then add --yes";
         return Err(Usage(format!("{COMMAND}: {what}")).into());
     }
-    // What can be refused before a large directory is read is refused then.
+    // Validate the destination first, so that a bad `--into` fails before the slow read of a large data
+    // directory.
     let destination = Destination::choose(into, &options.data_dir).map_err(|error| failure("into", error))?;
     let (source, found) = read::<S::Machine>(&options)?;
     let addresses = addresses(&options, &source)?;
@@ -109,13 +113,14 @@ pub(crate) fn run<S: Service>(parser: Parser) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The number of the group that this state belongs to, if its cluster is sharded.
+/// Returns the id of the shard group that `state` belongs to, or `None` if it is not part of a sharded cluster.
 pub(super) fn group_of(state: &dyn Any) -> Option<u64> {
     let table = state.downcast_ref::<KvStore>()?.shard_table()?;
     (!table.is_removed).then_some(table.own.into())
 }
 
-/// The last of the next steps, for a group of a sharded cluster.
+/// Returns the instructions for running `quorate shard repair`, if the recovered state belongs to a group of a
+/// sharded cluster.
 pub(super) fn repair_step(state: &dyn Any, at: &Addresses) -> Option<String> {
     let (group, new) = (group_of(state)?, quoted(&printable(&at.client)));
     Some(format!(
@@ -125,12 +130,14 @@ pub(super) fn repair_step(state: &dyn Any, at: &Addresses) -> Option<String> {
     ))
 }
 
-/// The state to go on with, and a report of it.
+/// Reads the old data directory. Returns the recovered state, as of `--until` if given, and a report for the
+/// operator.
 fn read<S: StateMachine>(options: &Options) -> Result<(SourceDisk<S>, String), Failure> {
     let old = &options.data_dir;
     let mut source = SourceDisk::<S>::read(old).map_err(|error| failure("data-dir", error))?;
     let past = Past::read(old, source.identity);
-    // A damaged history must not stand in the way of the newest state.
+    // Only report an error in reading the older history. Such damage must not prevent recovery of the newest
+    // state.
     let reach =
         past.as_ref().map_or_else(|error| format!("is unknown: {error}"), |past| reach(past, &source));
     let mut text = format!("{}  reach       {reach}\n", summary(&source, old));
@@ -159,7 +166,7 @@ fn read<S: StateMachine>(options: &Options) -> Result<(SourceDisk<S>, String), F
     Ok((source, if options.backup.is_some() { text } else { text + OLD_MEMBERS }))
 }
 
-/// The moments that `--until` can name.
+/// Describes the ranges of log indexes and times that `--until` can recover from this directory.
 fn reach<S: StateMachine>(past: &Past, source: &SourceDisk<S>) -> String {
     let moment = |index| {
         let time = |it: &quorate::replica::Replay<S>| timestamp(it.unix_ms(it.stamp()));
@@ -223,7 +230,7 @@ pub(super) fn failure(flag: &str, error: RecoveryError) -> Failure {
     }
 }
 
-/// Reads the command line; `None` if it asks for help.
+/// Parses the command line. Returns `None` if the user asked for help.
 fn parse(mut parser: Parser) -> Result<Option<Options>, Usage> {
     let refused = |error: lexopt::Error| Usage::refused(COMMAND, &error);
     let directory = |flag, value: OsString| match value.is_empty() {
@@ -270,7 +277,8 @@ pub(super) fn reachable(flag: &str, value: OsString) -> Result<String, Usage> {
     Ok(text)
 }
 
-/// Where the node will be reached: as the flags say, or as the old cluster knew it.
+/// Returns the addresses of the recovered node: from `--peer` and `--client` if given, otherwise from the old
+/// cluster's configuration.
 fn addresses<S: StateMachine>(options: &Options, source: &SourceDisk<S>) -> Result<Addresses, Usage> {
     let node = source.identity.node;
     let known = source.configuration.members.get(&node);
@@ -290,7 +298,8 @@ fn addresses<S: StateMachine>(options: &Options, source: &SourceDisk<S>) -> Resu
     Ok(Addresses { peer, client })
 }
 
-/// What there is, and what may be lost.
+/// Describes the old data directory for the operator: its log, snapshot and members, and how many entries may
+/// be uncommitted.
 fn summary<S: StateMachine>(source: &SourceDisk<S>, old: &Path) -> String {
     let (identity, last) = (&source.identity, source.last());
     let state = source.replay.state();
@@ -315,7 +324,7 @@ fn summary<S: StateMachine>(source: &SourceDisk<S>, old: &Path) -> String {
     if let Some(group) = group_of(state) {
         line("group", &group);
     }
-    // Other services may not count keys.
+    // Services other than the key-value store may not count keys, so do not show them a count of 0.
     if state.size().keys > 0 || (state as &dyn Any).is::<KvStore>() {
         line("keys", &state.size().keys);
     }
@@ -353,7 +362,8 @@ directory: enough of them together would continue the old cluster beside the new
 each, and add it to the new cluster as a new node ('quorate serve --join').
 ";
 
-/// Asks. Anything but the whole word is a no, and so is an end without an answer.
+/// Asks the user for confirmation. Only the answer `yes` confirms: any other answer, or the end of the input,
+/// declines.
 fn agreed(input: &mut impl BufRead, output: &mut impl Write) -> io::Result<bool> {
     write!(output, "Create a new cluster from it? Type 'yes': ")?;
     output.flush()?;
@@ -362,9 +372,9 @@ fn agreed(input: &mut impl BufRead, output: &mut impl Write) -> io::Result<bool>
     Ok(answer.trim() == "yes")
 }
 
-/// How to start the node, and how to add those that were members before.
+/// Returns the shell commands that start the recovered node and add the former members to its cluster.
 pub(super) fn next_steps(node: NodeId, into: &Path, at: &Addresses, old: &Configuration) -> String {
-    // The addresses come from a disk or a backup, and these lines are pasted into a shell.
+    // Quote the addresses: they come from a disk or a backup, and the operator pastes these lines into a shell.
     let word = |text: &str| quoted(&printable(text));
     let (own, connect) = (word(&format!("{node}={}/{}", at.peer, at.client)), word(&at.client));
     let directory = quoted(&into.to_string_lossy());
@@ -394,14 +404,15 @@ pub(super) fn next_steps(node: NodeId, into: &Path, at: &Addresses, old: &Config
     text
 }
 
-/// The user and the group of a directory, or else of its parent, if root has filled it for somebody else.
+/// Returns the user and group ids that should own `directory`, if this process runs as root and the directory,
+/// or else its parent, belongs to another user.
 fn other_owner(directory: &Path) -> Option<(u32, u32)> {
     let places = [directory.metadata(), directory.join("..").metadata()];
     let owner = places.into_iter().flatten().find(|it| it.uid() != 0)?;
     rustix::process::geteuid().is_root().then(|| (owner.uid(), owner.gid()))
 }
 
-/// A word as a shell takes it.
+/// Quotes `text` if necessary, so that a shell reads it as a single word.
 fn quoted(text: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "/._-+:@%=".contains(c);
     if text.chars().all(plain) { text.into() } else { format!("'{}'", text.replace('\'', r"'\''")) }
@@ -417,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_line_names_both_directories_or_only_looks() {
+    fn recover_parses_directories_addresses_and_dry_run() {
         let options = parsed("--data-dir old --into new --peer a:1 --client b:2 --yes").unwrap().unwrap();
         assert_eq!((options.data_dir, options.into), ("old".into(), Some("new".into())));
         assert_eq!((options.peer.as_deref(), options.client.as_deref()), (Some("a:1"), Some("b:2")));
@@ -427,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said() {
+    fn invalid_command_line_gives_a_specific_usage_error() {
         for (line, expected) in [
             ("", "--data-dir is missing"),
             ("--data-dir old", "--into is missing"),
@@ -444,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_whole_word_is_a_yes() {
+    fn confirmation_prompt_accepts_only_the_full_word_yes() {
         let answer = |mut text: &[u8]| agreed(&mut text, &mut Vec::new()).unwrap();
         assert!(answer(b"yes\n") && answer(b" yes \r\n"));
         assert!(
@@ -453,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_steps_name_every_other_member() {
+    fn recover_prints_commands_to_add_every_former_member() {
         let member = |n: u64| Member {
             disk: DiskId(n.into()),
             peer_address: format!("h{n}:1"),
@@ -476,7 +487,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stored_address_stays_one_word_of_the_next_steps() {
+    fn printed_commands_shell_quote_stored_addresses() {
         let odd =
             Member { disk: DiskId(2), peer_address: "h:1\nreboot".into(), client_address: "$(id):2".into() };
         let at = Addresses { peer: "[::1]:1".into(), client: "p:2".into() };

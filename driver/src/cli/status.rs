@@ -1,4 +1,7 @@
 //! `quorate status`: shows the state of each node.
+//!
+//! The command reads INFO from the given nodes and from all members that they know. It prints a table or JSON,
+//! followed by warnings and advice.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -33,7 +36,7 @@ Exit codes: 0 a leader is known; 2 a flag is invalid; 3 no node answers, none kn
 nodes belong to several clusters.
 ";
 
-/// The columns: their heads and the names in INFO.
+/// The columns of the table, each as its heading and the name of its INFO field.
 const COLUMNS: &[(&str, &str)] = &[
     ("node", "node_id"),
     ("phase", "phase"),
@@ -52,22 +55,24 @@ const COLUMNS: &[(&str, &str)] = &[
     ("version", VERSION),
 ];
 
-/// What no node tells: how many entries of the leader's log it has not applied.
+/// A column that is computed here rather than read from INFO: the number of entries in the leader's log that
+/// the node has not applied.
 const LAG: &str = "lag";
 
-/// What a node runs: release 0.1.0 names no commit.
+/// The column for a node's release and commit. Release 0.1.0 reports no commit.
 const BUILD: &str = "build";
 
-/// To what a node's log was raised. Release 0.1.0 knows of one version only, and does not name it.
+/// The INFO field with the cluster version that a node's log has been upgraded to. Release 0.1.0 supports only
+/// version 1 and omits the field.
 const VERSION: &str = "cluster_version";
 
-/// Why a node was not reached, in the row of one for which another node speaks.
+/// The field that holds the connection error of an unreachable node whose state was reported by another node.
 const ERROR: &str = "error";
 
-/// Elections and stalls are shown for so many milliseconds.
+/// The maximum age, in milliseconds, of the elections and stalls that are shown.
 const RECENT: u64 = 60_000;
 
-/// Digits of a digest in the table.
+/// The number of leading digits of a state digest that the table shows.
 const DIGEST_DIGITS: usize = 8;
 
 struct Options {
@@ -88,7 +93,8 @@ pub(crate) fn run(parser: Parser) -> Result<(), Failure> {
     }
     let nodes =
         answers.iter().filter_map(|(address, answer)| Some((address.as_str(), answer.as_ref().ok()?)));
-    // All that follows speaks of one cluster, and its advice could harm either of two.
+    // Stop here if the nodes belong to several clusters. The advice below assumes a single cluster, and
+    // following it could damage either of the two.
     if let Some(text) = super::clusters::describe_split(nodes) {
         return Err(Failure::not_done(text));
     }
@@ -103,7 +109,7 @@ pub(crate) fn run(parser: Parser) -> Result<(), Failure> {
         let groups: BTreeSet<_> = infos.iter().filter_map(|it| it.text("shard_group")).collect();
         let groups = Vec::from_iter(groups).join(" and group ");
         say(format_args!("\nThese nodes are group {groups}; --group N shows another one."));
-        // The exit code is about this group.
+        // Print a failure of the shard overview without failing: the exit code describes only this group.
         if let Err(failure) = super::shard::show(&options.target, &info.groups()) {
             say(failure.into_parts().1);
         }
@@ -126,13 +132,14 @@ pub(crate) fn run(parser: Parser) -> Result<(), Failure> {
     leaderless(&infos).map_or(Ok(()), |text| Err(Failure::Failed { code: NOT_DONE, text }))
 }
 
-/// What is wrong, as the best informed node sees it.
+/// Returns the lines printed below the table: why writes are refused, warnings, recent incidents and
+/// unreachable nodes. The first three come from the node with the most recent view, preferably the leader.
 fn findings(infos: &[&NodeInfo]) -> Vec<String> {
     let rank = |info: &&&NodeInfo| {
         (info.text(ERROR).is_none(), info.leader().is_some(), info.number("term"), info.leads())
     };
     let Some(info) = infos.iter().max_by_key(rank) else { return Vec::new() };
-    // Builds before cluster version 6 say only this.
+    // Builds before cluster version 6 lack the `writes_refused` field, and report only that the disk is full.
     let of_old =
         (info.leads() && info.text("disk") == Some("full")).then_some("the disk of the leader is full");
     let refusal = info.text("writes_refused").or(of_old).map(|why| format!("writes are refused: {why}"));
@@ -154,7 +161,7 @@ fn findings(infos: &[&NodeInfo]) -> Vec<String> {
         .collect()
 }
 
-/// Why there is no leader, and what to do about it. `None` if there is one.
+/// Explains why there is no leader and what the operator can do. Returns `None` if any node knows a leader.
 fn leaderless(infos: &[&NodeInfo]) -> Option<String> {
     if infos.is_empty() {
         return Some("no node answers; is --connect right, and does the cluster run?".into());
@@ -194,7 +201,8 @@ fn leaderless(infos: &[&NodeInfo]) -> Option<String> {
     Some("no node knows a leader: more than half of the members must be running".into())
 }
 
-/// What `quorate upgrade` would do, if there is anything to do or to wait for.
+/// Returns a hint if `quorate upgrade` can enable a newer cluster version, or if a node with an old build
+/// prevents that. Returns `None` if any node is unreachable.
 fn upgrade(answers: &[Answer]) -> Option<String> {
     let infos: Vec<&NodeInfo> = answers
         .iter()
@@ -217,7 +225,7 @@ fn upgrade(answers: &[Answer]) -> Option<String> {
 
 fn parse(mut parser: Parser) -> Result<Option<Options>, Usage> {
     let refused = |error: lexopt::Error| Usage::refused(COMMAND, &error);
-    // One node is enough: it names the others.
+    // A single default address is enough, because that node reports the addresses of the other members.
     let target = ConnectFlags::new(&LOCAL_NODES[..1], Duration::from_secs(1), 600_000);
     let mut options = Options { target, json: false };
     while let Some(argument) = parser.next().map_err(refused)? {
@@ -235,7 +243,7 @@ fn parse(mut parser: Parser) -> Result<Option<Options>, Usage> {
     Ok(Some(options))
 }
 
-/// Asks the nodes named, and those that they name in turn.
+/// Reads INFO from the given nodes and from all members that they know. Returns the answers sorted by node id.
 fn ask_all(connector: &Connector, target: &ConnectFlags) -> Vec<Answer> {
     let (mut answers, mut witness) = (Vec::<Answer>::new(), None);
     for visit in Crawl::new(connector, &target.connect, target.timeout).with_other_clusters() {
@@ -256,7 +264,10 @@ fn ask_all(connector: &Connector, target: &ConnectFlags) -> Vec<Answer> {
     answers
 }
 
-/// What a witness says of node `id`, if it has heard that node since its `first` answer or does so soon.
+/// Returns the state of the unreachable node `id` as reported by another node, `witness`.
+///
+/// `first` is the witness's earlier INFO. This polls for up to 1.2 s until the witness's line about node `id`
+/// differs from that in `first`, which shows that the report is fresh. Returns `None` otherwise.
 fn hearsay(
     (first, witness): &mut (NodeInfo, BlockingConnection),
     id: u64,
@@ -347,7 +358,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_that_reads_its_disk_is_not_called_empty() {
+    fn status_does_not_report_a_recovering_node_as_empty() {
         let running = NodeInfo::parse("node_id:1\ncluster_id:0c\nphase:running\nmembers:2\n");
         let loading = NodeInfo::parse("node_id:2\ncluster_id:00\nphase:recovering\n");
         let said = leaderless(&[&running, &loading]).unwrap();
@@ -355,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn who_leads_nobody_is_told_what_to_do() {
+    fn status_explains_why_there_is_no_leader() {
         let info = |text: &str| NodeInfo::parse(text);
         let said = |infos: &[NodeInfo]| leaderless(&infos.iter().collect::<Vec<_>>()).unwrap_or_default();
         let led = info("node_id:1\r\nleader_id:2\r\n");
@@ -363,7 +374,8 @@ mod tests {
         let forming =
             info("node_id:1\r\ncluster_id:00\r\nphase:forming\r\nabsent_members:2,3\r\nmembers:3\r\n");
         assert!(said(&[forming]).starts_with("the cluster does not exist yet, and waits for node 2, 3: "));
-        // Counterexample: "does not exist yet" was said where two of three disks had been lost.
+        // Regression test: after the loss of two of three disks, the message wrongly said that the cluster
+        // "does not exist yet".
         let left = info("node_id:1\r\ncluster_id:0c\r\nphase:running\r\nmembers:3\r\n");
         let wiped =
             |id: u64| info(&format!("node_id:{id}\r\ncluster_id:00\r\nphase:forming\r\nmembers:3\r\n"));
@@ -377,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unreachable_node_has_a_line_of_its_own() {
+    fn status_prints_a_row_for_an_unreachable_node() {
         let answers =
             vec![("127.0.0.1:1".to_owned(), Err(io::Error::from(io::ErrorKind::ConnectionRefused)))];
         let lines = table(&answers);

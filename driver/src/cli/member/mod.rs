@@ -1,5 +1,8 @@
-//! `quorate member`, `quorate transfer` and `quorate upgrade`: change the members, the leader and
-//! the version of a cluster. `replace` has the one subcommand that makes several changes.
+//! `quorate member`, `quorate transfer` and `quorate upgrade`: change the members, the leader and the version
+//! of a cluster.
+//!
+//! Each subcommand becomes one server command, which `ask_leader` sends to the leader and retries where that is
+//! safe. The exception is `member replace`, in `replace.rs`, which makes several membership changes in a row.
 
 mod replace;
 
@@ -81,13 +84,13 @@ undone. 'quorate status' shows what each node supports. The command can be repea
 Exit codes: 0 done; 2 a flag is invalid; 3 not done; 4 it is unknown whether it was done.
 ";
 
-/// How long to wait before asking again.
+/// The delay before a request to the leader is retried.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// How long one node may take to say who leads.
+/// The timeout for each node's answer while searching for the leader.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// Which of the commands.
+/// Selects one of the three subcommands that this module implements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verb {
     Member,
@@ -114,7 +117,7 @@ impl Verb {
 }
 
 struct Options {
-    /// As a node understands it.
+    /// The command to send to the leader, such as `MEMBER promote 4`.
     command: Vec<String>,
     target: ConnectFlags,
     connector: Connector,
@@ -165,8 +168,8 @@ pub(crate) fn run(verb: Verb, parser: Parser) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Whether the leader's refusal of UPGRADE means that nothing is left to do. A cluster below the version of
-/// this build is not upgraded: its nodes still need the new build.
+/// Returns whether the leader's refusal of UPGRADE means that the cluster is already fully upgraded. A cluster
+/// whose version is below that of this build does not count, because its nodes still need the new build.
 fn is_upgraded(refusal: &str) -> bool {
     let version = refusal.strip_prefix("the cluster is at version ").filter(|it| it.contains(" already"));
     version.and_then(|it| it.split([' ', ',']).next()?.parse().ok()) >= Some(CLUSTER_VERSION)
@@ -219,7 +222,7 @@ fn parse(verb: Verb, mut parser: Parser) -> Result<Option<Options>, Usage> {
     }))
 }
 
-/// What a node is to be told.
+/// Translates the operands of a subcommand into the server command to send.
 fn command(verb: Verb, argv: &[String]) -> Result<Vec<String>, Usage> {
     let argv: Vec<&str> = argv.iter().map(String::as_str).collect();
     let id = |text: &str| {
@@ -265,8 +268,10 @@ fn command(verb: Verb, argv: &[String]) -> Result<Vec<String>, Usage> {
     }
 }
 
-/// Enters where node `id` is reached, if the cluster knows otherwise. `nodes` are client addresses,
-/// some of which another cluster may have taken over.
+/// Updates the addresses of node `id` in the cluster's configuration to `here`, unless they already match.
+///
+/// `nodes` are client addresses at which to look for the leader. Another cluster may have taken over some of
+/// them, so only nodes of `cluster` are considered.
 pub(super) fn relocate(
     (cluster, id): (Option<u128>, NodeId),
     here: &Addresses,
@@ -297,10 +302,11 @@ pub(super) fn relocate(
     ask_leader(&options).map(drop)
 }
 
-/// Finds the leader and asks it, again where that may help, until there is an answer or the time is up.
+/// Sends the command to the leader and returns its reply. Retries until the timeout while there is no leader or
+/// the refusal is temporary.
 fn ask_leader(options: &Options) -> Result<Value, Failure> {
     let end = Instant::now() + options.target.timeout;
-    // What the last node that answered had to say.
+    // The most recent failure reason, which is reported if the timeout expires.
     let mut last = format!(
         "no node answers (asked {}); is --connect right, and does the cluster run?",
         options.target.connect.join(", ")
@@ -314,14 +320,15 @@ fn ask_leader(options: &Options) -> Result<Value, Failure> {
                     let (code, rest) = text.split_once(' ').unwrap_or(("", &text));
                     last = rest.to_owned();
                     match code {
-                        // Nothing was done, and soon it may be.
+                        // The command had no effect and the cause is temporary, so retry.
                         "TRYAGAIN" | "CLUSTERDOWN" | "BEHIND" | "UNREACHABLE" | "MOVED" | "LOADING" => {}
                         "UNDETERMINED" => return Err(Failure::Failed { code: NOT_KNOWN, text: last }),
                         _ => return Err(Failure::Failed { code: NOT_DONE, text: last }),
                     }
                 }
                 Ok(reply) => return Ok(reply),
-                // It may have arrived.
+                // The connection failed, but the leader may have received the command, so the outcome is
+                // unknown.
                 Err(error) => return Err(Failure::Failed { code: NOT_KNOWN, text: lost(&error) }),
             },
             Found::NoLeader => last = "no leader is known; are more than half of the members up?".into(),
@@ -335,14 +342,16 @@ fn ask_leader(options: &Options) -> Result<Value, Failure> {
             return Err(Failure::Failed { code: NOT_DONE, text: last });
         }
         thread::sleep(pause.min((end - PAUSE).saturating_duration_since(Instant::now())).max(PAUSE));
-        // A new node may take long to start, and each attempt is a line in the leader's audit log.
+        // Back off while waiting to add a node: the node may take long to start, and each attempt adds a line
+        // to the leader's audit log.
         if options.command.get(1).is_some_and(|verb| verb == "add") {
             pause = (pause * 5 / 4).min(20 * PAUSE);
         }
     }
 }
 
-/// Sends the command to the `leader`. If there is nothing to do, the reply is a text that says why.
+/// Sends the command over `connection` to the node `leader`. If the cluster is already in the requested state,
+/// returns a bulk string that describes this state instead.
 fn change(
     options: &Options,
     leader: u64,
@@ -361,14 +370,16 @@ fn change(
         _ => None,
     };
     let Some(state) = state else { return Ok(connection.ask(&with_disk(options, end)?, end)) };
-    // The list shows a change before it is committed. A later entry commits only with it.
+    // MEMBER LIST shows a change before it is committed. Commit a no-op entry before reporting success: that
+    // entry can only commit together with the earlier change.
     Ok(connection.ask(&["SESSION", "CLOSE", "0"], end).map(|reply| match reply {
         Value::Error(text) if !text.starts_with(b"NOPERM ") => Value::Error(text),
         _ => Value::Bulk(state.into()),
     }))
 }
 
-/// Says how node `id` stands, if `verb` would not change that.
+/// Returns a description of node `id` if it is already in the state that `verb` asks for, and `None` if the
+/// change must still be made. Fails if `add` names a member with a different disk or different addresses.
 fn as_asked(
     members: &[Value],
     verb: &str,
@@ -378,7 +389,7 @@ fn as_asked(
     let (waiting, member): (Vec<_>, Vec<_>) =
         members.iter().filter(|it| field(it, "id") == id).partition(|it| field(it, "role") == "applicant");
     let Some(member) = member.first() else {
-        // The log keeps no former members.
+        // The cluster keeps no record of former members, so a removed node cannot be told from a mistyped id.
         let ids: Vec<_> =
             members.iter().filter(|it| field(it, "role") != "applicant").map(|it| field(it, "id")).collect();
         let state = format!(
@@ -402,7 +413,8 @@ fn as_asked(
     }
 }
 
-/// The command; for a node that is to be added, with the disk with which it has said hello to whichever member it knows.
+/// Returns the command to send. For `member add`, appends the id of the disk with which the new node has
+/// contacted the members. Fails if several disks claim the same node id.
 fn with_disk(options: &Options, end: Instant) -> Result<Vec<String>, Failure> {
     let mut command = options.command.clone();
     if let [_, name, id, ..] = &command[..]
@@ -423,7 +435,7 @@ fn with_disk(options: &Options, end: Instant) -> Result<Vec<String>, Failure> {
     Ok(command)
 }
 
-/// The disks with which node `id` waits to be added, by what all members know.
+/// Asks all members for the disk ids with which node `id` is waiting to be added.
 fn applications(id: &str, options: &Options, end: Instant) -> BTreeSet<String> {
     let mut disks = BTreeSet::new();
     for (_, mut node) in options.crawl(end).filter_map(|it| it.answer.ok()) {
@@ -442,20 +454,21 @@ fn lost(error: &io::Error) -> String {
     )
 }
 
-/// How a search for the leader ended.
+/// The result of a search for the leader.
 enum Found {
     Leader(u64, BlockingConnection),
-    /// A node answered, but no node leads.
+    /// At least one node answered, but none is the leader.
     NoLeader,
-    /// A node refused the connection or the question, for this reason.
+    /// A node refused the connection or the INFO request, or the leader is unreachable. Holds the error
+    /// message.
     Refusal(String),
-    /// A node has given an error that no retry cures.
+    /// A node returned an error that a retry cannot fix.
     Final(String),
-    /// Nobody answered.
+    /// No node answered.
     Nobody,
 }
 
-/// Looks for the leader among these nodes and those that they know.
+/// Searches for the leader among the given nodes and the members that they know.
 fn search(options: &Options, end: Instant) -> Found {
     let (mut found, mut leader) = (Found::Nobody, None);
     for Visit { address, id, answer } in options.crawl(end) {
@@ -487,7 +500,7 @@ fn json(member: &Value) -> String {
     format!("{{\"id\":{},{},\"priority\":{priority}}}", field(member, "id"), texts.join(","))
 }
 
-/// One member, for people.
+/// Formats one entry of MEMBER LIST as a human-readable line.
 fn line(member: &Value) -> String {
     let field = |name| field(member, name);
     let (peer, client) = (field("peer"), field("client"));
@@ -501,7 +514,7 @@ fn line(member: &Value) -> String {
     format!("{:>4}  {:<14}  disk {}  {at}{priority}", field("id"), field("role"), field("disk"))
 }
 
-/// What MEMBER LIST says of a member under this name; empty when it says nothing.
+/// Returns the field `name` of an entry of MEMBER LIST, or an empty string if the field is missing.
 fn field(member: &Value, name: &str) -> String {
     let Value::Array(pairs) = member else { return String::new() };
     let at = pairs.chunks(2).find(|pair| pair[0].text().is_some_and(|key| key == name.as_bytes()));
@@ -525,7 +538,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_line_becomes_a_nodes_command() {
+    fn command_line_is_translated_into_a_server_command() {
         let member = |line| told(Verb::Member, line).unwrap();
         assert_eq!(member("list"), "MEMBER LIST");
         assert_eq!(
@@ -541,7 +554,7 @@ mod tests {
     }
 
     #[test]
-    fn an_upgrade_is_done_already_only_at_the_version_of_this_build() {
+    fn upgrade_counts_as_done_only_at_the_cluster_version_of_this_build() {
         use quorate::raft::Version;
         use quorate::replica::RaiseRefused;
         let newest = |cluster, level| RaiseRefused::Newest(Version::new(cluster, level)).to_string();
@@ -551,7 +564,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said() {
+    fn invalid_command_line_gives_a_specific_usage_error() {
         for (verb, line, expected) in [
             (Verb::Member, "", "member: a subcommand is missing"),
             (Verb::Member, "remove", "member remove: a node is missing"),

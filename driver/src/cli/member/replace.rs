@@ -1,9 +1,9 @@
-//! `quorate member replace`: gives a node that has lost its directory its vote back.
+//! `quorate member replace`: makes a node that has lost its data directory a voter again.
 //!
-//! A replacement takes three membership changes (remove, add, promote), and between them the operator
-//! starts the node. The command may end at any point, and the node may start at any point. So the
-//! command keeps no plan: it looks at the cluster, and [`next_step`] decides from that [`Sight`] alone.
-//! Whenever the command ends, it lists the changes that it has made.
+//! A replacement takes three membership changes (remove, add, promote), and between them the operator starts
+//! the node. The command may be interrupted at any point, and the node may start at any point. So the command
+//! stores no plan: it repeatedly inspects the cluster, and [`next_step`] decides from that observation (a
+//! [`Sight`]) alone. However the command ends, it lists the changes that it has made.
 
 use std::collections::BTreeSet;
 use std::thread;
@@ -15,47 +15,52 @@ use super::{Options, PAUSE, applications, ask_leader, field};
 use crate::cli::{Failure, say};
 use crate::tools::node_info::NodeInfo;
 
-/// A healthy member that has lost its connection to the leader is back within this time.
+/// The time within which a healthy member is expected to reconnect to the leader.
 const RECONNECT: Duration = Duration::from_secs(5);
 
-/// What the cluster knows of the node.
+/// What the cluster currently reports about the node that is being replaced.
 #[derive(Debug, Default)]
 struct Sight {
-    /// The disk with which it is a member.
+    /// The node's disk id in the cluster's configuration, or `None` if the node is not a member.
     disk: Option<String>,
-    /// Whether that member is connected to the leader.
+    /// Whether the node is a member and is connected to the leader.
     is_connected: bool,
-    /// The empty disks with which it has greeted members. Their processes may have ended since.
+    /// The ids of the empty disks with which the node has asked members to join. The processes that asked may
+    /// have exited since.
     applicants: BTreeSet<String>,
-    /// The number of its group, if the cluster is sharded.
+    /// The id of the node's shard group, if the cluster is sharded.
     group: Option<u64>,
-    /// The client addresses of the other groups' nodes, each with its group.
+    /// The client addresses of the nodes of other shard groups, each with its group id.
     foreign: Vec<(String, u64)>,
-    /// The addresses with which it is a member: for peers, and for clients.
+    /// The node's peer address and client address in the cluster's configuration. Empty if the node is not a
+    /// member.
     addresses: Vec<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
-    /// The member is absent, and may only be reconnecting.
+    /// Wait, because the member is disconnected but may be about to reconnect.
     AwaitReturn,
     Remove,
-    /// The node is no member, and has not greeted the members with one disk.
+    /// Wait until the node, which is not a member, has asked to join with exactly one disk.
     AwaitGreeting,
     Add,
-    /// The node was added by a greeting of a process that may have ended.
+    /// Wait for the added node to connect. The process that asked to join may have exited, so the operator may
+    /// have to start it again.
     AwaitStart,
     Promote,
 }
 
-/// `has_added` if this command has added the node. `has_waited` once it has run for [`RECONNECT`].
+/// Chooses the next step of the replacement. `has_added` is true if this command has added the node, and
+/// `has_waited` is true once the command has run for [`RECONNECT`].
 fn next_step(sight: &Sight, has_added: bool, has_waited: bool) -> Step {
     match &sight.disk {
         None if sight.applicants.len() == 1 => Step::Add,
         None => Step::AwaitGreeting,
         Some(_) if sight.is_connected => Step::Promote,
-        // The members refuse the new disk while they know the old one, and a refused node ends. So any
-        // wait here would make the operator's next start of the node fail too.
+        // Remove the old member without waiting. While the old disk is in the configuration, the members reject
+        // the new disk and the rejected node exits. Waiting would make the operator's next start of the node
+        // fail too.
         Some(disk) if sight.applicants.iter().any(|it| it != disk) => Step::Remove,
         Some(_) if has_added => Step::AwaitStart,
         Some(_) if has_waited => Step::Remove,
@@ -63,7 +68,8 @@ fn next_step(sight: &Sight, has_added: bool, has_waited: bool) -> Step {
     }
 }
 
-/// Fails if the given `addresses` show that the operator means another node than the member with this id.
+/// Guards against replacing the wrong node. Fails if `addresses` belong to another shard group, or if member
+/// `id` is still connected at different addresses.
 fn check_addresses(sight: &Sight, id: &str, addresses: &[String]) -> Result<(), String> {
     if let Some((address, group)) = sight.foreign.iter().find(|(it, _)| addresses.contains(it)) {
         return Err(format!("{address} is a node of group {group}: give --group {group}; nothing was done"));
@@ -77,7 +83,7 @@ fn check_addresses(sight: &Sight, id: &str, addresses: &[String]) -> Result<(), 
     }
 }
 
-/// The changes that this command has made so far.
+/// The membership changes that this command has made so far.
 #[derive(Debug, Default, Clone, Copy)]
 struct Changes {
     has_removed: bool,
@@ -85,7 +91,7 @@ struct Changes {
 }
 
 impl Changes {
-    /// The last line of a command that has failed for the reason `why`.
+    /// Builds the final error message from the reason `why`, the changes already made, and how to continue.
     fn explain(self, id: &str, why: &str) -> String {
         let done = match (self.has_removed, self.has_added) {
             (false, false) => return why.into(),
@@ -93,7 +99,8 @@ impl Changes {
             (true, true) => "removed and added again, and is not promoted yet",
             (false, true) => "added, and is not promoted yet",
         };
-        // A node says this of the one change that it has refused.
+        // The server's "nothing was done" refers only to the change that it refused. Drop the phrase, because
+        // earlier changes were made.
         let why = why.replace("; nothing was done", "");
         format!("{why}. Node {id} was {done}. To go on, start node {id} and repeat this command")
     }
@@ -122,7 +129,8 @@ pub(super) fn run(options: &mut Options) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the reply to the promotion.
+/// Removes, adds and promotes the node as needed, and records each change in `changes`. Returns the leader's
+/// reply to the promotion.
 fn replace(
     options: &mut Options,
     (id, addresses, force): (&str, &[String], &[String]),
@@ -143,7 +151,8 @@ fn replace(
             _ if Instant::now() > end => return Err(Failure::not_done(why_stuck(id, &sight))),
             Step::Remove => {
                 change(options, "remove", &[])?;
-                // Two machines with this id could take turns for ever, so only the first removal earns time.
+                // Only the first removal restarts the timeout. Otherwise two machines with this node id could
+                // replace each other forever.
                 if !changes.has_removed {
                     end = Instant::now() + options.target.timeout;
                 }
@@ -159,7 +168,8 @@ fn replace(
                 if is_new {
                     say(waiting(id, step));
                 }
-                // A node may take long to start, and each look opens connections to all members.
+                // Back off, because a node may take long to start and each poll opens connections to all
+                // members.
                 pause = if is_new { PAUSE } else { (pause * 5 / 4).min(10 * PAUSE) };
                 thread::sleep(pause);
             }
@@ -184,13 +194,14 @@ fn look(options: &mut Options, id: &str) -> Result<Sight, Failure> {
     })
 }
 
-/// A section of the leader's INFO.
+/// Reads one section of the leader's INFO.
 fn info(options: &mut Options, section: &str) -> Result<NodeInfo, Failure> {
     options.command = vec!["INFO".into(), section.into()];
     Ok(NodeInfo::parse(&String::from_utf8_lossy(ask_leader(options)?.text().map_or(&[][..], |it| it))))
 }
 
-/// A leader has every committed entry, and the command changes nothing without a leader.
+/// Returns the message that no data is lost with the node's directory. This always holds, because the command
+/// needs a leader and a leader has every committed entry.
 fn what_is_lost(id: &str, keyspace: &NodeInfo, group: Option<u64>) -> String {
     let keys = keyspace.iter().filter_map(|(_, line)| line.strip_prefix("keys=")?.split(',').next());
     let keys: u64 = keys.filter_map(|it| it.parse::<u64>().ok()).sum();
@@ -211,7 +222,7 @@ fn plan(id: &str, sight: &Sight) -> String {
     }
 }
 
-/// What the operator is to do while the command waits.
+/// Returns the message that tells the operator what to do while the command waits in `step`.
 fn waiting(id: &str, step: Step) -> String {
     if step == Step::AwaitReturn {
         let seconds = RECONNECT.as_secs();
@@ -239,7 +250,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_of_another_group_or_at_other_addresses_is_not_taken_for_the_member() {
+    fn replace_rejects_addresses_of_another_group_or_a_live_member_elsewhere() {
         let pair = |host: &str| vec![format!("{host}:7201"), format!("{host}:7101")];
         let mut sight =
             Sight { foreign: vec![("b:7101".into(), 1)], addresses: pair("a"), ..Sight::default() };
@@ -257,33 +268,35 @@ mod tests {
         Sight { disk: disk.map(Into::into), applicants, ..Sight::default() }
     }
 
-    /// Counterexample: the command waited for 5 s, and the node that was started meanwhile ended again.
+    /// Regression test: the command waited 5 s before the removal, so a node started during that time was
+    /// rejected and exited again.
     #[test]
-    fn a_node_that_was_refused_with_another_disk_is_removed_at_once() {
+    fn replace_removes_old_member_immediately_when_a_new_disk_asks_to_join() {
         assert_eq!(next_step(&absent(Some("old"), &["new"]), false, false), Step::Remove);
         assert_eq!(next_step(&absent(Some("old"), &[]), false, false), Step::AwaitReturn);
         assert_eq!(next_step(&absent(Some("old"), &[]), false, true), Step::Remove);
     }
 
     #[test]
-    fn a_connected_member_is_never_removed() {
+    fn replace_never_removes_a_connected_member() {
         let sight = Sight { is_connected: true, ..absent(Some("old"), &["new"]) };
         assert_eq!(next_step(&sight, false, true), Step::Promote);
     }
 
-    /// Counterexample: the command removed the node that it had just added, because that had not started yet.
+    /// Regression test: the command removed the node that it had just added, because that node had not started
+    /// yet.
     #[test]
-    fn an_added_node_stays_until_it_comes_with_yet_another_disk() {
+    fn replace_keeps_an_added_node_unless_it_returns_with_a_different_disk() {
         assert_eq!(next_step(&absent(None, &[]), false, true), Step::AwaitGreeting);
         assert_eq!(next_step(&absent(None, &["new", "newer"]), false, true), Step::AwaitGreeting);
         assert_eq!(next_step(&absent(None, &["new"]), false, true), Step::Add);
-        // A follower that has not heard of the addition still lists the applicant.
+        // A follower that has not yet learned of the addition still lists the node as waiting to join.
         assert_eq!(next_step(&absent(Some("new"), &["new"]), true, true), Step::AwaitStart);
         assert_eq!(next_step(&absent(Some("new"), &["newer"]), true, true), Step::Remove);
     }
 
     #[test]
-    fn a_failure_after_the_removal_does_not_say_that_nothing_was_done() {
+    fn replace_error_after_removal_does_not_claim_nothing_was_done() {
         let why = "node 3 is away; nothing was done";
         assert_eq!(Changes::default().explain("3", why), why);
         assert_eq!(
@@ -294,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn the_keys_of_all_databases_are_counted() {
+    fn replace_message_sums_the_keys_of_all_databases() {
         let keyspace = NodeInfo::parse("db0:keys=7,expires=1\ndb2:keys=3,expires=0\n");
         assert!(what_is_lost("3", &keyspace, Some(2)).ends_with("all data of group 2 (10 keys)"));
     }

@@ -1,8 +1,8 @@
-//! If a node starts with another address than last time, it changes its address in the cluster,
-//! like `quorate member move`.
+//! Updates a node's addresses in the cluster's configuration, like `quorate member move`, when the node starts
+//! with different addresses than last time.
 //!
-//! The addresses of the last start are stored in its directory. So only changed settings move a
-//! node. Unchanged settings never undo a `quorate member move`.
+//! The addresses of the last start are stored in the data directory. The configuration is updated only when the
+//! settings differ from that file, so a restart with unchanged settings never undoes a `quorate member move`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,10 +20,10 @@ use crate::os::stderr::Stderr;
 use crate::tls::TlsReloader;
 use crate::tools::connector::Connector;
 
-/// The file with `PEER/CLIENT` of the last start.
+/// The name of the file that stores the addresses of the last start, as `PEER/CLIENT`.
 const NAME: &str = "addresses";
 
-/// The pause between two attempts.
+/// The delay between two attempts to update the addresses.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// A node's new addresses, which the cluster may not know yet.
@@ -34,7 +34,8 @@ pub(super) struct AddressChange {
 }
 
 impl AddressChange {
-    /// Compares the node's addresses with those of the last start in `directory`.
+    /// Returns a pending change if `here` differs from the addresses of the last start in `directory`. On the
+    /// first start, stores the addresses and returns `None`.
     pub(super) fn find(directory: &Path, here: &Addresses) -> Option<Self> {
         let change = Self { file: directory.join(NAME), here: here.clone() };
         let before = fs::read_to_string(&change.file).unwrap_or_default();
@@ -51,15 +52,15 @@ impl AddressChange {
         format!("{}/{}", self.here.peer, self.here.client)
     }
 
-    /// Stores the addresses. On a full disk the old file stays, and the next start finds the cluster updated
-    /// already.
+    /// Stores the new addresses in the data directory. Errors such as a full disk are ignored: the old file
+    /// stays, and the next start finds that the cluster is already updated.
     fn remember(&self) {
         let new = self.file.with_extension("new");
         let _ = fs::write(&new, self.text() + "\n").and_then(|()| fs::rename(&new, &self.file));
     }
 
-    /// Changes the addresses of node `id` in the cluster, on a thread of its own. `nodes` are client
-    /// addresses.
+    /// Spawns a thread that updates the addresses of node `id` in the cluster, and retries until it succeeds.
+    /// `nodes` are the client addresses at which to look for the leader.
     pub(super) fn apply(
         self,
         id: NodeId,
@@ -71,8 +72,8 @@ impl AddressChange {
         let apply = move || {
             let mut last_error = String::new();
             loop {
-                // A copy of a directory has new addresses too. It must change nothing, and it never hears of
-                // a leader.
+                // Wait until this node knows a leader. A node started on a copy of a data directory also has
+                // new addresses, but must not change the cluster. Such a copy never hears from a leader.
                 let node = own.status().wait().ok().map(|facts| facts.node);
                 if let Some(node) =
                     node.filter(|it| it.raft.as_ref().is_some_and(|raft| raft.leader.is_some()))
@@ -98,7 +99,7 @@ impl AddressChange {
             self.remember();
             stderr.note(format_args!("changed this node's address in the cluster to {}", self.text()));
         };
-        // If the thread cannot start, the next start tries again.
+        // If the thread cannot be spawned, the next start of the node tries again.
         let _ = thread::Builder::new().name("relocation".into()).spawn(apply);
     }
 }
@@ -108,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_settings_that_have_changed_move_a_node() {
+    fn address_change_is_detected_only_when_addresses_differ_from_last_start() {
         let directory = tempfile::tempdir().unwrap();
         let find = |peer: &str| {
             let here = Addresses { peer: peer.into(), client: "h:2".into() };

@@ -1,4 +1,8 @@
-//! `quorate serve`: one node of a cluster.
+//! `quorate serve`: runs one node of a cluster.
+//!
+//! This file gathers the settings from flags, environment variables and a configuration file, validates them,
+//! and runs the server until it stops. `reload.rs` reloads the settings on SIGHUP. `address_change.rs` tells
+//! the cluster when the node starts at a new address.
 
 mod address_change;
 mod reload;
@@ -49,13 +53,13 @@ Exit codes: 0 stopped by SIGTERM or SIGINT; 2 a flag or the data directory is in
 failed; 4 the cluster refuses this node; 5 an internal error; 6 this build is too old for the cluster.
 ";
 
-/// What the command line says.
+/// The parsed and validated settings of `quorate serve`.
 #[derive(Debug)]
 pub(crate) struct Options {
     site: Site,
     chosen: Chosen,
     sources: Sources,
-    /// Whether the node is a founder, and so in the list itself.
+    /// Whether the node is a founding member, that is, listed in `--cluster`.
     founds: bool,
     exit_with_parent: bool,
     only_checks: bool,
@@ -72,7 +76,8 @@ pub(crate) fn run<S: Service>(parser: Parser) -> Result<(), Failure> {
     }
 }
 
-/// Reads the command line and the settings, and resolves host names. `None` if it asks for help.
+/// Parses the command line, loads the settings and resolves host names. Returns `None` if the user asked for
+/// help.
 fn parse(mut parser: Parser) -> Result<Option<Options>, Usage> {
     let refused = |error: lexopt::Error| Usage::refused(COMMAND, &error);
     let (mut given, mut config, mut exit_with_parent) = (Vec::<Given>::new(), None, false);
@@ -104,7 +109,7 @@ fn parse(mut parser: Parser) -> Result<Option<Options>, Usage> {
     finish(Sources { config, given }, exit_with_parent, only_checks).map(Some)
 }
 
-/// Checks that the settings fit together.
+/// Loads the settings from `sources`, checks that they are consistent, and builds the `Options`.
 fn finish(sources: Sources, exit_with_parent: bool, only_checks: bool) -> Result<Options, Usage> {
     let chosen = sources.gather()?;
     let Chosen { id, data_dir, cluster, join, settings, id_is_of_host, .. } = chosen.clone();
@@ -144,7 +149,7 @@ fn finish(sources: Sources, exit_with_parent: bool, only_checks: bool) -> Result
     Ok(Options { site, chosen, sources, founds, exit_with_parent, only_checks })
 }
 
-/// Runs the node until it ends.
+/// Sets up signal handling and logging, and runs the node until it stops or halts.
 fn serve<S: Service>(options: Options) -> Result<(), Failure> {
     let system = |error: io::Error| Failure::Failed { code: NOT_DONE, text: error.to_string() };
     let stop = StopSignal::install().map_err(system)?;
@@ -164,7 +169,8 @@ fn serve<S: Service>(options: Options) -> Result<(), Failure> {
     ended
 }
 
-/// Prints each setting with its origin, after reading all files that they name.
+/// Implements `--check`: validates the settings and the files that they name, then prints each setting with its
+/// origin.
 fn check<S: Service>(Options { site, chosen, .. }: &Options) -> Result<(), Failure> {
     Checked::new(site, &chosen.settings, S::commands())?;
     let identity = std::fs::read(site.directory.join(FileName::Identity.to_string())).unwrap_or_default();
@@ -219,7 +225,8 @@ fn drive<S: Service>(options: Options, stop: StopSignal, stderr: &Stderr) -> Res
         stderr: stderr.clone(),
     };
     signals::on_hangup(move || reloader.run()).map_err(ServerError::System)?;
-    // Readiness does not wait for a leader, or the first of three nodes would never be ready.
+    // Report readiness without waiting for a leader. Otherwise the first of three nodes to start would never
+    // become ready.
     let ready = || {
         announce(site);
         notifier.send("READY=1");
@@ -233,7 +240,7 @@ fn drive<S: Service>(options: Options, stop: StopSignal, stderr: &Stderr) -> Res
     }
 }
 
-/// Why the node halted. A fault names only a file, so this adds the directory.
+/// Formats the reason why the node halted. A storage fault names only a file, so this adds the data directory.
 fn halted(fault: &Fault, site: &Site) -> String {
     match fault {
         Fault::Directory(_) | Fault::Disk(_) => {
@@ -246,7 +253,7 @@ fn halted(fault: &Fault, site: &Site) -> String {
 fn announce(site: &Site) {
     let Site { id, listen_client: client, listen_peer: peer, .. } = site;
     let mut stdout = io::stdout().lock();
-    // A parent that has closed our standard output does not wait for this line.
+    // Ignore write errors: a parent process that has closed our standard output is not waiting for this line.
     let _ = writeln!(stdout, "ready id={id} client={client} peer={peer}").and_then(|()| stdout.flush());
 }
 
@@ -268,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn the_addresses_of_the_cluster_are_listened_on_unless_others_are_given() {
+    fn listen_addresses_default_to_the_addresses_in_the_cluster_flag() {
         let options = parsed("--id 2 --data-dir d --cluster CLUSTER").unwrap().unwrap();
         assert_eq!(options.site.listen_client.to_string(), "127.0.0.1:7102");
         assert_eq!(options.site.listen_peer.to_string(), "127.0.0.1:7202");
@@ -280,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_joins_says_where_it_listens_and_is_none_of_those_it_joins() {
+    fn join_requires_listen_addresses_and_must_not_list_the_node_itself() {
         let line = "--id 4 --data-dir d --join CLUSTER --listen-client 127.0.0.1:9 --listen-peer 127.0.0.1:8";
         let options = parsed(line).unwrap().unwrap();
         assert_eq!(options.site.members.len(), 2);
@@ -300,12 +307,12 @@ mod tests {
 
     #[cfg(target_os = "linux")]
     #[test]
-    fn more_clients_can_wait_than_the_standard_library_lets() {
+    fn listen_backlog_is_larger_than_the_standard_library_default() {
         let allowed = std::fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap();
         let clients = allowed.trim().parse().map_or(0, |allowed: usize| allowed.min(300));
         let listener = bind("listen-client", "127.0.0.1:0".parse().unwrap()).unwrap();
         let address = listener.local_addr().unwrap();
-        // Nothing accepts them, and a connection beyond the backlog would time out.
+        // The test never accepts these connections, so any connection beyond the listen backlog would time out.
         let patience = std::time::Duration::from_secs(5);
         let connect = |_| std::net::TcpStream::connect_timeout(&address, patience);
         let waiting: Result<Vec<_>, _> = (0..clients).map(connect).collect();
@@ -313,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn the_settings_make_a_valid_core() {
+    fn serve_flags_produce_a_valid_raft_config_or_are_rejected() {
         let options =
             parsed("--id 1 --data-dir d --cluster CLUSTER --heartbeat-ms 10 --election-timeout-ms 100");
         let config = node(&options.unwrap().unwrap());

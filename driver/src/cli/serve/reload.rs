@@ -1,4 +1,5 @@
-//! SIGHUP: reads all settings and their files again. If one is wrong, nothing changes.
+//! Reloads a node's settings, and the files that they name, on SIGHUP. If any setting is invalid, all old
+//! settings stay in effect.
 
 use std::sync::Weak;
 
@@ -14,7 +15,7 @@ use crate::tls::TlsReloader;
 
 pub(super) struct Reloader {
     pub(super) sources: Sources,
-    /// The settings of the start, and of the last reload.
+    /// The settings with which the node started. `last` holds the settings of the latest reload.
     pub(super) first: Chosen,
     pub(super) last: Chosen,
     pub(super) commands: &'static Commands,
@@ -52,7 +53,8 @@ impl Reloader {
         {
             self.stderr.note(format_args!("SIGHUP changes {name} to '{value}'"));
         }
-        // What CONFIG SET has changed stays, unless the file says something new.
+        // Send only the settings that differ from the last reload, so that a value changed by CONFIG SET stays
+        // unless the file changes it too.
         self.mailbox.post(Message::Settings(new.differences(&self.last, Changes::Set)));
         self.last = new;
         Ok(())

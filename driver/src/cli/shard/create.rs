@@ -1,4 +1,5 @@
-//! `quorate shard create`: checks all clusters, and only then changes any.
+//! `quorate shard create`: turns running clusters into the groups of one sharded cluster. All clusters are
+//! checked before any of them is changed.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +14,7 @@ use crate::cli::connect_flags::ConnectFlags;
 use crate::flags::Usage;
 use crate::os::process::random_u128;
 
-/// The settings of a cluster, as opposed to those of a node.
+/// The settings that apply to a whole cluster rather than to one node. They are copied to each new group.
 const SETTINGS: [&str; 7] = [
     "maxmemory",
     "maxmemory-policy",
@@ -61,14 +62,16 @@ pub(in crate::cli) fn create(targets: &[ConnectFlags], takes_data: bool) -> Resu
     Groups::open(targets)?.conclude()
 }
 
-/// Says what would break if a cluster became a group.
+/// Implements `shard create --dry-run`: reports the data and commands that would break if the cluster became a
+/// shard group.
 pub(super) fn dry_run(target: &ConnectFlags, time: Duration) -> Result<(), Failure> {
     let mut site = Site::open(target)?;
     let objection = site.objection(&plan(std::slice::from_ref(&site))?.setup(0));
     super::trial::run(&mut site, time, objection.into_iter().collect())
 }
 
-/// A new table, or that of an earlier attempt with the same clusters.
+/// Returns the shard table for `sites`. If an interrupted attempt has already stored a table for the same
+/// clusters, that table is reused.
 fn plan(sites: &[Site]) -> Result<Table, Failure> {
     let clusters = || sites.iter().map(|it| it.row.cluster);
     for (at, site) in sites.iter().enumerate() {
@@ -103,7 +106,8 @@ pub(super) fn check_logins(sites: Vec<&mut Site>) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Gives a new group the functions, the settings and the users of another one.
+/// Copies the function libraries, cluster-wide settings and ACL users from the group `from` to the new group
+/// `to`.
 pub(super) fn copy_records(from: &mut Site, to: &mut Site) -> Result<(), Failure> {
     let functions = from.ask(&[b"FUNCTION", b"DUMP"])?;
     if to.ask(&[b"FUNCTION", b"DUMP"])? != functions

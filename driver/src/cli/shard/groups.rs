@@ -1,4 +1,5 @@
-//! All groups of a sharded cluster, found from some of their addresses.
+//! Connections to all groups of a sharded cluster. Starting from the addresses that the user gave, this module
+//! reads each group's shard table and connects to the further groups that it lists.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
@@ -19,17 +20,20 @@ pub(super) struct Groups {
     pub(super) flags: ConnectFlags,
     pub(super) sites: BTreeMap<GroupId, Site>,
     pub(super) survey: Survey,
-    /// The missing groups that have answered with an error, each with that.
+    /// The error message of each group that is running but rejected this command, for example because of a
+    /// failed login.
     refusals: BTreeMap<GroupId, String>,
 }
 
-/// The failure for a sentence of a [`Survey`], before any order.
+/// Turns a refusal from a [`Survey`] into a usage error that says "nothing was changed". Use this only before
+/// any admin command has been sent.
 pub(super) fn refused(why: impl std::fmt::Display) -> Failure {
     Usage(printable(&format!("{why}; nothing was changed"))).into()
 }
 
 impl Groups {
-    /// `named` has at least one address. Each is of another group.
+    /// Connects to the groups in `named`, and then to all other groups that their shard tables list. `named`
+    /// must not be empty, and each entry must lead to a different group.
     pub(super) fn open(named: &[ConnectFlags]) -> Result<Self, Failure> {
         let (mut sites, mut id) = (BTreeMap::new(), None);
         for site in named.iter().map(Site::open) {
@@ -48,7 +52,7 @@ impl Groups {
         groups.look().map(|()| groups)
     }
 
-    /// Reads all tables again, and connects to the groups that they name.
+    /// Reads the shard tables of all connected groups again, and connects to any further groups that they list.
     pub(super) fn look(&mut self) -> Result<(), Failure> {
         let mut sought = BTreeSet::new();
         (self.survey, self.refusals) = Default::default();
@@ -59,7 +63,8 @@ impl Groups {
             let Some(site) = self.find(id)?.and_then(|it| Site::open(&it).ok()) else {
                 continue;
             };
-            // Another operator may have made it another group between the two halves of its addition.
+            // Check that the cluster really is group `id` of this sharded cluster. Adding a group takes two
+            // steps, and another operator may have made the cluster a different group in between.
             let is_same = |new: &Table| new.own == id && self.survey.tables().all(|it| it.id == new.id);
             if let Some(table) = site.table.clone().filter(is_same) {
                 self.survey.enter(table, site.row.clone());
@@ -69,7 +74,8 @@ impl Groups {
         Ok(())
     }
 
-    /// A node of the cluster that the newest row of a group names, if one answers.
+    /// Returns connection flags for a node of group `id`, found through the newest known addresses of that
+    /// group. Returns `None` if no node with the group's cluster id answers.
     fn find(&mut self, id: GroupId) -> Result<Option<ConnectFlags>, Failure> {
         let (row, connector) = (self.survey.rows()[&id], self.flags.credentials.connector()?);
         let addresses: Vec<_> = row.addresses().map(Into::into).collect();
@@ -79,7 +85,8 @@ impl Groups {
         Ok(node.map(|it| self.flags.at(vec![it.address])))
     }
 
-    /// Like [`open`](Self::open), for a command that needs all groups. Fails if one of them refuses the command.
+    /// Like [`open`](Self::open), but for a command that needs all groups: fails if any group rejects this
+    /// client with an error.
     pub(super) fn open_all(target: &ConnectFlags) -> Result<Self, Failure> {
         let groups = Self::open(std::slice::from_ref(target))?;
         match groups.survey.missing().iter().find_map(|id| groups.refusals.get_key_value(id)) {
@@ -91,7 +98,8 @@ impl Groups {
         }
     }
 
-    /// Sends orders one after the other, and looks again.
+    /// Sends each admin command to the group that it addresses, in order, and then reads the shard tables
+    /// again.
     pub(super) fn send(&mut self, orders: &[AdminCommand]) -> Result<(), Failure> {
         for order in orders {
             self.sites.get_mut(&order.to()).into_iter().try_for_each(|site| site.obey(order))?;
@@ -99,7 +107,8 @@ impl Groups {
         self.look()
     }
 
-    /// Adds up all keys, page by page.
+    /// Returns the size in bytes of every slot, read from the group that holds the slot with the paginated
+    /// `SHARD SIZES` command.
     pub(super) fn sizes(&mut self) -> Result<Sizes, Failure> {
         let mut sizes = Sizes::new();
         for table in self.survey.tables() {
@@ -119,12 +128,13 @@ impl Groups {
         Ok(sizes)
     }
 
-    /// The memory of each group.
+    /// Returns the memory limit and the current data size of each group.
     pub(super) fn capacities(&mut self) -> Result<BTreeMap<GroupId, Capacity>, Failure> {
         let capacity = |site: &mut Site| {
             let reply = site.ask(&[b"INFO", b"memory", b"quorate"])?;
             let info = NodeInfo::parse(&String::from_utf8_lossy(reply.text().map_or(&[], |it| it)));
-            // Older builds refuse the word, and take no slots for keys that they could evict.
+            // Older builds reject `SHARD SIZES LASTING`, which counts the bytes of keys without a TTL. Count
+            // all their keys as lasting, because those builds never evict keys to accept incoming slots.
             let lasting = match site.ask(&[b"SHARD", b"SIZES", b"LASTING"]) {
                 Ok(Value::Integer(bytes)) => bytes.unsigned_abs(),
                 Ok(_) | Err(_) => u64::MAX,
@@ -136,7 +146,8 @@ impl Groups {
         self.sites.iter_mut().map(|(id, site)| Ok((*id, capacity(site)?))).collect()
     }
 
-    /// Waits until all groups have heard of each other, and shows them.
+    /// Waits until gossip has spread the latest changes to all groups, and then prints the status of the
+    /// groups. Fails on a timeout.
     pub(super) fn conclude(mut self) -> Result<(), Failure> {
         let end = Instant::now() + self.flags.timeout;
         loop {
@@ -145,7 +156,8 @@ impl Groups {
                 !it.unreached.is_empty()
                     || it.groups.values().any(|row| row.index == 0)
                     || it.ranges().ne(first.ranges())
-                    // FLUSHALL is refused until a group has heard that all plans have ended.
+                    // Keep waiting while a group still believes that a finished migration is running, because
+                    // until then the group refuses FLUSHALL.
                     || (it.knows_of_moves() && !self.survey.tables().any(|it| it.moves.are_open()))
             });
             let Some(deaf) = deaf else {

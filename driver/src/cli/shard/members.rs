@@ -1,4 +1,5 @@
-//! `quorate shard add` and `remove`. A [`Survey`](quorate::shard::Survey) decides the orders.
+//! `quorate shard add` and `quorate shard remove`. A [`Survey`](quorate::shard::Survey) decides which admin
+//! commands are needed, and this module sends them.
 
 use quorate::shard::GroupId;
 

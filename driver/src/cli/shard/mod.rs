@@ -1,4 +1,17 @@
-//! `quorate shard`: makes groups of clusters, moves slots between them, and shows them.
+//! `quorate shard`: combines Raft clusters into one Redis Cluster and manages it. Each Raft cluster is a
+//! *group* that serves a share of the hash slots.
+//!
+//! This file parses the command line. The subcommands are in:
+//!
+//! * `create.rs`: `create`. `trial.rs` has its dry run, which finds the data and commands that sharding would
+//!   break.
+//! * `members.rs`: `add` and `remove`.
+//! * `moving.rs`: `balance` and `move`.
+//! * `sync.rs`: `sync`.
+//! * `repair.rs`: `repair` and `drop`. `search.rs` finds the groups that take part in a repair.
+//! * `status.rs`: `status`.
+//!
+//! The subcommands share `site.rs`, a connection to one cluster, and `groups.rs`, connections to all groups.
 
 mod create;
 mod groups;
@@ -71,7 +84,7 @@ Exit codes: 0 done, or all groups serve; 2 a flag or a cluster cannot be used, a
 3 not all was done, a group does not serve, or the dry run of 'create' has found an obstacle.
 ";
 
-/// Each with its flags.
+/// The subcommands, each with the flags that it accepts in the notation of `Arguments::parse`.
 const COMMANDS: [(&str, &[&str]); 9] = [
     ("shard create", &["yes", "dry-run", "seconds="]),
     ("shard add", &[]),
@@ -165,7 +178,8 @@ fn group(text: &str) -> Result<GroupId, Usage> {
     text.parse().map_err(|_| Usage(format!("{text:?} is no number of a group; see 'quorate shard status'")))
 }
 
-/// The addresses of a repair. Without an operand, `--connect` names the cluster.
+/// Collects the addresses at which `shard repair` searches for groups. Without operands, `--connect` names the
+/// cluster to repair.
 fn leads(target: &ConnectFlags, operands: &[&str], stopped: Option<&str>) -> Result<Leads, Usage> {
     let mut leads = Leads::default();
     leads.named = operands.iter().map(|it| address::connect("connect", it)).collect::<Result<_, _>>()?;
@@ -178,7 +192,8 @@ fn leads(target: &ConnectFlags, operands: &[&str], stopped: Option<&str>) -> Res
     Ok(leads)
 }
 
-/// Reads `--accept-loss`. Its list may also stand among the operands, because no address looks like one.
+/// Parses `--accept-loss`. In `--accept-loss 1,2` the list of groups arrives as an operand, so this also takes
+/// all operands without a colon out of `operands`: those cannot be addresses.
 fn consent<'a>(flag: Option<&'a str>, operands: &mut Vec<&'a str>) -> Result<Consent, Usage> {
     let Some(flag) = flag else { return Ok(Consent::Groups(BTreeSet::new())) };
     let lists: Vec<_> =

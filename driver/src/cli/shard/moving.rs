@@ -1,4 +1,7 @@
-//! `quorate shard balance` and `move`: they plan and watch. The leaders do the moving.
+//! `quorate shard balance` and `quorate shard move`: migrate slots between groups.
+//!
+//! These commands only submit a migration plan and watch its progress. The group leaders carry out the plan, so
+//! it continues if the command exits.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -11,13 +14,14 @@ use super::groups::{Groups, refused};
 use crate::cli::connect_flags::ConnectFlags;
 use crate::cli::{Failure, printable, say};
 
-/// A slot above so many bytes moves only with `--long-pause`.
+/// The size in bytes above which a slot is migrated only with `--long-pause`.
 const LARGE: u64 = 8 << 20;
 
-/// The estimated time for which a migration blocks a slot's commands: see `benches/shards.py moves`.
+/// The estimated base time, in milliseconds, for which a migration blocks a slot's commands. See
+/// `benches/shards.py moves`.
 const BLOCKED_MS: u64 = 10;
 
-/// What each MiB in the slot adds to that time.
+/// The estimated additional blocking time, in milliseconds, for each MiB of data in the slot.
 const BLOCKED_MS_PER_MIB: u64 = 40;
 
 type Plans = BTreeMap<GroupId, Plan>;
@@ -28,7 +32,8 @@ pub(super) struct Terms {
     pub(super) takes_long_pauses: bool,
 }
 
-/// All groups, once an earlier plan has ended. So a repeated command goes on where the last one was killed.
+/// Connects to all groups and, except in a dry run, waits for any earlier migration plan to finish. This lets a
+/// repeated command continue where an interrupted run stopped.
 pub(super) fn settled(target: &ConnectFlags, terms: Terms) -> Result<Groups, Failure> {
     let mut groups = Groups::open_all(target)?;
     groups.survey.check().map_err(refused)?;
@@ -77,7 +82,8 @@ pub(super) fn move_slots(
     run(groups.survey.tables().map(plan).collect(), groups, &sizes, terms)
 }
 
-/// Needs only the groups that answer, because a dead target is the usual reason.
+/// Cancels the migration plans of all groups that answer. Unreachable groups are tolerated, because a dead
+/// target group is the usual reason to cancel.
 pub(super) fn cancel(target: &ConnectFlags) -> Result<(), Failure> {
     let mut groups = Groups::open(slice::from_ref(target))?;
     groups.send(&groups.survey.tables().map(|it| it.replan(Plan::new())).collect::<Vec<_>>())?;
@@ -106,8 +112,10 @@ fn bytes_of(slots: Slots, sizes: &Sizes) -> u64 {
     sizes.range(slots.iter()).map(|(_, bytes)| bytes).sum()
 }
 
-/// Shows the plans with their longest pause. Fails if that is too long, or if a target cannot take its slots.
-/// Returns whether a target is going to evict keys.
+/// Prints the migration plans and the longest time for which a slot's commands will wait. Returns whether a
+/// target group will evict keys to fit its new slots.
+///
+/// Fails if a slot is too large to move without `--long-pause`, or if a target group cannot take its slots.
 pub(super) fn propose(
     groups: &mut Groups,
     plans: &Plans,
@@ -166,7 +174,8 @@ fn remaining(groups: &Groups) -> impl Iterator<Item = (Slots, GroupId)> {
     groups.survey.tables().flat_map(|it| it.moves.remaining())
 }
 
-/// Returns when no slot is left to move. Fails if one has been stuck for the timeout.
+/// Shows a progress bar until all planned slots have moved. Fails if a migration stays stuck for longer than
+/// the timeout.
 fn watch(groups: &mut Groups, sizes: &Sizes) -> Result<(), Failure> {
     let left = |groups: &Groups| remaining(groups).map(|it| 1 + bytes_of(it.0, sizes)).sum::<u64>();
     let (all, mut moved_at) = (left(groups), Instant::now());

@@ -1,4 +1,5 @@
-//! `quorate shard repair` and `drop`, the two commands that can cost keys. A [`Repair`] decides what is done.
+//! `quorate shard repair` and `quorate shard drop`, the two shard commands that can lose keys. A [`Repair`]
+//! decides what to do, and this module shows the plan and sends its admin commands.
 
 use std::collections::BTreeMap;
 
@@ -39,6 +40,8 @@ pub(super) fn repair(
             "{why}. No slot has changed its group and no key was deleted, but no slot moves until a repair has ended"
         )))
     };
+    // The repair has two phases. First stop all migrations. Then plan again on the frozen state, and apply the
+    // result only if the groups and the losses still match the plan that the operator accepted.
     let (era, orders) = plan.freeze(random_u128().map_err(Failure::not_done)? as u32);
     send(&mut sites, &orders).map_err(|(_, why)| unfinished(why))?;
     let exact = search::plan(flags, leads)?.map_err(|it| unfinished(it.to_string()))?;
@@ -56,7 +59,8 @@ pub(super) fn repair(
         .map_err(|failure| Failure::not_done(format!("the repair has ended, but {}", reason_of(failure))))
 }
 
-/// The text of a failure, without its claim that nothing was changed.
+/// Returns the message of `failure` without the suffix "nothing was changed", which is untrue once a repair has
+/// begun.
 fn reason_of(failure: Failure) -> String {
     failure.into_parts().1.trim_end_matches("; nothing was changed").into()
 }
@@ -70,7 +74,8 @@ fn describe(plan: &Repair, sites: &mut Sites) -> Result<Vec<String>, Failure> {
     failure.map_or(Ok(lines), Err)
 }
 
-/// The error names the first group that has not confirmed its order.
+/// Sends each admin command to its group, in order. On failure, returns the id of the first group that did not
+/// confirm its command, and the reason.
 fn send(sites: &mut Sites, orders: &[AdminCommand]) -> Result<(), (GroupId, String)> {
     for order in orders {
         let sent = sites.get_mut(&order.to()).into_iter().try_for_each(|site| site.obey(order));
@@ -79,7 +84,8 @@ fn send(sites: &mut Sites, orders: &[AdminCommand]) -> Result<(), (GroupId, Stri
     Ok(())
 }
 
-/// Deletes the keys that repairs have taken away from a group.
+/// Implements `shard drop`: deletes the keys that group `id` still stores in slots that a repair has assigned
+/// to other groups.
 pub(super) fn drop_kept(target: &ConnectFlags, id: GroupId, is_dry_run: bool) -> Result<(), Failure> {
     let mut groups = Groups::open_all(target)?;
     groups.survey.check().map_err(refused)?;

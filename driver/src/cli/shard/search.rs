@@ -1,4 +1,5 @@
-//! Answers the questions of a [`Search`] over the network. The search and its plan make all decisions.
+//! The network I/O for the search that precedes `shard repair`. A [`Search`] decides which addresses to probe
+//! and which clusters to read, and this module does so and feeds the results back.
 
 use std::time::{Duration, Instant};
 use std::{io, thread};
@@ -12,13 +13,14 @@ use crate::tools::blocking_client::{BlockingConnection, Connector};
 use crate::tools::node_info::NodeInfo;
 use crate::tools::server_error::ServerError;
 
-/// How long one search waits for the leader of a cluster.
+/// The timeout for reading the state of one cluster from its leader.
 const READING: Duration = Duration::from_secs(3);
 
 /// How many addresses are probed at the same time.
 const AT_ONCE: usize = 64;
 
-/// Plans a repair. An obstacle that may pass by itself, such as an election, has the time of `--timeout-ms`.
+/// Searches for all groups and plans a repair. If the obstacle is temporary, such as an election, retries until
+/// `--timeout-ms` expires.
 pub(super) fn plan(flags: &ConnectFlags, leads: &Leads) -> Result<Result<Repair, Refusal>, Failure> {
     let (connector, end) = (flags.credentials.connector()?, Instant::now() + flags.timeout);
     loop {
@@ -62,7 +64,8 @@ fn probe(connector: &Connector, address: &str) -> Sighting {
     sighting(answer, || BlockingConnection::connect(address, Instant::now() + GREETING).is_ok())
 }
 
-/// What an answer to `INFO` shows. `takes_connections` tries TCP alone, without TLS and login.
+/// Classifies an address by its answer to `INFO`. `takes_connections` tests whether a plain TCP connection
+/// succeeds, without TLS or login.
 fn sighting(answer: io::Result<NodeInfo>, takes_connections: impl FnOnce() -> bool) -> Sighting {
     use io::ErrorKind::{
         BrokenPipe, ConnectionRefused, ConnectionReset, TimedOut, UnexpectedEof, WouldBlock,
@@ -75,7 +78,8 @@ fn sighting(answer: io::Result<NodeInfo>, takes_connections: impl FnOnce() -> bo
             (None, None) => Sighting::Refusing("it is no node of Quorate".into()),
         },
         Err(error) if ServerError::within(&error).is_some() => Sighting::Refusing(error.to_string()),
-        // A proxy or a mapped port without a server behind it closes the connection without a byte.
+        // A closed connection also means that no node is there: a proxy or a mapped port with no server behind
+        // it accepts the connection and closes it without replying.
         Err(error)
             if matches!(error.kind(), ConnectionRefused | ConnectionReset | BrokenPipe | UnexpectedEof) =>
         {
@@ -92,7 +96,7 @@ fn sighting(answer: io::Result<NodeInfo>, takes_connections: impl FnOnce() -> bo
 fn read(mut flags: ConnectFlags) -> Result<Findings, String> {
     flags.timeout = flags.timeout.min(READING);
     let mut site = Site::reach(&flags)?;
-    // Builds without this line have level 2 if they have shards at all.
+    // Builds that support sharding but do not report `shard_level` have feature level 2.
     let level = site.nodes.iter().map(|(info, _)| info.number("shard_level").unwrap_or(2)).max();
     let callers = site.callers();
     Ok(Findings::new(site.row, site.table, level.unwrap_or(2), callers))
@@ -103,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_address_without_any_answer_counts_as_free() {
+    fn probe_does_not_treat_a_refusing_or_busy_node_as_absent() {
         let of_error = |error: io::Error, takes_connections| sighting(Err(error), || takes_connections);
         for text in ["WRONGPASS invalid username-password pair", "ERR max number of clients reached"] {
             assert_eq!(of_error(ServerError::new(text).into(), true), Sighting::Refusing(text.into()));

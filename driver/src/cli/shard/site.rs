@@ -1,4 +1,5 @@
-//! One cluster that is a group, or is to become one.
+//! A `Site`: the connection to one cluster that is a shard group or is about to become one. The `shard`
+//! subcommands use it to read the cluster's shard table and to send admin commands.
 
 use std::fmt::Display;
 use std::io;
@@ -17,13 +18,13 @@ use crate::tools::crawl::{Crawl, Visit};
 use crate::tools::node_info::NodeInfo;
 use crate::tools::server_error::ServerError;
 
-/// How long a node has to say who it is.
+/// The timeout for connecting to a node and reading its identity.
 pub(super) const GREETING: Duration = Duration::from_secs(1);
 
 pub(super) struct Site {
     target: ConnectFlags,
     client: Client,
-    /// Those that have answered.
+    /// The INFO of, and a connection to, each node that answered.
     pub(super) nodes: Vec<(NodeInfo, BlockingConnection)>,
     pub(super) row: Group,
     pub(super) table: Option<Table>,
@@ -33,7 +34,8 @@ fn refusal(target: &ConnectFlags, why: impl Display) -> Failure {
     Usage(printable(&format!("{}: {why}; nothing was changed", target.connect.join(",")))).into()
 }
 
-/// Says that a node runs but refuses the command, if it has answered with an error.
+/// Returns a message saying that the visited node is running but rejects this command, if the node answered
+/// with an error reply.
 pub(super) fn refusal_in(visit: &Visit) -> Option<String> {
     let error = ServerError::within(visit.answer.as_ref().err()?)?;
     Some(format!("{} runs, but refuses this command ({error})", visit.address))
@@ -45,7 +47,8 @@ impl Site {
         Self::reach(target).map_err(|why| refusal(target, why))
     }
 
-    /// Like [`open`](Self::open), with the bare reason as its error.
+    /// Like [`open`](Self::open), but the error is only the reason, without the address and "nothing was
+    /// changed".
     pub(super) fn reach(target: &ConnectFlags) -> Result<Self, String> {
         let text = |failure: Failure| failure.into_parts().1;
         let mut client = target.client().map_err(text)?;
@@ -77,13 +80,14 @@ impl Site {
             Some(Group::new(info.cluster()?, NodeId(info.leader()?), members))
         });
         let row = row.ok_or("it has no leader, or this user may not run INFO")?;
-        // A command may outlive the node that it was given.
+        // Give the client the addresses of all members, so that the command continues if the node that the user
+        // named goes down.
         let all = target.connect.iter().cloned().chain(row.addresses().map(Into::into)).collect();
         let client = target.at(all).client().map_err(text)?;
         Ok(Self { target: target.clone(), client, nodes, row, table })
     }
 
-    /// The groups that have called any of its nodes. A node of an older build knows none.
+    /// Returns the groups that have contacted any node of this cluster. Nodes of older builds report none.
     pub(super) fn callers(&mut self) -> Vec<Caller> {
         let of_node = |connection: &mut BlockingConnection| {
             let reply = connection.ask(&["SHARD", "CALLERS"], Instant::now() + GREETING).ok()?;
@@ -92,7 +96,7 @@ impl Site {
         self.nodes.iter_mut().filter_map(|(_, it)| of_node(it)).flatten().collect()
     }
 
-    /// The number of keys that it stores in these slots, whether or not it serves them.
+    /// Counts the keys that this cluster stores in the slots `ranges`, whether or not it serves those slots.
     pub(super) fn count_keys(&mut self, ranges: &[Slots]) -> Result<u64, Failure> {
         let (slots, connector): (Vec<_>, _) =
             (ranges.iter().flat_map(|it| it.iter()).collect(), self.target.credentials.connector()?);
@@ -127,7 +131,8 @@ impl Site {
         refusal(&self.target, why)
     }
 
-    /// Sends a command that may run twice.
+    /// Sends a command and returns its reply. The command must be idempotent, because a retry may execute it
+    /// twice.
     pub(super) fn ask(&mut self, argv: &[&[u8]]) -> Result<Value, Failure> {
         self.client.read(argv).map_err(|error| {
             let why = call::failure(&error, &self.client, &self.target).into_parts().1;
@@ -138,7 +143,8 @@ impl Site {
         })
     }
 
-    /// Whether a courier would be refused without a password.
+    /// Returns whether this cluster rejects clients without a password. If so, other groups need a login to
+    /// send it gossip messages.
     pub(super) fn needs_login(&self) -> Result<bool, Failure> {
         let mut connector = self.target.credentials.connector()?;
         connector.login = None;
@@ -153,12 +159,14 @@ impl Site {
             .ok_or_else(|| Failure::not_done("a group has lost its table"))
     }
 
-    /// Why it would refuse an order.
+    /// Asks the cluster to check the admin command `order` without executing it. Returns the reason if the
+    /// cluster would refuse it.
     pub(super) fn objection(&mut self, order: &AdminCommand) -> Option<String> {
         let checked = self.client.read(&[&b"SHARD"[..], b"ORDER", &order.encode(), b"CHECK"]);
         checked.err().map(|error| error.to_string().trim_start_matches("ERR ").into())
     }
 
+    /// Sends the admin command `order` to this cluster for execution.
     pub(super) fn obey(&mut self, order: &AdminCommand) -> Result<(), Failure> {
         self.ask(&[b"SHARD", b"ORDER", &order.encode()]).map(drop)
     }

@@ -1,4 +1,5 @@
-//! `quorate shard status`. Each group speaks for itself through its leader, and the answers must fit together.
+//! `quorate shard status`: asks the leader of each group for its state, prints a table, and checks that the
+//! groups are consistent with each other.
 
 use std::ops::RangeInclusive;
 
@@ -12,14 +13,14 @@ use crate::tools::node_info::{GroupInfo, NodeInfo};
 
 const SEE_REPAIR: &str = "'quorate shard repair --dry-run' shows what can be done";
 
-/// What answers at the addresses of a group.
+/// The result of querying the nodes at one group's addresses.
 #[derive(Default)]
 struct Answer {
     id: u64,
-    /// The address of a leader, and its INFO.
+    /// The address and INFO of the leader found at these addresses, if any.
     leader: Option<(String, NodeInfo)>,
     has_several_clusters: bool,
-    /// An error with which a node has answered.
+    /// A message about a node that answered with an error reply, if any did.
     refusal: Option<String>,
 }
 
@@ -35,12 +36,12 @@ impl Answer {
         Self { id: group.id, leader, has_several_clusters: crawl.met_several_clusters(), refusal }
     }
 
-    /// The INFO of the leader, if that leads this group.
+    /// Returns the leader's INFO, unless the leader belongs to a cluster other than this group.
     fn info(&self) -> Option<&NodeInfo> {
         self.leader.as_ref().map(|it| &it.1).filter(|it| it.number("shard_group") == Some(self.id))
     }
 
-    /// Why the group does not do all its work.
+    /// Returns why this group is unhealthy, or `None` if it is healthy.
     fn fault(&self) -> Option<String> {
         let Some(info) = self.info() else {
             return Some(match self.leader {
@@ -61,7 +62,8 @@ impl Answer {
     }
 }
 
-/// All that is wrong, a sentence each.
+/// Returns one message for each problem: unhealthy groups, groups of another sharded cluster, and slots that
+/// are served twice or not at all.
 fn faults(answers: &[Answer]) -> Vec<String> {
     let mut all: Vec<_> =
         answers.iter().filter_map(|it| Some(format!("group {}: {}", it.id, it.fault()?))).collect();
@@ -74,7 +76,8 @@ fn faults(answers: &[Answer]) -> Vec<String> {
                 .map(|(id, _)| format!("group {id} belongs to another sharded cluster than group {first}")),
         );
     }
-    // While slots move, one group has taken them before the other one has given them up.
+    // Check slot coverage only if no migration is running. During a migration, the target group claims slots
+    // before the source group has dropped them.
     if all.is_empty() && infos().all(|(_, info)| info.number("shard_moving") != Some(1)) {
         let own = |(id, info): (u64, &NodeInfo)| info.groups().into_iter().find(|it| it.id == id);
         all.extend(coverage_fault(
@@ -84,7 +87,7 @@ fn faults(answers: &[Answer]) -> Vec<String> {
     all
 }
 
-/// The first slot that the ranges of all groups have twice, or not at all.
+/// Returns a message about the first slot that `ranges` cover twice or not at all.
 fn coverage_fault(mut ranges: Vec<RangeInclusive<usize>>) -> Option<String> {
     ranges.sort_by_key(|it| *it.start());
     let (mut next, end) = (0, quorate::shard::Slots::ALL.iter().len());
@@ -100,7 +103,8 @@ fn coverage_fault(mut ranges: Vec<RangeInclusive<usize>>) -> Option<String> {
     None
 }
 
-/// Shows the cluster that the first answering node knows. Fails too if the given nodes belong to several.
+/// Prints the status of the sharded cluster that the first answering node belongs to. Fails if a group is
+/// unhealthy, or if the given nodes belong to unrelated clusters.
 pub(super) fn run(target: &ConnectFlags) -> Result<(), Failure> {
     let groups = target.groups()?;
     if groups.is_empty() {
@@ -115,14 +119,15 @@ pub(super) fn run(target: &ConnectFlags) -> Result<(), Failure> {
         .map_or(shown, |it| Err(Failure::not_done(it)))
 }
 
-/// Prints a line for each group, and their warnings. Fails unless each slot is served by exactly one group, and the
-/// groups take writes, reach each other and have no stuck move.
+/// Prints a line for each group, followed by their warnings. Fails unless each slot is served by exactly one
+/// group, and all groups accept writes, reach each other and have no stuck migration.
 pub(in crate::cli) fn show(target: &ConnectFlags, groups: &[GroupInfo]) -> Result<(), Failure> {
     let connector = target.credentials.connector()?;
     let ask = || groups.iter().map(|it| Answer::ask(&connector, it)).collect::<Vec<_>>();
     let mut answers = ask();
     if answers.iter().all(|it| it.fault().is_none()) && !faults(&answers).is_empty() {
-        // A short plan may have begun and ended between two answers.
+        // Ask once more before reporting an inconsistency: a short migration may have started and finished
+        // between the answers of two groups.
         answers = ask();
     }
     let width = groups.iter().map(|it| it.slots.len()).max().unwrap_or(0).clamp(11, 48);
@@ -164,7 +169,8 @@ pub(in crate::cli) fn show(target: &ConnectFlags, groups: &[GroupInfo]) -> Resul
     }
 }
 
-/// Prints the number, a node and the slots of each group, for scripts. Fails while slots move.
+/// Implements `--brief`, for scripts: prints the id, one node address and the slots of each group. Fails while
+/// slots are migrating.
 pub(super) fn list(target: &ConnectFlags) -> Result<(), Failure> {
     let (connector, mut is_moving) = (target.credentials.connector()?, false);
     let leader = |nodes: &[String]| {
@@ -178,7 +184,8 @@ pub(super) fn list(target: &ConnectFlags) -> Result<(), Failure> {
     };
     let first = leader(&target.connect)?;
     if first.number("shard_table_missing") == Some(1) {
-        // A script would take an emptied group for a cluster without shards, and save that as a complete backup.
+        // Fail instead of printing nothing. Otherwise a backup script would mistake a group that has lost its
+        // data for an unsharded cluster, and save it as a complete backup.
         return Err(Failure::not_done(
             "this cluster should be a group, but has no slot table; see 'quorate status'",
         ));
@@ -203,7 +210,8 @@ pub(super) fn list(target: &ConnectFlags) -> Result<(), Failure> {
 mod tests {
     use super::*;
 
-    /// The faults of two groups, whose second leader also reports these lines.
+    /// Returns the faults of two otherwise healthy groups when the second group's leader also reports the INFO
+    /// `lines`.
     fn faults_with(lines: &str) -> Vec<String> {
         let answer = |id, slots, more| {
             let text = format!("shard_group:{id}\nshard_id:7\ngroup{id}:slots={slots},nodes=a:1\n{more}");
@@ -213,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_that_do_not_fit_together_are_not_healthy() {
+    fn shard_status_reports_inconsistent_groups_as_faults() {
         assert!(faults_with("").is_empty());
         assert!(faults_with("group1:slots=8000-16383,nodes=a:1\nshard_moving:1").is_empty());
         for (lines, fault) in [

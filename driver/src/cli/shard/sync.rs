@@ -1,5 +1,7 @@
-//! `quorate shard sync`: gives all groups the users and the functions of one group. Slots move only between groups
-//! that have the same, because a redirected client must find both at the target.
+//! `quorate shard sync`: copies the ACL users and function libraries of one group to all other groups.
+//!
+//! Slots migrate only between groups with identical users and functions, because a redirected client must find
+//! both at the target group.
 
 use std::collections::BTreeMap;
 
@@ -15,19 +17,21 @@ use crate::cli::{Failure, complain, printable, say};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
     Library,
-    /// These come last, because they may end the login of the command itself.
+    /// Users sort after libraries and so are changed last, because changing a user may invalidate this
+    /// command's own login.
     User,
 }
 
-/// The code of each library and the rules of each user, by their names.
+/// The code of each function library and the ACL rules of each user, keyed by kind and name.
 type Records = BTreeMap<(Kind, Bytes), Bytes>;
 
-/// One difference between a group and its model.
+/// A user or library that must be added, replaced or deleted so that a group matches the source group
+/// (`--from`).
 #[derive(Debug, PartialEq, Eq)]
 struct Edit<'a> {
     kind: Kind,
     name: &'a Bytes,
-    /// What the model has. `None` if only the other group has the record.
+    /// The code or rules in the source group, or `None` if the record must be deleted.
     wanted: Option<&'a Bytes>,
     exists: bool,
 }
@@ -41,7 +45,8 @@ fn edits<'a>(model: &'a Records, present: &'a Records) -> Vec<Edit<'a>> {
         wanted: model.get(key),
         exists: present.contains_key(key),
     };
-    // A library that goes may have a function of the same name as one that comes.
+    // Put deletions first, because a library to be deleted may define a function with the same name as a
+    // library to be added.
     let mut all: Vec<_> = surplus.chain(differing).map(edit).collect();
     all.sort_by_key(|it| it.kind);
     all
@@ -140,7 +145,7 @@ pub(super) fn sync(
 }
 
 #[test]
-fn a_group_gets_what_it_lacks_and_its_users_come_last() {
+fn sync_deletes_then_loads_libraries_and_changes_users_last() {
     let records = |all: &[(Kind, &'static str, &'static str)]| -> Records {
         all.iter().map(|&(kind, name, value)| ((kind, name.into()), value.into())).collect()
     };

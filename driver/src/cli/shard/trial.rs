@@ -1,4 +1,5 @@
-//! `quorate shard create --dry-run`: watches what the clients of a cluster send, and says what a group would refuse.
+//! `quorate shard create --dry-run`: watches a cluster's traffic with MONITOR, and reports the commands that
+//! would fail once the cluster is sharded.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
@@ -14,15 +15,15 @@ use crate::cli::{Failure, printable, say};
 use crate::tools::blocking_client::BlockingConnection;
 use crate::tools::node_info::NodeInfo;
 
-/// What one node has shown.
+/// The results of monitoring the commands on one node.
 #[derive(Default)]
 struct Trial {
     commands: u64,
-    /// Each with its count, and the first client.
+    /// For each problem found, how often it occurred and the first client that caused it.
     findings: BTreeMap<String, (u64, String)>,
-    /// The slots of each client since its WATCH or MULTI, and whether that is within MULTI.
+    /// For each client, the slots that it has used since WATCH or MULTI, and whether it is inside MULTI.
     transactions: BTreeMap<String, (BTreeSet<u16>, bool)>,
-    /// Those that scripts have declared.
+    /// The slots of all keys that scripts and functions have declared so far.
     declared: BTreeSet<u16>,
     has_cluster_clients: bool,
 }
@@ -56,7 +57,8 @@ impl Trial {
         self.findings.entry(what).or_insert((0, client.into())).0 += 1;
     }
 
-    /// Takes `TIME [DATABASE CLIENT] "WORD"…`.
+    /// Parses and checks one line of MONITOR output, of the form `TIME [DATABASE CLIENT] "WORD"…`, and records
+    /// any problem.
     fn take(&mut self, line: &Bytes) -> Option<()> {
         let (origin, rest) = str::from_utf8(line).ok()?.split_once('[')?.1.split_once("] ")?;
         let ((database, client), mut argv) = (origin.split_once(' ')?, Vec::new());
@@ -72,6 +74,8 @@ impl Trial {
         Some(())
     }
 
+    /// Returns why a sharded cluster would refuse the command `argv` from `client`, or `None` if it would
+    /// accept the command.
     fn judge(&mut self, name: &str, argv: &[Bytes], client: &str) -> Option<&'static str> {
         let slots: BTreeSet<_> = keys_of(argv).map(|it| slot_of(it)).collect();
         if matches!(name, "WATCH" | "MULTI") {
@@ -112,7 +116,8 @@ impl Trial {
     }
 }
 
-/// `findings` are those that the data has given.
+/// Monitors all nodes of `site` for `time`, and prints what sharding would break. `findings` holds the problems
+/// already found in the stored data. Fails if there is any problem.
 pub(super) fn run(site: &mut Site, time: Duration, mut findings: Vec<String>) -> Result<(), Failure> {
     say(format_args!("watching the clients of {} nodes for {} s", site.nodes.len(), time.as_secs()));
     let end = Instant::now() + time;

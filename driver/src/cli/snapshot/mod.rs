@@ -1,4 +1,7 @@
 //! `quorate snapshot`: saves, checks and restores backups.
+//!
+//! This file parses the subcommands and implements `status` and `restore`. `save.rs` downloads a backup from a
+//! node and verifies it. `output.rs` writes the output file atomically.
 
 mod output;
 mod save;
@@ -55,13 +58,13 @@ Exit codes: 0 done; 2 a flag, a file or a directory cannot be used, also a damag
 no node answered, the copy was not right, or a disk failed.
 ";
 
-/// What a verified backup contains.
+/// The metadata and the state summary of a verified backup.
 pub(super) struct Contents {
     pub(super) meta: BackupMeta,
     pub(super) summary: Summary,
 }
 
-/// Reads a whole backup, and verifies its checksum and its state.
+/// A function that reads a whole backup and verifies its checksum and its state.
 pub(super) type Inspect = fn(&mut dyn Read) -> io::Result<Contents>;
 
 pub(super) fn run<S: Service>(mut parser: Parser, inspect: Inspect) -> Result<(), Failure> {
@@ -109,7 +112,9 @@ fn save(arguments: &Arguments, target: &ConnectFlags, inspect: Inspect) -> Resul
     Ok(())
 }
 
-/// The files get their names only when all are verified. They have no common moment.
+/// Saves one backup file for each shard group in `directory`. The files get their final names only after all
+/// have been verified. The groups are saved one after another, so the files are not from a single point in
+/// time.
 fn save_all(
     directory: &Path,
     target: &ConnectFlags,
@@ -137,7 +142,7 @@ fn save_all(
                 group.id
             )));
         }
-        // Otherwise two files might have the same slot, or none.
+        // Refuse to save while slots migrate, because a slot could end up in two backup files or in none.
         if info.moves_slots()
             || !info.groups().iter().any(|it| (it.id, &it.slots) == (group.id, &group.slots))
         {
@@ -158,7 +163,8 @@ fn status(arguments: &Arguments, inspect: Inspect) -> Result<(), Failure> {
         say(if is_json { contents.json() } else { contents.table() });
         return Ok(());
     }
-    // A damaged file must not hide the good ones behind it.
+    // Collect the errors and continue, so that one damaged file does not hide the status of the remaining
+    // files.
     let mut errors = Vec::new();
     for file in &arguments.operands {
         let name = file.to_string_lossy();
@@ -202,7 +208,7 @@ fn restore<S: StateMachine>(arguments: &Arguments) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Reads a file, or standard input for `-`. An error names it.
+/// Calls `read` on the file `name`, or on standard input for `-`. Adds the file name to any error.
 pub(super) fn with_file<T>(
     name: &OsStr,
     read: impl FnOnce(&mut dyn Read) -> io::Result<T>,
@@ -220,7 +226,8 @@ fn load<S: StateMachine>(file: &mut dyn Read) -> io::Result<(Contents, Restored<
     Ok((Contents { meta, summary: restored.summary() }, restored))
 }
 
-/// An [`Inspect`] for any state machine. It takes as much memory as a node.
+/// An [`Inspect`] function that works for any state machine. It restores the whole state, and so needs as much
+/// memory as a node.
 pub(super) fn restore_and_summarize<S: StateMachine>(file: &mut dyn Read) -> io::Result<Contents> {
     load::<S>(file).map(|(contents, _)| contents)
 }

@@ -1,4 +1,7 @@
-//! A file that gets its name only when it is whole, or standard output.
+//! The output of `snapshot save` and similar commands: a file that is written atomically, or standard output.
+//!
+//! A file is written as `NAME.partial` and renamed when it is complete, so a failed command never leaves a
+//! truncated file under the final name.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, BufWriter, IsTerminal, Seek, Write};
@@ -11,21 +14,23 @@ use rustix::fs::{FlockOperation, OFlags, flock};
 use crate::cli::Failure;
 use crate::flags::Usage;
 
-/// A sync after so many bytes: one long sync at the end would stall a node on the same disk.
+/// The number of bytes between fsyncs. A single large fsync at the end would stall a node that uses the same
+/// disk.
 const SYNC_BYTES: usize = 4 << 20;
 
 pub(crate) struct Output {
     name: PathBuf,
     file: BufWriter<File>,
-    /// Where it is written. `None` for a pipe or a device.
+    /// The path of the temporary `.partial` file. `None` if the output is standard output, a pipe or a device.
     partial: Option<PathBuf>,
     written: usize,
-    /// The first error. Nothing is written after it.
+    /// The first write error, if any. After an error, further writes are skipped.
     result: io::Result<()>,
 }
 
 impl Output {
-    /// `-` is standard output, which for binary data must not be a terminal.
+    /// Opens the output file `name`, or standard output for `-`. Fails if `is_binary` is true and the output is
+    /// a terminal.
     pub(crate) fn create(name: &Path, is_binary: bool) -> Result<Self, Usage> {
         let (file, partial) =
             open(name).map_err(|error| Usage(format!("{}: cannot be written: {error}", name.display())))?;
@@ -53,7 +58,8 @@ impl Output {
         });
     }
 
-    /// Starts again, if that is possible.
+    /// Discards what has been written so far. Returns `false` if that is impossible because data has already
+    /// gone to a pipe or a device.
     pub(crate) fn rewind(&mut self) -> bool {
         if self.is_file() {
             self.written = 0;
@@ -62,7 +68,7 @@ impl Output {
         self.written == 0
     }
 
-    /// Whether all was written so far.
+    /// Returns the first write error, if there was one.
     pub(crate) fn check(&self) -> Result<(), Failure> {
         self.result
             .as_ref()
@@ -70,7 +76,7 @@ impl Output {
             .map_err(|error| Failure::not_done(format!("{}: {error}", self.name.display())))
     }
 
-    /// Syncs the file, and gives it its name.
+    /// Flushes and fsyncs the temporary file, renames it to its final name, and fsyncs the directory.
     pub(crate) fn commit(mut self) -> Result<(), Failure> {
         self.attempt(Write::flush);
         if let Some(partial) = self.partial.clone() {
@@ -91,14 +97,15 @@ impl Output {
 
 impl Drop for Output {
     fn drop(&mut self) {
-        // If it stays, the next attempt reuses it.
+        // Ignore a failure to remove the temporary file: the next attempt reuses it.
         let _ = self.partial.as_ref().map(fs::remove_file);
     }
 }
 
 fn replace(partial: &Path, name: &Path) -> io::Result<()> {
     fs::rename(partial, name).map_err(|error| match error.kind() {
-        // Writing into it would destroy the old file before the new one is whole.
+        // Do not fall back to overwriting the mounted file in place, because that would destroy the old backup
+        // before the new one is complete.
         io::ErrorKind::ResourceBusy => {
             io::Error::other("is a mount point, and was not replaced; mount its directory instead")
         }
@@ -113,7 +120,7 @@ fn open(name: &Path) -> io::Result<(File, Option<PathBuf>)> {
     if name.file_name().is_none() || fs::metadata(name).is_ok_and(|found| !found.is_file()) {
         return Ok((File::options().write(true).open(name)?, None));
     }
-    // A link stays a link.
+    // Resolve symbolic links, so that the rename replaces the link's target and not the link itself.
     let mut partial = fs::canonicalize(name).unwrap_or_else(|_| name.into()).into_os_string();
     partial.push(".partial");
     let no_link = OFlags::NOFOLLOW.bits().cast_signed();
@@ -129,7 +136,7 @@ fn open(name: &Path) -> io::Result<(File, Option<PathBuf>)> {
     {
         return Err(io::Error::other("another command is writing it"));
     }
-    // It contains all data, and hashes of passwords.
+    // Only the owner may read the file, because a backup contains all data and the password hashes.
     file.set_permissions(Permissions::from_mode(0o600))?;
     file.set_len(0)?;
     Ok((file, Some(partial.into())))

@@ -1,4 +1,4 @@
-//! Reads a backup from a node, and verifies it while it is written.
+//! Downloads a backup from a node in chunks, and verifies it while writing it to the output.
 
 use std::io::{self, Read};
 
@@ -14,7 +14,8 @@ use crate::tools::blocking_client::BlockingConnection;
 const NO_LEADER: &str = "no leader is known, and nothing was saved. Without a majority, --stale saves what a \
     node has; the last writes may be missing";
 
-/// Asks followers first, because a backup costs its node some speed. Returns the address that served it.
+/// Downloads a backup into `output`. Returns the address of the node that served it and the backup's contents.
+/// Followers are tried first, because serving a backup slows a node down.
 pub(super) fn save(
     nodes: &Nodes,
     is_stale: bool,
@@ -55,9 +56,10 @@ pub(super) fn save(
             }
         });
         if read.is_ok() { download.output.write(&download.unwritten); }
-        // Otherwise the node releases it by itself.
+        // Errors are ignored: the node releases the snapshot by itself if it is not closed.
         let _ = download.connection.ask(&["SNAPSHOT", "CLOSE", &download.id], nodes.until());
-        // A copy that fails again and again at about the same place is no progress.
+        // Extend the timeout only if this attempt got more than twice as far as before. Otherwise a download
+        // that keeps failing at about the same offset would be retried forever.
         if download.offset > 2 * furthest {
             furthest = download.offset;
             nodes.progressed();
@@ -79,7 +81,7 @@ pub(super) fn save(
     })
 }
 
-/// A field of a map in RESP2.
+/// Looks up `name` in a RESP2 map, which is a flat array of keys and values.
 fn field<'a>(map: &'a Value, name: &str) -> Option<&'a Value> {
     let Value::Array(parts) = map else { return None };
     parts
@@ -90,7 +92,7 @@ fn field<'a>(map: &'a Value, name: &str) -> Option<&'a Value> {
         .map(|[_, value]| value)
 }
 
-/// An open backup. What is read from it also goes to the output.
+/// A reader over a backup that is open on a node. Everything read from it is also copied to `output`.
 struct Download<'a> {
     nodes: &'a Nodes,
     address: &'a str,
@@ -98,7 +100,8 @@ struct Download<'a> {
     id: String,
     offset: usize,
     chunk: Bytes,
-    /// The last piece is written only after all checks, so that a failed copy in a pipe is no backup.
+    /// The latest chunk, which is held back from the output. The final chunk is written only after
+    /// verification, so that a failed download into a pipe never looks like a complete backup.
     unwritten: Bytes,
     output: &'a mut Output,
 }

@@ -34,19 +34,19 @@ Exit codes: 0 nothing was lost; 1 a write was lost, or the cluster did not conti
 are kept).
 ";
 
-/// The whole demo is over by then, one way or the other.
+/// The timeout for the whole demo.
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// How long one command may take: longer than any election.
+/// The timeout for one command, which is longer than any election takes.
 const CALL: Duration = Duration::from_secs(15);
 
-/// Clients that write at the same time.
+/// The number of clients that write concurrently.
 const CLIENTS: usize = 4;
 
-/// Acknowledged writes before the leader is killed, and after.
+/// The number of acknowledged writes to wait for before the leader is killed, and again afterwards.
 const WRITES: u64 = 400;
 
-/// How often something is looked at that has no way to say that it has changed.
+/// The polling interval while waiting for a condition.
 const LOOK: Duration = Duration::from_millis(10);
 
 pub(crate) fn run(mut parser: Parser) -> Result<(), Failure> {
@@ -60,11 +60,12 @@ pub(crate) fn run(mut parser: Parser) -> Result<(), Failure> {
         Err(error) => return Err(Usage::refused(COMMAND, &error).into()),
     }
     let system = |error: std::io::Error| Failure::Failed { code: NOT_DONE, text: error.to_string() };
-    // Before there is anything to clean up.
+    // Install the signal handler before creating any directory or process, so that Ctrl-C always cleans them
+    // up.
     let interrupt = Interrupt::watch().map_err(system)?;
     let mut directory = TemporaryDirectory::new("quorate-demo").map_err(system)?;
     let executable = std::env::current_exe().map_err(system)?;
-    // Above the ports of `dev`, so that both can run beside each other.
+    // Use ports above those of `quorate dev`, so that both commands can run at the same time.
     let base = free_base(3, 17_101).ok_or_else(|| Usage("there are no free ports from 17101 on".into()))?;
     let places = local_places(directory.path(), 3, base);
     let flags = vec!["--segment-bytes=8MiB".into()];
@@ -139,7 +140,8 @@ impl Demo {
         Ok(())
     }
 
-    /// Waits until a node other than `except` leads, and another one follows it.
+    /// Waits until a node other than `except` is the leader and has at least one follower. Returns the leader's
+    /// id and term.
     fn leader(&self, except: Option<u64>) -> Result<(u64, u64), String> {
         loop {
             self.check_time("a leader")?;
@@ -156,14 +158,14 @@ impl Demo {
         }
     }
 
-    /// What the nodes that answer say of themselves.
+    /// Returns the INFO of each node that answers, by node id.
     fn infos(&self) -> BTreeMap<u64, NodeInfo> {
         let soon = Instant::now() + Duration::from_millis(500);
         let ask = |place: &Place| Some((place.id, NodeInfo::fetch(&place.client, soon).ok()?));
         self.fleet.places().iter().filter_map(ask).collect()
     }
 
-    /// Waits until all nodes hold the same state at the same log index.
+    /// Waits until all nodes have the same state at the same log index, and returns that index.
     fn caught_up(&self) -> Result<u64, String> {
         loop {
             self.check_time("equal states on all nodes")?;
@@ -194,7 +196,7 @@ impl Demo {
         if Instant::now() < self.until { Ok(()) } else { Err(format!("waited too long for {what}")) }
     }
 
-    /// Reads every acknowledged write back, and finds out whether any ran twice.
+    /// Reads back every acknowledged write, and fails if any was lost or applied twice.
     fn read_back(&self, written: &[Written]) -> Result<(), String> {
         let mut client = Client::new(self.fleet.clients(), CALL).map_err(|error| error.to_string())?;
         let mut read = |key: String| match client.read(&["GET", &key]) {
@@ -210,7 +212,7 @@ impl Demo {
                     return Err(format!("{} holds '{value}' instead of '{n}'", key(writer.client, n)));
                 }
             }
-            // An APPEND that ran twice, or not at all, shows.
+            // Each client appended "0,1,2,…" to one key, so a duplicated or lost APPEND changes the value.
             let expected: String = (0..writer.acknowledged).map(|n| format!("{n},")).collect();
             let found = read(diary(writer.client))?;
             if found != expected {
@@ -221,7 +223,7 @@ impl Demo {
     }
 }
 
-/// What one client has written.
+/// The number of acknowledged writes of one client.
 struct Written {
     client: usize,
     acknowledged: u64,
@@ -250,7 +252,7 @@ impl Writers {
         self.acknowledged.load(Ordering::Relaxed)
     }
 
-    /// Lets each client finish its command.
+    /// Stops the clients after their current command, and returns what each has written.
     fn finish(&mut self) -> Result<Vec<Written>, String> {
         self.stop.store(true, Ordering::Relaxed);
         let joined = self.threads.drain(..).map(|thread| thread.join());

@@ -1,4 +1,4 @@
-//! `quorate export`: converts a backup to an RDB file or to JSON, key by key.
+//! `quorate export`: converts a backup to an RDB file or to JSON, streaming it key by key.
 
 use std::fs;
 
@@ -34,7 +34,8 @@ impl Choice for Format {
     const WORDS: &[(&str, Self)] = &[("rdb", Self::Rdb), ("json", Self::Json)];
 }
 
-/// No layout of the deadlines of fields is loaded by both Redis and Valkey.
+/// How to write the expiry times of hash fields to an RDB file. The user must choose, because Redis and Valkey
+/// use incompatible encodings.
 #[derive(Clone, Copy, PartialEq)]
 enum FieldDeadlines {
     As(Dialect),
@@ -81,7 +82,8 @@ pub(super) fn run(parser: Parser) -> Result<(), Failure> {
             dropped += if dialect.is_none() { field_deadlines(entry) } else { 0 };
             writer.add(entry);
         })?;
-        // On standard output, the missing end keeps a server from loading what was written.
+        // Fail before writing the RDB trailer. Data already sent to standard output then lacks its end, so no
+        // server will load it.
         if dropped > 0 && choice.is_none() {
             return Err(Usage(format!(
                 "{} has {dropped} fields of hashes with deadlines, which Redis and Valkey store in different ways: \

@@ -1,4 +1,5 @@
-//! `quorate get|put|append|del`: one command through the clerk, which finds the leader, retries, and runs it once.
+//! `quorate get`, `put`, `append` and `del`: send one command about a key through the cluster client, which
+//! finds the leader, retries, and applies a write exactly once.
 
 use std::ffi::OsString;
 use std::io::Write;
@@ -13,7 +14,7 @@ use crate::cli::connect_flags::{ConnectFlags, print_help};
 use crate::cli::{Failure, NO_SUCH_KEY};
 use crate::flags::{LOCAL_NODES, Usage};
 
-/// One of the commands about a key.
+/// Selects one of the four subcommands that this module implements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verb {
     Get,
@@ -121,7 +122,7 @@ fn parse(verb: Verb, mut parser: Parser) -> Result<Option<Options>, Usage> {
 fn show(verb: Verb, reply: Value) -> Result<(), Failure> {
     let no_such_key = || Failure::Failed { code: NO_SUCH_KEY, text: "there is no such key".into() };
     let mut stdout = std::io::stdout().lock();
-    // A reader of our output who has gone away is told by nothing better than that.
+    // Ignore write errors: if the reader has closed the pipe, there is no point in reporting that.
     let _ = match (verb, &reply) {
         (Verb::Get, Value::Null) | (Verb::Del, Value::Integer(0)) => return Err(no_such_key()),
         (Verb::Get, Value::Bulk(value) | Value::Simple(value)) => {

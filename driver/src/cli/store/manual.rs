@@ -1,4 +1,5 @@
-//! The manual page and completions for shells, made of the list of commands and the table of settings.
+//! Generates the man page and the shell completions from the help text's list of subcommands and from the table
+//! of settings.
 
 use lexopt::Parser;
 
@@ -7,13 +8,13 @@ use crate::cli::{Failure, say};
 use crate::flags::Usage;
 use crate::settings::ROWS;
 
-/// Names and descriptions.
+/// Returns the name and description of each subcommand, parsed from the help text.
 fn commands() -> impl Iterator<Item = (&'static str, &'static str)> {
     let lines = HELP.lines().filter_map(|line| line.strip_prefix("  ")?.split_once(' '));
     lines.map(|(name, rest)| (name, rest.trim().split("  ").next().unwrap_or_default()))
 }
 
-/// In roff.
+/// Returns the man page in roff format.
 pub(super) fn page() -> String {
     let item = |head: &str, text: &str| format!(".TP\n.B {head}\n\\&{text}\n").replace('-', "\\-");
     let commands: String = commands().map(|(name, text)| item(name, text)).collect();
@@ -31,7 +32,8 @@ pub(super) fn page() -> String {
     )
 }
 
-/// The flags of a command come from its `--help`, so they are those of the installed build.
+/// Prints the completion script for a shell. The script extracts each subcommand's flags from its `--help`
+/// output at run time, so they always match the installed build.
 pub(super) fn completions(mut parser: Parser) -> Result<(), Failure> {
     let names = commands().map(|(name, _)| name).collect::<Vec<_>>().join(" ");
     let flags = "--help 2>/dev/null | grep -oE -- '--[a-z][a-z-]+' | sort -u";

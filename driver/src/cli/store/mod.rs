@@ -1,4 +1,14 @@
-//! The `quorate` command: what every service has, and what only the key-value store and its developers need.
+//! The entry point of the `quorate` program. It adds the subcommands of the key-value store and its development
+//! tools to those that every service has.
+//!
+//! * `key.rs`: `get`, `put`, `append` and `del`.
+//! * `import/`: `import` and `verify`, which copy data from Redis and compare it.
+//! * `export.rs`: `export`, which converts a backup to RDB or JSON.
+//! * `dump/`: reads and writes the file formats for `import` and `export`.
+//! * `demo.rs`: `demo`, which shows a failover.
+//! * `bench/`: `bench`, the load generator.
+//! * `sim/`: `sim`, the deterministic simulator.
+//! * `manual.rs`: the man page and shell completions.
 
 mod bench;
 mod demo;
@@ -96,7 +106,8 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> u8 {
     exit_code(done)
 }
 
-/// A progress bar on standard error, if that is a terminal.
+/// Creates a progress bar for `count` items, labelled `what`. The bar is drawn only if standard error is a
+/// terminal.
 fn bar(count: u64, what: &'static str) -> ProgressBar {
     let template = format!("{{bar:32}} {{pos}}/{{len}} {what}, {{per_sec}}, {{eta}} left  {{msg}}");
     let bar = ProgressBar::with_draw_target(Some(count), ProgressDrawTarget::stderr_with_hz(4));

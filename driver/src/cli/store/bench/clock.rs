@@ -1,4 +1,4 @@
-//! Time since the run began, and an alarm that is finer than a poll's timeout.
+//! The benchmark's clock, and a timer with finer resolution than the timeout of `poll`.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -7,7 +7,7 @@ use mio::{Registry, Token};
 
 use super::Nanos;
 
-/// Nanoseconds since it was started.
+/// A monotonic clock that counts nanoseconds since its creation.
 #[derive(Debug)]
 pub(super) struct Clock(Instant);
 
@@ -17,25 +17,26 @@ impl Clock {
     }
 
     pub(super) fn now(&self) -> Nanos {
-        // 584 years.
+        // The cast is safe: a `u64` holds 584 years of nanoseconds.
         self.0.elapsed().as_nanos() as Nanos
     }
 }
 
-/// Ends a poll in time for a command that is due. A poll's own timeout is of whole milliseconds, and what it is late would be
-/// taken for the server's latency.
+/// A timer that wakes `poll` exactly when the next command is due. The timeout of `poll` has only millisecond
+/// resolution, and a late wakeup would be counted as server latency.
 #[derive(Debug)]
 pub(super) struct Alarm(imp::Timer);
 
 impl Alarm {
-    /// An alarm that shows as an event of `token`.
+    /// Creates an alarm that is reported as a poll event with `token`.
     pub(super) fn new(registry: &Registry, token: Token) -> io::Result<Self> {
         imp::Timer::new(registry, token).map(Self)
     }
 
-    /// Has the next poll end in `left`, if it is given the timeout that this returns: at most `most`.
+    /// Arranges for the next poll to wake up after `left`. Returns the timeout to pass to that poll, which is
+    /// at most `most`.
     pub(super) fn set(&mut self, left: Duration, most: Duration) -> io::Result<Duration> {
-        // Times beyond the poll's own end need no alarm.
+        // No timer is needed if the poll times out first anyway.
         if left >= most { Ok(most) } else { self.0.set(left, most) }
     }
 }
@@ -64,10 +65,10 @@ mod imp {
             Ok(Self(timer))
         }
 
-        /// Setting it anew also takes back what it has told: nothing needs to be read.
+        /// Arms the timerfd. Arming also clears any earlier expiration, so the descriptor never has to be read.
         pub(super) fn set(&mut self, left: Duration, most: Duration) -> io::Result<Duration> {
             let never = Timespec { tv_sec: 0, tv_nsec: 0 };
-            // A timer of 0 is one that is switched off.
+            // Use at least 1 ns, because a value of 0 disarms the timer.
             let nanos = left.subsec_nanos().max(u32::from(left.is_zero()));
             let value = Timespec { tv_sec: left.as_secs() as _, tv_nsec: nanos as _ };
             timerfd_settime(
@@ -95,7 +96,7 @@ mod imp {
             Ok(Self)
         }
 
-        /// Without a finer timer the last two milliseconds are polled through.
+        /// This platform has no precise timer, so wake up 2 ms early and busy-poll for the remaining time.
         pub(super) fn set(&mut self, left: Duration, _: Duration) -> io::Result<Duration> {
             Ok(left.saturating_sub(Duration::from_millis(2)))
         }

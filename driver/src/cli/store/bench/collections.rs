@@ -1,31 +1,32 @@
-//! The commands of `--command`: load on hashes, lists, sets and sorted sets.
+//! Generates the requests of `bench --command`, which puts load on hashes, lists, sets and sorted sets.
 
 use quorate::rng::Rng;
 
 use super::load::{Kind, MAX_KEYS, Request};
 
-/// A word of a request, behind the key.
+/// A template for one argument that follows the key in a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Part {
-    /// A field or member that the key was filled with.
+    /// A field or member that exists in the key, because the key was filled with it before the run.
     Element,
-    /// A member that the key was not filled with.
+    /// A member outside the range that the key was filled with before the run.
     NewElement,
     /// A random score.
     Score,
-    /// A value that begins with random digits: a server may skip a write that changes nothing.
+    /// A value that begins with random digits, because a server may skip a write that changes nothing.
     Value,
     Word(&'static str),
 }
 
-/// A type of collection, and how a key of it is filled.
+/// A collection type, with the commands that are used to fill its keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Type {
-    /// Four bytes, so that keys have 16. Types have their own keys, and can share a server.
+    /// The key prefix, which has four bytes so that keys are 16 bytes long. Each type has its own prefix, so
+    /// that several types can be benchmarked on one server.
     pub(super) prefix: &'static str,
-    /// The command that counts the elements.
+    /// The command that returns the number of elements, such as HLEN.
     pub(super) count: &'static str,
-    /// The command that adds elements, and its words for each.
+    /// The command that adds elements, and the arguments that it takes for each element.
     pub(super) add: (&'static str, &'static [Part]),
 }
 
@@ -35,10 +36,10 @@ const SET: Type = Type { prefix: "set:", count: "SCARD", add: ("SADD", &[Part::E
 const SORTED_SET: Type =
     Type { prefix: "zst:", count: "ZCARD", add: ("ZADD", &[Part::Score, Part::Element]) };
 
-/// What stands before the number of a field or member. With it, they have 16 bytes.
+/// The prefix of field and member names. With the 12-digit number that follows, a name is 16 bytes long.
 pub(super) const ELEMENT_PREFIX: &str = "ele:";
 
-/// A command that can be sent.
+/// A collection command that the benchmark can send.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Command {
     pub(super) name: &'static str,
@@ -63,7 +64,8 @@ impl Command {
     ];
 }
 
-/// Commands that are sent in turns. Those of one round share their key and their element.
+/// Generates the `--command` commands in round-robin order. All commands of one round use the same key and
+/// element.
 #[derive(Debug)]
 pub(super) struct Rounds {
     requests: Vec<(Command, Request)>,
@@ -75,7 +77,8 @@ pub(super) struct Rounds {
 }
 
 impl Rounds {
-    /// For keys that were filled with `elements` elements. `wait` is as for a SET.
+    /// Prepares the requests for keys that were filled with `elements` elements. If `wait` is set, each write
+    /// is followed by a `WAIT` for that number of replicas.
     pub(super) fn new(commands: &[Command], elements: u64, value: &[u8], wait: Option<u64>) -> Self {
         let request = |command: &Command| {
             let mut request = Request::new(command.name, command.of.prefix, command.parts.len());
@@ -94,7 +97,7 @@ impl Rounds {
         Self { requests, elements, next: 0, key: 0, element: 0, new_element: 0 }
     }
 
-    /// Appends the next command to `out`. `key` draws the key of a round.
+    /// Appends the next command to `out`. The callback `key` chooses the key at the start of each round.
     pub(super) fn append(
         &mut self,
         rng: &mut Rng,

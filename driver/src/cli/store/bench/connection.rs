@@ -1,4 +1,5 @@
-//! One connection: its commands in flight, and the replies to them.
+//! A non-blocking benchmark connection, which buffers requests, matches replies to the commands in flight, and
+//! follows MOVED redirections.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};
@@ -15,18 +16,19 @@ use super::load::{Kind, Load};
 use crate::tls::Stream;
 use crate::tools::connector::Connector;
 
-/// How long a connection may take to be made.
+/// The timeout for establishing a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A command that was sent.
+/// A command that has been sent and is awaiting its reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Flight {
     pub(super) kind: Kind,
-    /// From when its latency counts: when it was due in an open loop, when it was written otherwise.
+    /// The time from which latency is measured: when the command was due (open loop) or when it was written
+    /// (closed loop).
     pub(super) since: Nanos,
 }
 
-/// A command in flight, and how many replies are to come to it.
+/// A command in flight, and the number of replies still expected. A write followed by WAIT gets two replies.
 #[derive(Debug)]
 struct Unanswered {
     flight: Flight,
@@ -38,9 +40,9 @@ struct Unanswered {
 pub(super) enum Lost {
     /// The server closed the connection.
     Closed,
-    /// An error of the operating system.
+    /// An I/O error occurred on the socket.
     Io(io::Error),
-    /// What came is no reply.
+    /// The server sent data that is not valid RESP.
     Malformed(ReplyError),
     /// A reply arrived without a request.
     Unasked,
@@ -58,7 +60,7 @@ impl From<ReplyError> for Lost {
     }
 }
 
-/// A connection and what is under way on it.
+/// A connection to a server, with its buffers and its commands in flight.
 #[derive(Debug)]
 pub(super) struct Connection {
     stream: Stream,
@@ -67,14 +69,16 @@ pub(super) struct Connection {
     output: Output,
     replies: Replies,
     flights: VecDeque<Unanswered>,
-    /// The first error reply to the command that is answered next, if it has several replies.
+    /// An error among the earlier replies to the oldest command in flight, kept until that command's last reply
+    /// arrives.
     error: Vec<u8>,
-    /// Where a reply has said that its command belongs.
+    /// The address from a MOVED reply, to which this connection will reconnect.
     moved: Option<String>,
 }
 
 impl Connection {
-    /// Connects to `host:port`, and waits until that is done.
+    /// Connects to `address` (`host:port`), blocking until the connection is established, and registers the
+    /// socket for polling.
     pub(super) fn open(
         connector: &Connector,
         address: &str,
@@ -97,39 +101,43 @@ impl Connection {
         })
     }
 
-    /// Where it leads.
+    /// Returns the address of the server.
     pub(super) fn address(&self) -> &str {
         &self.address
     }
 
-    /// How many commands wait for their replies.
+    /// Returns the number of commands that are awaiting a reply.
     pub(super) fn in_flight(&self) -> usize {
         self.flights.len()
     }
 
-    /// Whether it is to lead elsewhere, and takes no more commands until it does.
+    /// Returns whether a MOVED redirection is pending. The connection must not be given new commands until it
+    /// has reconnected.
     pub(super) fn is_moving(&self) -> bool {
         self.moved.is_some()
     }
 
-    /// Whether requests wait to be written.
+    /// Returns whether the output buffer holds any requests.
     pub(super) fn has_output(&self) -> bool {
         !self.output.bytes.is_empty()
     }
 
-    /// Takes the next command of `load`; it leaves with the next [`flush`](Self::flush).
+    /// Buffers the next command of `load`. The next [`flush`](Self::flush) writes it to the socket.
     pub(super) fn send(&mut self, load: &mut Load, since: Nanos) {
         let kind = load.append(&mut self.output.bytes);
         self.flights.push_back(Unanswered { flight: Flight { kind, since }, replies: load.replies(kind) });
     }
 
-    /// Writes what the socket takes.
+    /// Writes as much buffered output as the socket accepts without blocking.
     pub(super) fn flush(&mut self) -> Result<(), Lost> {
         self.output.write_to(&mut self.stream)
     }
 
-    /// Reads what has come, hands the reply to each command with the command and the time to `answered`, and says how many
-    /// there were. A command of several replies is answered by the last, or by its first error. `ends` is whether the other side will send no more.
+    /// Reads the available replies, and returns the number of commands that they complete.
+    ///
+    /// For each completed command, calls `answered` with the command, the time and the reply. For a command
+    /// with several replies, that reply is the earlier error if there was one, and otherwise the last reply.
+    /// `ends` is true if the server has closed its side of the connection.
     pub(super) fn receive(
         &mut self,
         chunk: &mut [u8],
@@ -165,14 +173,15 @@ impl Connection {
                 count += 1;
                 Ok(())
             })?;
-            // A short read has emptied the socket: whatever comes later is told again.
+            // A short read has drained the socket, so skip the extra read call: data that arrives later
+            // triggers a new poll event.
             if length < chunk.len() && !ends && !self.stream.has_more() {
                 return Ok(count);
             }
         }
     }
 
-    /// Connects to where a reply has pointed, once nothing is in flight here any more.
+    /// Reconnects to the address of a pending MOVED redirection, once no command is in flight.
     pub(super) fn follow(&mut self, registry: &Registry, token: Token) -> Result<(), Lost> {
         let Some(target) = self.moved.as_ref().filter(|_| self.flights.is_empty()) else { return Ok(()) };
         registry.deregister(&mut self.stream.socket)?;
@@ -181,7 +190,8 @@ impl Connection {
     }
 }
 
-/// Where `-MOVED SLOT HOST:PORT` points. An empty host is that of the server which says it.
+/// Returns the address in a `-MOVED SLOT HOST:PORT` reply, or `None` for any other reply. An empty host means
+/// the host of `here`, the server that replied.
 pub(super) fn moved_to(reply: &[u8], here: &str) -> Option<String> {
     let text = std::str::from_utf8(reply.strip_prefix(b"-MOVED ")?).ok()?;
     let target = text.trim_end().split(' ').nth(1)?;
@@ -189,16 +199,16 @@ pub(super) fn moved_to(reply: &[u8], here: &str) -> Option<String> {
     Some(format!("{host}{target}")).filter(|target| target.to_socket_addrs().is_ok())
 }
 
-/// Requests on their way into a socket.
+/// A buffer of requests that are waiting to be written to a socket.
 #[derive(Debug, Default)]
 struct Output {
     bytes: Vec<u8>,
-    /// How many of them the socket has.
+    /// The number of leading bytes of `bytes` that have already been written.
     written: usize,
 }
 
 impl Output {
-    /// Writes what `socket` takes now.
+    /// Writes as much as `socket` accepts without blocking.
     fn write_to(&mut self, socket: &mut impl Write) -> Result<(), Lost> {
         while self.written < self.bytes.len() {
             match socket.write(&self.bytes[self.written..]) {
@@ -209,8 +219,9 @@ impl Output {
                 Err(error) => return Err(error.into()),
             }
         }
-        // A socket that is always a little behind must not keep all that it ever got; moving the smaller half costs no more
-        // than writing the larger did.
+        // Drop the written prefix once it is more than half of the buffer. Otherwise the buffer would grow
+        // without bound on a socket that never quite catches up. Moving the smaller half costs no more than
+        // writing the larger half did.
         if self.written > self.bytes.len() / 2 {
             self.bytes.drain(..self.written);
             self.written = 0;
@@ -219,15 +230,16 @@ impl Output {
     }
 }
 
-/// Finds replies in what a socket yields, wherever it is cut. Only a reply that is cut is copied.
+/// Splits the bytes read from a socket into RESP replies. Copying is needed only when a reply spans several
+/// reads.
 #[derive(Debug, Default)]
 struct Replies {
-    /// The beginning of a reply.
+    /// The start of an incomplete reply, left over from earlier reads.
     rest: Vec<u8>,
 }
 
 impl Replies {
-    /// Hands each reply that is whole with `bytes` to `each`.
+    /// Consumes newly read `bytes`, and calls `each` for every reply that is now complete.
     fn take<E: From<ReplyError>>(
         &mut self,
         bytes: &[u8],
@@ -244,7 +256,7 @@ impl Replies {
     }
 }
 
-/// Hands each whole reply to `each` and returns what is left.
+/// Calls `each` for every complete reply in `bytes`, and returns the incomplete remainder.
 fn split_all<E: From<ReplyError>>(
     mut bytes: &[u8],
     mut each: impl FnMut(&[u8]) -> Result<(), E>,
@@ -283,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn replies_are_found_wherever_they_are_cut() {
+    fn replies_are_parsed_at_any_read_boundary() {
         let bytes = REPLIES.concat();
         for first in 0..=bytes.len() {
             for second in first..=bytes.len() {
@@ -295,7 +307,7 @@ mod tests {
         assert_eq!(found(&one_by_one), REPLIES);
     }
 
-    /// A socket that takes three bytes at a time.
+    /// A fake socket that alternates between accepting three bytes and returning `WouldBlock`.
     #[derive(Default)]
     struct Narrow {
         taken: Vec<u8>,
@@ -319,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn a_socket_that_is_always_behind_gets_all_and_what_it_has_is_let_go() {
+    fn slow_socket_receives_all_bytes_and_output_buffer_stays_small() {
         let (mut output, mut socket, mut sent) = (Output::default(), Narrow::default(), Vec::new());
         output.bytes.extend_from_slice(b"0123456789");
         sent.extend_from_slice(b"0123456789");
@@ -336,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_reply_is_an_error_even_behind_a_cut() {
+    fn malformed_reply_is_an_error_even_when_split_across_reads() {
         let mut replies = Replies::default();
         let each = |_: &[u8]| Ok::<_, ReplyError>(());
         assert_eq!(replies.take(b"$2\r", each), Ok(()));
@@ -345,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn a_redirection_is_read_and_nothing_else_is_taken_for_one() {
+    fn only_a_well_formed_moved_error_is_parsed_as_a_redirection() {
         let here = "10.0.0.1:6379";
         let target = |reply: &str| moved_to(reply.as_bytes(), here);
         assert_eq!(target("-MOVED 3999 127.0.0.1:6381\r\n").as_deref(), Some("127.0.0.1:6381"));

@@ -1,5 +1,5 @@
-//! Fills the keys of `--command` before the measurement, so that every run starts from collections
-//! of the same size. A key that has this size already stays as it is.
+//! Fills the keys of `bench --command` before the measurement, so that every run starts with collections of the
+//! same size. A key that already has the right size is left unchanged.
 
 use std::io;
 use std::thread;
@@ -16,22 +16,23 @@ use crate::blocking_client::BlockingConnection;
 use crate::cli::{Failure, NOT_DONE};
 use crate::tools::connector::Connector;
 
-/// How long a batch may take. Redis needs seconds to delete a large collection.
+/// The timeout for one batch of commands. It is long because Redis needs seconds to delete a large collection.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Keys that are counted at a time.
+/// The number of keys whose sizes are queried in one pipelined batch.
 const KEYS_AT_ONCE: u64 = 1000;
 
-/// The bytes of one command, and of the commands that are sent together, roughly.
+/// The approximate size of one fill command. `BATCH_BYTES` is the approximate size of one pipelined batch.
 const COMMAND_BYTES: usize = 16 << 10;
 const BATCH_BYTES: usize = 128 << 10;
 
-/// The fill starts anew after `MOVED` and after these errors: so often, and after such a pause.
+/// The error codes after which the fill waits for `PAUSE` and starts over. The fill also starts over after
+/// `MOVED`, and makes at most `RETRIES` retries in total.
 const TRANSIENT: [&str; 4] = ["CLUSTERDOWN", "LOADING", "TRYAGAIN", "UNDETERMINED"];
 const RETRIES: usize = 25;
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Fills the keys on each server. Nodes of one cluster find them filled by the first.
+/// Fills the keys on each server. If the servers are nodes of one cluster, only the first fill writes anything.
 pub(super) fn run(options: &Options) -> Result<(), Failure> {
     if options.commands.is_empty() {
         return Ok(());
@@ -71,7 +72,7 @@ struct Filler<'a> {
     connection: BlockingConnection,
     rng: Rng,
     value: Vec<u8>,
-    /// Commands that are not sent yet, and their number.
+    /// The encoded commands that have not been sent yet. `queued` is their number.
     batch: Vec<u8>,
     queued: usize,
 }
@@ -97,7 +98,7 @@ impl Filler<'_> {
         Ok(())
     }
 
-    /// Adds all elements to an empty key.
+    /// Fills the empty key `key` with the configured number of elements.
     fn write(&mut self, of: Type, key: &[u8]) -> io::Result<()> {
         let (name, parts) = of.add;
         let step = (COMMAND_BYTES / (16 + self.value.len())).max(1);
@@ -124,7 +125,7 @@ impl Filler<'_> {
         self.queued += 1;
     }
 
-    /// Sends the batch and returns its replies. An error reply becomes an error with its text.
+    /// Sends the batch and returns its replies. Fails with the server's message if any reply is an error.
     fn flush(&mut self) -> io::Result<Vec<Value>> {
         let until = Instant::now() + TIMEOUT;
         self.connection.send(&self.batch, until)?;

@@ -1,12 +1,12 @@
-//! Runs the benchmark: one thread keeps all connections busy.
+//! The benchmark's event loop: a single thread keeps all connections busy.
 //!
-//! In a closed loop, each reply triggers the next command of its connection. In an open loop,
-//! commands are due at fixed times, and the connection that has been free the longest sends the
-//! next one. If none is free, the command waits, and its latency counts from its due time. So a
-//! server that stalls is charged for every command that it delayed (no coordinated omission).
+//! In a closed loop, each reply triggers the next command on its connection. In an open loop, commands are due
+//! at fixed times, and the connection that has been free the longest sends the next command. If no connection
+//! is free, the command waits, and its latency counts from its due time. A server that stalls is therefore
+//! charged for every command that it delayed (no coordinated omission).
 //!
-//! Each turn of the loop first reads from all ready connections, and then sends. If every command
-//! woke the server by itself, the server would answer half as many.
+//! Each iteration first reads from all ready connections and only then sends, so that the server receives
+//! commands in batches. If each command woke the server separately, its throughput would be halved.
 
 use std::collections::VecDeque;
 use std::io;
@@ -26,34 +26,34 @@ use crate::cli::{Failure, NOT_DONE, NOT_KNOWN};
 use crate::flags::Usage;
 use crate::os::interrupt::Interrupt;
 
-/// How long replies are waited for that do not come, once nothing more is sent.
+/// How long to wait for outstanding replies after the last command has been sent.
 pub(super) const PATIENCE: Duration = Duration::from_secs(10);
 
-/// The longest sleep: how often the clock and the keyboard are looked at.
+/// The maximum poll timeout, which bounds how long the end of the run or a Ctrl-C goes unnoticed.
 const TICK: Duration = Duration::from_millis(100);
 
-/// Bytes that are read at a time.
+/// The size of the read buffer, in bytes.
 const CHUNK: usize = 64 << 10;
 
-/// Most events of a turn.
+/// The maximum number of events that one poll returns.
 const EVENTS: usize = 1024;
 
-/// Not a connection.
+/// The poll token of the alarm. All other tokens are indexes of connections.
 const ALARM: Token = Token(usize::MAX - 1);
 
-/// What a run has shown.
+/// The results of a benchmark run.
 #[derive(Debug)]
 pub(super) struct Outcome {
     pub(super) measurement: Measurement,
-    /// Commands whose reply had not come when the run ended.
+    /// The number of commands that were still awaiting a reply when the run ended.
     pub(super) unanswered: u64,
-    /// Commands of an open loop that were due and never sent.
+    /// The number of open-loop commands that were due but never sent.
     pub(super) behind: u64,
-    /// Whether it was stopped before its end.
+    /// Whether Ctrl-C ended the run early.
     pub(super) interrupted: bool,
 }
 
-/// Fills the keys, makes the connections, runs the load and waits for the last replies.
+/// Runs the benchmark: fills the keys, opens the connections, sends the load and waits for the last replies.
 pub(super) fn run(options: &Options) -> Result<Outcome, Failure> {
     let broken = |error: io::Error| Failure::Failed { code: NOT_DONE, text: error.to_string() };
     options.addresses.iter().try_for_each(|address| check_name(address))?;
@@ -92,23 +92,24 @@ struct Generator<'a> {
     alarm: Alarm,
     connections: Vec<Connection>,
     load: Load,
-    /// Connections that have something to send in this turn.
+    /// The indexes of the connections that have something to send in this iteration.
     ready: Vec<usize>,
-    /// Of an open loop.
+    /// The schedule and free connections of an open loop (`--rate`). `None` for a closed loop.
     open: Option<OpenLoop>,
     measurement: Measurement,
     chunk: Vec<u8>,
     in_flight: usize,
-    /// Commands that count, so far.
+    /// The number of commands sent so far that count towards the measurement.
     begun: u64,
-    /// When sending ended.
+    /// The time at which the generator stopped sending commands, or `None` while it still sends.
     ended: Option<Nanos>,
     interrupted: bool,
 }
 
 struct OpenLoop {
     schedule: Schedule,
-    /// For each command that may be sent now the connection that takes it.
+    /// A queue of connection indexes, with one entry for each free pipeline slot. The longest-free slot is
+    /// first.
     free: VecDeque<usize>,
 }
 
@@ -154,12 +155,12 @@ impl<'a> Generator<'a> {
             begun: 0,
             ended: None,
             interrupted: false,
-            // From here on.
+            // Start the clock only now, so that the time spent connecting is not measured.
             clock: Clock::start(),
         })
     }
 
-    /// Sends what is due, and says how long may be slept then.
+    /// Sends the commands that are due, and returns the timeout for the next poll.
     fn prepare(&mut self) -> Result<Duration, Failure> {
         let now = self.clock.now();
         if self.has_sent_all(now) {
@@ -174,18 +175,21 @@ impl<'a> Generator<'a> {
             .map_err(|error| Failure::Failed { code: NOT_DONE, text: error.to_string() })
     }
 
-    /// Whether the time is over, and what was due in it was sent or has waited too long.
+    /// Returns whether sending should stop: the measurement has ended, and all commands that were due in it
+    /// have been sent or are overdue by `PATIENCE`.
     fn has_sent_all(&self, now: Nanos) -> bool {
         let until = self.measurement.until();
         let late = now.saturating_sub(until) > PATIENCE.as_nanos() as Nanos;
         now >= until && (late || self.open.as_ref().is_none_or(|open| open.schedule.next() >= until))
     }
 
-    /// Gives the commands of an open loop that are due to connections, and says when the next is that could be given then.
+    /// In an open loop, assigns the commands that are due to free connections. Returns the due time of the next
+    /// command if a connection is free to send it.
     fn take_due(&mut self, now: Nanos) -> Option<Nanos> {
         let mut open = self.open.take()?;
         if now >= self.options.warm_up * SECOND {
-            // What the warm-up leaves would say more about how long it was than about the server.
+            // Drop the backlog of the warm-up. Its latencies would reflect the length of the warm-up rather
+            // than the server's speed.
             open.schedule.skip_to(self.options.warm_up * SECOND);
         }
         let mut next = None;
@@ -205,7 +209,7 @@ impl<'a> Generator<'a> {
         next
     }
 
-    /// Writes what is to be sent in this turn; the commands of a closed loop are made here.
+    /// Flushes the output of all ready connections. In a closed loop, first refills each connection's pipeline.
     fn send_all(&mut self) -> Result<(), Failure> {
         let mut ready = std::mem::take(&mut self.ready);
         for number in ready.drain(..) {
@@ -218,7 +222,7 @@ impl<'a> Generator<'a> {
         Ok(())
     }
 
-    /// Takes commands of a closed loop until as many are in flight as may be.
+    /// In a closed loop, queues commands on connection `number` until its pipeline is full.
     fn refill(&mut self, number: usize, now: Nanos) {
         while self.ended.is_none()
             && !self.connections[number].is_moving()
@@ -239,7 +243,7 @@ impl<'a> Generator<'a> {
         }
     }
 
-    /// A socket has become ready.
+    /// Handles a poll event by writing to or reading from the connection that became ready.
     fn take(&mut self, event: &Event) -> Result<(), Failure> {
         let Token(number) = event.token();
         let Some(connection) = self.connections.get_mut(number) else { return Ok(()) };
@@ -264,7 +268,8 @@ impl<'a> Generator<'a> {
         });
         self.in_flight -= before - connection.in_flight();
         let answered = match received {
-            // A connection without pending commands closes once nothing more is sent.
+            // Once sending has ended, it is not an error if the server closes a connection with no commands in
+            // flight.
             Err(Lost::Closed) if self.ended.is_some() && connection.in_flight() == 0 => return Ok(()),
             received => received.map_err(|lost| self.lost(number, &lost))?,
         };
@@ -277,12 +282,14 @@ impl<'a> Generator<'a> {
         Ok(())
     }
 
-    /// Whether there is nothing more to wait for.
+    /// Returns whether the run is over: all commands have been sent and answered, or no reply has arrived for
+    /// `PATIENCE`.
     fn is_over(&self) -> bool {
         let quiet_since = match (self.ended, self.options.until) {
             (Some(_), _) if self.in_flight == 0 => return true,
             (Some(ended), _) => ended.max(self.measurement.last_reply),
-            // The end of a number of requests may never come.
+            // With `--requests`, a silent server would keep the run from ever reaching its count, so time out
+            // here too.
             (None, Until::Requests(_)) if self.in_flight > 0 => self.measurement.last_reply,
             (None, _) => return false,
         };
@@ -291,10 +298,11 @@ impl<'a> Generator<'a> {
 
     fn finish(mut self) -> Outcome {
         if let (Until::Requests(_), false) = (self.options.until, self.interrupted) {
-            // They have taken until the last reply.
+            // With `--requests`, the measurement window ends at the last reply.
             self.measurement.end(self.measurement.last_reply);
         }
-        // What a free connection would take next is not behind.
+        // Count unsent commands as behind only if no connection is free. Otherwise they were just about to be
+        // sent.
         let behind = match (&self.open, self.options.until) {
             (Some(open), Until::Seconds(_)) if open.free.is_empty() => {
                 open.schedule.behind(self.measurement.until())
@@ -305,7 +313,8 @@ impl<'a> Generator<'a> {
         Outcome { measurement: self.measurement, unanswered, behind, interrupted: self.interrupted }
     }
 
-    /// A connection that breaks ends the run: what it measured would not be what was asked for.
+    /// Builds the error for a broken connection. This ends the run, because results with fewer connections
+    /// would not match the requested load.
     fn lost(&self, number: usize, lost: &Lost) -> Failure {
         let address = self.connections[number].address();
         let unanswered = self.connections[number].in_flight();
@@ -332,7 +341,8 @@ impl<'a> Generator<'a> {
 }
 
 impl OpenLoop {
-    /// Takes the connection that has been free the longest. Those that are about to move wait.
+    /// Takes the connection that has been free the longest, skipping connections with a pending MOVED
+    /// redirection.
     fn next_free(&mut self, connections: &[Connection]) -> Option<usize> {
         for _ in 0..self.free.len() {
             let number = self.free.pop_front()?;
@@ -352,7 +362,7 @@ fn check_name(address: &str) -> Result<(), Usage> {
     Ok(())
 }
 
-/// A bar on standard error, if that is a terminal.
+/// The progress bar of a run. It is drawn only if standard error is a terminal.
 struct Progress {
     bar: ProgressBar,
     next: Nanos,

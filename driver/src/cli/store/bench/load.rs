@@ -1,5 +1,5 @@
-//! The commands and their times: how keys are chosen, the requests for them, and when the commands
-//! of an open loop are due.
+//! Generates the benchmark's load: the choice of keys, the encoded requests, and the times at which the
+//! commands of an open loop are due.
 
 use std::ops::Range;
 
@@ -9,24 +9,24 @@ use quorate::rng::Rng;
 use super::Nanos;
 use super::collections::Rounds;
 
-/// Nanoseconds of a second.
+/// The number of nanoseconds in a second.
 pub(super) const SECOND: Nanos = 1_000_000_000;
 
-/// Digits of a key's number. A key is `key:` and the digits: 16 bytes, and the same names as redis-benchmark's.
+/// The number of digits in a key's number. A key is `key:` followed by these digits, which makes 16 bytes and
+/// matches the names that redis-benchmark uses.
 pub(super) const DIGITS: usize = 12;
 
-/// The most keys that can be named.
+/// The number of distinct keys that `DIGITS` digits can name.
 pub(super) const MAX_KEYS: u64 = 10_u64.pow(DIGITS as u32);
 
 /// How keys are chosen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Distribution {
-    /// All alike.
+    /// All keys are equally likely.
     Uniform,
-    /// Few keys are chosen often, most of them seldom: the n-th key has a weight of n^-0.99, as in
-    /// YCSB.
+    /// A few keys are chosen often and most keys rarely: the n-th key has a weight of n^-0.99, as in YCSB.
     Zipf,
-    /// All keys in order, again and again.
+    /// Keys are chosen in order, wrapping around after the last key.
     Sequential,
 }
 
@@ -44,7 +44,7 @@ impl Distribution {
     }
 }
 
-/// What a command does.
+/// Whether a command reads or writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     /// `GET`, or a read of a collection.
@@ -53,24 +53,24 @@ pub(super) enum Kind {
     Write,
 }
 
-/// The commands, one after the other: the same for the same seed.
+/// Generates the sequence of benchmark commands. The same seed gives the same sequence.
 #[derive(Debug)]
 pub(super) struct Load {
     rng: Rng,
     keys: Keys,
-    /// Of a hundred commands.
+    /// The percentage of commands that are reads.
     reads: u64,
     get: Request,
     set: Request,
-    /// How many replies come to a write.
+    /// The number of replies to each write: 2 if it is followed by WAIT, otherwise 1.
     write_replies: usize,
-    /// Commands that are sent in place of GET and SET.
+    /// The collection commands to send instead of GET and SET, if `--command` was given.
     rounds: Option<Rounds>,
 }
 
 impl Load {
-    /// Commands of which `reads` in a hundred are reads, for `keys` keys; values of `value_bytes` bytes. With `wait` each write
-    /// is followed by a `WAIT` for so many replicas.
+    /// Creates a load of GET and SET on `keys` keys, with `reads` percent reads and values of `value_bytes`
+    /// bytes. If `wait` is set, each write is followed by a `WAIT` for that number of replicas.
     pub(super) fn new(
         seed: u64,
         reads: u64,
@@ -92,12 +92,12 @@ impl Load {
         }
     }
 
-    /// Sends `rounds` in place of GET and SET.
+    /// Makes this load send the collection commands in `rounds` instead of GET and SET.
     pub(super) fn of_collections(self, rounds: Rounds) -> Self {
         Self { rounds: Some(rounds), ..self }
     }
 
-    /// How many replies come to a command.
+    /// Returns the number of replies that a command of this kind gets.
     pub(super) fn replies(&self, kind: Kind) -> usize {
         match kind {
             Kind::Read => 1,
@@ -122,21 +122,21 @@ impl Load {
     }
 }
 
-/// A value of so many bytes.
+/// Returns a filler value that is `bytes` bytes long.
 pub(super) fn value_of(bytes: usize) -> Vec<u8> {
     (b'a'..=b'z').cycle().take(bytes).collect()
 }
 
-/// The bytes of a request, made once: its numbers are overwritten in their place.
+/// A request template. It is encoded once, and only its numbers are overwritten in place for each send.
 #[derive(Debug)]
 pub(super) struct Request {
     bytes: Vec<u8>,
-    /// Where the digits of each number are. The first is the key's.
+    /// The byte range of each number in `bytes`. The first range is the key's number.
     numbers: Vec<Range<usize>>,
 }
 
 impl Request {
-    /// A command and its key. The caller pushes `more` words.
+    /// Starts a request with `command` and a numbered key. The caller must push `more` further arguments.
     pub(super) fn new(command: &str, key_prefix: &str, more: usize) -> Self {
         let mut request = Self { bytes: Vec::new(), numbers: Vec::new() };
         write::array(&mut request.bytes, 2 + more);
@@ -149,26 +149,27 @@ impl Request {
         write::bulk(&mut self.bytes, word);
     }
 
-    /// Pushes a word that ends in a number.
+    /// Pushes an argument that consists of `prefix` and a placeholder for a number.
     pub(super) fn push_numbered(&mut self, prefix: &str) {
         self.push(&[prefix.as_bytes(), &[b'0'; DIGITS]].concat());
         let end = self.bytes.len() - 2;
         self.numbers.push(end - DIGITS..end);
     }
 
-    /// Pushes a word whose beginning is overwritten by a number.
+    /// Pushes `word` as an argument whose first bytes are overwritten with a number for each send.
     pub(super) fn push_stamped(&mut self, word: &[u8]) {
         self.push(word);
         let start = self.bytes.len() - 2 - word.len();
         self.numbers.push(start..start + word.len().min(DIGITS));
     }
 
-    /// The same, and behind it a request to answer only when so many replicas have acknowledged what came before.
+    /// Appends `WAIT replicas 0` to the request, which blocks until `replicas` replicas have acknowledged the
+    /// write.
     pub(super) fn then_wait(mut self, replicas: u64) -> Self {
         write::array(&mut self.bytes, 3);
         write::bulk(&mut self.bytes, b"WAIT");
         write::bulk(&mut self.bytes, replicas.to_string().as_bytes());
-        // However long that takes.
+        // A timeout of 0 makes WAIT block indefinitely.
         write::bulk(&mut self.bytes, b"0");
         self
     }
@@ -184,7 +185,7 @@ impl Request {
     }
 }
 
-/// Numbers of keys, from 0.
+/// A generator of key numbers, counted from 0, for each distribution.
 #[derive(Debug)]
 enum Keys {
     Uniform { keys: u64 },
@@ -214,22 +215,25 @@ impl Keys {
     }
 }
 
-/// Numbers from 0, the n-th (from 1) with a weight of n^-[`EXPONENT`](Zipf::EXPONENT).
+/// A Zipf distribution over the numbers from 0, in which the n-th number (counted from 1) has a weight of
+/// n^-[`EXPONENT`](Zipf::EXPONENT).
 ///
-/// Drawn by rejection-inversion (W. Hörmann, G. Derflinger: Rejection-inversion to generate variates from monotone discrete
-/// distributions, 1996): no table, so that a billion keys cost no more than ten.
+/// Sampling uses rejection-inversion (W. Hörmann, G. Derflinger: Rejection-inversion to generate variates from
+/// monotone discrete distributions, 1996). The method needs no table, so a billion keys cost no more than ten.
 #[derive(Debug)]
 struct Zipf {
     keys: f64,
-    /// The integral of the weights up to the first number, where a draw begins, and up to the last, where it ends.
+    /// `first` and `last` are the values of the weight integral at the two ends of the key range. Each sample
+    /// is drawn uniformly between them and then inverted.
     first: f64,
     last: f64,
-    /// How far below its rounded value a draw is taken without a second look.
+    /// The threshold for the fast path: a sample at most this far below its rounded value is accepted without
+    /// the full rejection test.
     sure: f64,
 }
 
 impl Zipf {
-    /// That of YCSB.
+    /// The Zipf exponent, which is the same as YCSB's.
     const EXPONENT: f64 = 0.99;
 
     fn new(keys: u64) -> Self {
@@ -258,7 +262,7 @@ impl Zipf {
 
     fn draw(&self, rng: &mut Rng) -> u64 {
         loop {
-            // 53 bits: all that a double holds.
+            // Draw a uniform float in the range 0 to 1 from 53 random bits, the precision of an `f64`.
             let unit = (rng.next_u64() >> 11) as f64 / (1_u64 << 53) as f64;
             let under = self.last + unit * (self.first - self.last);
             let x = Self::inverse(under);
@@ -270,28 +274,30 @@ impl Zipf {
     }
 }
 
-/// When the commands of an open loop are due: at equal distances, whatever the server does.
+/// The due times of the commands of an open loop. They are evenly spaced, regardless of how fast the server
+/// replies.
 #[derive(Debug)]
 pub(super) struct Schedule {
-    /// Commands in a second.
+    /// The number of commands per second.
     rate: u64,
-    /// How many commands were taken.
+    /// The number of commands taken or skipped so far.
     taken: u64,
 }
 
 impl Schedule {
-    /// So many commands in a second, the first at 0.
+    /// Creates a schedule of `rate` commands per second. The first command is due at time 0.
     pub(super) fn new(rate: u64) -> Self {
         Self { rate, taken: 0 }
     }
 
-    /// When the next command is due.
+    /// Returns the time at which the next command is due.
     pub(super) fn next(&self) -> Nanos {
-        // The remainder is below the rate, so that the product fits for every rate up to one command in a nanosecond.
+        // Split `taken` into whole seconds and a remainder to avoid overflow. The remainder is less than
+        // `rate`, so its product with `SECOND` fits for rates up to one command per nanosecond.
         self.taken / self.rate * SECOND + self.taken % self.rate * SECOND / self.rate
     }
 
-    /// Takes the next command and says when it was due, if that is not after `now`.
+    /// If the next command is due by `now`, takes it from the schedule and returns its due time.
     pub(super) fn take(&mut self, now: Nanos) -> Option<Nanos> {
         let due = self.next();
         (due <= now).then(|| {
@@ -300,12 +306,12 @@ impl Schedule {
         })
     }
 
-    /// Leaves out what was due before `now` and is not taken.
+    /// Skips the commands that were due before `now` and have not been taken.
     pub(super) fn skip_to(&mut self, now: Nanos) {
         self.taken += self.behind(now);
     }
 
-    /// How many commands were due before `now` and are not taken.
+    /// Returns the number of commands that were due before `now` and have not been taken.
     pub(super) fn behind(&self, now: Nanos) -> u64 {
         let due = (u128::from(now) * u128::from(self.rate)).div_ceil(u128::from(SECOND));
         u64::try_from(due).unwrap_or(u64::MAX).saturating_sub(self.taken)
@@ -318,7 +324,7 @@ mod tests {
 
     const DRAWS: u64 = 200_000;
 
-    /// How often each key comes.
+    /// Draws `DRAWS` keys and returns how often each key was drawn.
     fn counts(keys: u64, distribution: Distribution) -> Vec<u64> {
         let (mut rng, mut drawn) = (Rng::new(1), Keys::new(keys, distribution));
         let mut counts = vec![0; keys as usize];
@@ -328,17 +334,17 @@ mod tests {
 
     fn near(count: u64, share: f64) -> bool {
         let expected = share * DRAWS as f64;
-        // Five standard deviations.
+        // Allow a deviation of five standard deviations from the expected count.
         (count as f64 - expected).abs() <= 5.0 * expected.sqrt()
     }
 
     #[test]
-    fn uniform_keys_have_equal_shares() {
+    fn uniform_distribution_draws_all_keys_equally_often() {
         assert!(counts(100, Distribution::Uniform).iter().all(|&count| near(count, 0.01)));
     }
 
     #[test]
-    fn zipf_keys_have_shares_by_their_rank() {
+    fn zipf_key_frequencies_match_the_weights_of_their_ranks() {
         for keys in [1, 2, 3, 1000] {
             let total: f64 = (1..=keys).map(|n| Zipf::weight(n as f64)).sum();
             let counts = counts(keys, Distribution::Zipf);
@@ -350,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn zipf_keys_of_the_largest_number_are_within_it() {
+    fn zipf_stays_in_range_with_the_maximum_key_count() {
         let (zipf, mut rng) = (Zipf::new(MAX_KEYS), Rng::new(1));
         let drawn: Vec<_> = (0..1000).map(|_| zipf.draw(&mut rng)).collect();
         assert!(drawn.iter().all(|&key| key < MAX_KEYS));
@@ -358,14 +364,14 @@ mod tests {
     }
 
     #[test]
-    fn sequential_keys_come_round() {
+    fn sequential_keys_wrap_around_after_the_last_key() {
         let (mut rng, mut keys) = (Rng::new(1), Keys::new(3, Distribution::Sequential));
         let drawn: Vec<_> = (0..7).map(|_| keys.draw(&mut rng)).collect();
         assert_eq!(drawn, [0, 1, 2, 0, 1, 2, 0]);
     }
 
     #[test]
-    fn commands_are_requests_in_the_shares_asked_for() {
+    fn load_encodes_get_and_set_in_the_configured_ratio() {
         let mut load = Load::new(1, 0, 50, Distribution::Sequential, 3, None);
         let mut out = Vec::new();
         for _ in 0..43 {
@@ -391,21 +397,21 @@ mod tests {
     }
 
     #[test]
-    fn commands_are_due_at_equal_distances_however_late_they_are_taken() {
+    fn schedule_keeps_even_due_times_when_commands_are_taken_late() {
         let mut schedule = Schedule::new(3);
         assert_eq!(schedule.take(0), Some(0));
         assert_eq!(schedule.take(333_333_332), None);
         assert_eq!(schedule.take(333_333_333), Some(333_333_333));
         assert_eq!(schedule.behind(SECOND), 1);
         assert_eq!(schedule.behind(SECOND + 1), 2);
-        // Held up for two seconds: what was due is taken with the times at which it was due.
+        // After a stall until the 2 s mark, the overdue commands keep their original due times.
         let late: Vec<_> = std::iter::from_fn(|| schedule.take(2 * SECOND)).collect();
         assert_eq!(late, [666_666_666, SECOND, 1_333_333_333, 1_666_666_666, 2 * SECOND]);
         assert_eq!((schedule.next(), schedule.behind(2 * SECOND)), (2_333_333_333, 0));
     }
 
     #[test]
-    fn what_is_skipped_is_never_due_again() {
+    fn schedule_never_returns_skipped_commands() {
         let mut schedule = Schedule::new(3);
         schedule.skip_to(2 * SECOND);
         assert_eq!(
@@ -417,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn the_highest_rate_of_a_long_run_does_not_overflow() {
+    fn schedule_does_not_overflow_after_a_day_at_the_maximum_rate() {
         let day = 86_400;
         let schedule = Schedule { rate: SECOND, taken: day * SECOND + 7 };
         assert_eq!(schedule.next(), day * SECOND + 7);

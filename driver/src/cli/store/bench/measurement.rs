@@ -1,4 +1,4 @@
-//! Collects the results from the replies.
+//! Records the latency, throughput and errors of a benchmark run as the replies arrive.
 
 use std::collections::BTreeMap;
 
@@ -8,20 +8,22 @@ use super::Nanos;
 use super::connection::Flight;
 use super::load::{Kind, SECOND};
 
-/// Latencies of more than an hour are taken for an hour.
+/// The upper bound of the latency histogram. Longer latencies are recorded as one hour.
 const MAX_LATENCY: Nanos = 3600 * SECOND;
 
-/// Longest first word of an error that is told from others, and how many are.
+/// The maximum length of an error kind (the first word of an error reply). At most `MAX_ERROR_KINDS` distinct
+/// kinds are counted separately.
 const MAX_ERROR_KIND: usize = 32;
 const MAX_ERROR_KINDS: usize = 64;
 
-/// What is kept of an error's text.
+/// The maximum number of bytes kept of an error message.
 const MAX_ERROR_TEXT: usize = 200;
 
-/// Replies, counted.
+/// The statistics of a run. The *window* is the measured period, which follows the warm-up.
 ///
-/// A command counts if it began (was due, in an open loop) in the window, and its latency counts whenever its reply comes:
-/// what waits at the end is not left out. Throughput is of the replies that came in the window, whenever they were asked for.
+/// Latency covers every command that started in the window (in an open loop: that was due in it), even if its
+/// reply arrives later. So slow commands at the end are not omitted. Throughput covers the replies that arrived
+/// in the window, regardless of when their commands were sent.
 #[derive(Debug)]
 pub(super) struct Measurement {
     from: Nanos,
@@ -29,21 +31,22 @@ pub(super) struct Measurement {
     pub(super) reads: Answers,
     pub(super) writes: Answers,
     pub(super) errors: Errors,
-    /// Replies of all kinds, at any time, and when the last came.
+    /// The total number of replies, including errors and replies outside the window. `last_reply` is the
+    /// arrival time of the latest reply.
     pub(super) replies: u64,
     pub(super) last_reply: Nanos,
-    /// Whether an empty list has ended the window.
+    /// Whether the measurement ended early because LPOP found an empty list.
     pub(super) ran_empty: bool,
 }
 
-/// The commands of one kind that were done.
+/// The statistics of the successful commands of one kind (reads or writes).
 #[derive(Debug)]
 pub(super) struct Answers {
-    /// Of those that began in the window, in nanoseconds.
+    /// The latencies, in nanoseconds, of the commands that started in the measurement window.
     pub(super) latency: Histogram<u64>,
-    /// Those of them whose reply was null: there was no such key.
+    /// The number of measured commands that got a null reply because the key did not exist.
     pub(super) not_found: u64,
-    /// Replies that came in the window, for each of its seconds.
+    /// The number of replies that arrived in each second of the measurement window.
     pub(super) each_second: Vec<u64>,
 }
 
@@ -53,23 +56,24 @@ impl Answers {
         Self { latency, not_found: 0, each_second: Vec::new() }
     }
 
-    /// Those that began in the window.
+    /// Returns the number of successful commands that started in the measurement window.
     pub(super) fn commands(&self) -> u64 {
         self.latency.len()
     }
 }
 
-/// Error replies by their first word.
+/// Counts of error replies, grouped by their first word, such as `MOVED`.
 #[derive(Debug, Default)]
 pub(super) struct Errors(BTreeMap<String, ErrorCount>);
 
-/// The errors with one first word.
+/// The statistics of all error replies that begin with the same word.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub(super) struct ErrorCount {
-    /// To commands that began in the window, and to others.
+    /// The number of errors for commands that started in the measurement window. `outside` counts the errors
+    /// for all other commands.
     pub(super) count: u64,
     pub(super) outside: u64,
-    /// The first such error.
+    /// The text of the first error of this kind.
     pub(super) example: String,
 }
 
@@ -78,7 +82,8 @@ impl Errors {
         self.0.iter().map(|(kind, count)| (kind.as_str(), count))
     }
 
-    /// `text` is an error without the byte that marks it.
+    /// Records one error reply. `text` excludes the RESP type byte, and `counts` is true if the command started
+    /// in the measurement window.
     fn count(&mut self, text: &[u8], counts: bool) {
         let text = text.get(..MAX_ERROR_TEXT).unwrap_or(text).trim_ascii_end();
         let text = String::from_utf8_lossy(text);
@@ -99,7 +104,7 @@ impl Errors {
 }
 
 impl Measurement {
-    /// Counts what begins at `from` or later, and before `until`.
+    /// Creates a measurement whose window begins at `from` (inclusive) and ends at `until` (exclusive).
     pub(super) fn new(from: Nanos, until: Nanos) -> Self {
         Self {
             from,
@@ -113,41 +118,42 @@ impl Measurement {
         }
     }
 
-    /// Whether what begins at `since` counts.
+    /// Returns whether the time `since` lies in the measurement window.
     pub(super) fn counts(&self, since: Nanos) -> bool {
         (self.from..self.until).contains(&since)
     }
 
-    /// The window ends at `now`, if not before.
+    /// Ends the measurement window at `now`, unless it has ended already.
     pub(super) fn end(&mut self, now: Nanos) {
         self.until = self.until.min(now.max(self.from));
     }
 
-    /// A pop has found its list empty at `now`. That ends the window, because such a pop writes nothing.
+    /// Records that a pop found its list empty at `now`. This ends the measurement window, because further pops
+    /// would not write anything.
     pub(super) fn found_empty(&mut self, now: Nanos) {
         self.last_reply = now;
         self.ran_empty |= now < self.until;
         self.end(now);
     }
 
-    /// Where the window ends.
+    /// Returns the end time of the measurement window.
     pub(super) fn until(&self) -> Nanos {
         self.until
     }
 
-    /// How long the window is.
+    /// Returns the duration of the measurement window.
     pub(super) fn length(&self) -> Nanos {
         self.until - self.from
     }
 
-    /// Counts a reply that came at `now`.
+    /// Records the reply to `flight`, which arrived at `now`.
     pub(super) fn answered(&mut self, flight: Flight, now: Nanos, reply: &[u8]) {
         self.replies += 1;
         self.last_reply = now;
         let counts = self.counts(flight.since);
         match reply {
             [b'-', text @ ..] => return self.errors.count(text, counts),
-            // RESP3's errors of more than one line: the text follows a line with its length.
+            // A RESP3 blob error: skip the length line that precedes the text.
             [b'!', rest @ ..] => {
                 let text = rest.iter().position(|&byte| byte == b'\n').map_or(rest, |end| &rest[end + 1..]);
                 return self.errors.count(text, counts);
@@ -178,16 +184,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_begins_in_the_window_counts_whenever_it_ends() {
+    fn latency_counts_by_start_time_and_throughput_by_reply_time() {
         let mut measurement = Measurement::new(10 * SECOND, 12 * SECOND);
         let mut answer = |since, now, kind, reply: &str| {
             measurement.answered(Flight { kind, since }, now, reply.as_bytes());
         };
-        // Begun before the window: it counts for the throughput alone.
+        // This command started before the window, so it counts only towards throughput.
         answer(9 * SECOND, 10 * SECOND + 1, Kind::Read, "$1\r\na\r\n");
         answer(10 * SECOND, 11 * SECOND, Kind::Read, "$-1\r\n");
         answer(11 * SECOND, 11 * SECOND + 5, Kind::Write, "+OK\r\n");
-        // Answered after the window: it counts for the latency alone.
+        // This command is answered after the window, so it counts only towards latency.
         answer(11 * SECOND, 19 * SECOND, Kind::Write, "+OK\r\n");
         answer(12 * SECOND, 12 * SECOND + 1, Kind::Write, "+OK\r\n");
         let (reads, writes) = (&measurement.reads, &measurement.writes);
@@ -198,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_are_counted_by_their_first_word_and_are_no_commands() {
+    fn error_replies_are_grouped_by_first_word_and_not_counted_as_commands() {
         let mut measurement = Measurement::new(5, 10);
         let mut answer = |since, reply: &str| {
             measurement.answered(Flight { kind: Kind::Write, since }, 9, reply.as_bytes());
@@ -218,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_makes_up_errors_fills_no_memory() {
+    fn number_of_distinct_error_kinds_is_bounded() {
         let mut errors = Errors::default();
         (0..1000).for_each(|n| errors.count(format!("E{n}").as_bytes(), true));
         assert_eq!(errors.iter().count(), MAX_ERROR_KINDS + 1);
@@ -226,12 +232,12 @@ mod tests {
     }
 
     #[test]
-    fn a_window_ends_once() {
+    fn measurement_window_keeps_its_earliest_end() {
         let mut measurement = Measurement::new(10, u64::MAX);
         measurement.end(30);
         measurement.end(40);
         assert_eq!(measurement.length(), 20);
-        // Interrupted before it began.
+        // A run that is interrupted during the warm-up has an empty window.
         let mut measurement = Measurement::new(10, 20);
         measurement.end(3);
         assert_eq!(measurement.length(), 0);

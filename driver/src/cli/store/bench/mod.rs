@@ -1,4 +1,13 @@
 //! `quorate bench`: a load generator for any server that speaks RESP.
+//!
+//! This file parses the flags. The other files are:
+//!
+//! * `generator.rs`: the event loop that drives all connections. `connection.rs` is one connection, and
+//!   `clock.rs` has the clock and a precise timer.
+//! * `load.rs`: generates the GET and SET requests, their keys and their schedule.
+//! * `collections.rs`: generates the requests of `--command`. `fill.rs` fills their keys before the run.
+//! * `measurement.rs`: records latencies, throughput and errors.
+//! * `report.rs`: formats the results as text or JSON. `plot.rs` draws them as SVG.
 
 mod clock;
 mod collections;
@@ -102,17 +111,17 @@ Exit codes: 0 measured; 2 a flag is invalid; 3 the server cannot be reached, or 
 /// Nanoseconds since a run began.
 type Nanos = u64;
 
-/// The longest run: a week.
+/// The maximum duration of a run, in seconds: one week.
 const MAX_SECONDS: u64 = 7 * 24 * 3600;
 
-/// Until when is measured.
+/// When the measurement ends: after a number of seconds, or after a number of requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Until {
     Seconds(u64),
     Requests(u64),
 }
 
-/// What the command line asks for.
+/// The parsed command line of `quorate bench`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Options {
     addresses: Vec<String>,
@@ -120,13 +129,14 @@ struct Options {
     connections: usize,
     pipeline: usize,
     reads: u64,
-    /// What is sent in place of GET and SET, and the elements that each of their keys is filled with.
+    /// The collection commands to send instead of GET and SET. Each of their keys is first filled with
+    /// `elements` elements.
     commands: Vec<Command>,
     elements: u64,
     keys: u64,
     distribution: Distribution,
     value_bytes: usize,
-    /// How many replicas each write waits for, by a command of its own.
+    /// If set, each write is followed by a `WAIT` for this number of replicas.
     wait: Option<u64>,
     rate: Option<u64>,
     seed: u64,
@@ -151,7 +161,7 @@ impl Options {
         ))
     }
 
-    /// The value of `--command`, if it was given.
+    /// Returns the comma-separated names given to `--command`, or `None` without that flag.
     fn command_names(&self) -> Option<String> {
         let names: Vec<_> = self.commands.iter().map(|command| command.name.to_lowercase()).collect();
         (!names.is_empty()).then(|| names.join(","))
@@ -161,7 +171,8 @@ impl Options {
         self.commands.contains(&Command::LPOP)
     }
 
-    /// Sets what has other defaults with `--command`. The arguments are the flags that were given.
+    /// Sets the options whose defaults depend on `--command`. `reads`, `keys` and `elements` are the values of
+    /// the flags, if they were given.
     fn settle(&mut self, reads: Option<u64>, keys: Option<u64>, elements: Option<u64>) -> Result<(), Usage> {
         if self.commands.is_empty() {
             (self.reads, self.keys) = (reads.unwrap_or(self.reads), keys.unwrap_or(self.keys));
@@ -200,7 +211,8 @@ pub(super) fn run(parser: Parser) -> Result<(), Failure> {
     judge(&report, &outcome)
 }
 
-/// Whether what was measured is worth anything.
+/// Fails if the results are unusable: some commands were never answered, or none completed during the
+/// measurement.
 fn judge(report: &Report<'_>, outcome: &Outcome) -> Result<(), Failure> {
     let failed = |code, text: &str| Err(Failure::Failed { code, text: text.to_owned() });
     if outcome.unanswered > 0 {
@@ -313,7 +325,7 @@ fn distribution(value: OsString) -> Result<Distribution, Usage> {
     })
 }
 
-/// Where a picture can be written: better refused now than after the run.
+/// Validates the `--plot` path, so that a bad path fails before the run rather than after it.
 fn picture(value: OsString) -> Result<PathBuf, Usage> {
     let file = PathBuf::from(value);
     let directory = file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));

@@ -1,4 +1,5 @@
-//! Draws the results: latency percentiles above, throughput over time below.
+//! Draws the benchmark results as an SVG image with two charts: latency by percentile, and throughput over
+//! time.
 
 use std::error::Error;
 
@@ -12,24 +13,24 @@ use super::report::Report;
 
 const SIZE: (u32, u32) = (960, 860);
 const MARGIN: i32 = 16;
-/// Pixels for the labels of the axes.
+/// The space for the axis labels, in pixels: `LEFT` of each chart and `BELOW` it.
 const LEFT: u32 = 84;
 const BELOW: u32 = 48;
 
 const FONT: (&str, i32) = ("sans-serif", 15);
 const TITLE: (&str, i32) = ("sans-serif", 19);
 
-/// Colours that people who see few colours tell apart, too.
+/// The line colours for reads and writes, chosen so that colour-blind readers can tell them apart.
 const READS: RGBColor = RGBColor(0x00, 0x72, 0xb2);
 const WRITES: RGBColor = RGBColor(0xd5, 0x5e, 0x00);
 
-/// How often the histogram is looked at for each halving of the distance to 100 %.
+/// The number of points on the latency curve for each halving of the distance to the 100th percentile.
 const STEPS: u32 = 10;
 
 type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
 type Drawn = Result<(), Box<dyn Error>>;
 
-/// The picture as SVG.
+/// Renders both charts and returns the SVG document.
 pub(super) fn draw(report: &Report<'_>) -> Result<String, Box<dyn Error>> {
     let mut svg = String::new();
     {
@@ -99,7 +100,8 @@ fn title(options: &Options) -> String {
     format!("Latency by percentile ({connections} connections × {pipeline}, {reads} % reads{pace})")
 }
 
-/// For every percentile `1 / (1 - percentile)` and the latency in microseconds.
+/// Returns the points of the latency curve. The x value is `1 / (1 - percentile)`, so p99 is at 100, and the y
+/// value is the latency in microseconds.
 fn curve(latency: &Histogram<u64>) -> Vec<(f64, f64)> {
     let most = latency.len() as f64;
     let steps = latency.iter_quantiles(STEPS).map(|step| {
@@ -134,7 +136,8 @@ fn draw_throughput(area: &Area<'_>, report: &Report<'_>) -> Drawn {
     Ok(())
 }
 
-/// The rate of each second, as steps. The last second may be a part of one.
+/// Returns the points of a step chart of replies per second. If the last second is partial, its count is scaled
+/// to a full second.
 fn rates(each_second: &[u64], seconds: f64) -> Vec<(f64, f64)> {
     let mut line = Vec::new();
     for second in 0..seconds.ceil() as usize {
@@ -146,14 +149,15 @@ fn rates(each_second: &[u64], seconds: f64) -> Vec<(f64, f64)> {
     line
 }
 
-/// The powers of ten around a range; at least one decade.
+/// Rounds the range `least..most` outwards to powers of ten. The result spans at least one decade.
 fn decades(least: f64, most: f64) -> (f64, f64) {
     let bottom = 10_f64.powf(least.max(0.001).log10().floor());
     let top = 10_f64.powf(most.log10().ceil());
     (bottom, top.max(bottom * 10.0))
 }
 
-/// Where a logarithmic axis is labelled: at powers of ten, and at twice and five times them if that leaves room.
+/// Returns the tick marks of a logarithmic axis: the powers of ten, plus 2 and 5 times each power if the axis
+/// spans at most four decades.
 fn marks(bottom: f64, top: f64) -> Vec<f64> {
     let steps: &[f64] = if top / bottom > 1e4 { &[1.0] } else { &[1.0, 2.0, 5.0] };
     let decades = (0..).map(|power| bottom * 10_f64.powi(power)).take_while(|decade| *decade <= top * 1.01);
@@ -192,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn axes_are_labelled_in_round_numbers() {
+    fn plot_axes_are_labelled_with_round_numbers() {
         assert_eq!(decades(87.0, 4_300.0), (10.0, 10_000.0));
         assert_eq!(decades(100.0, 100.0), (100.0, 1000.0));
         assert_eq!(marks(10.0, 100.0), [10.0, 20.0, 50.0, 100.0]);
@@ -204,14 +208,14 @@ mod tests {
     }
 
     #[test]
-    fn the_last_second_may_be_a_part_of_one() {
+    fn throughput_of_a_partial_last_second_is_scaled_up() {
         assert_eq!(rates(&[10, 20], 1.5), [(0.0, 10.0), (1.0, 10.0), (1.0, 40.0), (1.5, 40.0)]);
-        // A second without a reply is a second at 0.
+        // A second without any reply is drawn with a rate of 0.
         assert_eq!(rates(&[10], 2.0), [(0.0, 10.0), (1.0, 10.0), (1.0, 0.0), (2.0, 0.0)]);
     }
 
     #[test]
-    fn a_curve_ends_at_the_slowest_command() {
+    fn latency_curve_ends_at_the_maximum_latency() {
         let mut latency = Histogram::new_with_max(SECOND, 3).unwrap();
         (1..=1000).for_each(|micros| latency.record(micros * 1000).unwrap());
         let curve = curve(&latency);

@@ -1,4 +1,4 @@
-//! Formats the results, for people and for programs.
+//! Formats the benchmark results as a text table or as JSON.
 
 use std::fmt::Write;
 
@@ -8,7 +8,7 @@ use super::measurement::Answers;
 use super::{Options, Until};
 use crate::os::json::quoted;
 
-/// Percentiles, with their names in the table and in the object.
+/// The reported percentiles, each as its table heading, its JSON field name and its quantile.
 const PERCENTILES: [(&str, &str, f64); 5] = [
     ("p50", "p50", 0.50),
     ("p90", "p90", 0.90),
@@ -17,7 +17,7 @@ const PERCENTILES: [(&str, &str, f64); 5] = [
     ("p99.99", "p99_99", 0.9999),
 ];
 
-/// A run that is over.
+/// The options and results of a finished run, ready to be formatted.
 #[derive(Debug)]
 pub(super) struct Report<'a> {
     pub(super) options: &'a Options,
@@ -25,7 +25,8 @@ pub(super) struct Report<'a> {
 }
 
 impl Report<'_> {
-    /// Reads and writes, those that were asked for or came.
+    /// Returns the statistics of reads and of writes with their names, omitting a kind that the load does not
+    /// contain.
     pub(super) fn kinds(&self) -> impl Iterator<Item = (&'static str, &Answers)> {
         let measurement = &self.outcome.measurement;
         let reads = (self.options.reads > 0).then_some(("reads", &measurement.reads));
@@ -33,17 +34,17 @@ impl Report<'_> {
         reads.into_iter().chain(writes)
     }
 
-    /// Commands that were done.
+    /// Returns the number of successful commands in the measurement.
     pub(super) fn commands(&self) -> u64 {
         self.kinds().map(|(_, answers)| answers.commands()).sum()
     }
 
-    /// How long was measured.
+    /// Returns the duration of the measurement, in seconds.
     pub(super) fn seconds(&self) -> f64 {
         self.outcome.measurement.length() as f64 / SECOND as f64
     }
 
-    /// Replies that came in the window, divided by its length.
+    /// Returns the throughput of `kinds` in replies per second, over the measurement window.
     fn rate<'b>(&self, kinds: impl Iterator<Item = (&'static str, &'b Answers)>) -> f64 {
         let replies: u64 = kinds.map(|(_, answers)| answers.each_second.iter().sum::<u64>()).sum();
         match self.outcome.measurement.length() {
@@ -52,10 +53,10 @@ impl Report<'_> {
         }
     }
 
-    /// A few lines for people.
+    /// Formats the results as human-readable text.
     pub(super) fn text(&self) -> String {
         let mut text = String::new();
-        // Writing to a String cannot fail, here and below.
+        // Writing to a `String` cannot fail.
         let _ = self.write_text(&mut text);
         text
     }
@@ -101,7 +102,8 @@ impl Report<'_> {
         self.write_notes(out)
     }
 
-    /// What is not as it should be.
+    /// Writes notes about anything that distorts the results: missing keys, error replies, and unsent or
+    /// unanswered commands.
     fn write_notes(&self, out: &mut String) -> std::fmt::Result {
         let Outcome { measurement, unanswered, behind, .. } = self.outcome;
         let not_found = measurement.reads.not_found;
@@ -137,7 +139,7 @@ impl Report<'_> {
         Ok(())
     }
 
-    /// One JSON object on one line.
+    /// Formats the results as a single-line JSON object.
     pub(super) fn json(&self) -> String {
         let mut text = String::new();
         let _ = self.write_json(&mut text);
@@ -208,7 +210,8 @@ mod tests {
         parse(lexopt::Parser::from_args(line.split_whitespace())).unwrap().unwrap()
     }
 
-    /// Two seconds in which a read takes 1 ms to 100 ms, and a write 5 ms.
+    /// Returns a two-second run with 100 reads that take from 1 ms to 100 ms, and 10 writes that take 5 ms
+    /// each.
     fn outcome() -> Outcome {
         let mut measurement = Measurement::new(SECOND, 3 * SECOND);
         for millis in 1..=100 {
@@ -227,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn the_text_has_a_line_for_each_kind() {
+    fn text_report_has_rows_for_reads_writes_and_their_total() {
         let options = options("--reads 90 --address a:1,b:2 --connections 8 --seconds 2");
         let text = Report { options: &options, outcome: &outcome() }.text();
         let expected = "\
@@ -245,7 +248,7 @@ both              110           55
     }
 
     #[test]
-    fn what_went_wrong_is_told() {
+    fn text_report_mentions_errors_and_unsent_and_unanswered_commands() {
         let options = options("--reads 0 --rate 1000 --seconds 2");
         let mut outcome = Outcome { unanswered: 3, behind: 40, interrupted: true, ..outcome() };
         for since in [0, SECOND, SECOND] {
@@ -267,7 +270,7 @@ both              110           55
     }
 
     #[test]
-    fn the_object_has_every_field() {
+    fn json_report_contains_every_field() {
         let options = options("--reads 90 --seconds 2 --keys 7 --distribution zipf --seed 5");
         let mut outcome = outcome();
         outcome.measurement.reads.not_found = 4;

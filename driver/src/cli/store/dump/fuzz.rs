@@ -1,4 +1,4 @@
-//! Fuzz targets: arbitrary bytes as an RDB file, as the payload of RESTORE, and as an AOF.
+//! Fuzz targets that parse arbitrary bytes as an RDB file, as the payload of RESTORE, and as an AOF.
 
 use std::io::{BufReader, Cursor, Read};
 
@@ -14,10 +14,12 @@ use super::{Collection, Dump, Entry, Kind, Stream, Value};
 
 const NOW: Millis = 1_700_000_000_000;
 
-/// LZF makes at most 264 bytes of three, and an integer's text is at most three times as long as it.
+/// The maximum factor by which decoding may expand an RDB file. LZF expands 3 bytes to at most 264 (88 times),
+/// and an encoded integer grows at most 3 times as text.
 const MOST_GROWTH: usize = 88 * 3;
 
-/// An AOF is read only once if it makes more data. A few bytes can ask for megabytes.
+/// The data size above which the fuzz targets skip their round-trip checks. A few input bytes can create
+/// megabytes of data.
 const MOST_BYTES: usize = 256 << 10;
 
 /// An [`Entry`] that owns its bytes.
@@ -54,7 +56,7 @@ impl Key {
         Self { db, key: key.into(), expires_at, value }
     }
 
-    /// `None` if it cannot be written.
+    /// Borrows the key as an `Entry`. Returns `None` if its value is unsupported and so cannot be exported.
     fn entry(&self) -> Option<Entry<'_>> {
         let value = match &self.value {
             Owned::String(bytes) => Value::String(bytes),
@@ -67,19 +69,19 @@ impl Key {
     }
 }
 
-/// The bytes of a key and its value. An empty element counts too.
+/// Returns the size of a key and its value in bytes. An empty element counts as one byte.
 fn size(entry: Entry<'_>) -> usize {
     entry.key.len()
         + match entry.value {
             Value::String(bytes) | Value::Library(bytes) => bytes.len(),
             Value::Collection(all) => all.iter().map(|it| (it.name.len() + it.value.len()).max(1)).sum(),
-            // Its entries may share the names of their fields.
+            // Count only the number of entries, because stream entries may share their field names in the file.
             Value::Stream(all) => all.len(),
             Value::Other(_) => 0,
         }
 }
 
-/// Gives at most so many bytes for each call, as a pipe may.
+/// A reader that returns at most a fixed number of bytes per call, as a pipe may.
 struct Trickle<'a>(&'a [u8], u64);
 
 impl Read for Trickle<'_> {
@@ -88,11 +90,12 @@ impl Read for Trickle<'_> {
     }
 }
 
-/// Reads `data` as an RDB file. Without a header, it gets one of a version that has no checksum.
+/// Reads `data` as an RDB file. If `data` has no RDB header, prepends the header of a version without a
+/// checksum.
 ///
 /// # Panics
-/// If the reader panics, makes too many bytes, depends on how the bytes are split, accepts a file
-/// that is cut short, or reads other keys from an export of those that it has read.
+/// If the reader panics, produces too many bytes, depends on how the input is split into reads, accepts a
+/// truncated file, or reads different keys after they have been exported again.
 pub fn rdb(data: &[u8]) {
     let file = &[if rdb::begins(data) { &b""[..] } else { b"REDIS0004" }, data].concat()[..];
     let mut rest = file;
@@ -122,11 +125,11 @@ pub fn rdb(data: &[u8]) {
     }
 }
 
-/// Gives `data` a checksum, and RESTORE that as its payload.
+/// Appends a valid checksum to `data`, and runs RESTORE with the result as its payload.
 ///
 /// # Panics
-/// If the store panics, changes although it refuses the payload, makes a snapshot that it cannot read, or does not
-/// restore its own DUMP of the key.
+/// If the store panics, changes although it rejects the payload, writes a snapshot that it cannot read, or
+/// cannot restore its own DUMP of the key.
 pub fn restore(data: &[u8]) {
     let run = |store: &mut KvStore, argv: &[&[u8]]| {
         let mut reply = Vec::new();
@@ -156,7 +159,7 @@ pub fn restore(data: &[u8]) {
     assert_eq!(restorer.push(&snapshot).and(restorer.finish()).map(|it| it.digest()), Ok(store.digest()));
 }
 
-/// The keys up to the end or the error.
+/// Reads an RDB file. Returns the keys read before the end or the first error, and that error.
 fn read_rdb(from: &mut dyn Read) -> (Vec<Key>, Result<(), String>) {
     let mut keys = Vec::new();
     let result = super::read_rdb(from, &mut |entry| keys.push(Key::of(entry)));
@@ -172,12 +175,12 @@ fn export(keys: &[Key], dialect: Dialect) -> Vec<u8> {
     file
 }
 
-/// Replays `data` as an AOF. If it does not begin like one, each line is a command with spaces between
-/// its words, because mutations rarely keep the lengths of RESP right.
+/// Replays `data` as an AOF. If `data` does not begin like an AOF, each line is taken as a command with
+/// space-separated arguments, because mutations rarely keep RESP's length prefixes valid.
 ///
 /// # Panics
-/// If the replay panics, depends on how the bytes are split, accepts a command that is cut short, or
-/// makes other keys from a rewritten file.
+/// If the replay panics, depends on how the input is split into reads, accepts a truncated command, or produces
+/// different keys from a rewritten file.
 pub fn aof(data: &[u8]) {
     let mut file = Vec::new();
     if aof::begins(data) || rdb::begins(data) {
@@ -188,7 +191,7 @@ pub fn aof(data: &[u8]) {
         }
     }
     let Some(result) = replay(&file, file.len()) else { return };
-    // The first piece must show whether the file begins with an RDB.
+    // Use chunks of 7 bytes, because the first chunk must be long enough to detect an RDB preamble.
     assert_eq!(replay(&file, 7).as_ref(), Some(&result), "chunks change the result");
     let Ok(mut keys) = result else { return };
     if rdb::begins(&file) {
@@ -197,7 +200,8 @@ pub fn aof(data: &[u8]) {
             assert_eq!(keys_of(&replay), keys, "the keys depend on how the format is detected");
         }
     }
-    // The line break ends a comment, and is damage anywhere else.
+    // End the file with a newline first, so that a trailing `#` comment cannot swallow the truncated command
+    // that is appended next. After anything else, the extra newline is itself an error.
     file.extend_from_slice(if file.ends_with(b"\n") { b"" } else { b"\n" });
     file.extend_from_slice(b"*2\r\n$3\r\nDEL\r\n$1\r\nk\r");
     assert!(matches!(replay(&file, file.len()), Some(Err(_))), "a command that is cut short is accepted");
@@ -205,7 +209,8 @@ pub fn aof(data: &[u8]) {
     assert_eq!(replay(&rewrite(&keys), 4096), Some(Ok(keys)), "a rewritten file has the same keys");
 }
 
-/// The keys of a file that is read in pieces of `chunk` bytes, or `None` if they are too long.
+/// Replays `file`, reading `chunk` bytes at a time, and returns its keys. Returns `None` if their size exceeds
+/// `MOST_BYTES`.
 fn replay(file: &[u8], chunk: usize) -> Option<Result<Vec<Key>, String>> {
     match Replay::of_file(&mut BufReader::with_capacity(chunk.max(1), file), NOW) {
         Ok(replay) => {
@@ -217,7 +222,7 @@ fn replay(file: &[u8], chunk: usize) -> Option<Result<Vec<Key>, String>> {
     }
 }
 
-/// Sorted, because each store draws its own order.
+/// Returns the keys of a replay in sorted order, because each store iterates in its own random order.
 fn keys_of(replay: &Replay) -> Vec<Key> {
     let mut keys = Vec::new();
     replay.each(&mut |entry| keys.push(Key::of(entry)));
@@ -225,7 +230,7 @@ fn keys_of(replay: &Replay) -> Vec<Key> {
         if let Owned::Collection(all) = &mut key.value {
             *all = sorted(all);
         } else if let Owned::Stream(all) = &mut key.value {
-            // No command restores it.
+            // Clear each consumer's last-seen time, because no command can restore it.
             all.groups.iter_mut().flat_map(|it| &mut it.consumers).for_each(|it| it.seen_at = 0);
             all.extras = Default::default();
         }
@@ -234,7 +239,7 @@ fn keys_of(replay: &Replay) -> Vec<Key> {
     keys
 }
 
-/// The same collection with its elements by name, unless it is a list.
+/// Returns a copy of the collection with its elements sorted by name. A list keeps its order.
 pub(super) fn sorted(all: &Collection) -> Collection {
     let (mut elements, mut sorted) = (all.iter().collect::<Vec<_>>(), Collection::new(all.kind));
     if all.kind != Kind::List {

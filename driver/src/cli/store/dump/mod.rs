@@ -1,4 +1,11 @@
-//! Files with keys: Redis's RDB and AOF, JSON, and backups. The first bytes tell which it is.
+//! Reads the files that `quorate import` accepts: Redis's RDB and AOF, JSON, and Quorate's own backups.
+//!
+//! `Dump::open` detects the format from the first bytes, and `Dump::each` then visits the keys in the same way
+//! for every format. The RDB codec itself is in the `quorate` crate.
+//!
+//! * `aof/` replays an append-only file.
+//! * `json/` reads and writes the JSON format.
+//! * `fuzz.rs` has the fuzz targets, and `tests.rs` the tests.
 
 pub(super) mod aof;
 pub(crate) mod fuzz;
@@ -20,24 +27,26 @@ pub(super) use quorate::kv::dump::{
     Collection, Element, Entry, Kind, Piece, Stream, Value, Visit, rdb, show, stream,
 };
 
-/// The databases of a cluster.
+/// The number of databases in a cluster.
 pub(super) const DATABASES: u64 = 16;
 
-/// Bytes that can be read more than once.
+/// A seekable input. An import reads a dump several times.
 pub(super) trait Source: BufRead + Seek + Send {}
 impl<T: BufRead + Seek + Send> Source for T {}
 
 pub(super) enum Dump {
     Rdb(Box<dyn Source>),
     Backup(Box<dyn Source>),
-    /// The backup of a group, of which only the keys count that the group keeps from a repair.
+    /// The backup of a shard group, read with `--kept`. Only the keys that the group has kept, but not served,
+    /// since a repair are visited.
     Kept(Box<dyn Source>),
     Json(String),
     Aof(aof::Replay),
 }
 
 impl Dump {
-    /// Opens a file, an AOF's directory, or standard input for `-`. Lifetimes in it count from `now`.
+    /// Opens a dump file, an AOF directory, or standard input for `-`, and detects its format. Relative TTLs in
+    /// an AOF count from `now`.
     pub(super) fn open(path: &Path, now: Millis) -> io::Result<Self> {
         if let Some(manifest) = aof::manifest_of(path)? {
             return aof::Replay::of_manifest(&manifest, now).map(Self::Aof);
@@ -64,11 +73,13 @@ impl Dump {
         }
     }
 
-    /// An AOF may begin with an RDB.
+    /// Opens a file that begins with RDB data. It is a plain RDB file if nothing follows, and an AOF with an
+    /// RDB preamble if commands follow.
     fn of_rdb(mut source: Box<dyn Source>, now: Millis) -> io::Result<Self> {
         read_rdb(&mut source, &mut |_| {})?;
         let rest = all(source.by_ref().take(41))?;
-        // `redis-cli --rdb -` cannot remove the mark that ends the transfer.
+        // Tolerate a trailing 40-digit hex string. This is the end-of-transfer marker, which
+        // `redis-cli --rdb -` cannot remove from a pipe.
         if rest.is_empty() || (rest.len() == 40 && rest.iter().all(u8::is_ascii_hexdigit)) {
             return Ok(Self::Rdb(source));
         }
@@ -79,12 +90,14 @@ impl Dump {
         aof::Replay::of_file(&mut source, now).map(Self::Aof)
     }
 
-    /// Whether this is the backup of a group with kept keys, which [`each`](Self::each) does not show.
+    /// Returns whether this is the backup of a shard group that has kept keys from a repair.
+    /// [`each`](Self::each) skips those keys.
     pub(super) fn hides_kept_keys(&mut self) -> bool {
         let Self::Backup(source) = self else { return false };
         let has_seen_a_key = std::cell::Cell::new(false);
         let mut scanner = KeyScanner::new(|_| has_seen_a_key.set(true));
-        // The table stands before the keys, so the first key ends the reading. Other passes report real errors.
+        // The shard table precedes the keys in a backup, so abort the scan at the first key. Real errors are
+        // ignored here, because the other passes over the file report them.
         let until_a_key = |bytes: &[u8]| match has_seen_a_key.get() {
             true => Err(quorate::replica::RestoreError::Malformed("the rest is not needed")),
             false => scanner.push(bytes),
@@ -93,7 +106,7 @@ impl Dump {
         scanner.has_kept_keys()
     }
 
-    /// Shows all keys. An error may come after some of them.
+    /// Calls `visit` for each key and function library. An error may be returned after some have been visited.
     pub(super) fn each(&mut self, visit: Visit<'_>) -> io::Result<()> {
         match self {
             Self::Rdb(source) => source.rewind().and_then(|()| read_rdb(source, visit)),
@@ -113,7 +126,8 @@ fn all(mut from: impl Read) -> io::Result<Vec<u8>> {
     from.read_to_end(&mut bytes).map(|_| bytes)
 }
 
-/// Reads an RDB file up to its checksum, and no further.
+/// Reads RDB data up to and including its checksum, and calls `visit` for each entry. Any bytes after the
+/// checksum stay unread.
 pub(super) fn read_rdb(from: &mut dyn Read, visit: Visit<'_>) -> io::Result<()> {
     let mut failure = None;
     let read = rdb::read(&mut |bytes| from.read_exact(bytes).map_err(|it| failure = Some(it)).is_ok(), visit);
@@ -122,7 +136,7 @@ pub(super) fn read_rdb(from: &mut dyn Read, visit: Visit<'_>) -> io::Result<()> 
     })
 }
 
-/// Verifies a backup of the key-value store in little memory.
+/// Verifies a backup of the key-value store by streaming through it, without loading the keys into memory.
 pub(super) fn inspect(file: &mut dyn Read) -> io::Result<Contents> {
     let mut scanner = KeyScanner::new(|_| {});
     let meta = verify(file, |bytes| scanner.push(bytes))?;
@@ -135,7 +149,7 @@ fn scan_kept(file: &mut dyn Read, visit: Visit<'_>) -> io::Result<()> {
     scanner.finish().map(drop).map_err(refused_state)
 }
 
-/// Verifies a backup, and shows its keys and libraries.
+/// Verifies a backup, and calls `visit` for each of its keys and function libraries.
 pub(super) fn scan(file: &mut dyn Read, visit: Visit<'_>) -> io::Result<()> {
     let mut scanner = KeyScanner::new(|key| show(key, visit));
     verify(file, |bytes| scanner.push(bytes))?;

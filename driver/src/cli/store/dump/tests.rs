@@ -1,4 +1,5 @@
-//! Files of real servers, AOFs line by line, and damaged copies of both.
+//! Tests of the dump readers, with RDB files from real servers, hand-written AOFs, and corrupted copies of
+//! both.
 
 use std::fs;
 use std::path::Path;
@@ -16,7 +17,7 @@ fn file(name: &str) -> Vec<u8> {
     fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/dumps").join(name)).unwrap()
 }
 
-/// The keys of a file as sorted lines of JSON, or of a name and the kind that it is left out as.
+/// Reads a dump and returns its keys as sorted JSON lines. An unsupported key appears as `name: kind`.
 fn lines(bytes: &[u8]) -> Result<Vec<String>, String> {
     let (file, mut lines) = (tempfile::NamedTempFile::new().unwrap(), Vec::new());
     fs::write(&file, bytes).unwrap();
@@ -47,13 +48,14 @@ fn aof(commands: &str) -> Vec<u8> {
     file
 }
 
-/// The keys after these commands, without quotes.
+/// Replays `commands` as an AOF. Returns the resulting keys as JSON without quotation marks, or the error
+/// message.
 fn replayed(commands: &str) -> String {
     lines(&aof(commands)).map_or_else(|error| error, |lines| lines.join(" ").replace('"', ""))
 }
 
 #[test]
-fn every_server_gives_the_same_keys_as_a_dump_and_as_the_base_of_an_aof() {
+fn rdb_files_of_redis_and_valkey_load_alone_and_as_aof_preamble() {
     for name in SERVERS {
         let mut json = String::from_utf8(file("keys.json")).unwrap();
         if name < "redis-8" {
@@ -75,7 +77,7 @@ fn every_server_gives_the_same_keys_as_a_dump_and_as_the_base_of_an_aof() {
 }
 
 #[test]
-fn encodings_of_older_servers_are_read() {
+fn rdb_reader_supports_the_encodings_of_older_servers() {
     for (record, expected) in [
         (&b"\x09\x01k\x0f\x02\x01a\x01\x02bxx\x01c\x02\x00de\xff"[..], r#""hash":[["a","b"],["c","de"]]"#),
         (b"\x0a\x01k\x0d\x0d\0\0\0\x0a\0\0\0\x01\0\0\xf8\xff", r#""list":["7"]"#),
@@ -91,7 +93,7 @@ fn encodings_of_older_servers_are_read() {
 }
 
 #[test]
-fn wrong_collections_are_refused_with_the_cause() {
+fn malformed_rdb_collections_are_rejected_with_a_reason() {
     for (record, why) in [
         (&b"\x01\x01k\x81\xff\xff\xff\xff\xff\xff\xff\xff"[..], "a length is wrong"),
         (b"\x03\x01k\x01\x01a\xfd", "not a number"),
@@ -109,7 +111,7 @@ fn wrong_collections_are_refused_with_the_cause() {
 }
 
 #[test]
-fn an_aof_gives_what_its_commands_leave() {
+fn aof_replay_yields_the_final_state_of_its_commands() {
     for (commands, expected) in [
         ("RPUSH l 2 1 3; RPOP l 1; SORT l STORE l", "{key:l,list:[1,2]}"),
         ("HSET h a 5; HGETDEL h FIELDS 1 a; HINCRBY h a 1", "{key:h,hash:[[a,1]]}"),
@@ -147,7 +149,7 @@ fn an_aof_gives_what_its_commands_leave() {
 }
 
 #[test]
-fn a_stream_keeps_its_counters_and_its_pending_entries_that_are_gone() {
+fn stream_import_keeps_counters_and_pending_ids_of_deleted_entries() {
     let commands = "XADD x 1 f v; XADD x 2 f w; XADD x 3 g v f v; XADD x 4 f v; XGROUP CREATE x g 4 ENTRIESREAD 4; \
         XCLAIM x g c 0 1 2 4 TIME 1600000000000 RETRYCOUNT 3 FORCE JUSTID; XGROUP CREATECONSUMER x g d; XDEL x 4; \
         XTRIM x MINID 2; XGROUP CREATE y g 0 MKSTREAM; XGROUP DESTROY y g";
@@ -156,7 +158,7 @@ fn a_stream_keeps_its_counters_and_its_pending_entries_that_are_gone() {
         [2-0,1600000000000,3],[4-0,1600000000000,3]]},{name:d,pending:[]}]}]}} \
         {key:y,stream:{last_id:0-0,max_deleted_id:0-0,entries_added:0,entries:[],groups:[]}}";
     assert_eq!(replayed(commands), expected);
-    // This builds it again by the commands of an import.
+    // The fuzz target rebuilds the stream with the commands that an import uses, and compares the result.
     fuzz::aof(&aof(commands));
     let (json, mut exported) = (lines(&aof(commands)).unwrap(), Vec::new());
     let out = &mut |bytes: &[u8]| exported.extend_from_slice(bytes);
@@ -167,7 +169,7 @@ fn a_stream_keeps_its_counters_and_its_pending_entries_that_are_gone() {
 }
 
 #[test]
-fn what_depends_on_a_command_that_cannot_be_replayed_is_left_out() {
+fn aof_keys_derived_from_an_unreplayable_command_are_left_out() {
     let commands =
         "ZADD z 1 a; GEORADIUS z 0 0 1 parsec STORE g; PEXPIREAT g 5; ZADD g 1 b; ZUNIONSTORE u 2 z g";
     assert_eq!(replayed(commands), "g: collections u: collections {key:z,zset:[[a,1.0]]}");
@@ -178,8 +180,8 @@ fn what_depends_on_a_command_that_cannot_be_replayed_is_left_out() {
 }
 
 #[test]
-fn restore_brings_the_value_of_a_payload() {
-    // From DUMP of Valkey 9.1.
+fn aof_restore_command_loads_its_payload_and_verifies_the_checksum() {
+    // This payload is the output of DUMP on Valkey 9.1.
     let payload =
         b"\x16\x03\x01a\xc0\x01\x17\xdb\xcd\xb4\xa2\x01\0\0\x01b\xc0\x02\xff\xff\xff\xff\xff\xff\xff\xff\
         \x01q\x033.5`\x1f\xc0\xb4\xa2\x01\0\0P\0;V\x1a\xcf\xbb\xee\xf3\x83";
@@ -197,7 +199,7 @@ fn restore_brings_the_value_of_a_payload() {
 }
 
 #[test]
-fn a_directory_says_what_to_name_in_it() {
+fn opening_a_redis_data_directory_suggests_its_appendonlydir() {
     let data = tempfile::tempdir().unwrap();
     let parts = data.path().join("appendonlydir");
     fs::create_dir(&parts).unwrap();
@@ -210,9 +212,10 @@ fn a_directory_says_what_to_name_in_it() {
     assert!(Dump::open(data.path(), NOW).is_err_and(|error| error.to_string().ends_with("/appendonlydir")));
 }
 
-/// The fuzzers' checks, on files without a checksum that would hide the damage.
+/// Runs the fuzz targets on corrupted files. The RDB checksum is zeroed first, so that the files are not simply
+/// rejected for a wrong checksum.
 #[test]
-fn damaged_files_never_panic() {
+fn dump_readers_never_panic_on_corrupted_files() {
     let mut rng = Rng::new(1);
     let mut damaged = |whole: &[u8]| {
         let mut bytes = whole.to_vec();

@@ -1,4 +1,5 @@
-//! Decides which keys of a dump come in, and counts them and the others.
+//! Decides which keys of a dump can be imported, and counts the imported, expired and unsupported keys before
+//! anything is written.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,27 +12,27 @@ use crate::cli::store::dump::{DATABASES, Entry, Value};
 use crate::cli::{Failure, printable};
 use crate::lua::Lua;
 
-/// Whether a cluster can have such a key.
+/// Returns whether the database number and the key's length are within the cluster's limits.
 pub(super) fn can_exist(db: u64, key: &[u8]) -> bool {
     db < DATABASES && key.len() <= MAX_KEY
 }
 
-/// What a dump contains.
+/// The filter for the keys of a dump, and the counts from a first pass over it.
 #[derive(Default)]
 pub(super) struct Census {
-    /// The one database to take, into database 0.
+    /// If set, only this database of the dump is imported, into database 0.
     only_db: Option<u64>,
     strings_only: bool,
     pub(super) now: Millis,
     pub(super) keys: u64,
     pub(super) libraries: u64,
-    /// What they count for `maxmemory`.
+    /// The size of the importable keys, as `maxmemory` counts it.
     pub(super) bytes: u64,
     pub(super) expired: u64,
-    /// With collections, `bytes` is a lower bound.
+    /// Whether the dump has collections or streams. If so, `bytes` is only a lower bound.
     pub(super) has_collections: bool,
     pub(super) has_other_databases: bool,
-    /// For each kind of what cannot come in: how many there are, and one of their names.
+    /// For each kind of entry that cannot be imported, the number of such entries and the name of one example.
     left_out: BTreeMap<String, (u64, String)>,
 }
 
@@ -40,7 +41,8 @@ impl Census {
         Self { only_db: db.or(strings_only.then_some(0)), strings_only, now, ..Self::default() }
     }
 
-    /// The entry as it comes in, or `None` if it has expired. An error is its kind, if it cannot come in.
+    /// Decides whether to import `entry`. Returns the entry with its target database, or `None` if it has
+    /// expired. If it cannot be imported, the error names its kind, such as "keys longer than 64 KiB".
     pub(super) fn judge<'a>(&self, entry: Entry<'a>) -> Result<Option<Entry<'a>>, String> {
         let Entry { db, key, expires_at, value } = entry;
         let flaw = match value {
@@ -90,7 +92,7 @@ impl Census {
         }
     }
 
-    /// Refuses a cluster whose `maxmemory` is surely too low.
+    /// Fails if the dump certainly does not fit into the cluster's `maxmemory`, summed over all groups.
     pub(super) fn check_room(&self, cluster: &mut dyn Server) -> Done {
         let limit = info_of(&cluster.try_ask(0, &[b"INFO", b"quorate"])?)
             .number("data_limit")
@@ -99,7 +101,7 @@ impl Census {
         Err(Failure::not_done(format!("the dump needs {} bytes, and maxmemory is {limit}", self.bytes)))
     }
 
-    /// Names what cannot come in, if there is any.
+    /// Describes the entries that cannot be imported, or returns `None` if there are none.
     pub(super) fn left_out(&self) -> Option<String> {
         let kinds =
             self.left_out.iter().map(|(kind, (count, name))| format!("{kind} ({count}, such as {name:?})"));

@@ -1,4 +1,8 @@
-//! What is compared of a key. It depends neither on a server's encoding, nor on the pages in which it was read.
+//! Fingerprints, which let `import` and `verify` compare a key on two servers without keeping both values in
+//! memory.
+//!
+//! A fingerprint depends neither on the server's internal encoding nor on how the value was split into pages
+//! for reading.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -11,7 +15,7 @@ pub(super) enum Type {
     String,
     Collection(Kind),
     Stream,
-    /// One that Quorate lacks.
+    /// A type that Quorate does not support.
     Other,
     /// The key was deleted or replaced while it was read.
     Torn,
@@ -27,7 +31,7 @@ impl Type {
         ("stream", Self::Stream),
     ];
 
-    /// By the reply to TYPE.
+    /// Parses the reply to TYPE. Returns `None` if the key does not exist.
     pub(super) fn named(name: &[u8]) -> Option<Self> {
         (name != b"none")
             .then(|| Self::NAMES.iter().find(|it| it.0.as_bytes() == name).map_or(Self::Other, |it| it.1))
@@ -42,14 +46,16 @@ impl Type {
 pub(super) struct Fingerprint {
     pub(super) kind: Type,
     pub(super) expires_at: Option<Millis>,
-    /// Bytes, elements or entries.
+    /// The length of the value: bytes of a string, elements of a collection, or entries of a stream.
     len: u64,
-    /// Sums of hashes: of the contents, and of the deadlines of fields or the groups of a stream.
+    /// The sum of the hashes of the value's elements. `extras` is the same for the expiry times of hash fields,
+    /// or for the consumer groups of a stream.
     contents: u64,
     extras: u64,
 }
 
-/// A string is hashed in blocks of this length, so each of its pages but the last is a multiple of it.
+/// The block size in which strings are hashed. Every page of a string except the last must be a multiple of
+/// this size, so that the hash does not depend on the paging.
 pub(super) const BLOCK: usize = 16 << 10;
 
 pub(super) fn add_hash(sum: &mut u64, of: impl Hash) {
@@ -63,7 +69,7 @@ impl Fingerprint {
         Self { kind, expires_at: None, len: 0, contents: 0, extras: 0 }
     }
 
-    /// Without the fields that have expired at `now`.
+    /// Computes the fingerprint of a complete entry, ignoring hash fields that have expired at `now`.
     pub(super) fn of(entry: Entry<'_>, now: Millis) -> Self {
         let mut it = Self::new(match entry.value {
             Value::String(_) => Type::String,
@@ -75,7 +81,8 @@ impl Fingerprint {
         Self { expires_at: entry.expires_at, ..it }
     }
 
-    /// Adds a page. The last one of a stream has its last id, and all groups.
+    /// Adds one page of the value to the fingerprint. For a stream, the last page must carry the stream's last
+    /// id and all consumer groups.
     pub(super) fn add(&mut self, page: Value<'_>, is_last: bool, now: Millis) {
         match page {
             Value::String(bytes) => {
@@ -87,7 +94,7 @@ impl Fingerprint {
             }
             Value::Collection(all) => {
                 for it in all.alive(now) {
-                    // The sum makes 0 of -0, as some encodings do.
+                    // Adding 0.0 turns a score of -0 into 0, as some encodings do.
                     let rank = if all.kind == Kind::List { self.len } else { (it.score + 0.0).to_bits() };
                     add_hash(&mut self.contents, (rank, it.name, it.value));
                     it.expires_at.inspect(|at| add_hash(&mut self.extras, (it.name, at)));
@@ -115,13 +122,14 @@ impl Fingerprint {
         }
     }
 
-    /// Whether all elements went while it was read.
+    /// Returns whether this is a collection without elements, which means that it was emptied while being read.
     pub(super) fn is_emptied(&self) -> bool {
         matches!(self.kind, Type::Collection(_)) && self.len == 0
     }
 }
 
-/// How the cluster's key differs from the source's. Deadlines may be `slack` apart.
+/// Describes how the key in the cluster differs from the key in the source, or returns `None` if they match.
+/// Expiry times may differ by up to `slack` milliseconds.
 pub(super) fn difference(
     source: Option<Fingerprint>,
     cluster: Option<Fingerprint>,
@@ -152,7 +160,10 @@ pub(super) fn difference(
     })
 }
 
-/// The registers of a HyperLogLog. Its bytes also depend on a cache, and on when a server has made it dense.
+/// Decodes the registers of a HyperLogLog, or returns `None` if `string` is not a HyperLogLog.
+///
+/// The raw bytes cannot be compared, because they also depend on the cached count and on when a server switched
+/// to the dense encoding.
 fn registers(string: &[u8]) -> Option<Vec<u8>> {
     const COUNT: usize = 16_384;
     let ([b'H', b'Y', b'L', b'L', is_sparse @ (0 | 1), ..], mut rest) = string.split_first_chunk::<16>()?

@@ -1,7 +1,8 @@
-//! Libraries of functions, and the *mark* with which an import claims a cluster.
+//! Copies function libraries, and manages the *mark* with which an import claims a cluster.
 //!
-//! An import from a running source deletes what that lacks. So it takes only an empty cluster, or one with its own
-//! mark. The mark is a library, because a key would show in the data.
+//! An import from a running source deletes every key that the source lacks. To protect unrelated data, it
+//! accepts only a cluster that is empty or has the mark of an earlier import from the same source. The mark is
+//! a function library, because a key would be visible in the user's data.
 
 use std::collections::BTreeMap;
 
@@ -13,21 +14,23 @@ use super::server::{Batch, Done, Server, field, items, unlike_redis};
 use crate::cli::store::dump::{DATABASES, Entry};
 use crate::flags::Usage;
 
-/// The marks of `--follow` until it is done, and of a copy by SCAN.
+/// The name of the library that marks a cluster while `import --follow` is unfinished. `REPEATABLE` marks a
+/// cluster that was filled by a SCAN import.
 pub(super) const UNFINISHED: &str = "quorate_unfinished_import";
 pub(super) const REPEATABLE: &str = "quorate_repeatable_import";
 
-/// Begins each line of a mark that names its source: first the address, and then the replication ids.
+/// The prefix of the Lua comment lines in which a mark identifies its source. The first line has the address,
+/// and the others have the replication ids.
 const FROM: &str = "-- from ";
 
-/// Texts by their names.
+/// The source code of function libraries, by library name.
 pub(super) type Libraries = BTreeMap<Bytes, Bytes>;
 
 pub(super) fn is_mark(name: &Bytes) -> bool {
     name == UNFINISHED || name == REPEATABLE
 }
 
-/// A server without the command has none.
+/// Returns the function libraries of `server`. A server that does not support FUNCTION LIST has none.
 pub(super) fn of(server: &mut dyn Server) -> Done<Libraries> {
     let reply = server.try_ask(0, &[b"FUNCTION", b"LIST", b"WITHCODE"])?;
     if reply.error_code() != Some(b"ERR") {
@@ -43,10 +46,12 @@ pub(super) fn of_all(masters: &mut [impl Server]) -> Done<Libraries> {
     Ok(each.into_iter().flatten().filter(|(name, _)| !is_mark(name)).collect())
 }
 
+/// The identity of an import's source. It is stored in the cluster as a function library called `name`.
 pub(super) struct Mark {
     pub(super) name: &'static str,
     pub(super) address: String,
-    /// For each master of the source, its replication ids. One of them outlasts a failover.
+    /// The replication ids of each master of the source. After a failover, the new master still reports one of
+    /// these ids.
     pub(super) ids: Vec<Vec<String>>,
 }
 
@@ -56,10 +61,11 @@ impl Mark {
         sources.map(|it| format!("{FROM}{}\n", it.escape_debug())).collect()
     }
 
-    /// Whether an import from this source has left the mark `text`.
+    /// Returns whether the mark with the code `text` was written by an import from this source.
     ///
-    /// Behind a tunnel all servers have one address, and a server that restarts empty keeps its address. So the
-    /// address counts only if neither side has replication ids. Otherwise each master must be known by an id.
+    /// An address is weak evidence: behind a tunnel all servers have the same address, and a server that
+    /// restarts empty keeps its address. So the address is compared only if neither side has replication ids.
+    /// Otherwise the mark must list an id of every master.
     fn has_written(&self, text: &str) -> bool {
         let mut sources = text.lines().filter_map(|line| line.strip_prefix(FROM));
         let (address, known) = (sources.next(), sources.collect::<Vec<_>>());
@@ -69,7 +75,8 @@ impl Mark {
         self.ids.iter().all(|ids| ids.iter().any(|id| known.contains(&&*id.escape_debug().to_string())))
     }
 
-    /// What the cluster has that may be somebody else's, such as "7 keys".
+    /// Describes the cluster's data, such as "7 keys", if it may not come from this source. Returns `None` if
+    /// the cluster is empty or has this source's mark.
     pub(super) fn foreign_data(&self, cluster: &mut dyn Server) -> Done<Option<String>> {
         let mut libraries = of(cluster)?;
         let found = libraries.get(self.name.as_bytes()).map(|it| String::from_utf8_lossy(it));
@@ -93,7 +100,7 @@ impl Mark {
         })
     }
 
-    /// Refuses a cluster whose data may be somebody else's.
+    /// Fails if the cluster has data that may not come from an earlier import of this source.
     pub(super) fn claim(&self, cluster: &mut dyn Server) -> Done {
         let Some(data) = self.foreign_data(cluster)? else { return Ok(()) };
         Err(Usage(format!(
@@ -104,7 +111,7 @@ impl Mark {
         .into())
     }
 
-    /// Replaces the cluster's libraries by these and the mark.
+    /// Replaces all function libraries of the cluster with `libraries` and this mark.
     pub(super) fn set(&self, libraries: &Libraries, sender: &mut Sender<'_>) -> Done {
         let (name, lines) = (self.name, self.lines());
         let own = format!("#!lua name={name}\n{lines}redis.register_function('{name}', function() end)");
@@ -125,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn the_address_alone_proves_no_source_that_has_replication_ids() {
+    fn source_with_replication_ids_is_matched_by_id_not_by_address() {
         let mark = "#!lua name=quorate_repeatable_import\n-- from h:1\n-- from aa\nredis.register_function()";
         assert!(source("h:1", &[&["aa"]]).has_written(mark));
         assert!(source("h:2", &[&["bb", "aa"]]).has_written(mark), "its replica has taken over");
@@ -134,14 +141,14 @@ mod tests {
     }
 
     #[test]
-    fn each_master_of_a_redis_cluster_must_be_known() {
+    fn import_mark_must_list_an_id_of_every_source_master() {
         let mark = source("h:1", &[&["aa"], &["bb"]]).lines();
         assert!(source("h:1", &[&["cc", "bb"], &["aa"]]).has_written(&mark));
         assert!(!source("h:1", &[&["aa"], &["cc"]]).has_written(&mark), "one has restarted empty");
     }
 
     #[test]
-    fn a_source_without_ids_is_known_by_its_address() {
+    fn source_without_replication_ids_is_matched_by_address() {
         let mark = source("h:1", &[&[]]).lines();
         assert!(source("h:1", &[&[]]).has_written(&mark));
         assert!(!source("h:2", &[&[]]).has_written(&mark) && !source("h:1", &[&["aa"]]).has_written(&mark));

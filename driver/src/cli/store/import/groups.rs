@@ -1,4 +1,5 @@
-//! The cluster as one server, although it may be sharded: sends each read to the group of its key.
+//! Presents the target cluster as a single server, even if it is sharded. Each read is routed to the group that
+//! holds its key, and SCAN and DBSIZE cover all groups.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,9 +18,9 @@ pub(super) const ONE_DATABASE: &str =
     "a sharded cluster has only database 0, and the source has keys in others: import a dump with --db N";
 
 pub(super) struct Groups {
-    /// At least one.
+    /// The connection to each shard group. An unsharded cluster has exactly one connection.
     pub(super) links: Vec<Link>,
-    /// For each slot, the place of its link. Empty without shards.
+    /// For each slot, the index in `links` of the group that holds it. Empty if the cluster is not sharded.
     holders: Vec<usize>,
 }
 
@@ -46,12 +47,14 @@ impl Groups {
         Ok(Self { links, holders })
     }
 
-    /// Refuses a cluster that keeps only strings. A sharded one has all types, and would redirect the question.
+    /// Fails if the cluster's feature level supports only strings. A sharded cluster is not checked: it
+    /// supports all types, and might redirect the probe command.
     pub(super) fn check_level(&mut self) -> Done {
         if self.is_sharded() { Ok(()) } else { self.links[0].check_level() }
     }
 
-    /// One group after the other. A cursor is `GROUP-CURSOR`.
+    /// Runs one step of a SCAN over all groups, one group after another. The combined cursor has the form
+    /// `GROUP-CURSOR`.
     fn scan(&mut self, argv: &[Bytes]) -> Done<Value> {
         let text = String::from_utf8_lossy(&argv[1]);
         let (group, cursor) =
@@ -124,7 +127,7 @@ impl Server for Groups {
         if self.is_sharded() { self.holders[usize::from(slot_of(key))] } else { 0 }
     }
 
-    /// The latest clock is the first to end a key.
+    /// Returns the latest of the groups' clocks, because keys expire first in that group.
     fn now(&self) -> Millis {
         self.links.iter().map(Link::now).max().unwrap_or(0)
     }

@@ -1,4 +1,6 @@
-//! The connection to the cluster. After a failure, it sends its batch to the next node.
+//! An import's connection to the target cluster, or to one of its shard groups. If a node fails, the current
+//! batch is sent again to the next node. The connection also watches for evictions, which would silently lose
+//! imported keys.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -19,25 +21,28 @@ use crate::tools::node_info::NodeInfo;
 const TOO_OLD: &str = "the dump has collections or several databases, and the cluster cannot keep them yet: \
     start this build on all nodes and run 'quorate upgrade', or use --strings-only; nothing was written";
 
-/// How often a server is [checked](Server::check).
+/// The interval at which a server is [checked](Server::check) for keys that have left it unnoticed.
 pub(super) const CHECK: Duration = Duration::from_secs(1);
 
-/// A connection, and the database that it has selected.
+/// A connection and the number of its currently selected database.
 pub(super) struct Selected(pub(super) BlockingConnection, pub(super) u64);
 
 impl Selected {
-    /// One attempt. A transient error of any command fails it.
+    /// Sends `batch` once to database `db` and returns the replies. Fails if any command gets a transient
+    /// error.
     pub(super) fn exchange(
         mut self,
         db: u64,
         batch: &Batch,
         patience: Duration,
     ) -> io::Result<(Self, Vec<Value>)> {
-        // A slow link may take a microsecond for each byte of a long value.
+        // Allow an extra microsecond for each byte beyond 4 MiB, so that a large value does not time out on a
+        // slow network.
         let until = Instant::now()
             + patience
             + Duration::from_micros(batch.bytes.len().saturating_sub(4 << 20) as u64);
-        // Its reply comes first: behind a refused SELECT, the batch would meet another database.
+        // Wait for the reply to SELECT instead of pipelining it. If SELECT failed, the batch would run in the
+        // wrong database.
         if std::mem::replace(&mut self.1, db) != db {
             accepted(self.0.ask(&["SELECT", &db.to_string()], until)?)?;
         }
@@ -54,13 +59,15 @@ impl Selected {
 pub(super) struct Link {
     nodes: Nodes,
     connection: Option<Selected>,
-    /// Whether no node has answered for the whole timeout.
+    /// Whether an exchange has failed on every node until the timeout. All later exchanges then fail
+    /// immediately.
     is_lost: bool,
-    /// While evictions are watched: what each process had counted before, and when that was last compared.
+    /// While evictions are watched: each node's initial `evicted_keys` count by `run_id`, and the time of the
+    /// last check.
     evicted: Option<(BTreeMap<String, u64>, Instant)>,
     may_evict: bool,
     is_group: bool,
-    /// By how many milliseconds the clock of its node is ahead.
+    /// The number of milliseconds by which the connected node's clock is ahead of the local clock.
     ahead: i64,
 }
 
@@ -77,13 +84,15 @@ impl Link {
         })
     }
 
-    /// Refuses a cluster that keeps only strings. An old build does not know the command, and a new one refuses it.
+    /// Fails if the cluster supports only strings. The probe is LLEN: an old build does not know that command,
+    /// and a new build rejects it until the cluster is upgraded.
     pub(super) fn check_level(&mut self) -> Done {
         let reply = self.try_ask(0, &[b"LLEN", b"quorate-import"])?;
         if reply.error_code() == Some(b"ERR") { Err(Usage(TOO_OLD.into()).into()) } else { Ok(()) }
     }
 
-    /// Warns if the source had another mode. `None` if its dump does not say.
+    /// Warns if the cluster's Redis mode (standalone or cluster) differs from the source's. `is_cluster` is
+    /// `None` if the dump does not reveal the source's mode.
     pub(super) fn compare_modes(&mut self, is_cluster: Option<bool>) -> Done {
         let info = info_of(&self.try_ask(0, &[b"INFO", b"server"])?);
         let mode = info.text("redis_mode").unwrap_or_default();
@@ -105,9 +114,11 @@ impl Link {
             info.number("server_time_usec").map_or(0, |it| (it / 1000).wrapping_sub(unix_ms()).cast_signed());
     }
 
-    /// From now on an eviction is a failure, or a warning if the cluster `may_evict`.
+    /// Starts watching for evictions. From now on, an eviction fails the import, or only causes a warning if
+    /// `may_evict` is true.
     pub(super) fn watch_evictions(&mut self, may_evict: bool) -> Done {
-        // This also finds the other nodes, where the import may have to go on.
+        // This first request also discovers the other nodes. Their eviction counts are needed too, because the
+        // import may fail over to them.
         let own = self.try_ask(0, &[b"INFO"])?;
         self.read_clock(&info_of(&own));
         let ask =
@@ -138,7 +149,8 @@ impl Server for Link {
                 nodes.progressed();
                 let done = nodes.until_done(true, |address, _| {
                     let mut connection = nodes.connect(address)?;
-                    // A long command would end a connection that lacks its login, without saying why.
+                    // Send HELLO first to get a clear error if the login is missing. On a long command from an
+                    // unauthenticated client, the server would close the connection without a reason.
                     accepted(connection.ask(&["HELLO"], nodes.until().min(Instant::now() + 3 * CHECK))?)?;
                     if self.is_group {
                         accepted(connection.ask(&["SHARD", "LOCAL"], nodes.until())?)?;

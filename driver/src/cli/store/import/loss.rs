@@ -1,7 +1,8 @@
-//! Says what an import would take from the cluster, before it writes anything.
+//! Reports which data of the cluster an import would delete or replace, before anything is written.
 //!
-//! A real import prints only how many keys the cluster has, because its source's writers may be waiting.
-//! `--dry-run` compares the names of all keys, and so it can count those that would be deleted or replaced.
+//! A real import prints only the number of keys in the cluster, because the source's writers may be stopped and
+//! waiting. `--dry-run` compares the names of all keys, so it can count those that would be deleted or
+//! replaced.
 
 use std::fmt;
 
@@ -18,12 +19,13 @@ use crate::cli::{Failure, say};
 /// The number of keys of a dump that are looked up in one batch.
 const LOOKUPS: usize = 1000;
 
-/// A number of keys for each group, in the order of [`Groups::links`]. Without shards a group has no id.
+/// A key count for each shard group with the group's id, in the order of [`Groups::links`]. The id is `None` if
+/// the cluster is not sharded.
 #[derive(Clone)]
 pub(super) struct Keys(Vec<(Option<u64>, u64)>);
 
 impl Keys {
-    /// All keys of the cluster. A user who may not run INFO sees none.
+    /// Counts all keys of the cluster. The count is 0 if the user may not run INFO.
     pub(super) fn of(cluster: &mut Groups) -> Done<Self> {
         let mut all = Vec::new();
         for link in &mut cluster.links {
@@ -55,7 +57,8 @@ impl fmt::Display for Keys {
     }
 }
 
-/// The dry run of an import from a running source.
+/// Implements `--dry-run` for a running source: prints how many of the cluster's keys and function libraries
+/// the import would delete.
 pub(super) fn show_for_source(masters: &mut [impl Server], cluster: &mut Groups) -> Done {
     let all = Keys::of(cluster)?;
     let mut lost = all.none();
@@ -78,7 +81,7 @@ pub(super) fn show_for_source(masters: &mut [impl Server], cluster: &mut Groups)
     Ok(())
 }
 
-/// The keys of the cluster that a dump would replace.
+/// Counts the keys of the cluster that importing `dump` would replace.
 pub(super) fn replaced_by(dump: &mut Dump, census: &Census, cluster: &mut Groups) -> Done<Keys> {
     let mut replaced = Keys::of(cluster)?.none();
     let mut look_up = |db: u64, keys: &mut Vec<Bytes>| {
@@ -108,7 +111,7 @@ pub(super) fn replaced_by(dump: &mut Dump, census: &Census, cluster: &mut Groups
 }
 
 #[test]
-fn keys_are_shown_by_group_only_with_shards() {
+fn key_counts_are_listed_per_group_only_in_a_sharded_cluster() {
     assert_eq!(Keys(vec![(None, 7)]).to_string(), "7 keys");
     assert_eq!(Keys(vec![(Some(0), 7), (Some(2), 3)]).to_string(), "10 keys (7 in group 0, 3 in group 2)");
 }

@@ -1,4 +1,5 @@
-//! `quorate import`, and `quorate verify`, which proves it.
+//! `quorate import`, which copies a dump or a running Redis (the *source*) into the cluster, and
+//! `quorate verify`, which checks the result.
 //!
 //! ```text
 //!  a dump ─► census ──────────────────┐
@@ -7,7 +8,23 @@
 //!                  └► fingerprint ─► verify ◄─ fingerprint ◄─ pages ◄───────┘
 //! ```
 //!
-//! What decides reaches servers and the clock only through [`Server`], so `tests` runs it against simulated clusters.
+//! The import logic reaches servers and the clock only through the [`Server`] trait (`server.rs`), so
+//! `tests.rs` can run it against simulated clusters.
+//!
+//! Reading:
+//!
+//! * `census.rs` decides which keys of a dump can be imported, and counts them.
+//! * `source.rs` connects to the masters of a running source.
+//! * `scan.rs` copies a source with SCAN, and `follow/` copies it by replication.
+//! * `pages.rs` reads large keys page by page, and `fingerprint.rs` hashes them for comparison.
+//! * `verify/` compares the cluster with the source.
+//!
+//! Writing:
+//!
+//! * `loss.rs` reports which keys of the cluster an import would delete or replace.
+//! * `functions.rs` copies function libraries, and marks the cluster as the target of this import.
+//! * `sender.rs` turns keys into transactions, and `session.rs` runs those exactly once.
+//! * `groups.rs` routes commands to shard groups, and `link.rs` is the connection to one group.
 
 mod census;
 mod fingerprint;
@@ -80,7 +97,7 @@ The password may also be in QUORATE_SOURCE_PASSWORD. rediss:// takes --source-tl
 Exit codes: 0 done; 2 a flag or the dump cannot be used, and nothing was written; 3 not all was written.
 ";
 
-/// The command line of an import or a verification.
+/// The parsed command line of `quorate import` or `quorate verify`.
 struct Line {
     arguments: Arguments,
     target: ConnectFlags,
@@ -88,7 +105,7 @@ struct Line {
 }
 
 impl Line {
-    /// `None` after `--help`.
+    /// Parses the shared flags and the command's `own` flags. For `--help`, prints `help` and returns `None`.
     fn parse(command: &'static str, mut parser: Parser, own: &[&str], help: &str) -> Done<Option<Self>> {
         let argv = parser.try_raw_args().map(|it| it.as_slice().to_vec()).unwrap_or_default();
         let mut target = ConnectFlags::new(&LOCAL_NODES, Duration::from_secs(15), 3_600_000);
@@ -116,7 +133,7 @@ impl Line {
         Ok(Source::parse(&url.to_string_lossy(), &self.arguments, self.target.timeout)?)
     }
 
-    /// Reads a dump once, to find what cannot come in.
+    /// Opens the dump `file` and reads it once, to count its keys and find those that cannot be imported.
     fn dump(&self, file: &OsStr) -> Done<(Dump, Census)> {
         let db = self
             .arguments
@@ -136,7 +153,8 @@ impl Line {
         Ok((dump, census))
     }
 
-    /// Only one import at a time has a session with a `name`.
+    /// Creates the sender for this import, and starts watching for evictions. The session is called `name`, or
+    /// gets a random name. Only one import at a time can use a session with a given name.
     fn sender<'a>(&self, link: &'a mut Groups, name: Option<&str>) -> Done<Sender<'a>> {
         link.links.iter_mut().try_for_each(|it| it.watch_evictions(self.has("partial")))?;
         let nonce = random_u128().map_err(Failure::not_done)?;
@@ -146,7 +164,8 @@ impl Line {
         Ok(sender)
     }
 
-    /// Names the command that compares the result with `source`, for a shell.
+    /// Prints the `quorate verify` command, quoted for a shell, that compares the cluster with `source` using
+    /// this import's flags.
     fn advise(&self, source: &[&str]) {
         let is_passed = |flag: &str| {
             ConnectFlags::takes(flag)
@@ -217,7 +236,7 @@ pub(super) fn run(parser: Parser) -> Done {
     }
 }
 
-/// The keys in each database of the source.
+/// Returns the number of keys in each database, summed over all `masters`.
 fn sizes(masters: &mut [impl Server]) -> Done<BTreeMap<u64, u64>> {
     let mut all = BTreeMap::new();
     for master in masters {
@@ -301,7 +320,7 @@ fn import_dump(file: &OsStr, line: &Line) -> Done {
             "{} keys can come in, which count {bound}{} bytes for maxmemory",
             census.keys, census.bytes
         ));
-        // A dump can be checked without a cluster, so a cluster that does not answer is no failure.
+        // Only warn if the cluster does not answer, because a dry run can check a dump without a cluster.
         if existing == Existing::Replace && line.names_cluster() {
             match Groups::new(&line.target).and_then(|mut it| loss::replaced_by(&mut dump, &census, &mut it))
             {

@@ -1,6 +1,7 @@
-//! Reads keys of any server by ordinary commands, in pages, so that no large key makes it stand still.
+//! Reads keys from any Redis-compatible server with ordinary commands. Values are read in pages, so that a
+//! large key does not stall the server.
 //!
-//! All keys of a call advance together, each by one question a round trip.
+//! All keys of one call are read in parallel: each round trip pipelines one request for every unfinished key.
 
 use std::mem;
 
@@ -14,15 +15,18 @@ use super::server::{Abilities, Batch, Done, Server, field, items, texts, unlike_
 use crate::cli::store::dump::stream::{Consumer, Group};
 use crate::cli::store::dump::{Collection, Element, Kind, Stream, Value};
 
-/// About the bytes of all pages of a round trip, once the sizes of elements are known.
+/// The approximate total size, in bytes, of all pages requested in one round trip, once the element sizes are
+/// known.
 const ROUND: usize = 4 << 20;
-/// The elements of a key's first page, and the most of any.
+/// The number of elements in a key's first page. Later pages grow up to `MOST` elements.
 const FIRST: usize = 16;
 const MOST: usize = 4096;
-/// While unfinished keys hold more bytes than this, only the first of them advances.
+/// The memory limit for partly read keys, in bytes. Above this limit, only the first unfinished key is read
+/// further.
 const HELD: usize = 32 << 20;
 
-/// Gets the place of a key among those asked for, and what it has.
+/// A callback for each completely read key. It receives the key's index in the requested list, its fingerprint
+/// and its value.
 pub(super) type Take<'a> = &'a mut dyn FnMut(usize, Fingerprint, Value<'_>) -> Done;
 
 pub(super) fn types(server: &mut dyn Server, db: u64, keys: &[Bytes]) -> Done<Vec<Option<Type>>> {
@@ -44,7 +48,11 @@ pub(super) fn fingerprints(
     read(server, db, keys, &types, None)
 }
 
-/// Reads the keys that have a type, and finds those torn whose type is wrong. Only `take` needs whole keys in memory.
+/// Reads `keys`, whose types are given in `types`, and returns their fingerprints. A missing key gives `None`,
+/// and a key whose type has changed gives `Type::Torn`.
+///
+/// If `take` is given, it is called with each complete value. Otherwise each page is dropped once it has been
+/// hashed, so no whole value is kept in memory.
 pub(super) fn read(
     server: &mut dyn Server,
     db: u64,
@@ -114,7 +122,8 @@ impl Body {
         }
     }
 
-    /// Drops what a fingerprint has taken.
+    /// Drops the data that has already been added to the fingerprint. A stream keeps its last id and its
+    /// groups, which later pages need.
     fn clear(&mut self) {
         match self {
             Self::String(bytes) => bytes.clear(),
@@ -129,17 +138,18 @@ impl Body {
     }
 }
 
-/// What a key is asked for next.
+/// The next request to send for a key that is being read.
 #[derive(PartialEq)]
 enum Stage {
-    /// Its deadline too.
+    /// Request the key's expiry time and its first page.
     FirstPage,
     Page,
-    /// Those of this page of a hash.
+    /// Request the expiry times of the hash fields in this page, which holds alternating fields and values.
     Deadlines(Vec<Bytes>),
-    /// A stream's counters and groups.
+    /// Request a stream's counters and its list of consumer groups.
     Head,
-    /// Of the group at this place.
+    /// Request the consumers of the stream group with this index. `Pending` then requests that group's pending
+    /// entries.
     Consumers(usize),
     Pending(usize),
     Read,
@@ -150,9 +160,9 @@ struct Reading {
     print: Fingerprint,
     body: Body,
     stage: Stage,
-    /// Where the next page begins: an index, a cursor, or an id.
+    /// The start of the next page: an index, a scan cursor or a stream id, depending on the type.
     from: Bytes,
-    /// The length of the page that was asked for, and what has come so far.
+    /// The size of the page requested last. `elements` and `bytes` are the totals received so far.
     count: usize,
     elements: usize,
     bytes: usize,
@@ -177,7 +187,7 @@ impl Reading {
         }
     }
 
-    /// Asks for about `room` bytes.
+    /// Adds the next request for `key` to `batch`, with a page size that should return about `room` bytes.
     fn ask(&mut self, key: &[u8], room: usize, can: Abilities, batch: &mut Batch) {
         if self.stage == Stage::FirstPage {
             can.ask_deadline(key, batch);
@@ -227,7 +237,8 @@ impl Reading {
         }
     }
 
-    /// `None` if a reply has the wrong form.
+    /// Processes the replies to the last request and advances to the next stage. Returns `None` if a reply is
+    /// malformed.
     fn take(&mut self, replies: &mut impl Iterator<Item = Reply>, can: Abilities, now: Millis) -> Option<()> {
         let stage = mem::replace(&mut self.stage, Stage::Missing);
         if stage == Stage::FirstPage {
@@ -367,7 +378,8 @@ impl Reading {
         Some(if next_group < all.groups.len() { Stage::Consumers(next_group) } else { Stage::Read })
     }
 
-    /// Returns whether a page may follow the one with these ids.
+    /// Moves the start of the next page past `ids`, the stream ids just received. Returns whether another page
+    /// may follow.
     fn next_id(&mut self, ids: &[StreamId]) -> bool {
         self.elements += ids.len();
         let last = ids.get(self.count - 1).filter(|id| id.ms & id.seq != u64::MAX);

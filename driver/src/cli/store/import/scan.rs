@@ -1,4 +1,6 @@
-//! `quorate import redis://…`: makes the cluster equal to a source that allows only ordinary reads.
+//! `quorate import redis://…` without `--follow`: copies a running source using only SCAN and ordinary reads,
+//! so it works where replication is not allowed. Keys that the source lacks are deleted, and keys that differ
+//! are rewritten.
 
 use bytes::Bytes;
 use quorate::codec::resp::Value;
@@ -10,16 +12,17 @@ use super::sender::Sender;
 use super::server::{Done, Scan, Server};
 use crate::cli::store::dump::{DATABASES, Entry};
 
-/// Numbers of keys, besides those that were sent.
+/// Counts of the keys that a SCAN import did not write.
 #[derive(Default)]
 pub(super) struct Tally {
     pub(super) equal: u64,
     pub(super) deleted: u64,
-    /// They were deleted or replaced while they were read.
+    /// The number of keys that were skipped because they were deleted or replaced while being read.
     pub(super) torn: u64,
 }
 
-/// Deletes the keys that their masters lack. That comes first, to make room.
+/// Deletes the keys that exist in the cluster but not in the source. This runs before the copy, to free memory
+/// for it.
 pub(super) fn delete_surplus(
     masters: &mut [impl Server],
     sender: &mut Sender<'_>,
@@ -37,12 +40,12 @@ pub(super) fn delete_surplus(
     sender.flush()
 }
 
-/// The keys among `all` that their masters lack.
+/// Returns the keys in `all` that do not exist in database `db` of the source master that owns them.
 pub(super) fn lacking(masters: &mut [impl Server], db: u64, all: &[Bytes]) -> Done<Vec<Bytes>> {
     let mut lacking = Vec::new();
     for master in masters {
         let keys: Vec<_> = all.iter().filter(|key| master.owns(key)).cloned().collect();
-        // A server may refuse to select a database that it does not list.
+        // Query only databases that the master lists in INFO, because a server may refuse to SELECT any other.
         let is_listed = db == 0 || (!keys.is_empty() && master.databases()?.contains_key(&db));
         let types = if is_listed { pages::types(master, db, &keys)? } else { vec![None; keys.len()] };
         lacking.extend(keys.into_iter().zip(types).filter(|(_, kind)| kind.is_none()).map(|(key, _)| key));
@@ -50,7 +53,8 @@ pub(super) fn lacking(masters: &mut [impl Server], db: u64, all: &[Bytes]) -> Do
     Ok(lacking)
 }
 
-/// Writes the keys of a master that the cluster lacks, or has otherwise. `advance` gets the numbers of keys.
+/// Copies the keys of `master` that are missing or different in the cluster. `advance` is called with the
+/// number of keys in each SCAN batch, to show progress.
 pub(super) fn copy(
     master: &mut dyn Server,
     sender: &mut Sender<'_>,

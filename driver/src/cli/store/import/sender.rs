@@ -1,7 +1,7 @@
-//! Writes keys so that each appears whole.
+//! Writes imported keys to the cluster so that each key appears atomically.
 //!
-//! A string or a collection of one piece lies within one transaction. A larger collection grows as a *draft* under
-//! another name, and is renamed at the end.
+//! A string, or a collection that fits into one chunk, is written within one transaction. A larger collection
+//! is built chunk by chunk under a temporary key, the *draft*, which is renamed at the end.
 
 use std::collections::BTreeSet;
 use std::mem;
@@ -17,10 +17,11 @@ use crate::cli::store::dump::{Entry, Piece, Value};
 use crate::cli::{Failure, say};
 use crate::flags::Choice;
 
-/// About the most commands and bytes of a transaction.
+/// The number of commands and the number of bytes at which the pending transaction is sent.
 const MOST: [usize; 2] = [4096, 2 << 20];
 
-/// A draft expires if it gets no piece for the timeout and so much longer.
+/// The TTL of a draft (the temporary key of a large collection) is the import's timeout plus this margin. Each
+/// chunk renews the TTL, so only abandoned drafts expire.
 const DRAFT_MARGIN: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, PartialEq)]
@@ -36,19 +37,22 @@ impl Choice for Existing {
 pub(super) struct Sender<'a> {
     pub(super) session: Session<'a>,
     pub(super) existing: Existing,
-    /// With `--partial`: what was left out.
+    /// With `--partial`, the kinds of entries that have been skipped so far. `None` without that flag, in which
+    /// case an unsupported entry is an error.
     pub(super) left_out: Option<BTreeSet<String>>,
-    /// In milliseconds.
+    /// The TTL of temporary keys in milliseconds, formatted for PEXPIRE.
     draft_ttl: String,
     draft_suffix: String,
-    /// What waits, how many commands and bytes that is, and how many keys.
+    /// The writes that have not been sent yet, their total number of commands and bytes, and the number of keys
+    /// that they import.
     waiting: (Vec<Write>, [usize; 2], u64),
     pub(super) sent: u64,
     pub(super) kept: u64,
 }
 
 impl<'a> Sender<'a> {
-    /// No other import has the same `nonce`.
+    /// Creates a sender. `nonce` must be unique to this import, because it is part of the names of temporary
+    /// keys.
     pub(super) fn new(session: Session<'a>, timeout: Duration, nonce: u128) -> Self {
         Self {
             session,
@@ -62,12 +66,13 @@ impl<'a> Sender<'a> {
         }
     }
 
-    /// For reads.
+    /// Returns the cluster, for reads only. Writes must go through the session.
     pub(super) fn cluster(&mut self) -> &mut dyn Server {
         self.session.cluster
     }
 
-    /// Adds a key of a running source, unless it cannot come in.
+    /// Queues a key read from a running source. If the key has expired, deletes it from the cluster instead. An
+    /// unsupported key is an error, or is deleted and skipped with `--partial`.
     pub(super) fn admit(&mut self, entry: Entry<'_>) -> Done {
         match Census::default().judge(entry) {
             Ok(Some(entry)) => self.add(entry),
@@ -122,7 +127,8 @@ impl<'a> Sender<'a> {
         self.write(db, batch)
     }
 
-    /// Adds commands that run in one transaction. None of them may fail.
+    /// Queues commands that must run in the same transaction, and sends the queue once it is full. An error
+    /// reply to any of them fails the import.
     pub(super) fn write(&mut self, db: u64, batch: Batch) -> Done {
         let (writes, [commands, bytes], _) = &mut self.waiting;
         (*commands, *bytes) = (*commands + batch.commands, *bytes + batch.bytes.len());
@@ -130,14 +136,14 @@ impl<'a> Sender<'a> {
         if *commands < MOST[0] && *bytes < MOST[1] { Ok(()) } else { self.flush() }
     }
 
-    /// The same in a transaction of their own, which runs now. Returns their replies.
+    /// Sends the queued writes, then runs `batch` in a transaction of its own and returns its replies.
     pub(super) fn run(&mut self, db: u64, batch: Batch) -> Done<Vec<Reply>> {
         self.flush()?;
         let replies = self.session.run(&[(db, batch)])?.pop().unwrap_or_default();
         self.accept(&replies).map(|()| replies)
     }
 
-    /// Sends what waits.
+    /// Sends all queued writes and checks their replies.
     pub(super) fn flush(&mut self) -> Done {
         let (writes, _, keys) = mem::take(&mut self.waiting);
         for replies in self.session.run(&writes)? {
@@ -148,13 +154,16 @@ impl<'a> Sender<'a> {
         Ok(())
     }
 
-    /// Ends an import that has `done` this. No write of it can run afterwards, unless the cluster is out of reach.
+    /// Finishes the import, whose result so far is `done`: sends the remaining writes if it has succeeded, and
+    /// closes the session. Afterwards no delayed write of this import can run, unless the cluster was
+    /// unreachable.
     pub(super) fn end(&mut self, done: Done) -> Done {
         let done = done.and_then(|()| self.flush()).and_then(|()| self.cluster().check());
         done.and(self.session.close())
     }
 
-    /// A draft that expires at once cannot be renamed, which is no error.
+    /// Fails if any reply is an error, except "no such key". RENAME returns that error when a temporary key was
+    /// given an expiry time that has already passed.
     fn accept(&self, replies: &[Reply]) -> Done {
         let counts = |reply: &&Reply| !matches!(reply, Reply::Error(text) if text == "ERR no such key");
         replies.iter().filter(counts).try_for_each(|reply| self.session.cluster.accept(reply))
@@ -205,7 +214,8 @@ impl<'a> Sender<'a> {
         Ok(())
     }
 
-    /// Adds the commands that make the key of a finished draft. If the key is kept, they answer 0 and then 1.
+    /// Adds the commands that give the finished temporary key `draft` its expiry time and its real name. With
+    /// `--existing keep`, the last two replies are 0 and 1 if an existing key was kept.
     fn add_end(&self, batch: &mut Batch, Entry { key, expires_at, .. }: Entry<'_>, draft: &[u8]) {
         if let Some(at) = expires_at {
             batch.add(&[b"PEXPIREAT", draft, at.to_string().as_bytes()]);
@@ -214,13 +224,14 @@ impl<'a> Sender<'a> {
             batch.add(&[b"RENAMENX", draft, key]);
             batch.add(&[b"DEL", draft]);
         } else if draft != key {
-            // The old key goes even if the draft has just expired.
+            // Delete the old key explicitly, because RENAME fails if the temporary key has just expired.
             batch.add(&[b"DEL", key]);
             batch.add(&[b"RENAME", draft, key]);
         }
     }
 
-    /// It begins like the key, so a user's patterns for keys cover it. It is in the same group.
+    /// Returns the name of the temporary key for `key`. The name begins like `key`, so that the user's ACL key
+    /// patterns cover it, and it hashes to the same shard group.
     fn draft_of(&self, key: &[u8]) -> Vec<u8> {
         let start =
             [&key[..key.len().min(MAX_KEY - self.draft_suffix.len() - 8)], self.draft_suffix.as_bytes()]

@@ -1,4 +1,5 @@
-//! The one door between the decisions of an import and the world. Tests put simulated servers behind it.
+//! The `Server` trait, through which the import logic does all its network I/O and reads the time. Tests
+//! implement the trait with simulated servers.
 
 use std::fmt::Display;
 
@@ -11,7 +12,7 @@ use crate::tools::node_info::NodeInfo;
 
 pub(super) type Done<T = ()> = Result<T, Failure>;
 
-/// Commands that are sent together.
+/// Encoded commands that are sent together as a pipeline.
 #[derive(Default)]
 pub(super) struct Batch {
     pub(super) bytes: Vec<u8>,
@@ -30,7 +31,7 @@ impl Batch {
         batch
     }
 
-    /// The words of each command.
+    /// Decodes the batch, and returns the name and arguments of each command.
     pub(super) fn words(&self) -> impl Iterator<Item = Vec<Bytes>> + use<> {
         let mut rest = Bytes::copy_from_slice(&self.bytes);
         std::iter::from_fn(move || {
@@ -45,10 +46,10 @@ impl Batch {
     }
 }
 
-/// What older servers lack.
+/// The optional commands that a server supports. Older Redis versions lack them.
 #[derive(Clone, Copy)]
 pub(super) struct Abilities {
-    /// PEXPIRETIME, from Redis 7.0 on.
+    /// Whether the server has PEXPIRETIME, which was added in Redis 7.0.
     pub(super) has_dates: bool,
     pub(super) has_field_deadlines: bool,
 }
@@ -56,7 +57,8 @@ pub(super) struct Abilities {
 impl Abilities {
     pub(super) const ALL: Self = Self { has_dates: true, has_field_deadlines: true };
 
-    /// By how much a deadline may be wrong that is worked out from a lifetime.
+    /// Returns the tolerance for comparing expiry times, in milliseconds. Without PEXPIRETIME, an expiry time
+    /// is computed from TIME and PTTL, and so is inexact.
     pub(super) fn slack(self) -> Millis {
         if self.has_dates { 0 } else { 100 }
     }
@@ -68,7 +70,8 @@ impl Abilities {
         batch.add(&[if self.has_dates { b"PEXPIRETIME" } else { b"PTTL" }, key]);
     }
 
-    /// Takes the replies to that question. `None` if there is no such key.
+    /// Consumes the replies to the commands added by `ask_deadline`. Returns `None` if the key does not exist,
+    /// and `Some(None)` if it has no expiry time.
     pub(super) fn deadline(self, replies: &mut impl Iterator<Item = Value>) -> Option<Option<Millis>> {
         let time = if self.has_dates { Vec::new() } else { items(replies.next()?) };
         let [seconds, micros] = [0, 1].map(|at| number(time.get(at).and_then(Value::text)).unwrap_or(0));
@@ -81,13 +84,16 @@ impl Abilities {
     }
 }
 
-/// The cluster, or a master of the source. It is displayed as the subject of a message.
+/// A server that an import talks to: the target cluster, or one master of the source. Its `Display` output
+/// names it in error messages.
 pub(super) trait Server: Display {
-    /// Sends a batch until each command has a reply that is not [transient](is_transient). **Earlier attempts may run
-    /// too, and at any later time.** So writes belong in a [session](super::session).
+    /// Sends a batch, and retries until no reply is a [transient](is_transient) error.
+    ///
+    /// **Earlier attempts may also execute, at any later time.** Writes must therefore go through a
+    /// [session](super::session).
     fn exchange(&mut self, db: u64, batch: &Batch) -> Done<Vec<Value>>;
 
-    /// The same for one of its groups, in database 0.
+    /// Like `exchange`, but sends the batch to database 0 of a specific shard group.
     fn exchange_with(&mut self, _group: usize, batch: &Batch) -> Done<Vec<Value>> {
         self.exchange(0, batch)
     }
@@ -104,14 +110,15 @@ pub(super) trait Server: Display {
         0
     }
 
-    /// Unix time.
+    /// Returns the server's current Unix time, in milliseconds.
     fn now(&self) -> Millis;
 
     fn abilities(&self) -> Abilities {
         Abilities::ALL
     }
 
-    /// Whether the key is in one of its slots, and whether all are.
+    /// Returns whether `key` is in one of this server's slots. `owns_all` returns whether the server has all
+    /// slots.
     fn owns(&self, _key: &[u8]) -> bool {
         true
     }
@@ -120,7 +127,7 @@ pub(super) trait Server: Display {
         true
     }
 
-    /// Fails if keys may have left it unnoticed: by an eviction, or with their slot.
+    /// Fails if keys may have left this server unnoticed, through eviction or slot migration.
     fn check(&mut self) -> Done {
         Ok(())
     }
@@ -130,7 +137,7 @@ pub(super) trait Server: Display {
         Err(Failure::not_done(printable(&format!("{self} answers: {}", String::from_utf8_lossy(text)))))
     }
 
-    /// The reply to one command, which may be an error.
+    /// Sends one command and returns its reply, even if that is an error reply.
     fn try_ask(&mut self, db: u64, argv: &[&[u8]]) -> Done<Value> {
         Ok(self.exchange(db, &Batch::of(argv))?.pop().unwrap_or(Value::Null))
     }
@@ -139,7 +146,7 @@ pub(super) trait Server: Display {
         self.try_ask(db, argv).and_then(|reply| self.accept(&reply).map(|()| reply))
     }
 
-    /// Database 0 and all others with keys, each with the number of those.
+    /// Returns the number of keys in each non-empty database. Database 0 is always included.
     fn databases(&mut self) -> Done<std::collections::BTreeMap<u64, u64>> {
         let info = info_of(&self.ask(0, &[b"INFO", b"keyspace"])?);
         let sizes = info.iter().filter_map(|(name, line)| {
@@ -149,14 +156,14 @@ pub(super) trait Server: Display {
     }
 }
 
-/// Whether another attempt may get a better reply.
+/// Returns whether `reply` is a temporary error, after which a retry may succeed.
 pub(super) fn is_transient(reply: &Value) -> bool {
     let codes =
         ["TRYAGAIN", "CLUSTERDOWN", "UNDETERMINED", "LOADING", "MOVED", "BUSY", "NOREPLICAS", "SESSIONFULL"];
     reply.error_code().is_some_and(|code| codes.iter().any(|it| it.as_bytes() == code))
 }
 
-/// An iteration over the keys of a database. A key may come twice.
+/// A SCAN over the keys of one database. A key may be returned more than once.
 pub(super) struct Scan {
     db: u64,
     cursor: Option<Bytes>,
@@ -188,7 +195,7 @@ pub(super) fn texts(reply: Value) -> impl Iterator<Item = Bytes> {
     items(reply).into_iter().filter_map(|it| if let Value::Bulk(text) = it { Some(text) } else { None })
 }
 
-/// A value of a map in RESP2.
+/// Looks up `name` in a RESP2 map, which is a flat array of keys and values.
 pub(super) fn field<'a>(map: &'a Value, name: &str) -> Option<&'a Value> {
     let Value::Array(all) = map else { return None };
     all.chunks_exact(2).find(|pair| pair[0].text().is_some_and(|it| it == name)).map(|pair| &pair[1])
@@ -202,7 +209,7 @@ pub(super) fn info_of(reply: &Value) -> NodeInfo {
     NodeInfo::parse(&String::from_utf8_lossy(reply.text().map_or(&[], |text| text)))
 }
 
-/// A name for a message.
+/// Quotes and escapes a key name for a message, and truncates it to 200 bytes.
 pub(super) fn quoted(name: &[u8]) -> String {
     let (start, more) = name.split_at(name.len().min(200));
     let text = str::from_utf8(start)

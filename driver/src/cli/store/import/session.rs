@@ -1,7 +1,8 @@
-//! Runs all writes of an import exactly once, and in order.
+//! Runs all writes of an import exactly once and in order, as numbered transactions of a client session
+//! (`ONCE`).
 //!
-//! A node that stands still may forward an abandoned attempt at any later time. The session refuses it then, because
-//! its number is used, or the session is closed.
+//! A stalled node may forward an abandoned attempt at any later time. The cluster then rejects that attempt,
+//! because its sequence number has been used or its session is closed.
 
 use quorate::codec::resp::Value;
 use quorate::shard::keys_of;
@@ -10,16 +11,17 @@ use quorate::time::Millis;
 use super::groups::ONE_DATABASE;
 use super::server::{Batch, Done, Server, unlike_redis};
 
-/// A session is replaced after this time without a write, long before it expires.
+/// The idle time, in milliseconds, after which the session is replaced by a new session. This is long before
+/// the cluster would expire it.
 const IDLE: Millis = 600_000;
 
-/// Commands that stay in one transaction, with their database.
+/// A database number, and commands that must run in the same transaction in that database.
 pub(super) type Write = (u64, Batch);
 
 pub(super) struct Session<'a> {
     pub(super) cluster: &'a mut dyn Server,
     name: String,
-    /// For each group: its id, its last number, and the time of that.
+    /// The open session in each shard group: its id, its last sequence number, and the time of its last use.
     open: Vec<Option<(i64, u64, Millis)>>,
 }
 
@@ -28,7 +30,10 @@ impl<'a> Session<'a> {
         Self { open: vec![None; cluster.groups()], cluster, name: name.into() }
     }
 
-    /// Also closes an earlier session of this name, so that no write of a killed import comes late.
+    /// Opens a fresh session in `group`.
+    ///
+    /// The session is opened twice. The first `SESSION OPEN` may return an earlier session of the same name.
+    /// Closing that session ensures that no delayed write of a killed import can still run.
     pub(super) fn open_in(&mut self, group: usize) -> Done {
         for _ in 0..2 {
             self.close_in(group)?;
@@ -57,8 +62,9 @@ impl<'a> Session<'a> {
         self.cluster.accept(&reply).map(|()| reply)
     }
 
-    /// Returns the replies to the commands of each write, or the one error with which the cluster refuses it. A write
-    /// without keys runs in all groups.
+    /// Runs `writes`, each in the shard group that holds its keys. A write without keys runs in all groups.
+    /// Returns for each write the replies to its commands, or the single error with which the cluster rejected
+    /// it.
     pub(super) fn run(&mut self, writes: &[Write]) -> Done<Vec<Vec<Value>>> {
         let (mut replies, mut shares) = (vec![Vec::new(); writes.len()], vec![Vec::new(); self.open.len()]);
         for (at, (db, write)) in writes.iter().enumerate() {
@@ -117,7 +123,8 @@ impl<'a> Session<'a> {
         let Some(error) = replies.into_iter().find(|it| it.error_code().is_some()) else {
             return Err(unlike_redis(self.cluster));
         };
-        // Only these say that the transaction is beyond a limit, which its halves may not be.
+        // Only ERR and EXECABORT can mean that the transaction exceeds a limit. In that case, retry each half
+        // separately. Any other error is fatal.
         if !matches!(error.error_code(), Some(b"ERR" | b"EXECABORT")) {
             self.cluster.accept(&error)?;
         }

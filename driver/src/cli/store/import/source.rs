@@ -1,4 +1,6 @@
-//! A running Redis, Valkey or Redis Cluster: its address, its masters, and a connection to each.
+//! The source of an import: a running Redis, Valkey or Redis Cluster. This module parses the source's URL,
+//! discovers its masters, and keeps a connection to each. A master that restarts or whose slots change fails
+//! the import.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -33,7 +35,7 @@ pub(super) const RESTARTED: &str = "the source has restarted, and may have less 
 pub(super) const MOVING: &str = "slots of the source move or have no master; repeat the command when its resharding or failover has ended";
 
 pub(super) struct Source {
-    /// `host:port`, and the URL without its password.
+    /// The source's `host:port`. `shown` is its URL without the password, for messages.
     address: String,
     pub(super) shown: String,
     pub(super) connector: Connector,
@@ -45,7 +47,8 @@ impl Source {
         operand.to_string_lossy().contains("://")
     }
 
-    /// `redis://[[USER]:PASSWORD@]HOST[:PORT]`, or `rediss://` with the flags for TLS.
+    /// Parses a URL of the form `redis://[[USER]:PASSWORD@]HOST[:PORT]`. With `rediss://`, the `--source-tls-*`
+    /// flags in `arguments` apply.
     pub(super) fn parse(url: &str, arguments: &Arguments, timeout: Duration) -> Result<Self, Usage> {
         let wrong = || {
             Usage("a source is redis://[USER:PASSWORD@]HOST:PORT or rediss://…, without a database".into())
@@ -73,7 +76,7 @@ impl Source {
         let (user, password) = match (login.split_once(':'), env::var_os("QUORATE_SOURCE_PASSWORD")) {
             (Some((user, password)), _) => (user, percent_decode_str(password).collect()),
             (None, Some(password)) => (login, password.into_encoded_bytes()),
-            // As in redis-cli.
+            // A login without a colon is the password, as in redis-cli.
             (None, None) => ("", percent_decode_str(login).collect()),
         };
         if !password.is_empty() {
@@ -86,7 +89,8 @@ impl Source {
         Ok(Self { address, shown, connector, timeout })
     }
 
-    /// The server itself, or all masters of its cluster.
+    /// Connects to the source's masters: the server itself if it is standalone, otherwise all masters of its
+    /// Redis Cluster.
     pub(super) fn masters(&self) -> Done<Vec<Master<'_>>> {
         let mut seed = self.master(self.address.clone())?;
         if !seed.is_in_cluster() {
@@ -124,7 +128,8 @@ impl Source {
         if info.text("sentinel_masters").is_some() {
             return Err(Failure::not_done(format!("{it} is a Sentinel; name its master instead")));
         }
-        // A server that knows a command misses its arguments, whatever the user's rights.
+        // Probe for a command by sending it without arguments. A server that has the command replies with an
+        // arity error, regardless of the user's permissions, and any other server with "ERR unknown".
         let mut knows = |name: &[u8]| {
             it.try_ask(0, &[name])
                 .map(|reply| matches!(reply, Value::Error(text) if !text.starts_with(b"ERR unknown")))
@@ -136,7 +141,7 @@ impl Source {
             it.slots.fill(false);
             for range in layout.iter().skip(2) {
                 let (from, to) = range.split_once('-').unwrap_or((range, range));
-                // A slot that moves has brackets.
+                // CLUSTER NODES shows a migrating slot in brackets, so such an entry fails to parse here.
                 let slots =
                     from.parse().ok().zip(to.parse().ok()).and_then(|(from, to)| it.slots.get_mut(from..=to));
                 slots.ok_or_else(|| Failure::not_done(MOVING))?.fill(true);
@@ -165,7 +170,8 @@ pub(super) fn joined(host: &str, port: impl fmt::Display) -> String {
     }
 }
 
-/// The source has its own flags for TLS.
+/// Formats a connection error, renaming the `--tls-*` flags in its message to the source's `--source-tls-*`
+/// flags.
 fn explain(error: &io::Error) -> String {
     error.to_string().replace("--tls-", "--source-tls-")
 }
@@ -174,10 +180,12 @@ pub(super) struct Master<'a> {
     source: &'a Source,
     pub(super) address: String,
     connection: Option<Selected>,
-    /// Its `run_id`. Another process would have other data, and other cursors.
+    /// The `run_id` of the server process, used to detect a restart. A restarted server may have different
+    /// data, and earlier SCAN cursors would be invalid.
     process: Option<String>,
     abilities: Abilities,
-    /// In a cluster: the end of its own line of CLUSTER NODES, and when that was last compared.
+    /// In a Redis Cluster: this master's epoch, link state and slots from CLUSTER NODES, and when they were
+    /// last checked for changes.
     layout: Option<(Vec<String>, Instant)>,
     slots: Vec<bool>,
 }
@@ -191,7 +199,8 @@ impl Master<'_> {
         printable(&format!("{self}: {}", explain(error)))
     }
 
-    /// Its epoch, the state of its link, and its slots. The epoch reveals a slot that has left and come back.
+    /// Reads this master's config epoch, link state and slots from CLUSTER NODES. The epoch reveals a slot that
+    /// has migrated away and back.
     fn read_layout(&mut self) -> Done<Vec<String>> {
         let nodes = self.ask(0, &[b"CLUSTER", b"NODES"])?.text().cloned().unwrap_or_default();
         let own =
@@ -199,7 +208,7 @@ impl Master<'_> {
         Ok(own.unwrap_or_default().split_whitespace().skip(6).map(Into::into).collect())
     }
 
-    /// `None` if it has restarted.
+    /// Sends `batch` once, reconnecting first if necessary. Returns `None` if the server has restarted.
     fn attempt(&mut self, db: u64, batch: &Batch) -> io::Result<Option<Vec<Value>>> {
         let connection = if let Some(open) = self.connection.take() {
             open

@@ -1,4 +1,5 @@
-//! Imports between two simulated clusters, with pauses, late batches, crashes and broken links.
+//! Tests that import from one simulated cluster into another, with stalled nodes, delayed batches, crashes and
+//! broken connections.
 
 use std::cell::RefCell;
 use std::time::Duration;
@@ -20,7 +21,8 @@ use super::session::Session;
 const SOURCE: usize = 0;
 const TARGET: usize = 1;
 
-/// `?` is a digit, `#` a number, and `@` a date soon or far.
+/// Templates of the random writes to the source. `?` becomes 0 or 1, `#` a counter, and `@` an expiry time in
+/// the near or far future.
 const WRITES: &str = "INCR n?; INCR n?; APPEND t? #; SET t? # PXAT @; PEXPIREAT n? @; PERSIST n?; RPUSH l? # #; LPOP l?; \
     LMOVE l? l? LEFT RIGHT; PEXPIREAT l? @; PEXPIRE l? 9000000; RENAME l? l?; SADD s? # #; SUNIONSTORE s? s? s?; PEXPIREAT s? @; \
     ZINCRBY z? # m?; ZUNIONSTORE z? 2 z? z?; HINCRBY h? f? #; HSET h? f? # f? #; HPEXPIREAT h? @ FIELDS 2 f? f?; \
@@ -30,12 +32,12 @@ const WRITES: &str = "INCR n?; INCR n?; APPEND t? #; SET t? # PXAT @; PEXPIREAT 
 struct World {
     rng: Rng,
     clusters: [Cluster<KvStore>; 2],
-    /// Unix time at the start.
+    /// The Unix time at the start of the simulation, in milliseconds.
     epoch: Millis,
-    /// The source's writes. Each counts 1 for its offset.
+    /// The source's replication stream. Each command advances the replication offset by 1.
     stream: Vec<Vec<Bytes>>,
     is_written: bool,
-    /// Attempts that wait in the socket of a node that stands still.
+    /// Abandoned requests that wait in the socket of a stalled node, to be delivered later.
     late: Vec<Vec<u8>>,
 }
 
@@ -43,7 +45,8 @@ impl World {
     fn new(seed: u64) -> RefCell<Self> {
         let clusters = [1, 3].map(|nodes| {
             let mut cluster = Cluster::new(Settings::new(seed, nodes));
-            // An import needs the clocks of nodes within two seconds of each other, and these would be further apart.
+            // Remove the simulated clock skew, which would exceed the two seconds that an import tolerates
+            // between nodes.
             cluster.nodes().into_iter().for_each(|node| cluster.machine(node).clock = Clock::default());
             cluster.serve_all(|_| {});
             cluster.start_all().and_then(|()| cluster.run_for(3_000_000)).unwrap();
@@ -99,7 +102,7 @@ impl World {
         (!replies.iter().any(is_transient)).then_some(replies)
     }
 
-    /// A node finds an abandoned attempt in its socket.
+    /// Delivers one abandoned request to the target's leader, as if a stalled node had resumed.
     fn wake(&mut self) {
         let cluster = &mut self.clusters[TARGET];
         if let Some(leader) = cluster.leader()
@@ -120,7 +123,8 @@ impl World {
         self.insist(side, &(format!("SELECT {db}\r\n{line}\r\n").into(), 2)).remove(0)
     }
 
-    /// Lets the source take a write. As in Redis, one that changes nothing is not passed on.
+    /// Runs a random write on the source and adds it to the replication stream. As in Redis, a write that
+    /// changes nothing is not replicated.
     fn write(&mut self) {
         let (forms, now): (Vec<_>, _) = (WRITES.split("; ").collect(), self.now());
         let form = forms[self.rng.below(forms.len() as u64) as usize];
@@ -143,7 +147,7 @@ impl World {
         }
     }
 
-    /// All data, without the import's ways of reading it.
+    /// Returns all data of one side as sorted lines, read independently of the import code under test.
     fn contents(&mut self, side: usize) -> Vec<String> {
         let mut all = Vec::new();
         for db in 0..2 {
@@ -159,7 +163,8 @@ impl World {
         all
     }
 
-    /// Lets all late attempts arrive and all short lifetimes end, and compares.
+    /// Delivers all delayed requests, lets all short TTLs expire, and asserts that source and target have the
+    /// same data.
     fn assert_equal(&mut self, seed: u64) {
         while !self.late.is_empty() {
             self.wake();
@@ -197,7 +202,7 @@ impl Server for Side<'_> {
             }
             return Ok(world.insist(TARGET, &request));
         }
-        // Writers come between the commands of a batch.
+        // Run the batch one command at a time, so that concurrent writes can happen between its commands.
         let mut rest = &batch.bytes[..];
         let replies = (0..batch.commands).map(|_| {
             let command = rest.split_off(..reply_length(rest).unwrap().unwrap()).unwrap();
@@ -224,7 +229,7 @@ fn seeds() -> std::ops::Range<u64> {
 }
 
 #[test]
-fn a_followed_source_is_equal_when_a_round_says_so() {
+fn follow_import_matches_the_source_once_a_round_reports_equal() {
     for seed in seeds() {
         let world = World::new(seed);
         let (mut master, mut cluster) = (Side(&world, SOURCE), Side(&world, TARGET));
@@ -252,7 +257,7 @@ fn a_followed_source_is_equal_when_a_round_says_so() {
 }
 
 #[test]
-fn a_scan_of_a_quiet_source_mends_an_earlier_one_and_the_next_writes_nothing() {
+fn repeated_scan_import_converges_and_then_writes_nothing() {
     for seed in seeds().step_by(3) {
         let world = World::new(seed);
         (0..100).for_each(|_| world.borrow_mut().write());
@@ -271,7 +276,7 @@ fn a_scan_of_a_quiet_source_mends_an_earlier_one_and_the_next_writes_nothing() {
                 .open_in(0)
                 .and_then(|()| scan::delete_surplus(&mut masters, &mut sender, &mut tally))
                 .unwrap();
-            // Its session stays open, as if it were killed.
+            // The session is deliberately left open, as if the import had been killed.
             scan::copy(&mut masters[0], &mut sender, &mut tally, &|_| {}).unwrap();
             sender.sent + tally.deleted
         });

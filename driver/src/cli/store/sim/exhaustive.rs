@@ -1,4 +1,5 @@
-//! Every interleaving of a few cores.
+//! `quorate sim --exhaustive`: model-checks the Raft core by exploring every interleaving of events in a
+//! cluster of two or three nodes.
 
 use std::ops::ControlFlow;
 use std::time::Instant;
@@ -9,7 +10,7 @@ use super::{FOUND, Failure, Options};
 use crate::cli::say;
 use crate::flags::Usage;
 
-/// Explores what the flags name, or the whole suite.
+/// Explores the cluster size given by `--nodes`, or the whole predefined suite without that flag.
 pub(super) fn run(options: &Options) -> Result<(), Failure> {
     let suite: Vec<(&str, Bounds)> = match options.nodes {
         None => Bounds::suite().into(),

@@ -1,4 +1,5 @@
-//! The tests of the lab, each for many seeds.
+//! `quorate sim --lab`: runs the simulated tests of the MIT Raft lab, each with many seeds, and prints a table
+//! of the results.
 
 use std::cmp::Reverse;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,10 +12,10 @@ use crate::cli::say;
 use crate::cli::store::bar;
 use crate::flags::Usage;
 
-/// Seeds of each test.
+/// The default number of seeds for each test.
 const SEEDS: u64 = 1000;
 
-/// The head of the table in Markdown.
+/// The header of the Markdown results table.
 const MARKDOWN_HEAD: &str = "\
 | part | test | servers | seeds': s | ops | RPCs | ours: s | ops | RPCs | over sockets |
 | --- | --- | --: | --: | --: | --: | --: | --: | --: | --- |";
@@ -47,8 +48,11 @@ fn chosen(names: &[String]) -> Result<Vec<&'static LabTest>, Usage> {
     Ok(all.iter().filter(is_chosen).collect())
 }
 
-/// All seeds of all tests: the sum of each test's reports, or nothing where a seed failed. That is said at once, with how
-/// to run it again, and no more seeds of the test are begun.
+/// Runs every test with `seeds` seeds. Returns the summed reports of each test, or `None` for a test that
+/// failed.
+///
+/// A failure is printed immediately with the command that reproduces it, and the remaining seeds of that test
+/// are skipped.
 fn run_all(tests: &[&'static LabTest], options: &Options, seeds: u64) -> Vec<Option<LabReport>> {
     let mut sums = vec![LabReport::default(); tests.len()];
     let failed: Vec<AtomicBool> = tests.iter().map(|_| AtomicBool::new(false)).collect();
@@ -85,14 +89,15 @@ fn run_all(tests: &[&'static LabTest], options: &Options, seeds: u64) -> Vec<Opt
     sums.into_iter().zip(failed).map(passed).collect()
 }
 
-/// The places of the tests in `tests`, those with the most operations first: all threads then end together, on small ones.
+/// Returns the indexes of `tests`, sorted by descending number of operations. Running the small tests last lets
+/// all threads finish at about the same time.
 fn heaviest_first(tests: &[&LabTest]) -> Vec<usize> {
     let mut order: Vec<usize> = (0..tests.len()).collect();
     order.sort_by_key(|&at| Reverse(tests[at].seed_figures.map_or(0, |figures| figures.operations)));
     order
 }
 
-/// One line of the table in Markdown.
+/// Formats the results of one test as a row of the Markdown table.
 fn markdown(test: &LabTest, seeds: u64, sum: &LabReport) -> String {
     let runs = seeds.max(1);
     let known = test.seed_figures;
@@ -112,12 +117,13 @@ fn markdown(test: &LabTest, seeds: u64, sum: &LabReport) -> String {
     )
 }
 
-/// The test of `driver/tests/lab/` that does the same with processes: those of the key-value parts, by the lab's titles.
+/// Returns the name of the test in `driver/tests/lab/` that runs the same scenario with real processes. Only
+/// the key-value tests (part 3) have such a counterpart, which is named after the lab's title.
 fn over_sockets(test: &LabTest) -> Option<String> {
     if !test.part.starts_with('3') {
         return None;
     }
-    // The lab prints this one as three.
+    // The lab reports this test under three titles, so the counterpart's name joins all three.
     if test.name.starts_with("one_partition_") {
         return Some("progress_in_majority_no_progress_in_minority_completion_after_heal_3a".into());
     }
@@ -138,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_tests_over_sockets_are_there() {
+    fn every_key_value_lab_test_has_a_counterpart_with_real_processes() {
         let source = include_str!("../../../../tests/lab/main.rs");
         let named: Vec<String> = catalogue().iter().filter_map(over_sockets).collect();
         assert!(!named.is_empty());
@@ -148,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn the_test_with_the_most_operations_comes_first() {
+    fn lab_test_with_the_most_operations_is_scheduled_first() {
         let tests = chosen(&[]).expect("all");
         let order = heaviest_first(&tests);
         assert_eq!(tests[order[0]].name, "snapshot_recover_3b");

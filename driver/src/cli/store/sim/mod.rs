@@ -1,5 +1,15 @@
-//! `quorate sim`: tests whole clusters with faults, in simulated time. One command with the seed
-//! repeats a failure.
+//! `quorate sim`: tests whole clusters under injected faults, in simulated time. Runs are deterministic, so any
+//! failure can be reproduced from its seed.
+//!
+//! This file parses the flags and selects a mode:
+//!
+//! * `runs.rs`: random runs, the default. `story.rs` shrinks a failed run and writes its trace.
+//! * `lab.rs`: `--lab`, the tests of the MIT Raft lab.
+//! * `series.rs`: `--lifetimes`, `--shards` and `--server`.
+//! * `exhaustive.rs`: `--exhaustive`, which explores every interleaving.
+//! * `planted.rs`: `--planted`, which checks that deliberately planted bugs are detected.
+//!
+//! `workers.rs` spreads the seeds over threads.
 
 mod exhaustive;
 mod lab;
@@ -58,10 +68,10 @@ all of them
 Exit code 1 means that a run failed.
 ";
 
-/// Something was found: exit code 1.
+/// The exit code when the simulation finds a failure.
 const FOUND: u8 = 1;
 
-/// What is to be done.
+/// The kind of simulation that the flags select.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Mode {
     Runs,
@@ -73,7 +83,7 @@ enum Mode {
     Planted,
 }
 
-/// What the command line asks for.
+/// The parsed command line of `quorate sim`.
 #[derive(Debug, Clone)]
 struct Options {
     mode: Mode,
@@ -92,11 +102,11 @@ struct Options {
     names: Vec<String>,
 }
 
-/// A kind of random run.
+/// The fault profile of a random run, as chosen with `--profile`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Of(Profile),
-    /// Disks are set back and copied.
+    /// The `set-back` profile, in which disks are rolled back to an earlier state or copied.
     SetBack,
 }
 
@@ -122,7 +132,7 @@ impl Options {
         }
     }
 
-    /// The command that repeats the run of one seed.
+    /// Returns the command line that reproduces the run with `seed`.
     fn replay(&self, seed: u64) -> String {
         let mut argv = vec![format!("quorate sim --seed {seed} --seconds {}", self.seconds)];
         argv.extend(self.nodes.map(|nodes| format!("--nodes {nodes}")));

@@ -1,4 +1,5 @@
-//! Looks for planted bugs, which the checkers must find.
+//! `quorate sim --planted`: tests the simulator itself. It enables deliberately planted bugs one at a time, and
+//! fails if the checkers miss any of them.
 
 use quorate::sim::planted::{Bug, Hunt, all, grounds, hunt};
 
@@ -8,10 +9,11 @@ use crate::cli::say;
 use crate::cli::store::bar;
 use crate::flags::Usage;
 
-/// Most seeds for a bug.
+/// The default maximum number of seeds to try for each bug.
 const SEEDS: u64 = 10_000;
 
-/// In place of a name: no bug at all. Whatever is found then is found in the code as it is.
+/// The special bug name that runs the checks with no bug enabled. Any violation found then is in the unmodified
+/// code.
 const NO_BUG: &str = "none";
 
 pub(super) fn run(options: &Options) -> Result<(), Failure> {
@@ -52,7 +54,7 @@ pub(super) fn run(options: &Options) -> Result<(), Failure> {
     Err(Failure::Failed { code: FOUND, text: format!("these survived: {}", survivors.join(", ")) })
 }
 
-/// Runs the same checks with no bug in the code. They must find nothing.
+/// Runs the same checks with no planted bug enabled, and fails if they report any violation.
 fn without(options: &Options) -> Result<(), Failure> {
     let seeds = options.seeds.unwrap_or(SEEDS);
     let bar = bar(seeds, "seeds");

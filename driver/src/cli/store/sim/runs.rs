@@ -1,4 +1,4 @@
-//! Random runs, one or many.
+//! The default mode of `quorate sim`: runs one or many seeds with random faults, and prints a summary.
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +9,7 @@ use super::{Failure, Options, story};
 use crate::cli::say;
 use crate::cli::store::bar;
 
-/// What all runs together have shown.
+/// The accumulated results of all runs.
 #[derive(Debug, Default)]
 struct Sum {
     runs: u64,
@@ -17,13 +17,13 @@ struct Sum {
     operations: u64,
     stuck: Vec<String>,
     tally: Tally,
-    /// Seed, hash and events of the last run.
+    /// The seed, trace hash and event count of the latest run. They are printed if there is only one run.
     only: Option<(u64, u64, u64)>,
-    /// The failed run of the lowest seed.
+    /// The report of the failed run with the lowest seed.
     failed: Option<Report>,
 }
 
-/// Runs all seeds until one fails.
+/// Runs the requested seeds, and starts no more after a failure.
 pub(super) fn run(options: &Options) -> Result<(), Failure> {
     let began = Instant::now();
     let count = options.runs.unwrap_or(1);
@@ -76,7 +76,8 @@ impl Sum {
         self.simulated as f64 / 3.6e9
     }
 
-    /// What has been met too seldom for its silence to mean much; few runs meet few things.
+    /// Prints the expected situations that occurred too rarely for a passing result to say much about them.
+    /// With few runs, this list is long.
     fn print_seldom(&self) {
         let expected = census::expected();
         let seldom = expected.iter().filter(|what| self.tally.of(what) < census::ENOUGH);

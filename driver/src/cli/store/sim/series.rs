@@ -1,4 +1,5 @@
-//! Runs one scenario for many seeds, and adds up what they have met.
+//! Runs one simulation scenario (`--lifetimes`, `--shards` or `--server`) with many seeds, and prints how often
+//! each situation occurred in total.
 
 use quorate::sim::Tally;
 
@@ -7,7 +8,7 @@ use super::{FOUND, Failure, Options};
 use crate::cli::say;
 use crate::cli::store::bar;
 
-/// How many seeds are run.
+/// The default number of seeds.
 const SEEDS: u64 = 1000;
 
 pub(super) fn run<E: std::fmt::Display + Send>(

@@ -1,4 +1,5 @@
-//! Output about a run for people: the timeline of a failure, the NDJSON of a run, and its web page.
+//! Explains a simulated run to a developer: shrinks a failed run, prints its timeline, and writes the run as
+//! NDJSON or as a web page.
 
 use std::fs;
 use std::path::Path;
@@ -11,10 +12,11 @@ use quorate::sim::{KvWorkload, Plan, Report, run_recorded, shrink};
 use super::{FOUND, Failure, Options};
 use crate::cli::say;
 
-/// How long a failed run is made smaller, at most.
+/// The time limit for shrinking a failed run.
 const SHRINKING: Duration = Duration::from_secs(120);
 
-/// Tells of a failed run as shortly as it can.
+/// Shrinks a failed run unless `--no-shrink` was given, and prints its timeline. Returns the error, which
+/// includes the command that reproduces the run.
 pub(super) fn failure(options: &Options, report: &Report) -> Failure {
     let mut plan = options.plan(report.seed);
     let what = report.violation.as_ref().map(ToString::to_string).unwrap_or_default();
@@ -42,7 +44,8 @@ pub(super) fn failure(options: &Options, report: &Report) -> Failure {
     }
 }
 
-/// Runs a plan again, prints its timeline if it fails, and writes what was asked for.
+/// Runs `plan` again with recording enabled. Prints the timeline if the run fails, and writes the `--trace` and
+/// `--html` files if requested.
 pub(super) fn tell(options: &Options, plan: &Plan) -> Result<(), Failure> {
     let report = run_recorded(plan, KvWorkload::draw(plan.seed));
     let facts = RunFacts {
@@ -58,7 +61,7 @@ pub(super) fn tell(options: &Options, plan: &Plan) -> Result<(), Failure> {
     }
     if let Some(file) = &options.trace {
         let mut lines = String::new();
-        // Nothing fails that writes to memory.
+        // Writing to a `String` cannot fail.
         let _ = write_ndjson(&facts, &report.trace, &mut lines);
         write(file, &lines)?;
     }

@@ -40,7 +40,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn every_job_is_done_once_and_none_after_a_no() {
+    fn workers_run_each_job_once_and_stop_when_the_callback_returns_false() {
         let mut done = Vec::new();
         work(
             3,

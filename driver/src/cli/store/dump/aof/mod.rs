@@ -1,5 +1,8 @@
-//! Redis's append-only file. Its commands run on stores in memory, so that only the result is imported:
-//! a FLUSHALL in it never reaches the cluster, and an import can be repeated.
+//! Reads Redis's append-only file (AOF), either as a single file or as a directory with a manifest.
+//!
+//! The commands are replayed on in-memory stores, and only the final state is imported. So a FLUSHALL in the
+//! file never reaches the cluster, and an import can be repeated. This file parses the AOF, and `replay.rs`
+//! executes its commands.
 
 mod replay;
 
@@ -21,7 +24,8 @@ pub(super) fn begins(first: &[u8]) -> bool {
     first.starts_with(b"*") || first.starts_with(b"#TS:")
 }
 
-/// The manifest, if `path` is one or the directory of one.
+/// Returns the path of the AOF manifest, if `path` is a manifest or a directory that contains one. Fails for a
+/// single part of a multi-part AOF, and for a directory without exactly one manifest.
 pub(super) fn manifest_of(path: &Path) -> io::Result<Option<PathBuf>> {
     let is_manifest = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "manifest");
     if [".incr.aof", ".base.aof", ".base.rdb"].iter().any(|end| path.to_string_lossy().ends_with(end)) {
@@ -30,7 +34,7 @@ pub(super) fn manifest_of(path: &Path) -> io::Result<Option<PathBuf>> {
     if !path.is_dir() {
         return Ok(Some(path.into()).filter(is_manifest));
     }
-    // macOS adds a `._NAME` to each file that it copies.
+    // Skip the `._NAME` metadata files that macOS creates when it copies files.
     let names =
         fs::read_dir(path)?.flatten().filter(|it| !it.file_name().as_encoded_bytes().starts_with(b"._"));
     let found: Vec<_> = names.map(|entry| entry.path()).filter(is_manifest).collect();
@@ -49,7 +53,8 @@ impl Replay {
         replay.read(file).map(|()| replay.at(now))
     }
 
-    /// A manifest has a line `file NAME seq N type T` for each part: the base, increments, and history.
+    /// Replays a multi-part AOF. The manifest has a line `file NAME seq N type T` for each part. The base (`b`)
+    /// and incremental (`i`) parts are replayed, and history parts (`h`) are skipped.
     pub(super) fn of_manifest(manifest: &Path, now: Millis) -> io::Result<Self> {
         let (text, mut replay) =
             (crate::os::text::read(manifest).map_err(io::Error::other)?, Self::default());
@@ -106,8 +111,8 @@ impl Replay {
     }
 }
 
-/// The next command, or no words at the end. Stricter than a server's parser, which would take damage for
-/// an inline command.
+/// Reads the next command's name and arguments. Returns an empty list at the end of the file. This parser is
+/// stricter than a server's, which would mistake corrupt data for an inline command.
 pub(crate) fn command(file: &mut dyn BufRead) -> io::Result<Vec<Bytes>> {
     while file.fill_buf()?.starts_with(b"#") {
         file.skip_until(b'\n')?;

@@ -1,9 +1,12 @@
-//! Runs the commands of an AOF on stores in memory.
+//! Replays the commands of an AOF on in-memory stores.
 //!
-//! A key that Quorate cannot keep gets a *marker*, a special string, so that DEL, RENAME and EXPIRE find it.
-//! So does a collection whose command fails here, such as a union above the limit. Every later command
-//! that reads a marker as a collection fails too, so no wrong result passes for a right one. The elements
-//! behind a marker are not followed, so a key that was emptied still counts.
+//! A key whose type Quorate does not support is stored as a *marker*, a special string, so that DEL, RENAME and
+//! EXPIRE still find it. A collection also becomes a marker if a command on it fails here, such as a union that
+//! exceeds a limit. Every later command that reads a marker as a collection fails too, so a wrong result is
+//! never mistaken for a correct result.
+//!
+//! The elements of a marked key are not tracked. So a marked key is still reported even if the real key was
+//! emptied.
 
 use std::collections::BTreeMap;
 
@@ -14,33 +17,36 @@ use quorate::time::Millis;
 
 use crate::cli::store::dump::{self, DATABASES, Entry, Value, Visit, rdb};
 
-/// Begins a marker. What the key is follows, in the plural.
+/// The prefix of a marker, the string that stands in for an unsupported value. The rest of the marker names the
+/// kind of value in the plural, such as "arrays".
 const MARKER: &[u8] = b"\xff\x00\x9c\x51 not a string \xe3\x07";
 
 const UNKNOWN: &str = "collections that only an RDB can bring, as their commands cannot be replayed";
 
-/// Commands that create an array.
+/// The commands that create a Redis array, a type that Quorate does not support.
 const CREATING: &str = "arset armset arinsert arring";
 
-/// Commands that neither create a key nor change one that Quorate can keep. PFCOUNT only fills a cache.
+/// The commands that the replay skips, because they neither create a key nor change a key of a supported type.
+/// PFCOUNT only updates a cached count.
 const HARMLESS: &str = "xcfgset xidmprecord ardel ardelrange arseek pfcount ping publish spublish script";
 
-/// Commands for collections that Quorate lacks, or whose result would be drawn anew. Servers write SPOP as
-/// SREM, and a blocking pop as a plain one.
+/// The collection commands that cannot be replayed, because Quorate lacks them or their result is random.
+/// Servers normally log SPOP as SREM, and a blocking pop as a plain pop.
 const UNREPEATABLE: &str = "spop xnack";
 
-/// While commands run, it is 1970: as in Redis, nothing expires before all have. Log time is 1,
-/// because at 0 a lifetime cannot end at once.
+/// The time at which commands are replayed. It corresponds to the Unix epoch so that, as in Redis, no key
+/// expires until the whole file is loaded. The log time is 1 because at log time 0 a TTL cannot expire
+/// immediately.
 const THEN: Context = Context::at(1, 1);
 
 type Done<T = ()> = Result<T, String>;
 
-/// The databases after all commands.
+/// The state of all databases while an AOF is replayed, and after it.
 #[derive(Default)]
 pub(crate) struct Replay {
-    /// A store for each sixteen databases.
+    /// The in-memory stores. Each holds 16 databases, and is keyed by the database number divided by 16.
     stores: BTreeMap<u64, KvStore>,
-    /// The texts of libraries, by name.
+    /// The source code of each function library, by name.
     libraries: BTreeMap<Bytes, Vec<u8>>,
     pub(super) selected: u64,
     has_markers: bool,
@@ -48,11 +54,13 @@ pub(crate) struct Replay {
 }
 
 impl Replay {
-    /// Dates stay as they are, and lifetimes begin now.
+    /// Moves the stores' clocks to `now` after the replay. Absolute expiry times stay unchanged, and relative
+    /// TTLs start counting at `now`.
     pub(super) fn at(mut self, now: Millis) -> Self {
         for store in self.stores.values_mut() {
             store.correct_unix_time(now.cast_signed() - 1);
-            // At log time 0 the store still shows expired keys, so the import can count them.
+            // Go back to log time 0, at which the store still lists expired keys, so that the import can count
+            // them.
             store.expire(Context::at(1, 0), 0);
         }
         self
@@ -90,7 +98,7 @@ impl Replay {
         expires_at.map_or(Ok(()), |at| self.call(&[b"PEXPIREAT", key, at.to_string().as_bytes()]).map(drop))
     }
 
-    /// Runs a command. `name` is its first word in lower case.
+    /// Replays one command. `name` is the command's name in lower case.
     pub(super) fn run(&mut self, name: &str, argv: &[Bytes]) -> Done {
         let is_among = |names: &str| names.split(' ').any(|known| known == name);
         match (name, CommandInfo::find(name.as_bytes())) {
@@ -107,7 +115,8 @@ impl Replay {
             _ if is_among(HARMLESS) => {}
             _ if is_among(UNREPEATABLE) => self.give_up(name, argv)?,
             (_, Some(info)) if is_for_collections(info) => {
-                // SORT takes a marker that one of its patterns names for a value.
+                // SORT with a BY or GET pattern could read a marker as an ordinary string value, and so store a
+                // wrong result without failing.
                 let is_misled =
                     name == "sort" && self.has_markers && argv.iter().any(|it| it.contains(&b'*'));
                 if is_misled || self.apply(without_limit(name, argv).as_deref().unwrap_or(argv)).is_err() {
@@ -147,7 +156,7 @@ impl Replay {
         }
     }
 
-    /// `RESTORE key ttl payload [REPLACE] [ABSTTL] …`
+    /// Replays `RESTORE key ttl payload [REPLACE] [ABSTTL] …`.
     fn restore(&mut self, argv: &[Bytes]) -> Done {
         let (key, ttl, payload) = (argument(argv, 1)?, argument(argv, 2)?, argument(argv, 3)?);
         let (db, mut done) = (self.selected, Ok(()));
@@ -163,8 +172,10 @@ impl Replay {
         done
     }
 
-    /// Marks the keys that a command for collections writes. They lose their deadlines: the real key may be
-    /// emptied and made again, and must not pass for expired.
+    /// Replaces the keys written by an unreplayable collection command with markers.
+    ///
+    /// The markers get no expiry time. The real key may have been emptied and created again without a TTL, so
+    /// it must not be treated as expired.
     fn give_up(&mut self, name: &str, argv: &[Bytes]) -> Done {
         let is_store =
             |word: &Bytes| word.eq_ignore_ascii_case(b"store") || word.eq_ignore_ascii_case(b"storedist");
@@ -188,11 +199,11 @@ impl Replay {
         self.call(&argv[..3 + usize::from(keeps_deadline)]).map(drop)
     }
 
-    /// Only commands that succeeded are in the file. So if one needs a string or a free key where a marker
-    /// is, that key was emptied.
+    /// Deletes any marker at a key that this command needs to be a string or absent. An AOF contains only
+    /// commands that succeeded, so the real collection must have been emptied by then.
     fn unmark(&mut self, info: &CommandInfo, argv: &[Bytes], target: Option<u64>) -> Done {
         let spared = match (info.name, info.group) {
-            // These replace any type, and may keep its deadline.
+            // SET without NX overwrites any type and may keep its TTL, so leave the marker in place.
             ("set", _) if !has_option(argv, 3, "nx") => return Ok(()),
             ("copy" | "renamenx", _) => 1,
             ("move", _) | (_, Group::String | Group::Bitmap | Group::HyperLogLog) => 0,
@@ -218,7 +229,8 @@ impl Replay {
         let store = self.stores.entry(self.selected / DATABASES).or_insert_with(|| {
             let mut store = KvStore::empty(crate::os::process::random_u128().unwrap_or_default());
             store.raised(KvStore::LEVEL);
-            // The cluster judges the result by its own settings.
+            // Disable the command limits during the replay. The cluster applies its own limits when the result
+            // is imported.
             let mut limit = quorate::replica::MemoryLimit::default();
             limit.command_limits[..3].fill(u64::MAX);
             store.limit_memory(limit);
@@ -237,7 +249,8 @@ impl Replay {
     }
 }
 
-/// XCLAIM takes no time of delivery that lies ahead. So it runs at that time, at which its key was alive.
+/// Returns the time at which to replay a command. XCLAIM does not accept a delivery time in the future, so it
+/// is replayed at the time in its TIME option, when its key still existed.
 fn time_of(argv: &[Bytes]) -> Context {
     let options = argv.get(5..).filter(|_| argv[0].eq_ignore_ascii_case(b"xclaim")).unwrap_or_default();
     let time = options.windows(2).rfind(|pair| pair[0].eq_ignore_ascii_case(b"time"));
@@ -252,7 +265,7 @@ fn is_for_collections(info: &CommandInfo) -> bool {
         )
 }
 
-/// The database that MOVE or COPY names.
+/// Returns the destination database of a MOVE or COPY command, if the command names one.
 pub(crate) fn target(name: &str, argv: &[Bytes]) -> Option<u64> {
     match name {
         "move" => number(argv.get(2)?),
@@ -261,7 +274,10 @@ pub(crate) fn target(name: &str, argv: &[Bytes]) -> Option<u64> {
     }
 }
 
-/// Redis passes an approximate trim on as an exact one, but leaves its LIMIT, which only a replica takes and ignores.
+/// Returns the XADD or XTRIM command `argv` without its LIMIT option, or `None` if it has none.
+///
+/// Redis propagates an approximate trim as an exact trim but leaves LIMIT in it. Only a replica accepts that
+/// combination, and it ignores the LIMIT.
 pub(crate) fn without_limit(name: &str, argv: &[Bytes]) -> Option<Vec<Bytes>> {
     let mut at = matches!(name, "xadd" | "xtrim").then_some(2)?;
     loop {

@@ -1,14 +1,18 @@
-//! One object per line: `{"key":"a","value":"b","expires_at_ms":1797633801000}`. Bytes that are not UTF-8
-//! go into `key_base64` and `value_base64`. `db` is the database, if that is not 0.
+//! Reads and writes the JSON dump format of `quorate export` and `quorate import`.
 //!
-//! A collection has one of these in place of `value`. In them, `{"base64":"/w=="}` may stand for any text.
+//! Each line is one object: `{"key":"a","value":"b","expires_at_ms":1797633801000}`. Bytes that are not UTF-8
+//! go into `key_base64` and `value_base64`. `db` gives the database if it is not 0.
+//!
+//! A collection has one of the following fields instead of `value`. Inside a collection, `{"base64":"/w=="}`
+//! may stand for any string.
 //!
 //! ```text
 //! "list":["a","b"]    "set":["a","b"]    "zset":[["a",1.5],["b","inf"]]
 //! "hash":[["field","value"],["expiring","value",1797633801000]]
 //! ```
 //!
-//! `streams` has the form of `stream`. A library of functions is `{"library":"#!lua name=…"}`, without a key.
+//! `streams.rs` defines the form of the `stream` field. A function library is `{"library":"#!lua name=…"}`,
+//! without a key.
 
 mod streams;
 
@@ -27,10 +31,11 @@ const FORM: &str =
 const FIELDS: &str =
     "key, value, key_base64, value_base64, expires_at_ms, db, list, set, zset, hash, stream and library";
 
-/// Dates before 1973 are probably seconds. Their keys would vanish as expired.
+/// The earliest accepted `expires_at_ms`, in 1973. A smaller value is probably in seconds by mistake, and its
+/// key would be dropped as expired.
 const EARLIEST: u64 = 100_000_000_000;
 
-/// The name of a collection's field, and an example of its content.
+/// Returns the JSON field name for a collection type, and an example value for error messages.
 const fn form_of(kind: Kind) -> (&'static str, &'static str) {
     match kind {
         Kind::List => ("list", r#"["a","b"]"#),
@@ -40,7 +45,8 @@ const fn form_of(kind: Kind) -> (&'static str, &'static str) {
     }
 }
 
-/// Writes the line of a key, element by element.
+/// Writes one key as a JSON line. A collection is passed to `out` element by element, so the whole line is
+/// never held in memory.
 pub(crate) fn write(Entry { db, key, expires_at, value }: Entry<'_>, out: &mut dyn FnMut(&[u8])) {
     let field = |name, bytes| match str::from_utf8(bytes) {
         Ok(text) => format!(r#""{name}":{}"#, quoted(text)),
@@ -62,7 +68,7 @@ pub(crate) fn write(Entry { db, key, expires_at, value }: Entry<'_>, out: &mut d
             streams::write(all, &mut put);
         }
         Value::Library(text) => put(format!("{{{}", field("library", text))),
-        // A backup has none.
+        // A backup never contains values of unsupported types.
         Value::Other(_) => return,
     }
     put(expires_at.map_or_else(String::new, |at| format!(r#","expires_at_ms":{at}"#)) + "}\n");
@@ -167,7 +173,8 @@ impl<'a> Line<'a> {
         }
     }
 
-    /// Adds the element that begins with `first`.
+    /// Parses the collection element that begins with the event `first`, and adds it to `all`. Returns `None`
+    /// if the element is malformed.
     fn element(&mut self, first: JsonEvent<'_>, all: &mut Collection) -> Option<()> {
         if matches!(all.kind, Kind::List | Kind::Set) {
             return self.text(first).map(|name| all.push(Element::named(&name)));
@@ -205,7 +212,7 @@ impl<'a> Line<'a> {
     }
 }
 
-/// A number, in quotes or not.
+/// Parses a JSON number, or a number in a JSON string.
 fn number<T: FromStr>(event: &JsonEvent<'_>) -> Option<T> {
     let (JsonEvent::Number(text) | JsonEvent::String(text)) = event else { return None };
     text.strip_suffix(".0").unwrap_or(text).parse().ok()
@@ -242,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn every_type_is_written_as_it_is_read() {
+    fn every_value_type_round_trips_through_json() {
         let text = r#"{"db":15,"key":"a","value":"b"}
 {"key":"l","list":["a",{"base64":"/w=="},"a"],"expires_at_ms":1797633801000}
 {"key_base64":"/w==","set":[""]}
@@ -254,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_gives_its_key_or_says_what_is_wrong() {
+    fn json_reader_accepts_loose_input_and_explains_invalid_lines() {
         let loose = r#" { "Value_Base64": "/w==", "KEY": "\u00e9\n", "expires_at_ms": 1797633801000.0 }"#;
         assert_eq!(
             again(loose).unwrap().trim_end(),

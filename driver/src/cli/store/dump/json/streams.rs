@@ -1,4 +1,5 @@
-//! A stream in JSON, as in [`EXAMPLE`]. Only names are needed: the counters follow from the entries.
+//! Reads and writes a stream in the JSON form shown by [`EXAMPLE`]. When reading, only the names of groups and
+//! consumers are required: a missing `last_id` or `entries_added` of the stream is derived from its entries.
 
 use json_event_parser::JsonEvent;
 use quorate::kv::StreamId;
@@ -38,7 +39,8 @@ fn id(event: &JsonEvent<'_>) -> Option<StreamId> {
     Some(StreamId { ms: ms.parse().ok()?, seq: seq.parse().ok()? })
 }
 
-/// Each function gets the first event of a value, and returns `None` if the value is wrong.
+/// Parsers for the parts of a stream. Each takes the first JSON event of its value, and returns `None` if the
+/// value is malformed.
 impl<'a> Line<'a> {
     pub(super) fn stream(&mut self, first: &JsonEvent<'_>) -> Option<Stream> {
         let (mut all, mut last, mut added) = (Stream::new(), None, None);

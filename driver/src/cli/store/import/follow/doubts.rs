@@ -1,8 +1,10 @@
-//! Finds the keys that may differ from the source's, although all commands were repeated.
+//! Tracks the keys that may differ from the source although all of the source's commands were replayed. Such
+//! keys are *in doubt*.
 //!
-//! A replica of Redis lets nothing expire by itself, but the cluster does. So a command that the source ran before a
-//! deadline may come too late here, such as one that prolongs a session. Its keys are then in doubt, and so is all that
-//! later commands make of them. If only fields may have expired, only those that it names are.
+//! A Redis replica never expires keys by itself, but the cluster does. So a command that ran on the source
+//! before a key expired, such as one that extends a login session, may arrive here after the key has expired.
+//! The keys of that command are then in doubt, and so is every key that later commands derive from them. If
+//! only hash fields may have expired, only the fields that the command names are in doubt.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -15,7 +17,7 @@ use crate::cli::store::dump::aof::target;
 use crate::cli::store::dump::{DATABASES, Entry, Value};
 use crate::cli::store::import::server::number;
 
-/// By how much the cluster's time may be ahead of the clock of one node.
+/// The maximum time, in milliseconds, by which the cluster's clock may be ahead of a single node's clock.
 const SKEW: Millis = 2_000;
 
 const NEVER: Millis = Millis::MAX;
@@ -25,20 +27,21 @@ pub(super) struct Doubts([Database; DATABASES as usize]);
 
 #[derive(Default)]
 struct Database {
-    /// Nothing expires before these times: the key, and any of its fields.
+    /// For each key with a TTL, lower bounds on two expiry times: that of the key, and the earliest of its hash
+    /// fields.
     deadlines: BTreeMap<Box<[u8]>, [Millis; 2]>,
     doubtful: BTreeMap<Bytes, Doubt>,
 }
 
-/// What may differ of a key.
+/// Which part of a key may differ from the source. `Whole` means that the entire key must be copied again.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Doubt {
     Whole,
-    /// Its deadline, and these fields.
+    /// Only the key's expiry time and these hash fields may differ.
     Parts(BTreeSet<Bytes>),
 }
 
-/// The times between which a command has run here.
+/// The interval, in the cluster's time, within which a replayed command ran.
 #[derive(Clone, Copy)]
 pub(super) struct Span {
     pub(super) from: Millis,
@@ -46,7 +49,8 @@ pub(super) struct Span {
 }
 
 impl Database {
-    /// Notes new deadlines of a key, and of some of its fields.
+    /// Records new expiry times for `key`. The first element of `deadlines` is for the key itself, and the
+    /// second for some of its hash fields.
     fn note(&mut self, key: &[u8], deadlines: [Option<Millis>; 2]) {
         if deadlines != [None; 2] {
             let [of_key, of_fields] = self.deadlines.entry(key.into()).or_insert([NEVER; 2]);
@@ -69,7 +73,8 @@ impl Doubts {
         self.0[db as usize].doubtful.insert(key.clone(), Doubt::Whole);
     }
 
-    /// The key's deadline and these fields are about to be set anew.
+    /// Records that the expiry time of `key` and its hash `fields` are about to be rewritten from the source,
+    /// which resolves the doubt about them.
     pub(super) fn repaired(
         &mut self,
         db: u64,
@@ -87,7 +92,7 @@ impl Doubts {
         }
     }
 
-    /// The key is about to be copied anew.
+    /// Drops all state about `key`, which is about to be copied from the source again.
     pub(super) fn forget(&mut self, db: u64, key: &[u8]) {
         if let Some(it) = self.0.get_mut(db as usize) {
             it.deadlines.remove(key);
@@ -106,10 +111,14 @@ impl Doubts {
             .for_each(|it| it.note(entry.key, [entry.expires_at, of_fields]));
     }
 
-    /// The cluster has run this command, whose words it has found valid.
+    /// Updates the tracked expiry times and doubts after the cluster has replayed the command `argv`. The
+    /// command must have passed the cluster's argument validation.
+    ///
+    /// The command's keys come into doubt if the command failed, if one of them was already wholly in doubt, or
+    /// if one of them may have expired by the time the command ran.
     pub(super) fn repeated(&mut self, db: u64, argv: &[Bytes], has_failed: bool, ran: Span) {
         let Some(info) = CommandInfo::find(&argv[0]) else { return };
-        // XGROUP has its key behind a subcommand.
+        // The key of XGROUP follows its subcommand, so add it explicitly.
         let keys = || info.keys.among(argv).chain(argv.get(2).filter(|_| info.name == "xgroup"));
         let it = &mut self.0[db as usize];
         let options = argv.get(if info.name == "set" { 3.. } else { 2.. }).unwrap_or_default();
@@ -135,7 +144,8 @@ impl Doubts {
                     number(argv.get(2)).unwrap_or(0) as usize,
                 );
             }
-            // These carry deadlines to another key.
+            // RENAME, COPY and MOVE carry a TTL over to another key, which is not tracked here. So the keys
+            // must be copied from the source again if they have a TTL or change their database.
             "rename" | "renamenx" | "copy" | "move" => {
                 other = target(info.name, argv);
                 is_whole |= first[0].is_some() || other.is_some();
@@ -147,7 +157,8 @@ impl Doubts {
                 deadlines[usize::from(info.name != "set")] = option("pxat");
                 is_whole |= ["ex", "px", "exat"].into_iter().any(|name| find(name).is_some());
             }
-            // Older servers send lifetimes, which begin too late here.
+            // Older servers replicate a relative TTL, which starts later here than on the source. So the expiry
+            // time must be repaired.
             "expire" | "pexpire" => {
                 let life = number(argv.get(2)).unwrap_or(0).saturating_mul(if info.name == "expire" {
                     1000
@@ -185,7 +196,8 @@ impl Doubts {
 mod tests {
     use super::*;
 
-    /// The keys in doubt after commands that run at the time 100.
+    /// Replays `commands` at time 100, and returns the keys that are then in doubt, each prefixed with its
+    /// database.
     fn after(commands: &str) -> String {
         let mut doubts = Doubts::default();
         for line in commands.split("; ") {
@@ -205,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_in_doubt_once_a_command_may_have_missed_it() {
+    fn key_needs_repair_if_it_may_have_expired_before_a_replayed_command() {
         assert_eq!(
             after("SET a 1 PXAT 9000; INCR a; SET b 1 PXAT 50; DEL b; INCR b; SET c 1 PXAT 50; SET c 2"),
             ""

@@ -1,8 +1,12 @@
-//! Repeats the writes of one master, in rounds.
+//! Replays the writes of one source master on the cluster, in rounds.
 //!
-//! A round reads what is [in doubt](super::doubts) between two questions for the master's offset. It repeats the stream
-//! up to the second, and then repairs each key that no command between the two has named. That needs no transaction,
-//! which a full server refuses, and a cluster too if it spans slots.
+//! A round first catches up with the master's replication stream. It then reads the keys that are [in
+//! doubt](super::doubts) from the master, between two queries of the master's replication offset. Finally it
+//! replays the stream up to the second offset, and repairs each key that no command between the two offsets has
+//! named: the value read for such a key is still current.
+//!
+//! This needs no transaction on the source. A server that is out of memory would refuse a transaction, and so
+//! would a Redis Cluster if it spans several slots.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -21,15 +25,16 @@ use crate::cli::store::import::sender::Sender;
 use crate::cli::store::import::server::{Batch, Done, Scan, Server, info_of, number, texts};
 use crate::cli::store::import::source::MOVING;
 
-/// About the most commands and bytes of a transaction.
+/// The approximate maximum number of replayed commands in one transaction. `MOST_BYTES` limits their size.
 const MOST: usize = 1000;
 const MOST_BYTES: u64 = 512 << 10;
 
-/// A round that is further behind repeats only so many bytes, and then other masters have their turn.
+/// The maximum number of stream bytes that one round replays while catching up, so that the other masters get
+/// their turn.
 const STRIDE: u64 = 8 << 20;
 
 pub(in super::super) enum Trouble {
-    /// Another link to the master may help.
+    /// The replication connection failed. Reconnecting to the master may help.
     Link(io::Error),
     Final(Failure),
 }
@@ -46,39 +51,39 @@ impl From<Failure> for Trouble {
     }
 }
 
-/// A command of the stream, with the offset of its end.
+/// A command from the replication stream, with the replication offset just after it.
 pub(in super::super) type Command = io::Result<(Vec<Bytes>, u64)>;
 type Feed<'a> = &'a mut dyn FnMut() -> Command;
 
-/// A place in the history of a master.
+/// A position in a master's replication stream: its replication id and offset.
 #[derive(Debug, Clone, Default)]
 pub(in super::super) struct Position {
     pub(in super::super) id: String,
     pub(in super::super) offset: u64,
 }
 
-/// How a round has left the cluster.
+/// How closely the cluster matches the master after a round, from worst to best.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in super::super) enum Round {
     Behind,
-    /// Only what has changed during the round is in doubt.
+    /// The cluster has caught up, except for doubtful keys that changed during the round.
     Close,
-    /// It has what the master had at a moment of the round.
+    /// The cluster has exactly the data that the master had at some moment during the round.
     Equal,
 }
 
 #[derive(Default)]
 pub(in super::super) struct Mirror {
-    /// How far the cluster has come. The id is empty before the copy.
+    /// The position up to which the stream has been replayed. The id is empty before the initial copy.
     pub(in super::super) position: Position,
-    /// The database that the stream has selected there.
+    /// The database that the replication stream has selected at `position`.
     db: u64,
     doubts: Doubts,
-    /// Commands that wait to be repeated.
+    /// The commands that were read from the stream but not yet sent to the cluster, each with its database.
     waiting: Vec<(u64, Vec<Bytes>)>,
     pub(super) has_new_functions: bool,
     pub(super) writes: u64,
-    /// The bytes of the stream that the last round has left.
+    /// The number of stream bytes that were still unreplayed after the last round.
     pub(super) behind: u64,
 }
 
@@ -87,13 +92,14 @@ impl Mirror {
         Self { position, ..Self::default() }
     }
 
-    /// Writes a key of the master's dump.
+    /// Writes one key of the master's initial dump to the cluster, and tracks its expiry times.
     pub(super) fn copy(&mut self, entry: Entry<'_>, sender: &mut Sender<'_>) -> Done {
         self.doubts.copied(entry);
         sender.admit(entry)
     }
 
-    /// After trouble with the link, `feed` must go on at the position.
+    /// Runs one round: replays the stream from `feed`, and then repairs the keys that are in doubt. After a
+    /// `Trouble::Link` error, the next `feed` must resume at `self.position`.
     pub(in super::super) fn round(
         &mut self,
         master: &mut dyn Server,
@@ -142,7 +148,7 @@ impl Mirror {
             .ok_or_else(|| io::Error::other("it has changed its role"))
     }
 
-    /// Repeats the stream up to `goal`.
+    /// Replays the replication stream on the cluster up to the offset `goal`.
     fn repeat(
         &mut self,
         goal: u64,
@@ -164,6 +170,8 @@ impl Mirror {
         }
     }
 
+    /// Handles one command of the replication stream. A command that the cluster can replay is queued. For any
+    /// other write, its keys are marked as in doubt, so that their values are copied from the master instead.
     fn take(&mut self, argv: Vec<Bytes>, master: &mut dyn Server, sender: &mut Sender<'_>) -> Done {
         let (name, db) = (String::from_utf8_lossy(&argv[0]).to_ascii_lowercase(), self.db);
         let (other, argv) = (target(&name, &argv).unwrap_or(db), without_limit(&name, &argv).unwrap_or(argv));
@@ -194,7 +202,8 @@ impl Mirror {
                 if db.min(other) >= DATABASES {
                     return Ok(());
                 }
-                // A waiting command must not end these doubts, or move them.
+                // Run any queued FLUSHALL, FLUSHDB or SWAPDB first. If it ran later, it would clear the doubts
+                // that are added below, or move them to another database.
                 if self.waiting.iter().any(|(_, it)| is_among(&it[0], &["flushall", "flushdb", "swapdb"])) {
                     self.flush(master, sender)?;
                 }
@@ -218,7 +227,8 @@ impl Mirror {
         let span = Span { from, to: sender.cluster().now() };
         for ((db, argv), reply) in self.waiting.drain(..).zip(replies) {
             let has_failed = match &reply[..] {
-                // Redis 6 lets a consumer claim an entry that is deleted.
+                // Treat an empty XCLAIM result as a failure if the source is Redis 6, which unlike the cluster
+                // lets a consumer claim a deleted entry.
                 [Value::Array(claimed)] => {
                     claimed.is_empty() && !master.abilities().has_dates && is_among(&argv[0], &["xclaim"])
                 }
@@ -229,14 +239,15 @@ impl Mirror {
                 reply.iter().try_for_each(|it| sender.cluster().accept(it))?;
             }
             self.doubts.repeated(db, &argv, has_failed, span);
-            // A source without writers still deletes what expires.
+            // Do not count deletions as writes: a source whose writers have stopped still replicates the
+            // deletion of expired keys and fields.
             self.writes += u64::from(!is_among(&argv[0], &["del", "unlink", "hdel"]));
         }
         Ok(())
     }
 }
 
-/// Deletes the keys in the slots of one master.
+/// Deletes all keys of the cluster in `databases` that belong to the slots of `master`.
 pub(super) fn clear(master: &dyn Server, databases: Range<u64>, sender: &mut Sender<'_>) -> Done {
     for db in databases {
         let mut scan = Scan::of(db);
@@ -251,18 +262,20 @@ fn is_among(word: &[u8], names: &[&str]) -> bool {
     names.iter().any(|it| word.eq_ignore_ascii_case(it.as_bytes()))
 }
 
-/// Whether the cluster makes the same of a command, and reads or writes only the keys that its row names.
+/// Returns whether the cluster can replay this command: it gives the same result as on the source, and touches
+/// only the keys that its command spec declares.
 fn is_repeatable(name: &str, argv: &[Bytes]) -> bool {
     kv::CommandInfo::find(name.as_bytes()).is_some_and(|info| !info.flags.contains(&"movablekeys"))
         && name != "spop"
         && matches!(kv::parse_in(0, argv), Ok(kv::Call::Write(_)))
 }
 
-/// At least the keys that a command changes, or none if they are not known.
+/// Returns a superset of the keys that a command writes, or an empty list if they are unknown.
 fn written_keys(name: &str, argv: &[Bytes], master: &mut dyn Server) -> Done<Vec<Bytes>> {
     Ok(match name {
         "eval" | "evalsha" => Vec::new(),
-        // Their other keys are only read, and may be large.
+        // Return only the destination. The other keys of these commands are only read, and may be expensive to
+        // copy.
         "zunionstore" | "zinterstore" | "zdiffstore" => argv.get(1).into_iter().cloned().collect(),
         "sort" | "georadius" | "georadiusbymember" => argv
             .windows(2)

@@ -1,4 +1,12 @@
-//! `quorate import --follow`: copies each master of a source as a replica does, and repeats its writes.
+//! `quorate import --follow`: attaches to each master of the source as a replica, copies its dump, and then
+//! replays its writes on the cluster until the operator switches over.
+//!
+//! This file has the main loop, which runs one round for each master in turn, reconnects, and handles Ctrl-C.
+//!
+//! * `replication.rs` speaks Redis's replication protocol.
+//! * `mirror.rs` replays the command stream of one master, in rounds.
+//! * `doubts.rs` tracks the keys for which replaying may have given a different result than on the source.
+//! * `repairs.rs` copies those keys from the source again.
 
 mod doubts;
 pub(super) mod mirror;
@@ -28,16 +36,17 @@ use crate::cli::store::dump::{DATABASES, Dump, Value};
 use crate::cli::{Failure, NOT_DONE, complain, say};
 use crate::os::temporary::TemporaryDirectory;
 
-/// The pause between two rounds that are quicker than this.
+/// The minimum duration of a round. After a faster round, the loop sleeps for the remaining time.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// After rounds that took less, the writers would not wait long for the last one.
+/// The duration below which a round counts as quick. After two quick rounds the import reports that it is safe
+/// to switch over, because stopped writers would not wait long for the final round.
 const QUICK: Duration = Duration::from_millis(200);
 
-/// The source must take no write for so long at the end.
+/// How long the source must have had no writes before the import can finish.
 const QUIET: Duration = Duration::from_millis(100);
 
-/// Prints at most a line a second.
+/// Prints progress messages, at most one per second.
 struct Progress(Instant);
 
 impl Progress {
@@ -49,12 +58,12 @@ impl Progress {
     }
 }
 
-/// The replica of one master.
+/// The replication state for one master of the source.
 #[derive(Default)]
 struct Replica {
     mirror: Mirror,
     feed: Option<Feed>,
-    /// Since when its link fails.
+    /// The time since which the replication connection has been failing, or `None` while it works.
     lost_at: Option<Instant>,
 }
 
@@ -86,7 +95,8 @@ pub(super) fn run<'a>(
 
 impl Follower<'_> {
     fn follow(&mut self, replicas: &mut [Replica]) -> Done {
-        // A signal ends the process at once during the first copy, and if it is the second.
+        // The first signal asks for a clean finish. A signal during the initial copy, or a second signal, exits
+        // the process immediately.
         let [is_ending, may_abort] = [false, true].map(|it| Arc::new(AtomicBool::new(it)));
         for signal in [SIGINT, SIGTERM] {
             flag::register_conditional_shutdown(signal, NOT_DONE.into(), may_abort.clone())
@@ -112,7 +122,8 @@ impl Follower<'_> {
             if ends && worst == Round::Equal && began - written_at >= QUIET {
                 break;
             }
-            // The first quick round may have left doubts whose repair is slow.
+            // Require two quick rounds in a row, because the first may have left doubtful keys that are slow to
+            // repair.
             if worst > Round::Behind && began.elapsed() < QUICK {
                 quick_rounds += 1
             } else {
@@ -145,7 +156,7 @@ impl Follower<'_> {
         self.sender.run(0, Batch::of(&[b"FUNCTION", b"DELETE", UNFINISHED.as_bytes()])).map(drop)
     }
 
-    /// A round of the master at this place, over a new link if need be.
+    /// Runs one round for the master at index `at`, and reconnects first if necessary.
     fn round(&mut self, at: usize, replica: &mut Replica) -> Done<Round> {
         let round =
             replica.feed.take().map_or_else(|| self.connect(at, &mut replica.mirror), Ok).and_then(|feed| {
@@ -188,7 +199,8 @@ impl Follower<'_> {
         let replication = Replication::begin(&self.source.connector, &master.address, from)?;
         let id = &replication.start.id;
         if !replication.has_dump {
-            // The mark names the new id.
+            // If the replication id has changed, copy the functions again. That also rewrites the import's
+            // mark, which must list the new id.
             mirror.has_new_functions |= mem::replace(&mut mirror.position.id, id.clone()) != *id;
             return Ok(replication.listen()?);
         }
@@ -198,7 +210,8 @@ impl Follower<'_> {
         self.copy(at, mirror, replication)
     }
 
-    /// Replaces the keys of a master by its dump.
+    /// Performs a full sync: receives the dump of the master at index `at`, and replaces that master's keys in
+    /// the cluster with it.
     fn copy(
         &mut self,
         at: usize,
@@ -211,7 +224,8 @@ impl Follower<'_> {
                 env::temp_dir().display()
             ))
         };
-        // The file has no name once the directory is dropped, so nothing is left behind.
+        // Dropping the temporary directory unlinks the open file, so nothing is left behind if the process is
+        // killed.
         let file = TemporaryDirectory::new("quorate-import")
             .and_then(|it| File::create_new(it.path().join("dump")))
             .map_err(no_space)?;
@@ -229,7 +243,8 @@ impl Follower<'_> {
         let (position, feed) = (replication.start.clone(), replication.listen()?);
         let is_first = mem::replace(mirror, Mirror::at(position)).position.id.is_empty();
         if is_first && at == 0 && !self.line.has("overwrite") {
-            // The dump may have taken long.
+            // Check again that the cluster has no foreign data, because receiving the dump may have taken a
+            // long time.
             self.source.mark(UNFINISHED, &mut self.masters)?.claim(self.sender.cluster())?;
         }
         self.copy_functions()?;

@@ -1,4 +1,5 @@
-//! Reads from a master what is in doubt, and writes it to the cluster.
+//! Repairs the keys that may differ after replaying (see `doubts.rs`), by reading them from the source master
+//! and writing them to the cluster.
 
 use bytes::Bytes;
 use quorate::codec::resp::Value;
@@ -10,25 +11,27 @@ use crate::cli::store::dump::{Entry, rdb};
 use crate::cli::store::import::sender::Sender;
 use crate::cli::store::import::server::{Batch, Done, Server, items, quoted};
 
-/// The most keys that are read at a time, and the most fields of each.
+/// The maximum number of keys to read in one batch, and the maximum number of hash fields to read for each key.
 const MOST: usize = 1000;
 
-/// About the most bytes of their dumps. The master serves nobody while it makes them.
+/// The approximate maximum size of the DUMP payloads in one batch. The master blocks all other clients while it
+/// serializes them.
 const MOST_BYTES: u64 = 16 << 20;
 
-/// Keys of one database.
+/// The current values of doubtful keys in one database, as read from the master.
 pub(super) struct Repairs {
     db: u64,
-    /// Each with what was asked about it, and the replies.
+    /// Each key, with the part of it that was requested and the master's replies.
     keys: Vec<(Bytes, Doubt, Vec<Value>)>,
-    /// The master's INFO before and behind them.
+    /// The master's `INFO replication` from just before and just after the keys were read.
     pub(super) infos: [Value; 2],
-    /// Whether they are all that is in doubt.
+    /// Whether this batch covers everything that is in doubt in the database.
     pub(super) is_all: bool,
 }
 
 impl Repairs {
-    /// `None` if nothing is in doubt.
+    /// Reads a batch of the doubtful keys of database `db` from `master`. Returns `None` if no key there is in
+    /// doubt.
     pub(super) fn read(master: &mut dyn Server, db: u64, doubts: &Doubts) -> Done<Option<Self>> {
         let all = doubts.of(db);
         if all.is_empty() {
@@ -44,7 +47,7 @@ impl Repairs {
             let doubt = match doubt {
                 Doubt::Whole => {
                     batch.add(&[b"DUMP", key]);
-                    // A key whose size the master does not tell counts 1 MiB.
+                    // If MEMORY USAGE fails, assume that the key has 1 MiB.
                     room = room.saturating_sub(match size {
                         Value::Integer(bytes) => bytes.unsigned_abs(),
                         Value::Error(_) => 1 << 20,
@@ -89,7 +92,8 @@ impl Repairs {
         let db = self.db;
         for (key, doubt, replies) in self.keys {
             let answered = replies.iter().try_for_each(|it| master.accept(it));
-            // The key may have another type by now, or the user may lack the rights for fields.
+            // Fall back to copying the whole key in a later round. The key may have changed its type, or the
+            // user may lack permission for the hash commands.
             if doubt != Doubt::Whole
                 && (answered.is_err() || !matches!(doubts.of(db).get(&key), Some(Doubt::Parts(_))))
             {
@@ -135,7 +139,8 @@ impl Repairs {
     }
 }
 
-/// The commands that set a key's deadline, and fields with theirs. Also returns the first of those.
+/// Builds the commands that rewrite the given hash fields with their expiry times, and the key's own expiry
+/// time. Also returns the earliest expiry time among the fields.
 fn parts<'a>(
     key: &[u8],
     expires_at: Option<Millis>,

@@ -1,7 +1,7 @@
-//! The replica's side of Redis's protocol of replication.
+//! The replica's side of Redis's replication protocol (PSYNC).
 //!
-//! It always acknowledges the offset 0. A master would count a replica that has caught up for WAIT, and hand over to it
-//! at FAILOVER.
+//! This replica always acknowledges offset 0. Otherwise the master would count it as a caught-up replica for
+//! WAIT, and could choose it as the target of FAILOVER.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, ErrorKind, Read, Write};
@@ -20,18 +20,20 @@ use crate::cli::store::import::source::CONNECT;
 use crate::tls::Stream;
 use crate::tools::blocking_client::Connector;
 
-/// A master sends something every ten seconds, and its own replicas wait this long.
+/// The timeout for a silent master. A master pings every ten seconds, and Redis's own replicas use this timeout
+/// too.
 const SILENCE: Duration = Duration::from_secs(60);
 
-/// How often a quiet link looks whether it is still needed.
+/// The interval at which an idle reader thread checks whether its connection is still needed.
 const LOOK: Duration = Duration::from_millis(10);
 
-/// So many bytes of the stream are read ahead. The rest waits at the source.
+/// The maximum number of stream bytes that are read ahead of the replay. Any further data stays buffered at the
+/// source.
 const READ_AHEAD: u64 = 256 << 20;
 
 const OTHER_WAY: &str = "without --follow, 'quorate import redis://…' copies by SCAN";
 
-/// A master sends empty lines while it prepares its dump.
+/// Reads the next non-empty line. A master sends empty lines as keepalives while it prepares its dump.
 fn line(wire: &mut impl BufRead) -> io::Result<String> {
     let mut line = String::new();
     while line.trim().is_empty() {
@@ -43,7 +45,7 @@ fn line(wire: &mut impl BufRead) -> io::Result<String> {
     Ok(line.trim().into())
 }
 
-/// A replica's connection before its stream.
+/// A replication connection after the handshake and before the command stream begins.
 pub(super) struct Replication {
     wire: BufReader<Wire>,
     pub(super) start: Position,
@@ -51,7 +53,8 @@ pub(super) struct Replication {
 }
 
 impl Replication {
-    /// Connects as a replica that has everything up to `from`.
+    /// Connects as a replica and sends PSYNC. Asks to continue from the position `from` if given, and otherwise
+    /// for a full sync.
     pub(super) fn begin(connector: &Connector, address: &str, from: Option<&Position>) -> io::Result<Self> {
         let stream = connector.connect(address, || Ok(CONNECT))?;
         stream.socket.set_read_timeout(Some(LOOK))?;
@@ -59,7 +62,8 @@ impl Replication {
             BufReader::with_capacity(64 << 10, Wire { stream, read: 0, done: None, told: Instant::now() });
         let (id, next) = from.map_or(("?", "-1".into()), |it| (&it.id, (it.offset + 1).to_string()));
         let mut reply = String::new();
-        // Valkey sends deadlines of fields only to a replica of its own release. Redis refuses that option.
+        // Announce version 9.0.0, because Valkey sends the expiry times of hash fields only to a replica of its
+        // own release. Redis rejects this option, and that error is ignored.
         for command in [
             &["REPLCONF", "version", "9.0.0"][..],
             &["REPLCONF", "capa", "eof", "capa", "psync2"],
@@ -78,7 +82,7 @@ impl Replication {
         Ok(Self { wire, start: Position { id: id.into(), offset }, has_dump })
     }
 
-    /// Copies the dump into a file, and shows its keys meanwhile.
+    /// Receives the master's RDB dump into `file`, and calls `visit` for each entry as it arrives.
     pub(super) fn receive(&mut self, file: &File, visit: Visit<'_>) -> io::Result<()> {
         struct Tee<R, W>(R, W);
         impl<R: Read, W: Write> Read for Tee<R, W> {
@@ -92,15 +96,17 @@ impl Replication {
         dump::read_rdb(&mut tee, visit)
             .and_then(|()| tee.1.flush())
             .map_err(|why| io::Error::new(why.kind(), format!("its dump: {why}")))?;
-        // A dump that comes straight from memory ends with the mark that has announced it.
+        // In a diskless transfer, the dump ends with the delimiter that its `$EOF:` header announced. Skip that
+        // delimiter.
         self.wire.read_exact(&mut vec![0; head.strip_prefix("$EOF:").map_or(0, str::len)])
     }
 
-    /// Reads the stream on a thread, which ends with the result.
+    /// Starts a thread that reads the command stream, and returns the receiving end. The thread exits when the
+    /// returned `Feed` is dropped.
     pub(super) fn listen(mut self) -> io::Result<Feed> {
         let ((sender, commands), done) = (channel(), Arc::new(AtomicU64::new(0)));
         self.wire.get_mut().done = Some(Arc::downgrade(&done));
-        // The stream begins after the first acknowledgement.
+        // The master starts sending the stream only after the first acknowledgement.
         self.wire.get_mut().send(&["REPLCONF", "ACK", "0"])?;
         thread::Builder::new()
             .name("source".into())
@@ -126,7 +132,8 @@ impl Replication {
 
 pub(super) struct Feed {
     commands: Receiver<Command>,
-    /// The offset up to which the commands were taken.
+    /// The replication offset up to which commands have been consumed. The reader thread uses it to limit its
+    /// read-ahead.
     done: Arc<AtomicU64>,
 }
 
@@ -139,12 +146,13 @@ impl Feed {
     }
 }
 
-/// Counts what it reads, and acknowledges while it waits.
+/// The socket of a replication connection. It counts the bytes read, and keeps sending acknowledgements while
+/// it waits for data.
 struct Wire {
     stream: Stream<TcpStream>,
     read: u64,
     done: Option<Weak<AtomicU64>>,
-    /// The last acknowledgement.
+    /// The time at which the last acknowledgement was sent.
     told: Instant,
 }
 
@@ -155,7 +163,8 @@ impl Wire {
         self.stream.write_all(&bytes)
     }
 
-    /// Keeps the link alive, and returns how far its commands were taken.
+    /// Sends a keepalive acknowledgement if one is due, and returns the offset up to which commands have been
+    /// consumed. Fails if the `Feed` has been dropped.
     fn acknowledge(&mut self) -> io::Result<u64> {
         let Some(done) = &self.done else { return Ok(0) };
         let done = done.upgrade().ok_or(ErrorKind::BrokenPipe)?.load(Relaxed);

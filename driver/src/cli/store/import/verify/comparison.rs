@@ -1,7 +1,10 @@
-//! Finds the keys that differ, in bounded memory.
+//! Finds the keys that differ between the source and the cluster, in bounded memory.
 //!
-//! Each key of the source is read at the cluster. One that differs is a *suspect*, and gets further looks. Surplus keys
-//! are found by sums of the hashes of names, so that only few of the cluster's keys are looked up in the source.
+//! Each key of the source is read from the cluster too. A key that differs becomes a *suspect* and is rechecked
+//! later.
+//!
+//! To find keys that only the cluster has, key names are hashed into buckets, and the hashes in each bucket are
+//! summed. Only the cluster's keys in buckets whose sums differ are looked up in the source.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +17,8 @@ use crate::cli::store::import::fingerprint::{Fingerprint, add_hash, difference};
 use crate::cli::store::import::pages;
 use crate::cli::store::import::server::{Done, Scan, Server};
 
-/// The most bytes of suspects, or of names that wait for a look.
+/// The memory budget, in bytes, for the differing keys, and also for the key names that are waiting to be
+/// looked up in the source.
 const ROOM: usize = 64 << 20;
 const PER_NAME: usize = 320;
 
@@ -22,14 +26,15 @@ const BUCKETS: usize = 1 << 18;
 
 #[derive(Default)]
 pub(super) struct Suspect {
-    /// What the source had at the last look, and how often that has changed.
+    /// The source's fingerprint of the key at the last check. `changes` counts how often it has changed between
+    /// checks.
     theirs: Option<Fingerprint>,
     changes: u32,
     pub(super) difference: String,
 }
 
 impl Suspect {
-    /// Whether the cluster may only be behind.
+    /// Returns whether the key keeps changing in the source, in which case the cluster may merely be lagging.
     pub(super) fn is_changing(&self) -> bool {
         self.changes > 1
     }
@@ -38,12 +43,12 @@ impl Suspect {
 pub(super) struct Comparison<'a> {
     pub(super) cluster: &'a mut dyn Server,
     slack: Millis,
-    /// For each bucket of names: the sum of those that both sides have.
+    /// For each hash bucket, the sum of the hashes of the key names that exist on both sides.
     shared: Vec<u64>,
     room: usize,
     pub(super) keys: u64,
     pub(super) suspects: BTreeMap<Name, Suspect>,
-    /// Those for which there was no room.
+    /// The number of differing keys that were not recorded because the memory budget was used up.
     pub(super) more: u64,
 }
 
@@ -71,7 +76,8 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    /// Compares keys of the source.
+    /// Compares a batch of the source's keys in database `db` with the cluster, and records those that differ
+    /// as suspects.
     pub(super) fn take(&mut self, db: u64, theirs: &[(Bytes, Fingerprint)]) -> Done {
         let (keys, types): (Vec<_>, Vec<_>) =
             theirs.iter().map(|(key, it)| (key.clone(), can_exist(db, key).then_some(it.kind))).unzip();
@@ -92,7 +98,8 @@ impl<'a> Comparison<'a> {
         self.suspects.insert((db, Bytes::copy_from_slice(key)), Suspect { theirs, ..Suspect::default() });
     }
 
-    /// Call it when all keys of the source are taken.
+    /// Records the keys that exist only in the cluster as suspects. Call this after all keys of the source have
+    /// been passed to `take`.
     pub(super) fn find_surplus(&mut self, origin: &mut dyn Origin) -> Done {
         let mut ours = vec![0; BUCKETS];
         self.each_own(|_, db, key| {
@@ -138,7 +145,8 @@ impl<'a> Comparison<'a> {
         Ok(())
     }
 
-    /// Clears the suspects that equal what the source has, or had at the last look. Returns whether any has changed.
+    /// Rechecks all suspects, and drops those that now match the source's current value or its value at the
+    /// previous check. Returns whether any suspect changed in the source or was dropped.
     pub(super) fn look_again(&mut self, origin: &mut dyn Origin) -> Done<bool> {
         let (mut names, mut ours): (Vec<_>, _) = (self.suspects.keys().cloned().collect(), Found::new());
         let theirs = origin.look(&names)?;

@@ -1,4 +1,8 @@
 //! `quorate verify`: compares a cluster with a running Redis or a dump.
+//!
+//! The command compares every key once, searches for keys that only the cluster has, and then rechecks the
+//! differing keys several times, to tell real differences from keys that are still being written. `origin.rs`
+//! reads the source or the dump, and `comparison.rs` compares it with the cluster.
 
 mod comparison;
 mod origin;
@@ -40,10 +44,11 @@ could not be finished; 4 the only keys that differ were changing all the time.
 
 const DIFFERS: u8 = 1;
 
-/// The most differences that are listed.
+/// The maximum number of differing keys that are printed.
 const LISTED: usize = 1000;
 
-/// The most further looks at suspects, and the pause before each. Two without any change are enough.
+/// The maximum number of rechecks of the differing keys, with a delay of `PAUSE` before each. Rechecking stops
+/// early after two rechecks in a row without any change.
 const LOOKS: usize = 12;
 const PAUSE: Duration = Duration::from_millis(250);
 
@@ -90,7 +95,7 @@ struct Report {
 
 fn compare(origin: &mut dyn Origin, keys: u64, cluster: &mut dyn Server, line: &Line) -> Done<Report> {
     let (mut it, bar) = (Comparison::new(cluster, origin.slack()), bar(keys, "keys"));
-    // Both sides are read at the same time.
+    // Read the source on a separate thread, so that the source and the cluster are read concurrently.
     thread::scope(|scope| {
         let ((sender, pages), origin) = (sync_channel(2), &mut *origin);
         scope.spawn(move || {

@@ -1,4 +1,5 @@
-//! What a cluster is compared with: a dump, or the masters of a running source.
+//! The `Origin` trait, which gives `quorate verify` one interface to the data that a cluster is compared with:
+//! a dump file, or the masters of a running source.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -15,26 +16,26 @@ use crate::cli::store::import::pages;
 use crate::cli::store::import::server::{Done, Scan, Server};
 use crate::os::clock::unix_ms;
 
-/// The most keys of one question.
+/// The maximum number of keys in one batch.
 const KEYS: usize = 1000;
 
-/// A database and a key.
+/// The full name of a key: its database number and the key itself.
 pub(super) type Name = (u64, Bytes);
 pub(super) type Found = BTreeMap<Name, Fingerprint>;
 
-/// Gets some keys of a database.
+/// A callback that receives a database number and a batch of its keys with their fingerprints.
 type Visit<'a> = &'a mut dyn FnMut(u64, Vec<(Bytes, Fingerprint)>) -> Done;
 
 pub(super) trait Origin: Send {
     fn each(&mut self, visit: Visit<'_>) -> Done;
 
-    /// Those of these sorted keys that it has now.
+    /// Returns the current fingerprints of those keys in `names` that exist. `names` must be sorted.
     fn look(&mut self, names: &[Name]) -> Done<Found>;
 
-    /// Call it after `each`.
+    /// Returns the function libraries. Call this after `each`, because a dump collects them during that pass.
     fn libraries(&mut self) -> Done<Libraries>;
 
-    /// By how much its deadlines may be wrong.
+    /// Returns the tolerance, in milliseconds, for comparing this origin's expiry times.
     fn slack(&self) -> Millis;
 }
 
@@ -143,7 +144,8 @@ impl Origin for File {
         Ok(self.libraries.clone())
     }
 
-    /// A cluster keeps lifetimes when it corrects its clock, so their dates move away from those of its backup.
+    /// Allows 100 ms for a backup. A cluster preserves remaining TTLs when it corrects its clock, so its
+    /// absolute expiry times drift from those in its backup.
     fn slack(&self) -> Millis {
         if matches!(self.dump, Dump::Backup(_)) { 100 } else { 0 }
     }
