@@ -1,4 +1,4 @@
-//! The entries of streams in replies.
+//! Writes stream ids and stream entries to RESP replies.
 
 use alloc::vec::Vec;
 
@@ -6,7 +6,7 @@ use crate::kv::number::Decimal;
 use crate::kv::reply;
 use crate::kv::store::{StreamEntry, StreamId};
 
-/// Appends an id as a string.
+/// Appends a stream id as a bulk string of the form `<ms>-<seq>`.
 pub(crate) fn write_id(out: &mut Vec<u8>, id: StreamId) {
     let [ms, seq] = [id.ms, id.seq].map(Decimal::unsigned);
     let (mut text, dash) = ([b'-'; 41], ms.as_bytes().len());
@@ -16,7 +16,7 @@ pub(crate) fn write_id(out: &mut Vec<u8>, id: StreamId) {
     reply::bulk(out, &text[..end]);
 }
 
-/// Appends an id, and a flat array of fields and values.
+/// Appends a stream entry as an array of two items: the id, and a flat array of fields and values.
 pub(crate) fn write_entry(out: &mut Vec<u8>, entry: StreamEntry<'_>) {
     out.extend_from_slice(b"*2\r\n");
     write_id(out, entry.id());

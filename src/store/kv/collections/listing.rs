@@ -1,8 +1,11 @@
-//! Replies that are a run of one collection, such as those of LRANGE and HGETALL.
+//! Listings: replies that contain a contiguous range of one collection, such as those of LRANGE and HGETALL.
 //!
-//! A short one is written at once. A long one becomes a [`View`], which shares the collection's leaves and
-//! is read in pieces. Where a reply is part of another one or is stored, it has to be written at once, and
-//! a ceiling limits it.
+//! A collection can be too large to copy into a reply without blocking other commands. A short listing is
+//! therefore written at once, while a long listing becomes a [`View`], which shares the collection's tree
+//! leaves and is streamed to the client in chunks.
+//!
+//! Streaming is impossible when the reply is nested in another reply or has to be stored, as in a transaction,
+//! a script or `ONCE`. The listing is then written at once, and fails if it exceeds the reply limit.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -16,29 +19,32 @@ use crate::kv::reply::{self, Protocol};
 use crate::kv::store::{Collection, Db, Element, Shared, StreamEntry};
 use crate::replica::{Answer, View};
 
-/// A reply of up to this many bytes is short. A client may have a thousand pending, and the driver closes
-/// one for which 64 MiB wait.
+/// The maximum size, in bytes, of a reply that is written at once instead of being streamed. A client may have
+/// about a thousand replies pending, and the driver disconnects a client that has 64 MiB of unsent output, so a
+/// thousand short replies must stay below that.
 const SHORT: usize = 48 << 10;
 
-/// The bytes around the shortest string of a reply.
+/// The minimum number of bytes of RESP framing around one bulk string.
 const FRAME: usize = "$0\r\n\r\n".len();
 
-/// The most ranks in a piece of a hash with expired fields. These take time and give no bytes.
+/// The maximum number of positions that one chunk visits in a hash that contains expired fields. Skipping an
+/// expired field takes time but produces no output, so the chunk size alone would not limit the work.
 const SPARSE_RANKS: usize = 1024;
 
-/// The error before level 2.
+/// The error for a listing that exceeds the reply limit, below feature level 2.
 const TOO_LONG: &str = "ERR reply exceeds maximum allowed size, which is 16 MiB in a transaction, a script or ONCE: \
      send the command by itself, or read a part";
 
-/// A read whose reply is a [`Listing`].
+/// A read operation that replies with a range of one collection, described by a [`Listing`].
 pub(crate) trait Lists: Operation {
     fn list<'d>(db: Db<'d>, arguments: Self::Arguments<'_>) -> Result<Listing<'d>, CommandError>;
 }
 
 impl OperationSpec {
-    /// The row of a read whose reply is a listing.
+    /// Returns the operation spec of a read that replies with a `Listing`.
     pub(crate) const fn listing<T: Lists>() -> Self {
-        // A step writes only a short one.
+        // Cap the work estimate at 1 ms: only a short listing is written at once, and a long listing is
+        // streamed later.
         Self {
             in_chunks: Some(in_chunks::<T>),
             work: |db, packed| T::work(db, packed).min(1_000_000),
@@ -47,7 +53,8 @@ impl OperationSpec {
     }
 }
 
-/// A long listing refuses to be part of a pipeline, as a command that may not be joined does.
+/// Runs a listing read and appends its whole reply to `out`. Inside a pipeline (`is_joined`), a reply longer
+/// than `SHORT` is refused with the same error as a command that is not allowed in pipelines.
 fn at_once<T: Lists>(db: Db<'_>, packed: &[u8], is_joined: bool, out: &mut Vec<u8>) -> Done {
     let start = out.len();
     match T::list(db, admitted::<T>(packed, is_joined)?) {
@@ -67,27 +74,28 @@ fn in_chunks<T: Lists>(db: Db<'_>, packed: &[u8], out: &mut Vec<u8>) -> Result<A
     }))
 }
 
-/// What a reply shows of each element.
+/// Which parts of each element a reply contains, and which RESP type holds them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Form {
-    /// An array of the names.
+    /// An array of the element names: list items, members or hash fields.
     Names,
-    /// A set of the names.
+    /// A RESP3 set of the members.
     Set,
-    /// An array of the values.
+    /// An array of the values of a hash.
     Values,
-    /// A map of names to values.
+    /// A RESP3 map from hash fields to their values.
     Map,
-    /// Pairs of name and score.
+    /// Pairs of member and score, in the layout of the given protocol version.
     Scored(Protocol),
-    /// Pairs of name and value.
+    /// Pairs of hash field and value, in the layout of the given protocol version.
     Fields(Protocol),
-    /// An array of the entries of a stream.
+    /// An array of stream entries, each with its id and fields.
     Entries,
 }
 
 impl Form {
-    /// The bytes of the strings that it shows of an element.
+    /// Returns the total length of the strings that this form writes for `element`, without RESP framing or
+    /// scores.
     #[inline(always)]
     const fn bytes(self, element: Element<'_>) -> usize {
         match self {
@@ -106,7 +114,7 @@ impl Form {
         }
     }
 
-    /// Appends a whole reply.
+    /// Appends a complete reply: the header, followed by all `elements`.
     pub(crate) fn write_all(self, elements: &[Element<'_>], out: &mut Vec<u8>) {
         self.write_head(elements.len(), out);
         elements.iter().for_each(|element| self.write(*element, out));
@@ -137,7 +145,8 @@ impl Form {
     }
 }
 
-/// Some ranks of a collection, and how to show them.
+/// A reply that has not been written yet: a range of positions (ranks) in a collection, with the format and
+/// direction in which to write them.
 pub(crate) struct Listing<'a> {
     collection: Collection<'a>,
     form: Form,
@@ -146,12 +155,13 @@ pub(crate) struct Listing<'a> {
 }
 
 impl<'a> Listing<'a> {
-    /// Of all elements, in order.
+    /// Creates a listing of all elements of `collection`, in their stored order.
     pub(crate) fn new(collection: Collection<'a>, form: Form) -> Self {
         Self { collection, form, ranks: 0..collection.slots(), is_reversed: false }
     }
 
-    /// Only of these ranks, which count from the front. Not for hashes, whose ranks include expired fields.
+    /// Restricts the listing to the positions `ranks`, counted from the front. Do not use this for hashes,
+    /// where expired fields still occupy positions.
     pub(crate) fn ranks(self, ranks: Range<usize>) -> Self {
         Self { ranks: ranks.start..ranks.end.min(self.ranks.end), ..self }
     }
@@ -160,11 +170,13 @@ impl<'a> Listing<'a> {
         Self { is_reversed, ..self }
     }
 
-    /// Appends the whole reply, or nothing if it is too long.
+    /// Appends the whole reply to `out`. Fails without appending anything if the reply would exceed the reply
+    /// limit.
     pub(crate) fn write(&self, command_limits: CommandLimits, out: &mut Vec<u8>) -> Replied {
         let (most, too_long) =
             (command_limits.reply(), CommandError::Limit(command_limits.too_long(TOO_LONG)));
-        // Adding up lengths is much quicker than writing in vain.
+        // Add up the element lengths first, which is much faster than writing a reply that turns out to be too
+        // long.
         let least = self.ranks.len().saturating_mul(FRAME);
         let add = |sum: usize, element| Some(sum + self.form.bytes(element)).filter(|sum| *sum <= most);
         if least > most || self.collection.walk(self.ranks.clone(), false).try_fold(least, add).is_none() {
@@ -173,9 +185,11 @@ impl<'a> Listing<'a> {
         self.write_within(most, out).ok_or(too_long)
     }
 
-    /// Appends the reply if it is short. Otherwise returns a view of it.
+    /// Appends the reply to `out` if it is short. Otherwise returns a view that streams the reply in chunks.
     fn answer(self, command_limits: CommandLimits, out: &mut Vec<u8>) -> Result<Answer, CommandError> {
-        // A piece has whole elements, and a step could not copy such long ones. Their read is a heavy one.
+        // A chunk always contains whole elements, so streaming cannot split up the copying of a very long
+        // element. Such a collection is written at once if the reply limit allows it, and its read counts as a
+        // heavy command.
         let are_long = || self.collection.long_element() > 0;
         if self.write_within(SHORT, out).is_some() || (are_long() && self.write(command_limits, out).is_ok())
         {
@@ -190,7 +204,8 @@ impl<'a> Listing<'a> {
         Ok(Answer::Pieces(Box::new(Rest { head, shared, form, ranks, is_reversed })))
     }
 
-    /// Appends the whole reply, or nothing if it is longer than about `most` bytes.
+    /// Appends the whole reply to `out`. Returns `None` and appends nothing if the reply would be longer than
+    /// about `most` bytes.
     fn write_within(&self, most: usize, out: &mut Vec<u8>) -> Option<()> {
         if self.ranks.len() > most / FRAME {
             return None;
@@ -212,7 +227,7 @@ impl<'a> Listing<'a> {
     }
 }
 
-/// What was not read yet of a long listing.
+/// The part of a long listing that has not been streamed to the client yet.
 struct Rest {
     head: Vec<u8>,
     shared: Shared,
@@ -222,7 +237,8 @@ struct Rest {
 }
 
 impl Rest {
-    /// Appends the elements of `ranks` until `out` has `end` bytes. Returns their number.
+    /// Appends the elements at `ranks` until `out` is at least `end` bytes long. Returns the number of elements
+    /// written.
     fn write(&self, ranks: Range<usize>, end: usize, out: &mut Vec<u8>) -> usize {
         let mut count = 0;
         for element in self.shared.collection().walk(ranks, self.is_reversed) {
@@ -235,7 +251,8 @@ impl Rest {
         count
     }
 
-    /// Removes and returns the next `count` ranks.
+    /// Removes the next `count` positions from the remaining range and returns them. A reversed listing takes
+    /// them from the back.
     fn take(&mut self, count: usize) -> Range<usize> {
         let (Range { start, end }, count) = (self.ranks.clone(), count.min(self.ranks.len()));
         let taken;
@@ -264,7 +281,8 @@ impl View for Rest {
             self.take(count);
             return true;
         }
-        // A walk skips expired fields, and does not say how many.
+        // The hash contains expired fields. `walk` skips them without reporting how many it skipped, so advance
+        // one position at a time to know where the next chunk must start.
         for _ in 0..SPARSE_RANKS.min(self.ranks.len()) {
             let rank = self.take(1);
             self.write(rank, end, out);

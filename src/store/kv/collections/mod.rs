@@ -1,4 +1,16 @@
-//! What the commands for lists, sets, sorted sets, hashes and streams have in common.
+//! Code that the commands for lists, sets, sorted sets, hashes and streams have in common.
+//!
+//! The store keeps all five types in the same data structure. Commands that differ only in the type, such as
+//! HSCAN, SSCAN and ZSCAN, are therefore implemented once, here.
+//!
+//! ```text
+//! entry     writes stream ids and stream entries to replies
+//! listing   replies that list a range of one collection; long replies are streamed in chunks
+//! refusal   argument errors that must be reported after the type check, as in Redis
+//! sample    random elements: SRANDMEMBER, ZRANDMEMBER and HRANDFIELD
+//! scan      HSCAN, SSCAN and ZSCAN
+//! score     a sorted-set score as a command argument
+//! ```
 
 mod entry;
 mod listing;
@@ -19,7 +31,8 @@ use super::limits::CommandLimits;
 use super::store::Kind;
 use crate::command::CommandError;
 
-/// The operations that commands of several types are encoded as. Their rows are with the types.
+/// The operations that are shared by commands of several types. This family lists no commands, because each
+/// command spec is declared in the module of its own type.
 pub(super) const FAMILY: Family = Family {
     commands: &[],
     operations: &[
@@ -31,7 +44,8 @@ pub(super) const FAMILY: Family = Family {
     examples: &[],
 };
 
-/// Any type but a list and a stream.
+/// Encodes the type of a collection as one byte. Only sets, sorted sets and hashes can be decoded, because the
+/// shared operations do not apply to lists or streams.
 impl Byte for Kind {
     fn to_byte(self) -> u8 {
         self as u8
@@ -46,7 +60,7 @@ impl Byte for Kind {
     }
 }
 
-/// The name of a command for a set, a sorted set or a hash.
+/// Returns the name that belongs to `kind`, given the names for a set, a sorted set and a hash.
 const fn by_kind(kind: Kind, [set, sorted_set, hash]: [&'static str; 3]) -> &'static str {
     match kind {
         Kind::Set | Kind::List | Kind::Stream => set,
@@ -58,8 +72,9 @@ const fn by_kind(kind: Kind, [set, sorted_set, hash]: [&'static str; 3]) -> &'st
 pub(super) const POPS_TOO_MUCH: &str =
     "ERR the reply would be longer than 16 MiB, and nothing was done: pop fewer elements";
 
-/// Refuses a pop whose reply, from `start` on, is too long. That of a write cannot travel in pieces, so call
-/// this before the elements are removed.
+/// Fails if the reply of a pop, which begins at offset `start` of `out`, exceeds the reply limit. The reply to
+/// a write cannot be streamed in chunks. Call this before removing the elements, so that a refused pop loses no
+/// data.
 pub(super) fn check_popped(
     command_limits: CommandLimits,
     out: &[u8],
@@ -70,7 +85,8 @@ pub(super) fn check_popped(
         .map_err(|_| CommandError::Limit(command_limits.too_long(POPS_TOO_MUCH)))
 }
 
-/// The ranks from `start` to `stop`, both included, among `len` elements. A negative one counts from the end.
+/// Converts the inclusive indexes `start` and `stop` into a range within a collection of `len` elements. A
+/// negative index counts from the end, as in LRANGE.
 pub(super) fn ranks(start: i64, stop: i64, len: usize) -> Range<usize> {
     let len = len as i64;
     let [start, stop] = [start, stop].map(|index| if index < 0 { index + len } else { index });

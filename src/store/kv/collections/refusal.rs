@@ -1,4 +1,8 @@
-//! Errors in the arguments that Redis reports only after it has checked the type of the key.
+//! Argument errors that Redis reports only after it has checked the type of the key.
+//!
+//! For example, `HTTL key x 1 a` fails with `WRONGTYPE` if the key is a string, and with an error about its
+//! arguments otherwise. The parser cannot see the data, so it encodes a read that checks the type and then
+//! returns the error.
 
 use alloc::vec::Vec;
 
@@ -11,8 +15,8 @@ use crate::kv::encoding::meter::{FIND, copying};
 use crate::kv::encoding::*;
 use crate::kv::store::{Db, Kind};
 
-/// Encodes a read that fails with `WRONGTYPE`, or else with `error`. If it `is_scan`, a missing key gives an
-/// empty page.
+/// Encodes a read that fails with `WRONGTYPE` if `key` holds a type other than `kind`, and with `error`
+/// otherwise. If `is_scan` is true, a missing key gets an empty scan result instead of the error, as in Redis.
 pub(crate) fn refuse(
     kind: Kind,
     key: Key<'_>,
@@ -32,14 +36,14 @@ impl Operation for Refusal {
     const OPCODE: u8 = 0xa8;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "HLEN";
-    /// The type and the key, the text of the error, and whether the command is a scan.
+    /// The expected type, the key, the error message, and whether the command is a scan.
     type Arguments<'a> = (Kind, Key<'a>, Blob<'a>, bool);
 
     fn cost<'a>(_: &mut Meter<'a>, (.., Blob(text), _): Self::Arguments<'a>) -> u64 {
         FIND + copying(text.len())
     }
 
-    /// The command that checks the type in the same way.
+    /// Shows the operation in the slow log as SCARD, ZCARD or HLEN, which make the same type check.
     fn words((kind, key, ..): Self::Arguments<'_>) -> Argv {
         key.words(Argv::of(by_kind(kind, ["SCARD", "ZCARD", Self::NAME])))
     }

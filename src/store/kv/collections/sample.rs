@@ -1,4 +1,6 @@
-//! Random elements: SRANDMEMBER, ZRANDMEMBER and HRANDFIELD, and the choice of SPOP.
+//! Chooses random elements of a collection, for SRANDMEMBER, ZRANDMEMBER, HRANDFIELD and SPOP.
+//!
+//! The state machine must be deterministic, so the random seed is part of the encoded command.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -18,10 +20,12 @@ use crate::rng::Rng;
 pub(crate) const NO_MAGNITUDE: &str =
     "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807";
 
-/// While most fields of a hash have expired, a sample is drawn from at least this many of the others.
+/// The minimum number of live fields from which a sample is drawn when most fields of a hash have expired,
+/// provided that the hash has that many.
 const POOL: usize = 1_024;
 
-/// The random number that the sender of a command has drawn. It is the first argument.
+/// The random seed of a command. The node that sends the command chooses the seed, so that every replica picks
+/// the same elements. The seed is always the first encoded argument.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Draw(pub(crate) u64);
 
@@ -41,13 +45,15 @@ impl Argument<'_> for Draw {
     }
 }
 
-/// How many of `len` elements a client's `count` asks for. A negative count lets them repeat.
+/// Returns how many elements to pick from a collection of `len` elements for the client's `count` argument. A
+/// negative `count` allows repeats, so the result may then exceed `len`.
 pub(crate) fn wanted(count: i64, len: usize) -> usize {
     let most = if count < 0 && len > 0 { usize::MAX } else { len };
     usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX).min(most)
 }
 
-/// Draws the elements that `count` asks for, unless that is too much work.
+/// Picks `count` random elements of `from`, determined by the seed `draw`. A negative `count` allows repeats.
+/// Fails if the sample would exceed the limits on work or memory.
 pub(crate) fn choose(
     command_limits: CommandLimits,
     from: Collection<'_>,
@@ -58,16 +64,19 @@ pub(crate) fn choose(
     let (wanted, may_repeat) = (wanted(count, len), count < 0);
     command_limits.check_held(wanted, 0)?;
     let chosen: Vec<_> = if wanted == len && !may_repeat {
-        // Redis returns a whole sorted set from its highest score down.
+        // All elements are requested. Redis then returns a sorted set from the highest score down.
         command_limits.check_work(slots - len, 0)?;
         from.walk(0..slots, from.kind() == Kind::SortedSet).collect()
     } else if 2 * len >= slots && 2 * wanted <= len {
-        // At least one draw in four finds an element that lives and was not drawn before.
+        // Rejection sampling: at least half of the positions hold a live element, and at most half of those are
+        // needed, so at least one attempt in four finds a new live element.
         let (mut drawn, ranks) = (BTreeSet::new(), repeat_with(|| rng.below(slots as u64) as usize));
         let ranks = ranks.filter(|rank| may_repeat || wanted == 1 || drawn.insert(*rank));
         ranks.filter_map(|rank| from.walk(rank..rank + 1, false).next()).take(wanted).collect()
     } else {
-        // Fields are ordered by a keyed hash, so the expired ones are spread evenly among the others.
+        // Rejection sampling would be slow here, so collect the first live elements into a pool and pick from
+        // that. Hash fields are ordered by a keyed hash, which spreads the expired fields evenly. The number of
+        // expired fields that must be skipped is therefore proportional to the pool size.
         let size = POOL.max(2 * wanted).min(len);
         command_limits.check_work(((slots - len) as u64 * size as u64 / len.max(1) as u64) as usize, 0)?;
         let mut pool: Vec<_> = from.iter().take(size).collect();
@@ -88,7 +97,8 @@ pub(crate) fn choose(
     Ok(chosen)
 }
 
-/// The form of the reply.
+/// The shape of the reply: a single element, an array of elements, or elements paired with their scores or
+/// values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Shape {
     Name = 0,
@@ -110,12 +120,12 @@ impl Byte for Shape {
     }
 }
 
-/// The option that asks for pairs. A set has none.
+/// Returns the name of the option that adds scores or values to the reply. Sets have no such option.
 const fn with(kind: Kind) -> &'static str {
     by_kind(kind, ["", "WITHSCORES", "WITHVALUES"])
 }
 
-/// `key [count [WITHSCORES | WITHVALUES]]`
+/// Parses the arguments of SRANDMEMBER, ZRANDMEMBER and HRANDFIELD: `key [count [WITHSCORES | WITHVALUES]]`.
 pub(crate) fn parse(kind: Kind, args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let mut args = Parser::new(args);
     let key = args.take()?;
@@ -141,7 +151,7 @@ impl Operation for Sample {
     const LEVEL: u64 = 1;
     const NAME: &'static str = "HRANDFIELD";
     const DRAWS: bool = true;
-    /// The count is 1 if the client gave none.
+    /// The random seed, the type, the key, the count (1 if the client gave none), and the shape of the reply.
     type Arguments<'a> = (Draw, Kind, Key<'a>, i64, Shape);
 
     fn cost<'a>(meter: &mut Meter<'a>, (.., Key(key), count, _): Self::Arguments<'a>) -> u64 {
@@ -183,7 +193,7 @@ mod tests {
     use crate::kv::tests::Client;
 
     #[test]
-    fn elements_differ_unless_they_may_repeat_and_each_has_its_chance() {
+    fn sample_with_positive_count_has_no_duplicates_and_can_pick_every_member() {
         let mut client = Client::at_level(1);
         client.say(&(0..200).fold(String::from("sadd k"), |line, member| format!("{line} {member}")));
         let set = client.store.db(DbIndex::DEFAULT).collection(b"k", Kind::Set).unwrap();

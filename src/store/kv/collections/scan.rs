@@ -1,4 +1,6 @@
-//! HSCAN, SSCAN and ZSCAN. A cursor is the hash of a name, so it means the same on every node.
+//! HSCAN, SSCAN and ZSCAN: incremental iteration over a collection.
+//!
+//! A cursor is the hash of a field or member, so a scan that began on one node can continue on any other node.
 
 use alloc::vec::Vec;
 
@@ -15,10 +17,11 @@ use crate::kv::number::{Decimal, parse_cursor};
 use crate::kv::reply;
 use crate::kv::store::{Db, Kind};
 
-/// The most steps of pattern matching in one call: some milliseconds.
+/// The maximum number of glob-matching steps in one call, which limits matching to a few milliseconds.
 const MAX_STEPS: u64 = 1 << 22;
 
-/// `key cursor [MATCH pattern] [COUNT count]`, and `[NOVALUES]` for a hash or `[NOSCORES]` for a sorted set.
+/// Parses the arguments of HSCAN, SSCAN and ZSCAN: `key cursor [MATCH pattern] [COUNT count]`. HSCAN also
+/// accepts `NOVALUES`, and ZSCAN accepts `NOSCORES`.
 pub(crate) fn parse(kind: Kind, args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let mut args = Parser::new(args);
     let (key, cursor) = (args.take()?, parse_cursor(args.word()?).ok_or(CommandError::Cursor)?);
@@ -52,10 +55,10 @@ impl Operation for Scan {
     const OPCODE: u8 = 0xa7;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "HSCAN";
-    /// The flag is NOVALUES.
+    /// The type, the key, the cursor with its options, and whether NOVALUES or NOSCORES was given.
     type Arguments<'a> = (Kind, Key<'a>, Page<'a>, bool);
 
-    /// A page ends with a whole leaf.
+    /// A scan always reads to the end of a tree leaf, so the cost allows for 64 elements more than COUNT.
     fn cost<'a>(_: &mut Meter<'a>, (.., page, _): Self::Arguments<'a>) -> u64 {
         FIND + matching(page.count() + 64, page.pattern)
     }
@@ -84,6 +87,7 @@ impl Read for Scan {
             });
             is_whole.then_some((next, found))
         };
+        // If matching runs out of steps, retry with the smallest possible page before giving up.
         let (next, found) = read(page.count())
             .or_else(|| read(1))
             .ok_or(CommandError::Limit("ERR MATCH pattern is too expensive for these elements"))?;
@@ -95,7 +99,7 @@ impl Read for Scan {
             reply::bulk(out, element.name);
             match kind {
                 _ if !has_pairs => {}
-                // Scores are strings here, also in RESP3.
+                // ZSCAN returns scores as bulk strings, even in RESP3.
                 Kind::SortedSet => reply::bulk(out, &Score(element.score).to_text()),
                 Kind::Hash | Kind::Set | Kind::List | Kind::Stream => reply::bulk(out, element.value),
             }
@@ -104,7 +108,7 @@ impl Read for Scan {
     }
 }
 
-/// The cursor, COUNT and MATCH.
+/// The arguments that select one page of a scan: the cursor, COUNT and the MATCH pattern.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Page<'a> {
     cursor: u64,

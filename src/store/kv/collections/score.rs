@@ -1,4 +1,4 @@
-//! A score as an argument.
+//! Parses, encodes and formats the score of a sorted-set member as a command argument.
 
 use alloc::vec::Vec;
 
@@ -6,13 +6,13 @@ use crate::command::CommandError;
 use crate::kv::encoding::{Argument, Argv, Packer, Parse, Parser, Unpacker};
 use crate::kv::number::{parse_double, write_double};
 
-/// A float that is not NaN.
+/// The score of a sorted-set member. Never NaN.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Score(pub(crate) f64);
 
 impl Score {
-    /// Refuses a number that is too large or too small for a float, as Redis does for a score. The end of a
-    /// range may be one: [`parse_double`] reads that.
+    /// Parses a score. As in Redis, returns `None` for a number that overflows or underflows an `f64`. The
+    /// bounds of a score range may overflow or underflow, so they are read with [`parse_double`] instead.
     pub(crate) fn from_text(text: &[u8]) -> Option<Self> {
         let score = parse_double(text)?;
         let is_hexadecimal = || text.iter().any(|byte| byte | 0x20 == b'x');
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn scores_are_read_and_written_as_by_redis_8() {
+    fn scores_are_parsed_and_formatted_like_redis_8() {
         let text = |given: &str| {
             Score::from_text(given.as_bytes()).map(|it| String::from_utf8(it.to_text()).unwrap())
         };

@@ -1,4 +1,7 @@
-//! The types of arguments. Each has one packed form, and a tuple packs its members in order.
+//! The `Argument` trait and the basic argument types of operations.
+//!
+//! Each type has exactly one packed form. A tuple packs its members in order, so an operation defines its
+//! encoding just by declaring a tuple type.
 
 use super::argv::Argv;
 use super::float::Extended;
@@ -6,32 +9,36 @@ use super::packing::{Packer, Unpacker};
 use crate::command::CommandError;
 use crate::kv::limits::{MAX_BULK_LEN, MAX_KEY};
 
-/// An argument of an operation, borrowed from a client's words or from packed bytes.
+/// An argument of an operation. The value borrows either from the client's request or from the packed bytes.
 pub(crate) trait Argument<'a>: Copy {
-    /// Its packed length, if that is constant.
+    /// The packed length of the argument in bytes, if that length is constant.
     const WIDTH: Option<usize> = None;
 
-    /// The number of packed bytes before its first key, if that is constant. Used to prefetch.
+    /// The offset of the first key within the packed argument, if that offset is constant. The store uses the
+    /// offset to prefetch the key without unpacking the command.
     const KEY_AT: Option<usize> = None;
 
-    /// Checks Quorate's own limits. This runs after parsing, so the errors of Redis come first.
+    /// Checks Quorate's own size limits, where `_longest` is the maximum length of a value in bytes. This check
+    /// runs after parsing, so that the errors Redis would report take precedence.
     fn check(self, _longest: usize) -> Result<(), CommandError> {
         Ok(())
     }
 
     fn visit_keys(self, _visit: &mut dyn FnMut(&[u8])) {}
 
-    /// About how many bytes to reserve for it. The default fits a tag and a number.
+    /// Returns the approximate packed size in bytes, for reserving buffer space. The default is enough for a
+    /// tag byte and a varint.
     fn room(self) -> usize {
         Self::WIDTH.unwrap_or(1 + Packer::VARINT)
     }
 
     fn pack(self, to: Packer<'_>) -> Packer<'_>;
 
-    /// Returns `None` for bytes that are cut off, or that no parser produces.
+    /// Reads the argument from packed bytes. Returns `None` if the bytes are truncated, or hold a value that
+    /// the parser never produces.
     fn unpack(from: &mut Unpacker<'a>) -> Option<Self>;
 
-    /// Appends the words that a client would send for it.
+    /// Appends the argument to `argv` in the form in which a client would send it.
     fn words(self, argv: Argv) -> Argv;
 }
 
@@ -72,7 +79,8 @@ impl<'a> Argument<'a> for Key<'a> {
 pub(crate) struct Blob<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Blob<'a> {
-    /// Checks the limit at once, for the value of an option.
+    /// Wraps `bytes` and checks the length limit immediately, instead of after parsing. Used for the value of
+    /// an option.
     pub(crate) fn checked(bytes: &'a [u8]) -> Result<Self, CommandError> {
         Self(bytes).check(MAX_BULK_LEN).map(|()| Self(bytes))
     }
@@ -146,10 +154,10 @@ impl Argument<'_> for Extended {
 pub(crate) trait Byte: Copy {
     fn to_byte(self) -> u8;
 
-    /// Returns `None` for a byte that no parser produces.
+    /// Decodes the byte. Returns `None` for a value that the parser never produces.
     fn from_byte(byte: u8) -> Option<Self>;
 
-    /// Appends the words that a client would send for it.
+    /// Appends the options to `argv` in the form in which a client would send them.
     fn show(self, argv: Argv) -> Argv;
 }
 
@@ -199,7 +207,8 @@ impl Argument<'_> for () {
     }
 }
 
-/// The `KEY_AT` of a tuple, from the `KEY_AT` and `WIDTH` of each member.
+/// Computes the offset of the first key in a packed tuple, given the `KEY_AT` and `WIDTH` of each member.
+/// Returns `None` if there is no key, or if a member of variable width precedes it.
 const fn first_key_at(members: &[(Option<usize>, Option<usize>)]) -> Option<usize> {
     match members {
         [(Some(at), _), ..] => Some(*at),
@@ -262,7 +271,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tuple_is_its_members_in_order() {
+    fn argument_tuple_packs_and_unpacks_its_members_in_order() {
         let arguments = (true, Key(b"k"), -2_i64, 300_u64, Blob(b"v"));
         let packed = arguments.pack(Packer::new(&mut BytesMut::new(), 9, arguments.room())).finish();
         assert_eq!(&packed[..], b"\x09\x01\x01k\x03\xac\x02\x01v");
@@ -271,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_has_a_position_only_behind_members_of_constant_width() {
+    fn key_offset_is_known_only_if_preceding_arguments_have_fixed_width() {
         assert_eq!(<(Key<'_>, i64)>::KEY_AT, Some(0));
         assert_eq!(<(bool, bool, Key<'_>)>::KEY_AT, Some(2));
         assert_eq!(<(bool, i64, Key<'_>)>::KEY_AT, None);

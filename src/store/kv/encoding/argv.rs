@@ -1,4 +1,4 @@
-//! An encoded command as the words that a client would send, for the slow log.
+//! Converts an encoded command back into the name and arguments that a client would send, for the slow log.
 
 use alloc::vec::Vec;
 
@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::kv::number::Decimal;
 
-/// The name of a command, and its arguments.
+/// The name of a command followed by its arguments, with builder methods that append further arguments.
 pub(crate) struct Argv(pub(crate) Vec<Bytes>);
 
 impl Argv {
@@ -27,12 +27,12 @@ impl Argv {
         self.and(Decimal::unsigned(value).as_bytes())
     }
 
-    /// Appends an option without a value, if it `is_set`.
+    /// Appends the option `name`, which takes no value, if `is_set` is true.
     pub(crate) fn flag(self, is_set: bool, name: &str) -> Self {
         if is_set { self.and(name.as_bytes()) } else { self }
     }
 
-    /// Appends an option with its value, if there is one.
+    /// Appends the option `name` followed by its value, unless `value` is `None`.
     pub(crate) fn option(self, name: &str, value: Option<&[u8]>) -> Self {
         value.into_iter().fold(self, |argv, value| argv.and(name.as_bytes()).and(value))
     }

@@ -1,12 +1,12 @@
-//! The numbers of INCRBYFLOAT. Redis uses C's `long double`, which is the 80-bit format of the x87 on
-//! most machines.
+//! Software floating-point arithmetic for INCRBYFLOAT. Redis uses C's `long double`, which on most machines is
+//! the 80-bit extended format of the x87.
 //!
-//! The sum is part of the replicated state, so it must be the same on every kind of machine. It is
-//! therefore computed in software. Numbers are parsed as `strtold` does, and written as `%.17Lf`
-//! does, without trailing zeros.
+//! The sum becomes part of the replicated state, so it must be identical on every CPU architecture. It is
+//! therefore computed in software. Numbers are parsed like `strtold`, and formatted like `%.17Lf` without
+//! trailing zeros. `float/natural.rs` provides the big integers that exact parsing needs.
 //!
-//! The crate `rustc_apfloat` does the same, and the tests compare with it. As a dependency it would
-//! bind every user of this library to one version of it.
+//! The crate `rustc_apfloat` implements the same arithmetic, and the tests compare against it. It is not a
+//! regular dependency, because that would tie every user of this library to one version of it.
 
 use alloc::vec::Vec;
 
@@ -14,19 +14,19 @@ use natural::Natural;
 
 mod natural;
 
-/// Longer texts are no numbers, Redis has decided.
+/// The maximum length of a number in bytes. Redis rejects longer input as not a valid float.
 const MAX_TEXT: usize = 5 * 1024 - 1;
 
-/// Digits behind the point.
+/// The maximum number of digits that are written after the decimal point.
 const FRACTION_DIGITS: u32 = 17;
 
-/// A number of the x87's format that is not NaN.
+/// A floating-point number in the 80-bit extended format of the x87. Never NaN.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Extended {
     is_negative: bool,
-    /// With a bias of 16383; all ones for infinity, 0 for what is too small for a leading one.
+    /// The exponent, with a bias of 16383. All ones means infinity, and 0 means zero or a subnormal number.
     exponent: u16,
-    /// With its leading one.
+    /// The 64-bit significand, including the explicit leading one of a normal number.
     significand: u64,
 }
 
@@ -37,13 +37,13 @@ impl Extended {
     pub(crate) const ZERO: Self = Self { is_negative: false, exponent: 0, significand: 0 };
     const MAX_EXPONENT: u16 = 0x7fff;
     const LEADING_ONE: u64 = 1 << 63;
-    /// The power of two of the lowest bit of the smallest numbers.
+    /// The power of two that the least significant bit of a subnormal number represents.
     const LOWEST_POWER: i32 = 1 - 16383 - 63;
     const INFINITY: Self =
         Self { is_negative: false, exponent: Self::MAX_EXPONENT, significand: Self::LEADING_ONE };
 
-    /// The number that is all of `text`, in decimal or hexadecimal, or infinity; `None` when it is none, or too large, or
-    /// too small and not 0.
+    /// Parses the whole of `text` as a decimal number, a hexadecimal number or infinity. Returns `None` if the
+    /// text is not a number, if it overflows, or if a nonzero value underflows to 0.
     pub(crate) fn parse(text: &[u8]) -> Option<Self> {
         if text.len() > MAX_TEXT {
             return None;
@@ -65,20 +65,22 @@ impl Extended {
         (!is_lost && parsed.exponent != Self::MAX_EXPONENT).then_some(parsed)
     }
 
-    /// The number nearest to `magnitude` · 2^`power`, the even one of two. `magnitude` has at most 126
-    /// bits. If it has more than 66, the last one may stand for all that follow.
+    /// Rounds `magnitude` · 2^`power` to the nearest representable number, with ties to even.
+    ///
+    /// `magnitude` must have at most 126 bits. If it has more than 66, its lowest bit may be a sticky bit,
+    /// which is set if any discarded lower bit was set.
     fn rounded(magnitude: u128, power: i32) -> Self {
         if magnitude == 0 {
             return Self::ZERO;
         }
         let bits = (u128::BITS - magnitude.leading_zeros()) as i32;
-        // The power of two of the last bit that is kept; numbers that are too small keep fewer bits.
+        // `last` is the power of two of the lowest bit that is kept. Subnormal numbers keep fewer than 64 bits.
         let last = (power + bits - 64).max(Self::LOWEST_POWER);
         let significand = match u32::try_from(last - power) {
             Ok(by) => shift_right_to_even(magnitude, by),
             Err(_) => magnitude << (power - last),
         };
-        // Rounding may have made it one bit longer.
+        // Rounding up may have carried into a 65th bit.
         let is_longer = significand > u128::from(u64::MAX);
         let significand = if is_longer { Self::LEADING_ONE } else { significand as u64 };
         let exponent = last - Self::LOWEST_POWER + i32::from(is_longer) + 1;
@@ -89,7 +91,7 @@ impl Extended {
         }
     }
 
-    /// The power of two of the lowest bit of its significand.
+    /// Returns the power of two that the lowest bit of the significand represents.
     fn power(self) -> i32 {
         i32::from(self.exponent.max(1)) - 1 + Self::LOWEST_POWER
     }
@@ -98,20 +100,22 @@ impl Extended {
         Self { is_negative: !self.is_negative, ..self }
     }
 
-    /// An integer that sorts as the numbers do.
+    /// Returns an integer sort key: comparing the keys of two numbers gives the same result as comparing the
+    /// numbers.
     pub(crate) fn rank(self) -> i128 {
         let size = i128::from(self.exponent) << 64 | i128::from(self.significand);
         if self.is_negative { -size } else { size }
     }
 
-    /// The sum, rounded to even where it is half-way; `None` when it is no finite number.
+    /// Adds two numbers, rounding ties to even. Returns `None` if an operand or the sum is infinite.
     pub(crate) fn plus(self, other: Self) -> Option<Self> {
         if self.exponent == Self::MAX_EXPONENT || other.exponent == Self::MAX_EXPONENT {
             return None;
         }
         let (large, small) = if self.power() >= other.power() { (self, other) } else { (other, self) };
-        // With so many bits below the last one of the larger number, what is lost of the smaller one can
-        // only decide about a half, and one bit says that there was something.
+        // The number of guard bits below the larger operand's significand. Bits of the smaller operand that are
+        // shifted out beyond the guard bits can only break a rounding tie, so a single sticky bit (`is_cut`)
+        // records them.
         const BELOW: u32 = 62;
         let apart = large.power().abs_diff(small.power());
         let whole = u128::from(small.significand) << BELOW;
@@ -131,14 +135,16 @@ impl Extended {
         (sum.exponent != Self::MAX_EXPONENT).then_some(Self { is_negative, ..sum })
     }
 
-    /// As it lies in an x87's memory: the significand, then the exponent with the sign above it.
+    /// Returns the x87 memory layout in little-endian order: 8 bytes of significand, then 2 bytes with the
+    /// exponent and, in the top bit, the sign.
     pub(crate) fn to_bytes(self) -> [u8; 10] {
         let [a, b, c, d, e, f, g, h] = self.significand.to_le_bytes();
         let [i, j] = (u16::from(self.is_negative) << 15 | self.exponent).to_le_bytes();
         [a, b, c, d, e, f, g, h, i, j]
     }
 
-    /// `None` for NaN, and for what no x87 writes.
+    /// Decodes the x87 memory layout. Returns `None` for NaN, and for non-canonical bit patterns that an x87
+    /// never produces.
     pub(crate) fn from_bytes(bytes: [u8; 10]) -> Option<Self> {
         let (significand, rest) = bytes.split_first_chunk()?;
         let significand = u64::from_le_bytes(*significand);
@@ -152,9 +158,9 @@ impl Extended {
         is_well_formed.then_some(Self { is_negative, exponent, significand })
     }
 
-    /// A finite number in decimal, with at most 17 digits behind the point, rounded to even where it is half-way.
+    /// Formats a finite number in decimal with at most 17 digits after the point, rounding ties to even.
     pub(crate) fn to_text(self) -> Vec<u8> {
-        // The number is the significand times two to this.
+        // The absolute value is `significand` · 2^`power`.
         let power = self.power();
         let mut text = Vec::new();
         if self.is_negative {
@@ -165,7 +171,7 @@ impl Extended {
             return text;
         };
         let one = 10_u128.pow(FRACTION_DIGITS);
-        // At most 64 and 57 bits.
+        // The significand has at most 64 bits and 10^17 has 57, so the product fits in a `u128`.
         let scaled = shift_right_to_even(u128::from(self.significand) * one, down);
         let (whole, mut fraction) = (scaled / one, scaled % one);
         if scaled == 0 {
@@ -188,12 +194,12 @@ fn is_infinity(text: &[u8]) -> bool {
     text.eq_ignore_ascii_case(b"inf") || text.eq_ignore_ascii_case(b"infinity")
 }
 
-/// `value` / 2^`by`, rounded to even where it is half-way.
+/// Returns `value` / 2^`by`, rounded to the nearest integer with ties to even.
 fn shift_right_to_even(value: u128, by: u32) -> u128 {
     if by == 0 {
         return value;
     }
-    // What is here has at most 127 bits: below a half.
+    // `value` has at most 127 bits, so a shift by 128 or more leaves less than one half, which rounds to 0.
     let (Some(whole), Some(half)) = (value.checked_shr(by), 1_u128.checked_shl(by - 1)) else {
         return 0;
     };
@@ -201,10 +207,10 @@ fn shift_right_to_even(value: u128, by: u32) -> u128 {
     whole + u128::from(rest > half || rest == half && whole & 1 == 1)
 }
 
-/// Appends `value` · 2^`by` in decimal.
+/// Appends `value` · 2^`by` to `out` as a decimal integer.
 fn write_shifted(out: &mut Vec<u8>, value: u64, mut by: u32) {
     const BASE: u64 = 1_000_000_000;
-    // The lowest digits first, nine in each.
+    // Each limb holds nine decimal digits. The least significant limb comes first.
     let mut limbs = alloc::vec![value % BASE, value / BASE % BASE, value / BASE / BASE];
     while by > 0 {
         let now = by.min(32);
@@ -226,18 +232,19 @@ fn write_shifted(out: &mut Vec<u8>, value: u64, mut by: u32) {
     }
 }
 
-/// The text of a finite number without a sign.
+/// The text of a finite, unsigned number, split into its base, digits and exponent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Parts<'a> {
     is_hexadecimal: bool,
-    /// With at most one point among them.
+    /// The digits before the exponent, including at most one radix point.
     digits: &'a [u8],
-    /// The exponent, as far as a number can have it.
+    /// The exponent as written, clamped to ±1,000,000, which is far beyond the range of the format.
     exponent: i32,
 }
 
 impl<'a> Parts<'a> {
-    /// `None` when some of `text` would be left over: digits with at most one point among them, then perhaps an exponent.
+    /// Splits `text` into digits with at most one point, followed by an optional exponent. Returns `None` if
+    /// there are no digits, or if any text is left over.
     fn of(text: &'a [u8]) -> Option<Self> {
         let (is_hexadecimal, text) = match text {
             [b'0', b'x' | b'X', rest @ ..] => (true, rest),
@@ -261,8 +268,9 @@ impl<'a> Parts<'a> {
         has_digits.then_some(Self { is_hexadecimal, digits, exponent })
     }
 
-    /// Its value as the first bits, at least 70 of them, and the power of two that they are multiplied
-    /// with. The last bit is also set if something follows.
+    /// Returns the value as `(magnitude, power)`, meaning `magnitude` · 2^`power`. A value that needs more bits
+    /// is cut to about its leading 70, and the lowest bit is then set as a sticky bit if anything nonzero was
+    /// cut off.
     fn value(self) -> (u128, i32) {
         let point = self.digits.iter().position(|&byte| byte == b'.');
         let fraction = point.map_or(0, |at| self.digits.len() - at - 1);
@@ -282,7 +290,8 @@ impl<'a> Parts<'a> {
             return (magnitude | u128::from(is_more), self.exponent + 4 * (left_out - fraction));
         }
         let exponent = self.exponent - fraction;
-        // What is far too large or too small for any number need not be computed.
+        // Skip the big-integer arithmetic for values far outside the range of the format. The placeholders
+        // underflow or overflow just as the exact values would.
         match count + exponent {
             ..-5_000 => return (1, -20_000),
             5_000.. => return (1, 20_000),
@@ -297,7 +306,8 @@ impl<'a> Parts<'a> {
     }
 }
 
-/// An exponent behind its letter. One with very many digits is as good as a large one.
+/// Parses the exponent that follows `e` or `p`. The magnitude is clamped to 1,000,000, so that very many digits
+/// cannot overflow.
 fn parse_exponent(text: &[u8]) -> Option<i32> {
     let (is_negative, digits) = match text {
         [b'-', rest @ ..] => (true, rest),
@@ -323,8 +333,8 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_read_and_written_as_c_does() {
-        // What redis-server 7.0 answers to INCRBYFLOAT of an absent key on x86-64.
+    fn floats_are_parsed_and_formatted_like_c_long_double() {
+        // The expected values are the replies of redis-server 7.0 on x86-64 to INCRBYFLOAT on a missing key.
         let cases = [
             ("0", "0"),
             ("-0", "0"),
@@ -409,9 +419,9 @@ mod tests {
         );
     }
 
-    /// Reads and adds numbers as `rustc_apfloat` does, bit by bit.
+    /// Checks that parsing and addition give the same bits as the `rustc_apfloat` crate.
     #[test]
-    fn numbers_are_those_of_another_implementation() {
+    fn float_parsing_and_addition_match_rustc_apfloat() {
         use rustc_apfloat::Float as _;
         use rustc_apfloat::ieee::X87DoubleExtended as Other;
         let bits = |number: Other| -> [u8; 10] { *number.to_bits().to_le_bytes().first_chunk().unwrap() };
@@ -424,7 +434,8 @@ mod tests {
             };
             let (whole, fraction) = (digits(25), digits(30));
             let is_hexadecimal = rng.chance(1, 4);
-            // Near the ends of the range, and near 1, where sums cancel.
+            // Cover both the extremes of the exponent range and values near 1, where additions cancel leading
+            // bits.
             let exponent = match rng.below(4) {
                 0 => rng.below(80) as i64 - 40,
                 1 if is_hexadecimal => rng.below(33_000) as i64 - 16_500,
@@ -448,7 +459,8 @@ mod tests {
                     "{n}: {text}"
                 );
                 sums += 1;
-                // Differences of neighbours cancel, too.
+                // Sometimes use the sum as the next operand, so that results of earlier additions are tested as
+                // inputs too.
                 last = if rng.chance(1, 3) { (sum, expected) } else { (number, other) };
             } else {
                 last = (number, other);
@@ -458,7 +470,7 @@ mod tests {
     }
 
     #[test]
-    fn the_largest_number_is_written_in_full() {
+    fn largest_float_is_formatted_with_all_digits_and_parses_back() {
         let largest = Extended { exponent: 0x7ffe, significand: u64::MAX, ..Extended::ZERO };
         let written = String::from_utf8(largest.to_text()).unwrap();
         assert_eq!(written.len(), 4933);
@@ -472,7 +484,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_is_made_of_the_parts_of_numbers_is_read_or_refused() {
+    fn random_float_text_is_rejected_or_round_trips_through_formatting() {
         let mut rng = Rng::new(12);
         let mut read = 0;
         for _ in 0..20_000 {
@@ -498,7 +510,7 @@ mod tests {
     }
 
     #[test]
-    fn infinities_are_no_sum() {
+    fn float_addition_with_an_infinite_operand_returns_none() {
         let one = Extended::parse(b"1").unwrap();
         let minus = Extended { is_negative: true, ..Extended::INFINITY };
         for (a, b) in [(Extended::INFINITY, one), (one, minus), (Extended::INFINITY, minus)] {
@@ -507,7 +519,7 @@ mod tests {
     }
 
     #[test]
-    fn integers_are_exact() {
+    fn float_addition_of_integers_is_exact() {
         let mut rng = Rng::new(4);
         for _ in 0..5_000 {
             let mut draw = || rng.next_u64() as i64 >> (1 + rng.below(60));
@@ -519,10 +531,11 @@ mod tests {
     }
 
     #[test]
-    fn seventeen_digits_are_exact_where_they_are_few() {
+    fn small_floats_keep_all_17_decimal_places() {
         let mut rng = Rng::new(6);
         for _ in 0..5_000 {
-            // Below a thousand the format has more than the digits need.
+            // The integer part is below 4, so the 64-bit significand is precise enough to keep all 17 decimal
+            // places.
             let digits = rng.next_u64() % 100_000_000_000_000_000;
             let number = format!("{}.{digits:017}", rng.below(4));
             let expected = number.trim_end_matches('0').trim_end_matches('.');
@@ -531,7 +544,7 @@ mod tests {
     }
 
     #[test]
-    fn halves_go_to_the_even_neighbour() {
+    fn right_shift_rounds_ties_to_even() {
         for (value, by, expected) in [
             (3, 1, 2),
             (5, 1, 2),
@@ -549,7 +562,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_come_back_and_what_no_x87_writes_is_refused() {
+    fn float_bytes_round_trip_and_invalid_x87_patterns_are_rejected() {
         let mut rng = Rng::new(8);
         for _ in 0..300 {
             let number = format!("{}e{}", rng.next_u64() as i64, rng.below(9_800) as i64 - 4_950);

@@ -1,4 +1,4 @@
-//! An argument that repeats to the end of a command.
+//! A variadic argument: an item that repeats until the end of the command, such as the keys of DEL.
 
 use core::marker::PhantomData;
 
@@ -8,8 +8,11 @@ use super::packing::{Packer, Unpacker};
 use super::parser::{Parse, Parser};
 use crate::command::CommandError;
 
-/// At least `MIN` items, packed one after the other without a count. So a list is the last
-/// argument. All items are validated when the list is made, and read again by the iterator.
+/// A sequence of at least `MIN` items. The items are packed one after another without a count, so a list must
+/// be the last argument of an operation.
+///
+/// A list does not allocate. All items are validated when the list is created, and the iterator decodes them
+/// again.
 #[derive(Clone, Copy)]
 pub(crate) struct List<'a, T, const MIN: usize = 1> {
     source: Source<'a>,
@@ -42,7 +45,8 @@ impl<'a, T: Argument<'a> + Parse<'a>, const MIN: usize> Iterator for List<'a, T,
 impl<'a, T: Argument<'a> + Parse<'a>, const MIN: usize> ExactSizeIterator for List<'a, T, MIN> {}
 
 impl<'a, T: Parse<'a>, const MIN: usize> Parse<'a> for List<'a, T, MIN> {
-    /// Takes all remaining words. The command's arity guarantees `MIN`.
+    /// Consumes all remaining arguments. `MIN` is not checked here, because the command's arity check already
+    /// guarantees it.
     fn parse(args: &mut Parser<'a>) -> Result<Self, CommandError> {
         let mut list = Self { source: Source::Argv(*args), len: 0, item: PhantomData };
         while !args.is_empty() {
@@ -66,7 +70,8 @@ impl<'a, T: Argument<'a> + Parse<'a>, const MIN: usize> Argument<'a> for List<'a
         self.try_for_each(|item| item.check(longest))
     }
 
-    /// Exact for a list that was unpacked: frozen costs depend on that.
+    /// Returns the packed size in bytes. The size must be exact for a list that was unpacked, because operation
+    /// costs are computed from it, and released costs must never change.
     fn room(self) -> usize {
         match self.source {
             Source::Argv(_) => self.map(T::room).sum(),

@@ -1,8 +1,9 @@
-//! What commands cost, to find the heavy ones, and to hold a transaction to its ceiling of work.
+//! Estimates how long commands take. The estimates identify heavy commands, and enforce the limit on the work
+//! of a transaction.
 //!
-//! Costs are in nanoseconds, measured with a million keys for release 0.1.0. Every node must come
-//! to the same result, because a transaction that one node refuses must not run on another. So
-//! these numbers are frozen with cluster version 1, like the opcodes.
+//! Costs are in nanoseconds, and were measured for release 0.1.0 with a million keys. Every node must compute
+//! the same cost, because a transaction that one node refuses must not run on another. Like the opcodes, these
+//! numbers have therefore been frozen since cluster version 1 and must not change.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -12,87 +13,96 @@ use super::argument::{Argument, Blob, Key};
 use crate::kv::limits::{CommandLimits, MAX_LISTED_KEYS, MAX_VALUE};
 use crate::kv::store::{Collection, Db, DbIndex, Entry, ListRef, PAGED_FROM, SortedSetRef, StreamRef};
 
-/// So many elements of a list are searched for an estimate.
+/// The maximum number of list elements that a cost estimate searches, to find out whether a search will end
+/// early.
 const PROBED: usize = 1024;
 
-/// The cost of finding a key.
+/// The cost of looking up a key, in nanoseconds.
 pub(crate) const FIND: u64 = 500;
 
-/// The cost of finding a key and writing it.
+/// The cost of looking up a key and writing it, in nanoseconds.
 pub(crate) const STORE: u64 = 1_000;
 
-/// The cost of stepping to the next key.
+/// The cost of advancing to the next key during an iteration, in nanoseconds.
 pub(crate) const NEXT: u64 = 150;
 
-/// The cost of filling `len` bytes of new memory.
+/// Returns the cost, in nanoseconds, of copying `len` bytes into newly allocated memory.
 pub(crate) const fn copying(len: usize) -> u64 {
     len as u64 / 2
 }
 
-/// The cost of reading `len` bytes.
+/// Returns the cost, in nanoseconds, of reading `len` bytes.
 pub(crate) const fn reading(len: usize) -> u64 {
     len as u64 / 4
 }
 
-/// The cost of finding a collection, and of reading or changing `count` elements anywhere in it.
+/// Returns the cost, in nanoseconds, of looking up a collection and accessing `count` elements at arbitrary
+/// positions.
 pub(crate) const fn touching(count: usize) -> u64 {
     STORE.saturating_add((count as u64).saturating_mul(500))
 }
 
-/// The cost of finding a collection, and of reading `count` elements in order.
+/// Returns the cost, in nanoseconds, of looking up a collection and reading `count` consecutive elements.
 pub(crate) const fn walking(count: usize) -> u64 {
     FIND.saturating_add((count as u64).saturating_mul(20))
 }
 
-/// The cost of a union, or the like, of `count` elements.
+/// Returns the cost, in nanoseconds, of a union, intersection or similar operation over `count` elements.
 pub(crate) const fn combining(count: usize) -> u64 {
     STORE.saturating_add((count as u64).saturating_mul(200))
 }
 
-/// The cost of matching keys against a pattern. Matching has a step limit of its own.
+/// Returns the cost, in nanoseconds, of matching `keys` keys against a glob pattern. The cost is capped,
+/// because the matcher gives up after a fixed number of steps.
 pub(crate) fn matching(keys: usize, pattern: Option<Blob<'_>>) -> u64 {
     let each = NEXT + 4 * pattern.map_or(0, |pattern| pattern.0.len()) as u64;
     (keys as u64).saturating_mul(each).min(keys as u64 * NEXT + (1 << 24))
 }
 
-/// Upper bounds for the data that a command will find.
+/// Provides upper bounds on the size of the data that a command will find, from which `Operation::cost`
+/// computes its estimate.
 pub(crate) struct Meter<'a> {
-    /// With `None`, every bound is the largest possible.
+    /// The database in which sizes are looked up. With `None`, every size is assumed to be the largest
+    /// possible.
     db: Option<Db<'a>>,
-    /// In a transaction: what earlier commands may have written to each key, in any database.
+    /// What the earlier commands of a transaction may have written to each key, in any database. `None` outside
+    /// a transaction.
     written: Option<BTreeMap<&'a [u8], Written>>,
-    /// After a SWAPDB: for each database, the one that has its keys before the transaction.
+    /// Maps each database index to the database that held its keys before the transaction began. `None` until
+    /// the transaction contains a SWAPDB.
     origins: Option<Vec<DbIndex>>,
-    /// How far a search in a list may be tried.
+    /// The maximum number of list elements that the estimate of a search, such as LPOS, may read.
     depth: usize,
 }
 
 #[derive(Clone, Copy, Default)]
 struct Written {
-    /// The longest string.
+    /// The length in bytes of the longest string that may have been written to the key.
     len: usize,
-    /// What was added to a collection.
+    /// The number of elements that may have been added to the collection. `bytes` is their total size.
     elements: usize,
     bytes: usize,
 }
 
 impl<'a> Meter<'a> {
-    /// For the worst case, without reading the data.
+    /// Creates a meter that assumes the worst case and reads no data.
     pub(crate) const fn worst() -> Self {
         Self { db: None, written: None, origins: None, depth: 0 }
     }
 
-    /// For the next command.
+    /// Creates a meter for a single command that is about to run on `db`.
     pub(crate) const fn of(db: Db<'a>) -> Self {
         Self { db: Some(db), written: None, origins: None, depth: PROBED }
     }
 
-    /// The same, although the estimate may take as long as the command.
+    /// Creates a meter that follows a list search to its end. The estimate is more accurate than with `of`, but
+    /// may take as long as the command itself.
     pub(crate) const fn exactly(db: Db<'a>) -> Self {
         Self { db: Some(db), written: None, origins: None, depth: usize::MAX }
     }
 
-    /// For the commands of a transaction, one after the other.
+    /// Creates a meter for the commands of a transaction. The meter accounts for what each command may write
+    /// when it estimates the later commands.
     pub(crate) const fn of_transaction(db: Db<'a>) -> Self {
         Self { db: Some(db), written: Some(BTreeMap::new()), origins: None, depth: 0 }
     }
@@ -101,30 +111,34 @@ impl<'a> Meter<'a> {
         self.db.map_or(CommandLimits::OLD, Db::command_limits)
     }
 
-    /// The list at `key`, and how many of its elements an estimate may read.
+    /// Returns the list at `key`, and the maximum number of its elements that an estimate may read.
     pub(crate) fn list_to_probe(&self, key: &[u8]) -> Option<(ListRef<'a>, usize)> {
         Some((self.db?.peek_list(key)?, self.depth))
     }
 
-    /// How many bytes of `key` count for a command that needs `part` of its length. Before level 2 all do.
+    /// Returns the number of bytes to charge for a command that accesses only part of the string at `key`.
+    /// `part` maps the string's length to the length of that part. Below feature level 2, the whole string is
+    /// charged.
     pub(crate) fn part(&self, key: &[u8], part: impl Fn(usize) -> usize) -> usize {
         let len = self.len(key);
-        // Earlier commands of a transaction may have shortened it.
+        // In a transaction `len` is only an upper bound, because earlier commands may have shortened the
+        // string. The part cannot be computed from it, so charge the whole string.
         if self.command_limits().is_old || self.written.is_some() { len } else { part(len) }
     }
 
-    /// The cost of giving `key` another deadline.
+    /// Returns the cost of changing the expiry time of `key`, which may require copying its value.
     pub(crate) fn retiming(&self, key: &[u8]) -> u64 {
         STORE + copying(self.part(key, |len| len.min(PAGED_FROM)))
     }
 
-    /// Follows the next command to its database.
+    /// Switches to the database `index` for the next command, taking earlier SWAPDB commands of the transaction
+    /// into account.
     pub(crate) fn select(&mut self, index: DbIndex) {
         let origin = self.origins.as_ref().map_or(index, |origins| origins[index.get()]);
         self.db = self.db.map(|db| db.select(origin));
     }
 
-    /// Notes that a command exchanges two databases.
+    /// Records that a SWAPDB exchanges two databases, so that later estimates read the right data.
     pub(crate) fn swaps(&mut self, one: DbIndex, other: DbIndex) {
         self.origins.get_or_insert_with(|| DbIndex::all().collect()).swap(one.get(), other.get());
     }
@@ -133,30 +147,34 @@ impl<'a> Meter<'a> {
         self.written.as_ref().and_then(|written| written.get(key)).copied().unwrap_or_default()
     }
 
-    /// The bytes that a copy of `key` takes, at most. A copy of a large collection shares them all.
+    /// Returns an upper bound on the bytes that copying the value of `key` must duplicate. The elements of a
+    /// large collection do not count, because a copy shares them.
     pub(crate) fn len(&self, key: &[u8]) -> usize {
         let stored = |db: Db<'_>| db.peek(key).map_or(0, Entry::payload_len);
         self.db.map_or(MAX_VALUE, stored).max(self.written(key).len)
     }
 
-    /// The number of elements of the collection at `key`, at most.
+    /// Returns an upper bound on the number of elements in the collection at `key`.
     pub(crate) fn elements(&self, key: &[u8]) -> usize {
         self.collection(key, Collection::slots).saturating_add(self.written(key).elements)
     }
 
-    /// How many members of the sorted set at `key` are in a range, at most. `count` counts those that are stored.
+    /// Returns an upper bound on the number of members in a range of the sorted set at `key`. `count` counts
+    /// the stored members in the range, and any members that the transaction may add come on top.
     pub(crate) fn members(&self, key: &[u8], count: impl Fn(SortedSetRef<'_>) -> usize) -> usize {
         let stored = self.db.map_or(1 << 30, |db| db.peek_sorted_set(key).map_or(0, count));
         stored.saturating_add(self.written(key).elements)
     }
 
-    /// The same for the entries or the rows of the stream at `key`.
+    /// Returns an upper bound on a number of items in the stream at `key`, such as entries, consumers or
+    /// pending entries. `count` counts the stored items, and any entries that the transaction may add come on
+    /// top.
     pub(crate) fn in_stream(&self, key: &[u8], count: impl Fn(StreamRef<'_>) -> usize) -> usize {
         let stored = self.db.map_or(1 << 30, |db| db.peek_stream(key).map_or(0, count));
         stored.saturating_add(self.written(key).elements)
     }
 
-    /// The bytes of the collection at `key`, at most.
+    /// Returns an upper bound on the size in bytes of the collection at `key`.
     pub(crate) fn size(&self, key: &[u8]) -> usize {
         self.collection(key, Collection::size).saturating_add(self.written(key).bytes)
     }
@@ -167,7 +185,8 @@ impl<'a> Meter<'a> {
         self.db.map_or(1 << 30, stored)
     }
 
-    /// Notes that a command may add elements to `key`.
+    /// Records that a command of a transaction may add `elements` elements, with `bytes` bytes in total, to
+    /// `key`.
     pub(crate) fn adds(&mut self, key: &'a [u8], elements: usize, bytes: usize) {
         if let Some(written) = &mut self.written {
             let written = written.entry(key).or_default();
@@ -176,19 +195,20 @@ impl<'a> Meter<'a> {
         }
     }
 
-    /// The number of keys, at most.
+    /// Returns an upper bound on the number of keys in the database.
     pub(crate) fn keys(&self) -> usize {
         let written = self.written.as_ref().map_or(0, BTreeMap::len);
         self.db.map_or(MAX_LISTED_KEYS, |db| db.len().saturating_add(written))
     }
 
-    /// Whether most keys may have expired.
+    /// Returns whether more than half of the keys might have expired, judging by how many keys have an expiry
+    /// time.
     pub(crate) fn may_be_mostly_expired(&self) -> bool {
         let written = self.written.as_ref().map_or(0, BTreeMap::len);
         self.db.is_none_or(|db| 2 * db.expiring().saturating_add(written) > db.len())
     }
 
-    /// Notes that a command may write a value of `len` bytes to `key`.
+    /// Records that a command of a transaction may write a string of `len` bytes to `key`.
     pub(crate) fn writes(&mut self, key: &'a [u8], len: usize) {
         if let Some(written) = &mut self.written {
             let longest = &mut written.entry(key).or_default().len;
@@ -196,7 +216,8 @@ impl<'a> Meter<'a> {
         }
     }
 
-    /// The cost of writing keys with their values.
+    /// Returns the cost of writing the key-value `pairs`, and records the writes for later commands of a
+    /// transaction.
     pub(crate) fn storing(&mut self, pairs: Pairs<'a>) -> u64 {
         if self.written.is_some() {
             pairs.for_each(|(Key(key), Blob(value))| self.writes(key, value.len()));
@@ -204,12 +225,14 @@ impl<'a> Meter<'a> {
         pairs.len() as u64 * STORE + copying(pairs.room())
     }
 
-    /// The cost of overwriting `part` bytes of a value. Before level 2 it counts a copy of the whole.
+    /// Returns the cost of overwriting `part` bytes at offset `at` of the string at `key`, and records the new
+    /// length. Below feature level 2, the cost includes a copy of the whole string.
     pub(crate) fn patching(&mut self, key: &'a [u8], at: u64, part: usize) -> u64 {
         let (CommandLimits { value: longest, is_old, .. }, old) = (self.command_limits(), self.len(key));
         let len = usize::try_from(at).unwrap_or(longest).saturating_add(part).min(longest).max(old);
         self.writes(key, len);
-        // Earlier commands of a transaction may have removed it.
+        // In a transaction, an earlier command may have deleted the string, so all `len` bytes may need to be
+        // written.
         STORE + copying(if is_old || self.written.is_some() { len } else { (len - old).max(part) })
     }
 }

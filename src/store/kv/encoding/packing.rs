@@ -1,13 +1,13 @@
-//! The encoding of commands, in the log and in queries.
+//! The byte format of commands, in log entries and in queries.
 //!
 //! ```text
 //! command  = opcode (1 byte) arguments
 //! argument = a byte of flags | a varint | a zigzag varint | a varint length and that many bytes
 //! ```
 //!
-//! Opcodes below 0x80 are writes, the others are reads. 0 is not used, 0x40–0x4f and 0xc0–0xcf are
-//! for commands that contain commands (transactions, pipelines), and 0x7f and 0xff are reserved for
-//! opcodes of two bytes.
+//! Opcodes below 0x80 are writes, and the others are reads. Opcode 0 is unused. The ranges 0x40–0x4f and
+//! 0xc0–0xcf are for commands that contain other commands (transactions and pipelines). 0x7f and 0xff are
+//! reserved for two-byte opcodes.
 
 use alloc::vec::Vec;
 
@@ -17,19 +17,19 @@ use crate::kv::limits::{MAX_BULK_LEN, MAX_KEY};
 use crate::kv::reply;
 use crate::replica::ENVELOPE_ROOM;
 
-/// Set in the opcodes of reads.
+/// The bit that is set in the opcode of every read, and clear in the opcode of every write.
 pub(crate) const READ_BIT: u8 = 0x80;
 
-/// Why packed bytes did not run. They have changed nothing.
+/// The reason why an encoded command was not executed. A refused command has changed nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Refused {
-    /// No command of this build has the opcode.
+    /// The opcode is unknown to this build, or is not allowed at the current feature level or in a pipeline.
     Opcode(u8),
-    /// The arguments are cut off, too long, or not the opcode's.
+    /// The arguments are truncated, too long, or invalid for this opcode.
     Arguments(u8),
-    /// There are no bytes.
+    /// The encoded command is empty, without even an opcode.
     Empty,
-    /// The command has met a [limit](crate::command::CommandError::limit) with this error.
+    /// The command exceeded a [limit](crate::command::CommandError::limit). Contains the error message.
     Limit(&'static str),
 }
 
@@ -38,7 +38,7 @@ impl Refused {
         if let Self::Limit(text) = self { Some(text) } else { None }
     }
 
-    /// The reply to such bytes. Every node must give the same one.
+    /// Appends the error reply for this refusal. Every node must produce exactly the same text.
     pub(crate) fn reply(self, out: &mut Vec<u8>) {
         let text = match self {
             Self::Opcode(op) => alloc::format!("ERR no command of this version has the opcode {op:#04x}"),
@@ -50,7 +50,7 @@ impl Refused {
     }
 }
 
-/// Packed byte strings, none of which is cut off.
+/// An iterator over length-prefixed byte strings that have already been checked for truncation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Fields<'a> {
     rest: &'a [u8],
@@ -58,7 +58,7 @@ pub(crate) struct Fields<'a> {
 }
 
 impl Fields<'_> {
-    /// How many are left.
+    /// Returns the number of byte strings that remain.
     pub(crate) const fn len(&self) -> usize {
         self.len
     }
@@ -76,13 +76,13 @@ impl<'a> Iterator for Fields<'a> {
     }
 }
 
-/// The byte strings in `packed`, up to the first one that is cut off.
+/// Iterates over the length-prefixed byte strings in `packed`, stopping at the first truncated string.
 pub(crate) fn fields(packed: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut from = Unpacker::new(packed);
     core::iter::from_fn(move || from.field())
 }
 
-/// Reads packed bytes from the front.
+/// A cursor that decodes values from the front of a packed command.
 #[derive(Clone, Copy)]
 pub(crate) struct Unpacker<'a>(&'a [u8]);
 
@@ -91,12 +91,12 @@ impl<'a> Unpacker<'a> {
         Self(bytes)
     }
 
-    /// What is left.
+    /// Returns the bytes that have not been read yet.
     pub(crate) const fn rest(&self) -> &'a [u8] {
         self.0
     }
 
-    /// Everything that is left, as byte strings.
+    /// Consumes all remaining input as length-prefixed byte strings. Returns `None` if any string is truncated.
     pub(crate) fn all_bytes(&mut self) -> Option<Fields<'a>> {
         let all = self.0;
         let mut len = 0;
@@ -107,7 +107,7 @@ impl<'a> Unpacker<'a> {
         Some(Fields { rest: all, len })
     }
 
-    /// A byte string of any length.
+    /// Reads one length-prefixed byte string, without a limit on its length.
     pub(crate) fn field(&mut self) -> Option<&'a [u8]> {
         self.bytes(usize::MAX)
     }
@@ -154,7 +154,7 @@ impl<'a> Unpacker<'a> {
         self.bytes(MAX_BULK_LEN)
     }
 
-    /// The next `N` bytes.
+    /// Reads the next `N` bytes, or returns `None` if fewer remain.
     pub(crate) fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
         let (bytes, rest) = self.0.split_first_chunk()?;
         self.0 = rest;
@@ -162,19 +162,22 @@ impl<'a> Unpacker<'a> {
     }
 }
 
-/// Writes a command into a buffer that many commands share.
+/// Encodes a command into a buffer that is shared by many commands, which avoids an allocation for each
+/// command.
 pub(crate) struct Packer<'a>(&'a mut BytesMut);
 
 impl<'a> Packer<'a> {
-    /// The most bytes of a packed number or length.
+    /// The maximum length of a varint, in bytes.
     pub(crate) const VARINT: usize = 10;
 
-    /// Starts the command `op`, whose arguments need about `room` bytes of `space`.
+    /// Starts a command with the opcode `op` in the buffer `space`. `room` is the approximate size of its
+    /// arguments in bytes.
     pub(crate) fn new(space: &'a mut BytesMut, op: u8, room: usize) -> Self {
-        // Drops a command that was not finished.
+        // Discard the bytes of an earlier command that was started but never finished.
         space.clear();
         if space.capacity() <= room {
-            // A long command then becomes its log entry without another allocation.
+            // Reserve extra space for the log entry's envelope, so that a long command can become an entry
+            // without another allocation.
             space.reserve(1 + room + ENVELOPE_ROOM);
         }
         space.put_u8(op);
@@ -205,18 +208,18 @@ impl<'a> Packer<'a> {
         to
     }
 
-    /// Byte strings, one after the other.
+    /// Appends each of `fields` as a length-prefixed byte string.
     pub(crate) fn all(self, fields: &[Bytes]) -> Self {
         fields.iter().fold(self, |to, field| to.bytes(field))
     }
 
-    /// Appends bytes that are packed already.
+    /// Appends bytes that are already packed, without a length prefix.
     pub(crate) fn raw(self, packed: &[u8]) -> Self {
         self.0.put_slice(packed);
         self
     }
 
-    /// The packed length of a byte string.
+    /// Returns the packed size of `bytes`, including the length prefix.
     pub(crate) fn room(bytes: &[u8]) -> usize {
         let bits = (usize::BITS - bytes.len().leading_zeros()).max(1) as usize;
         bits.div_ceil(7) + bytes.len()
@@ -233,7 +236,7 @@ mod tests {
     use crate::rng::Rng;
 
     #[test]
-    fn numbers_come_back() {
+    fn signed_and_unsigned_varints_round_trip() {
         let mut rng = Rng::new(3);
         let edges = [0, 1, -1, 63, 64, -64, -65, i64::MAX, i64::MIN];
         let drawn = (0..1000).map(|i| rng.next_u64() as i64 >> (i % 64));
@@ -255,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_share_space_and_what_was_not_finished_is_in_none() {
+    fn packer_reuses_its_buffer_and_discards_unfinished_commands() {
         let mut space = BytesMut::with_capacity(64);
         let at = space.as_ptr();
         let one = Packer::new(&mut space, 1, 10).bytes(b"one").finish();
@@ -266,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn room_is_exact() {
+    fn predicted_packed_size_of_a_byte_string_is_exact() {
         for len in [0, 1, 127, 128, 16_383, 16_384] {
             let bytes = vec![7; len];
             assert_eq!(

@@ -1,10 +1,14 @@
-//! The client's own words as an argument, for commands whose errors depend on the data.
+//! Arguments that are encoded as the client sent them, and parsed only when the command runs.
+//!
+//! Some commands need this because their errors depend on the data. For example, RESTORE must report `BUSYKEY`
+//! for an existing key before it reports an invalid TTL.
 
 use super::{Blob, List};
 use crate::command::CommandError;
 use crate::kv::number::parse_i64;
 
-/// The remaining words of a command, as the client sent them or packed.
+/// The remaining arguments of a command as unparsed byte strings, read from the client's request or from packed
+/// bytes.
 pub(crate) type Rest<'a> = List<'a, Blob<'a>, 0>;
 
 impl<'a> Rest<'a> {
@@ -12,7 +16,8 @@ impl<'a> Rest<'a> {
         self.next().map(|Blob(arg)| arg).ok_or(CommandError::Syntax)
     }
 
-    /// Takes the next word if it is `name`, and at least `values` words follow.
+    /// Consumes the next argument if it is the option `name` and at least `values` more arguments follow.
+    /// Returns whether it did.
     #[inline]
     pub(crate) fn option(&mut self, name: &str, values: usize) -> bool {
         let mut ahead = *self;
@@ -27,23 +32,24 @@ impl<'a> Rest<'a> {
         parse_i64(self.word()?).ok_or(CommandError::NotInteger)
     }
 
-    /// Takes an integer, or fails with `error`.
+    /// Consumes the next argument as an integer. Fails with the message `error` if it is not an integer.
     pub(crate) fn integer_or(&mut self, error: &'static str) -> Result<i64, CommandError> {
         parse_i64(self.word()?).ok_or(CommandError::Text(error))
     }
 
-    /// Takes an integer, and fails with `error` if it is negative.
+    /// Consumes the next argument as an integer. Fails with the message `error` if it is negative.
     pub(crate) fn natural(&mut self, error: &'static str) -> Result<u64, CommandError> {
         self.integer()?.try_into().map_err(|_| CommandError::Text(error))
     }
 }
 
-/// Redis reads options, ids and the names in its errors as C strings, which end at a NUL.
+/// Returns the bytes of `arg` before the first NUL. Redis treats options, stream ids and the names in its error
+/// messages as C strings, so it ignores the rest.
 pub(crate) fn until_nul(arg: &[u8]) -> &[u8] {
     arg.split(|byte| *byte == 0).next().unwrap_or_default()
 }
 
-/// Whether `arg` is the option `name`, in any case.
+/// Returns whether `arg` is the option `name`, ignoring case and anything after a NUL byte.
 #[inline]
 pub(crate) fn is(arg: &[u8], name: &str) -> bool {
     arg.split_at_checked(name.len()).is_some_and(|(front, rest)| {

@@ -1,6 +1,7 @@
-//! The options EX, PX, EXAT, PXAT, KEEPTTL and PERSIST.
+//! Parses and encodes the expiry options EX, PX, EXAT, PXAT, KEEPTTL and PERSIST.
 //!
-//! Relative times start at the log time of the entry. No wall clock moves it.
+//! A relative TTL starts at the log time of the command's entry, which is the clock that all replicas share.
+//! Changes to a wall clock do not affect such a TTL.
 
 use super::argument::{Argument, Byte};
 use super::argv::Argv;
@@ -11,36 +12,39 @@ use crate::kv::number::parse_i64;
 use crate::kv::store::DbMut;
 use crate::time::Millis;
 
-/// A relative time must stay this many milliseconds below 2⁶³. Redis checks the sum with the current
-/// time, but the log time of a command is not known when it is parsed.
+/// The margin, in milliseconds, by which a relative TTL must stay below 2⁶³. Redis checks that the TTL plus the
+/// current time does not overflow. A fixed margin is used here instead, because the command's timestamp is not
+/// yet known during parsing.
 const HEADROOM: i64 = 1 << 42;
 
-/// The lifetime that a write gives to a key.
+/// How a write changes the expiry time of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum TtlChange {
     /// The key does not expire.
     #[default]
     Forever,
-    /// The key keeps its deadline.
+    /// The key keeps its current expiry time (KEEPTTL).
     Kept,
-    /// Milliseconds from now. A negative time has passed.
+    /// The key expires after this many milliseconds. A negative value means that the expiry time is already in
+    /// the past.
     For(i64),
-    /// A Unix time in milliseconds.
+    /// The key expires at this Unix time, in milliseconds.
     Until(i64),
 }
 
 impl TtlChange {
-    /// Whether it sets a deadline.
+    /// Returns whether this change sets a new expiry time.
     pub(crate) const fn is_limited(self) -> bool {
         matches!(self, Self::For(_) | Self::Until(_))
     }
 
-    /// The new deadline of a key whose deadline was `old`. 0 is never.
+    /// Returns the new expiry time of a key whose current expiry time is `old`. The value 0 means that the key
+    /// never expires.
     pub(crate) fn deadline(self, db: &DbMut<'_>, old: Millis) -> Millis {
         match self {
             Self::Forever => 0,
             Self::Kept => old,
-            // A time in the past becomes 1, because 0 means never.
+            // Clamp the expiry time to at least 1, because 0 would mean that the key never expires.
             Self::For(millis) => db.time().log_ms.saturating_add_signed(millis).max(1),
             Self::Until(at) => db.deadline_at(Millis::try_from(at).unwrap_or(0).max(1)),
         }
@@ -78,7 +82,7 @@ impl Argument<'_> for TtlChange {
     }
 }
 
-/// The unit and the origin of a time.
+/// The unit of a time argument, and whether it is a relative TTL or an absolute Unix time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TimeUnit {
     Seconds = 0,
@@ -103,8 +107,8 @@ impl TimeUnit {
         matches!(self, Self::Seconds | Self::Millis)
     }
 
-    /// Parses a time in this unit, which must be positive unless it `may_have_passed`. The error
-    /// names the `command`.
+    /// Parses `text` as a time in this unit. The time must be positive unless `may_have_passed` is true.
+    /// `command` is the command name for the error message.
     pub(crate) fn parse(
         self,
         text: &[u8],
@@ -134,14 +138,16 @@ impl Byte for TimeUnit {
     }
 }
 
-/// The option that gives a lifetime. A command accepts one kind, and of that kind the last counts.
+/// The expiry option that has been parsed so far. A command accepts only one kind of expiry option. If that
+/// option is repeated, the last occurrence wins.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) enum TtlOption<'a> {
     #[default]
     Absent,
-    /// KEEPTTL or PERSIST.
+    /// An option without a time argument: KEEPTTL or PERSIST.
     Untimed(TtlChange),
-    /// The time is parsed after all options: Redis reports their syntax errors first.
+    /// EX, PX, EXAT or PXAT, with its unparsed time argument. The time is parsed after all other options,
+    /// because Redis reports their syntax errors first.
     Timed(TimeUnit, &'a [u8]),
 }
 
@@ -149,7 +155,8 @@ impl<'a> TtlOption<'a> {
     pub(crate) const KEEPTTL: (&'static str, TtlChange) = ("KEEPTTL", TtlChange::Kept);
     pub(crate) const PERSIST: (&'static str, TtlChange) = ("PERSIST", TtlChange::Forever);
 
-    /// Takes the next option if it is a time, or the `untimed` option that the command accepts.
+    /// Consumes the next option if it is EX, PX, EXAT, PXAT or the command's `untimed` option (KEEPTTL or
+    /// PERSIST), and returns whether it did. Fails if the option conflicts with an earlier expiry option.
     #[inline]
     pub(crate) fn take(
         &mut self,
@@ -172,7 +179,8 @@ impl<'a> TtlOption<'a> {
         Ok(true)
     }
 
-    /// The lifetime, if an option was given. The error names the `command`.
+    /// Converts the option into a `TtlChange`, or returns `None` if no expiry option was given. `command` is
+    /// the command name for the error message.
     #[inline]
     pub(crate) fn ttl_change(self, command: &'static str) -> Result<Option<TtlChange>, CommandError> {
         match self {

@@ -1,4 +1,12 @@
-//! Commands that look into values of several types.
+//! Commands that inspect values of several types, and therefore belong to no single type's module.
+//!
+//! ```text
+//! object    OBJECT and MEMORY USAGE
+//! payload   DUMP and RESTORE
+//! sort      SORT and SORT_RO: their command specs, parser and costs
+//! sorting   the computation of SORT's result
+//! pattern   the BY and GET patterns of SORT
+//! ```
 
 mod object;
 mod pattern;

@@ -1,4 +1,4 @@
-//! OBJECT and MEMORY USAGE: facts about a value, in the terms of Redis.
+//! OBJECT and MEMORY USAGE: metadata about a value, such as its encoding and size, reported in Redis's terms.
 
 use alloc::vec::Vec;
 
@@ -26,7 +26,8 @@ const COMMANDS: &[CommandInfo] = &[
 
 #[rustfmt::skip]
 const MEMORY: &[CommandInfo] = &[
-    // Clients see the group of the container. This one only keeps the row out of `@keyspace`, as in Redis.
+    // Clients see the group of the parent command MEMORY. `Group::Connection` serves only to keep this
+    // subcommand out of the ACL category `@keyspace`, as in Redis.
     row("memory|usage", -3, usage, "Return the bytes that maxmemory counts for a key.")
         .with_arguments("key [SAMPLES count:int]").since(Group::Connection, ""),
     help("memory|help"),
@@ -69,8 +70,9 @@ pub(super) const FAMILY: Family = Family {
     ],
 };
 
-/// A read leaves no trace in the replicated state, so no node knows for certain when a key was read.
-/// Redis answers with errors too, under a policy for `maxmemory` that lacks these numbers.
+/// The errors of OBJECT FREQ and OBJECT IDLETIME when the requested statistic is not tracked. Reads do not
+/// change the replicated state, so no node knows for certain when a key was last read. Redis also returns
+/// errors here if its `maxmemory` policy does not track the statistic.
 const NO_FREQUENCY: &str = "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please \
     note that when switching between policies at runtime LRU and LFU data will take some time to adjust.";
 const NO_IDLE_TIME: &str = "ERR idle time not tracked: reads are no part of the state of this server";
@@ -78,7 +80,7 @@ const NO_IDLE_TIME: &str = "ERR idle time not tracked: reads are no part of the 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fact {
     Encoding = 0,
-    /// Only older builds ask for it.
+    /// OBJECT IDLETIME as older builds encode it. This build encodes the `IdleTime` operation instead.
     IdleTime = 1,
     References = 2,
     Usage = 3,
@@ -127,7 +129,7 @@ impl Operation for Inspect {
 
 impl Read for Inspect {
     fn run(db: Db<'_>, (fact, Key(key)): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
-        // As in Redis, only OBJECT counts a hit or a miss.
+        // As in Redis, OBJECT counts a keyspace hit or miss, and MEMORY USAGE does not.
         let Some(entry) = (if fact == Fact::Usage { db.peek(key) } else { db.inspect(key) }) else {
             reply::null(out);
             return Ok(());
@@ -142,7 +144,9 @@ impl Read for Inspect {
     }
 }
 
-/// Each node has its own counts. So it is never joined, and wherever its reply could enter the state, that is 0.
+/// OBJECT FREQ. Each node counts accesses separately, so the result is not deterministic. The command is
+/// therefore never joined into a pipeline, and it returns 0 wherever its reply could affect the replicated
+/// state, as in a transaction or a script.
 struct Frequency;
 
 impl Operation for Frequency {
@@ -182,7 +186,8 @@ impl Read for Frequency {
     }
 }
 
-/// The same holds for idle times.
+/// OBJECT IDLETIME. Each node tracks reads separately, so the result is not deterministic. The command
+/// therefore returns 0 wherever its reply could affect the replicated state, as in a transaction or a script.
 struct IdleTime;
 
 impl Operation for IdleTime {
@@ -221,11 +226,13 @@ impl Read for IdleTime {
     }
 }
 
-/// The most bytes of a list that Redis keeps in one listpack. An element takes at least two.
+/// The maximum size in bytes of a list that Redis stores in a single listpack. Each element takes at least two
+/// bytes.
 const LIST_BYTES: usize = 8 << 10;
 
-/// The encoding that Redis 7.4 with default settings gives a new key with this value. There it also depends on
-/// the key's history: most values keep an encoding for large ones when they shrink.
+/// Returns the encoding that Redis 7.4, with default settings, would choose for a new key with this value. In
+/// Redis the encoding also depends on the key's history, because most values keep their large encoding when
+/// they shrink. That history is not modelled here.
 fn encoding(value: Value<'_>) -> &'static str {
     let all = match value {
         Value::Paged(_) => return "raw",
@@ -240,7 +247,8 @@ fn encoding(value: Value<'_>) -> &'static str {
         Kind::Set if all.len() <= 512 && all.iter().all(|it| parse_i64(it.name).is_some()) => "intset",
         Kind::Set | Kind::SortedSet if is_short(128) => "listpack",
         Kind::SortedSet => "skiplist",
-        // The score of a field is its deadline.
+        // In a hash, an element's `score` holds the field's expiry time, so a nonzero score means that the
+        // field has a TTL.
         Kind::Hash if is_short(512) && all.iter().any(|it| it.score != 0.0) => "listpackex",
         Kind::Hash if is_short(512) => "listpack",
         Kind::Set | Kind::Hash => "hashtable",
@@ -248,7 +256,8 @@ fn encoding(value: Value<'_>) -> &'static str {
     }
 }
 
-/// A listpack has 7 bytes of its own, and stores each element between a head and its length.
+/// Returns whether Redis could store `list` in a single listpack. A listpack has 7 bytes of fixed overhead, and
+/// stores each element between a header and a trailing length.
 fn fits_listpack(list: Collection<'_>) -> bool {
     let packed = |element: &[u8]| match (parse_i64(element), element.len()) {
         (Some(0..128), _) => 2,
@@ -265,19 +274,21 @@ fn fits_listpack(list: Collection<'_>) -> bool {
     list.iter().try_fold(LIST_BYTES - 7, |room, element| room.checked_sub(packed(element.name))).is_some()
 }
 
-/// The parser of a container, for [`parse`](crate::kv::parse). The gateway finds subcommands by itself.
+/// Finds the subcommand of a container command, such as OBJECT, in `rows`, and encodes it. Only
+/// [`parse`](crate::kv::parse) needs this, because the gateway looks up subcommands itself.
 pub(in crate::kv) fn subcommand(rows: &[CommandInfo], args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let is_called = |row: &&CommandInfo| row.names().1.is_some_and(|name| Parser::new(args).flag(name));
     rows.iter().find(is_called).ok_or_else(|| CommandError::unknown(args))?.encode(args, u64::MAX, space)
 }
 
-/// `OBJECT subcommand key`
+/// Parses `OBJECT subcommand key` or `MEMORY USAGE key`, and encodes a query for `fact`.
 fn ask(fact: Fact, args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let (_subcommand, key): (Blob<'_>, _) = Parser::new(args).take()?;
     Inspect::encode((fact, key), space)
 }
 
-/// `MEMORY USAGE key [SAMPLES count]`. The size is known exactly, so the count changes nothing.
+/// Parses `MEMORY USAGE key [SAMPLES count]`. The count is validated but ignored, because the store knows the
+/// exact size.
 fn usage(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let mut options = Parser::over(args.get(3..).unwrap_or_default());
     while options.flag("SAMPLES") {
@@ -297,7 +308,7 @@ mod tests {
     use crate::replica::StateMachine;
 
     #[test]
-    fn encodings_change_at_the_default_limits_of_redis() {
+    fn object_encoding_changes_at_the_default_redis_size_thresholds() {
         let each = |len: usize, before: &str| (0..len).map(|n| format!(" {before}{n}")).collect::<String>();
         let long = |len| "x".repeat(len);
         for (line, expected) in [
@@ -325,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_recorded_is_an_error_and_a_missing_key_is_null() {
+    fn object_returns_null_for_missing_key_and_freq_fails_without_lfu_policy() {
         let mut client = Client::at_level(2);
         for command in
             ["object encoding", "object freq", "object idletime", "object refcount", "memory usage"]
@@ -342,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_usage_is_what_maxmemory_counts() {
+    fn memory_usage_reports_the_bytes_counted_toward_maxmemory() {
         for line in ["set k value".into(), format!("rpush k{}", " element".repeat(1_000))] {
             let mut client = Client::at_level(1);
             client.say(&line);

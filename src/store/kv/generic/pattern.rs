@@ -1,15 +1,16 @@
-//! The patterns of SORT, which name a string or a field of a hash for each element.
+//! The BY and GET patterns of SORT, which map each element to a string key or to a field of a hash.
 
 use alloc::vec::Vec;
 
 use crate::kv::store::Db;
 
-/// `prefix*suffix`, `prefix*suffix->field` or `#`. Only the first `*` stands for the element.
+/// A parsed SORT pattern: `prefix*suffix`, `prefix*suffix->field` or `#`. The first `*` is replaced by the
+/// element.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Pattern<'a> {
-    /// `#` is the element itself.
+    /// The pattern `#`, which stands for the element itself.
     Element,
-    /// Any other pattern without a `*` names nothing.
+    /// A pattern without `*`, other than `#`. Such a pattern never finds a value.
     Nothing,
     Key {
         prefix: &'a [u8],
@@ -24,14 +25,16 @@ impl<'a> Pattern<'a> {
             return if text == b"#" { Self::Element } else { Self::Nothing };
         };
         let (prefix, rest) = (&text[..star], &text[star + 1..]);
-        // An arrow at the very end belongs to the key.
+        // `->` introduces a field only if at least one byte follows it. A trailing `->` is part of the key
+        // name.
         match rest.windows(3).position(|next| next.starts_with(b"->")) {
             Some(arrow) => Self::Key { prefix, suffix: &rest[..arrow], field: Some(&rest[arrow + 2..]) },
             None => Self::Key { prefix, suffix: rest, field: None },
         }
     }
 
-    /// The bytes that [`find`](Self::find) hashes for `element`.
+    /// Returns the number of bytes that [`find`](Self::find) must hash to look up the key and field for
+    /// `element`.
     pub(super) fn hashed(self, element: &[u8]) -> usize {
         match self {
             Self::Element | Self::Nothing => 0,
@@ -41,7 +44,8 @@ impl<'a> Pattern<'a> {
         }
     }
 
-    /// What it names for `element`. A key of another type counts as missing. `key` is space for the name.
+    /// Looks up the value that this pattern refers to for `element`. A key of the wrong type is treated as
+    /// missing. `key` is a scratch buffer for the key name.
     pub(super) fn find<'d>(self, db: Db<'d>, element: &'d [u8], key: &mut Vec<u8>) -> Option<&'d [u8]> {
         match self {
             Self::Element => Some(element),
@@ -63,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_field_follows_the_first_arrow_after_the_first_star() {
+    fn sort_pattern_splits_off_hash_field_at_first_arrow_after_the_wildcard() {
         let key = |prefix, suffix, field| Pattern::Key { prefix, suffix, field };
         assert_eq!(Pattern::new(b"a->b*c*->d->e"), key(b"a->b", b"c*", Some(b"d->e")));
         assert_eq!(Pattern::new(b"*->"), key(b"", b"->", None));

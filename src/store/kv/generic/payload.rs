@@ -1,4 +1,4 @@
-//! DUMP and RESTORE: one value in the form of Redis.
+//! DUMP and RESTORE: serialize and deserialize a single value in Redis's format.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -36,7 +36,8 @@ pub(super) const FAMILY: Family = Family {
     examples: &["dump k", "restore k 0 payload replace absttl freq 3"],
 };
 
-/// The most [`SizeBudget`] that a payload may take.
+/// The maximum weight of a RESTORE payload. The weight is the [`SizeBudget`] that decoding uses: about the
+/// uncompressed bytes, plus a fixed amount for each element.
 const MAX_WEIGHT: u64 = 1 << 30;
 const TOO_LARGE: CommandError =
     CommandError::Limit("ERR the payload has more than one command may unpack: use 'quorate import'");
@@ -63,17 +64,21 @@ impl Read for Dump {
             return Ok(());
         };
         command_limits.check_work(entry.value().as_collection().map_or(0, |all| all.slots()), 0)?;
-        // Its index is not dumped, and may be half of it.
+        // Reject an oversized value before serializing it. Check only a third of its size, because up to half
+        // of that size may be the collection's index, which is not dumped.
         command_limits.check_reply(entry.value().size().div_ceil(3))?;
         dump::show(db.stored(entry), &mut |it| reply::bulk(out, &write_payload(&[it.value])));
         command_limits.check_reply(out.len() - start)
     }
 }
 
-/// The length of a compressed payload says little about its work. So the client's node weighs it for the log.
+/// Parses RESTORE. The length of a compressed payload says little about the work of unpacking it. The node that
+/// the client is connected to therefore decodes the payload once, and stores its weight (about the uncompressed
+/// size) in the encoded command.
 fn restore(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let ((key, argv), mut room) = (Parser::new(args).take()?, SizeBudget(Some(MAX_WEIGHT)));
-    // Errors are reported when it runs, because BUSYKEY comes first.
+    // Ignore decoding errors here. They are reported when the command runs, because a `BUSYKEY` error takes
+    // precedence.
     _ = args.get(3).and_then(|bytes| Payload::open(bytes)).map(|it| it.value(&mut room, &mut |_| {}));
     Restore::encode((key, MAX_WEIGHT - room.0.ok_or(TOO_LARGE)?, argv), space)
 }
@@ -85,7 +90,8 @@ impl Operation for Restore {
     const LEVEL: u64 = 1;
     const NAME: &'static str = "RESTORE";
     const IS_ALWAYS_CHECKED: bool = true;
-    /// The key, the weight of the payload, and the client's other words.
+    /// The key, the weight of the payload (about its uncompressed size), and the client's remaining arguments,
+    /// unparsed.
     type Arguments<'a> = (Key<'a>, u64, Rest<'a>);
 
     fn cost<'a>(meter: &mut Meter<'a>, (Key(key), weight, argv): Self::Arguments<'a>) -> u64 {
@@ -150,7 +156,8 @@ impl Write for Restore {
     }
 }
 
-/// Whether a key is replaced, the unit of its time, IDLETIME and FREQ.
+/// Parses the options of RESTORE. Returns whether REPLACE was given, the unit of the TTL argument (absolute
+/// with ABSTTL), and the values of IDLETIME and FREQ.
 fn options(mut argv: Rest<'_>) -> Result<(bool, TimeUnit, Option<u64>, Option<u8>), CommandError> {
     let (mut replaces, mut unit, mut idle_time, mut frequency) = (false, TimeUnit::Millis, None, None);
     while argv.len() > 0 {
@@ -172,7 +179,7 @@ fn options(mut argv: Rest<'_>) -> Result<(bool, TimeUnit, Option<u64>, Option<u8
     Ok((replaces, unit, idle_time, frequency))
 }
 
-/// Replaces a key, or fails without a change.
+/// Stores the decoded `value` at `key`, replacing any old value. Changes nothing on failure.
 fn put(db: &mut DbMut<'_>, key: &[u8], value: dump::Value<'_>) -> Replied {
     if let Some(kind) = value.flaw().or_else(|| value.old_flaw().filter(|_| db.command_limits().is_old)) {
         return Err(CommandError::Quoting(format!("ERR this server cannot keep {kind}").into()));
@@ -203,7 +210,7 @@ fn put_collection(db: &mut DbMut<'_>, key: &[u8], all: &dump::Collection) -> Rep
         return Err(BAD_FORMAT);
     }
     let now = db.as_read().unix_ms();
-    // The sum drops the sign of a zero.
+    // Adding 0.0 turns a score of -0.0 into 0.0.
     let elements = all.alive(now).map(|it| Element { name: it.name, value: it.value, score: it.score + 0.0 });
     db.store(key, db.build(kind, elements.collect()), "restore");
     let expiring: Vec<_> =
@@ -249,7 +256,7 @@ mod tests {
 
     use crate::kv::tests::Client;
 
-    /// The reply to a RESTORE of these bytes with a right checksum.
+    /// Runs RESTORE with `body` as the payload, adding a valid version and checksum, and returns the reply.
     fn restore(client: &mut Client, body: &[u8]) -> String {
         let mut payload = [body, &[9, 0]].concat();
         payload.extend(crc::Crc::<u64>::new(&crc::CRC_64_REDIS).checksum(&payload).to_le_bytes());
@@ -258,14 +265,14 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_payload_leaves_the_old_value() {
+    fn restore_with_invalid_payload_keeps_the_old_value() {
         let mut client = Client::at_level(1);
         assert_eq!(restore(&mut client, b"\x02\x02\x01a\x01b"), "+OK\r\n");
-        // A member twice, no member, a missing member, an unknown type.
+        // The invalid payloads are: a duplicate member, an empty set, a truncated set, and an unknown type.
         for body in [&b"\x02\x02\x01a\x01a"[..], b"\x02\x00", b"\x02\x02\x01a", b"\x63"] {
             assert_eq!(restore(&mut client, body), "-ERR Bad data format\r\n");
         }
-        // Two compressed bytes that claim to be a gigabyte.
+        // This payload has two compressed bytes, but claims to expand to a gigabyte.
         assert!(
             restore(&mut client, b"\x00\xc3\x02\x80\x40\0\0\0\0a").starts_with("-ERR the payload has more")
         );

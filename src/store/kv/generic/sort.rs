@@ -1,4 +1,6 @@
-//! SORT and SORT_RO. Without STORE they are reads, and need no entry in the log.
+//! SORT and SORT_RO: their command specs, parser and costs. `sorting.rs` computes the result.
+//!
+//! Without the STORE option, SORT is encoded as a read and needs no log entry.
 
 use alloc::vec::Vec;
 
@@ -32,7 +34,8 @@ const COMMANDS: &[CommandInfo] = &[
 const SOURCE: KeySpec = KeySpec::at(1, KeyAccess::RO_ACCESS);
 const PATTERNS: KeySpec = KeySpec::searched(Search::Pattern(first_pattern), KeyAccess::RO_ACCESS);
 
-/// The rows are in the group of lists, because the generic one would put them into `@keyspace`.
+/// Builds the command spec of SORT or SORT_RO. Callers put both commands in the list group, because the generic
+/// group would add them to the ACL category `@keyspace`.
 const fn row(name: &'static str, flags: &'static [&'static str], pack: Pack) -> CommandInfo {
     command(name, -2, flags, KeyPositions::ONE, pack)
         .also_in(Categories::of("set").and(Categories::of("sortedset")).and(Categories::DANGEROUS))
@@ -55,7 +58,8 @@ pub(super) const FAMILY: Family = Family {
 struct Sort;
 
 impl Sort {
-    /// The most values of a query.
+    /// Returns an upper bound on the number of values in the result: the elements within LIMIT, times the
+    /// number of GET patterns.
     fn len(meter: &Meter<'_>, (Key(key), _, limit, _, gets): Query<'_>) -> usize {
         limited(limit, meter.elements(key)).len().saturating_mul(gets.len().max(1))
     }
@@ -93,7 +97,9 @@ impl Operation for Sort {
         let (elements, len) = (meter.elements(key), Self::len(meter, query).min(MAX_ELEMENTS));
         let weights = if matches!(Pattern::new(by), Pattern::Key { .. }) { elements } else { 0 };
         let lookups = weights.min(MAX_ELEMENTS) + if gets.len() > 0 { len } else { 0 };
-        // The lengths of the values that patterns find are unknown here, so a transaction may have few of them.
+        // The lengths of the values that the patterns will find are unknown here. Charge a flat 1 % of
+        // `old::WORK`, the work limit below feature level 2, so that a transaction can contain only a limited
+        // number of such commands.
         let found = if lookups > 0 { old::WORK / 100 } else { 0 };
         found + lookups as u64 * FIND + combining(elements) + walking(len) + copying(meter.size(key))
     }
@@ -120,7 +126,7 @@ impl Operation for SortStore {
     const OPCODE: u8 = 0x1e;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "SORT";
-    /// The destination comes first.
+    /// The destination key of STORE, followed by the arguments of a plain SORT.
     type Arguments<'a> = (Key<'a>, Query<'a>);
 
     fn keys((Key(to), query): Self::Arguments<'_>, visit: &mut dyn FnMut(&[u8])) -> Result<(), &'static str> {
@@ -140,7 +146,8 @@ impl Operation for SortStore {
 }
 
 impl Write for SortStore {
-    /// A value that a pattern does not find is stored as an empty element.
+    /// Stores the sorted values as a list. If a GET pattern finds no value, an empty string is stored in its
+    /// place.
     fn run(db: &mut DbMut<'_>, (Key(to), query): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         let element = |value: Option<_>| Element { name: value.unwrap_or_default(), value: &[], score: 0.0 };
         let list = db.build(Kind::List, values(db.as_read(), query)?.into_iter().map(element).collect());
@@ -150,10 +157,10 @@ impl Write for SortStore {
     }
 }
 
-/// The LIMIT that selects everything.
+/// The LIMIT offset and count that select all elements.
 const ALL: (i64, i64) = (0, -1);
 
-/// An option of SORT, with its values.
+/// A single option of SORT, together with its arguments.
 enum Clause<'a> {
     Descending(bool),
     Alpha,
@@ -163,8 +170,8 @@ enum Clause<'a> {
     Store(&'a Bytes),
 }
 
-/// The options of a call, up to the first error. The parser and users' rules both read them here, so they
-/// cannot disagree on a key.
+/// Iterates over the options of a SORT command, stopping after the first error. Both the parser and the ACL
+/// check use this function, so they cannot disagree about which keys the command accesses.
 fn clauses(args: &[Bytes]) -> impl Iterator<Item = Result<Clause<'_>, CommandError>> {
     let mut rest = args.get(2..).unwrap_or_default();
     core::iter::from_fn(move || {
@@ -187,14 +194,15 @@ fn clauses(args: &[Bytes]) -> impl Iterator<Item = Result<Clause<'_>, CommandErr
     })
 }
 
-/// The key of the last STORE.
+/// Returns the destination key of the last STORE option, if any.
 fn destination(args: &[Bytes]) -> Option<&Bytes> {
     clauses(args)
         .filter_map(|clause| if let Ok(Clause::Store(key)) = clause { Some(key) } else { None })
         .last()
 }
 
-/// As in Redis, every GET needs the right to read all keys, even `GET #`.
+/// Returns the first BY or GET pattern that requires permission to read all keys, and the error for a user who
+/// lacks it. As in Redis, every GET requires that permission, even `GET #`.
 fn first_pattern(args: &[Bytes]) -> Option<(&Bytes, &'static str)> {
     clauses(args).find_map(|clause| match clause {
         Ok(Clause::By(pattern)) if pattern.contains(&b'*') => {
@@ -207,7 +215,8 @@ fn first_pattern(args: &[Bytes]) -> Option<(&Bytes, &'static str)> {
     })
 }
 
-/// `SORT key [BY pattern] [LIMIT offset count] [GET pattern]… [ASC | DESC] [ALPHA] [STORE destination]`
+/// Parses `SORT key [BY pattern] [LIMIT offset count] [GET pattern]… [ASC | DESC] [ALPHA] [STORE destination]`.
+/// For SORT_RO, `may_store` is false.
 fn sort(may_store: bool, args: &[Bytes], space: &mut BytesMut) -> Parsed {
     const NO_SORT: &[u8] = b"nosort";
     let (mut order, mut limit, mut by, mut gets, mut to) =
@@ -217,7 +226,7 @@ fn sort(may_store: bool, args: &[Bytes], space: &mut BytesMut) -> Parsed {
             Clause::Descending(is_descending) => order.is_descending = is_descending,
             Clause::Alpha => order.is_alpha = true,
             Clause::Limit(offset, count) => limit = (offset, count),
-            // Any BY without a `*` turns sorting off, whatever other BY there is.
+            // A BY pattern without `*` turns sorting off, even if another BY option comes before or after it.
             Clause::By(pattern) => {
                 by = if by != NO_SORT && pattern.contains(&b'*') { pattern } else { NO_SORT }
             }
@@ -240,7 +249,8 @@ mod tests {
     use crate::kv::tests::{Client, packed};
     use crate::replica::StateMachine;
 
-    /// Asserts the values of each command, with spaces between them. `_` is null.
+    /// Runs each command and asserts that it returns the given space-separated values, where `_` stands for
+    /// null.
     #[track_caller]
     fn check(client: &mut Client, script: &[(&str, &str)]) {
         for (line, values) in script {
@@ -258,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn elements_are_sorted_as_numbers_or_as_bytes() {
+    fn sort_orders_numerically_by_default_and_by_bytes_with_alpha() {
         check(
             &mut client(),
             &[
@@ -277,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_find_weights_and_values_in_strings_and_hashes() {
+    fn sort_by_and_get_patterns_look_up_string_keys_and_hash_fields() {
         let mut client = client();
         client.check(&[("hset h2 f b", ":1|"), ("hset h3 f a", ":1|")]);
         check(
@@ -294,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn a_by_without_a_star_keeps_the_order_of_all_but_sets() {
+    fn sort_by_nosort_keeps_stored_order_except_for_sets() {
         let mut client = client();
         client.check(&[("zadd z 1 c 2 a 3 b", ":3|"), ("sadd s c a b", ":3|")]);
         check(
@@ -311,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn store_replaces_or_deletes_the_destination() {
+    fn sort_store_replaces_the_destination_or_deletes_it_if_result_is_empty() {
         let mut client = client();
         assert_eq!(client.events_of("sort k store other store d"), ["new d", "sortstore d"]);
         client.check(&[
@@ -326,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_change_nothing() {
+    fn failed_commands_leave_the_store_unchanged() {
         let mut client = client();
         client.check(&[
             ("rpush words 1 a", ":2|"),
@@ -351,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn the_encodings_are_fixed_and_only_store_needs_the_log() {
+    fn sort_encoding_is_stable_and_sort_without_store_is_a_read() {
         assert!(matches!(crate::kv::parse(&["sort".into(), "k".into()]), Ok(Call::Read(_))));
         assert_eq!(&packed("sort k desc get a get b")[..], b"\x9c\x01k\x01\x00\x01\x01#\x01a\x01b");
         assert_eq!(&packed("sort k alpha by * limit 1 2 store d")[..], b"\x1e\x01d\x01k\x02\x02\x04\x01*");

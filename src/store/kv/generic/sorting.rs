@@ -1,4 +1,5 @@
-//! What SORT computes: the order of the elements, the part within LIMIT, and the values for GET.
+//! Computes the result of SORT: orders the elements, applies LIMIT, and looks up the values of the GET
+//! patterns.
 
 use alloc::vec::Vec;
 use core::cmp::Ordering;
@@ -12,7 +13,7 @@ use crate::kv::store::{Collection, Db, Kind};
 
 const NOT_A_NUMBER: &str = "ERR One or more scores can't be converted into double";
 
-/// The options of SORT that have no value.
+/// The options of SORT that take no argument: DESC and ALPHA.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct SortOptions {
     pub(super) is_descending: bool,
@@ -33,20 +34,21 @@ impl Byte for SortOptions {
     }
 }
 
-/// The key, the order, the offset and count of LIMIT, the pattern of the weights, and those of the values. The
-/// weights are [`BY_ELEMENT`] without BY, and a pattern that names nothing keeps the stored order.
+/// The arguments of SORT: the key, the sort options, the offset and count of LIMIT, the BY pattern, and the GET
+/// patterns. Without BY, the BY pattern is [`BY_ELEMENT`]. Any other BY pattern without `*` keeps the stored
+/// order.
 pub(super) type Query<'a> = (Key<'a>, SortOptions, (i64, i64), Blob<'a>, List<'a, Blob<'a>, 0>);
 
 pub(super) const BY_ELEMENT: &[u8] = b"#";
 
-/// The ranks that LIMIT selects among `len` elements.
+/// Returns the positions that `LIMIT offset count` selects among `len` sorted elements.
 pub(super) fn limited((offset, count): (i64, i64), len: usize) -> Range<usize> {
     let within = |number: i64, most: usize| usize::try_from(number.max(0)).map_or(most, |it| it.min(most));
     let start = within(offset, len);
     start..if count < 0 { len } else { start + within(count, len - start) }
 }
 
-/// The values of a query. `None` stands for one that a pattern does not find.
+/// Runs a SORT query and returns the resulting values. An item is `None` if its GET pattern found no value.
 pub(super) fn values<'d>(
     db: Db<'d>,
     (Key(key), order, limit, Blob(by), gets): Query<'_>,
@@ -57,7 +59,8 @@ pub(super) fn values<'d>(
     let (ranks, len) = (limited(limit, source.len()), source.len());
     let mut sorting = Sorting { db, elements: 0, bytes: 0, key: Vec::new() };
     let elements = match Pattern::new(by) {
-        // A set has no order of its own. Redis sorts it for scripts and for STORE, and promises no order otherwise.
+        // A set has no order to preserve, so sort it alphabetically. Redis does this in scripts and for STORE,
+        // and guarantees no order otherwise.
         Pattern::Nothing if source.kind() == Kind::Set => {
             sorting.sorted(source, Pattern::Element, SortOptions { is_alpha: true, ..order }, ranks)?
         }
@@ -78,7 +81,8 @@ pub(super) fn values<'d>(
     pairs.map(|(pattern, element)| sorting.find(pattern, element)).collect()
 }
 
-/// One run of SORT, with the work that it has done. Each lookup by a pattern counts as an element.
+/// The state of one SORT command, which tracks the work done so far in order to enforce the command limits.
+/// Each pattern lookup counts as one element of work.
 struct Sorting<'d> {
     db: Db<'d>,
     elements: usize,
@@ -86,7 +90,8 @@ struct Sorting<'d> {
     key: Vec<u8>,
 }
 
-/// An element with its weight. Equal numbers are ordered by the element, as in Redis.
+/// An element together with its sort key. As in Redis, elements with equal numeric weights are ordered by their
+/// own bytes.
 struct Weighted<'d> {
     number: f64,
     text: Option<&'d [u8]>,
@@ -101,14 +106,15 @@ impl<'d> Sorting<'d> {
         self.db.command_limits().check_held(self.elements, self.bytes)
     }
 
-    /// Many elements can name the same long value, so each one that is found counts.
+    /// Looks up `pattern` for `element`, and charges the bytes to the command's limits. Many elements can refer
+    /// to the same long value, so the value is charged every time it is found.
     fn find(&mut self, pattern: Pattern<'_>, element: &'d [u8]) -> Result<Option<&'d [u8]>, CommandError> {
         let found = pattern.find(self.db, element, &mut self.key);
         self.spend(0, pattern.hashed(element) + found.map_or(0, <[u8]>::len))?;
         Ok(found)
     }
 
-    /// The elements that have these `ranks` when all are sorted.
+    /// Sorts the elements of `source`, and returns those at the positions `ranks` of the sorted order.
     fn sorted(
         &mut self,
         source: Collection<'d>,
@@ -125,7 +131,8 @@ impl<'d> Sorting<'d> {
             };
             all.push(Weighted { number, text, rank, element });
         }
-        // No two are equal, so the result does not depend on the algorithm, which differs between builds.
+        // Break ties by the original position, so that no two elements compare equal. Otherwise the result
+        // would depend on the unstable sort algorithm, which can differ between builds.
         let compare = |one: &Weighted<'_>, other: &Weighted<'_>| {
             let by_number = one.number.partial_cmp(&other.number).unwrap_or(Ordering::Equal);
             let by_weight = by_number.then_with(|| one.text.cmp(&other.text));
@@ -140,7 +147,8 @@ impl<'d> Sorting<'d> {
     }
 }
 
-/// Reads a weight. Unlike a score, it may be empty, begin with spaces, and end at a NUL.
+/// Parses a numeric sort weight. Unlike a sorted-set score, a weight may be empty, may have leading whitespace,
+/// and ends at the first NUL byte.
 fn number(text: &[u8]) -> Result<f64, CommandError> {
     let text = text.split(|byte| *byte == 0).next().unwrap_or_default();
     let number = if text.is_empty() { Some(Score(0.0)) } else { Score::from_text(text.trim_ascii_start()) };

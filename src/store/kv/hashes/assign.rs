@@ -49,7 +49,7 @@ fn cost<'a>(meter: &mut Meter<'a>, key: &'a [u8], entries: Entries<'a>) -> u64 {
     touching(entries.len()) + copying(entries.room())
 }
 
-/// HSET and HMSET.
+/// The operation that implements HSET and HMSET.
 struct HSet;
 
 impl Operation for HSet {
@@ -57,7 +57,7 @@ impl Operation for HSet {
     const LEVEL: u64 = 1;
     const NAME: &'static str = "HSET";
     const IS_BOUNDED: bool = true;
-    /// The flag is set for HMSET, which replies `OK`.
+    /// The key, whether to reply `OK` (HMSET) instead of a count (HSET), and the fields with their values.
     type Arguments<'a> = (Key<'a>, bool, Entries<'a>);
 
     fn cost<'a>(meter: &mut Meter<'a>, (Key(key), _, entries): Self::Arguments<'a>) -> u64 {
@@ -74,7 +74,7 @@ impl Operation for HSet {
 }
 
 impl Write for HSet {
-    /// The fields lose their deadlines.
+    /// Writes the fields, and clears any TTL that they had.
     fn run(
         db: &mut DbMut<'_>,
         (Key(key), replies_ok, entries): Self::Arguments<'_>,
@@ -94,7 +94,7 @@ impl Write for HSet {
     }
 }
 
-/// HSETEX and HSETNX.
+/// The operation that implements HSETEX, and HSETNX as HSETEX with FNX.
 struct HSetEx;
 
 impl Operation for HSetEx {
@@ -103,7 +103,8 @@ impl Operation for HSetEx {
     const NAME: &'static str = "HSETEX";
     type Arguments<'a> = (Key<'a>, Condition, TtlChange, Entries<'a>);
 
-    /// A field may be looked up, written, and removed again.
+    /// Charges for up to three accesses to each field: the lookup for FNX or FXX, the write, and the removal if
+    /// the expiry time has already passed.
     fn cost<'a>(meter: &mut Meter<'a>, (Key(key), _, ttl_change, entries): Self::Arguments<'a>) -> u64 {
         cost(meter, key, entries)
             + touching(entries.len()) * (1 + u64::from(ttl_change != TtlChange::Forever))
@@ -123,7 +124,7 @@ impl Operation for HSetEx {
 }
 
 impl Write for HSetEx {
-    /// Writes all fields or none.
+    /// Writes all the fields if the FNX or FXX condition holds, and none of them otherwise.
     fn run(db: &mut DbMut<'_>, arguments: Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         let (Key(key), condition, ttl_change, entries) = arguments;
         db.command_limits().check_work(entries.len(), entries.room())?;
@@ -149,7 +150,8 @@ impl Write for HSetEx {
             }
             true
         })?;
-        // As in Redis, subscribers see that the fields are written and then deleted.
+        // The expiry time has already passed. As in Redis, write the fields and then delete them, so that
+        // subscribers get both keyspace events.
         if is_set && is_over {
             super::take::remove(db, key, names())?;
         }
@@ -158,14 +160,14 @@ impl Write for HSetEx {
     }
 }
 
-/// HSETEX with NX or XX, as in Valkey.
+/// HSETEX with the option NX or XX, which makes the write depend on whether the key exists, as in Valkey.
 struct HSetIf;
 
 impl Operation for HSetIf {
     const OPCODE: u8 = 0x28;
     const LEVEL: u64 = 2;
     const NAME: &'static str = "HSETEX";
-    /// The flag says whether the key must exist.
+    /// Whether the key must exist (XX) or must not exist (NX), followed by the arguments of a plain HSETEX.
     type Arguments<'a> = (bool, <HSetEx as Operation>::Arguments<'a>);
 
     fn cost<'a>(meter: &mut Meter<'a>, (_, arguments): Self::Arguments<'a>) -> u64 {
@@ -219,7 +221,7 @@ mod tests {
     use crate::kv::hashes::tests::client;
 
     #[test]
-    fn hset_counts_new_fields_and_takes_their_deadlines() {
+    fn hset_counts_new_fields_and_clears_the_ttl_of_overwritten_fields() {
         let mut client = client();
         client.check(&[
             ("hset h b 3 c 4 c 5 '' ''", ":2|"),
@@ -255,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn hsetex_with_a_time_that_has_passed_writes_and_deletes() {
+    fn hsetex_with_past_expiry_time_writes_and_then_deletes_the_fields() {
         let mut client = client();
         assert_eq!(client.events_of("hsetex n ex 1 fields 1 a 1"), ["new n", "hset n", "hexpire n"]);
         assert_eq!(client.events_of("hsetex m ex 0 fields 1 a 1"), ["new m", "hset m", "hdel m", "del m"]);

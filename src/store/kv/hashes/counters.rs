@@ -1,4 +1,4 @@
-//! HINCRBY and HINCRBYFLOAT. The field keeps its deadline.
+//! HINCRBY and HINCRBYFLOAT: add a number to a hash field. The field keeps its TTL.
 
 use alloc::vec::Vec;
 
@@ -29,7 +29,7 @@ pub(super) const FAMILY: Family = Family {
     examples: &["hincrby k a -5", "hincrbyfloat k a 1.50"],
 };
 
-/// The longest results of HINCRBY and HINCRBYFLOAT, in bytes.
+/// The maximum lengths, in bytes, of the values that HINCRBY and HINCRBYFLOAT can store.
 const MAX_INTEGER: usize = 20;
 const MAX_FLOAT: usize = 5 * 1024;
 
@@ -108,7 +108,7 @@ impl Write for HIncrByFloat {
     }
 }
 
-/// Unlike INCRBYFLOAT, it refuses an infinite increment before it reads the key.
+/// Parses HINCRBYFLOAT. Unlike INCRBYFLOAT, this command rejects an infinite increment before it reads the key.
 fn hincrbyfloat(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let (key, name, by) = Parser::new(args).take()?;
     Extended::ZERO.plus(by).ok_or(CommandError::Text("ERR value is NaN or Infinity"))?;
@@ -120,7 +120,7 @@ mod tests {
     use crate::kv::hashes::tests::client;
 
     #[test]
-    fn a_missing_field_is_zero_and_an_existing_one_keeps_its_deadline() {
+    fn hincrby_starts_missing_field_at_zero_and_keeps_an_existing_ttl() {
         let mut client = client();
         client.check(&[
             ("hincrby h b -5", ":-3|"),
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_are_those_of_redis() {
+    fn hincrby_and_hincrbyfloat_return_the_same_errors_as_redis() {
         client().check(&[
             ("hset h text x huge inf", ":2|"),
             ("hincrby string a x", "-ERR value is not an integer or out of range|"),

@@ -1,4 +1,4 @@
-//! HEXPIRE, HPERSIST, HTTL and their relatives: the deadlines of fields.
+//! HEXPIRE, HPERSIST, HTTL and their variants: set, clear and read the expiry times of hash fields.
 
 use alloc::vec::Vec;
 
@@ -57,7 +57,7 @@ pub(super) const FAMILY: Family = Family {
     ],
 };
 
-/// What became of a field, with the number that a reply has for it.
+/// The result of an expiry command for one field. The discriminant is the integer that Redis replies with.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Outcome {
     Missing = -2,
@@ -67,8 +67,8 @@ pub(super) enum Outcome {
     Deleted = 2,
 }
 
-/// Gives fields a deadline, or none if it is 0, and reports the outcome for each. As in Redis, a
-/// deadline that has passed deletes them.
+/// Sets the expiry time of each field in `names` to `deadline`, or clears it if `deadline` is 0, and calls
+/// `report` with each field's outcome. As in Redis, an expiry time in the past deletes the fields.
 pub(super) fn set_deadlines(
     db: &mut DbMut<'_>,
     key: &[u8],
@@ -79,7 +79,8 @@ pub(super) fn set_deadlines(
 ) -> Replied {
     let command_limits = db.command_limits();
     command_limits.check_work(names.len(), 0)?;
-    // A field is written again with its value, as often as it is named.
+    // Changing a field's expiry time rewrites the field together with its value. Count the value against the
+    // work limit once for every time that the field is named.
     let (hash, time) = (db.hash(key)?, db.time());
     let lengths = names.filter_map(|Blob(name)| hash.get(name)).map(|field| field.value.len());
     command_limits.check_work(0, lengths.fold(0, usize::saturating_add))?;
@@ -110,7 +111,8 @@ pub(super) fn set_deadlines(
     })
 }
 
-/// The cost of [`set_deadlines`], which writes each field and its entry among the deadlines.
+/// Returns the cost of [`set_deadlines`], which rewrites each field and also updates the hash's index of expiry
+/// times.
 pub(super) fn cost(meter: &Meter<'_>, key: &[u8], names: Names<'_>) -> u64 {
     2 * returning(meter, key, names.len()) + touching(names.len())
 }
@@ -151,7 +153,7 @@ impl Operation for HExpire {
 impl Write for HExpire {
     fn run(db: &mut DbMut<'_>, arguments: Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         let (Key(key), expiry, condition, names) = arguments;
-        // Redis checks the type before the time.
+        // Check the key's type first, because Redis reports `WRONGTYPE` before an invalid expiry time.
         db.hash(key)?;
         let deadline = options::deadline(db, expiry.ttl_change(), Self::command(expiry.unit))?;
         reply::array(out, names.len());
@@ -183,7 +185,8 @@ impl Write for HPersist {
     }
 }
 
-/// HTTL, HPTTL, HEXPIRETIME and HPEXPIRETIME, which differ in the unit of the reply.
+/// The operation that implements HTTL, HPTTL, HEXPIRETIME and HPEXPIRETIME, which differ only in the time unit
+/// of the reply.
 struct HTtl;
 
 impl Operation for HTtl {
@@ -212,7 +215,8 @@ impl Operation for HTtl {
 }
 
 impl Read for HTtl {
-    /// Seconds are rounded up, unlike those of TTL.
+    /// Replies with the TTL or expiry time of each field. Seconds are rounded up, whereas the TTL command
+    /// rounds to the nearest second.
     fn run(db: Db<'_>, (Key(key), unit, names): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         let hash = db.hash(key)?;
         db.command_limits().check_work(names.len(), 0)?;
@@ -260,7 +264,7 @@ mod tests {
     use crate::replica::StateMachine;
 
     #[test]
-    fn no_deadline_counts_as_the_latest() {
+    fn hexpire_conditions_treat_a_field_without_ttl_as_expiring_last() {
         for (options, replies) in [
             ("5", ":1|:1"),
             ("5 nx", ":1|:0"),
@@ -279,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn seconds_are_rounded_up() {
+    fn httl_and_hexpiretime_round_seconds_up() {
         client().check(&[
             ("hpexpire h 1001 fields 1 a", "*1|:1|"),
             ("httl h fields 2 a b", "*2|:2|:100|"),
@@ -294,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_has_one_event_if_it_changes_any_field() {
+    fn hexpire_and_hpersist_publish_one_event_only_if_a_field_changes() {
         let mut client = client();
         assert!(client.events_of("hexpire h 5 gt fields 3 a b x").is_empty());
         assert!(client.events_of("hpersist h fields 2 a x").is_empty());
@@ -305,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn a_correction_of_unix_time_moves_dates_but_not_lifetimes() {
+    fn clock_correction_affects_absolute_field_expiry_but_not_relative_ttls() {
         let mut client = client();
         assert!(client.store.correct_unix_time(0));
         client.say("hexpireat h 1100 fields 1 a");
@@ -324,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn rewriting_too_many_bytes_is_refused() {
+    fn hexpire_is_refused_if_it_would_rewrite_too_many_bytes() {
         let mut client = client();
         client.say(&format!("hset h a {}", "x".repeat(1 << 20)));
         let reply = client.say(&format!("hexpire h 5 fields 257{}", " a".repeat(257)));
@@ -333,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn the_key_is_gone_when_its_last_field_expires() {
+    fn hash_key_is_deleted_when_its_last_field_expires() {
         let mut client = client();
         client.say("hexpire h 200 fields 1 a");
         client.tick(199_999, 0);

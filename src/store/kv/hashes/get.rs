@@ -1,4 +1,4 @@
-//! HGET, HMGET, HEXISTS, HSTRLEN and HLEN: reads of single fields, and of their number.
+//! HGET, HMGET, HEXISTS, HSTRLEN and HLEN: commands that read individual hash fields or count the fields.
 
 use alloc::vec::Vec;
 
@@ -44,8 +44,9 @@ pub(super) const FAMILY: Family = Family {
     examples: &["hexists k a", "hget k a", "hlen k", "hmget k a b", "hstrlen k a"],
 };
 
-/// The cost of finding `count` fields and copying their values. In a large hash each counts with the
-/// average length: the size of the whole would keep even a few HGETs out of a transaction.
+/// Returns the cost of looking up `count` fields and copying their values. In a large hash, each value is
+/// assumed to have the average length. Charging the size of the whole hash for each field would make even a few
+/// HGETs exceed the work limit of a transaction.
 pub(super) fn returning(meter: &Meter<'_>, key: &[u8], count: usize) -> u64 {
     let each = meter.len(key).max(meter.size(key) / meter.elements(key).max(1));
     touching(count) + copying(each.saturating_mul(count).min(MAX_ELEMENT_BYTES))
@@ -107,7 +108,8 @@ impl Read for HMGet {
     }
 }
 
-/// Writes an array with the value that `find` returns for each name.
+/// Appends an array with the value that `find` returns for each field name, or null for a missing field. Fails
+/// if the reply exceeds the reply limit.
 pub(super) fn write_values<'n, 'v>(
     command_limits: CommandLimits,
     out: &mut Vec<u8>,
@@ -119,13 +121,14 @@ pub(super) fn write_values<'n, 'v>(
     reply::array(out, names.len());
     for Blob(name) in names {
         reply::bulk_or_null(out, find(name));
-        // One long value named a thousand times would be a reply of gigabytes.
+        // Check the size after every value: naming one long value a thousand times could otherwise build a
+        // reply of gigabytes.
         command_limits.check_reply(out.len() - start)?;
     }
     Ok(())
 }
 
-/// HEXISTS and HSTRLEN.
+/// The operation that implements HEXISTS and HSTRLEN.
 struct Probe;
 
 impl Operation for Probe {
@@ -133,7 +136,7 @@ impl Operation for Probe {
     const LEVEL: u64 = 1;
     const NAME: &'static str = "HEXISTS";
     const MAY_JOIN: bool = true;
-    /// The flag is set for HSTRLEN.
+    /// The key, the field, and whether to return the value's length (HSTRLEN) instead of 1 (HEXISTS).
     type Arguments<'a> = (Key<'a>, Blob<'a>, bool);
 
     fn cost<'a>(_: &mut Meter<'a>, _: Self::Arguments<'a>) -> u64 {
@@ -185,7 +188,7 @@ mod tests {
     use crate::kv::hashes::tests::client;
 
     #[test]
-    fn missing_keys_and_expired_fields_read_as_absent() {
+    fn hash_reads_treat_missing_keys_and_expired_fields_as_absent() {
         let mut client = client();
         client.check(&[
             ("hset h c three", ":1|"),
@@ -207,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_is_named_again_and_again_is_refused() {
+    fn hmget_and_hgetex_fail_when_repeated_fields_exceed_the_reply_limit() {
         let mut client = client();
         client.say(&format!("hset h a {}", "x".repeat(1 << 20)));
         let names = " a".repeat(17);

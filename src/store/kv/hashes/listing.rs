@@ -1,4 +1,5 @@
-//! HKEYS, HVALS, HGETALL, HSCAN and HRANDFIELD: commands that return fields that they do not name.
+//! HKEYS, HVALS, HGETALL, HSCAN and HRANDFIELD: commands that return hash fields without the client naming
+//! them.
 
 use bytes::{Bytes, BytesMut};
 
@@ -52,7 +53,7 @@ pub(super) const FAMILY: Family = Family {
     ],
 };
 
-/// What a reply has of each field.
+/// Whether a reply contains the field names, the values, or both.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Part {
     Both = 0,
@@ -74,7 +75,7 @@ impl Byte for Part {
     }
 }
 
-/// HGETALL, HKEYS and HVALS.
+/// The operation that implements HGETALL, HKEYS and HVALS.
 struct All;
 
 impl Operation for All {
@@ -122,7 +123,7 @@ mod tests {
     use crate::kv::store::{DbIndex, Kind};
 
     #[test]
-    fn a_small_hash_lists_its_fields_in_order_of_arrival() {
+    fn small_hash_lists_its_fields_in_insertion_order() {
         plain().check(&[
             ("hset h 0 z a y", ":1|"),
             ("hgetall h", "%3|$1|a|$1|y|$1|b|$1|2|$1|0|$1|z|"),
@@ -134,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn expired_fields_are_not_listed() {
+    fn hgetall_hkeys_hvals_and_hscan_omit_expired_fields() {
         let mut client = client();
         client.tick(100_000, 0);
         client.check(&[
@@ -146,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_small_hash_is_one_page() {
+    fn hscan_returns_a_small_hash_in_one_call() {
         plain().check(&[
             ("hscan h 7 count 1", "*2|$1|0|*4|$1|a|$1|1|$1|b|$1|2|"),
             ("hscan h 0 match b*", "*2|$1|0|*2|$1|b|$1|2|"),
@@ -160,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn random_fields_and_their_errors_are_those_of_redis() {
+    fn hrandfield_replies_and_errors_match_redis() {
         plain().check(&[
             ("hrandfield none", "_|"),
             ("hrandfield none -9223372036854775807", "*0|"),
@@ -178,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_huge_sample_is_refused() {
+    fn hrandfield_is_refused_when_the_sample_exceeds_the_work_limit() {
         let mut client = client();
         let refusal = format!("-{}|", crate::kv::CommandLimits::OLD.check_work(usize::MAX, 0).unwrap_err());
         client.say(&format!("hset long a {}", "x".repeat(1 << 20)));
@@ -190,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn every_live_field_is_drawn_about_equally_often() {
+    fn hrandfield_picks_each_unexpired_field_about_equally_often() {
         for expired in [0, 10, 500] {
             let mut client = client();
             let fields = |prefix, count| (0..count).map(|n| format!(" {prefix}{n} v")).collect::<String>();

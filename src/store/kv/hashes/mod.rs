@@ -1,6 +1,18 @@
-//! Commands for hashes, one file a family. `options` parses the commands that have the word `FIELDS`.
+//! Commands for hashes.
 //!
-//! A field has a deadline of the same kind as a key. The store hides expired fields, and removes them.
+//! Like a key, a hash field can have an expiry time. The store hides expired fields and removes them, so the
+//! commands here never see an expired field.
+//!
+//! ```text
+//! assign          HSET, HMSET, HSETNX and HSETEX
+//! counters        HINCRBY and HINCRBYFLOAT
+//! expiry          HEXPIRE, HPERSIST, HTTL and their variants
+//! get             HGET, HMGET, HEXISTS, HSTRLEN and HLEN
+//! listing         HKEYS, HVALS, HGETALL, HSCAN and HRANDFIELD
+//! take            HDEL, HGETDEL and HGETEX
+//! options         parsers for the `FIELDS numfields …` clause and the options around it
+//! tests, tests/   tests that span several commands, and a randomized test against a model
+//! ```
 
 mod assign;
 mod counters;
@@ -24,20 +36,21 @@ use crate::command::CommandError;
 pub(super) const FAMILIES: &[Family] =
     &[assign::FAMILY, counters::FAMILY, expiry::FAMILY, get::FAMILY, listing::FAMILY, take::FAMILY];
 
-/// The names of one or more fields.
+/// A non-empty list of hash field names.
 type Names<'a> = List<'a, Blob<'a>>;
 
-/// One or more fields, each with its value.
+/// A non-empty list of hash fields, each with its value.
 type Entries<'a> = List<'a, (Blob<'a>, Blob<'a>)>;
 
-/// The most fields of a command that may be part of a pipeline.
+/// The maximum number of fields that a hash command may name and still be joined into a pipeline.
 const MAX_JOINED: usize = 16;
 
-/// The complexity of a command that names its fields.
+/// The complexity text that `COMMAND DOCS` shows for commands that take a list of fields.
 const BY_FIELDS: &str = "O(M log N) for M fields of a hash of N.";
 
-/// Parses the words behind the key, and encodes `T`. If they are wrong, the result is a read that fails
-/// with `WRONGTYPE` or with their error.
+/// Parses the arguments after the key with `parse`, and encodes the operation `T`. Redis checks the key's type
+/// before these arguments. If they are invalid, this function therefore encodes a read that fails with
+/// `WRONGTYPE` for a key of another type, and with the parse error otherwise.
 fn type_first<'a, T: Operation>(
     args: &'a [Bytes],
     space: &mut BytesMut,

@@ -1,6 +1,7 @@
-//! The words `FIELDS numfields …`, and the options around them.
+//! Parses the `FIELDS numfields …` clause of hash commands, and the options around it.
 //!
-//! Redis has three parsers for them, which differ in their errors. Options may also follow the fields.
+//! Redis has three separate parsers for this clause, each with its own error messages, and this module
+//! reproduces all three. Options may come before or after the clause.
 
 use super::{Entries, Names};
 use crate::command::CommandError;
@@ -12,7 +13,8 @@ use crate::time::Millis;
 /// The latest Unix time at which a field may expire, in milliseconds, as in Redis.
 const LATEST: u64 = (1 << 46) - 1;
 
-/// A time as the client gave it. Its unit tells the commands apart that an error may name.
+/// An expiry argument as the client sent it, with its unit. The unit also identifies the command (HEXPIRE,
+/// HPEXPIRE and so on) for error messages.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Expiry {
     pub(super) unit: TimeUnit,
@@ -54,8 +56,9 @@ impl Argument<'_> for Expiry {
     }
 }
 
-/// The deadline that `ttl_change` gives to a new field. Only the time of the entry tells whether a
-/// relative time ends too late. The error names the `command`.
+/// Returns the expiry time that `ttl_change` gives to a new field, or an error naming `command` if that time is
+/// after `LATEST`. For a relative TTL the parser cannot make this check, because it depends on the timestamp of
+/// the log entry.
 pub(super) fn deadline(
     db: &DbMut<'_>,
     ttl_change: TtlChange,
@@ -66,21 +69,21 @@ pub(super) fn deadline(
     if is_too_late { Err(CommandError::ExpireTime(command)) } else { Ok(deadline) }
 }
 
-/// Which fields a command changes.
+/// The condition under which a command changes a field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Condition {
     Always = 0,
-    /// Those without a deadline.
+    /// NX: change only fields that have no expiry time.
     Nx = 1,
-    /// Those with a deadline.
+    /// XX: change only fields that already have an expiry time.
     Xx = 2,
-    /// Those whose deadline gets later.
+    /// GT: change a field only if the new expiry time is later than its current expiry time.
     Gt = 3,
-    /// Those whose deadline gets earlier.
+    /// LT: change a field only if the new expiry time is earlier than its current expiry time.
     Lt = 4,
-    /// All, if none exists.
+    /// FNX: write the fields only if none of them exists.
     Fnx = 5,
-    /// All, if all exist.
+    /// FXX: write the fields only if all of them exist.
     Fxx = 6,
 }
 
@@ -93,12 +96,13 @@ impl Condition {
         Self::ON_DEADLINES.into_iter().chain(Self::ON_FIELDS)
     }
 
-    /// Whether HSETEX has it.
+    /// Returns whether this is FNX or FXX, the conditions of HSETEX that test whether the fields exist.
     pub(super) fn is_on_fields(self) -> bool {
         matches!(self, Self::Fnx | Self::Fxx)
     }
 
-    /// Whether the end `new` may replace `old`. 0 is no deadline, which is later than any.
+    /// Returns whether the condition allows the expiry time `new` to replace `old`. An `old` of 0 means no
+    /// expiry, which counts as later than any time.
     pub(super) fn admits(self, old: Millis, new: Millis) -> bool {
         match self {
             Self::Always | Self::Fnx | Self::Fxx => true,
@@ -124,12 +128,12 @@ impl Byte for Condition {
     }
 }
 
-/// Appends `FIELDS numfields …`.
+/// Appends the clause `FIELDS numfields …` to `argv`, for the slow log.
 pub(super) fn show_fields<'a>(argv: Argv, fields: impl Argument<'a> + ExactSizeIterator) -> Argv {
     fields.words(argv.and(b"FIELDS").unsigned(fields.len() as u64))
 }
 
-/// `FIELDS numfields field …`, without options.
+/// Parses `FIELDS numfields field …` for the commands that accept no other options, such as HTTL.
 pub(super) fn only_fields(mut args: Parser<'_>) -> Result<Names<'_>, CommandError> {
     let error = |text| Err(CommandError::Text(text));
     if !args.flag("FIELDS") {
@@ -142,7 +146,7 @@ pub(super) fn only_fields(mut args: Parser<'_>) -> Result<Names<'_>, CommandErro
     }
 }
 
-/// `[NX | XX | GT | LT] FIELDS numfields field …`
+/// Parses the arguments of HEXPIRE that follow the time: `[NX | XX | GT | LT] FIELDS numfields field …`.
 pub(super) fn of_hexpire(args: Parser<'_>) -> Result<(Condition, Names<'_>), CommandError> {
     let (mut condition, mut are_several) = (Condition::Always, false);
     let count = |args: &mut Parser<'_>| match args.len() {
@@ -161,7 +165,11 @@ pub(super) fn of_hexpire(args: Parser<'_>) -> Result<(Condition, Names<'_>), Com
     Ok((condition, fields.take()?))
 }
 
-/// `[EX seconds | PX … | EXAT … | PXAT … | PERSIST] FIELDS numfields field …`
+/// Parses the arguments of HGETEX that follow the key.
+///
+/// ```text
+/// [EX seconds | PX … | EXAT … | PXAT … | PERSIST] FIELDS numfields field …
+/// ```
 pub(super) fn of_hgetex(args: Parser<'_>) -> Result<(Option<TtlChange>, Names<'_>), CommandError> {
     let mut ttl_change = None;
     let mut fields =
@@ -169,9 +177,12 @@ pub(super) fn of_hgetex(args: Parser<'_>) -> Result<(Option<TtlChange>, Names<'_
     Ok((ttl_change, fields.take()?))
 }
 
-/// The flag says whether the key must exist.
+/// Parses the arguments of HSETEX that follow the key. The first item of the result is `Some(true)` for XX (the
+/// key must exist), and `Some(false)` for NX.
 ///
-/// `[NX | XX] [FNX | FXX] [EX seconds | PX … | EXAT … | PXAT … | KEEPTTL] FIELDS numfields field value …`
+/// ```text
+/// [NX | XX] [FNX | FXX] [EX seconds | PX … | EXAT … | PXAT … | KEEPTTL] FIELDS numfields field value …
+/// ```
 pub(super) fn of_hsetex(
     args: Parser<'_>,
 ) -> Result<(Option<bool>, Condition, TtlChange, Entries<'_>), CommandError> {
@@ -193,7 +204,7 @@ pub(super) fn of_hsetex(
     Ok((exists, condition, ttl_change.unwrap_or_default(), fields.take()?))
 }
 
-/// What the parsers of HGETEX and HSETEX differ in.
+/// The differences between the syntax of HGETEX and that of HSETEX, which otherwise share a parser.
 struct Grammar {
     command: &'static str,
     args_per_field: usize,
@@ -216,7 +227,8 @@ const HSETEX: Grammar = Grammar {
 };
 
 impl Grammar {
-    /// Takes `numfields`, and returns the number of words that it announces.
+    /// Consumes `numfields`, and returns the number of arguments that must follow it: one per field for HGETEX,
+    /// and two for HSETEX.
     fn take_count(&self, args: &mut Parser<'_>) -> Result<usize, CommandError> {
         if args.is_empty() {
             return Err(CommandError::Arity(self.command));
@@ -224,7 +236,8 @@ impl Grammar {
         Ok(take_count(args, "ERR invalid number of fields")?.saturating_mul(self.args_per_field))
     }
 
-    /// Takes the next option if it gives a lifetime.
+    /// Consumes the next option if it is an expiry option, stores it in `ttl_change`, and returns whether it
+    /// did. A second expiry option is an error.
     fn take_ttl(
         &self,
         args: &mut Parser<'_>,
@@ -252,8 +265,9 @@ fn take_count(args: &mut Parser<'_>, error: &'static str) -> Result<usize, Comma
     count.map(|count| count as usize).ok_or(CommandError::Text(error))
 }
 
-/// Returns the words of the fields. `count` takes their number, and `option` takes any other word that
-/// it knows.
+/// Separates the `FIELDS` clause from the options around it, and returns a parser over the clause's fields.
+/// `count` consumes `numfields` and returns the number of arguments in the clause. `option` is called for every
+/// other argument, and returns whether it recognized the argument.
 fn split<'a>(
     mut args: Parser<'a>,
     count: impl Fn(&mut Parser<'a>) -> Result<usize, CommandError>,
@@ -268,7 +282,8 @@ fn split<'a>(
             let argv = count(&mut args)?;
             fields = Some(args.split_off(argv).ok_or(CommandError::Text("ERR wrong number of arguments"))?);
         } else if !option(&mut args)? {
-            // Redis shows the word as a C string, which ends at a NUL, and drops line ends behind it.
+            // Match Redis's error message, which cuts the argument off at the first NUL byte and strips
+            // trailing line breaks.
             let mut shown = args.word()?.split(|&byte| byte == 0).next().unwrap_or_default();
             while let [rest @ .., b'\r' | b'\n'] = shown {
                 shown = rest;
@@ -286,7 +301,7 @@ mod tests {
     use crate::replica::StateMachine;
 
     #[test]
-    fn errors_are_those_of_redis_8_and_change_nothing() {
+    fn invalid_hash_field_options_return_redis_8_errors_and_change_nothing() {
         let mut client = client();
         let digest = client.store.digest();
         for (line, error) in [
@@ -329,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn options_may_follow_the_fields_and_fields_may_look_like_options() {
+    fn hash_options_may_follow_fields_and_field_names_may_equal_option_names() {
         client().check(&[
             ("hsetex h FIELDS 2 fields 1 ex 2 EX 5 fnx", ":1|"),
             ("hexpire h 7 gt fields 2 fields nx gt", "*2|:1|:-2|"),

@@ -1,4 +1,4 @@
-//! HDEL, HGETDEL and HGETEX: commands that remove fields, or return them and change their lifetime.
+//! HDEL, HGETDEL and HGETEX: commands that remove hash fields, or return them and change their TTL.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -46,7 +46,8 @@ pub(super) const FAMILY: Family = Family {
     ],
 };
 
-/// Removes fields with the event `hdel`, and returns how many existed.
+/// Removes the named fields and returns how many existed. Publishes the keyspace event `hdel` if any field was
+/// removed.
 pub(super) fn remove<'a>(
     db: &mut DbMut<'_>,
     key: &[u8],
@@ -87,10 +88,11 @@ impl Write for HDel {
     }
 }
 
-/// HGETEX with an option, and HGETDEL.
+/// The operation that implements HGETDEL, and HGETEX with an expiry option.
 struct HGetEx;
 
-/// The lifetime that makes HGETDEL of HGETEX. No correction of Unix time moves it into the future.
+/// A TTL of zero, which deletes the fields. HGETDEL is encoded as HGETEX with this TTL. The TTL is relative, so
+/// a correction of the cluster's Unix time cannot move the expiry into the future.
 const ENDED: TtlChange = TtlChange::For(0);
 
 impl Operation for HGetEx {
@@ -123,7 +125,8 @@ impl Operation for HGetEx {
 }
 
 impl Write for HGetEx {
-    /// The reply is written first, because it may be too long.
+    /// Returns the values, and then changes or deletes the fields. The reply is written first, so that nothing
+    /// has changed if it exceeds the reply limit.
     fn run(
         db: &mut DbMut<'_>,
         (Key(key), ttl_change, names): Self::Arguments<'_>,
@@ -133,7 +136,8 @@ impl Write for HGetEx {
         let deadline = options::deadline(db, ttl_change, "hgetex")?;
         let is_over = ttl_change == ENDED || (deadline != 0 && db.time().is_over(deadline));
 
-        // A field that is named twice is gone the second time.
+        // If the command deletes the fields, a field that is named twice must be returned as null the second
+        // time.
         let mut gone = BTreeSet::new();
         write_values(db.command_limits(), out, names, |name| {
             hash.get(name).filter(|_| !is_over || gone.insert(name)).map(|field| field.value)
@@ -149,7 +153,7 @@ fn hgetdel(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     type_first::<HGetEx>(args, space, |key, args| Ok((key, ENDED, only_fields(args)?)))
 }
 
-/// Without an option it is HMGET.
+/// Parses HGETEX. Without an expiry option the command changes nothing, so it is encoded as the read HMGET.
 fn hgetex(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let mut args = Parser::new(args);
     let key = args.take()?;
@@ -165,7 +169,7 @@ mod tests {
     use crate::kv::hashes::tests::client;
 
     #[test]
-    fn the_key_goes_with_its_last_field() {
+    fn removing_the_last_hash_field_deletes_the_key() {
         for remove in ["hdel h", "hgetdel h fields 2", "hgetex h ex 0 fields 2", "hgetex h pxat 0 fields 2"] {
             let mut client = client();
             let mut events = |names| client.events_of(&format!("{remove} {names}"));
@@ -178,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_field_that_is_named_twice_is_removed_once() {
+    fn hdel_and_hgetdel_remove_a_repeated_field_only_once() {
         client().check(&[
             ("hdel h a a x", ":1|"),
             ("hgetdel h fields 3 b b x", "*3|$1|2|_|_|"),
@@ -187,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn hgetex_changes_the_lifetimes_of_the_fields_that_exist() {
+    fn hgetex_changes_the_ttl_of_existing_fields_only() {
         let mut client = client();
         client.check(&[
             ("hgetex h fields 2 b x", "*2|$1|2|_|"),

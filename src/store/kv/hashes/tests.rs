@@ -1,4 +1,5 @@
-//! All commands for hashes together, and against a plain model.
+//! Helpers for the tests of hash commands, and tests that cover several commands. `tests/model.rs` compares
+//! random commands with a simple model.
 
 mod model;
 
@@ -8,14 +9,15 @@ use crate::replica::{Context, MemoryLimit, StateMachine};
 
 pub(super) const WRONG_TYPE: &str = "-WRONGTYPE Operation against a key holding the wrong kind of value|";
 
-/// A store with the key `string`, and the hash `h`: its field `a` is 1, and `b` is 2.
+/// Returns a client whose store holds a string at the key `string`, and the hash `h` with the fields `a` = 1
+/// and `b` = 2.
 pub(super) fn plain() -> Client {
     let mut client = Client::at_level(1);
     client.check(&[("set string v", "+OK|"), ("hset h a 1 b 2", ":2|")]);
     client
 }
 
-/// As [`plain`], but `b` expires in 100 seconds.
+/// Returns the same client as [`plain`], except that the field `b` expires in 100 seconds.
 pub(super) fn client() -> Client {
     let mut client = plain();
     assert_eq!(client.say("hexpire h 100 fields 1 b"), "*1|:1|");
@@ -27,7 +29,7 @@ fn examples() -> impl Iterator<Item = &'static str> {
 }
 
 #[test]
-fn every_command_refuses_another_type() {
+fn every_hash_command_returns_wrongtype_for_a_string_key() {
     let mut client = Client::at_level(2);
     client.say("set k v");
     let digest = client.store.digest();
@@ -36,14 +38,14 @@ fn every_command_refuses_another_type() {
 }
 
 #[test]
-fn every_command_is_unknown_at_level_0() {
+fn every_hash_command_is_rejected_at_feature_level_0() {
     for line in examples().chain(["httl k x 1 a"]) {
         assert!(Client::at_level(0).say(line).starts_with("-ERR no command of this version"), "{line}");
     }
 }
 
 #[test]
-fn maxmemory_refuses_new_values_but_not_deadlines_or_removals() {
+fn maxmemory_rejects_hset_and_hincrby_but_allows_hexpire_and_hdel() {
     let mut client = client();
     client.store.limit_memory(MemoryLimit::new(1, false));
     let oom = format!("-{}|", crate::kv::OOM);
@@ -57,7 +59,7 @@ fn maxmemory_refuses_new_values_but_not_deadlines_or_removals() {
 }
 
 #[test]
-fn an_expired_field_makes_room_before_a_live_key_is_evicted() {
+fn expired_hash_fields_are_freed_before_a_live_key_is_evicted() {
     let mut client = client();
     client.say("expire string 1000");
     client.tick(100_000, 0);
@@ -73,7 +75,7 @@ fn hgetdel_removes_a_field_at_log_time_0() {
 }
 
 #[test]
-fn the_store_removes_expired_fields_with_an_event() {
+fn removing_expired_hash_fields_publishes_the_hexpired_event() {
     let mut client = client();
     client.store.keep_published(Some(b"AE"));
     client.tick(100_000, 8);
@@ -83,7 +85,7 @@ fn the_store_removes_expired_fields_with_an_event() {
 }
 
 #[test]
-fn a_transaction_reads_many_fields_of_a_large_hash_but_not_many_long_values() {
+fn transaction_work_limit_allows_many_hgets_unless_the_values_are_long() {
     let mut client = plain();
     client.say(&format!("hset many{}", (0..1_000).map(|n| format!(" {n} {n:1>999}")).collect::<String>()));
     client.say(&format!("hset long 7 {}", "x".repeat(1 << 20)));
@@ -97,7 +99,7 @@ fn a_transaction_reads_many_fields_of_a_large_hash_but_not_many_long_values() {
 }
 
 #[test]
-fn no_damaged_command_panics() {
+fn corrupted_hash_command_encodings_get_a_reply_without_panicking() {
     for line in examples() {
         let whole = packed(line);
         for at in 1..whole.len() {
@@ -113,7 +115,7 @@ fn no_damaged_command_panics() {
 }
 
 #[test]
-fn the_type_is_checked_before_the_options_except_by_hsetex() {
+fn hash_commands_except_hsetex_report_wrongtype_before_option_errors() {
     let mut client = client();
     for (name, rest) in [
         ("hexpire", "-1 fields 1 a"),

@@ -1,4 +1,5 @@
-//! MOVE, SWAPDB and FLUSHDB, and the number of a database as an argument.
+//! MOVE, SWAPDB and FLUSHDB: commands for numbered databases. Also parses and encodes a database index as an
+//! argument.
 
 use alloc::vec::Vec;
 
@@ -65,8 +66,9 @@ fn existing(number: i32) -> Result<DbIndex, CommandError> {
     DbIndex::new(number).ok_or(CommandError::Database)
 }
 
-/// At level 0 there is one database, and FLUSHALL has this opcode too. So a command that was encoded for
-/// that level never removes more than it should.
+/// FLUSHDB, which removes all keys of the selected database. Feature level 0 has only one database, and encodes
+/// FLUSHALL with this opcode too. The opcode clears a single database at every level, so a command that was
+/// encoded at level 0 never removes more than it should.
 struct FlushDb;
 
 impl Operation for FlushDb {
@@ -152,7 +154,8 @@ pub(super) fn flush_db(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     flush_mode(args).and_then(|()| FlushDb::encode((), space))
 }
 
-/// `SWAPDB index1 index2`. Both must be numbers before either is looked up.
+/// Parses `SWAPDB index1 index2`. Both indexes are parsed as integers before either is checked against the
+/// number of databases.
 fn swapdb(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let mut args = Parser::new(args);
     let one = int32(&mut args).or(Err(CommandError::Text("ERR invalid first DB index")))?;
@@ -160,7 +163,8 @@ fn swapdb(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     SwapDb::encode((existing(one)?, existing(other)?), space)
 }
 
-/// Checks `[ASYNC | SYNC]`. Both modes free the keys in the background.
+/// Validates the optional `ASYNC` or `SYNC` argument of FLUSHDB and FLUSHALL. The mode is ignored, because the
+/// keys are always freed in the background.
 pub(super) fn flush_mode(args: &[Bytes]) -> Result<(), CommandError> {
     let mut args = Parser::new(args);
     args.one_of(&[("ASYNC", ()), ("SYNC", ())]);

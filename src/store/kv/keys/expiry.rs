@@ -1,4 +1,4 @@
-//! EXPIRE, PERSIST, TTL and their relatives: the deadline of a key.
+//! EXPIRE, PERSIST, TTL and their variants: set, clear and read the expiry time of a key.
 
 use alloc::vec::Vec;
 
@@ -54,7 +54,8 @@ pub(crate) const FAMILY: Family = Family {
     ],
 };
 
-/// The options of EXPIRE, which say which deadlines it replaces.
+/// The options NX, XX, GT and LT of EXPIRE, as bit flags. They decide whether the key's current expiry time is
+/// replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::kv) struct Condition(u8);
 
@@ -65,7 +66,8 @@ impl Condition {
     const LT: u8 = 1 << 3;
     const NAMES: [(&str, u8); 4] = [("NX", Self::NX), ("XX", Self::XX), ("GT", Self::GT), ("LT", Self::LT)];
 
-    /// Whether `new` may replace `old`. 0 is no deadline, which is later than any.
+    /// Returns whether the options allow the expiry time `new` to replace `old`. An `old` of 0 means no expiry,
+    /// which counts as later than any time.
     fn admits(self, old: u64, new: u64) -> bool {
         let has = |flag| self.0 & flag != 0;
         let has_old = old != 0;
@@ -77,7 +79,7 @@ impl Condition {
 }
 
 impl Parse<'_> for Condition {
-    /// Takes all remaining words.
+    /// Parses all remaining arguments as options. Fails on an unknown option or a contradictory combination.
     fn parse(args: &mut Parser<'_>) -> Result<Self, CommandError> {
         let mut flags = 0;
         while let Some(flag) = args.one_of(&Self::NAMES) {
@@ -118,7 +120,8 @@ impl Operation for Expire {
     const IS_BOUNDED: bool = true;
     type Arguments<'a> = (Condition, TtlChange, Key<'a>);
 
-    /// A value that a view shares is copied when its deadline changes.
+    /// The cost includes a copy of the value, which is needed if a view, such as a reply being streamed, shares
+    /// the value when its expiry time changes.
     fn cost<'a>(meter: &mut Meter<'a>, (_, _, Key(key)): Self::Arguments<'a>) -> u64 {
         meter.retiming(key)
     }
@@ -174,7 +177,8 @@ impl Write for Persist {
     }
 }
 
-/// TTL, PTTL, EXPIRETIME and PEXPIRETIME, which differ in the unit of the reply.
+/// The operation that implements TTL, PTTL, EXPIRETIME and PEXPIRETIME, which differ only in the time unit of
+/// the reply.
 struct Ttl;
 
 impl Operation for Ttl {
@@ -215,7 +219,8 @@ impl Read for Ttl {
     }
 }
 
-/// `EXPIRE key time [NX | XX | GT | LT]`. Redis checks the options before the time.
+/// Parses `EXPIRE key time [NX | XX | GT | LT]` and its variants. As in Redis, the options are validated before
+/// the time.
 fn expire(unit: TimeUnit, name: &'static str, args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let (key, Blob(time), condition) = Parser::new(args).take()?;
     Expire::encode((condition, unit.parse(time, name, true)?, key), space)

@@ -1,4 +1,4 @@
-//! KEYS, RANDOMKEY, DBSIZE and FLUSHALL: commands for all keys.
+//! KEYS, RANDOMKEY, DBSIZE and FLUSHALL: commands that operate on the whole keyspace.
 
 use alloc::vec::Vec;
 
@@ -47,17 +47,19 @@ pub(crate) const FAMILY: Family = Family {
     examples: &["dbsize", "flushall", "keys a*", "randomkey"],
 };
 
-/// The most steps of pattern matching in one KEYS: some milliseconds.
+/// The base budget of glob-matching steps for one KEYS command, which amounts to a few milliseconds. From
+/// feature level 2 on, each key adds 256 steps.
 const MAX_STEPS: u64 = 1 << 22;
 
-/// How many keys KEYS collects before it matches them.
+/// The number of keys that KEYS collects before it matches them against the pattern.
 const BATCH: usize = 64;
 
-/// How many keys RANDOMKEY draws before it takes the first live one.
+/// The number of random keys that RANDOMKEY tries. If all of them have expired, it falls back to scanning for
+/// the first live key.
 const DRAWS: u32 = 100;
 
-/// The start of the reply to KEYS if there are too many keys. Outside a transaction the gateway then
-/// reads them in pieces.
+/// The prefix of the error that KEYS returns when the database has too many keys. Outside a transaction, the
+/// gateway recognizes this prefix and then fetches the keys in chunks.
 pub(crate) const TOO_MANY_TO_LIST: &[u8] = b"-ERR KEYS looks at no more than ";
 
 struct ListKeys;
@@ -73,7 +75,8 @@ impl Operation for ListKeys {
 }
 
 impl Read for ListKeys {
-    /// Reads all keys in one step, so their number is limited.
+    /// Lists all matching keys in a single pass. Below feature level 2, fails if the database has more than
+    /// `MAX_LISTED_KEYS` keys.
     fn run(db: Db<'_>, Blob(pattern): Blob<'_>, out: &mut Vec<u8>) -> Replied {
         let command_limits = db.command_limits();
         if db.len() > command_limits.if_old(MAX_LISTED_KEYS) {
@@ -91,7 +94,8 @@ impl Read for ListKeys {
         let mut live =
             db.entries_from(0).filter(|(_, entry)| db.is_live(*entry)).map(|(_, entry)| entry.key());
         loop {
-            // Each key is a cache miss. A loop that only collects keys lets the misses overlap.
+            // Reading each key is a CPU cache miss. Collecting a batch in a tight loop, before any matching,
+            // lets the misses overlap.
             let batch: SmallVec<[&[u8]; BATCH]> = live.by_ref().take(BATCH).collect();
             if batch.is_empty() {
                 break;
@@ -117,11 +121,11 @@ struct RandomKey;
 impl Operation for RandomKey {
     const OPCODE: u8 = 0x96;
     const NAME: &'static str = "RANDOMKEY";
-    /// The random number that selects the key.
+    /// The random seed that selects the key. The sender fills it in with `Call::drawing`.
     type Arguments<'a> = u64;
 
     fn cost(meter: &mut Meter<'_>, _: u64) -> u64 {
-        // Among expired keys, the search for a live one can be long.
+        // If most keys may have expired, finding a live key can take a long scan.
         if meter.may_be_mostly_expired() { MAX_SCAN_KEYS as u64 * NEXT / 8 } else { 10 * FIND }
     }
 
@@ -135,7 +139,8 @@ impl Read for RandomKey {
         let mut rng = Rng::new(draw);
         let found =
             (0..DRAWS).map_while(|_| db.draw(&mut rng)).find(|entry| db.is_live(*entry)).or_else(|| {
-                // Nearly all keys have expired, and were not removed yet.
+                // Every random attempt hit a key that has expired but has not been removed yet. Scan for a live
+                // key instead.
                 db.entries_from(0)
                     .take(MAX_SCAN_KEYS)
                     .map(|(_, entry)| entry)
@@ -147,11 +152,11 @@ impl Read for RandomKey {
 }
 
 impl Call {
-    /// Gives a command that chooses at random, such as RANDOMKEY or SPOP, its random number. Every other
-    /// command stays unchanged.
+    /// Sets the random seed of a command that makes random choices, such as RANDOMKEY or SPOP, to the result of
+    /// `draw`. Any other command is returned unchanged.
     ///
-    /// The state machine has no random numbers of its own, because the same query of the same state
-    /// must give the same reply. So the sender of the command draws one each time.
+    /// The state machine has no randomness of its own, because the same query on the same state must give the
+    /// same reply. The sender of the command therefore supplies a new seed each time.
     pub fn drawing(self, draw: impl FnOnce() -> u64) -> Self {
         Prefix::within(self, |command| match table::split(command)? {
             (operation, _) if operation.opcode == RandomKey::OPCODE => {

@@ -1,4 +1,13 @@
-//! Commands for keys of any type, one file a family.
+//! Commands that work on keys of any type.
+//!
+//! ```text
+//! databases   MOVE, SWAPDB and FLUSHDB
+//! expiry      EXPIRE, PERSIST, TTL and their variants
+//! keyspace    KEYS, RANDOMKEY, DBSIZE and FLUSHALL
+//! presence    DEL, UNLINK, EXISTS, TOUCH and TYPE, and the key versions that WATCH compares
+//! rename      RENAME, RENAMENX and COPY
+//! scan        SCAN
+//! ```
 
 pub(super) mod databases;
 pub(super) mod expiry;

@@ -1,4 +1,4 @@
-//! DEL, EXISTS and TYPE, and the versions of keys for WATCH.
+//! DEL, UNLINK, EXISTS, TOUCH and TYPE, and the query with which WATCH reads the versions of keys.
 
 use alloc::vec::Vec;
 
@@ -53,10 +53,12 @@ impl Operation for Del {
     const IS_BOUNDED: bool = true;
     type Arguments<'a> = Keys<'a>;
 
-    /// A removed value is read, to subtract its digest.
+    /// The cost grows with the size of the values, because each deleted value is hashed in order to subtract it
+    /// from the store's digest (its checksum).
     fn cost<'a>(meter: &mut Meter<'a>, mut keys: Keys<'a>) -> u64 {
         let finding = keys.len() as u64 * STORE;
-        // Beyond the limit, the exact sum does not matter.
+        // Stop looking up keys once the sum exceeds `old::WORK`, the work limit below feature level 2, because
+        // the exact cost does not matter beyond that.
         let sum =
             keys.try_fold(finding, |sum, Key(key)| (sum <= old::WORK).then(|| sum + copying(meter.len(key))));
         sum.unwrap_or(old::WORK + 1)
@@ -122,31 +124,38 @@ impl Read for Type {
     }
 }
 
-/// The versions of keys, with 0 for a missing key of database 0.
+/// The query behind WATCH, which returns a version number for each key. A missing key in database 0 has the
+/// version 0.
 ///
-/// The high bits of a version name its database, so one transaction can watch keys of several.
+/// The high bits of a version hold the index of the key's database, so one transaction can watch keys in
+/// several databases.
 #[doc(hidden)]
 pub struct Versions;
 
 impl Versions {
-    /// The database stands in the four bits below the sign. No index of the log reaches them, and the version
-    /// of a hash, which is drawn, does without them.
+    /// The bit position of the database index within a version. The index takes the four bits below the sign
+    /// bit. Most versions are log indexes, which never grow that large. The version of a hash is pseudo-random,
+    /// and is truncated to the lower bits.
     const SHIFT: u32 = 59;
 
-    /// Marks an even version as "missing since the index in its other bits". Those of hashes are odd.
+    /// The flag bit of a version that means "the key has been missing since the log index in the lower bits".
+    /// Such a version is always even. That tells it apart from the pseudo-random version of a hash, which may
+    /// have this bit set but is always odd.
     const MISSING: u64 = 1 << (Self::SHIFT - 1);
 
-    /// The version of a key that is missing at a log index.
+    /// Returns the version that records that a key was missing at the log index `index`.
     pub const fn missing_at(index: u64) -> u64 {
         Self::MISSING | (index << 1) & (Self::MISSING - 1)
     }
 
-    /// The inverse of [`missing_at`](Self::missing_at).
+    /// Returns the log index from a version made by [`missing_at`](Self::missing_at), or `None` for any other
+    /// version.
     pub fn missing_since(version: u64) -> Option<u64> {
         (version & (Self::MISSING | 1) == Self::MISSING).then_some((version & (Self::MISSING - 1)) >> 1)
     }
 
-    /// Appends the versions of keys, with `missing` in place of 0.
+    /// Appends an array with the version of each key. `missing` is the version to report for a key that does
+    /// not exist.
     pub(in crate::kv) fn answer(db: Db<'_>, keys: Keys<'_>, missing: u64, out: &mut Vec<u8>) {
         reply::array(out, keys.len());
         keys.for_each(|Key(key)| reply::integer(out, Self::of(db, key, missing).cast_signed()));
@@ -157,7 +166,7 @@ impl Versions {
         (db.index().get() as u64) << Self::SHIFT | version & ((1 << Self::SHIFT) - 1)
     }
 
-    /// Whether `key` still has a version that this query has returned.
+    /// Returns whether `key` is unchanged since WATCH obtained `version` for it.
     pub(in crate::kv) fn is_current(store: &KvStore, key: &[u8], version: u64) -> bool {
         let index = DbIndex::new(version >> Self::SHIFT).filter(|_| store.has(level::DATABASES));
         let db = store.db(index.unwrap_or(DbIndex::DEFAULT));

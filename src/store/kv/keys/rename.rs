@@ -1,4 +1,4 @@
-//! RENAME, RENAMENX and COPY.
+//! RENAME, RENAMENX and COPY: commands that move or copy a value to another key.
 
 use alloc::vec::Vec;
 
@@ -46,7 +46,7 @@ struct Rename;
 impl Operation for Rename {
     const OPCODE: u8 = 0x14;
     const NAME: &'static str = "RENAME";
-    /// Whether the new name must be free, the old name, and the new one.
+    /// Whether the new name must not exist yet (RENAMENX), the old name, and the new name.
     type Arguments<'a> = (bool, Key<'a>, Key<'a>);
 
     fn cost<'a>(meter: &mut Meter<'a>, (_, from, to): Self::Arguments<'a>) -> u64 {
@@ -85,7 +85,7 @@ struct CopyKey;
 impl Operation for CopyKey {
     const OPCODE: u8 = 0x15;
     const NAME: &'static str = "COPY";
-    /// Whether an existing key is replaced, the source, and the destination.
+    /// Whether to replace an existing destination (REPLACE), the source key, and the destination key.
     type Arguments<'a> = (bool, Key<'a>, Key<'a>);
 
     fn cost<'a>(meter: &mut Meter<'a>, arguments: Self::Arguments<'a>) -> u64 {
@@ -104,14 +104,14 @@ impl Write for CopyKey {
     }
 }
 
-/// COPY with the option DB.
+/// The operation that implements COPY with the DB option, which can copy a key to another database.
 struct CopyAcross;
 
 impl Operation for CopyAcross {
     const OPCODE: u8 = 0x1c;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "COPY";
-    /// Those of [`CopyKey`], and the database of the destination.
+    /// The arguments of [`CopyKey`], followed by the index of the destination database.
     type Arguments<'a> = (bool, Key<'a>, Key<'a>, DbIndex);
 
     fn keys(all: Self::Arguments<'_>, visit: &mut dyn FnMut(&[u8])) -> Result<(), &'static str> {
@@ -153,7 +153,8 @@ fn copy_key(db: &mut DbMut<'_>, arguments: (bool, Key<'_>, Key<'_>, DbIndex), ou
     reply::count(out, usize::from(is_copied));
 }
 
-/// The cost of giving the value of one key to another, in any database.
+/// Returns the cost of copying or moving the value of `from` to `to`, in any database, and records the write in
+/// `meter`.
 pub(super) fn cost_of_copy<'a>(meter: &mut Meter<'a>, Key(from): Key<'a>, Key(to): Key<'a>) -> u64 {
     let len = meter.len(from);
     meter.writes(to, len);
@@ -166,8 +167,8 @@ fn rename(only_new: bool, args: &[Bytes], space: &mut BytesMut) -> Parsed {
     Rename::encode((only_new, from, to), space)
 }
 
-/// `COPY source destination [DB destination-db] [REPLACE]`. At level 0 every command runs in database 0, so
-/// `DB 0` changes nothing.
+/// Parses `COPY source destination [DB destination-db] [REPLACE]`. At feature level 0 (`has_databases` is
+/// false) only database 0 exists, so `DB 0` has no effect and any other index is an error.
 fn copy(has_databases: bool, args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let (mut args, mut replace, mut index) = (Parser::new(args), false, None);
     let (from, to) = args.take()?;

@@ -1,12 +1,12 @@
-//! SCAN: returns the keys in the order of their hashes, in several calls.
+//! SCAN: iterates over the keys in the order of their hashes, across several calls.
 //!
-//! A cursor is the upper part of a hash, at which the next call starts. The order depends only on
-//! the keys and on the seed of the cluster. So a cursor means the same on every node and after a
-//! snapshot. A key that exists from the first call to the last is always returned: its hash does
-//! not change, and keys with the same cursor are returned together.
+//! A cursor is the upper bits of the hash at which the next call starts. The order depends only on the keys and
+//! on the cluster's hash seed, so a cursor is valid on every node and after a snapshot is restored. A key that
+//! exists from the first call to the last is always returned, because its hash does not change and keys with
+//! the same cursor are returned together.
 //!
-//! The cursor 0 starts a scan and ends it. It is never needed to continue, because the next call
-//! starts above a hash that was already returned.
+//! The cursor 0 both starts and ends a scan. The two meanings cannot be confused: a call that continues a scan
+//! always starts above a hash that was already visited, so its cursor is never 0.
 
 use alloc::vec::Vec;
 
@@ -36,25 +36,27 @@ pub(crate) const FAMILY: Family = Family {
     examples: &["scan 0", "scan 17 match a* count 3 type string"],
 };
 
-/// The bits of a hash that a cursor omits. With 53 bits it survives clients that keep it in a float.
+/// The number of low hash bits that a cursor omits. The remaining 53 bits fit exactly in a double, so the
+/// cursor works with clients that store it as a float.
 const SHIFT: u32 = 11;
 
-/// A call ends early when its keys have this many bytes.
+/// A SCAN call returns early once the keys that it has found add up to this many bytes.
 const MAX_BYTES: usize = 1 << 20;
 
-/// The most steps of pattern matching in one call: some milliseconds.
+/// The maximum number of glob-matching steps in one call, which limits matching to a few milliseconds.
 const MAX_STEPS: u64 = 1 << 22;
 
-/// The keys of one cursor, which are returned together or not at all.
+/// A group of keys whose hashes map to the same cursor. A cursor cannot point into the middle of such a group,
+/// so a call returns the whole group or none of it.
 struct Bucket {
     cursor: u64,
-    /// Whether the call began with them.
+    /// Whether this is the first bucket of the current call.
     is_first: bool,
-    /// How many keys were found before them.
+    /// The number of matching keys that the call had found before this bucket.
     found_before: usize,
 }
 
-/// The options MATCH and TYPE.
+/// The MATCH and TYPE options of SCAN.
 #[derive(Debug, Clone, Copy, Default)]
 struct Filter<'a> {
     pattern: Option<Blob<'a>>,
@@ -94,7 +96,7 @@ struct Scan;
 impl Operation for Scan {
     const OPCODE: u8 = 0x87;
     const NAME: &'static str = "SCAN";
-    /// The cursor, COUNT, and the other options.
+    /// The cursor, the COUNT, and the MATCH and TYPE options.
     type Arguments<'a> = (u64, u64, Filter<'a>);
 
     fn cost<'a>(_: &mut Meter<'a>, (_, count, filter): Self::Arguments<'a>) -> u64 {
@@ -108,7 +110,7 @@ impl Operation for Scan {
 
 impl Read for Scan {
     fn run(db: Db<'_>, (cursor, count, filter): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
-        // A scan for a type that the store lacks ends at once.
+        // If TYPE names a type that this store does not support, no key can match, so end the scan immediately.
         let has_type = Value::TYPE_NAMES.iter().any(|name| filter.accepts_type(name));
         let (next, keys) = match cursor.checked_mul(1 << SHIFT) {
             Some(from) if has_type => page(db, from, usize::try_from(count).unwrap_or(usize::MAX), filter)?,
@@ -122,7 +124,8 @@ impl Read for Scan {
     }
 }
 
-/// Reads about `count` keys from the place `from` on. Returns the next cursor and the keys that match.
+/// Visits about `count` keys, starting at the hash `from`. Returns the next cursor, which is 0 at the end, and
+/// the keys that match `filter`.
 fn page<'a>(
     db: Db<'a>,
     from: u64,
@@ -153,6 +156,9 @@ fn page<'a>(
                 keys.push(key);
             }
             Some(false) => {}
+            // The matching budget has run out. Drop this bucket's keys, so that the next call starts with the
+            // bucket again. If it is already the first bucket of this call, a retry could make no progress, so
+            // fail.
             None => match bucket {
                 Some(Bucket { is_first: false, found_before, .. }) => {
                     keys.truncate(found_before);
@@ -165,7 +171,7 @@ fn page<'a>(
     Ok((0, keys))
 }
 
-/// `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`
+/// Parses `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`.
 fn scan(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let mut args = Parser::new(args);
     let cursor = parse_cursor(args.word()?).ok_or(CommandError::Cursor)?;

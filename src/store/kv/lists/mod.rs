@@ -1,4 +1,14 @@
-//! Commands for lists, one file a family. `end` has what they share.
+//! Commands for lists.
+//!
+//! ```text
+//! push        LPUSH, RPUSH, LPUSHX and RPUSHX
+//! pop         LPOP, RPOP and LMPOP, and their blocking forms
+//! moves       LMOVE and RPOPLPUSH, and their blocking forms
+//! positions   LLEN, LINDEX, LSET, LRANGE and LTRIM
+//! search      LPOS, LINSERT and LREM
+//! end         helpers that the commands share for working at either end of a list
+//! tests       test helpers, and a randomized test against a model
+//! ```
 
 mod end;
 mod moves;

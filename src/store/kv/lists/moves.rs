@@ -1,4 +1,4 @@
-//! LMOVE and RPOPLPUSH, and their blocking forms.
+//! LMOVE and RPOPLPUSH, and their blocking forms BLMOVE and BRPOPLPUSH. All four are encoded as one operation.
 
 use alloc::vec::Vec;
 
@@ -54,7 +54,7 @@ impl Operation for Move {
     const OPCODE: u8 = 0x2e;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "LMOVE";
-    /// The source, the destination, and the end of each.
+    /// The source key, the destination key, and the ends to pop from and to push to.
     type Arguments<'a> = (Key<'a>, Key<'a>, (End, End));
 
     fn cost<'a>(meter: &mut Meter<'a>, (Key(source), Key(destination), _): Self::Arguments<'a>) -> u64 {
@@ -69,8 +69,11 @@ impl Operation for Move {
 }
 
 impl Write for Move {
-    /// The push comes first. So its type is checked before any change, the events have Redis's order,
-    /// and a list that is both source and destination is never empty, and keeps its deadline.
+    /// Pushes the element to the destination before popping it from the source, for three reasons:
+    ///
+    /// * The destination's type is checked before anything changes.
+    /// * The keyspace events come in the same order as in Redis.
+    /// * A list that is both source and destination never becomes empty, so it keeps its TTL.
     fn run(
         db: &mut DbMut<'_>,
         (Key(source), Key(destination), (from, to)): Self::Arguments<'_>,
@@ -96,7 +99,7 @@ impl Blocks for Move {
     }
 }
 
-/// The destination, if an encoded command is a move.
+/// Returns the destination key if `packed` is an encoded LMOVE or one of its variants.
 pub(in crate::kv) fn destination(packed: &[u8]) -> Option<&[u8]> {
     whole::<Move>(packed.strip_prefix(&[Move::OPCODE])?).ok().map(|(_, Key(destination), _)| destination)
 }
@@ -120,7 +123,7 @@ mod tests {
     use crate::kv::tests::packed;
 
     #[test]
-    fn an_element_moves_between_any_two_ends() {
+    fn lmove_moves_an_element_between_any_two_list_ends() {
         let mut client = client();
         client.check(&[
             ("rpush from a b c d e", ":5|"),
@@ -135,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn the_destination_is_checked_only_if_there_is_an_element() {
+    fn lmove_checks_the_destination_type_only_if_the_source_has_an_element() {
         client().check(&[
             ("rpush k a", ":1|"),
             ("lmove string k left up", SYNTAX),
@@ -147,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn the_push_precedes_the_pop() {
+    fn lmove_pushes_before_popping_so_a_rotated_list_keeps_its_ttl() {
         let mut client = client();
         client.check(&[("rpush k a", ":1|"), ("expire k 100", ":1|")]);
         assert_eq!(client.events_of("lmove k k left right"), ["rpush k", "lpop k"]);
@@ -157,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn the_encoding_is_fixed() {
+    fn commands_encode_to_the_expected_bytes() {
         assert_eq!(&packed("rpoplpush a b")[..], b"\x2e\x01a\x01b\x01\x00");
     }
 }

@@ -1,4 +1,4 @@
-//! LPOP, RPOP and LMPOP, and their blocking forms.
+//! LPOP, RPOP and LMPOP, and their blocking forms BLPOP, BRPOP and BLMPOP.
 
 use alloc::vec::Vec;
 
@@ -78,12 +78,13 @@ pub(super) const FAMILY: Family = Family {
     ],
 };
 
-/// Whether an encoded command is the pop that joins pipelines. These must limit its replies.
+/// Returns whether `packed` is an LPOP or RPOP without a count. Such a pop may be part of a pipeline even
+/// though its reply can be long, so the pipeline must limit the total size of these replies.
 pub(in crate::kv) fn is_pop(packed: &[u8]) -> bool {
     packed.first() == Some(&Pop::OPCODE)
 }
 
-/// A pop without a count.
+/// LPOP or RPOP without a count, which returns a single element.
 struct Pop;
 
 impl Operation for Pop {
@@ -121,7 +122,8 @@ impl Write for Pop {
     }
 }
 
-/// Pops up to `count` elements, and appends them as an array.
+/// Pops at most `count` elements, and appends them to `out` as an array. Removes nothing if the reply would be
+/// too long.
 fn pop_many(
     command_limits: CommandLimits,
     list: &mut ListMut<'_, '_>,
@@ -146,7 +148,7 @@ fn cost_of_many(meter: &Meter<'_>, Key(key): Key<'_>, count: u64) -> u64 {
     touching(1) + walking(count) + copying(bytes_of(meter, key, count))
 }
 
-/// A pop with a count.
+/// LPOP or RPOP with a count, which returns an array.
 struct PopMany;
 
 impl Operation for PopMany {
@@ -184,7 +186,8 @@ impl Write for PopMany {
     }
 }
 
-/// A pop from the first of several lists that exists. A count of 0 is BLPOP's one element, without an array.
+/// LMPOP, BLMPOP, BLPOP and BRPOP, which pop from the first of several lists that exists. A count of 0 encodes
+/// BLPOP and BRPOP, which return one element that is not wrapped in an array.
 struct PopFirst;
 
 impl Operation for PopFirst {
@@ -210,7 +213,8 @@ impl Operation for PopFirst {
 }
 
 impl Write for PopFirst {
-    /// A key of another type is an error only if no list precedes it.
+    /// Pops from the first key that exists. A key of another type causes `WRONGTYPE` only if no existing list
+    /// comes before it.
     fn run(db: &mut DbMut<'_>, (end, count, mut keys): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         let command_limits = db.command_limits();
         let Some(Key(key)) = keys.find(|Key(key)| db.get(key).is_some()) else {
@@ -236,7 +240,7 @@ impl Blocks for PopFirst {
     }
 }
 
-/// `BLPOP | BRPOP key [key …] timeout`
+/// Parses `BLPOP key [key …] timeout`, or BRPOP with the same arguments.
 fn bpop(end: End, args: &[Bytes], space: &mut BytesMut) -> Parsed {
     blocking::pack(Last, args, |args| PopFirst::encode((end, 0, Parser::new(args).take()?), space))
 }
@@ -245,7 +249,7 @@ fn blmpop(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     blocking::pack(First, args, |args| lmpop(args, space))
 }
 
-/// `LPOP | RPOP key [count]`
+/// Parses `LPOP key [count]`, or RPOP with the same arguments.
 fn pop(end: End, args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let mut args = Parser::new(args);
     let key = args.take()?;
@@ -259,7 +263,7 @@ fn pop(end: End, args: &[Bytes], space: &mut BytesMut) -> Parsed {
     }
 }
 
-/// `LMPOP numkeys key [key …] LEFT | RIGHT [COUNT count]`
+/// Parses `LMPOP numkeys key [key …] LEFT | RIGHT [COUNT count]`.
 fn lmpop(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let mut args = Parser::new(args);
     let len = at_least(&mut args, 1, "ERR numkeys should be greater than 0")?;
@@ -279,7 +283,7 @@ mod tests {
     use crate::replica::StateMachine;
 
     #[test]
-    fn a_count_makes_the_reply_an_array() {
+    fn lpop_and_rpop_with_a_count_reply_with_an_array() {
         client().check(&[
             ("rpush k a b c d e f g", ":7|"),
             ("lpop k", "$1|a|"),
@@ -295,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn lmpop_takes_the_first_key_that_exists() {
+    fn lmpop_pops_from_the_first_key_that_exists() {
         client().check(&[
             ("rpush k a b c", ":3|"),
             ("lmpop 3 none string k left", WRONG_TYPE),
@@ -306,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn arguments_are_checked_before_the_type() {
+    fn invalid_arguments_are_reported_before_wrongtype() {
         client().check(&[
             ("rpop string x 2", "-ERR wrong number of arguments for 'rpop' command|"),
             ("lpop string x", "-ERR value is out of range, must be positive|"),
@@ -324,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pop_has_one_event_if_it_removes_anything() {
+    fn list_pop_publishes_one_event_only_if_it_removes_elements() {
         let mut client = client();
         client.say("rpush k a b c d");
         assert!(client.events_of("lpop k 0").is_empty());
@@ -335,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn elements_stay_in_the_list_if_their_reply_would_be_too_long() {
+    fn list_pop_removes_nothing_if_its_reply_would_be_too_long() {
         let mut client = client();
         client.say(&format!("rpush k{}", format!(" {}", "x".repeat(1 << 20)).repeat(16)));
         let (digest, refusal) =
@@ -346,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pipeline_pops_no_more_once_its_replies_are_long() {
+    fn pipeline_refuses_further_pops_once_its_replies_are_too_long() {
         let (mut client, long) = (client(), "x".repeat(5 << 20));
         client.say(&format!("rpush k {long} {long} a"));
         let commands = ["lpop k", "lpop k", "rpop k", "rpush k b"].map(packed);
@@ -358,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn the_encodings_are_fixed() {
+    fn list_commands_encode_to_the_expected_bytes() {
         assert_eq!(&packed("rpop k")[..], b"\x2b\x01\x01k");
         assert_eq!(&packed("lpop k 3")[..], b"\x2c\x00\x01k\x03");
         assert_eq!(&packed("lmpop 2 a b right")[..], b"\x2d\x01\x01\x01a\x01b");

@@ -54,12 +54,14 @@ pub(super) const FAMILY: Family = Family {
     examples: &["lindex k -1", "lindex k x", "llen k", "lrange k 0 -1", "lset k 2 v", "ltrim k 1 -2"],
 };
 
-/// The index of LINDEX and LSET. `None` if it is no integer: Redis says so only if the list exists.
+/// The index argument of LINDEX and LSET, or `None` if the argument is not an integer. The error is deferred,
+/// because Redis reports it only if the list exists.
 #[derive(Clone, Copy)]
 struct Index(Option<i64>);
 
 impl Index {
-    /// Its distance from the left end, if a list of `len` elements has it.
+    /// Converts the index to a position from the left end of a list of `len` elements. Returns `Ok(None)` if it
+    /// is out of range, and an error if the argument was not an integer.
     fn within(self, len: usize) -> Result<Option<usize>, CommandError> {
         let index = self.0.ok_or(CommandError::NotInteger)?;
         let distance = saturated(index.unsigned_abs());
@@ -187,13 +189,15 @@ impl Operation for Range {
     type Arguments<'a> = (Key<'a>, i64, i64);
 
     fn cost<'a>(meter: &mut Meter<'a>, (Key(key), start, stop): Self::Arguments<'a>) -> u64 {
-        // The list may be shorter than its bound. Only a range such as -5 to 9 can then be longer.
+        // `len` is only an upper bound. A range from a negative start to a non-negative stop, such as -5 to 9,
+        // can select more elements in a shorter list, so charge for everything from index 0 to `stop`.
         let len = meter.elements(key);
         let most = if start < 0 && stop >= 0 { ranks(0, stop, len) } else { ranks(start, stop, len) };
         walking(most.len()) + copying(bytes_of(meter, key, most.len()))
     }
 
-    /// The rest grows with the reply, whose bytes are counted elsewhere.
+    /// Counts only the lookup. The remaining work is proportional to the size of the reply, which is accounted
+    /// for separately.
     fn work(_: Db<'_>, _: &[u8]) -> u64 {
         touching(1)
     }
@@ -227,7 +231,7 @@ impl Operation for Trim {
 impl Write for Trim {
     const PROLONGS: bool = false;
 
-    /// As in Redis, a list gets the event even if it loses nothing.
+    /// Trims the list. As in Redis, the `ltrim` keyspace event is published even if no element is removed.
     fn run(db: &mut DbMut<'_>, (Key(key), start, stop): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         db.edit_list(key, |list| {
             if list.len() > 0 {
@@ -248,7 +252,7 @@ mod tests {
     use crate::kv::tests::packed;
 
     #[test]
-    fn a_negative_index_counts_from_the_right_end() {
+    fn negative_list_index_counts_from_the_right_end() {
         client().check(&[
             ("rpush k a b c", ":3|"),
             ("lindex k 2", "$1|c|"),
@@ -271,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn a_single_index_is_checked_after_the_key_and_a_range_before_it() {
+    fn lindex_and_lset_check_the_key_first_but_lrange_and_ltrim_the_indexes() {
         client().check(&[
             ("rpush k a", ":1|"),
             ("lindex none x", "_|"),
@@ -289,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn ltrim_has_an_event_whenever_the_list_exists() {
+    fn ltrim_publishes_an_event_whenever_the_list_exists() {
         let mut client = client();
         client.say("rpush k a b c d");
         assert_eq!(client.events_of("lset k 1 z"), ["lset k"]);
@@ -302,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn the_encodings_are_fixed() {
+    fn list_commands_encode_to_the_expected_bytes() {
         assert_eq!(&packed("llen k")[..], b"\xac\x01k");
         assert_eq!(&packed("lindex k -1")[..], b"\xad\x01k\x01\x01");
         assert_eq!(&packed("lset k x v")[..], b"\x2f\x01k\x00\x01v");

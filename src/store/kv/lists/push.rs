@@ -1,4 +1,4 @@
-//! LPUSH, RPUSH, LPUSHX and RPUSHX.
+//! LPUSH, RPUSH, LPUSHX and RPUSHX: commands that add elements at one end of a list.
 
 use alloc::vec::Vec;
 
@@ -46,7 +46,8 @@ impl Operation for Push {
     const NAME: &'static str = "LPUSH";
     const IS_BOUNDED: bool = true;
     const MAY_JOIN: bool = true;
-    /// The flag says whether a missing key is created.
+    /// The end to push to, whether to create a missing key (false for LPUSHX and RPUSHX), the key, and the
+    /// elements.
     type Arguments<'a> = (End, bool, Key<'a>, List<'a, Blob<'a>>);
 
     fn cost<'a>(meter: &mut Meter<'a>, (.., Key(key), elements): Self::Arguments<'a>) -> u64 {
@@ -89,7 +90,7 @@ mod tests {
     use crate::kv::tests::{Client, packed};
 
     #[test]
-    fn elements_enter_one_after_the_other() {
+    fn lpush_and_rpush_insert_elements_in_argument_order_and_keep_the_ttl() {
         let mut client = client();
         client.check(&[("lpush k b a", ":2|"), ("expire k 100", ":1|"), ("rpush k c d", ":4|")]);
         client.check(&[("lpushx k 2 1", ":6|"), ("rpushx k e", ":7|"), ("ttl k", ":100|")]);
@@ -97,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn only_lpush_and_rpush_create_a_key() {
+    fn lpushx_and_rpushx_do_not_create_a_missing_key() {
         let mut client = client();
         client.check(&[("lpushx k a", ":0|"), ("rpushx k a", ":0|"), ("exists k", ":0|")]);
         client.check(&[("lpush string a", WRONG_TYPE), ("rpushx string a", WRONG_TYPE)]);
@@ -107,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn the_encoding_is_fixed_and_unknown_at_level_0() {
+    fn command_encoding_is_stable_and_rejected_at_feature_level_0() {
         assert_eq!(&packed("rpushx k a bc")[..], b"\x2a\x01\x00\x01k\x01a\x02bc");
         let reply = Client::at_level(0).say("lpush k a");
         assert_eq!(reply, "-ERR no command of this version has the opcode 0x2a|");

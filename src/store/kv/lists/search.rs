@@ -1,6 +1,7 @@
-//! LPOS, LINSERT and LREM: commands that find elements by their contents.
+//! LPOS, LINSERT and LREM: commands that find list elements by their value.
 //!
-//! A search begins at one end and stops at its last match, so it is quick near that end of any list.
+//! A search starts at one end and stops as soon as it has found enough matches. It is therefore fast when the
+//! matches are near that end, however long the list is.
 
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
@@ -58,18 +59,19 @@ const TOO_FAR: &str = "ERR the command would search more than 10000000 elements,
 const RANK_IS_ZERO: &str = "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... \
     or use negative to start from the end of the list";
 
-/// The cost of comparing one short element.
+/// The cost of comparing one short element, in nanoseconds.
 const COMPARE: u64 = 4;
 
-/// The cost of a search through more elements is worth a look at the first ones.
+/// If a search could cover more than this many elements, its cost estimate first reads part of the list to see
+/// whether the search ends early.
 const WORTH_A_PROBE: usize = 16 << 10;
 
-/// A search for the elements that equal one.
+/// A linear search, from one end of a list, for the elements that equal `element`.
 #[derive(Clone, Copy)]
 struct Search<'a> {
     element: &'a [u8],
     from: End,
-    /// It ends after this many elements, or after this many matches.
+    /// The maximum number of elements to examine. The search also stops once it has found `matches` matches.
     elements: usize,
     matches: usize,
 }
@@ -79,7 +81,8 @@ impl<'a> Search<'a> {
         Self { element, from, elements: usize::MAX, matches }
     }
 
-    /// Passes the index of each match to `found`. Fails if it has not ended after `budget` elements.
+    /// Runs the search, and calls `found` with the index of each match. Fails if the search would have to
+    /// examine more than `budget` elements.
     fn run(self, list: ListRef<'_>, budget: usize, mut found: impl FnMut(usize)) -> Replied {
         let (len, mut wanted) = (list.len(), self.matches);
         let ended =
@@ -96,18 +99,20 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    /// The index of the last match.
+    /// Runs the search, and returns the index of the last match that it finds.
     fn last(self, command_limits: CommandLimits, list: ListRef<'_>) -> Result<Option<usize>, CommandError> {
         let mut last = None;
         self.run(list, command_limits.if_old(old::SEARCHED), |index| last = Some(index))?;
         Ok(last)
     }
 
-    /// Only an element of the same length is compared byte by byte.
+    /// Estimates the cost of the search. Only elements with the same length as `element` are compared byte by
+    /// byte, which bounds the bytes that are read.
     fn cost(self, meter: &Meter<'_>, key: &[u8]) -> u64 {
         let mut elements =
             self.elements.min(meter.elements(key)).min(meter.command_limits().if_old(old::SEARCHED));
-        // Most searches in a long list end near its head.
+        // Most searches in a long list end after a few elements. Try the start of the search to get a lower
+        // estimate.
         if let Some((list, depth)) = meter.list_to_probe(key).filter(|_| elements > WORTH_A_PROBE) {
             let mut matches =
                 self.from.walk(list, elements.min(depth)).enumerate().filter(|(_, it)| *it == self.element);
@@ -118,7 +123,7 @@ impl<'a> Search<'a> {
     }
 }
 
-/// A count in which 0 means all.
+/// Converts a count argument in which 0 means "no limit".
 fn or_all(count: u64) -> usize {
     if count == 0 { usize::MAX } else { saturated(count) }
 }
@@ -126,13 +131,14 @@ fn or_all(count: u64) -> usize {
 struct Position;
 
 impl Position {
-    /// The search, and how many of its first matches are skipped.
+    /// Builds the search for an LPOS command. Also returns the number of leading matches that RANK skips.
     fn search<'a>(
         command_limits: CommandLimits,
         (_, Blob(element), rank, (_, count), maxlen): <Self as Operation>::Arguments<'a>,
     ) -> (Search<'a>, usize) {
         let skipped = saturated(rank.unsigned_abs() - 1);
-        // One more than the limit is enough to refuse the command.
+        // Below feature level 2, stop at one match more than the limit allows, which is enough to refuse the
+        // command.
         let matches = skipped.saturating_add(or_all(count).min(command_limits.if_old(MAX_ELEMENTS + 1)));
         let search = Search::new(element, End::of_sign(rank), matches);
         (Search { elements: or_all(maxlen), ..search }, skipped)
@@ -143,7 +149,7 @@ impl Operation for Position {
     const OPCODE: u8 = 0xaf;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "LPOS";
-    /// After the element: RANK, whether there is a COUNT and its value (otherwise 1), and MAXLEN.
+    /// The key, the element, RANK, a pair of whether COUNT was given and its value (1 by default), and MAXLEN.
     type Arguments<'a> = (Key<'a>, Blob<'a>, i64, (bool, u64), u64);
 
     fn cost<'a>(meter: &mut Meter<'a>, arguments @ (Key(key), ..): Self::Arguments<'a>) -> u64 {
@@ -189,7 +195,8 @@ impl Operation for Insert {
     const OPCODE: u8 = 0x31;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "LINSERT";
-    /// The key, the side of the pivot, the pivot, and the new element.
+    /// The key, the side on which to insert (`Left` for BEFORE, `Right` for AFTER), the pivot, and the new
+    /// element.
     type Arguments<'a> = (Key<'a>, End, Blob<'a>, Blob<'a>);
 
     fn cost<'a>(meter: &mut Meter<'a>, (Key(key), _, Blob(pivot), Blob(new)): Self::Arguments<'a>) -> u64 {
@@ -239,7 +246,8 @@ impl Operation for Remove {
     const NAME: &'static str = "LREM";
     type Arguments<'a> = (Key<'a>, i64, Blob<'a>);
 
-    /// The elements between the first and the last match are read again.
+    /// Charges the search twice if there can be several matches, because the removal reads the elements between
+    /// the first and the last match again.
     fn cost<'a>(meter: &mut Meter<'a>, (Key(key), count, Blob(element)): Self::Arguments<'a>) -> u64 {
         let search = Self::search(count, element);
         search.cost(meter, key) * if search.matches == 1 { 1 } else { 2 }
@@ -271,7 +279,7 @@ impl Write for Remove {
     }
 }
 
-/// `LINSERT key BEFORE | AFTER pivot element`
+/// Parses `LINSERT key BEFORE | AFTER pivot element`.
 fn linsert(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let mut args = Parser::new(args);
     let key = args.take()?;
@@ -279,7 +287,7 @@ fn linsert(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     Insert::encode((key, side, args.take()?, args.take()?), space)
 }
 
-/// `LPOS key element [RANK rank] [COUNT num-matches] [MAXLEN len]`
+/// Parses `LPOS key element [RANK rank] [COUNT num-matches] [MAXLEN len]`.
 fn lpos(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let mut args = Parser::new(args);
     let (key, element) = args.take()?;
@@ -312,7 +320,7 @@ mod tests {
     use crate::kv::tests::packed;
 
     #[test]
-    fn lpos_counts_indexes_from_the_left_whichever_way_it_searches() {
+    fn lpos_returns_indexes_from_the_left_in_both_search_directions() {
         client().check(&[
             ("rpush k a b a c a", ":5|"),
             ("lpos k a", ":0|"),
@@ -330,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn linsert_and_lrem_have_an_event_if_they_find_an_element() {
+    fn linsert_and_lrem_publish_an_event_only_if_they_find_a_match() {
         let mut client = client();
         client.check(&[("linsert k before a x", ":0|"), ("lrem k 0 a", ":0|"), ("rpush k a b a c a", ":5|")]);
         client.check(&[("linsert k before a x", ":6|"), ("linsert k after z x", ":-1|")]);
@@ -346,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn arguments_are_checked_before_the_type() {
+    fn invalid_arguments_are_reported_before_wrongtype() {
         client().check(&[
             ("linsert string beside a b", SYNTAX),
             ("linsert string after a b", WRONG_TYPE),
@@ -363,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn a_search_fails_only_if_it_needs_an_element_beyond_its_budget() {
+    fn list_search_fails_only_if_it_must_examine_more_elements_than_allowed() {
         let mut client = client();
         client.say("rpush k a b c d e");
         let list = client.store.db(DbIndex::DEFAULT).list(b"k").unwrap();
@@ -375,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn the_encodings_are_fixed() {
+    fn list_commands_encode_to_the_expected_bytes() {
         assert_eq!(&packed("lpos k v maxlen 9")[..], b"\xaf\x01k\x01v\x02\x00\x01\x09");
         assert_eq!(&packed("linsert k after p v")[..], b"\x31\x01k\x01\x01p\x01v");
         assert_eq!(&packed("lrem k -1 v")[..], b"\x32\x01k\x01\x01v");

@@ -1,4 +1,4 @@
-//! Lists against a plain model, and what the tests of the families share.
+//! Helpers for the tests of list commands, and a test that compares random commands with a `VecDeque` model.
 
 use alloc::collections::VecDeque;
 
@@ -10,14 +10,14 @@ pub(super) const WRONG_TYPE: &str = "-WRONGTYPE Operation against a key holding 
 pub(super) const NOT_INTEGER: &str = "-ERR value is not an integer or out of range|";
 pub(super) const SYNTAX: &str = "-ERR syntax error|";
 
-/// A store whose only key is the string `string`.
+/// Returns a client whose store holds a single key, named `string`, with a string value.
 pub(super) fn client() -> Client {
     let mut client = Client::at_level(1);
     client.say("set string v");
     client
 }
 
-/// The elements of a list, with spaces between them.
+/// Returns the elements of the list at `key`, joined with spaces.
 pub(super) fn elements(client: &mut Client, key: &str) -> String {
     let reply = client.say(&format!("lrange {key} 0 -1"));
     reply.split('|').skip(2).step_by(2).collect::<Vec<_>>().join(" ")
@@ -40,10 +40,11 @@ fn put(list: &mut VecDeque<String>, is_left: bool, element: String) {
     if is_left { list.push_front(element) } else { list.push_back(element) }
 }
 
-/// The length around which each list stays. The first ones come and go, and change their form.
+/// The target length of each list in the model. The shorter lists are repeatedly deleted and recreated, and
+/// switch between the small and the large representation.
 const LENGTHS: [usize; 4] = [2, 15, 150, 3_000];
 
-/// The lists `0`, `1`, …, and a source of commands for them.
+/// A model of the lists at the keys `0`, `1`, …, which also generates random commands for them.
 struct Model {
     rng: Rng,
     lists: [VecDeque<String>; LENGTHS.len()],
@@ -54,7 +55,8 @@ impl Model {
         self.rng.below(bound as u64) as usize
     }
 
-    /// Many elements are equal. A few are about as long as a leaf, or longer.
+    /// Returns a random element. Duplicates are common, and a few elements are about as large as a tree leaf or
+    /// larger.
     fn element(&mut self) -> String {
         match self.below(100) {
             0 => "l".repeat([500, 1_000, 1_020, 1_030, 5_000][self.below(5)]),
@@ -64,13 +66,14 @@ impl Model {
         }
     }
 
-    /// Mostly an element that the list has.
+    /// Returns an element to search for, which is usually present in the list `key`.
     fn sought(&mut self, key: usize) -> String {
         let index = self.below(self.lists[key].len() * 5 / 4 + 1);
         self.lists[key].get(index).cloned().unwrap_or_else(|| self.element())
     }
 
-    /// An index from the left, and a client's way to say it. It may be just outside the list.
+    /// Picks a random index, which may be just outside the list. Returns the index counted from the left, and
+    /// an equivalent command argument, which may be negative.
     fn index(&mut self, key: usize) -> (i64, i64) {
         let len = self.lists[key].len();
         let index = self.below(len + 4) as i64 - 2;
@@ -83,14 +86,15 @@ impl Model {
         (index, if is_negative { index - len } else { index })
     }
 
-    /// The indexes of the elements that equal `element`, from one end.
+    /// Returns the indexes of the elements that equal `element`, ordered from the left end if `is_left`, and
+    /// otherwise from the right end.
     fn matches(&self, key: usize, element: &str, is_left: bool) -> Vec<usize> {
         let found = self.lists[key].iter().enumerate().filter(|(_, other)| *other == element);
         let indexes = found.map(|(index, _)| index);
         if is_left { indexes.collect() } else { indexes.rev().collect() }
     }
 
-    /// Runs a random command on the model. Returns it with its reply.
+    /// Applies a random command to the model. Returns the command line and the expected reply.
     fn next(&mut self) -> (String, String) {
         let (key, is_left) = (self.below(LENGTHS.len()), self.rng.chance(1, 2));
         match self.below(12) {
@@ -207,7 +211,7 @@ impl Model {
 }
 
 #[test]
-fn random_commands_agree_with_the_model_and_with_a_store_from_a_snapshot() {
+fn random_list_commands_match_a_model_before_and_after_snapshot_restore() {
     const COMMANDS: usize = 20_000;
     let mut model = Model { rng: Rng::new(55), lists: Default::default() };
     let (mut clients, mut longest, mut removals) = (vec![client()], 0, 0);

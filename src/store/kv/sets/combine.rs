@@ -1,4 +1,4 @@
-//! SINTER, SUNION, SDIFF, their STORE forms, and SINTERCARD.
+//! SINTER, SUNION, SDIFF, their STORE forms, and SINTERCARD: commands that combine several sets.
 
 use alloc::vec::Vec;
 
@@ -90,7 +90,8 @@ const NO_KEYS: &str = "ERR numkeys should be greater than 0";
 const TOO_FEW_KEYS: &str = "ERR Number of keys can't be greater than number of args";
 const NEGATIVE_LIMIT: &str = "ERR LIMIT can't be negative";
 
-/// Redis returns up to so many members in ascending order, if all of them are integers.
+/// The maximum size of a result that is returned in ascending order when all of its members are integers, as in
+/// Redis.
 const MAX_SORTED: usize = 512;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -109,14 +110,15 @@ impl Byte for Operator {
         [Self::Intersection, Self::Union, Self::Difference].get(usize::from(byte)).copied()
     }
 
-    /// The name of the command shows it.
+    /// Adds no argument, because SINTER, SUNION and SDIFF have the operator in their names.
     fn show(self, argv: Argv) -> Argv {
         argv
     }
 }
 
 impl Operator {
-    /// The command that returns the result, the one that stores it, and the event of that.
+    /// Returns the name of the command that replies with the result, the name of its STORE form, and the
+    /// keyspace event of the STORE form.
     const fn names(self) -> (&'static str, &'static str, &'static str) {
         match self {
             Self::Intersection => ("SINTER", "SINTERSTORE", "sinterstore"),
@@ -125,7 +127,8 @@ impl Operator {
         }
     }
 
-    /// The most that the result has, for sets of these sizes. The unit is members or bytes.
+    /// Returns an upper bound on the size of the result, given the `sizes` of the input sets. The sizes may be
+    /// member counts or bytes.
     fn result(self, mut sizes: impl Iterator<Item = usize>) -> usize {
         match self {
             Self::Intersection => sizes.min(),
@@ -135,7 +138,8 @@ impl Operator {
         .unwrap_or(0)
     }
 
-    /// How much is collected or looked up, for sets of these sizes. The unit is members or bytes.
+    /// Returns an upper bound on how much data the operator collects or looks up, given the `sizes` of the
+    /// input sets. The sizes may be member counts or bytes.
     fn work(self, sizes: impl Iterator<Item = usize> + Clone) -> usize {
         let result = self.result(sizes.clone());
         match self {
@@ -153,7 +157,7 @@ impl Operator {
         members.saturating_add(bytes).saturating_add(keys.len() as u64 * FIND)
     }
 
-    /// The distinct members of the result.
+    /// Applies the operator to `sets`, and returns the members of the result without duplicates.
     fn apply(self, command_limits: CommandLimits, sets: Vec<SetRef<'_>>) -> Result<Vec<&[u8]>, CommandError> {
         match self {
             Self::Intersection => intersection(command_limits, sets, usize::MAX),
@@ -166,7 +170,7 @@ impl Operator {
     }
 }
 
-/// Refuses a command for which one pass over each of these sets is too much work.
+/// Fails if one pass over each of `sets` would exceed the command limits on work or memory.
 fn check_passes<'d>(
     command_limits: CommandLimits,
     sets: impl Iterator<Item = SetRef<'d>>,
@@ -177,7 +181,8 @@ fn check_passes<'d>(
     command_limits.check_held(members, bytes)
 }
 
-/// Looks up the members of the smallest set in the others, until it has found `limit` of them.
+/// Computes the intersection by looking up each member of the smallest set in the other sets. Stops after
+/// finding `limit` members.
 fn intersection(
     command_limits: CommandLimits,
     mut sets: Vec<SetRef<'_>>,
@@ -191,7 +196,7 @@ fn intersection(
     }
     let (mut found, mut lookups, mut bytes) = (Vec::new(), 0, 0);
     for member in smallest.iter() {
-        // A limit may end the search early, so only the work so far can refuse it.
+        // LIMIT may end the search early, so check the work done so far instead of the worst case.
         (lookups, bytes) = (lookups + passes, member.len().saturating_mul(passes).saturating_add(bytes));
         command_limits.check_work(lookups, bytes)?;
         if others.iter().all(|set| set.contains(member)) {
@@ -204,7 +209,9 @@ fn intersection(
     Ok(found)
 }
 
-/// Each further set costs its own size or that of the first, whichever is less.
+/// Returns the members of the first set that are in none of the others. Sets smaller than the first are merged
+/// into one sorted list, and larger sets are probed member by member. Each further set thus costs its own size
+/// or the size of the first set, whichever is less.
 fn difference<'d>(command_limits: CommandLimits, sets: &[SetRef<'d>]) -> Result<Vec<&'d [u8]>, CommandError> {
     let Some((&first, others)) = sets.split_first() else { return Ok(Vec::new()) };
     let (smaller, larger): (Vec<_>, Vec<_>) = others.iter().copied().partition(|set| set.len() < first.len());
@@ -219,7 +226,7 @@ fn difference<'d>(command_limits: CommandLimits, sets: &[SetRef<'d>]) -> Result<
     Ok(first.iter().filter(is_kept).collect())
 }
 
-/// The distinct members of all sets, in the order of [`hashed`].
+/// Returns the members of all `sets` without duplicates, sorted by the key that [`hashed`] returns.
 fn union<'d>(sets: &[SetRef<'d>]) -> Vec<(u64, &'d [u8])> {
     let mut all = Vec::with_capacity(sets.iter().map(|set| set.len()).sum());
     sets.iter().for_each(|set| all.extend(set.iter().map(hashed)));
@@ -228,7 +235,9 @@ fn union<'d>(sets: &[SetRef<'d>]) -> Vec<(u64, &'d [u8])> {
     all
 }
 
-/// A member behind its hash. Two of these compare without a cache miss, and collisions only cost time.
+/// Returns a sort key that consists of the member's hash, followed by the member. Most comparisons then need
+/// only the hashes, which avoids a cache miss on the member's bytes. A hash collision costs time but does not
+/// affect the result.
 fn hashed(member: &[u8]) -> (u64, &[u8]) {
     (xxh3_64(member), member)
 }
@@ -269,7 +278,7 @@ impl Operation for Store {
     const OPCODE: u8 = 0x38;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "SUNIONSTORE";
-    /// The operator, the destination, and the sources.
+    /// The set operator, the destination key, and the source keys.
     type Arguments<'a> = (Operator, Key<'a>, Keys<'a>);
 
     fn cost<'a>(meter: &mut Meter<'a>, (operator, Key(to), keys): Self::Arguments<'a>) -> u64 {
@@ -303,7 +312,7 @@ impl Operation for SInterCard {
     const OPCODE: u8 = 0xbb;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "SINTERCARD";
-    /// LIMIT or 0, and the keys.
+    /// The value of LIMIT (0 for no limit), and the keys of the sets.
     type Arguments<'a> = (u64, Keys<'a>);
 
     fn cost<'a>(meter: &mut Meter<'a>, (_, keys): Self::Arguments<'a>) -> u64 {
@@ -333,7 +342,7 @@ fn store(operator: Operator, args: &[Bytes], space: &mut BytesMut) -> Parsed {
     Store::encode((operator, to, keys), space)
 }
 
-/// `SINTERCARD numkeys key [key …] [LIMIT limit]`
+/// Parses `SINTERCARD numkeys key [key …] [LIMIT limit]`.
 fn sintercard(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let natural = |arg| parse_i64(arg).and_then(|number| u64::try_from(number).ok());
     let mut args = Parser::new(args);
@@ -363,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn results_of_integers_are_sorted_and_missing_keys_are_empty() {
+    fn set_operations_sort_integer_results_and_treat_missing_keys_as_empty() {
         client().check(&[
             ("sinter a c", "~2|$2|-1|$2|10|"),
             ("sinter a b c a", "~1|$2|10|"),
@@ -377,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn the_destination_is_replaced_or_deleted_with_the_events_of_redis() {
+    fn destination_key_is_replaced_or_deleted_with_the_same_events_as_redis() {
         let mut client = client();
         client.say("expire text 100");
         assert_eq!(client.events_of("sunionstore text a b"), ["sunionstore text"]);
@@ -390,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn another_type_is_an_error_even_behind_a_missing_key() {
+    fn set_operations_return_wrongtype_even_after_a_missing_key() {
         let mut client = client();
         let digest = client.store.digest();
         for name in
@@ -402,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn sintercard_stops_at_its_last_limit() {
+    fn sintercard_uses_the_last_limit_option_and_validates_its_arguments() {
         client().check(&[
             ("sintercard 2 a b", ":2|"),
             ("sintercard 2 a b limit 1", ":1|"),
@@ -419,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn too_much_work_is_refused_and_large_sets_cost_nothing_beside_a_small_one() {
+    fn set_operations_hit_the_work_limit_unless_a_small_input_bounds_the_work() {
         let mut client = client();
         add_all(&mut client, "large", 0..2_000);
         let (digest, many) = (client.store.digest(), " large".repeat(502));
@@ -438,7 +447,7 @@ mod tests {
     }
 
     #[test]
-    fn the_encoding_is_fixed() {
+    fn commands_encode_to_the_expected_bytes() {
         assert_eq!(&packed("sdiffstore d a b")[..], b"\x38\x02\x01d\x01a\x01b");
         assert_eq!(&packed("sunion a")[..], b"\xba\x01\x01a");
     }

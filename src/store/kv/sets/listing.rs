@@ -1,4 +1,4 @@
-//! SMEMBERS and SSCAN: all members of a set, at once or in several calls.
+//! SMEMBERS and SSCAN: commands that list all members of a set, in one reply or incrementally.
 
 use crate::command::{CommandError, CommandInfo, Group, KeyPositions, READ, command};
 
@@ -57,7 +57,7 @@ mod tests {
     use crate::kv::tests::Client;
 
     #[test]
-    fn a_small_set_of_integers_comes_sorted_and_in_one_call() {
+    fn smembers_and_sscan_return_a_small_integer_set_sorted_in_one_call() {
         Client::at_level(1).check(&[
             ("smembers k", "~0|"),
             ("sscan k 5", "*2|$1|0|*0|"),
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scan_returns_each_member_that_stays_while_others_come_and_go() {
+    fn sscan_returns_all_remaining_members_despite_adds_and_removes() {
         let mut client = Client::at_level(1);
         add_all(&mut client, "k", 0..2_000);
         let (mut cursor, mut seen, mut calls) = (0, BTreeSet::new(), 0);

@@ -1,4 +1,5 @@
-//! SADD, SREM, SMOVE, SISMEMBER, SMISMEMBER and SCARD: commands for single members.
+//! SADD, SREM, SMOVE, SISMEMBER, SMISMEMBER and SCARD: commands that add, remove, test or count the members of
+//! a set.
 
 use alloc::vec::Vec;
 
@@ -60,7 +61,8 @@ pub(super) const FAMILY: Family = Family {
 
 type Members<'a> = List<'a, Blob<'a>>;
 
-/// Applies `change` to each member, and returns how many it has changed. If any, it queues `event`.
+/// Calls `change` for each member, and returns how many calls changed the set. Publishes the keyspace event
+/// `event` if any did.
 fn change_each<'a, 'e, 'm>(
     set: &mut SetMut<'a, 'e>,
     members: impl IntoIterator<Item = Blob<'m>>,
@@ -132,7 +134,7 @@ impl Operation for SMove {
     const LEVEL: u64 = 1;
     const NAME: &'static str = "SMOVE";
     const MAY_JOIN: bool = true;
-    /// The source, the destination, and the member.
+    /// The source key, the destination key, and the member to move.
     type Arguments<'a> = (Key<'a>, Key<'a>, Blob<'a>);
 
     fn cost<'a>(meter: &mut Meter<'a>, (_, Key(to), member): Self::Arguments<'a>) -> u64 {
@@ -234,7 +236,7 @@ mod tests {
     use crate::kv::tests::{Client, packed};
 
     #[test]
-    fn members_count_once_and_an_empty_set_is_no_key() {
+    fn sadd_and_srem_ignore_duplicates_and_an_emptied_set_is_deleted() {
         Client::at_level(1).check(&[
             ("sadd k a b a ''", ":3|"),
             ("sadd k b c", ":1|"),
@@ -253,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_in_another_form_is_another_member() {
+    fn different_spellings_of_an_integer_are_distinct_set_members() {
         Client::at_level(1).check(&[
             ("sadd k 1 0", ":2|"),
             ("smismember k 1 01 +1 -0", "*4|:1|:0|:0|:0|"),
@@ -262,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn only_changes_have_events() {
+    fn set_commands_publish_events_only_when_they_change_the_set() {
         let mut client = Client::at_level(1);
         assert_eq!(client.events_of("sadd k a b c"), ["new k", "sadd k"]);
         for line in ["sadd k a", "srem k z", "smove k d z", "smove k k a"] {
@@ -276,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn a_move_keeps_deadlines_and_checks_both_types_first() {
+    fn smove_keeps_ttls_and_checks_both_key_types_before_moving() {
         Client::at_level(1).check(&[
             ("set text x", "+OK|"),
             ("sadd k a b", ":2|"),
@@ -296,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn the_encoding_is_fixed() {
+    fn commands_encode_to_the_expected_bytes() {
         assert_eq!(&packed("sadd k a bc")[..], b"\x34\x01k\x01a\x02bc");
         assert_eq!(&packed("smove k d a")[..], b"\x36\x01k\x01d\x01a");
     }

@@ -1,4 +1,12 @@
-//! Commands for sets, one file a family.
+//! Commands for sets.
+//!
+//! ```text
+//! members   SADD, SREM, SMOVE, SISMEMBER, SMISMEMBER and SCARD
+//! listing   SMEMBERS and SSCAN
+//! random    SPOP and SRANDMEMBER
+//! combine   SINTER, SUNION, SDIFF, their STORE forms, and SINTERCARD
+//! tests     test helpers, and a randomized test against a model
+//! ```
 
 mod combine;
 mod listing;

@@ -1,4 +1,5 @@
-//! SPOP and SRANDMEMBER: members that a drawn number chooses.
+//! SPOP and SRANDMEMBER: commands that pick random members of a set. The random seed is part of the encoded
+//! command, so every replica picks the same members.
 
 use alloc::vec::Vec;
 
@@ -39,7 +40,7 @@ pub(super) const FAMILY: Family = Family {
 
 const NEGATIVE: &str = "ERR value is out of range, must be positive";
 
-/// No count, or one.
+/// The optional count argument of SPOP, encoded as a list of zero or one integers.
 type Count<'a> = List<'a, i64, 0>;
 
 struct SPop;
@@ -97,7 +98,7 @@ impl Write for SPop {
     }
 }
 
-/// `SPOP key [count]`
+/// Parses `SPOP key [count]`.
 fn spop(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let mut args = Parser::new(args);
     if args.len() > 2 {
@@ -119,7 +120,7 @@ mod tests {
     use crate::replica::StateMachine;
 
     #[test]
-    fn a_count_decides_the_shape_of_the_reply() {
+    fn spop_and_srandmember_return_a_collection_only_when_given_a_count() {
         Client::at_level(1).check(&[
             ("spop k", "_|"),
             ("spop k 1", "~0|"),
@@ -141,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn the_count_is_checked_before_the_type() {
+    fn spop_and_srandmember_report_an_invalid_count_before_wrongtype() {
         Client::at_level(1).check(&[
             ("set k x", "+OK|"),
             ("spop k x y", "-ERR syntax error|"),
@@ -156,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pop_has_one_event_and_keeps_the_deadline() {
+    fn spop_publishes_one_event_and_keeps_the_ttl() {
         let mut client = Client::at_level(1);
         client.check(&[("sadd k a b c d e", ":5|"), ("expire k 100", ":1|")]);
         assert!(client.events_of("spop k 0").is_empty() && client.events_of("spop none").is_empty());
@@ -167,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn each_member_can_be_chosen() {
+    fn spop_and_srandmember_can_pick_every_member() {
         for line in ["spop k", "srandmember k", "srandmember k 1", "srandmember k -1"] {
             let mut client = Client::at_level(1);
             let reply = |_| {
@@ -179,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn too_many_or_too_long_members_are_refused() {
+    fn srandmember_is_refused_when_the_sample_exceeds_the_work_limit() {
         let mut client = Client::at_level(1);
         client.say(&format!("sadd k {}", "x".repeat(100_000)));
         let digest = client.store.digest();

@@ -1,4 +1,5 @@
-//! Random commands against a plain model, and against a store that comes from a snapshot.
+//! Helpers for the tests of set commands, and a test that compares random commands with a `BTreeSet` model and
+//! with a store restored from a snapshot.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::ops::Range;
@@ -14,7 +15,7 @@ pub(super) fn add_all(client: &mut Client, key: &str, members: Range<u32>) {
     assert_eq!(client.say(&line), format!(":{}|", members.len()));
 }
 
-/// The bulk strings of a reply.
+/// Extracts the bulk strings from a reply.
 pub(super) fn strings(reply: &str) -> Vec<String> {
     let lines: Vec<_> = reply.split('|').collect();
     lines.windows(2).filter(|pair| pair[0].starts_with('$')).map(|pair| pair[1].into()).collect()
@@ -22,7 +23,8 @@ pub(super) fn strings(reply: &str) -> Vec<String> {
 
 type Set = BTreeSet<String>;
 
-/// Each key, and how many different members it draws from. Members of `numbers` are integers.
+/// The keys under test, each with the number of distinct members that commands choose from. The set `numbers`
+/// holds only integers.
 const KEYS: [(&str, u64); 5] =
     [("tiny", 4), ("numbers", 40), ("edge", 1_200), ("large", 6_000), ("stored", 40)];
 
@@ -36,7 +38,7 @@ fn draw_member(rng: &mut Rng, (key, range): (&str, u64)) -> String {
 
 fn draw_command(rng: &mut Rng) -> Vec<String> {
     let (key, other) = (KEYS[rng.below(5) as usize], KEYS[rng.below(5) as usize].0);
-    // Commands for whole sets are rare where they are slow.
+    // Commands that process a whole set are slow on the large sets, so choose them less often there.
     let is_whole = rng.chance(1, if key.1 > 100 || other == "large" || other == "edge" { 60 } else { 3 });
     let many = 1 + rng.below(if is_whole { key.1 } else { 5 });
     let operator = ["sinter", "sunion", "sdiff"][rng.below(3) as usize];
@@ -58,7 +60,7 @@ fn draw_command(rng: &mut Rng) -> Vec<String> {
     line.split(' ').map(String::from).chain((0..members).map(|_| draw_member(rng, key))).collect()
 }
 
-/// Makes `large` large, whatever has been popped.
+/// Returns an SADD that adds thousands of members to the set `large`, to refill it after pops and removals.
 fn draw_refill(rng: &mut Rng) -> Vec<String> {
     ["sadd".into(), "large".into()].into_iter().chain((0..4_000).map(|_| draw_member(rng, KEYS[3]))).collect()
 }
@@ -80,7 +82,8 @@ impl Model {
         })
     }
 
-    /// Runs a command, and returns whether `reply` is right. The reply says which members were drawn.
+    /// Applies a command to the model, and returns whether the store's `reply` is correct. For SPOP and
+    /// SRANDMEMBER, the model learns from the reply which members were picked.
     fn admits(&mut self, argv: &[&str], reply: &str) -> bool {
         let is_count = |count: usize| reply == format!(":{count}|");
         let members = strings(reply);
@@ -136,7 +139,7 @@ impl Model {
 }
 
 #[test]
-fn random_commands_follow_the_model_also_after_a_snapshot() {
+fn random_set_commands_match_a_model_before_and_after_snapshot_restore() {
     let (mut rng, mut model, mut clients) = (Rng::new(7), Model::default(), vec![Client::at_level(1)]);
     for step in 0..10_000 {
         if step == 5_000 {

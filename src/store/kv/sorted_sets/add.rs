@@ -1,4 +1,5 @@
-//! ZADD and ZINCRBY.
+//! ZADD and ZINCRBY: commands that add members to a sorted set or change their scores. ZINCRBY is encoded as
+//! ZADD with INCR.
 
 use alloc::vec::Vec;
 
@@ -43,7 +44,7 @@ const NAMES: [(&str, u8); 6] = [("NX", NX), ("XX", XX), ("GT", GT), ("LT", LT), 
 
 const NOT_A_NUMBER: CommandError = CommandError::Text("ERR resulting score is not a number (NaN)");
 
-/// The options of ZADD.
+/// The options of ZADD, as bit flags.
 #[derive(Debug, Clone, Copy)]
 struct Flags(u8);
 
@@ -52,7 +53,7 @@ impl Flags {
         self.0 & any != 0
     }
 
-    /// Fails if the options contradict each other, or the number of members.
+    /// Fails if the options contradict each other, or if INCR is combined with more than one member.
     fn check_for(self, members: usize) -> Result<(), CommandError> {
         Err(CommandError::Text(if self.has(NX) && self.has(XX) {
             "ERR XX and NX options at the same time are not compatible"
@@ -65,7 +66,8 @@ impl Flags {
         }))
     }
 
-    /// The score that a member gets, or `None` if a condition fails.
+    /// Returns a member's new score, given its `old` score and the `given` argument. Returns `None` if NX, XX,
+    /// GT or LT prevents the update.
     fn decide(self, old: Option<f64>, given: f64) -> Result<Option<f64>, CommandError> {
         let Some(old) = old else { return Ok((!self.has(XX)).then_some(given)) };
         if self.has(NX) {
@@ -131,7 +133,8 @@ impl Write for ZAdd {
     }
 }
 
-/// Only INCR can fail. It has one member, so nothing has changed by then.
+/// Applies ZADD to `set` and appends the reply. Only INCR can fail, when the new score is NaN. INCR takes a
+/// single member, so a failure never leaves a partial update.
 fn add(set: &mut SortedSetMut<'_, '_>, flags: Flags, members: Members<'_>, out: &mut Vec<u8>) -> Replied {
     let (mut added, mut changed, mut last) = (0, 0, None);
     for (Score(given), Blob(member)) in members {
@@ -154,8 +157,8 @@ fn add(set: &mut SortedSetMut<'_, '_>, flags: Flags, members: Members<'_>, out: 
     Ok(())
 }
 
-/// `ZADD key [NX | XX] [GT | LT] [CH] [INCR] score member [score member …]`. Redis reads ZINCRBY in
-/// the same way.
+/// Parses `ZADD key [NX | XX] [GT | LT] [CH] [INCR] score member [score member …]`. As in Redis, ZINCRBY uses
+/// the same parser, with INCR preset in `flags`.
 pub(in crate::kv) fn zadd(mut flags: u8, args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let mut args = Parser::new(args);
     let key = args.take()?;
@@ -177,7 +180,7 @@ mod tests {
     use crate::replica::StateMachine;
 
     #[test]
-    fn conditions_choose_the_members_that_change() {
+    fn zadd_nx_xx_gt_and_lt_select_which_members_are_updated() {
         client().check(&[
             ("zadd z 1 a 5 b 9 d 8 d", ":1|"),
             ("zadd z ch 1 a 2 b 4 d 5 e", ":3|"),
@@ -192,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn an_increment_replies_with_the_score_or_with_null() {
+    fn zadd_incr_returns_the_new_score_or_null_if_its_condition_fails() {
         client().check(&[
             ("zincrby z 0.5 a", ",1.5|"),
             ("zadd z incr nx 1 a", "_|"),
@@ -209,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_come_in_the_order_of_redis() {
+    fn argument_errors_are_reported_in_the_same_order_as_in_redis() {
         client().check(&[
             ("zadd text nx xx 1", "-ERR syntax error|"),
             ("zadd text nx xx", "-ERR syntax error|"),
@@ -223,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_change_is_an_event() {
+    fn zadd_publishes_an_event_only_if_it_changes_the_set() {
         let mut client = client();
         assert_eq!(client.events_of("zadd k 0 a 2 b"), ["new k", "zadd k"]);
         assert_eq!(client.events_of("zadd k 3 b"), ["zadd k"]);
@@ -236,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn options_that_the_parser_refuses_are_malformed() {
+    fn encoded_zadd_with_invalid_flags_is_rejected_as_malformed() {
         let mut bytes = packed("zadd k 1 a 2 b").to_vec();
         assert_eq!(bytes[..4], *b"\x50\x01k\x00");
         for flags in [NX | XX, GT | LT, NX | GT, INCR, 64] {

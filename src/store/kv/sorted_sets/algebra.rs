@@ -1,8 +1,9 @@
-//! Unions, intersections and differences of sorted sets and sets.
+//! Computes unions, intersections and differences of sorted sets and plain sets.
 //!
-//! Members are matched by sorting them by a hash and merging, which is several times quicker than
-//! a search for each. Equal hashes are ordered by name, so chosen collisions gain nothing. Only a
-//! source that is much larger than the first one is searched.
+//! To find the members that inputs have in common, each input is sorted by the hash of its members, and the
+//! sorted lists are merged. That is several times faster than looking up each member. Members with equal hashes
+//! are ordered by name, so deliberate hash collisions gain an attacker nothing. Lookups are used only for an
+//! input that is much larger than the first input.
 
 use alloc::vec::Vec;
 use core::cmp::Ordering;
@@ -13,21 +14,23 @@ use crate::command::CommandError;
 use crate::kv::limits::CommandLimits;
 use crate::kv::store::{Collection, Db, Element, Kind, SetRef, SortedSetRef, Value};
 
-/// A source of up to this many times the size of the first one is merged.
+/// An input is merged if it is at most this many times as large as the first input. Members are looked up
+/// individually in a larger input.
 const MERGE_RATIO: usize = 4;
 
-/// How the scores of a member in several sources become one.
+/// The AGGREGATE option: how the scores that a member has in several inputs are combined into one score.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Aggregate {
     Sum = 0,
     Min = 1,
     Max = 2,
-    /// The sum of the weights.
+    /// The sum of the weights of the inputs that contain the member. The scores are ignored.
     Count = 3,
 }
 
 impl Aggregate {
-    /// `next` may be NaN: an intersection passes on an infinite score of weight 0, as in Redis.
+    /// Combines the score accumulated so far with the `next` weighted score. As in Redis, `next` may be NaN in
+    /// an intersection, when an infinite score is multiplied by a weight of 0.
     fn of(self, so_far: f64, next: f64) -> f64 {
         match self {
             Self::Sum | Self::Count => zero_if_nan(so_far + next),
@@ -45,11 +48,11 @@ fn zero_if_nan(score: f64) -> f64 {
 #[derive(Clone, Copy)]
 enum Members<'a> {
     Scored(SortedSetRef<'a>),
-    /// Each has the score 1.
+    /// A plain set, whose members all count as having the score 1.
     Plain(SetRef<'a>),
 }
 
-/// An input, and the factor for its scores.
+/// An input of a union, intersection or difference, with the weight by which its scores are multiplied.
 #[derive(Clone, Copy)]
 pub(super) struct Source<'a> {
     members: Members<'a>,
@@ -58,7 +61,8 @@ pub(super) struct Source<'a> {
 }
 
 impl<'a> Source<'a> {
-    /// Fails unless `key` is a sorted set, a set, or missing.
+    /// Looks up `key` as an input. A missing key is an empty input, and any type other than a set or sorted set
+    /// fails with `WRONGTYPE`.
     pub(super) fn open(db: Db<'a>, key: &[u8], weight: f64) -> Result<Self, CommandError> {
         let members = match db.peek(key).map(|entry| entry.value()) {
             Some(Value::Collection(it)) if it.kind() == Kind::Set => Members::Plain(db.set(key)?),
@@ -82,7 +86,7 @@ impl<'a> Source<'a> {
         self.collection().size()
     }
 
-    /// The weighted score of a member.
+    /// Returns the weighted score of the member `name`, or `None` if this input does not contain it.
     fn score(self, name: &[u8]) -> Option<f64> {
         match self.members {
             Members::Scored(set) if self.ignores_scores => set.score(name).map(|_| self.weight),
@@ -96,7 +100,7 @@ impl<'a> Source<'a> {
     }
 }
 
-/// A member with its weighted score.
+/// A member with its weighted score, and the hash by which it is sorted for merging.
 struct Hashed<'a> {
     hash: u64,
     name: &'a [u8],
@@ -109,7 +113,8 @@ impl Hashed<'_> {
     }
 }
 
-/// The members of all `sources` in the order of their hashes. Namesakes keep the order of the sources.
+/// Returns the members of all `sources`, sorted by hash. The sort is stable, so occurrences of the same member
+/// stay in the order of their sources.
 fn hashed<'a>(sources: &[Source<'a>]) -> Vec<Hashed<'a>> {
     let mut all = Vec::with_capacity(sources.iter().map(|source| source.len()).sum());
     for source in sources {
@@ -124,7 +129,8 @@ fn hashed<'a>(sources: &[Source<'a>]) -> Vec<Hashed<'a>> {
     all
 }
 
-/// Tells `keep` the score that each member has in `others`, and drops the members that it rejects.
+/// Merges `members`, which must be sorted by hash, with the inputs `others`. Calls `keep` with each member's
+/// own score and its score in `others`, if any, and removes the member if `keep` returns `false`.
 fn merge<'a>(
     members: &mut Vec<Hashed<'a>>,
     others: &[Source<'a>],
@@ -138,7 +144,7 @@ fn merge<'a>(
     });
 }
 
-/// Refuses to match the members of `first` against all `sources`, if that is too much work.
+/// Fails if matching the members of `first` against all `sources` would exceed the command limits.
 fn check_matching(
     command_limits: CommandLimits,
     first: Source<'_>,
@@ -156,7 +162,8 @@ fn check_matching(
     )
 }
 
-/// Refuses the work for these numbers of members and of bytes, if it is too much.
+/// Adds up `parts`, which are pairs of a member count and a size in bytes, and fails if the totals exceed the
+/// command limits.
 fn check_sum(
     command_limits: CommandLimits,
     parts: impl Iterator<Item = (usize, usize)>,
@@ -170,12 +177,13 @@ fn elements(members: Vec<Hashed<'_>>) -> Vec<Element<'_>> {
     members.into_iter().map(|Hashed { name, score, .. }| Element::scored(name, score)).collect()
 }
 
-/// Redis aggregates from the smallest source to the largest, which decides how a sum is rounded.
+/// Sorts the inputs from the smallest to the largest. Redis aggregates scores in this order, and the order
+/// affects how a floating-point sum is rounded.
 fn smallest_first(sources: &mut [Source<'_>]) {
     sources.sort_by_key(|source| source.len());
 }
 
-/// The members of any source, in no particular order.
+/// Returns the members that occur in any of `sources`, with their aggregated scores, in no particular order.
 pub(super) fn union<'a>(
     command_limits: CommandLimits,
     sources: &mut [Source<'a>],
@@ -195,7 +203,7 @@ pub(super) fn union<'a>(
     Ok(elements(members))
 }
 
-/// The members of all sources, in no particular order.
+/// Returns the members that occur in all `sources`, with their aggregated scores, in no particular order.
 pub(super) fn intersection<'a>(
     command_limits: CommandLimits,
     sources: &mut [Source<'a>],
@@ -218,8 +226,8 @@ pub(super) fn intersection<'a>(
     Ok(elements(members))
 }
 
-/// The size of the intersection, or `limit` if that is less. It is refused only when the work that
-/// was really needed is too much.
+/// Returns the size of the intersection, counting no further than `limit`. The search can stop early, so only
+/// the work actually done counts against the work limit.
 pub(super) fn count_up_to(
     command_limits: CommandLimits,
     sources: &mut [Source<'_>],
@@ -242,7 +250,7 @@ pub(super) fn count_up_to(
     Ok(count)
 }
 
-/// The members of the first source that no other has, in no particular order.
+/// Returns the members of the first source that occur in no other source, in no particular order.
 pub(super) fn difference<'a>(
     command_limits: CommandLimits,
     sources: &[Source<'a>],

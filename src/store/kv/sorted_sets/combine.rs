@@ -1,4 +1,5 @@
-//! ZUNION, ZINTER and ZDIFF, their forms that store the result, and ZINTERCARD.
+//! ZUNION, ZINTER, ZDIFF, their STORE forms, and ZINTERCARD: their command specs, parser and encoding.
+//! `algebra.rs` computes the results.
 
 use alloc::vec::Vec;
 use core::cmp::Ordering;
@@ -18,14 +19,14 @@ use crate::kv::encoding::*;
 use crate::kv::reply;
 use crate::kv::store::{Db, DbMut, Element, Kind};
 
-/// The row of a command that replies with its result.
+/// Builds the command spec of a read-only command that returns its result, such as ZUNION.
 const fn replying(name: &'static str, pack: Pack) -> CommandInfo {
     command(name, -3, &["readonly", "movablekeys"], KeyPositions::NONE, pack)
         .with_key_specs(const { &[KeySpec::new(counted(2), KeyAccess::RO_ACCESS)] })
         .from_level(1)
 }
 
-/// The row of a command that stores its result.
+/// Builds the command spec of a command that stores its result in a key, such as ZUNIONSTORE.
 const fn storing(name: &'static str, pack: Pack) -> CommandInfo {
     const KEYS: &[KeySpec] =
         &[KeySpec::at(1, KeyAccess::OW_UPDATE), KeySpec::new(counted(3), KeyAccess::RO_ACCESS)];
@@ -100,7 +101,7 @@ enum Operator {
     Difference = 2,
 }
 
-/// What a command does with its result.
+/// Whether a command returns the resulting members, stores them, or only counts them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Goal {
     Reply,
@@ -111,15 +112,16 @@ enum Goal {
 const AGGREGATES: [(&str, Aggregate); 4] =
     [("SUM", Aggregate::Sum), ("MIN", Aggregate::Min), ("MAX", Aggregate::Max), ("COUNT", Aggregate::Count)];
 
-/// The length of a packed weight.
+/// The size of one packed weight, in bytes.
 const WEIGHT: usize = size_of::<f64>();
 
-/// What to compute from which keys. It ends with the keys, so it is the last argument.
+/// A union, intersection or difference, with its input keys, weights and aggregate function. The packed form
+/// ends with a list of keys, so a formula must be the last argument of an operation.
 #[derive(Clone, Copy)]
 struct Formula<'a> {
     operator: Operator,
     aggregate: Aggregate,
-    /// One for each key, in little-endian order. Empty without WEIGHTS.
+    /// The weights as little-endian `f64` values, one for each key. Empty if WEIGHTS was not given.
     weights: &'a [u8],
     keys: Keys<'a>,
 }
@@ -140,7 +142,8 @@ impl Formula<'_> {
         }
     }
 
-    /// Upper bounds of the members of the result, of their bytes, and of the cost.
+    /// Returns upper bounds on the number of members in the result, on their size in bytes, and on the cost of
+    /// computing them.
     fn measure(self, meter: &Meter<'_>) -> (usize, usize, u64) {
         let bound = |of: &dyn Fn(&[u8]) -> usize| {
             let mut each = self.keys.map(|Key(key)| of(key));
@@ -158,7 +161,7 @@ impl Formula<'_> {
     }
 }
 
-/// Finds the inputs. A key without a weight has the weight 1.
+/// Looks up each of `keys` as an input, and pairs it with its weight. The default weight is 1.
 fn open<'d>(
     db: Db<'d>,
     keys: Keys<'_>,
@@ -210,7 +213,7 @@ impl Operation for Combine {
     const EXTENDED: Option<u8> = Some(0xdb);
     const LEVEL: u64 = 1;
     const NAME: &'static str = "ZUNION";
-    /// The flag is WITHSCORES.
+    /// Whether WITHSCORES was given, and the union, intersection or difference to compute.
     type Arguments<'a> = (bool, Formula<'a>);
 
     fn cost<'a>(meter: &mut Meter<'a>, (_, formula): Self::Arguments<'a>) -> u64 {
@@ -230,7 +233,8 @@ impl Operation for Combine {
 impl Read for Combine {
     fn run(db: Db<'_>, (has_scores, formula): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         let mut members = formula.evaluate(db)?;
-        // No score is NaN, and the two zeros are equal.
+        // `partial_cmp` always succeeds, because no score is NaN. It also treats -0.0 and 0.0 as equal, so such
+        // members are ordered by name.
         members.sort_unstable_by(|one, other| {
             (one.score, one.name).partial_cmp(&(other.score, other.name)).unwrap_or(Ordering::Equal)
         });
@@ -281,7 +285,7 @@ impl Operation for InterCard {
     const OPCODE: u8 = 0xd9;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "ZINTERCARD";
-    /// The number is LIMIT. 0 is no limit.
+    /// The value of LIMIT (0 for no limit), and the input keys.
     type Arguments<'a> = (u64, Keys<'a>);
 
     fn cost<'a>(meter: &mut Meter<'a>, (_, keys): Self::Arguments<'a>) -> u64 {
@@ -305,7 +309,7 @@ impl Read for InterCard {
     }
 }
 
-/// What is wrong with the options behind the keys.
+/// The kind of error in the options that follow the keys: bad syntax, an invalid weight, or an invalid LIMIT.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Mistake {
     Syntax = 0,
@@ -322,14 +326,15 @@ impl Byte for Mistake {
         [Self::Syntax, Self::Weight, Self::Limit].get(usize::from(byte)).copied()
     }
 
-    /// The shortest options that have this mistake.
+    /// Appends the shortest options that would cause this error, as a placeholder for the slow log.
     fn show(self, argv: Argv) -> Argv {
         argv.flag(self == Self::Weight, "WEIGHTS").flag(self == Self::Limit, "LIMIT").and(b"?")
     }
 }
 
-/// A command with wrong options. Redis checks the types of the inputs first, so only the store
-/// knows the error.
+/// A ZUNION, ZINTER or ZDIFF variant whose options are invalid. Redis reports `WRONGTYPE` for an input before
+/// it reports an option error, and the parser cannot see the types. This read therefore checks the types, and
+/// then fails with the option error.
 struct Refuse;
 
 impl Operation for Refuse {
@@ -359,7 +364,7 @@ impl Read for Refuse {
     }
 }
 
-/// The options behind the keys.
+/// The parsed options that follow the keys: AGGREGATE, WEIGHTS, WITHSCORES and LIMIT.
 struct Options {
     aggregate: Aggregate,
     weights: Vec<u8>,
@@ -392,7 +397,7 @@ impl Options {
     }
 }
 
-/// The error for a number of keys below 1.
+/// Returns the error for a `numkeys` argument below 1. The message names the command.
 const fn no_input(operator: Operator, goal: Goal) -> CommandError {
     macro_rules! text {
         ($name:literal) => {
@@ -410,7 +415,7 @@ const fn no_input(operator: Operator, goal: Goal) -> CommandError {
     }
 }
 
-/// `[destination] numkeys key [key …]`, and the options of the command.
+/// Parses `[destination] numkeys key [key …]` and the options that follow, for all commands in this file.
 fn combine(operator: Operator, goal: Goal, args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let mut args = Parser::new(args);
     let to = if goal == Goal::Store { Some(args.take()?) } else { None };
@@ -439,7 +444,7 @@ mod tests {
     use crate::kv::tests::packed;
 
     #[test]
-    fn sets_are_inputs_with_the_score_1() {
+    fn zunion_zinter_and_zdiff_treat_plain_set_members_as_having_score_1() {
         let mut client = client();
         let mut db = client.store.db_mut(DbIndex::DEFAULT, 1);
         assert_eq!(db.edit_set(b"s", |set| set.insert(b"c") && set.insert(b"d")), Ok(true));
@@ -458,18 +463,20 @@ mod tests {
     }
 
     #[test]
-    fn scores_are_computed_as_in_redis() {
+    fn zunion_and_zinter_handle_infinity_nan_and_rounding_like_redis() {
         client().check(&[
             ("zadd up inf a", ":1|"),
             ("zadd down -inf a 0 b", ":2|"),
             ("zinter 2 up down withscores", "*1|*2|$1|a|,0|"),
             ("zunion 1 up weights 0 withscores", "*1|*2|$1|a|,0|"),
-            // In an intersection, a later product that is NaN resets a sum, and loses a comparison.
+            // inf × 0 is NaN. When a later input of an intersection yields NaN, SUM becomes 0, and MIN ignores
+            // the NaN.
             ("zadd five 5 a", ":1|"),
             ("zunion 2 five up weights 1 0 withscores", "*1|*2|$1|a|,5|"),
             ("zinter 2 five up weights 1 0 withscores", "*1|*2|$1|a|,0|"),
             ("zinter 2 five up weights 1 0 aggregate min withscores", "*1|*2|$1|a|,5|"),
-            // The smaller inputs are added first: 1e17 - 1e17 + 1.
+            // The smaller inputs are added first, so the sum is 1e17 - 1e17 + 1 and the 1 is not lost to
+            // rounding.
             ("zinter 3 z five five weights 1 2e16 -2e16 withscores", "*1|*2|$1|a|,1|"),
             ("zunion 1 down weights -1 withscores", "*2|*2|$1|b|,-0|*2|$1|a|,inf|"),
             ("zunionstore d 1 down weights -1", ":2|"),
@@ -478,7 +485,7 @@ mod tests {
     }
 
     #[test]
-    fn the_types_of_the_inputs_are_checked_before_the_options() {
+    fn zunion_and_zinter_report_wrongtype_before_option_errors() {
         client().check(&[
             ("zunion x text", "-ERR value is not an integer or out of range|"),
             ("zinterstore d -1 text", "-ERR at least 1 input key is needed for 'zinterstore' command|"),
@@ -498,7 +505,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stored_result_replaces_or_deletes_the_destination() {
+    fn zset_store_commands_replace_the_destination_or_delete_it_if_empty() {
         let mut client = client();
         assert_eq!(client.events_of("zunionstore d 1 z"), ["new d", "zunionstore d"]);
         assert_eq!(client.events_of("zinterstore d 2 d z"), ["zinterstore d"]);
@@ -509,7 +516,7 @@ mod tests {
     }
 
     #[test]
-    fn the_encoding_is_fixed_and_has_no_weight_that_is_nan() {
+    fn zinterstore_encoding_is_stable_and_an_encoded_nan_weight_is_rejected() {
         assert_eq!(&packed("zinterstore d 2 a b aggregate max")[..], b"\x55\x01d\x01\x02\x00\x01a\x01b");
         let with = |weight: f64| [b"\x00\x00\x00\x08", &weight.to_le_bytes()[..], b"\x01a"].concat();
         assert!(whole::<Combine>(&with(2.0)).is_ok());

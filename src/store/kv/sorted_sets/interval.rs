@@ -1,4 +1,7 @@
-//! Ranges of ranks, of scores and of names, as arguments. Each is a run of ranks in a given set.
+//! The range arguments of sorted-set commands: by rank, by score, or by name (lexicographic).
+//!
+//! Within a given sorted set, each kind of range selects a contiguous run of members. Every range is therefore
+//! converted to a range of ranks, and the commands work on ranks only.
 
 use core::ops::Range;
 
@@ -12,7 +15,7 @@ use crate::kv::store::SortedSetRef;
 const NOT_A_SCORE: CommandError = CommandError::Text("ERR min or max is not a float");
 const NOT_A_NAME: CommandError = CommandError::Text("ERR min or max not valid string range item");
 
-/// What the ends of a range are.
+/// Whether the bounds of a range are ranks, scores or member names (BYLEX).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum By {
     Rank = 0,
@@ -20,7 +23,7 @@ pub(super) enum By {
     Name = 2,
 }
 
-/// One end of a range of scores: `1.5`, or `(1.5` to exclude it.
+/// A bound of a score range: `1.5` is inclusive, and `(1.5` is exclusive.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ScoreBound {
     score: f64,
@@ -28,7 +31,8 @@ pub(super) struct ScoreBound {
 }
 
 impl ScoreBound {
-    /// The number of members below it. As an upper end, it lies behind a score that it includes.
+    /// Returns the number of members of `set` that lie below this bound. Members with exactly the bound's score
+    /// count as below an inclusive upper bound and below an exclusive lower bound.
     fn rank(self, set: SortedSetRef<'_>, is_upper: bool) -> usize {
         let is_behind = self.is_excluded != is_upper;
         set.partition_point(|score, _| score < self.score || is_behind && score == self.score)
@@ -36,8 +40,8 @@ impl ScoreBound {
 }
 
 impl Parse<'_> for ScoreBound {
-    /// Redis checks less here than in a score. It accepts no digits at all, leading spaces, anything
-    /// behind a NUL, and numbers that overflow or underflow.
+    /// Parses a score bound. Redis is more lenient here than for a score: it accepts an empty number as 0,
+    /// leading whitespace, arbitrary bytes after a NUL, and numbers that overflow or underflow.
     fn parse(args: &mut Parser<'_>) -> Result<Self, CommandError> {
         let arg = args.word()?.split(|&byte| byte == 0).next().unwrap_or_default();
         let (text, is_excluded) = arg.strip_prefix(b"(").map_or((arg, false), |text| (text, true));
@@ -63,7 +67,8 @@ impl Argument<'_> for ScoreBound {
     }
 }
 
-/// One end of a range of names, as the client wrote it: `-`, `+`, `[name`, or `(name` to exclude it.
+/// A bound of a lexicographic range, as the client wrote it: `-`, `+`, `[name` (inclusive) or `(name`
+/// (exclusive).
 #[derive(Debug, Clone, Copy)]
 pub(super) struct NameBound<'a>(&'a [u8]);
 
@@ -72,7 +77,8 @@ impl<'a> NameBound<'a> {
         matches!(arg, [b'-' | b'+'] | [b'-' | b'+', 0, ..] | [b'[' | b'(', ..]).then_some(Self(arg))
     }
 
-    /// As [`ScoreBound::rank`].
+    /// Returns the number of members of `set` that lie below this bound, like [`ScoreBound::rank`] but
+    /// comparing names.
     fn rank(self, set: SortedSetRef<'_>, is_upper: bool) -> usize {
         let (is_behind, bound) = match self.0 {
             [b'(', name @ ..] => (!is_upper, name),
@@ -85,8 +91,9 @@ impl<'a> NameBound<'a> {
         if set.is_empty() || at(0).map(|first| first.score) == at(set.len() - 1).map(|last| last.score) {
             return set.partition_point(|_, name| is_below(name));
         }
-        // With different scores the names are in no order. A search of the tree would then depend on
-        // its shape, which differs between nodes. A search by rank does not.
+        // The scores differ, so the members are not ordered by name. The result of a search through the tree
+        // would then depend on the tree's shape, which differs between nodes. A binary search by rank gives the
+        // same result on every node.
         let (mut low, mut high) = (0, set.len());
         while low < high {
             let middle = low.midpoint(high);
@@ -120,7 +127,7 @@ impl<'a> Argument<'a> for NameBound<'a> {
     }
 }
 
-/// The lower and the upper end of a range.
+/// The lower and upper bounds of a range by rank, by score or by name.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Interval<'a> {
     Ranks(i64, i64),
@@ -129,7 +136,7 @@ pub(super) enum Interval<'a> {
 }
 
 impl<'a> Interval<'a> {
-    /// Reads two words.
+    /// Parses the next two arguments as the bounds of a range of the kind `by`.
     pub(super) fn parse(by: By, args: &mut Parser<'a>) -> Result<Self, CommandError> {
         Ok(match by {
             By::Rank => Self::Ranks(args.take()?, args.take()?),
@@ -146,7 +153,8 @@ impl<'a> Interval<'a> {
         }
     }
 
-    /// Converts from and to the order of a reversed command, which names the higher score or name first.
+    /// Swaps the bounds of a score or name range if `is_reversed`, because reversed commands such as
+    /// ZREVRANGEBYSCORE take the upper bound first. A range of ranks is never swapped.
     pub(super) const fn swapped_if(self, is_reversed: bool) -> Self {
         match self {
             Self::Scores(one, other) if is_reversed => Self::Scores(other, one),
@@ -155,7 +163,8 @@ impl<'a> Interval<'a> {
         }
     }
 
-    /// The ranks of its members. The range never ends before it starts.
+    /// Returns the ranks of the members of `set` that lie in this interval. If the bounds are inverted, the
+    /// range is empty.
     pub(super) fn ranks(self, set: SortedSetRef<'_>) -> Range<usize> {
         let (start, end) = match self {
             Self::Ranks(start, stop) => return ranks(start, stop, set.len()),
@@ -165,12 +174,14 @@ impl<'a> Interval<'a> {
         start..end.max(start)
     }
 
-    /// The cost of [`ranks`](Self::ranks). A search by rank descends the tree many times.
+    /// Returns the cost of [`ranks`](Self::ranks). A range by name costs more, because it may need a binary
+    /// search that descends the tree many times.
     pub(super) fn cost(self) -> u64 {
         touching(if self.by() == By::Name { 16 } else { 2 }) + reading(self.room())
     }
 
-    /// The most members that it has in any set.
+    /// Returns an upper bound on the number of members in this interval that holds for every sorted set, or
+    /// `usize::MAX` if there is none.
     pub(super) fn most(self) -> usize {
         match self {
             Self::Ranks(start, stop) if (start < 0) == (stop < 0) => size(stop - start).saturating_add(1),
@@ -179,13 +190,14 @@ impl<'a> Interval<'a> {
         }
     }
 
-    /// The most members that it has in `key` when the command runs.
+    /// Returns an upper bound on the number of members of `key` that lie in this interval when the command
+    /// runs.
     pub(super) fn most_in(self, meter: &Meter<'_>, key: &[u8]) -> usize {
         meter.members(key, |set| self.ranks(set).len()).min(self.most())
     }
 }
 
-/// A client's number as a size. A negative one is 0.
+/// Converts a client's integer to `usize`. A negative number becomes 0.
 pub(super) fn size(number: i64) -> usize {
     usize::try_from(number.max(0)).unwrap_or(usize::MAX)
 }
@@ -238,7 +250,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_end_of_a_range_is_read_more_leniently_than_a_score() {
+    fn score_range_bounds_are_parsed_more_leniently_than_scores() {
         let read = |arg: &'static str| {
             let bound: ScoreBound = Parser::over(&[Bytes::from(arg)]).take().ok()?;
             Some((bound.score, bound.is_excluded))
@@ -254,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn no_set_has_more_members_in_a_range_of_ranks_than_its_bound() {
+    fn rank_range_size_estimate_is_an_upper_bound_for_every_set_size() {
         let ends = [i64::MIN, -9, -3, -1, 0, 1, 4, 9, i64::MAX];
         for (start, stop) in ends.into_iter().flat_map(|start| ends.map(|stop| (start, stop))) {
             let most = Interval::Ranks(start, stop).most();

@@ -1,4 +1,5 @@
-//! ZCARD, ZSCORE, ZMSCORE, ZRANK and ZREVRANK.
+//! ZCARD, ZSCORE, ZMSCORE, ZRANK and ZREVRANK: commands that count the members of a sorted set or look up
+//! individual members.
 
 use alloc::vec::Vec;
 
@@ -135,7 +136,8 @@ impl Operation for ZRank {
     const LEVEL: u64 = 1;
     const NAME: &'static str = "ZRANK";
     const MAY_JOIN: bool = true;
-    /// The key, the member, whether ranks count from the highest score, and WITHSCORE.
+    /// The key, the member, whether ranks count from the highest score (ZREVRANK), and whether WITHSCORE was
+    /// given.
     type Arguments<'a> = (Key<'a>, Blob<'a>, bool, bool);
 
     fn cost<'a>(_: &mut Meter<'a>, (_, Blob(member), ..): Self::Arguments<'a>) -> u64 {
@@ -166,7 +168,7 @@ impl Read for ZRank {
     }
 }
 
-/// `ZRANK key member [WITHSCORE]`, and ZREVRANK.
+/// Parses `ZRANK key member [WITHSCORE]`, or ZREVRANK with the same arguments.
 fn zrank(is_reversed: bool, args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let mut args = Parser::new(args);
     let (key, member) = args.take()?;
@@ -183,7 +185,7 @@ mod tests {
     use super::super::tests::{WRONGTYPE, client, in_resp2};
 
     #[test]
-    fn a_missing_key_has_no_members() {
+    fn zcard_zscore_and_zmscore_treat_a_missing_key_as_empty() {
         client().check(&[
             ("zcard z", ":3|"),
             ("zcard none", ":0|"),
@@ -199,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn ranks_count_from_either_end() {
+    fn zrank_counts_from_the_lowest_score_and_zrevrank_from_the_highest() {
         let mut client = client();
         client.check(&[
             ("zrank z a", ":0|"),

@@ -1,7 +1,17 @@
-//! Commands for sorted sets, one file a family.
+//! Commands for sorted sets.
 //!
-//! `interval` turns ranges of ranks, scores and names into ranks. `algebra` computes unions,
-//! intersections and differences for the commands in `combine`.
+//! ```text
+//! add             ZADD and ZINCRBY
+//! members         ZCARD, ZSCORE, ZMSCORE, ZRANK and ZREVRANK
+//! ranges          ZRANGE and its older forms, ZRANGESTORE, ZCOUNT and ZLEXCOUNT
+//! remove          ZREM and the ZREMRANGEBY commands
+//! pop             ZPOPMIN, ZPOPMAX and ZMPOP, and their blocking forms
+//! sample          ZRANDMEMBER and ZSCAN
+//! combine         ZUNION, ZINTER, ZDIFF, their STORE forms, and ZINTERCARD
+//! algebra         computes the unions, intersections and differences for `combine`
+//! interval        converts a range by rank, score or name into a range of ranks
+//! tests, tests/   test helpers, and a randomized test against a model
+//! ```
 
 mod add;
 mod algebra;
@@ -35,15 +45,16 @@ pub(super) const FAMILIES: &[Family] = &[
     sample::FAMILY,
 ];
 
-/// The most members of a command that may be part of a pipeline.
+/// The maximum number of members that a sorted-set command may name and still be joined into a pipeline.
 const MAX_JOINED: usize = 16;
 
-/// The score that is stored for a computed one. Redis's compact sets drop the sign of a zero.
+/// Normalizes a computed score before it is stored: -0.0 becomes 0.0, as in Redis's compact encoding of sorted
+/// sets.
 fn stored(score: f64) -> f64 {
     if score == 0.0 { 0.0 } else { score }
 }
 
-/// Refuses to handle the members of these ranks in one step, if they are too many or too long.
+/// Fails if the members at `ranks` are too many or too long for one command's work limit.
 fn check_run(
     command_limits: CommandLimits,
     set: SortedSetRef<'_>,
@@ -51,13 +62,15 @@ fn check_run(
 ) -> Result<(), CommandError> {
     let len = ranks.len();
     command_limits.check_work(len, 0)?;
-    // The size of the whole set usually decides, and saves the walk.
+    // Try the size of the whole set as an upper bound first. Only if that exceeds the limit, walk the range to
+    // get its exact size.
     command_limits.check_work(len, set.collection().size()).or_else(|_| {
         command_limits.check_work(len, set.walk(ranks, false).map(|member| member.name.len()).sum())
     })
 }
 
-/// The positions of keys that start at `first`, behind their number.
+/// Returns the key positions of a command whose keys start at argument `first`, directly after a `numkeys`
+/// argument.
 const fn counted(first: i32) -> KeyPositions {
     KeyPositions { first, are_counted: true, ..KeyPositions::ALL }
 }

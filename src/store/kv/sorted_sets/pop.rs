@@ -1,4 +1,5 @@
-//! ZPOPMIN, ZPOPMAX and ZMPOP, and their blocking forms.
+//! ZPOPMIN, ZPOPMAX and ZMPOP, and their blocking forms. All are encoded as one operation, and differ in the
+//! shape of the reply.
 
 use alloc::vec::Vec;
 
@@ -64,7 +65,7 @@ pub(super) const FAMILY: Family = Family {
     ],
 };
 
-/// The end of a sorted set from which members are taken.
+/// Whether to pop the members with the lowest or the highest scores.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum End {
     Min = 0,
@@ -89,16 +90,16 @@ impl Byte for End {
     }
 }
 
-/// The shape of the reply.
+/// The shape of the reply, which depends on the pop command that the client sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Shape {
-    /// A member and its score, for ZPOPMIN without a count.
+    /// A single member and its score, for ZPOPMIN and ZPOPMAX without a count.
     Single = 0,
-    /// Pairs of a member and its score.
+    /// An array of members with their scores, for ZPOPMIN and ZPOPMAX with a count.
     Pairs = 1,
-    /// The key and such pairs, for ZMPOP.
+    /// The key, followed by an array of member-score pairs, for ZMPOP and BZMPOP.
     Keyed = 2,
-    /// The key, a member and its score, for BZPOPMIN.
+    /// The key, one member and its score, for BZPOPMIN and BZPOPMAX.
     Triple = 3,
 }
 
@@ -116,14 +117,14 @@ impl Byte for Shape {
     }
 }
 
-/// Takes members from the first of its keys that exists.
+/// The operation behind all sorted-set pop commands. It pops members from the first of its keys that exists.
 struct ZPop;
 
 impl Operation for ZPop {
     const OPCODE: u8 = 0x53;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "ZMPOP";
-    /// The number is the count.
+    /// The shape of the reply, the end to pop from, the maximum number of members to pop, and the keys.
     type Arguments<'a> = (Shape, End, u64, Keys<'a>);
 
     fn cost<'a>(meter: &mut Meter<'a>, (.., count, keys): Self::Arguments<'a>) -> u64 {
@@ -165,7 +166,8 @@ impl Write for ZPop {
     fn run(db: &mut DbMut<'_>, (shape, end, count, keys): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         let command_limits = db.command_limits();
         let protocol = db.protocol();
-        // Only the pairs of a count differ between the protocols.
+        // Member-score pairs are flat in the RESP2 layout and nested in the RESP3 layout. Only ZPOPMIN and
+        // ZPOPMAX with a count follow the client's protocol. The other commands always use the same layout.
         let layout = match shape {
             Shape::Single | Shape::Triple => Protocol::Resp2,
             Shape::Pairs => protocol,
@@ -205,7 +207,8 @@ fn at_most(count: u64, len: usize) -> usize {
     usize::try_from(count).map_or(len, |count| count.min(len))
 }
 
-/// Removes up to `count` members, and writes them with their scores in the `layout` of a protocol.
+/// Removes at most `count` members, and appends them with their scores to `out`, as flat (RESP2) or nested
+/// (RESP3) pairs according to `layout`.
 fn pop(
     command_limits: CommandLimits,
     set: &mut SortedSetMut<'_, '_>,
@@ -232,13 +235,13 @@ fn pop(
     Ok(())
 }
 
-/// Takes an integer of at least `least`. Any other word gives the `error`.
+/// Parses the next argument as an integer of at least `least`. Anything else fails with the message `error`.
 fn at_least(least: u64, args: &mut Parser<'_>, error: &'static str) -> Result<u64, CommandError> {
     let number = args.take::<i64>().ok().and_then(|number| u64::try_from(number).ok());
     number.filter(|&number| number >= least).ok_or(CommandError::Text(error))
 }
 
-/// `ZPOPMIN key [count]`, and ZPOPMAX.
+/// Parses `ZPOPMIN key [count]`, or ZPOPMAX with the same arguments.
 fn zpop(end: End, args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let mut args = Parser::new(args);
     let key = args.split_off(1).ok_or(CommandError::Syntax)?.take()?;
@@ -250,7 +253,7 @@ fn zpop(end: End, args: &[Bytes], space: &mut BytesMut) -> Parsed {
     ZPop::encode((shape, end, count, key), space)
 }
 
-/// `BZPOPMIN key [key …] timeout`, and BZPOPMAX.
+/// Parses `BZPOPMIN key [key …] timeout`, or BZPOPMAX with the same arguments.
 fn bzpop(end: End, args: &[Bytes], space: &mut BytesMut) -> Parsed {
     blocking::pack(Last, args, |args| ZPop::encode((Shape::Triple, end, 1, Parser::new(args).take()?), space))
 }
@@ -259,7 +262,7 @@ fn bzmpop(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     blocking::pack(First, args, |args| zmpop(args, space))
 }
 
-/// `ZMPOP numkeys key [key …] MIN | MAX [COUNT count]`
+/// Parses `ZMPOP numkeys key [key …] MIN | MAX [COUNT count]`.
 fn zmpop(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let mut args = Parser::new(args);
     let keys = at_least(1, &mut args, "ERR numkeys should be greater than 0")?;
@@ -276,7 +279,7 @@ mod tests {
     use super::super::tests::{WRONGTYPE, client, in_resp2};
 
     #[test]
-    fn a_count_makes_pairs_in_resp3() {
+    fn zpopmin_and_zpopmax_with_a_count_return_nested_pairs_in_resp3() {
         client().check(&[
             ("zpopmin z 0", "*0|"),
             ("zpopmin z", "*2|$1|a|,1|"),
@@ -291,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn zmpop_stops_at_the_first_key_that_exists() {
+    fn zmpop_pops_from_the_first_key_that_exists() {
         client().check(&[
             ("zmpop 3 none text z min", WRONGTYPE),
             ("zmpop 3 none z text max count 2", "*2|$1|z|*2|*2|$1|c|,3|*2|$1|b|,2|"),
@@ -300,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_come_in_the_order_of_redis() {
+    fn argument_errors_are_reported_in_the_same_order_as_in_redis() {
         client().check(&[
             ("zpopmin text x y", "-ERR syntax error|"),
             ("zpopmin text x", "-ERR value is out of range, must be positive|"),
@@ -315,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pop_is_one_event() {
+    fn sorted_set_pop_publishes_one_event_for_all_popped_members() {
         let mut client = client();
         assert!(client.events_of("zpopmin z 0").is_empty());
         assert_eq!(client.events_of("zpopmin z 2"), ["zpopmin z"]);

@@ -1,4 +1,5 @@
-//! ZRANGE with its older forms, ZRANGESTORE, ZCOUNT and ZLEXCOUNT.
+//! Commands that read a range of a sorted set: ZRANGE and its older forms (such as ZRANGEBYSCORE), ZRANGESTORE,
+//! ZCOUNT and ZLEXCOUNT.
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -20,7 +21,7 @@ const SEARCH: &str = "O(log(N)) where N is the size of the sorted set.";
 pub(super) const SEARCH_AND_WALK: &str =
     "O(log(N)+M) where N is the size of the sorted set, and M the number of members in the range.";
 
-/// The row of a command that replies with a range.
+/// Builds the command spec of a command that returns a range of members, such as ZRANGE.
 const fn listing(name: &'static str, pack: Pack) -> CommandInfo {
     command(name, -4, READ, KeyPositions::ONE, pack).complexity(SEARCH_AND_WALK).by_protocol().from_level(1)
 }
@@ -86,24 +87,26 @@ const LIMIT_OF_RANKS: &str =
     "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX";
 const SCORES_OF_NAMES: &str = "ERR syntax error, WITHSCORES not supported in combination with BYLEX";
 
-/// The offset and the count of a command without LIMIT.
+/// The LIMIT offset and count that select the whole range. Used when the command has no LIMIT option.
 const NO_LIMIT: (i64, i64) = (0, -1);
 
-/// The longest range that may be read as part of a pipeline.
+/// The maximum number of members that a ZRANGE may select and still be joined into a pipeline.
 const MAX_JOINED_RANGE: usize = 128;
 
-/// An interval with the options REV and LIMIT.
+/// The members that a ZRANGE selects: an interval, together with the REV and LIMIT options.
 #[derive(Debug, Clone, Copy)]
 struct Selection<'a> {
     interval: Interval<'a>,
     is_reversed: bool,
-    /// A negative offset selects nothing. A negative count selects all.
+    /// The offset and count of LIMIT. A negative offset selects nothing, and a negative count selects all
+    /// members after the offset.
     limit: (i64, i64),
 }
 
 impl<'a> Selection<'a> {
-    /// Reads the two ends and the options, and returns whether WITHSCORES is among them. The name of
-    /// an older command has `implied` what the ends are, and the direction.
+    /// Parses the two bounds and the options, and also returns whether WITHSCORES was given. For an older
+    /// command such as ZREVRANGEBYSCORE, `implied` holds the kind of range and the direction that its name
+    /// implies.
     fn parse(
         mut args: Parser<'a>,
         implied: Option<(By, bool)>,
@@ -127,7 +130,8 @@ impl<'a> Selection<'a> {
         let (by, is_reversed) = (by.unwrap_or(By::Rank), is_reversed.unwrap_or(false));
         match by {
             By::Rank if limit.1 != NO_LIMIT.1 => return Err(CommandError::Text(LIMIT_OF_RANKS)),
-            // Redis notices LIMIT by its count alone, and ignores the offset here.
+            // Redis detects LIMIT only by a count other than -1. A range by rank therefore accepts
+            // `LIMIT offset -1`, and ignores the offset.
             By::Rank => limit = NO_LIMIT,
             By::Name if has_scores => return Err(CommandError::Text(SCORES_OF_NAMES)),
             By::Name | By::Score => {}
@@ -140,7 +144,8 @@ impl<'a> Selection<'a> {
         usize::try_from(self.limit.1).unwrap_or(usize::MAX)
     }
 
-    /// The ranks of its members, counted from the lowest score.
+    /// Returns the ranks of the selected members after applying REV and LIMIT. The ranks always count from the
+    /// lowest score.
     fn ranks(self, set: SortedSetRef<'_>) -> Range<usize> {
         let mut all = self.interval.ranks(set);
         if self.is_reversed && self.interval.by() == By::Rank {
@@ -220,7 +225,7 @@ impl Operation for ZRange {
     const OPCODE: u8 = 0xd5;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "ZRANGE";
-    /// The flag is WITHSCORES.
+    /// The key, the range with its options, and whether WITHSCORES was given.
     type Arguments<'a> = (Key<'a>, Selection<'a>, bool);
 
     fn cost<'a>(meter: &mut Meter<'a>, (Key(key), selection, _): Self::Arguments<'a>) -> u64 {
@@ -255,7 +260,7 @@ impl Operation for ZRangeStore {
     const OPCODE: u8 = 0x54;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "ZRANGESTORE";
-    /// The destination, the source, and the range.
+    /// The destination key, the source key, and the range to copy.
     type Arguments<'a> = (Key<'a>, Key<'a>, Selection<'a>);
 
     fn cost<'a>(meter: &mut Meter<'a>, (Key(to), Key(from), selection): Self::Arguments<'a>) -> u64 {
@@ -278,13 +283,14 @@ impl Write for ZRangeStore {
     }
 }
 
-/// `ZCOUNT key min max`, and ZLEXCOUNT.
+/// Parses `ZCOUNT key min max`, or ZLEXCOUNT with the same arguments.
 fn zcount(by: By, args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let mut args = Parser::new(args);
     ZCount::encode((args.take()?, Interval::parse(by, &mut args)?), space)
 }
 
-/// `ZRANGE key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]`
+/// Parses `ZRANGE key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]`, and the older
+/// forms of ZRANGE.
 fn zrange(implied: Option<(By, bool)>, args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let mut args = Parser::new(args);
     let key = args.take()?;
@@ -292,7 +298,7 @@ fn zrange(implied: Option<(By, bool)>, args: &[Bytes], space: &mut BytesMut) -> 
     ZRange::encode((key, selection, has_scores), space)
 }
 
-/// `ZRANGESTORE dst src min max [BYSCORE | BYLEX] [REV] [LIMIT offset count]`
+/// Parses `ZRANGESTORE dst src min max [BYSCORE | BYLEX] [REV] [LIMIT offset count]`.
 fn zrangestore(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let mut args = Parser::new(args);
     let (to, from) = args.take()?;
@@ -306,7 +312,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranges_of_ranks_count_in_the_direction_of_the_reply() {
+    fn zrange_ranks_count_from_the_highest_score_when_reversed() {
         let mut client = client();
         client.check(&[
             ("zrange z 1 -1", "*2|$1|b|$1|c|"),
@@ -321,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_of_scores_and_names_have_open_ends_and_limits() {
+    fn score_and_lex_ranges_support_exclusive_bounds_and_limit() {
         client().check(&[
             ("zcount z (1 3", ":2|"),
             ("zcount z 3 1", ":0|"),
@@ -342,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn options_are_checked_before_the_ends_and_the_ends_before_the_type() {
+    fn zrange_validates_options_then_bounds_then_the_key_type() {
         client().check(&[
             ("zrange text x y rev rev", "-ERR syntax error|"),
             ("zrange text x y byscore bylex", "-ERR syntax error|"),
@@ -364,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stored_range_replaces_or_deletes_the_destination() {
+    fn zrangestore_replaces_the_destination_or_deletes_it_if_range_is_empty() {
         let mut client = client();
         client.say("expire text 100");
         assert_eq!(client.events_of("zrangestore text z 0 1 rev"), ["zrangestore text"]);

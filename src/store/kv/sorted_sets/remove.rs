@@ -1,4 +1,4 @@
-//! ZREM, ZREMRANGEBYRANK, ZREMRANGEBYSCORE and ZREMRANGEBYLEX.
+//! ZREM, ZREMRANGEBYRANK, ZREMRANGEBYSCORE and ZREMRANGEBYLEX: commands that remove members from a sorted set.
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -17,7 +17,7 @@ use crate::kv::limits::CommandLimits;
 use crate::kv::reply;
 use crate::kv::store::{DbMut, SortedSetRef};
 
-/// The row of a command that removes a range.
+/// Builds the command spec of one of the ZREMRANGEBY commands.
 const fn removing(name: &'static str, pack: Pack) -> CommandInfo {
     let row = command(name, 4, WRITE, KeyPositions::ONE, pack);
     row.using(KeyAccess::RW_DELETE).complexity(SEARCH_AND_WALK).from_level(1)
@@ -93,7 +93,8 @@ impl Operation for ZRemRange {
     const NAME: &'static str = "ZREMRANGEBYRANK";
     type Arguments<'a> = (Key<'a>, Interval<'a>);
 
-    /// The store removes the range, or keeps the rest if that is less work.
+    /// Charges for at most half of the set. If the range covers more than half, the store rebuilds the set's
+    /// index from the remaining members instead of removing each member from it.
     fn cost<'a>(meter: &mut Meter<'a>, (Key(key), interval): Self::Arguments<'a>) -> u64 {
         touching(interval.most_in(meter, key).min(meter.elements(key) / 2)).saturating_add(interval.cost())
     }
@@ -129,8 +130,8 @@ impl Write for ZRemRange {
     }
 }
 
-/// Refuses a removal that is too much work. The store handles the removed members or the others,
-/// whichever are fewer.
+/// Fails if removing the members at `ranks` would exceed the work limit. The store processes either the removed
+/// members or the remaining members, whichever are fewer, so only those are counted.
 fn check_removal(
     command_limits: CommandLimits,
     set: SortedSetRef<'_>,
@@ -144,7 +145,7 @@ fn check_removal(
     check_run(command_limits, set, ranks.end..set.len())
 }
 
-/// `ZREMRANGEBYRANK key start stop`, and the same for scores and names.
+/// Parses `ZREMRANGEBYRANK key start stop`, ZREMRANGEBYSCORE or ZREMRANGEBYLEX, depending on `by`.
 fn zremrange(by: By, args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let mut args = Parser::new(args);
     ZRemRange::encode((args.take()?, Interval::parse(by, &mut args)?), space)
@@ -155,7 +156,7 @@ mod tests {
     use super::super::tests::{WRONGTYPE, client};
 
     #[test]
-    fn removals_count_what_existed() {
+    fn zrem_and_zremrange_return_the_number_of_members_removed() {
         client().check(&[
             ("zadd z 4 d 5 e 6 f 7 g", ":4|"),
             ("zrem z a a x", ":1|"),
@@ -174,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_member_takes_the_key_with_it() {
+    fn removing_the_last_sorted_set_member_deletes_the_key() {
         let mut client = client();
         client.say("zadd z 4 d");
         assert!(client.events_of("zrem z x").is_empty());

@@ -1,4 +1,5 @@
-//! ZRANDMEMBER and ZSCAN: members in an order that the client does not choose.
+//! The command specs of ZRANDMEMBER and ZSCAN. Both commands are implemented in `collections`, because sets and
+//! hashes share them.
 
 use crate::command::{CommandInfo, Group, KeyPositions, Needs, READ, command};
 use crate::kv::collections::{sample, scan};
@@ -33,13 +34,13 @@ mod tests {
     use super::super::tests::{WRONGTYPE, client, fill, in_resp2, is_too_much_work};
     use crate::kv::collections::sample::NO_MAGNITUDE;
 
-    /// The strings in a reply.
+    /// Extracts the bulk strings from a reply.
     fn strings(reply: &str) -> Vec<String> {
         reply.split_terminator('|').filter(|line| !line.starts_with(['*', '$'])).map(String::from).collect()
     }
 
     #[test]
-    fn only_a_negative_count_repeats_members() {
+    fn zrandmember_repeats_members_only_with_a_negative_count() {
         let mut client = client();
         client.check(&[
             ("zadd one 7 a", ":1|"),
@@ -58,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn a_count_is_checked_before_the_type_and_its_work_after() {
+    fn zrandmember_validates_count_then_key_type_then_the_work_limit() {
         let mut client = client();
         client.check(&[
             ("zrandmember text x y z", "-ERR value is not an integer or out of range|"),
@@ -74,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn a_small_set_is_scanned_in_one_call() {
+    fn zscan_returns_a_small_sorted_set_in_one_call() {
         client().check(&[
             ("zscan z 0 count 1 match [ac]", "*2|$1|0|*4|$1|a|$1|1|$1|c|$1|3|"),
             ("zscan none 5", "*2|$1|0|*0|"),
@@ -88,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scan_finds_every_member_while_all_scores_change() {
+    fn zscan_returns_every_member_even_if_all_scores_change_between_calls() {
         let mut client = client();
         fill(&mut client, "large", 0..500);
         let (mut cursor, mut found, mut calls) = (String::from("0"), BTreeSet::new(), 0);

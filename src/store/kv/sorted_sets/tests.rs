@@ -1,4 +1,5 @@
-//! What the tests of all families share, and tests that span several families.
+//! Helpers for the tests of sorted-set commands, and tests that cover several commands. `tests/model.rs`
+//! compares random commands with a simple model.
 
 mod model;
 
@@ -13,20 +14,21 @@ use crate::replica::StateMachine;
 
 pub(super) const WRONGTYPE: &str = "-WRONGTYPE Operation against a key holding the wrong kind of value|";
 
-/// A store with the sorted set `z` and the string `text`.
+/// Returns a client whose store holds the sorted set `z` (`a` = 1, `b` = 2, `c` = 3) and the string `text`.
 pub(super) fn client() -> Client {
     let mut client = Client::at_level(1);
     client.check(&[("zadd z 1 a 2 b 3 c", ":3|"), ("set text x", "+OK|")]);
     client
 }
 
-/// Adds a member for each of these scores.
+/// Adds the member `m<score>` to the sorted set `key` for each score in `scores`.
 pub(super) fn fill(client: &mut Client, key: &str, scores: Range<usize>) {
     let members: String = scores.map(|score| format!(" {score} m{score}")).collect();
     client.say(&format!("zadd {key}{members}"));
 }
 
-/// The store's reply for a client that speaks RESP2, before the gateway converts it.
+/// Runs `line` for a RESP2 client, and returns the store's reply as it is before the gateway converts RESP3
+/// types to RESP2.
 pub(super) fn in_resp2(client: &mut Client, line: &str) -> String {
     let (packed, mut out) = (packed(line), Vec::new());
     let (row, arguments) = table::split(&packed).unwrap();
@@ -43,7 +45,7 @@ pub(super) fn is_too_much_work(reply: &str) -> bool {
 }
 
 #[test]
-fn a_combination_is_refused_by_the_members_that_it_must_handle() {
+fn zunion_zinter_and_zdiff_work_limit_counts_only_members_they_process() {
     let mut client = client();
     fill(&mut client, "large", 0..1000);
     let (digest, many) = (client.store.digest(), " large".repeat(1001));
@@ -59,7 +61,7 @@ fn a_combination_is_refused_by_the_members_that_it_must_handle() {
 }
 
 #[test]
-fn a_change_keeps_the_deadline_and_an_expired_set_is_empty() {
+fn sorted_set_writes_keep_the_ttl_and_an_expired_set_reads_as_empty() {
     let mut client = client();
     client.check(&[("expire z 10", ":1|"), ("zadd z 4 d", ":1|"), ("zrem z a", ":1|"), ("ttl z", ":10|")]);
     client.tick(20_000, 0);

@@ -1,4 +1,7 @@
-//! SET with its options, SETNX, GETSET, SETEX and PSETEX. DELEX, DELIFEQ and DIGEST share the conditions of SET.
+//! SET with its options, SETNX, GETSET, SETEX and PSETEX.
+//!
+//! DELEX, DELIFEQ and DIGEST are here too, because they share SET's conditions on the old value (IFEQ, IFNE,
+//! IFDEQ and IFDNE).
 
 use alloc::vec::Vec;
 
@@ -63,7 +66,8 @@ pub(crate) const FAMILY: Family = Family {
     ],
 };
 
-/// SET reveals the old value only with an option that returns or compares it.
+/// Returns the key permissions that a SET needs. Read permission is needed only with an option that returns or
+/// compares the old value.
 fn access_of_set(args: &[Bytes]) -> KeyAccess {
     let reveals = |option: &Bytes| {
         ["get", "ifeq", "ifne", "ifdeq", "ifdne"]
@@ -73,33 +77,36 @@ fn access_of_set(args: &[Bytes]) -> KeyAccess {
     if args.iter().skip(3).any(reveals) { KeyAccess::RW_ACCESS_UPDATE } else { KeyAccess::OW_UPDATE }
 }
 
-/// Every option of DELEX compares the value.
+/// Returns the key permissions that a DELEX needs. Every option compares the value, so any option requires read
+/// permission.
 fn access_of_delex(args: &[Bytes]) -> KeyAccess {
     if args.len() > 2 { KeyAccess::RW_ACCESS_DELETE } else { KeyAccess::RM_DELETE }
 }
 
-/// The options of SET that have no value.
+/// The options of SET that take no argument, as bit flags.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Flags(u8);
 
 impl Flags {
-    /// Writes only a key that does not exist.
+    /// Write only if the key does not exist.
     pub(super) const NX: u8 = 1;
-    /// Writes only a key that exists.
+    /// Write only if the key already exists.
     pub(super) const XX: u8 = 1 << 1;
-    /// Returns the old value.
+    /// Return the old value.
     pub(super) const GET: u8 = 1 << 2;
-    /// Only in [`Set`], which has no [`TtlChange`].
+    /// Keep the key's TTL. Only the short encoding [`Set`] uses this flag, because it has no [`TtlChange`]
+    /// argument.
     pub(super) const KEEPTTL: u8 = 1 << 3;
     const NAMES: [(&str, u8); 4] =
         [("NX", Self::NX), ("XX", Self::XX), ("GET", Self::GET), ("KEEPTTL", Self::KEEPTTL)];
 
-    /// Whether any of `flags` is set.
+    /// Returns whether any of the bits in `flags` is set.
     pub(super) const fn has(self, flags: u8) -> bool {
         self.0 & flags != 0
     }
 
-    /// Takes the next option if it is NX or XX, and does not contradict an earlier one.
+    /// Consumes the next option if it is NX or XX and does not contradict an earlier option. Returns whether it
+    /// did.
     #[inline]
     pub(super) fn take_condition(&mut self, args: &mut Parser<'_>) -> bool {
         if !self.has(Self::XX) && args.flag("NX") {
@@ -112,7 +119,8 @@ impl Flags {
         true
     }
 
-    /// Whether packed arguments that begin with flags have XX or GET.
+    /// Returns whether the flags in the first byte of `packed` include XX or GET, both of which depend on the
+    /// old value.
     pub(super) fn need_old_value(packed: &[u8]) -> bool {
         packed.first().is_none_or(|&flags| Self(flags).has(Self::XX | Self::GET))
     }
@@ -133,15 +141,15 @@ impl Byte for Flags {
     }
 }
 
-/// A condition on the old value: the compare-and-set of Redis 8.4.
+/// A condition on the old value of a key, which provides compare-and-set as in Redis 8.4.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Compare<'a> {
     Any,
-    /// IFEQ. It fails for a key that does not exist.
+    /// IFEQ: the old value must equal this value. The condition fails if the key does not exist.
     Equal(Blob<'a>),
-    /// IFNE. It holds for a key that does not exist.
+    /// IFNE: the old value must differ from this value. The condition holds if the key does not exist.
     Unequal(Blob<'a>),
-    /// IFDEQ and IFDNE: the same for the value's digest.
+    /// IFDEQ or IFDNE: like IFEQ and IFNE, but compares the hash of the old value, as DIGEST returns it.
     Digest {
         digits: Blob<'a>,
         is_equal: bool,
@@ -224,7 +232,7 @@ impl<'a> Argument<'a> for Compare<'a> {
     }
 }
 
-/// Replaces the value of `key`, whatever its type, with the events of SET.
+/// Stores the string `value` at `key`, replacing a value of any type, and publishes the keyspace events of SET.
 #[inline]
 pub(super) fn assign(db: &mut DbMut<'_>, key: &[u8], value: &[u8], ttl_change: TtlChange, old_deadline: u64) {
     db.put(key, Value::String(value), ttl_change.deadline(db, old_deadline));
@@ -234,7 +242,7 @@ pub(super) fn assign(db: &mut DbMut<'_>, key: &[u8], value: &[u8], ttl_change: T
     }
 }
 
-/// SET with any options.
+/// The general encoding of SET, which supports all options.
 struct SetWith;
 
 type SetArguments<'a> = (Flags, Compare<'a>, TtlChange, Key<'a>, Blob<'a>);
@@ -272,7 +280,8 @@ impl Operation for SetWith {
     }
 
     fn work(db: Db<'_>, packed: &[u8]) -> u64 {
-        // The second byte is above 2 if the old value is hashed.
+        // The second byte is the tag of `Compare`. A tag above 2 means IFDEQ or IFDNE, which hash the old
+        // value, so the work depends on the stored data.
         if packed.get(1) > Some(&2) { metered::<Self>(db, packed) } else { work_of_set::<Self>(db, packed) }
     }
 
@@ -288,7 +297,7 @@ impl Operation for SetWith {
 impl Write for SetWith {
     fn run(db: &mut DbMut<'_>, arguments: SetArguments<'_>, out: &mut Vec<u8>) -> Replied {
         let (flags, compare, ttl_change, Key(key), Blob(value)) = arguments;
-        // A SET that does not depend on the old value saves the lookup.
+        // Fast path: skip the lookup if no option depends on the old value.
         let is_blind = flags == Flags::default() && compare == Compare::Any && ttl_change != TtlChange::Kept;
         let old = if is_blind { None } else { db.get(key) };
         let is_refused =
@@ -306,13 +315,14 @@ impl Write for SetWith {
         Ok(())
     }
 
-    /// The second byte says whether the value is compared.
+    /// Returns `true` if the write depends on the old value: with XX or GET, or with a comparison, which a
+    /// nonzero second byte indicates.
     fn prolongs(packed: &[u8]) -> bool {
         Flags::need_old_value(packed) || packed.get(1) != Some(&0)
     }
 }
 
-/// The short form of SET, without a comparison and without a time.
+/// The short encoding of SET, used when there is no comparison and no new expiry time.
 struct Set;
 
 impl Set {
@@ -362,7 +372,8 @@ impl Write for Set {
     }
 }
 
-/// Most writes are a SET without GET. Its work follows from its length, without unpacking it.
+/// Estimates the work of a SET. Fast path: most writes are a SET without GET, whose work follows from the
+/// packed length without unpacking the arguments.
 fn work_of_set<T: Operation>(db: Db<'_>, packed: &[u8]) -> u64 {
     let returns_nothing = packed.first().is_some_and(|&flags| !Flags(flags).has(Flags::GET));
     if returns_nothing { STORE + copying(packed.len()) } else { metered::<T>(db, packed) }
@@ -428,7 +439,7 @@ impl Write for DelEx {
     }
 }
 
-/// In hexadecimal digits.
+/// Returns the XXH3 hash of `value` as 16 hexadecimal digits.
 fn digest(value: &[u8]) -> Vec<u8> {
     alloc::format!("{:016x}", xxhash_rust::xxh3::xxh3_64(value)).into()
 }
@@ -453,7 +464,12 @@ impl Read for Digest {
     }
 }
 
-/// `SET key value [NX | XX | IFEQ value | IFNE value|IFDEQ digest|IFDNE digest] [GET] [EX seconds | PX … | EXAT … | PXAT … | KEEPTTL]`
+/// Parses SET, and chooses the short encoding where possible.
+///
+/// ```text
+/// SET key value [NX | XX | IFEQ value | IFNE value | IFDEQ digest | IFDNE digest] [GET]
+///     [EX seconds | PX … | EXAT … | PXAT … | KEEPTTL]
+/// ```
 fn set(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let mut args = Parser::new(args);
     let (key, value) = args.take()?;
@@ -494,7 +510,7 @@ fn delifeq(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     DelEx::encode((Compare::Equal(value), key), space)
 }
 
-/// `DELEX key [IFEQ value | IFNE value|IFDEQ digest|IFDNE digest]`
+/// Parses `DELEX key [IFEQ value | IFNE value | IFDEQ digest | IFDNE digest]`.
 fn delex(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let mut args = Parser::new(args);
     let key = args.take()?;

@@ -1,4 +1,5 @@
-//! BITFIELD and BITFIELD_RO: integers of any width at any bit of a string, highest bit first.
+//! BITFIELD and BITFIELD_RO: read and write integers of up to 64 bits at any bit offset of a string. The most
+//! significant bit comes first.
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -49,7 +50,7 @@ const BAD_OVERFLOW: &str = "ERR Invalid OVERFLOW type specified";
 const ONLY_GET: &str = "ERR BITFIELD_RO only supports the GET subcommand";
 const TOO_MUCH_WORK: &str = "ERR too many subcommands for one BITFIELD, and nothing was done: divide it";
 
-/// What a write does with a result that does not fit its field.
+/// The OVERFLOW mode: what SET and INCRBY do when the result does not fit in the field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Overflow {
     Wrap = 0,
@@ -61,7 +62,8 @@ impl Overflow {
     const NAMES: [(&str, Self); 3] = [("WRAP", Self::Wrap), ("SAT", Self::Saturate), ("FAIL", Self::Fail)];
 }
 
-/// An integer within a string. It begins within the longest string, and every value fits an `i64`.
+/// The type and bit offset of an integer within a string. The offset lies within the maximum string size, and
+/// every value of the type fits in an `i64`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Field {
     is_signed: bool,
@@ -70,22 +72,24 @@ struct Field {
 }
 
 impl Field {
-    /// The field of this type at offset 0.
+    /// Returns a field of the given type at offset 0, or `None` unless the type is one of `i1` to `i64` or `u1`
+    /// to `u63`.
     fn of_type(is_signed: bool, bits: u8) -> Option<Self> {
         (1..=63 + u8::from(is_signed)).contains(&bits).then_some(Self { is_signed, bits, offset: 0 })
     }
 
-    /// The bytes that contain it: at most nine.
+    /// Returns the range of bytes that the field overlaps, which is at most nine bytes long.
     fn bytes(self) -> Range<usize> {
         (self.offset / 8) as usize..(self.offset + u64::from(self.bits)).div_ceil(8) as usize
     }
 
-    /// The number of bits between its end and the end of its last byte.
+    /// Returns the number of bits between the end of the field and the end of its last byte.
     fn shift(self) -> u64 {
         8 * self.bytes().end as u64 - self.offset - u64::from(self.bits)
     }
 
-    /// Its bytes in `string`, as one number. Bytes beyond the end are zeros.
+    /// Reads the bytes of `string` that the field overlaps as one big-endian number. Bytes beyond the end of
+    /// the string read as 0.
     fn window(self, string: Text<'_>) -> i128 {
         self.bytes().fold(0, |window, at| window << 8 | i128::from(string.get(at).unwrap_or(0)))
     }
@@ -98,7 +102,8 @@ impl Field {
         self.min() + (1 << self.bits) - 1
     }
 
-    /// The value that has the same lowest bits as `number`.
+    /// Wraps `number` into the field's range by keeping its lowest `bits` bits, as two's complement for a
+    /// signed field.
     fn wrap(self, number: i128) -> i64 {
         (((number - self.min()) & ((1 << self.bits) - 1)) + self.min()) as i64
     }
@@ -107,13 +112,15 @@ impl Field {
         self.wrap(self.window(string) >> self.shift())
     }
 
-    /// Its bytes in `string` with `value` in place, as the last bytes of the result.
+    /// Returns the bytes of `string` that the field overlaps, with the field set to `value`. The bytes are
+    /// right-aligned in the returned array.
     fn with(self, string: Text<'_>, value: i64) -> [u8; 16] {
         let mask = ((1 << self.bits) - 1) << self.shift();
         (self.window(string) & !mask | i128::from(value) << self.shift() & mask).to_be_bytes()
     }
 
-    /// The value to store for `number`, or `None` if the write fails.
+    /// Applies the `overflow` mode to `number`, and returns the value to store. Returns `None` if the mode is
+    /// FAIL and the number does not fit.
     fn fit(self, number: i128, overflow: Overflow) -> Option<i64> {
         match overflow {
             Overflow::Wrap => Some(self.wrap(number)),
@@ -122,8 +129,9 @@ impl Field {
         }
     }
 
-    /// The number that Redis sees in the argument of SET. It takes a negative one for 2⁶⁴ more if the field is
-    /// unsigned, or if its distance to the maximum overflows 64 bits. Both then saturate upwards.
+    /// Interprets the value argument of the SET subcommand as Redis does. Redis treats a negative value as
+    /// unsigned (adding 2⁶⁴) if the field is unsigned, or if `max - value` overflows an `i64`. With OVERFLOW
+    /// SAT, such a value then saturates to the maximum instead of the minimum.
     fn operand(self, value: i64) -> i128 {
         let is_far = self.bits < 64 && self.max() - i128::from(value) > i64::MAX.into();
         if !self.is_signed || is_far { (value as u64).into() } else { value.into() }
@@ -131,7 +139,8 @@ impl Field {
 }
 
 impl Parse<'_> for Field {
-    /// Reads a type such as `i16`, and an offset in bits, or with `#` in multiples of the width.
+    /// Parses a type such as `i16`, followed by an offset. The offset is in bits, or in multiples of the
+    /// field's width if it starts with `#`.
     fn parse(args: &mut Parser<'_>) -> Result<Self, CommandError> {
         let field = match args.word()? {
             [sign @ (b'i' | b'u'), bits @ ..] => {
@@ -165,20 +174,21 @@ impl Argument<'_> for Field {
     }
 }
 
-/// A subcommand.
+/// A subcommand of BITFIELD: GET, SET, INCRBY or OVERFLOW.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
     Get(Field),
     Set(Field, i64),
     IncrBy(Field, i64),
-    /// Applies to the steps after it, and has no reply.
+    /// Sets the overflow mode for the subcommands that follow. This subcommand adds nothing to the reply.
     Overflow(Overflow),
 }
 
 type Steps<'a> = List<'a, Step, 0>;
 
 impl Step {
-    /// The length that the string must have, if it writes.
+    /// Returns the minimum string length, in bytes, that this subcommand needs if it writes. Returns `None` for
+    /// GET and OVERFLOW.
     fn written_len(self) -> Option<usize> {
         match self {
             Self::Set(field, _) | Self::IncrBy(field, _) => Some(field.bytes().end),
@@ -188,7 +198,8 @@ impl Step {
 }
 
 impl Parse<'_> for Step {
-    /// A subcommand that lacks words is a syntax error, even if those that it has are invalid.
+    /// Parses one subcommand. Too few arguments are reported as a syntax error, even if the arguments that are
+    /// present are also invalid.
     fn parse(args: &mut Parser<'_>) -> Result<Self, CommandError> {
         if args.len() > 2 && args.flag("GET") {
             args.take().map(Self::Get)
@@ -244,7 +255,8 @@ impl Argument<'_> for Step {
     }
 }
 
-/// The cost of the steps. Each finds the key again, and a write does so three times.
+/// Returns the cost of the subcommands. Each subcommand looks up the key again, and a write looks it up three
+/// times.
 fn cost_of((Key(key), steps): (Key<'_>, Steps<'_>)) -> u64 {
     let lookup = FIND + copying(key.len());
     steps.map(|step| if step.written_len().is_some() { 3 * lookup + STORE } else { lookup }).sum()
@@ -254,7 +266,8 @@ fn reply_head(steps: Steps<'_>, out: &mut Vec<u8>) {
     reply::array(out, steps.filter(|step| !matches!(step, Step::Overflow(_))).count());
 }
 
-/// It is a write even if it has only GET: as in Redis, `maxmemory` then refuses it too.
+/// BITFIELD, which is encoded as a write even if it has only GET subcommands. As in Redis, such a command is
+/// still refused when `maxmemory` is exceeded.
 struct BitField;
 
 impl Operation for BitField {
@@ -269,7 +282,8 @@ impl Operation for BitField {
         len.map_or(FIND, |len| meter.patching(key.0, len as u64, 0)) + cost_of((key, steps))
     }
 
-    /// A string may have to be copied into pages first.
+    /// Checks the offsets and the total work against the command limits. The work includes one copy of the
+    /// string, which may first have to be converted to its paged representation.
     fn fits(arguments: Self::Arguments<'_>, command_limits: CommandLimits) -> Replied {
         arguments.check(command_limits.value)?;
         command_limits.check_cost(cost_of(arguments) + STORE + copying(MAX_VALUE), TOO_MUCH_WORK)
@@ -281,7 +295,8 @@ impl Write for BitField {
 
     fn run(db: &mut DbMut<'_>, (Key(key), steps): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         let len = db.text(key)?.unwrap_or_default().len();
-        // As in Redis, the string grows first, and stays so if the write that needs it fails.
+        // As in Redis, extend the string before running any subcommand. The string stays extended even if the
+        // write that needed the space fails with OVERFLOW FAIL.
         let grown = steps.filter_map(Step::written_len).max().filter(|&needed| needed > len);
         if let Some(needed) = grown {
             db.overwrite(key, needed - 1, &[0]);
@@ -360,7 +375,7 @@ fn writes(mut steps: Steps<'_>) -> bool {
     steps.any(|step| step.written_len().is_some())
 }
 
-/// `BITFIELD key [GET type offset | SET type offset value | INCRBY type offset by | OVERFLOW mode] …`
+/// Parses `BITFIELD key [GET type offset | SET type offset value | INCRBY type offset by | OVERFLOW mode] …`.
 fn parse(args: &[Bytes]) -> Result<(Key<'_>, Steps<'_>), CommandError> {
     Parser::new(args).take()
 }
@@ -370,7 +385,8 @@ fn bitfield_ro(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     if writes(steps) { Err(CommandError::Text(ONLY_GET)) } else { BitFieldRo::encode((key, steps), space) }
 }
 
-/// BITFIELD needs the right to write unless it has only GET and OVERFLOW. Their values are not checked here.
+/// Returns the key permissions that a BITFIELD needs: read permission if it has only GET and OVERFLOW
+/// subcommands, and otherwise write permission too. The arguments of the subcommands are not validated here.
 fn access(args: &[Bytes]) -> KeyAccess {
     let mut args = Parser::over(args.get(2..).unwrap_or_default());
     while !args.is_empty() {
@@ -390,7 +406,7 @@ mod tests {
     use crate::rng::Rng;
 
     #[test]
-    fn a_field_is_its_bits_and_a_write_changes_no_other() {
+    fn bitfield_reads_and_writes_exactly_the_bits_of_its_field() {
         let mut rng = Rng::new(11);
         let bit = |string: &[u8], at: u64| i128::from(string[at as usize / 8] >> (7 - at % 8) & 1);
         for _ in 0..2_000 {
@@ -413,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn overflows_wrap_saturate_or_fail() {
+    fn bitfield_overflow_modes_wrap_saturate_or_fail() {
         Client::at_level(1).check(&[
             ("bitfield k set u8 #1 255 incrby u8 8 2 get i8 8", "*3|:0|:1|:1|"),
             (
@@ -434,7 +450,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_change_is_an_event_and_the_deadline_stays() {
+    fn bitfield_publishes_an_event_only_on_change_and_keeps_the_ttl() {
         let mut client = Client::at_level(1);
         client.check(&[("bitfield k get u8 0", "*1|:0|"), ("bitfield k", "*0|"), ("exists k", ":0|")]);
         assert_eq!(client.events_of("bitfield k overflow fail set u8 8 256"), ["new k"]);
@@ -449,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_come_in_the_order_of_redis_and_change_nothing() {
+    fn bitfield_errors_match_redis_order_and_leave_the_key_unchanged() {
         let mut client = Client::at_level(1);
         let offset = "ERR bit offset is not an integer or out of range";
         for (steps, error) in [
@@ -472,7 +488,7 @@ mod tests {
     }
 
     #[test]
-    fn only_reads_need_no_right_to_write() {
+    fn bitfield_with_only_get_and_overflow_needs_no_write_permission() {
         let writes = |line: &'static str| {
             let args: Vec<_> = line.split(' ').map(Bytes::from).collect();
             access(&args) == KeyAccess::RW_ACCESS_UPDATE
@@ -482,7 +498,7 @@ mod tests {
     }
 
     #[test]
-    fn the_encoding_is_fixed_and_unknown_at_level_0() {
+    fn command_encoding_is_stable_and_rejected_at_feature_level_0() {
         let all = packed("bitfield k get u8 #2 overflow fail set i5 3 -1 incrby u1 0 1");
         assert_eq!(&all[..], b"\x18\x01k\x00\x08\x10\x03\x02\x01\x85\x03\x01\x02\x01\x00\x02");
         assert_eq!(&packed("bitfield_ro k get i64 1")[..], b"\x97\x01k\x00\xc0\x01");

@@ -46,13 +46,13 @@ enum Operator {
     Or = 1,
     Xor = 2,
     Not = 3,
-    /// The bits of the first source that no other has.
+    /// DIFF: the bits that are set in the first source and in no other source.
     Diff = 4,
-    /// Those of any other that the first lacks.
+    /// DIFF1: the bits that are set in at least one other source, but not in the first source.
     Diff1 = 5,
-    /// Those of the first that another has too.
+    /// ANDOR: the bits that are set in the first source and in at least one other source.
     AndOr = 6,
-    /// Those of exactly one.
+    /// ONE: the bits that are set in exactly one source.
     One = 7,
 }
 
@@ -68,7 +68,8 @@ impl Operator {
         ("ONE", Self::One),
     ];
 
-    /// Shorter sources are padded with zeros. Each source is read once, and padding is never visited twice.
+    /// Applies the operator to `sources`, treating shorter sources as padded with zeros. Each source is read
+    /// once, and only up to its own length, so a short source stays cheap even if another source is long.
     fn combine(self, sources: &[Text<'_>]) -> Vec<u8> {
         let lengths = || sources.iter().map(|source| source.len());
         let len = lengths().max().unwrap_or(0);
@@ -107,7 +108,7 @@ impl Operator {
     }
 }
 
-/// Passes each byte of each source to `add`, with its place in the result.
+/// Calls `add` for each byte of each source, together with the item at the same offset in `result`.
 fn merge<T>(result: &mut [T], sources: &[Text<'_>], add: impl Fn(&mut T, u8)) {
     for source in sources {
         let mut at = 0;
@@ -132,11 +133,11 @@ impl Byte for Operator {
     }
 }
 
-/// The length of the result and the cost, for sources of these lengths.
+/// Returns the length of BITOP's result and the cost of computing it, given the `lengths` of the sources.
 fn measure(lengths: impl Iterator<Item = usize>) -> (usize, u64) {
     let (len, cost) =
         lengths.fold((0, STORE), |(longest, cost), len| (len.max(longest), cost + FIND + reading(len)));
-    // The result is built, and then copied into the store.
+    // The result is written twice: once when it is built, and once when it is copied into the store.
     (len, cost + 2 * copying(len))
 }
 
@@ -147,7 +148,7 @@ impl Operation for BitOp {
     const EXTENDED: Option<u8> = Some(0x1d);
     const LEVEL: u64 = 1;
     const NAME: &'static str = "BITOP";
-    /// The operator, the destination, and the sources.
+    /// The bitwise operator, the destination key, and the source keys.
     type Arguments<'a> = (Operator, Key<'a>, Keys<'a>);
 
     fn cost<'a>(meter: &mut Meter<'a>, (_, Key(to), sources): Self::Arguments<'a>) -> u64 {
@@ -170,7 +171,7 @@ impl Operation for BitOp {
 }
 
 impl Write for BitOp {
-    /// The destination loses its deadline. An empty result deletes it.
+    /// Stores the result in the destination key and clears its TTL. An empty result deletes the destination.
     fn run(
         db: &mut DbMut<'_>,
         (operator, Key(to), sources): Self::Arguments<'_>,
@@ -192,7 +193,7 @@ impl Write for BitOp {
     }
 }
 
-/// `BITOP operator destkey key [key …]`
+/// Parses `BITOP operator destkey key [key …]`.
 fn bitop(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let mut args = Parser::new(args);
     let arguments = (args.one_of(&Operator::NAMES).ok_or(CommandError::Syntax)?, args.take()?, args.take()?);
@@ -219,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn shorter_and_missing_sources_are_padded_with_zeros() {
+    fn bitop_pads_shorter_and_missing_sources_with_zeros() {
         let combine = |operator: Operator| operator.combine(&flat([&[0b1100, 0xff], &[0b1010]]));
         assert_eq!(combine(Operator::And), [0b1000, 0]);
         assert_eq!(combine(Operator::Or), [0b1110, 0xff]);
@@ -229,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn the_destination_is_replaced_or_deleted_with_the_events_of_redis() {
+    fn destination_key_is_replaced_or_deleted_with_the_same_events_as_redis() {
         let mut client = Client::at_level(1);
         client.check(&[("set a abc ex 100", "+OK|"), ("set b __", "+OK|")]);
         assert_eq!(client.events_of("bitop and a a b"), ["set a"]);
@@ -240,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_change_nothing() {
+    fn failed_commands_leave_the_store_unchanged() {
         let mut client = Client::at_level(1);
         client.say("setrange long 8388607 x");
         let digest = client.store.digest();
@@ -257,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn the_encoding_is_fixed_and_unknown_at_level_0() {
+    fn command_encoding_is_stable_and_rejected_at_feature_level_0() {
         assert_eq!(&packed("bitop xor d a bc")[..], b"\x17\x02\x01d\x01a\x02bc");
         assert!(whole::<BitOp>(b"\x03\x01d\x01a\x01b").is_err(), "NOT with two sources");
         assert_eq!(

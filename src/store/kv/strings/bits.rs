@@ -1,4 +1,5 @@
-//! SETBIT, GETBIT, BITCOUNT and BITPOS. Bit 0 is the highest bit of the first byte.
+//! SETBIT, GETBIT, BITCOUNT and BITPOS: commands that treat a string as a bitmap. Bit 0 is the most significant
+//! bit of the first byte.
 
 use alloc::vec::Vec;
 
@@ -40,7 +41,7 @@ pub(crate) const FAMILY: Family = Family {
     ],
 };
 
-/// The position of a bit within the longest value.
+/// The offset of a bit in a string. The offset always lies within the maximum string size of 512 MiB.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct BitOffset(pub(super) u64);
 
@@ -49,7 +50,8 @@ impl BitOffset {
         offset.try_into().ok().filter(|&offset| offset < 8 * MAX_BULK_LEN as u64).map(Self)
     }
 
-    /// An offset of a client, which is `None` if it is no number. Redis takes those below 2³².
+    /// Validates a client's bit offset, where `None` means that the argument was not an integer. As in Redis,
+    /// the offset must be non-negative and below 2³².
     pub(super) fn checked(offset: Option<i64>) -> Result<Self, CommandError> {
         offset.and_then(Self::new).ok_or(CommandError::BitOffset)
     }
@@ -85,18 +87,19 @@ impl Argument<'_> for BitOffset {
     }
 }
 
-/// The unit of a [`BitRange`].
+/// Whether the bounds of a [`BitRange`] count bytes or bits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Unit {
     Byte,
     Bit,
 }
 
-/// A part of a string. Both ends are included, and negative ones count from the end of the string.
+/// The range argument of BITCOUNT and BITPOS. Both bounds are inclusive, and a negative bound counts from the
+/// end of the string.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct BitRange {
     start: i64,
-    /// With `None`, the range ends with the string.
+    /// The inclusive upper bound, or `None` if the range extends to the end of the string.
     end: Option<i64>,
     unit: Unit,
 }
@@ -104,7 +107,8 @@ struct BitRange {
 impl BitRange {
     const WHOLE: Self = Self { start: 0, end: None, unit: Unit::Byte };
 
-    /// Its first and last bit in a string of `len` bytes, or `None` if it is empty.
+    /// Returns the offsets of the first and last bit of the range in a string of `len` bytes, or `None` if the
+    /// range is empty.
     fn bits_in(self, len: usize) -> Option<(u64, u64)> {
         let width = match self.unit {
             Unit::Byte => 8,
@@ -176,7 +180,7 @@ impl Write for SetBit {
         let old = db.text(key)?.and_then(|value| byte_of(value, offset));
         let mask = mask_of(offset);
         let was = old.unwrap_or_default() & mask != 0;
-        // An unchanged bit is no write, unless the string grows.
+        // Skip the write and its keyspace event if the bit already has this value, unless the string must grow.
         if old.is_none() || was != bit {
             let byte = old.unwrap_or_default() & !mask | if bit { mask } else { 0 };
             db.overwrite(key, (offset / 8) as usize, &[byte]);
@@ -224,7 +228,8 @@ impl Operation for BitCount {
 impl Read for BitCount {
     fn run(db: Db<'_>, (Key(key), range): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         let value = db.text(key)?.unwrap_or_default();
-        // Redis compares two negative ends before it clamps them, as in GETRANGE.
+        // If both bounds are negative and `start > end`, the range is empty. Redis checks this before it clamps
+        // the bounds, as in GETRANGE.
         let is_reversed =
             |range: &BitRange| range.end.is_some_and(|end| range.start < 0 && end < 0 && range.start > end);
         let bits = match range {
@@ -253,10 +258,11 @@ impl Read for BitPos {
     fn run(db: Db<'_>, (Key(key), bit, range): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         let range = range.unwrap_or(BitRange::WHOLE);
         let found = match db.text(key)? {
-            // A key that does not exist is an endless row of zeros.
+            // A missing key is treated as an infinite sequence of zero bits.
             None => (!bit).then_some(0),
             Some(value) => range.bits_in(value.len()).and_then(|(first, last)| {
-                // Zeros follow the string, unless the client gave an end.
+                // If the client gave no end, the string counts as padded with zeros, so a search for 0 finds
+                // the first bit after the string.
                 position(value, bit, first, last).or((!bit && range.end.is_none()).then_some(last + 1))
             }),
         };
@@ -272,7 +278,7 @@ fn setbit(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     SetBit::encode((key, offset, bit), space)
 }
 
-/// `BITCOUNT key [start end [BYTE | BIT]]`
+/// Parses `BITCOUNT key [start end [BYTE | BIT]]`.
 fn bitcount(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let mut args = Parser::new(args);
     let key = args.take()?;
@@ -284,7 +290,7 @@ fn bitcount(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     BitCount::encode((key, range), space)
 }
 
-/// `BITPOS key bit [start [end [BYTE | BIT]]]`
+/// Parses `BITPOS key bit [start [end [BYTE | BIT]]]`.
 fn bitpos(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let mut args = Parser::new(args);
     let (key, bit) = args.take()?;
@@ -292,7 +298,7 @@ fn bitpos(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let range = match args.len() {
         0 => None,
         1..=3 => {
-            // Redis checks the unit before the end.
+            // Parse the unit (BYTE or BIT) before `end`, because Redis reports their errors in that order.
             let (start, end) = (args.take()?, args.split_off(1));
             Some(BitRange { start, unit: unit(args)?, end: end.map(|mut end| end.take()).transpose()? })
         }
@@ -305,7 +311,7 @@ fn as_bit(number: i64) -> Option<bool> {
     bool::from_byte(u8::try_from(number).ok()?)
 }
 
-/// Parses the optional last word of a range.
+/// Parses the optional BYTE or BIT argument that ends a range. The default is BYTE.
 fn unit(mut args: Parser<'_>) -> Result<Unit, CommandError> {
     let unit = args.one_of(&[("BYTE", Unit::Byte), ("BIT", Unit::Bit)]).unwrap_or(Unit::Byte);
     args.end().map(|()| unit)
@@ -319,12 +325,12 @@ fn mask_of(offset: u64) -> u8 {
     0x80 >> (offset % 8)
 }
 
-/// The bytes that have the bits from `first` to `last`.
+/// Returns the range of bytes that contains the bits from `first` to `last`, inclusive.
 fn bytes_of(first: u64, last: u64) -> core::ops::Range<usize> {
     (first / 8) as usize..(last / 8) as usize + 1
 }
 
-/// How many bytes of `key` count for a command with this range.
+/// Returns the number of bytes of the string at `key` to charge in the cost of a command that reads `range`.
 fn bytes_in(meter: &Meter<'_>, key: &[u8], range: Option<BitRange>) -> usize {
     meter.part(key, |len| {
         range.unwrap_or(BitRange::WHOLE).bits_in(len).map_or(0, |(first, last)| bytes_of(first, last).len())
@@ -333,26 +339,26 @@ fn bytes_in(meter: &Meter<'_>, key: &[u8], range: Option<BitRange>) -> usize {
 
 #[cfg_attr(feature = "simd", multiversion::multiversion(targets("x86_64+avx2+popcnt")))]
 fn count_ones(bytes: &[u8]) -> u64 {
-    let (argv, rest) = bytes.as_chunks();
-    argv.iter().map(|word| u64::from(u64::from_le_bytes(*word).count_ones())).sum::<u64>()
+    let (words, rest) = bytes.as_chunks();
+    words.iter().map(|word| u64::from(u64::from_le_bytes(*word).count_ones())).sum::<u64>()
         + rest.iter().map(|byte| u64::from(byte.count_ones())).sum::<u64>()
 }
 
-/// How many bits from `first` to `last` are set.
+/// Counts the set bits of `value` from the offset `first` to `last`, inclusive.
 fn ones(value: Text<'_>, first: u64, last: u64) -> u64 {
     let (Some(head), Some(tail)) = (byte_of(value, first), byte_of(value, last)) else { return 0 };
     let outside = [head & !(0xff >> (first % 8)), tail & (0x7f >> (last % 8))];
     value.chunks(bytes_of(first, last)).map(count_ones).sum::<u64>().saturating_sub(count_ones(&outside))
 }
 
-/// How many bytes at the beginning equal `byte`.
+/// Returns the number of leading bytes of `bytes` that equal `byte`.
 fn leading(bytes: &[u8], byte: u8) -> usize {
     let is_equal = |block: &&[u8; 128]| block.iter().fold(0, |sum, it| sum | (it ^ byte)) == 0;
     let blocks = 128 * bytes.as_chunks().0.iter().take_while(is_equal).count();
     blocks + bytes[blocks..].iter().take_while(|it| **it == byte).count()
 }
 
-/// The first bit from `first` to `last` that is `bit`.
+/// Returns the offset of the first bit that equals `bit`, searching from `first` to `last` inclusive.
 fn position(value: Text<'_>, bit: bool, first: u64, last: u64) -> Option<u64> {
     let none = if bit { 0 } else { 0xff };
     let head = (byte_of(value, first)? ^ none) & (0xff >> (first % 8));
@@ -380,7 +386,7 @@ mod tests {
     }
 
     fn draw(rng: &mut Rng) -> Vec<u8> {
-        // Mostly bytes without a difference: there the search is long.
+        // Generate mostly 0x00 and 0xff bytes, so that the search has long runs of equal bits to skip.
         let byte = |rng: &mut Rng| match rng.below(8) {
             0 => rng.next_u64() as u8,
             1..=4 => 0,
@@ -390,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn counts_and_positions_are_those_of_the_row_of_bits() {
+    fn bitcount_and_bitpos_match_a_naive_bit_by_bit_scan() {
         let mut rng = Rng::new(5);
         for _ in 0..20_000 {
             let value = draw(&mut rng);
@@ -414,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_are_redis_own() {
+    fn negative_and_out_of_bounds_offsets_are_clamped_like_redis() {
         let bytes = |start, end, len| BitRange { start, end, unit: Unit::Byte }.bits_in(len);
         let bits = |start, end, len| BitRange { start, end: Some(end), unit: Unit::Bit }.bits_in(len);
         assert_eq!(bytes(0, None, 2), Some((0, 15)));

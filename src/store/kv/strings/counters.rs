@@ -1,4 +1,5 @@
-//! INCR, DECR, INCRBY, DECRBY and INCRBYFLOAT.
+//! INCR, DECR, INCRBY, DECRBY and INCRBYFLOAT: commands that add a number to a string value. The key keeps its
+//! TTL.
 
 use alloc::vec::Vec;
 
@@ -37,7 +38,7 @@ pub(crate) const FAMILY: Family = Family {
     examples: &["decr k", "decrby k 5", "incr k", "incrby k -5", "incrbyfloat k -1.50"],
 };
 
-/// The longest results of INCRBY and INCRBYFLOAT, in bytes.
+/// The maximum lengths, in bytes, of the values that INCRBY and INCRBYFLOAT can store.
 const MAX_INTEGER: usize = 20;
 pub(super) const MAX_FLOAT: usize = 5 * 1024;
 

@@ -70,7 +70,8 @@ impl ReturnsStrings for Get {
 }
 
 impl Get {
-    /// Shares a long value, and appends another one.
+    /// Answers a GET. A short value is appended to `out`. A long value is not copied: the answer shares it with
+    /// the store, or streams it in chunks if the string is paged and `in_chunks` allows that.
     pub(crate) fn answer(db: Db<'_>, key: Key<'_>, in_chunks: bool, out: &mut Vec<u8>) -> Answer {
         let entry = db.get(key.0);
         if let Some(shared) = entry.and_then(Entry::shared_reply) {
@@ -87,7 +88,8 @@ impl Get {
     }
 }
 
-/// Appends a whole string, or null. Only one in pages can be too long for an entry's reply.
+/// Appends a whole string to the reply, or null if `text` is `None`. Only a paged string can be long enough to
+/// exceed the reply limit, so only that case is checked.
 #[inline(always)]
 pub(super) fn reply_with(db: Db<'_>, text: Option<Text<'_>>, out: &mut Vec<u8>) -> Replied {
     if let Some(Text::Paged(pages)) = text {
@@ -123,7 +125,7 @@ impl Write for GetDel {
     }
 }
 
-/// GETEX with an option.
+/// GETEX with an expiry option. Without an option, the command is encoded as GET.
 pub(in crate::kv) struct GetEx;
 
 impl Operation for GetEx {
@@ -159,7 +161,8 @@ impl Write for GetEx {
     }
 }
 
-/// `GETEX key [EX seconds | PX … | EXAT … | PXAT … | PERSIST]`. Without an option it is GET.
+/// Parses `GETEX key [EX seconds | PX … | EXAT … | PXAT … | PERSIST]`. Without an option, the command is
+/// encoded as the read GET.
 fn getex(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let (mut args, mut time) = (Parser::new(args), TtlOption::default());
     let key = args.take()?;

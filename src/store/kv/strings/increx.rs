@@ -1,4 +1,5 @@
-//! INCREX: a counter with bounds and a lifetime.
+//! INCREX: increments an integer or a float within optional bounds, and can set the key's TTL in the same
+//! command.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -28,9 +29,9 @@ pub(crate) const FAMILY: Family = Family {
 
 trait Number: Copy {
     const EVENT: &str;
-    /// The byte with which it begins in a reply.
+    /// The RESP3 type byte that precedes this kind of number in a reply.
     const MARK: u8;
-    /// What errors say of a word that is none.
+    /// The end of the error message for an argument that cannot be parsed as this kind of number.
     const WRONG: &str;
     const LIMITS: [Self; 2];
     const ZERO: Self;
@@ -39,7 +40,8 @@ trait Number: Copy {
     fn text(self) -> Vec<u8>;
     fn plus(self, other: Self) -> Option<Self>;
     fn minus(self, other: Self) -> Option<Self>;
-    /// Sorts as the numbers do.
+    /// Returns an integer sort key: comparing the keys of two numbers gives the same result as comparing the
+    /// numbers.
     fn rank(self) -> i128;
 }
 
@@ -107,7 +109,7 @@ struct Options<'a> {
     highest: Option<&'a [u8]>,
     saturates: bool,
     ttl_change: Option<TtlChange>,
-    /// ENX.
+    /// The ENX option: set the TTL only if the key does not have a TTL yet.
     keeps_deadline: bool,
 }
 

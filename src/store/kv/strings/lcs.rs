@@ -1,7 +1,7 @@
-//! LCS: a longest common subsequence of two strings.
+//! LCS: finds a longest common subsequence of two strings by dynamic programming.
 //!
-//! There may be several of the same length. To find the same one as Redis, the table is filled, and
-//! searched backwards, in the order that Redis uses.
+//! Two strings can have several longest common subsequences. To return the same subsequence as Redis, the table
+//! is filled and backtracked in the same order as in Redis.
 
 use alloc::vec::Vec;
 
@@ -32,18 +32,18 @@ pub(crate) const FAMILY: Family = Family {
 const NOT_STRINGS: &str = "ERR The specified keys must contain string values";
 const TOO_LARGE: &str = "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len";
 
-/// What LCS returns.
+/// The form of the LCS reply, which the options LEN and IDX select.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Form {
-    /// The subsequence.
+    /// The subsequence itself, which is the default.
     Text,
-    /// Its length.
+    /// Only the length of the subsequence (LEN).
     Length,
-    /// Its positions, as runs that are contiguous in both strings.
+    /// The positions of the subsequence (IDX), as runs of bytes that are contiguous in both strings.
     Indexes {
-        /// Shorter runs are left out.
+        /// MINMATCHLEN: runs shorter than this many bytes are omitted.
         min_length: u64,
-        /// Whether each run comes with its length.
+        /// WITHMATCHLEN: whether the reply includes the length of each run.
         with_lengths: bool,
     },
 }
@@ -121,7 +121,7 @@ impl Read for Lcs {
     }
 }
 
-/// `LCS key1 key2 [LEN] [IDX] [MINMATCHLEN length] [WITHMATCHLEN]`
+/// Parses `LCS key1 key2 [LEN] [IDX] [MINMATCHLEN length] [WITHMATCHLEN]`.
 fn lcs(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let mut args = Parser::new(args);
     let (one, other) = args.take()?;
@@ -148,18 +148,20 @@ fn lcs(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     Lcs::encode((one, other, form), space)
 }
 
-/// The lengths of a longest common subsequence of every two prefixes.
+/// The dynamic-programming table, which holds the LCS length for every pair of prefixes of the two strings.
 struct Table<'a> {
     one: &'a [u8],
     other: &'a [u8],
-    /// One row for each prefix of the shorter string: a few long rows are faster than many short ones.
+    /// The cells in row-major order, with one row for each prefix of the shorter string. A few long rows are
+    /// faster to fill than many short rows.
     lengths: Vec<u32>,
-    /// The length of a row.
+    /// The number of cells in a row.
     width: usize,
 }
 
 impl<'a> Table<'a> {
-    /// `None` when the table, and with it the work, would be too large.
+    /// Builds and fills the table. Returns `None` if it would take more memory than the maximum size of a
+    /// value, which also limits the work.
     fn new(command_limits: CommandLimits, one: &'a [u8], other: &'a [u8]) -> Option<Self> {
         let (short, long) = if one.len() <= other.len() { (one, other) } else { (other, one) };
         let width = long.len() + 1;
@@ -175,7 +177,8 @@ impl<'a> Table<'a> {
             // The first cell of each row is 0, for the empty prefix.
             let (cells, ups) = (row.get_mut(1..)?, above.get(1..)?);
             for ((cell, &up), &b) in cells.iter_mut().zip(ups).zip(long) {
-                // For equal bytes the third term is the largest. A branch would be mispredicted.
+                // If the bytes are equal, `diagonal + 1` is always the largest of the three candidates. Taking
+                // the maximum therefore replaces a branch that would often be mispredicted.
                 left = left.max(up.max(diagonal + u32::from(a == b)));
                 *cell = left;
                 diagonal = up;
@@ -185,7 +188,7 @@ impl<'a> Table<'a> {
         Some(Self { one, other, lengths, width })
     }
 
-    /// The length for `one[..i]` and `other[..j]`.
+    /// Returns the LCS length of the prefixes `one[..i]` and `other[..j]`.
     fn at(&self, i: usize, j: usize) -> u32 {
         let (row, column) = if self.one.len() <= self.other.len() { (i, j) } else { (j, i) };
         self.lengths.get(row * self.width + column).copied().unwrap_or_default()
@@ -195,7 +198,8 @@ impl<'a> Table<'a> {
         self.at(self.one.len(), self.other.len()) as usize
     }
 
-    /// The positions of the subsequence's bytes in both values, the last ones first.
+    /// Backtracks through the table, and yields the position in both strings of each byte of the subsequence,
+    /// from last to first.
     fn matches(&self) -> impl Iterator<Item = (usize, usize)> {
         let (mut i, mut j) = (self.one.len(), self.other.len());
         core::iter::from_fn(move || {
@@ -214,7 +218,7 @@ impl<'a> Table<'a> {
         })
     }
 
-    /// The matches, joined into runs.
+    /// Groups adjacent matching bytes into runs, ordered from the end of the strings to the start.
     fn runs(&self) -> Vec<Run> {
         let mut runs: Vec<Run> = Vec::new();
         for (one, other) in self.matches() {
@@ -229,7 +233,7 @@ impl<'a> Table<'a> {
     }
 }
 
-/// Matches that are contiguous in both strings.
+/// A run of matching bytes that is contiguous in both strings: its start in each string, and its length.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Run {
     one: usize,
@@ -256,7 +260,7 @@ mod tests {
     use super::*;
     use crate::rng::Rng;
 
-    /// The definition.
+    /// Computes the LCS length with the naive recursive definition, as a reference.
     fn longest(one: &[u8], other: &[u8]) -> usize {
         match (one.split_last(), other.split_last()) {
             (Some((a, before)), Some((b, rest))) if a == b => longest(before, rest) + 1,
@@ -266,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_found_is_a_common_subsequence_and_as_long_as_any() {
+    fn lcs_finds_a_common_subsequence_of_maximum_length() {
         let mut rng = Rng::new(9);
         for _ in 0..3_000 {
             let mut draw =
@@ -286,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_takes_what_the_longest_value_takes_and_no_more() {
+    fn lcs_table_memory_is_limited_to_the_maximum_value_size() {
         let value = vec![b'x'; CommandLimits::OLD.value];
         let cells = CommandLimits::OLD.value / 4;
         assert!(Table::new(CommandLimits::OLD, &[], &value[..cells - 1]).is_some());

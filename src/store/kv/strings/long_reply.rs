@@ -1,4 +1,7 @@
-//! Long replies of GET, GETRANGE and MGET. They share the strings, and are read in pieces.
+//! Streams long replies of GET, GETRANGE and MGET.
+//!
+//! Copying a very long string into a reply at once would block other commands. Such a reply instead shares the
+//! strings with the store, and is sent to the client in chunks.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -10,9 +13,11 @@ use crate::kv::reply;
 use crate::kv::store::{Db, SharedString};
 use crate::replica::{Answer, View};
 
-/// A read that checks the length of its reply before it copies a long string.
+/// A read that returns strings, and whose reply can be streamed if it is long. Its `run` method must check the
+/// reply limit before it copies a long string.
 pub(crate) trait ReturnsStrings: Read {
-    /// The same reply as a view. It counts no hit or miss.
+    /// Returns the reply as a view that can be streamed in chunks. Must not count a keyspace hit or miss,
+    /// because `run` was tried first.
     fn view(db: Db<'_>, arguments: Self::Arguments<'_>) -> Strings;
 }
 
@@ -22,7 +27,8 @@ impl OperationSpec {
     }
 }
 
-/// With a long reply it refuses to be part of a pipeline, as a listing does.
+/// Runs the read and appends its whole reply. Inside a pipeline (`is_joined`), a reply longer than 1 MiB is
+/// refused from feature level 2 on, just as a long listing is.
 fn at_once<T: Read>(db: Db<'_>, packed: &[u8], is_joined: bool, out: &mut Vec<u8>) -> Done {
     read::<T>(db.briefly(is_joined), packed, is_joined, out)
 }
@@ -40,18 +46,19 @@ pub(crate) fn in_chunks<T: ReturnsStrings>(
     }
 }
 
-/// What was not read yet of a reply.
+/// The part of a streamed reply that has not been sent yet.
 #[derive(Default)]
 pub(crate) struct Strings {
     pub(super) head: Vec<u8>,
-    /// Parts of strings, and nulls.
+    /// The remaining items of the reply: a byte range of a shared string, or `None` for a null.
     rest: VecDeque<Option<(SharedString, Range<usize>)>>,
-    /// Whether the length of the first one was written.
+    /// Whether the `$<length>` header of the first item in `rest` has already been written.
     has_begun: bool,
 }
 
 impl Strings {
-    /// Adds the part of the string at `key` that `range` selects by its length.
+    /// Adds part of the string at `key` to the reply, or a null if there is no such string. `range` maps the
+    /// string's length to the bytes to send.
     pub(super) fn and(mut self, db: Db<'_>, key: &[u8], range: impl Fn(usize) -> Range<usize>) -> Self {
         let string = db.peek(key).and_then(SharedString::of);
         let len = string.as_ref().map_or(0, |it| it.text().len());

@@ -1,4 +1,4 @@
-//! MGET, MSET, MSETNX and MSETEX: commands for several strings.
+//! MGET, MSET, MSETNX and MSETEX: commands that read or write several string keys at once.
 
 use alloc::vec::Vec;
 
@@ -74,7 +74,7 @@ impl Operation for MGet {
 }
 
 impl Read for MGet {
-    /// A key of another type is null, as in Redis.
+    /// Replies with the value of each key. As in Redis, a key of another type yields null instead of an error.
     fn run(db: Db<'_>, keys: Keys<'_>, out: &mut Vec<u8>) -> Replied {
         let command_limits = db.command_limits();
         let start = out.len();
@@ -84,7 +84,8 @@ impl Read for MGet {
             let text = db.get(key).and_then(|entry| entry.value().as_text());
             command_limits.check_reply(text.map_or(0, Text::len))?;
             reply::text_or_null(out, text);
-            // One long value named a thousand times would be a reply of gigabytes.
+            // Check the size after every value: naming one long value a thousand times could otherwise build a
+            // reply of gigabytes.
             command_limits.check_reply(out.len() - start)?;
         }
         Ok(())
@@ -178,7 +179,7 @@ impl Operation for MSetEx {
 }
 
 impl Write for MSetEx {
-    /// Writes all keys or none.
+    /// Writes all the keys if the NX or XX condition holds for every key, and none of them otherwise.
     fn run(
         db: &mut DbMut<'_>,
         (flags, ttl_change, pairs): Self::Arguments<'_>,
@@ -200,12 +201,13 @@ impl Write for MSetEx {
     }
 }
 
-/// The arguments of the command with this name, which are keys and values in turn.
+/// Parses the arguments as alternating keys and values. An odd number of arguments is an arity error for the
+/// command `name`.
 fn pairs<'a>(name: &'static str, args: &'a [Bytes]) -> Result<Pairs<'a>, CommandError> {
     Parser::new(args).take().map_err(|_| CommandError::Arity(name))
 }
 
-/// `MSETEX numkeys key value … [NX | XX] [EX seconds | PX … | EXAT … | PXAT … | KEEPTTL]`
+/// Parses `MSETEX numkeys key value … [NX | XX] [EX seconds | PX … | EXAT … | PXAT … | KEEPTTL]`.
 fn msetex(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let mut args = Parser::new(args);
     let keys = args.take::<i64>().ok().filter(|keys| (1..=i32::MAX.into()).contains(keys));

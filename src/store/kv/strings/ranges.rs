@@ -1,4 +1,4 @@
-//! STRLEN, GETRANGE, APPEND and SETRANGE: commands for a part of a string.
+//! STRLEN, GETRANGE, APPEND and SETRANGE: commands that measure, read or change part of a string.
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -153,7 +153,7 @@ impl Write for SetRange {
         out: &mut Vec<u8>,
     ) -> Replied {
         let mut len = db.text(key)?.unwrap_or_default().len();
-        // An empty part neither creates nor extends the string.
+        // SETRANGE with an empty value neither creates nor extends the string.
         if !part.is_empty() {
             let end = usize::try_from(offset).ok().and_then(|offset| offset.checked_add(part.len()));
             let end =
@@ -172,7 +172,8 @@ fn setrange(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     SetRange::encode((key, u64::try_from(offset).map_err(|_| CommandError::Offset)?, part), space)
 }
 
-/// The bytes from `start` to `end`, both included; negative ones count from the end.
+/// Converts the inclusive offsets `start` and `end` of GETRANGE into a byte range within a string of `len`
+/// bytes. A negative offset counts from the end.
 fn range(len: usize, start: i64, end: i64) -> Range<usize> {
     if start < 0 && end < 0 && start > end {
         return 0..0;
@@ -188,7 +189,7 @@ mod tests {
     use super::range;
 
     #[test]
-    fn ranges_are_redis_own() {
+    fn negative_and_out_of_bounds_offsets_are_clamped_like_redis() {
         let cases: [(i64, i64, &[u8]); 14] = [
             (0, -1, b"hello"),
             (0, 0, b"h"),

@@ -1,17 +1,18 @@
-//! Natural numbers of any length: as much of them as it takes to read a decimal number exactly.
+//! A minimal arbitrary-precision unsigned integer, with just the operations needed to parse a decimal float
+//! exactly.
 
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 
-/// A number in digits of 32 bits, the lowest first. The last one is not 0.
+/// An unsigned integer stored as 32-bit limbs, least significant first. The most significant limb is never 0.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Natural(Vec<u32>);
 
 impl Natural {
-    /// The number with these decimal digits.
+    /// Builds a number from ASCII decimal digits, most significant first.
     pub(super) fn from_decimal(digits: impl Iterator<Item = u8>) -> Self {
         let mut number = Self(Vec::new());
-        // Nine digits at a time fit into 32 bits.
+        // Process nine decimal digits at a time, which is the most that always fit in a `u32`.
         let (mut part, mut scale) = (0, 1);
         for digit in digits {
             part = part * 10 + u32::from(digit - b'0');
@@ -25,7 +26,7 @@ impl Natural {
         number
     }
 
-    /// 5 to the power of `exponent`.
+    /// Returns 5 to the power of `exponent`.
     pub(super) fn power_of_5(mut exponent: u32) -> Self {
         const STEP: u32 = 13;
         let mut number = Self(alloc::vec![1]);
@@ -49,7 +50,7 @@ impl Natural {
         }
     }
 
-    /// The product of both.
+    /// Returns the product of `self` and `other`.
     pub(super) fn times(&self, other: &Self) -> Self {
         let mut product = alloc::vec![0_u32; self.0.len() + other.0.len()];
         for (at, &factor) in self.0.iter().enumerate() {
@@ -72,7 +73,7 @@ impl Natural {
         }
     }
 
-    /// How many binary digits it has.
+    /// Returns the number of significant bits.
     pub(super) fn bits(&self) -> u32 {
         let last = self.0.last().map_or(0, |last| u32::BITS - last.leading_zeros());
         (self.0.len().saturating_sub(1) as u32) * u32::BITS + last
@@ -103,12 +104,13 @@ impl Natural {
         self.trim();
     }
 
-    /// The first bits of `self` / `other`, at least 70 of them, and the power of two that they are
-    /// multiplied with. The last bit is also set if something follows. Neither number is 0.
+    /// Divides `self` by `other`, neither of which may be 0. Returns `(quotient, power)`, meaning `quotient` ·
+    /// 2^`power`, where `quotient` holds at least the leading 70 bits. Its lowest bit is a sticky bit, which is
+    /// set if the division leaves a remainder.
     pub(super) fn divided_by(mut self, mut other: Self) -> (u128, i32) {
         const BITS: u32 = 72;
         let (bits, by) = (self.bits(), other.bits());
-        // Both get equally long: the quotient then lies between a half and two.
+        // Shift both operands to the same bit length, so that the quotient lies between 0.5 and 2.
         if bits < by {
             self.shift_left(by - bits);
         } else {

@@ -1,4 +1,5 @@
-//! Random commands against a `BTreeMap`, and against a store that was restored from a snapshot.
+//! Runs random hash commands, and compares the replies with a `BTreeMap` model and with a second store that was
+//! restored from a snapshot.
 
 use alloc::collections::BTreeMap;
 
@@ -6,16 +7,18 @@ use crate::kv::tests::Client;
 use crate::replica::StateMachine;
 use crate::rng::Rng;
 
-/// Each field's value and deadline. 0 is no deadline.
+/// The model of a hash, which maps each field to its value and expiry time. An expiry time of 0 means no
+/// expiry.
 type Hash = BTreeMap<String, (String, u64)>;
 
-/// Each key, with the number of names that its fields are drawn from.
+/// The keys under test, each with the number of distinct field names that commands choose from.
 const KEYS: [(&str, u64); 4] = [("tiny", 3), ("small", 20), ("middle", 150), ("large", 4_000)];
 
 struct World {
     rng: Rng,
     client: Client,
-    /// Gets the same commands, from half-way on.
+    /// A second store, restored from a snapshot halfway through the run, that receives the same commands from
+    /// then on.
     twin: Option<Client>,
 }
 
@@ -27,7 +30,8 @@ fn array(names: &[String], each: impl FnMut(&String) -> String) -> String {
     format!("*{}|{}", names.len(), names.iter().map(each).collect::<String>())
 }
 
-/// The strings of a reply. None of them looks like a head.
+/// Extracts the bulk strings from a reply. This assumes that no string begins with `*`, `%` or `$`, like a RESP
+/// header.
 fn strings(reply: &str) -> Vec<&str> {
     reply.split_terminator('|').filter(|part| !part.starts_with(['*', '%', '$'])).collect()
 }
@@ -58,7 +62,8 @@ impl World {
         }
     }
 
-    /// A lifetime as the option of HGETEX, and as a deadline. Some have passed.
+    /// Picks a random expiry, which may already be in the past. Returns the option name (such as `ex`), its
+    /// argument, and the resulting expiry time in milliseconds.
     fn time(&mut self) -> (&'static str, u64, u64) {
         let most = self.pick(&[2, 300, 5_000, 500_000]);
         let millis = self.rng.below(most);
@@ -70,7 +75,8 @@ impl World {
         }
     }
 
-    /// Writes `names` by HSET or HSETEX. Returns the command, and the reply of the model.
+    /// Applies a random HSET or HSETEX of the fields `names` to the model. Returns the command line and the
+    /// expected reply.
     fn assign(&mut self, key: &str, hash: &mut Hash, names: &[String]) -> (String, String) {
         let entries: Vec<_> = names.iter().map(|name| (name.clone(), self.value())).collect();
         let argv: String = entries.iter().map(|(name, value)| format!(" {name} {value}")).collect();
@@ -106,7 +112,8 @@ impl World {
         }
     }
 
-    /// Any command that names its fields, with the reply of the model.
+    /// Applies a random command on the fields `names` to the model. Returns the command line and the expected
+    /// reply.
     fn command(&mut self, key: &str, hash: &mut Hash, names: &[String]) -> (String, String) {
         let (name, listed) = (&names[0], names.join(" "));
         let fields = format!("fields {} {listed}", names.len());
@@ -206,7 +213,8 @@ impl World {
         }
     }
 
-    /// Checks the commands whose order the model does not know.
+    /// Checks HGETALL, HKEYS, HVALS, HSCAN and HRANDFIELD against the model, which cannot predict the order of
+    /// their results.
     fn check_listings(&mut self, key: &str, hash: &Hash) {
         let all = self.say(&format!("hgetall {key}"));
         let mut pairs: Vec<_> = strings(&all).chunks(2).map(|pair| (pair[0], pair[1])).collect();
@@ -267,7 +275,8 @@ fn run(seed: u64, steps: usize) {
     }
     assert!(longest > 2_000, "{longest}");
 
-    // The store removes every field that has a deadline, and then every key that has none left.
+    // Advance time past all expiry times. The store must remove every field that has a TTL, and every hash that
+    // becomes empty.
     world.tick(1_000_000, usize::MAX);
     for ((key, _), hash) in KEYS.iter().zip(&mut hashes) {
         hash.retain(|_, (_, end)| *end == 0);
@@ -278,6 +287,6 @@ fn run(seed: u64, steps: usize) {
 }
 
 #[test]
-fn random_commands_agree_with_a_model_and_with_a_restored_store() {
+fn random_commands_match_a_model_before_and_after_snapshot_restore() {
     run(1, 12_000);
 }

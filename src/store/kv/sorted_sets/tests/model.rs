@@ -1,4 +1,5 @@
-//! Random commands against a plain model, and against a store that is restored half-way.
+//! Runs random sorted-set commands, and compares the replies with a simple model and with a second store that
+//! is restored from a snapshot halfway through.
 
 use alloc::collections::BTreeMap;
 
@@ -8,20 +9,20 @@ use crate::rng::Rng;
 
 type Member = (f64, String);
 
-/// A key, and the members that commands choose for it.
+/// A key under test, with the number of distinct member names and scores that commands choose from.
 #[derive(Clone, Copy)]
 struct Shape {
     key: &'static str,
     names: u64,
     scores: u64,
-    /// Every so many names one is long.
+    /// The frequency of long member names: one name in every `long_every` is long.
     long_every: u64,
 }
 
 const SHAPES: [Shape; 7] = [
     Shape { key: "tiny", names: 4, scores: 3, long_every: 99 },
     Shape { key: "small", names: 30, scores: 10, long_every: 99 },
-    // These two cross the border between the small and the large form again and again.
+    // The next two sets repeatedly cross the size threshold between the small and the large representation.
     Shape { key: "border", names: 200, scores: 1000, long_every: 999 },
     Shape { key: "long", names: 12, scores: 4, long_every: 2 },
     Shape { key: "equal", names: 3000, scores: 1, long_every: 500 },
@@ -29,7 +30,7 @@ const SHAPES: [Shape; 7] = [
     Shape { key: "distinct", names: 4000, scores: 1 << 20, long_every: 500 },
 ];
 
-/// The key that takes stored results.
+/// The destination key for commands that store their result.
 const RESULT: &str = "result";
 
 #[derive(Default)]
@@ -58,7 +59,7 @@ impl Set {
         self.scores.insert(name.into(), score);
     }
 
-    /// Removes members, and returns how many.
+    /// Removes `members`, and returns how many of them were present.
     fn remove_all(&mut self, members: &[Member]) -> usize {
         members.iter().filter_map(|(_, name)| self.remove(name)).count()
     }
@@ -79,7 +80,8 @@ fn array(members: &[Member], has_scores: bool) -> String {
     format!("*{}|{}", members.len(), members.iter().map(one).collect::<String>())
 }
 
-/// A range as the words of its ends and its option, and the members in it.
+/// A randomly chosen range: its two bounds as command arguments, its kind (`rank`, `score` or `lex`), and the
+/// members that it should select.
 struct Range {
     ends: [String; 2],
     by: &'static str,
@@ -93,7 +95,7 @@ struct Run {
 }
 
 impl Run {
-    /// Sends a command to both stores, and returns their common reply.
+    /// Sends a command to both stores, asserts that their replies and digests are equal, and returns the reply.
     fn say(&mut self, line: &str) -> String {
         let [reply, other] = self.clients.each_mut().map(|client| client.say(line));
         assert_eq!(reply, other, "{line}");
@@ -120,7 +122,8 @@ impl Run {
         format!("m{number:04}{}", "x".repeat(if is_long { 100 + number as usize * 131 % 1500 } else { 0 }))
     }
 
-    /// Quarters are exact, so every way to write and to add them agrees.
+    /// Returns a random score that is a multiple of 0.25. Such floats are exact, so the model and the store
+    /// format and add them identically.
     fn score(&mut self, shape: Shape) -> f64 {
         (self.rng.below(shape.scores) as f64 - (shape.scores / 2) as f64) / 4.0
     }
@@ -146,7 +149,7 @@ impl Run {
         self.check(&line, &format!(":{counted}|"));
     }
 
-    /// Commands for one member.
+    /// Runs and checks a random ZSCORE, ZRANK, ZREVRANK, ZREM, ZINCRBY or ZCARD.
     fn single(&mut self, shape: Shape) {
         let (key, name, by, choice) = (shape.key, self.name(shape), self.score(shape), self.rng.below(6));
         let set = self.set(key);
@@ -169,7 +172,8 @@ impl Run {
         self.check(&line, &reply);
     }
 
-    /// Most ranges are short. Ranks count from the highest score if it `is_reversed`.
+    /// Picks a random range, which is usually short. If `is_reversed` is true, ranks count from the highest
+    /// score.
     fn range(&mut self, shape: Shape, is_reversed: bool) -> Range {
         let len = self.set(shape.key).order.len() as i64;
         let width = if self.rng.chance(1, 60) { len + 2 } else { 12 };
@@ -235,7 +239,8 @@ impl Run {
         }
     }
 
-    /// Checks a command that stores these members, and that they are found by rank and by name.
+    /// Runs `line`, which must store `members` in the key `RESULT`, and checks that they can be read back by
+    /// rank and by name.
     fn check_stored(&mut self, line: &str, mut members: Vec<Member>) {
         members.sort_by(|one, other| one.partial_cmp(other).unwrap());
         members.iter_mut().for_each(|member| member.0 += 0.0);
@@ -311,7 +316,8 @@ impl Run {
         }
     }
 
-    /// Commands whose replies the model does not know. The two stores must still agree on them.
+    /// Runs commands whose replies the model cannot predict, such as ZRANDMEMBER, and checks that both stores
+    /// give the same reply.
     fn unordered(&mut self, shape: Shape) {
         let (key, name, cursor) = (shape.key, self.name(shape), self.rng.next_u64() >> 11);
         for line in [
@@ -343,7 +349,7 @@ impl Run {
 }
 
 #[test]
-fn random_commands_agree_with_a_model_and_with_a_restored_store() {
+fn random_commands_match_a_model_before_and_after_snapshot_restore() {
     let sets = SHAPES.iter().map(|shape| (shape.key, Set::default())).collect();
     let mut run = Run { rng: Rng::new(1), sets, clients: [Client::at_level(1), Client::at_level(1)] };
     for step in 0..10_000 {
