@@ -1,4 +1,5 @@
-//! The two languages: frames between peers, and RESP with clients, written and read.
+//! Benchmarks encoding and decoding for both wire protocols: the frames between peers, and RESP between clients
+//! and a node.
 
 use std::hint::black_box;
 
@@ -10,7 +11,7 @@ use quorate::codec::peer::PeerMessage;
 use quorate::codec::resp::{ReplyParser, RequestLimits, RequestParser, downgrade, write};
 use quorate::raft::{Entries, Entry, EntryKind, LogId, Message, Stamp};
 
-/// Entries in an append, and commands in a pipeline.
+/// The number of entries in one append message, and the number of commands in one pipeline.
 const MANY: usize = 64;
 
 fn append() -> (Entries, PeerMessage) {
@@ -43,7 +44,8 @@ fn peer(c: &mut Criterion) {
             })
         });
     });
-    // What a leader's second peer costs: the entries are packed already.
+    // Measures sealing alone. This is what a leader pays for its second peer, because the entries were already
+    // packed for the first.
     group.bench_function("seal", |b| b.iter(|| message.seal(|_| packed.clone())));
     let mut decoder = Decoder::new(1 << 20);
     group.bench_function("frame and open", |b| {

@@ -1,6 +1,8 @@
-//! Proposal to commit across three cores in one thread: entries of 100 bytes, alone and in batches of 64; the figure is the time
-//! of a batch on all three cores together, until its leader has applied it. `benches/cores` measures the same cluster beside
-//! another core, and counts allocations.
+//! Benchmarks the path from proposal to commit on three Raft cores in one thread.
+//!
+//! Entries of 100 bytes are proposed singly and in batches of 64. The reported figure is the time that all
+//! three cores together spend on a batch, until the leader has applied it. `benches/cores` compares the same
+//! cluster with raft-rs, and also counts allocations.
 
 #[allow(dead_code)]
 #[path = "cores/src/trio.rs"]

@@ -1,4 +1,5 @@
-//! Commands on a store of 100,000 keys, in an order that no cache likes: parsed once, applied as from a log.
+//! Benchmarks commands on a key-value store of 100,000 keys. Keys are accessed in random order, to defeat the
+//! CPU caches. Commands are parsed beforehand, and applied in the encoded form that the log holds.
 
 use std::hint::black_box;
 
@@ -22,7 +23,7 @@ fn packed(words: &[Bytes]) -> Bytes {
     }
 }
 
-/// The store, and the same command for each key, shuffled by a seed.
+/// The store under test, with the index of the last command and a reusable reply buffer.
 struct Bench {
     store: KvStore,
     index: u64,
@@ -58,6 +59,8 @@ impl Bench {
     }
 }
 
+/// Returns an endless sequence of encoded commands on pseudo-random keys. `words` builds the command's name and
+/// arguments for a given key.
 fn shuffled(words: impl Fn(Bytes) -> Vec<Bytes>) -> impl Iterator<Item = Bytes> {
     let mut rng = Rng::new(1);
     let commands: Vec<_> = (0..KEYS).map(|_| packed(&words(key(rng.below(KEYS))))).collect();
@@ -71,7 +74,8 @@ fn store(c: &mut Criterion) {
     group.bench_function("set", |b| b.iter(|| bench.apply(&sets.next().unwrap_or_default())));
     let mut gets = shuffled(|key| vec![Bytes::from_static(b"GET"), key]);
     group.bench_function("get", |b| b.iter(|| bench.query(&gets.next().unwrap_or_default())));
-    // As a replica does what is committed or may be answered: it tells of the next commands before it runs them.
+    // Runs batches of 32 commands, with and without prefetching. A replica prefetches the keys of its committed
+    // writes and ready reads before it runs them.
     group.throughput(Throughput::Elements(32));
     let mut wave =
         |name: &str, commands: &mut dyn Iterator<Item = Bytes>, run: fn(&mut Bench, &[u8]), told: bool| {
@@ -90,7 +94,8 @@ fn store(c: &mut Criterion) {
     wave("32 gets", &mut gets, Bench::query, false);
     wave("32 gets, told before", &mut gets, Bench::query, true);
     group.throughput(Throughput::Elements(1));
-    // A snapshot's view makes the next write to each part of the tree copy it.
+    // Measures the cost of copy-on-write: after a snapshot has taken a view of the store, the first write to
+    // each shared tree node has to copy that node.
     let mut writes = 0;
     let mut view = bench.store.view();
     group.bench_function("set while views are taken", |b| {

@@ -1,7 +1,7 @@
-//! What a large collection costs the steps of a node: single writes beside those to a small one, and the
-//! commands that concern all of it.
+//! Measures how long operations on a very large collection block a node's event loop. Compares single writes to
+//! a large and to a small collection, and times the commands that affect the whole collection.
 //!
-//! `cargo bench --bench large -- [ELEMENTS]`, by default with ten million elements of 16 bytes.
+//! Run it with `cargo bench --bench large -- [ELEMENTS]`. The default is ten million elements of 16 bytes.
 
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,8 @@ use quorate::rng::Rng;
 
 const WRITES: u64 = 200_000;
 
-/// A type, the command that adds elements, and the command for a step that cannot be divided.
+/// For each collection type: its name, the command that adds elements, and an expensive command that has to run
+/// within a single step of the node.
 const TYPES: [(&str, &str, &str); 4] = [
     ("hash", "HSET", "HRANDFIELD limit -500000"),
     ("list", "RPUSH", "SORT limit ALPHA STORE result"),
@@ -33,7 +34,8 @@ fn encode(line: &str) -> Bytes {
 }
 
 impl Node {
-    /// The time of the step that applies `commands`. Garbage is dropped afterwards, as on another thread.
+    /// Applies `commands` as one step, and returns the elapsed time. Freeing removed values is not timed,
+    /// because a real node frees them on another thread.
     fn step(&mut self, commands: &[Bytes]) -> Duration {
         let (began, mut out) = (Instant::now(), Vec::new());
         for command in commands {
@@ -67,7 +69,8 @@ impl Node {
         }
     }
 
-    /// The time of a write that leaves the length as it is.
+    /// Returns the average time of a write to the collection at `key`, which has `len` elements. The writes are
+    /// chosen so that the collection does not grow.
     fn write(&mut self, add: &str, key: &str, len: u64) -> Duration {
         let mut commands = Vec::new();
         while commands.len() < WRITES as usize {
@@ -79,7 +82,8 @@ impl Node {
         self.step(&commands) / WRITES as u32
     }
 
-    /// The time to take a view, and the times of other threads to read it and to restore it.
+    /// Returns three durations: taking a snapshot view of the store, serializing the view, and restoring a
+    /// store from the result. A real node does the last two on background threads.
     fn save(&self) -> [Duration; 3] {
         let (began, mut bytes) = (Instant::now(), Vec::new());
         let mut view = self.store.view();

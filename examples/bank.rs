@@ -1,10 +1,12 @@
-//! A state machine of one's own, simulated with faults and checked: `cargo run --release --features sim --example bank`.
+//! Runs a custom state machine in the fault-injecting simulator, and checks the results. Run it with
+//! `cargo run --release --features sim --example bank`.
 
 use bytes::Bytes;
 use quorate::replica::{Context, Request, RestoreError, StateMachine, Whole};
 use quorate::sim::{Plan, Requests, run};
 
-/// Eight accounts. A command moves coins from one to another; a query counts them all.
+/// A bank with eight accounts. A command transfers coins between two accounts, and a query returns the total of
+/// all balances.
 #[derive(Debug, Clone)]
 struct Bank([u8; 8]);
 

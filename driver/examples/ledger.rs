@@ -1,8 +1,9 @@
-//! A ledger of millions of payments: `cargo run --release -p quorate-driver --example ledger -- dev`, then
-//! `redis-cli -p 7101 PAY ann bob 5`.
+//! A replicated ledger that can hold millions of payments. Start it with `cargo run --release -p quorate-driver
+//! --example ledger -- dev`, then try `redis-cli -p 7101 PAY ann bob 5`.
 //!
-//! An `App` is cloned for each snapshot. This state machine is not: old payments are shared with the snapshot,
-//! which another thread writes piece by piece.
+//! An `App` is cloned whole for each snapshot, which is slow for a large state. This example implements
+//! `StateMachine` directly instead: old payments are shared with the snapshot, which another thread writes in
+//! chunks.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use quorate::gateway::{Commands, Service};
 use quorate::kv::CommandInfo;
 use quorate::replica::{Context, RestoreError, Restorer, StateMachine, View};
 
-/// Payments in one shared block.
+/// The number of payments in one block. A full block never changes, so snapshots can share it.
 const BLOCK: usize = 4096;
 
 #[derive(Clone)]
@@ -23,13 +24,14 @@ struct Payment {
     coins: u64,
 }
 
-/// All payments in their order. Balances follow from them.
+/// The replicated state: all payments in order, and the balances derived from them.
 #[derive(Default)]
 struct Ledger {
     full: Vec<Arc<[Payment]>>,
     last: Vec<Payment>,
     balances: BTreeMap<String, i128>,
-    /// Of all payments so far. Nodes compare it after each step, so it is kept and not computed.
+    /// A running hash of all payments so far. The node reads the digest after each step, so it is updated with
+    /// each payment instead of being recomputed.
     digest: u128,
 }
 
@@ -62,7 +64,8 @@ impl Ledger {
 }
 
 impl Payment {
-    /// Names have no spaces, so a line can be read again.
+    /// Parses a payment. Rejects names that contain whitespace, because snapshots store a payment as one line
+    /// of space-separated fields.
     fn read(from: &[u8], to: &[u8], coins: &[u8]) -> Option<Self> {
         let name = |word| std::str::from_utf8(word).ok().filter(|name| !name.contains(char::is_whitespace));
         let coins = std::str::from_utf8(coins).ok()?.parse().ok()?;
@@ -110,7 +113,7 @@ impl StateMachine for Ledger {
     }
 }
 
-/// A snapshot: the blocks that are not written yet.
+/// A snapshot view of the ledger, holding the blocks of payments that remain to be written.
 struct Pages(VecDeque<Arc<[Payment]>>);
 
 impl View for Pages {
@@ -124,7 +127,8 @@ impl View for Pages {
     }
 }
 
-/// Pays all again, as far as whole lines have come.
+/// Restores a ledger from a snapshot by replaying its payments. An incomplete last line stays in `rest` until
+/// the next chunk arrives.
 #[derive(Default)]
 struct Reader {
     ledger: Ledger,
@@ -162,7 +166,7 @@ mod tests {
     use quorate::sim::{check_machine, lines};
 
     #[test]
-    fn the_ledger_keeps_the_rules() {
+    fn ledger_satisfies_the_state_machine_contract() {
         check_machine::<super::Ledger>(lines::<super::Ledgers>(|rng| match rng.below(4) {
             0 => format!("BALANCE {}", rng.below(9)),
             _ => format!("PAY {} {} {}", rng.below(9), rng.below(9), rng.below(100)),

@@ -1,9 +1,9 @@
-//! Locks that end by themselves: `cargo run -p quorate-driver --example locks -- dev`, then
-//! `redis-cli -p 7101 LOCK printer ann 30000`.
+//! A replicated lock service whose locks expire. Start it with
+//! `cargo run -p quorate-driver --example locks -- dev`, then try `redis-cli -p 7101 LOCK printer ann 30000`.
 //!
-//! `LOCK` answers a *fencing token*, which is higher than that of every earlier holder. Send it with each
-//! request to what the lock protects, and refuse lower ones there. Otherwise a holder that was paused for too
-//! long could still write.
+//! `LOCK` returns a *fencing token*, which is higher than the token of every earlier holder. Send the token
+//! with each request to the protected resource, and let the resource reject lower tokens. Otherwise a holder
+//! that stalled until its lock expired could still write.
 
 use quorate_driver::{Answer, App, Call, Command, Timer};
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ struct Locks(BTreeMap<String, Lock>);
 struct Lock {
     holder: String,
     token: u64,
-    /// Milliseconds of the time that all nodes share.
+    /// The time at which the lock expires, in milliseconds of the replicated clock that all nodes share.
     until: u64,
 }
 
@@ -30,7 +30,8 @@ impl App for Locks {
 }
 
 impl Locks {
-    /// The token, or nil while somebody else has the lock. Whoever does not know whether it was done asks again.
+    /// Acquires or extends a lock, and returns its fencing token. Returns nil if another holder has the lock. A
+    /// client can safely retry after a lost reply, because the current holder gets the same token again.
     fn lock(&mut self, call: &Call<'_>) -> Answer {
         let (name, holder) = (call.text(1)?, call.text(2)?);
         let lasts = u64::try_from(call.int(3)?).map_err(|_| "a lock cannot end before it begins")?;

@@ -1,4 +1,5 @@
-//! The disk of a bare core: one log file for `Persist`, and one file for each snapshot.
+//! Storage for the example's Raft core: one log file, to which each `Persist` action is appended as a record,
+//! and one file per snapshot.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Error, ErrorKind, Read, Seek, SeekFrom, Write};
@@ -12,16 +13,19 @@ use quorate::raft::{
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Before each record: its length, the same inverted, and the checksum of its bytes.
+/// The size of a record's header in bytes. The header holds the body's length, the bitwise complement of that
+/// length, and the body's checksum.
 const HEADER: usize = 16;
 
-/// One directory. Whoever holds it is its only process: a driver for real use also locks it.
+/// The data directory of one node. Only one process may use it at a time. This example does not enforce that,
+/// but a production driver should lock the directory.
 pub struct Disk {
     directory: PathBuf,
     log: File,
 }
 
-/// Who this is. `life` counts the starts.
+/// The contents of the identity file: the node's id, its disk id, and the number of times that it has started
+/// (`life`).
 #[derive(Serialize, Deserialize)]
 struct Identity {
     id: NodeId,
@@ -29,11 +33,11 @@ struct Identity {
     life: u64,
 }
 
-/// One `Persist`, as it stands in the log file.
+/// The serialized form of one `Persist` action in the log file.
 #[derive(Serialize, Deserialize)]
 struct Record {
     vote: Option<(Term, Option<NodeId>)>,
-    /// The snapshot before the log, and whether later entries stay.
+    /// The snapshot that the log now starts from, and whether the entries after that snapshot are kept.
     snapshot: Option<(SnapshotMeta, bool)>,
     first: LogIndex,
     #[serde(with = "serde_bytes")]
@@ -42,7 +46,8 @@ struct Record {
 }
 
 impl Disk {
-    /// Makes the directory of a founder. All founders need theirs before any of them is started.
+    /// Creates the data directory of a founding member. The directories of all founders must exist before any
+    /// node is started.
     pub fn form(directory: &Path, id: NodeId, disk: DiskId, founders: &Configuration) -> io::Result<()> {
         fs::create_dir_all(directory)?;
         let Recovered { vote, entries, commit, .. } = Recovered::formed(disk, founders);
@@ -51,7 +56,8 @@ impl Disk {
         replace(directory, "identity", &cbor(&Identity { id, disk, life: 0 })?)
     }
 
-    /// Reads everything that was synced. The third value is the contents of the snapshot before the log.
+    /// Opens the directory and recovers the persisted state. Returns the disk, the node's id, the recovered
+    /// Raft state, and the bytes of the snapshot that the log starts from, if any.
     pub fn open(directory: &Path) -> io::Result<(Self, NodeId, Recovered, Option<Vec<u8>>)> {
         let mut identity: Identity = from_cbor(&fs::read(directory.join("identity"))?)?;
         identity.life += 1;
@@ -66,25 +72,26 @@ impl Disk {
         Ok((Self { directory: directory.to_owned(), log }, identity.id, recovered, snapshot))
     }
 
-    /// Performs a `Persist`. It is durable when this returns.
+    /// Appends a `Persist` action to the log file and fsyncs it, so it is durable when this returns.
     pub fn persist(&mut self, persist: &Persist) -> io::Result<()> {
         self.log.write_all(&record(persist)?)?;
         self.log.sync_data()?;
         if persist.snapshot.is_some() {
-            // The log before the snapshot is not needed any more. A long log would rather be cut into
-            // several files, of which the oldest are deleted.
+            // Rewrite the log file without the entries that the snapshot covers. A production driver would
+            // instead split the log into several files, and delete the oldest.
             let identity = from_cbor(&fs::read(self.directory.join("identity"))?)?;
             self.log = write_log(&self.directory, &read_log(&self.directory, &identity)?)?;
         }
         Ok(())
     }
 
-    /// Saves a snapshot of this node's own state.
+    /// Atomically saves a snapshot that this node has taken of its own state.
     pub fn save_snapshot(&self, id: SnapshotId, bytes: &[u8]) -> io::Result<()> {
         replace(&self.directory, &name(id), bytes)
     }
 
-    /// Writes a part of a snapshot that is being received. Offset 0 begins a new file.
+    /// Writes one chunk of a snapshot that is being received from the leader. A chunk at offset 0 starts a new
+    /// file.
     pub fn write_chunk(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         let path = self.directory.join("received");
         let mut file = OpenOptions::new().create(true).write(true).truncate(offset == 0).open(path)?;
@@ -92,7 +99,8 @@ impl Disk {
         file.write_all(data)
     }
 
-    /// Verifies the received snapshot, gives it its name, and returns its contents.
+    /// Verifies the checksum of the received snapshot, saves it under its final file name, and returns its
+    /// contents.
     pub fn install(&self, meta: &SnapshotMeta) -> io::Result<Vec<u8>> {
         let bytes = fs::read(self.directory.join("received"))?;
         if xxh3_64(&bytes) != meta.id.checksum {
@@ -102,7 +110,7 @@ impl Disk {
         Ok(bytes)
     }
 
-    /// Reads a part of a snapshot that is being sent.
+    /// Reads one chunk of a stored snapshot, for sending to a follower.
     pub fn read_chunk(&self, id: SnapshotId, offset: u64, len: u64) -> io::Result<Bytes> {
         let mut file = File::open(self.directory.join(name(id)))?;
         file.seek(SeekFrom::Start(offset))?;
@@ -111,12 +119,12 @@ impl Disk {
         Ok(data.into())
     }
 
-    /// Whether the file of a snapshot has the bytes that were saved.
+    /// Returns whether the snapshot's file is readable and matches its checksum.
     pub fn verifies(&self, meta: &SnapshotMeta) -> bool {
         read_snapshot(&self.directory, meta).is_ok()
     }
 
-    /// Deletes all snapshots but these.
+    /// Deletes all snapshot files except those listed in `kept`.
     pub fn keep_snapshots(&self, kept: &[SnapshotId]) -> io::Result<()> {
         for file in fs::read_dir(&self.directory)? {
             let file = file?;
@@ -143,7 +151,7 @@ fn read_snapshot(directory: &Path, meta: &SnapshotMeta) -> io::Result<Vec<u8>> {
     }
 }
 
-/// Replaces a file at once: after a crash it has the old contents or the new ones, and never a part.
+/// Atomically replaces the file `name`. After a crash, the file has either its old or its new contents in full.
 fn replace(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     let new = directory.join(format!("new-{name}"));
     let mut file = File::create(&new)?;
@@ -153,7 +161,8 @@ fn replace(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     File::open(directory)?.sync_all()
 }
 
-/// Writes the log anew, as a single record.
+/// Replaces the log file with a single record that holds all of `recovered`, and opens the new file for
+/// appending.
 fn write_log(directory: &Path, recovered: &Recovered) -> io::Result<File> {
     let Recovered { vote, snapshot, entries, commit, .. } = recovered.clone();
     let snapshot = snapshot.map(|snapshot| Box::new(SnapshotSwitch { snapshot, keeps_suffix: true }));
@@ -168,7 +177,8 @@ fn read_log(directory: &Path, identity: &Identity) -> io::Result<Recovered> {
     let (mut vote, mut snapshot, mut commit) = (HardState::default(), None, 0);
     let mut entries: Vec<Entry> = Vec::new();
     let mut at = 0;
-    // Each write was synced before the next one began. So only the last one can be there in part.
+    // Each record was fsynced before the next was written, so only the last record can be torn. Damage anywhere
+    // else is an error.
     while let Some(header) = file.get(at..at + HEADER) {
         let number = |at: usize| u32::from_le_bytes([0, 1, 2, 3].map(|byte| header[at + byte]));
         let (len, checksum) = (number(0), u64::from(number(8)) | u64::from(number(12)) << 32);

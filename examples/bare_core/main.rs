@@ -1,15 +1,17 @@
-//! Three bare cores over TCP, each a process with a disk: what a driver of [`quorate::raft::Raft`] must do.
+//! A minimal driver for the bare Raft core, [`quorate::raft::Raft`]. Three processes, each with its own data
+//! directory, replicate a table of word counts over TCP.
 //!
-//! `cargo run --example bare_core` kills nodes, starts them again, and compares what they know. By hand, each
-//! in a terminal of its own:
+//! `cargo run --example bare_core` runs a demo that kills and restarts nodes, and compares their states. To run
+//! nodes by hand, create the directories and then start each node in its own terminal:
 //!
 //! ```text
 //! cargo run --example bare_core -- form words
 //! cargo run --example bare_core -- run words/1
 //! ```
 //!
-//! Copy `node.rs` and `disk.rs`, then replace the words by a state of your own. Where you need sessions,
-//! exactly-once clients or faster disks, drive `quorate::node::Node` instead: it has them.
+//! `node.rs` is the event loop, `disk.rs` the storage and `network.rs` the TCP transport. To build your own
+//! driver, copy `node.rs` and `disk.rs`, and replace the word counts with your state. If you need sessions,
+//! exactly-once writes or faster storage, drive `quorate::node::Node` instead, which provides them.
 
 mod disk;
 mod network;
@@ -40,11 +42,13 @@ fn main() -> Result<()> {
     }
 }
 
-/// Makes the directories of three founders. Only this may ever draw their disks' names.
+/// Creates the data directories of the three founding members. Disk ids are generated only here, never when a
+/// node starts.
 fn form(directory: &Path) -> Result<()> {
     let mut members = BTreeMap::new();
     for id in 1..=3 {
-        // A node whose disk was lost must not pass for the one that voted, so the name is random.
+        // The disk id is random, so that a node that has lost its disk cannot be mistaken for the node that
+        // voted earlier.
         let mut disk = [0; 16];
         File::open("/dev/urandom")?.read_exact(&mut disk)?;
         let member = Member {
@@ -61,7 +65,7 @@ fn form(directory: &Path) -> Result<()> {
     Ok(())
 }
 
-/// A node in a process of its own.
+/// A node running as a child process, controlled through its standard input and output.
 struct Process {
     id: usize,
     child: Child,
@@ -92,20 +96,21 @@ impl Process {
 }
 
 impl Drop for Process {
-    /// As by a power failure: the node is told nothing.
+    /// Kills the process without letting it shut down, to simulate a crash.
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// Asks each node in turn until one has done it. What was certainly not done may be asked again.
+/// Sends `line` to each node in turn until one of them executes it, and returns that node's answer. Retrying is
+/// safe after an answer that says that the request was not executed.
 fn ask(nodes: &mut [Process], line: &str) -> Result<String> {
     for attempt in 0..1000 {
         let index = attempt % nodes.len();
         let answer = nodes[index].ask(line)?;
         if !answer.starts_with("not") {
-            // The leader is asked first the next time.
+            // Move the leader to the front, so that the next request tries it first.
             nodes.swap(0, index);
             return Ok(answer);
         }

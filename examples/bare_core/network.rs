@@ -1,6 +1,6 @@
-//! Messages over TCP: one connection for each direction between two nodes.
+//! Sends Raft messages over TCP, with one connection for each direction between two nodes.
 //!
-//! A core does not mind losing messages. So nothing is kept for a peer that cannot be reached.
+//! Raft tolerates lost messages, so messages for an unreachable peer are simply dropped.
 
 use std::io::{self, Error, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -13,20 +13,24 @@ use quorate::raft::{DiskId, Message, NodeId};
 
 use crate::node::Input;
 
-/// The most messages that wait for one connection.
+/// The maximum number of messages queued for one peer.
 const WAITING: usize = 1024;
-/// The longest message that is read. `Config::max_append_bytes` and `max_entry_bytes` limit what is sent.
+/// The maximum length of a received message, in bytes. On the sending side, `Config::max_append_bytes` and
+/// `max_entry_bytes` limit the length.
 const LONGEST: usize = 32 << 20;
 
-/// Who speaks: the first 24 bytes of each connection. In an open network this needs TLS.
+/// The sender's node id and disk id, sent as the first 24 bytes of each connection. They are not authenticated,
+/// so an untrusted network needs TLS.
 pub type Name = (NodeId, DiskId);
 
-/// Begins to send to a peer. What is put into the channel is sent while there is a connection.
+/// Starts a thread that connects to a peer, and returns the channel for its outgoing messages. Messages are
+/// dropped while the peer is unreachable.
 pub fn dial(own: Name, address: String) -> SyncSender<Message> {
     let (messages, outbox) = sync_channel(WAITING);
     thread::spawn(move || {
         while let Ok(first) = outbox.recv() {
-            // The peer may be starting, or gone for good. Old messages would only tire it.
+            // The peer may be starting, or may be gone for good. Wait briefly, and drop the queued messages,
+            // which would be stale by the time it returns.
             if send(own, &address, first, &outbox).is_err() {
                 thread::sleep(Duration::from_millis(50));
                 outbox.try_iter().for_each(drop);
@@ -50,14 +54,14 @@ fn send(own: Name, address: &str, first: Message, outbox: &Receiver<Message>) ->
     Ok(())
 }
 
-/// Passes all messages that arrive at `address` to the node.
+/// Listens at `address`, and forwards every received message to the node's `inbox`.
 pub fn listen(address: &str, inbox: &Sender<Input>) -> io::Result<()> {
     let listener = TcpListener::bind(address)?;
     let inbox = inbox.clone();
     thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             let inbox = inbox.clone();
-            // The end of a connection is no news: the peer dials again, and the core repeats itself.
+            // A broken connection needs no handling: the peer reconnects, and Raft resends whatever was lost.
             thread::spawn(move || receive(stream, &inbox).ok());
         }
     });

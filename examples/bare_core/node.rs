@@ -1,4 +1,5 @@
-//! The loop of a bare core: gather events, step, perform the actions.
+//! The event loop that drives a bare Raft core: it collects events, steps the core with them, and performs the
+//! resulting actions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead, Error};
@@ -17,17 +18,17 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::disk::Disk;
 use crate::network::{Name, dial, listen};
 
-/// A snapshot is saved after so many entries.
+/// The number of applied entries after which a new snapshot is saved.
 const SNAPSHOT_EVERY: LogIndex = 200;
 
-/// What reaches the loop.
+/// An input to the event loop: a message from a peer, a line from standard input, or the end of that input.
 pub enum Input {
     Message(Name, Message),
     Line(String),
     End,
 }
 
-/// The replicated state: how often each word was said.
+/// The replicated state: how many times each word has been submitted.
 type WordCounts = BTreeMap<String, u64>;
 
 struct Node {
@@ -37,33 +38,35 @@ struct Node {
     peers: BTreeMap<NodeId, SyncSender<Message>>,
     started: Instant,
     wake: Micros,
-    /// What is finished and not yet stepped.
+    /// The events queued for the next step of the Raft core.
     events: Vec<Event>,
 
     words: WordCounts,
     applied: LogIndex,
-    /// A received snapshot, ready to replace `words`.
+    /// A snapshot received from the leader, already parsed, which replaces `words` once the core switches to
+    /// it.
     loaded: Option<(SnapshotId, WordCounts)>,
-    /// The position before the log, and the snapshot that each peer was sent last.
+    /// The snapshot that the log currently starts from. `sent` holds the snapshot most recently sent to each
+    /// peer.
     snapshot: Option<SnapshotId>,
     sent: BTreeMap<NodeId, SnapshotId>,
 
-    /// Names for proposals and reads.
+    /// A counter that provides the ids of proposals and reads.
     asked: u64,
     proposed: BTreeMap<ProposalId, String>,
-    /// Words in the log that are not committed yet.
+    /// The words that this node has appended to its log but that are not yet applied, by log index.
     appended: BTreeMap<LogIndex, (Term, String)>,
-    /// Reads that may be answered once this index is applied.
+    /// The pending reads, each with the log index that must be applied before it can be answered.
     reads: BTreeSet<(LogIndex, ReadId)>,
 }
 
-/// Runs the node of a directory until its standard input ends. Each line is a word to say; an empty line
-/// reads all words.
+/// Runs the node stored in `directory` until standard input is closed. Each input line is a word to count, and
+/// an empty line reads all counts.
 pub fn run(directory: &Path) -> io::Result<()> {
     let (disk, id, recovered, snapshot) = Disk::open(directory)?;
     let words = snapshot.map_or(Ok(WordCounts::new()), |bytes| load(&bytes))?;
     let mut config = Config::new(id, 1);
-    // Small, so that this example meets snapshots of several pieces.
+    // Use tiny limits, so that the demo exercises the transfer of a snapshot in several chunks.
     (config.trailing_bytes, config.snapshot_chunk_bytes) = (1024, 512);
     let started = Instant::now();
     let own = (id, recovered.disk);
@@ -72,7 +75,8 @@ pub fn run(directory: &Path) -> io::Result<()> {
 
     let (sender, inbox) = channel();
     let mut peers = BTreeMap::new();
-    // The members of this example never change. Otherwise, look at them again after each step.
+    // The membership never changes in this example. A driver that supports changes must check the members again
+    // after each step.
     for (&peer, member) in &raft.configuration().members {
         if peer == id {
             listen(&member.peer_address, &sender)?;
@@ -118,7 +122,8 @@ impl Node {
                 self.perform(action)?;
             }
             self.answer_reads();
-            // Wait only if nothing is finished. Then take all that has arrived, and read the clock last.
+            // Block only if no event is queued. Then drain the inbox, and read the clock last, so that the
+            // step's time is no earlier than any of its events.
             let patience = match self.events.is_empty() {
                 true => self.wake.saturating_sub(now(self.started).mono),
                 false => 0,
@@ -144,7 +149,8 @@ impl Node {
         }
     }
 
-    /// Only members speak, and each only with the disk by which the others know it.
+    /// Queues a peer's message for the next step. Drops it unless the sender is a member and its disk id
+    /// matches the one in the configuration.
     fn receive(&mut self, (from, disk): Name, message: Message) {
         if self.raft.acquaintances().get(&from).is_some_and(|member| member.disk == disk) {
             self.events.push(Event::Receive { from, message });
@@ -161,7 +167,8 @@ impl Node {
         }
     }
 
-    /// One row of the table in the I/O contract after the other.
+    /// Performs one action of the Raft core. The match arms follow the table of actions in the manual's I/O
+    /// contract.
     fn perform(&mut self, action: Action) -> io::Result<()> {
         match action {
             Action::Persist(persist) => {
@@ -215,19 +222,21 @@ impl Node {
             }
             Action::SwitchSnapshot { snapshot } => self.switch(&snapshot),
             Action::DropSnapshot { snapshot } => {
-                // Its file goes with the next snapshot.
+                // Only the parsed copy is dropped here. The file is deleted when the log next switches to a
+                // snapshot.
                 self.loaded.take_if(|(id, _)| *id == snapshot);
             }
             Action::WakeAt(at) => self.wake = at,
             Action::RoleChanged(change) => eprintln!("  {}: {change:?}", self.own.0),
             Action::Halt(fault) => return Err(Error::other(fault.to_string())),
-            // What is left only informs, or may be dropped.
+            // The remaining actions are informational, or are safe to ignore.
             _ => {}
         }
         Ok(())
     }
 
-    /// A peer that cannot be reached misses the message, and the core sends another one.
+    /// Sends a message without blocking. If the peer's queue is full, the message is dropped, and Raft resends
+    /// it later.
     fn send(&self, to: NodeId, message: Message) {
         if let Some(peer) = self.peers.get(&to) {
             let _ = peer.try_send(message);
@@ -237,7 +246,7 @@ impl Node {
     fn apply(&mut self, entries: &Entries) -> io::Result<()> {
         for entry in entries.iter() {
             let mut count = None;
-            // Elections and changes of the membership have entries too.
+            // Skip entries that are not commands, such as a new leader's no-op or a membership change.
             if entry.kind == EntryKind::Command {
                 let said = self.words.entry(String::from_utf8_lossy(&entry.data).into_owned()).or_default();
                 *said += 1;
@@ -247,7 +256,8 @@ impl Node {
             if let Some((term, word)) = self.appended.remove(&self.applied) {
                 match count.filter(|_| term == entry.id.term) {
                     Some(count) => println!("{word} {count}"),
-                    // Another leader's entry took its place.
+                    // The entry at this index has a different term, so another leader has overwritten our
+                    // proposal.
                     None => println!("not done: {word}"),
                 }
             }
@@ -258,7 +268,8 @@ impl Node {
         Ok(())
     }
 
-    /// Saves a snapshot. A large state is cloned cheaply here, and written by another thread.
+    /// Saves a snapshot of the state synchronously. With a large state, a driver should take a cheap clone here
+    /// and write it on another thread.
     fn save(&mut self) -> io::Result<()> {
         let Some(SnapshotPoint { last, stamp, configuration }) = self.raft.snapshot_point(self.applied)
         else {
@@ -278,7 +289,8 @@ impl Node {
             self.words = words;
             self.applied = snapshot.id.last.index;
             println!("installed a snapshot of {} entries", self.applied);
-            // Nobody can say whether these are in it.
+            // Our pending words at indexes that the snapshot covers may or may not have been committed, so
+            // report their outcome as unknown.
             let later = self.appended.split_off(&(self.applied + 1));
             for (_, word) in std::mem::replace(&mut self.appended, later).into_values() {
                 println!("not known: {word}");
@@ -286,7 +298,8 @@ impl Node {
         }
     }
 
-    /// The log on disk names one snapshot, and others may still be on their way to a peer.
+    /// Deletes the snapshot files that are not needed. Keeps the snapshot that the log starts from, and those
+    /// that may still be in transfer to a peer.
     fn drop_snapshots(&self) -> io::Result<()> {
         let kept: Vec<_> = self.snapshot.into_iter().chain(self.sent.values().copied()).collect();
         self.disk.keep_snapshots(&kept)

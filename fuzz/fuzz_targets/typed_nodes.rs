@@ -1,7 +1,7 @@
-//! Three whole nodes with a typed store, under the faults that the fuzzer chooses.
+//! Fuzzes a cluster of three complete nodes with a typed state machine. The fuzzer's input selects the faults.
 //!
-//! With the feature `planted-bugs`, `QUORATE_PLANTED=kept-reply-is-ignored` makes the nodes apply a repeated
-//! command twice, which this target must find.
+//! With the `planted-bugs` feature, `QUORATE_PLANTED=kept-reply-is-ignored` enables a deliberate bug that
+//! applies a retried command twice. This target must detect that bug.
 #![no_main]
 
 use std::collections::BTreeMap;
@@ -41,7 +41,7 @@ impl Model for Store {
 
 fn play(moves: &[u8]) {
     let (put, append) = (Command::Put(1, "a".into()), Command::Append(1, "b".into()));
-    // A few of the long commands fill a segment of the log, and make a snapshot due.
+    // The third command is large, so that a few of them fill a log segment and trigger a snapshot.
     let commands = [put, append, Command::Put(2, "c".repeat(10_000))];
     Cluster::<Typed<Store>>::of(3).play(moves, &commands, &[1]);
 }

@@ -1,16 +1,18 @@
-//! An allocator that counts what it hands out.
+//! A global allocator that counts allocations and allocated bytes.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// Counts for the one thread that there is: no read-modify-write, which would cost more than it measures.
+/// Wraps the system allocator and counts its allocations. The benchmark has only one thread, so the counters
+/// use a plain load and store: an atomic add would distort the timings.
 pub struct Counting;
 
 static ALLOCATIONS: AtomicU64 = AtomicU64::new(0);
 static BYTES: AtomicU64 = AtomicU64::new(0);
 
-/// Allocations and bytes handed out so far. One that grows counts again, with its new size.
+/// Returns the number of allocations and the number of bytes allocated so far. A `realloc` counts as another
+/// allocation, with its new size.
 pub fn allocated() -> (u64, u64) {
     (ALLOCATIONS.load(Relaxed), BYTES.load(Relaxed))
 }
@@ -20,7 +22,7 @@ fn count(bytes: usize) {
     BYTES.store(BYTES.load(Relaxed) + bytes as u64, Relaxed);
 }
 
-// SAFETY: every call goes to the system's allocator as it came.
+// SAFETY: every call is forwarded to the system allocator with its arguments unchanged.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(layout.size());

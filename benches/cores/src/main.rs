@@ -1,12 +1,18 @@
-//! Consensus in memory, Quorate beside raft-rs: nanoseconds of processor, allocations and bytes allocated per committed entry, on all three
-//! cores of a cluster together, in one thread.
+//! Compares the in-memory cost of consensus in Quorate and in raft-rs. Reports CPU nanoseconds, allocations and
+//! allocated bytes per committed entry, summed over the three Raft cores of a cluster, which all run in one
+//! thread.
 //!
-//! Entries of 100 bytes are proposed one at a time or in batches, and the next when nobody has anything left to do. Then the
-//! leader has applied what was proposed, and so have the followers where the leader tells the commit index at once; where it
-//! tells it by the next append, they apply each batch with the next one. Both cores can do both. Both drop
-//! what is applied every 4,096 entries. The payloads are made before the clock starts and are not counted.
+//! Entries of 100 bytes are proposed singly or in batches. The next batch is proposed once all cores are idle,
+//! at which point the leader has applied the previous batch. Both libraries are measured in two modes:
 //!
-//! The cores take turns, round by round: compare what one run says.
+//! * The leader sends the commit index immediately, so the followers have applied the batch too.
+//! * The leader sends the commit index with the next append, so the followers apply each batch when the next
+//!   arrives.
+//!
+//! Both libraries compact their logs every 4,096 entries. Payloads are created before the clock starts and are
+//! not counted. The libraries alternate round by round, so compare only figures from the same run.
+//!
+//! `trio` is the Quorate cluster, `raft_rs` is the raft-rs cluster, and `counting` is the counting allocator.
 
 mod counting;
 mod raft_rs;
@@ -24,17 +30,17 @@ static ALLOCATOR: Counting = Counting;
 const PAYLOAD: usize = 100;
 const BATCHES: [usize; 4] = [1, 16, 64, 256];
 
-/// Entries proposed in a turn, and before the first one.
+/// The number of entries proposed in each measured round, and in the warm-up round.
 const ENTRIES: usize = 8 * trio::COMPACT_EVERY as usize;
 
-/// How followers learn of the commit.
+/// How the leader sends a new commit index to its followers.
 #[derive(Clone, Copy, PartialEq)]
 enum Told {
     AtOnce,
     ByNextAppend,
 }
 
-/// What one turn took, per entry.
+/// The cost of one round, divided by its number of entries.
 #[derive(Clone, Copy)]
 struct Cost {
     ns: f64,
@@ -42,7 +48,7 @@ struct Cost {
     bytes: f64,
 }
 
-/// A cluster under measurement.
+/// The interface through which the benchmark drives the three-node cluster of either library.
 trait Cluster {
     type Payload;
     fn payload(&self) -> Self::Payload;
@@ -55,7 +61,8 @@ impl Cluster for trio::Trio {
 
     fn payload(&self) -> Bytes {
         let payload = Bytes::from(vec![7; PAYLOAD]);
-        // Its reference count is the payload's own, as it is when a command is cut from a socket's buffer.
+        // The first clone of a `Bytes` allocates its reference count. Do that here, outside the measurement,
+        // because a real command is sliced from a socket buffer that already has a reference count.
         drop(payload.clone());
         payload
     }
@@ -85,7 +92,8 @@ impl Cluster for raft_rs::Trio {
     }
 }
 
-/// Nanoseconds of processor that this thread has had: a busy machine takes time, but not from this clock.
+/// Returns the CPU time that this thread has used, in nanoseconds. Unlike wall-clock time, it excludes the time
+/// that other processes take on a busy machine.
 fn cpu_ns() -> f64 {
     let spent = clock_gettime(ClockId::ThreadCPUTime);
     spent.tv_sec as f64 * 1e9 + spent.tv_nsec as f64
@@ -113,7 +121,7 @@ fn turn<C: Cluster>(cluster: &mut C, batch: usize, told: Told) -> Cost {
     }
 }
 
-/// Median, smallest and largest.
+/// Returns the median, minimum and maximum of the figure that `of` selects from each cost.
 fn spread(costs: &[Cost], of: impl Fn(&Cost) -> f64) -> (f64, f64, f64) {
     let mut values: Vec<_> = costs.iter().map(of).collect();
     values.sort_by(f64::total_cmp);
@@ -155,7 +163,7 @@ fn main() {
             let (mut ours, mut theirs) = (Vec::new(), Vec::new());
             for round in 0..=rounds {
                 let costs = (turn(&mut quorate, batch, told), turn(&mut raft_rs, batch, told));
-                // The first one warms up.
+                // Round 0 is a warm-up, so its results are discarded.
                 if round > 0 {
                     ours.push(costs.0);
                     theirs.push(costs.1);

@@ -1,5 +1,5 @@
-//! Three cores of raft-rs in one thread, in the shape of `trio`: messages are handed over directly, and what is ready is
-//! taken to be on disk at once.
+//! A cluster of three raft-rs nodes in one thread, with the same interface as the Quorate cluster in `trio`.
+//! Messages are delivered directly, and everything in a `Ready` counts as persisted immediately.
 
 use std::hint::black_box;
 
@@ -10,10 +10,10 @@ use slog::{Discard, Logger, o};
 
 use crate::trio::COMPACT_EVERY;
 
-/// The cores, the first of which leads.
+/// Three raft-rs nodes. The first node is the leader.
 pub struct Trio {
     nodes: Vec<Node>,
-    // Reused, as a driver does.
+    // The two message buffers are reused to avoid allocations, as a real driver would do.
     sent: Vec<Message>,
     delivered: Vec<Message>,
 }
@@ -25,7 +25,8 @@ struct Node {
 }
 
 impl Trio {
-    /// Cores whose leader tells the commit index by messages of its own, or (`skip_bcast_commit`) by the next append.
+    /// Creates the cluster and elects the first node. If `tells_at_once` is set, the leader broadcasts each new
+    /// commit index in separate messages. Otherwise the next append carries it (`skip_bcast_commit`).
     pub fn new(tells_at_once: bool) -> Self {
         let logger = Logger::root(Discard, o!());
         let node = |id| {
@@ -35,7 +36,8 @@ impl Trio {
                 heartbeat_tick: 3,
                 max_size_per_msg: 256 << 10,
                 max_inflight_msgs: 64,
-                // One append for all that is proposed between two readies: what is best for batches.
+                // Send all entries proposed between two `Ready`s in one append, which is the best setting for
+                // batches.
                 batch_append: true,
                 skip_bcast_commit: !tells_at_once,
                 ..Config::default()
@@ -51,7 +53,8 @@ impl Trio {
         trio
     }
 
-    /// Appends these and runs until nobody has anything to do; the leader has applied them then.
+    /// Proposes `payloads` at the leader, and runs the cluster until it is idle. The leader has applied all of
+    /// them on return.
     pub fn propose(&mut self, payloads: impl IntoIterator<Item = Vec<u8>>) {
         let leader = &mut self.nodes[0];
         for payload in payloads {
@@ -69,12 +72,12 @@ impl Trio {
         }
     }
 
-    /// The last index that each core has applied.
+    /// Returns the last applied index of each node.
     pub fn applied(&self) -> [u64; 3] {
         core::array::from_fn(|i| self.nodes[i].applied)
     }
 
-    /// Hands messages over until nobody has any.
+    /// Processes each node's `Ready` and delivers the resulting messages, until no message is left.
     fn run(&mut self) {
         loop {
             for node in &mut self.nodes {
@@ -95,7 +98,7 @@ impl Trio {
 }
 
 impl Node {
-    /// What the documentation of `raft` says must be done, in its order.
+    /// Processes one `Ready`, following the steps that the documentation of the `raft` crate prescribes.
     fn ready(&mut self, sent: &mut Vec<Message>) {
         let mut ready = self.raw.ready();
         sent.extend(ready.take_messages());

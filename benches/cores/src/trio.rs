@@ -1,5 +1,5 @@
-//! Three cores of Quorate in one thread: messages are handed over directly, and disks answer at once. Shared by whatever
-//! measures the core, so that all of it measures the same.
+//! A cluster of three Quorate Raft cores in one thread. Messages are delivered directly, and disk writes
+//! complete immediately. The benchmarks of the core share this file, so that they all measure the same setup.
 
 use std::hint::black_box;
 
@@ -10,14 +10,14 @@ use quorate::raft::{
 };
 use quorate::time::{Micros, Now};
 
-/// Entries between snapshots, so that the logs stay short.
+/// The number of entries between two snapshots. Regular compaction keeps the logs short.
 pub const COMPACT_EVERY: LogIndex = 4096;
 
-/// The cores, the first of which leads.
+/// Three Raft cores. The first core is the leader.
 pub struct Trio {
     cores: [Core; 3],
     now: Now,
-    // Reused, as a driver does.
+    // The action buffer is reused to avoid allocations, as a real driver would do.
     actions: Actions,
 }
 
@@ -29,7 +29,7 @@ struct Core {
     compacted: LogIndex,
 }
 
-/// Nodes 1 to 3, each with a vote, on disks of the same numbers.
+/// Returns a configuration with nodes 1 to 3 as voters. Each node's disk id equals its node id.
 pub fn three_voters() -> Configuration {
     let member = |id: u64| Member {
         disk: DiskId(id.into()),
@@ -40,8 +40,11 @@ pub fn three_voters() -> Configuration {
 }
 
 impl Trio {
-    /// Cores whose leader tells the commit index after `commit_delay`, if no append has told it before. Time stands still
-    /// here, so that any but 0 is for the next append.
+    /// Creates the cluster and elects the first core.
+    ///
+    /// `commit_delay` is how long the leader waits for an append to carry a new commit index, before it sends
+    /// the index separately. The clock does not advance after the election, so any value above 0 means that the
+    /// index always waits for the next append.
     pub fn new(commit_delay: Micros) -> Self {
         let configuration = three_voters();
         let now = Now::new(0, 1_700_000_000_000);
@@ -57,14 +60,15 @@ impl Trio {
             trio.cores[0].inbox.push(Event::Wake);
             trio.run();
         }
-        // As a new cluster does.
+        // Upgrade to the newest cluster version, as a newly formed cluster does.
         let version = Version::new(CLUSTER_VERSION, 0);
         trio.cores[0].inbox.push(Event::Raise { proposal: 0, version });
         trio.run();
         trio
     }
 
-    /// Appends these and runs until nobody has anything to do; the leader has applied them then.
+    /// Proposes `payloads` at the leader, and runs the cluster until it is idle. The leader has applied all of
+    /// them on return.
     pub fn propose(&mut self, payloads: impl IntoIterator<Item = Bytes>) {
         let leader = &mut self.cores[0];
         let propose = |(proposal, data)| Event::Propose { proposal, data };
@@ -81,12 +85,12 @@ impl Trio {
         self.run();
     }
 
-    /// The last index that each core has applied.
+    /// Returns the last applied index of each core.
     pub fn applied(&self) -> [LogIndex; 3] {
         core::array::from_fn(|i| self.cores[i].applied)
     }
 
-    /// Hands events over until nobody has any.
+    /// Steps the cores until all their inboxes are empty.
     fn run(&mut self) {
         let mut idle = false;
         while !idle {

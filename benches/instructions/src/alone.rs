@@ -1,4 +1,5 @@
-//! One core alone, told what its peers and its disk would say: a leader or a follower of a cluster of three.
+//! Drives a single Raft core as the leader or a follower of a three-node cluster. The replies of its peers and
+//! its disk are faked, so a scenario can measure one step of one core in isolation.
 
 use bytes::Bytes;
 use quorate::raft::{
@@ -9,28 +10,29 @@ use quorate::time::Now;
 
 use crate::trio::three_voters;
 
-/// Events of one step: made before it is measured.
+/// The input events of one step. They are built before the measurement starts.
 pub type Events = Vec<Event>;
 
 const OWN: NodeId = NodeId(1);
 const PEERS: [NodeId; 2] = [NodeId(2), NodeId(3)];
 
-/// Entries between snapshots. Compaction is not in any measured step.
+/// The number of entries between two snapshots. Compaction never happens within a measured step.
 const COMPACT_EVERY: LogIndex = 4096;
 
-/// 100 bytes, with a reference count as those have that are cut from a socket's buffer.
+/// Returns a payload of 100 bytes whose reference count is already allocated, like that of a command sliced
+/// from a socket buffer.
 pub fn payload() -> Bytes {
     let payload = Bytes::from(vec![7; 100]);
     drop(payload.clone());
     payload
 }
 
-/// A core, its clock, and what it asked for last.
+/// A Raft core with its clock and the actions of its last step.
 struct Core {
     raft: Raft,
     now: Now,
     out: Actions,
-    /// The last write that it asked for.
+    /// The id of the last disk write that the core requested.
     write: PersistId,
     round: Round,
     compacted: LogIndex,
@@ -52,7 +54,8 @@ impl Core {
         events.clear();
     }
 
-    /// Reads what the last step asked for, outside of what is measured.
+    /// Drains the actions of the last step, and records the latest disk write and heartbeat round. Called
+    /// outside the measured code.
     fn note(&mut self) {
         for action in self.out.drain() {
             match action {
@@ -97,11 +100,11 @@ impl Core {
     }
 }
 
-/// A core that leads, and two peers that answer what it sends.
+/// A Raft core in the leader role, whose two followers are simulated by faked replies.
 pub struct Leader(Core);
 
 impl Leader {
-    /// Has won its election, and committed its first entry.
+    /// Returns a leader that has won its election and committed all entries of its log.
     pub fn new() -> Self {
         let mut leader = Self(Core::new());
         leader.0.now.mono = 10_000_000;
@@ -112,7 +115,7 @@ impl Leader {
         let wall = leader.0.now.wall;
         leader.answer(|_| Message::VoteReply { term, granted: true, wall });
         leader.commit();
-        // As a new cluster does.
+        // Upgrade to the newest cluster version, as a newly formed cluster does.
         leader.0.tell(vec![Event::Raise { proposal: 0, version: Version::new(CLUSTER_VERSION, 0) }]);
         leader.commit();
         let status = leader.0.raft.status();
@@ -120,7 +123,8 @@ impl Leader {
         leader
     }
 
-    /// Takes events, measured or not. What it asked for is looked at later.
+    /// Steps the core with `events`. The resulting actions are processed later, so that measuring this call
+    /// counts only the core's work.
     pub fn step(&mut self, events: &mut Events) {
         self.0.step(events);
     }
@@ -142,14 +146,15 @@ impl Leader {
         self.0.persist();
     }
 
-    /// The one that makes a majority.
+    /// Returns one follower's acknowledgement of the leader's whole log. Together with the leader, that
+    /// follower forms a majority.
     pub fn acknowledgement(&mut self) -> Events {
         let status = self.0.raft.status();
         let message = Message::AppendAccepted { term: status.term, matched: status.last.index };
         vec![Event::Receive { from: PEERS[0], message }]
     }
 
-    /// Lets the disk and both peers confirm all that it has.
+    /// Commits the leader's whole log, by completing its disk write and acknowledging from both followers.
     pub fn commit(&mut self) {
         self.0.persist();
         let status = self.0.raft.status();
@@ -168,21 +173,22 @@ impl Leader {
         self.0.tell(events);
     }
 
-    /// The answer to the last round that makes a majority.
+    /// Returns one follower's reply to the latest heartbeat round. Together with the leader, that follower
+    /// forms a majority.
     pub fn confirmation(&mut self) -> Events {
         self.0.note();
         let (term, round, wall) = (self.0.term(), self.0.round, self.0.now.wall);
         vec![Event::Receive { from: PEERS[0], message: Message::HeartbeatReply { term, round, wall } }]
     }
 
-    /// Lets both peers answer the last round.
+    /// Delivers the replies of both followers to the latest heartbeat round.
     pub fn confirm(&mut self) {
         self.0.note();
         let (term, round, wall) = (self.0.term(), self.0.round, self.0.now.wall);
         self.answer(|_| Message::HeartbeatReply { term, round, wall });
     }
 
-    /// A heartbeat's interval goes by.
+    /// Advances the clock by one heartbeat interval, and returns the timer event.
     pub fn beat(&mut self) -> Events {
         self.0.now.mono += 50_000;
         self.0.now.wall += 50;
@@ -195,7 +201,7 @@ impl Leader {
     }
 }
 
-/// A core that follows [`PEERS`]' first.
+/// A Raft core in the follower role. Its leader is the first node of [`PEERS`].
 pub struct Follower {
     core: Core,
     last: LogId,
@@ -204,7 +210,7 @@ pub struct Follower {
 }
 
 impl Follower {
-    /// Has heard its leader.
+    /// Returns a follower that has already accepted one append, and so knows its leader.
     pub fn new() -> Self {
         let core = Core::new();
         let status = core.raft.status();
@@ -216,12 +222,13 @@ impl Follower {
         follower
     }
 
-    /// Takes events, measured or not. What it asked for is looked at later.
+    /// Steps the core with `events`. The resulting actions are processed later, so that measuring this call
+    /// counts only the core's work.
     pub fn step(&mut self, events: &mut Events) {
         self.core.step(events);
     }
 
-    /// An append of so many entries, by which those before it are committed.
+    /// Returns an append message with `count` new entries, whose commit index covers all earlier entries.
     pub fn append(&mut self, count: u64) -> Events {
         self.core.note();
         let previous = self.last;

@@ -1,5 +1,5 @@
-//! One client's connection, driven as a server does it: bytes that were read become a request, and its outcome becomes bytes to
-//! write. A small store stands for the cluster between the two.
+//! Drives one client connection the way the server does: bytes from the socket are parsed into a request, and
+//! the request's outcome is encoded into bytes for the socket. A local store stands in for the cluster.
 
 use std::cell::LazyCell;
 
@@ -10,10 +10,10 @@ use quorate::node::{RequestId, Status};
 use quorate::replica::{self, Outcome, Request, StateMachine};
 use quorate::time::Now;
 
-/// Least space for one read.
+/// The minimum free space in the input buffer for one socket read, in bytes.
 const READ_SPACE: usize = 4096;
 
-/// A connection, and what its driver keeps between steps.
+/// A client connection, together with the state that a server keeps between its steps.
 pub struct Client {
     connection: Connection,
     process: Process,
@@ -24,7 +24,7 @@ pub struct Client {
     index: u64,
 }
 
-/// A request that waits for its outcome.
+/// A request that the connection has issued and that has not been answered yet.
 pub struct Asked {
     id: RequestId,
     request: Request,
@@ -45,13 +45,14 @@ impl Client {
     }
 
     fn step(&mut self, event: Event) {
-        // No command that is measured looks at the node.
+        // None of the measured commands reads the node's status, so this closure never runs.
         let node = LazyCell::new(|| -> Status { panic!("the node's status was asked for") });
         let context = gateway::Context { node: &node, process: &self.process };
         self.connection.step(self.now, event, &context, &mut self.actions);
     }
 
-    /// Takes what came from the socket, which is one request.
+    /// Feeds `bytes` to the connection as if they were read from the socket, and returns the resulting request.
+    /// Panics unless the bytes yield exactly one request.
     pub fn receive(&mut self, bytes: &[u8]) -> Asked {
         self.connection.lend(&mut self.buffers);
         self.connection.space(READ_SPACE)[..bytes.len()].copy_from_slice(bytes);
@@ -64,7 +65,7 @@ impl Client {
         }
     }
 
-    /// What the cluster says to a request.
+    /// Runs the request on the local store, and returns the outcome that a cluster would send.
     pub fn outcome(&mut self, asked: &Asked) -> Outcome {
         let mut out = Vec::new();
         self.index += 1;
@@ -75,12 +76,14 @@ impl Client {
             other => panic!("not a plain command: {other:?}"),
         }
         let reply = Bytes::from(out);
-        // A replica cuts replies from a larger buffer: they have a reference count.
+        // Allocate the reference count now, by cloning. A real reply already has a reference count, because the
+        // replica slices it from a larger buffer.
         drop(reply.clone());
         Outcome::Reply(reply)
     }
 
-    /// Takes the outcome of a request, and writes the replies to the socket; how many bytes they are.
+    /// Passes the outcome of a request to the connection, consumes the output as a socket write would, and
+    /// returns the number of bytes written.
     pub fn answer(&mut self, asked: Asked, outcome: Outcome) -> usize {
         self.step(Event::Reply { number: asked.id.number, outcome });
         let written = self.connection.output().len();

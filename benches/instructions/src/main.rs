@@ -1,7 +1,17 @@
-//! What `check.sh` counts: one scenario, run so often, of which only [`measured`] is counted, under valgrind.
+//! The scenarios whose CPU instructions `check.sh` counts under valgrind. Only the instructions executed within
+//! [`measured`] are counted.
 //!
-//! Without an argument it prints the names of all scenarios, with one it runs that one, and prints how many units (steps, or entries
-//! of a batch) it has measured. Everything is decided by the scenario: the same build executes the same instructions.
+//! Without an argument, the program prints the names of all scenarios. With a name, it runs that scenario
+//! repeatedly, and prints how many units (steps, or entries of a batch) it measured. The scenarios are
+//! deterministic: the same build always executes the same instructions.
+//!
+//! | file | what it drives |
+//! | --- | --- |
+//! | `alone` | a single Raft core, as leader or follower |
+//! | `trio` (shared with `benches/cores`) | a cluster of three Raft cores |
+//! | `nodes` | a cluster of three complete nodes |
+//! | `client` | one client connection |
+//! | `store` | the key-value state machine |
 
 mod alone;
 mod client;
@@ -20,38 +30,39 @@ use quorate::codec::resp::write;
 use store::Store;
 use trio::Trio;
 
-/// Times that a scenario is run, after as many that are not measured.
+/// The number of measured repetitions of a scenario. The same number of warm-up repetitions runs first.
 const TIMES: u64 = 500;
 
-/// Entries of a batch.
+/// The number of entries, or of concurrent clients, in the batched scenarios.
 const MANY: u64 = 64;
 
-/// Commands of a client's pipeline.
+/// The number of commands in a client's pipeline.
 const PIPELINE: u64 = 16;
 
-/// What a client stores.
+/// The value that the `SET` scenarios store.
 const VALUE: &[u8] = &[b'x'; 100];
 
-/// Where.
+/// The key that the node and gateway scenarios read and write.
 const KEY: &[u8] = b"key:000000000001";
 
-/// The only function whose instructions are counted, with all that it calls.
+/// Runs `work`. Valgrind counts instructions only within this function and its callees.
 #[inline(never)]
 fn measured<T>(work: impl FnOnce() -> T) -> T {
     black_box(work())
 }
 
-/// What is done, one unit of it or `MANY` at a time.
+/// A benchmark scenario: sets up its state, and runs the work to be measured through the `Meter`.
 type Scenario = fn(&mut Meter);
 
-/// Runs things a few times unmeasured, and then measured.
+/// Runs a scenario first as a warm-up and then under measurement, and counts the measured units of work.
 struct Meter {
     warm: bool,
     units: u64,
 }
 
 impl Meter {
-    /// Does `work`, which is `units` units of what is measured.
+    /// Runs `work`. Once the warm-up is over, measures its instructions and adds `units` to the number of
+    /// measured units.
     fn run<T>(&mut self, units: u64, work: impl FnOnce() -> T) -> T {
         if !self.warm {
             return work();
@@ -60,7 +71,7 @@ impl Meter {
         measured(work)
     }
 
-    /// Repeats `round`, first to warm up.
+    /// Calls `round` `TIMES` times as a warm-up, and then `TIMES` times under measurement.
     fn repeat(&mut self, mut round: impl FnMut(&mut Self)) {
         for warm in [false, true] {
             self.warm = warm;
@@ -71,7 +82,8 @@ impl Meter {
     }
 }
 
-/// One core's steps, three cores and three nodes together, a client's connection, and the store.
+/// All scenarios by name. They cover single steps of one Raft core, clusters of three cores and of three nodes,
+/// a client connection, and the key-value store.
 const SCENARIOS: [(&str, Scenario); 36] = [
     ("leader-propose", |meter| {
         let mut leader = Leader::new();
@@ -232,7 +244,8 @@ const SCENARIOS: [(&str, Scenario); 36] = [
     ("kv-zscore", |meter| read_from(meter, "ZADD key score element", "ZSCORE key element", b",")),
 ];
 
-/// A write to collections that were filled by `fill`. [`Store::drawn`] explains the lines.
+/// Measures the write command `line` on collections that were populated by the command `fill`. Both are
+/// templates, described at [`Store::drawn`]. Each reply must start with `reply`.
 fn write_to(meter: &mut Meter, fill: &str, line: &str, reply: &[u8]) {
     let mut store = Store::of_collections(fill);
     meter.repeat(|meter| {
@@ -242,7 +255,7 @@ fn write_to(meter: &mut Meter, fill: &str, line: &str, reply: &[u8]) {
     });
 }
 
-/// Like [`write_to`], for a read.
+/// Measures the read command `line`. The parameters are those of [`write_to`].
 fn read_from(meter: &mut Meter, fill: &str, line: &str, reply: &[u8]) {
     let mut store = Store::of_collections(fill);
     meter.repeat(|meter| {
@@ -252,10 +265,11 @@ fn read_from(meter: &mut Meter, fill: &str, line: &str, reply: &[u8]) {
     });
 }
 
-/// An entry's whole way, on all three cores, by those who carry the messages too.
+/// Measures an entry from proposal to apply on all three Raft cores, including the benchmark's own code that
+/// delivers the messages. Entries are proposed `batch` at a time.
 fn cluster(meter: &mut Meter, batch: u64) {
     let mut trio = Trio::new(1);
-    // Some thousand entries are measured: compactions count for what they cost.
+    // Thousands of entries are measured, so the result includes the amortized cost of log compaction.
     meter.repeat(|meter| {
         let payloads: Vec<_> = (0..MANY).map(|_| alone::payload()).collect();
         meter.run(MANY, || {
@@ -267,7 +281,8 @@ fn cluster(meter: &mut Meter, batch: u64) {
     });
 }
 
-/// So many times the same command, received together: from the socket to the request, and from the outcome to the socket.
+/// Measures a client connection that receives `count` copies of a command in one read. Counts parsing the input
+/// into a request and encoding the reply, but not running the command.
 fn gateway(meter: &mut Meter, count: u64, words: &[&[u8]]) {
     let mut client = Client::new();
     let mut bytes = Vec::new();

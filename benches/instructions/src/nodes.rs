@@ -1,4 +1,5 @@
-//! Three whole nodes in one thread. Disks and links answer at once, and only the nodes' steps are counted.
+//! A cluster of three complete nodes in one thread. Disk operations and messages complete immediately, and only
+//! the nodes' own steps are measured.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -24,7 +25,8 @@ struct Machine {
     wake: Micros,
 }
 
-/// The nodes 1 to 3. A link has the same number at both ends: the sum of their ids.
+/// The nodes 1 to 3. The id of a link between two nodes is the sum of their node ids, so it is the same at both
+/// ends.
 pub struct Nodes {
     machines: Vec<Machine>,
     now: Micros,
@@ -33,7 +35,7 @@ pub struct Nodes {
 }
 
 impl Nodes {
-    /// A cluster that has a leader and the newest version.
+    /// Returns a cluster that has elected a leader and upgraded to the newest cluster version.
     pub fn new() -> Self {
         let at = |id| (NodeId(id), Addresses { peer: format!("n{id}:1"), client: format!("n{id}:2") });
         let founders: BTreeMap<_, _> = (1..=3).map(at).collect();
@@ -51,7 +53,8 @@ impl Nodes {
         nodes
     }
 
-    /// So many clients of the leader, or of a follower, send this command at the same time, and get their replies.
+    /// Sends the command `words` from `clients` connections at once, and runs the cluster until all are
+    /// answered. The clients are connected to the leader if `at_leader` is set, and otherwise to a follower.
     pub fn serve(&mut self, meter: &mut Meter, at_leader: bool, clients: u64, words: &[&'static [u8]]) {
         let words: Vec<_> = words.iter().copied().map(Bytes::from_static).collect();
         let machine = self.machines.iter_mut().find(|it| it.node.leads() == at_leader).expect("one leads");
@@ -70,7 +73,7 @@ impl Nodes {
         assert_eq!(self.answered, self.asked);
     }
 
-    /// Steps the nodes until none has an event.
+    /// Steps the nodes and performs their actions until no node has a pending event.
     fn settle(&mut self, meter: &mut Meter) {
         let now = Now::new(self.now, 1_700_000_000_000 + self.now / 1_000);
         loop {
@@ -109,7 +112,8 @@ impl Nodes {
                     }
                     events.push(Event::JobDone(job));
                 }
-                // Nodes close connections until they have read their disks.
+                // Fail all dials in the first 10 ms, because a node closes connections until it has read its
+                // disk. After that, only the node with the higher id connects, so each pair gets one link.
                 Action::Dial { peer, .. } if self.now < 10_000 || peer.0 > own => {
                     events.push(Event::DialFailed { peer })
                 }

@@ -1,4 +1,4 @@
-//! The key-value state machine with many keys, asked as a replica asks it.
+//! A key-value state machine with many keys, called in the same way as a replica calls it.
 
 use std::hint::black_box;
 use std::iter;
@@ -10,14 +10,14 @@ use quorate::rng::Rng;
 
 const KEYS: u64 = 100_000;
 
-/// The keys of a store of collections, and the elements of each.
+/// The number of collections in a store built by `of_collections`. Each has `ELEMENTS` elements.
 const COLLECTIONS: u64 = 100;
 const ELEMENTS: u64 = 1000;
 
-/// Dead keys that a replica buries before each command, at most.
+/// The maximum number of expired keys that a replica removes before it applies a command.
 const EXPIRED_BY_ENTRY: usize = 8;
 
-/// The store, and who chooses the next key.
+/// The store under test, with the random generator that picks the keys of its commands.
 pub struct Store {
     state: KvStore,
     rng: Rng,
@@ -33,7 +33,7 @@ impl Store {
         Self { state, rng: Rng::new(1), index: 0, out: Vec::new() }
     }
 
-    /// Each key has this value.
+    /// Returns a store of `KEYS` string keys, all set to `value`.
     pub fn new(value: &'static [u8]) -> Self {
         let mut store = Self::empty();
         for number in 0..KEYS {
@@ -43,7 +43,8 @@ impl Store {
         store
     }
 
-    /// Runs the line `fill` for each element of each collection.
+    /// Returns a store of collections, populated by running the command template `fill` once for each element
+    /// of each collection.
     pub fn of_collections(fill: &str) -> Self {
         let mut store = Self::empty();
         for number in 0..COLLECTIONS * ELEMENTS {
@@ -53,8 +54,8 @@ impl Store {
         store
     }
 
-    /// The command of a line, in which `key` is any collection, `element` any of its elements, `value` 16 new
-    /// bytes, and `score` a random number.
+    /// Returns the encoded command for the template `line`. The placeholder `key` becomes a random collection,
+    /// `element` a random element of it, `value` 16 random bytes, and `score` a random number.
     pub fn drawn(&mut self, line: &str) -> Bytes {
         let (key, element) = (self.rng.below(COLLECTIONS), self.rng.below(ELEMENTS));
         self.expanded(line, key, element)
@@ -71,12 +72,12 @@ impl Store {
         parsed(&line.split(' ').map(word).map(Bytes::from).collect::<Vec<_>>())
     }
 
-    /// A command on any of the keys.
+    /// Returns the encoded command `name` on a random key, followed by the arguments `more`.
     pub fn command(&mut self, name: &'static [u8], more: &[&'static [u8]]) -> Bytes {
         packed(name, self.rng.below(KEYS), more)
     }
 
-    /// So many SETs, as one command.
+    /// Returns `count` `SET` commands on random keys, encoded as one pipeline command.
     pub fn pipeline(&mut self, count: u64, value: &'static [u8]) -> Bytes {
         let commands: Vec<_> = (0..count).map(|_| self.command(b"SET", &[value])).collect();
         kv::pipeline(&commands, &mut BytesMut::new())
@@ -88,7 +89,7 @@ impl Store {
         Context::at(self.index, 1_700_000_000_000)
     }
 
-    /// What an entry with this command costs.
+    /// Applies a write command, making the same calls on the state machine as a replica does for one log entry.
     pub fn apply(&mut self, command: &[u8]) {
         let context = self.context();
         self.state.prefetch(iter::once(command));
@@ -98,7 +99,7 @@ impl Store {
         black_box(&self.out);
     }
 
-    /// What a read costs.
+    /// Runs a read command, making the same calls on the state machine as a replica does.
     pub fn query(&mut self, query: &[u8]) {
         let context = self.context();
         black_box(self.state.work(query));
@@ -106,13 +107,14 @@ impl Store {
         black_box(&self.out);
     }
 
-    /// The last reply.
+    /// Returns the reply to the last command.
     pub fn reply(&self) -> &[u8] {
         &self.out
     }
 }
 
-/// A command as a log or a read has it.
+/// Returns the command `name` on key number `key`, in the encoded form that log entries and read requests
+/// carry.
 fn packed(name: &'static [u8], key: u64, more: &[&'static [u8]]) -> Bytes {
     let mut words = vec![Bytes::from_static(name), Bytes::from(format!("key:{key:012}"))];
     words.extend(more.iter().copied().map(Bytes::from_static));

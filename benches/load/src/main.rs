@@ -1,13 +1,16 @@
-//! A load generator for any RESP server: SETs (or GETs) at a fixed rate, whatever the server does (open loop), or as fast
-//! as a fixed number of requests under way allows (closed loop). Prints one line of JSON.
+//! A load generator for any RESP server. Sends SETs or GETs, and prints the results as one line of JSON.
+//!
+//! With `--rate`, requests are sent at a fixed rate however fast the server answers (open loop). Otherwise each
+//! connection keeps `--depth` requests in flight (closed loop).
 //!
 //! ```text
 //! load --connect 127.0.0.1:7101 [--op set|get] [--connections 64] [--depth 1] [--rate N] [--seconds 5]
 //!      [--count N] [--keys 100000] [--value 100] [--sequential] [--windows MS]
 //! ```
 //!
-//! In the open loop a request's latency counts from the moment it was due, not from when it could be sent: a stall is
-//! charged to every request that fell into it. `--windows 1000` adds the maximum of each second to the output.
+//! In the open loop, a request's latency is measured from when it was scheduled, not from when it could be
+//! sent. A stall therefore counts against every request that was scheduled during it. `--windows 1000` adds the
+//! maximum latency of each second to the output.
 
 use std::collections::VecDeque;
 use std::error::Error;
@@ -102,7 +105,8 @@ impl Client {
     }
 }
 
-/// The length of the first whole reply, and whether it is an error; `None` when it is not whole yet.
+/// Returns the length of the first reply in `input` and whether it is an error, or `None` if that reply is
+/// incomplete.
 fn reply(input: &[u8]) -> Option<(usize, bool)> {
     let line = input.windows(2).position(|w| w == b"\r\n")? + 2;
     match input[0] {

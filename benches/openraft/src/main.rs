@@ -73,7 +73,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Prints each row of the table as soon as its rounds are done.
+/// Runs all measurements, and prints each row of the result table as soon as it is complete.
 fn run(options: &Options) -> Result<()> {
     println!("{}", report::HEADER);
     for &mode in &options.modes {

@@ -1,4 +1,5 @@
-//! One measurement: starts a cluster, loads it, reads the clocks, and checks the result.
+//! Runs one measurement: starts a cluster, sends it writes for a fixed time, and returns the throughput and CPU
+//! time. Also checks that no write was lost or applied twice.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use crate::store::Command;
 
 /// The ids of the nodes.
 pub const NODES: [u64; 3] = [1, 2, 3];
-/// Where each node listens. The system chooses the port.
+/// The address on which each node listens. Port 0 lets the operating system choose a free port.
 pub const LOOPBACK: &str = "127.0.0.1:0";
 pub const KEY_BYTES: usize = 16;
 pub const VALUE_BYTES: usize = 100;
@@ -24,7 +25,7 @@ pub const VALUE_BYTES: usize = 100;
 const KEYS: usize = 10_000;
 const WORKERS: usize = 2;
 const WARM_UP: Duration = Duration::from_millis(300);
-/// A cluster that takes this much longer than the measurement itself is considered stuck.
+/// The timeout of a run, in addition to the configured duration. A cluster that exceeds it is considered stuck.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 // The phases of a measurement.
@@ -32,7 +33,7 @@ const WARMING_UP: u8 = 0;
 const MEASURING: u8 = 1;
 const DONE: u8 = 2;
 
-/// Three running nodes of one library.
+/// A running three-node cluster of one of the compared libraries.
 pub trait Cluster: Sized + Send + Sync + 'static {
     /// Starts the nodes, and waits for a leader. Files go into the empty `directory`.
     async fn start(options: &Options, mode: Mode, directory: &Path) -> Result<Self>;
@@ -40,7 +41,7 @@ pub trait Cluster: Sized + Send + Sync + 'static {
     /// Sends a command to the leader, and returns its reply.
     fn write(&self, command: Command) -> impl Future<Output = Result<u64>> + Send;
 
-    /// The number of commands that the leader has applied.
+    /// Returns the number of commands that the leader has applied.
     async fn applied(&self) -> Result<u64>;
 
     /// Stops all nodes.
@@ -54,7 +55,7 @@ pub struct Sample {
     pub cpu_micros_per_write: f64,
 }
 
-/// Measures a fresh cluster on a fresh runtime.
+/// Starts a new cluster on a new tokio runtime, and measures it with `callers` concurrent writers.
 pub fn measure<C: Cluster>(options: &Options, mode: Mode, callers: usize) -> Result<Sample> {
     let directory = tempfile::Builder::new().prefix("quorate-openraft-").tempdir_in(&options.directory)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(WORKERS).enable_all().build()?;
@@ -109,16 +110,16 @@ async fn load<C: Cluster>(cluster: &Arc<C>, callers: usize, duration: Duration) 
     Ok(Sample { writes_per_second: writes / seconds, cpu_micros_per_write: cpu * 1e6 / writes })
 }
 
-/// The writes of one caller.
+/// The numbers of writes that one caller task has completed.
 #[derive(Default)]
 struct Counts {
-    /// All writes, including those of the warm-up.
+    /// The number of acknowledged writes, including those of the warm-up.
     acknowledged: u64,
-    /// The writes whose reply arrived while the clocks ran.
+    /// The number of writes that were acknowledged during the measured period.
     measured: u64,
 }
 
-/// Writes one key after the other, from `first_key` on, until the measurement is done.
+/// Runs one caller: writes consecutive keys, starting at `first_key`, until the measurement ends.
 async fn call<C: Cluster>(
     cluster: Arc<C>,
     keys: Arc<[String]>,
@@ -142,7 +143,7 @@ async fn call<C: Cluster>(
     }
 }
 
-/// The CPU time that all threads of this process have used.
+/// Returns the CPU time that all threads of this process have used, in seconds.
 fn cpu_seconds() -> f64 {
     let time = clock_gettime(ClockId::ProcessCPUTime);
     time.tv_sec as f64 + time.tv_nsec as f64 / 1e9

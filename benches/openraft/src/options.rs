@@ -1,4 +1,4 @@
-//! The command line.
+//! Parses the benchmark's command-line options.
 
 use std::fmt;
 use std::num::NonZeroUsize;
@@ -21,9 +21,9 @@ Compares quorate-tokio with openraft, and prints a Markdown table.
 /// Where the nodes keep their logs, and how they reach each other.
 #[derive(Debug, Clone, Copy)]
 pub enum Mode {
-    /// No file and no socket.
+    /// Logs and messages stay in memory. No files or sockets are used.
     Memory,
-    /// Synced files, and TCP on loopback.
+    /// Logs are written to files and fsynced, and nodes talk over TCP on loopback.
     Files,
 }
 
@@ -36,7 +36,7 @@ impl fmt::Display for Mode {
     }
 }
 
-/// One side of the comparison.
+/// A Raft library that the benchmark can measure.
 #[derive(Debug, Clone, Copy)]
 pub enum Library {
     Quorate,
@@ -46,13 +46,14 @@ pub enum Library {
 /// How openraft's leader sends entries to a follower.
 #[derive(Debug, Clone, Copy)]
 pub enum Appends {
-    /// Without waiting for the replies to earlier requests.
+    /// The leader sends each append without waiting for the replies to earlier appends.
     Pipelined,
-    /// One request at a time. Entries gather meanwhile, so the batches are larger.
+    /// The leader waits for the reply to each append. New entries accumulate meanwhile, so the batches are
+    /// larger.
     Sequential,
 }
 
-/// What to measure. [`USAGE`] describes the fields.
+/// The parsed command-line options. [`USAGE`] describes the fields.
 #[derive(Debug)]
 pub struct Options {
     pub rounds: usize,
@@ -65,7 +66,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// Reads the arguments that follow the program's name.
+    /// Parses the command-line arguments, without the program name.
     pub fn parse(arguments: &[String]) -> Result<Self> {
         let mut options = Self {
             rounds: 3,

@@ -1,4 +1,4 @@
-//! The Markdown table of results.
+//! Formats the benchmark's results as a Markdown table.
 
 use std::fmt;
 
@@ -10,7 +10,8 @@ pub const HEADER: &str = "\
 | Quorate, CPU µs/write | openraft, CPU µs/write |
 | --- | ---: | ---: | ---: | ---: | ---: | ---: |";
 
-/// All rounds of one mode and number of callers. Displays their medians as a line of the table.
+/// The samples of both libraries for one mode and one number of callers. `Display` prints their medians as one
+/// table row.
 #[derive(Debug)]
 pub struct Row {
     pub mode: Mode,
@@ -37,7 +38,7 @@ impl fmt::Display for Row {
     }
 }
 
-/// Returns `None` for a library that was not measured.
+/// Returns the median of `figures`, or `None` if there are none because the library was not measured.
 fn median(figures: impl Iterator<Item = f64>) -> Option<f64> {
     let mut figures: Vec<f64> = figures.collect();
     figures.sort_by(f64::total_cmp);

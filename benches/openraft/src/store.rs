@@ -5,21 +5,23 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A change of the store. The load consists of `Put`; `Append` makes this an enum, as a real command is.
+/// A write command. The benchmark sends only `Put`. `Append` exists so that the type is serialized as an enum,
+/// like the commands of a real application.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum Command {
     Put { key: String, value: String },
     Append { key: String, value: String },
 }
 
-// openraft requires this of a command.
+// openraft requires its command type to implement `Display`.
 impl fmt::Display for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(self, f)
     }
 }
 
-/// The map, and a count by which the benchmark notices lost and repeated writes.
+/// The replicated map, with a count of applied commands that lets the benchmark detect lost or duplicated
+/// writes.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Store {
     values: BTreeMap<String, String>,
@@ -44,7 +46,7 @@ impl Store {
         }
     }
 
-    /// The number of commands that have run.
+    /// Returns the number of commands that have been executed.
     pub fn applied(&self) -> u64 {
         self.applied
     }

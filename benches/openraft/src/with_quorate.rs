@@ -1,4 +1,4 @@
-//! A cluster of `quorate-tokio`, with its default settings.
+//! The Quorate side of the comparison: a three-node `quorate-tokio` cluster with default settings.
 
 use std::path::Path;
 use std::time::Duration;
@@ -26,7 +26,7 @@ impl Model for Store {
     }
 }
 
-/// The three nodes.
+/// The handles of the three Quorate nodes, and of the node that was elected leader.
 pub struct Nodes {
     all: Vec<Node>,
     leader: Node,
@@ -40,7 +40,8 @@ impl Cluster for Nodes {
         };
         loop {
             if let Some(leader) = all.iter().find(|node| leads(node)).cloned() {
-                // A read returns once the leader has committed an entry of its term.
+                // Wait until the leader is ready: a read returns only after it has committed an entry of its
+                // own term.
                 leader.read(()).await?;
                 return Ok(Self { all, leader });
             }
@@ -53,7 +54,8 @@ impl Cluster for Nodes {
     }
 
     async fn applied(&self) -> Result<u64> {
-        // A follower forwards writes, so the callers would not notice a failover.
+        // Check for a failover explicitly. The callers would not notice it, because a former leader forwards
+        // their writes.
         if !leads(&self.leader) {
             eprintln!("warning: Quorate's leader changed during a measurement, whose figure is thus too low");
         }
@@ -74,7 +76,7 @@ fn leads(node: &Node) -> bool {
 
 fn start_in_memory() -> Result<Vec<Node>> {
     let network = memory::Network::default();
-    // An address in memory may be any text, so the id serves as one.
+    // The in-memory network accepts any string as an address, so each node uses its id.
     let founders = NODES.map(|id| (id, id));
     let start = |id| Ok(spawn(Config::new(id, founders), memory::Disk::default(), network.bind(id))?);
     NODES.into_iter().map(start).collect()

@@ -1,21 +1,22 @@
-//! The two clocks of a process.
+//! Reads the two clocks that a node needs: a monotonic clock for timeouts and leases, and the wall clock.
 
 use std::time::{Duration, SystemTime};
 
 use quorate_core::time::{Micros, Millis, Now};
 use rustix::time::{ClockId, clock_gettime};
 
-/// The clock for elapsed time. It also runs while the machine is suspended. Otherwise a leader would resume
-/// with a lease that has expired on the other nodes, and answer reads with stale values.
+/// The system clock used for elapsed time. It must keep running while the machine is suspended. Otherwise a
+/// leader could resume with a lease that the other nodes consider expired, and serve stale reads.
 ///
-/// The poll sleeps by the plain monotonic clock. After a suspension a deadline may therefore be noticed late, by no more than
-/// the rest of one sleep.
+/// The event loop's poll timeout uses the plain monotonic clock, which stops during a suspension. A timer can
+/// therefore fire late after a resume, by at most the remainder of one poll timeout.
 #[cfg(any(target_os = "linux", target_os = "android"))]
 const ELAPSED: ClockId = ClockId::Boottime;
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
 const ELAPSED: ClockId = ClockId::Monotonic;
 
-/// Reads both clocks. The monotonic one counts from [`start`](Self::start).
+/// Reads the monotonic clock and the wall clock. Monotonic time is counted from the call to
+/// [`start`](Self::start).
 #[derive(Debug, Clone, Copy)]
 pub struct Clock {
     origin: Micros,
@@ -30,13 +31,13 @@ impl Clock {
         Now::new(self.mono(), unix_ms())
     }
 
-    /// The monotonic clock alone.
+    /// Returns the monotonic time in microseconds, without reading the wall clock.
     pub fn mono(&self) -> Micros {
         elapsed().saturating_sub(self.origin)
     }
 }
 
-/// Microseconds since the machine was started.
+/// Returns the microseconds since the machine booted.
 fn elapsed() -> Micros {
     read(ELAPSED)
 }
@@ -48,7 +49,7 @@ fn read(clock: ClockId) -> Micros {
     seconds.saturating_mul(1_000_000).saturating_add(micros)
 }
 
-/// Milliseconds of Unix time by this machine; 0 before 1970.
+/// Returns this machine's wall-clock time in Unix milliseconds, or 0 if the clock is set before 1970.
 pub fn unix_ms() -> Millis {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
@@ -58,8 +59,8 @@ pub fn micros(duration: Duration) -> Micros {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// How long the machine has been suspended since it was started, in microseconds. The result may be too low, by
-/// the time for which the thread is interrupted between the two readings.
+/// Returns the total time for which the machine has been suspended since it booted, in microseconds. The value
+/// is the difference of two clock readings, so it comes out too low if the thread is preempted between them.
 pub fn suspended() -> Micros {
     let with_suspensions = elapsed();
     with_suspensions.saturating_sub(read(ClockId::Monotonic))

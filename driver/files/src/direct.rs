@@ -1,9 +1,11 @@
-//! Appends to a segment past the page cache (`O_DIRECT`).
+//! Appends to a log segment with `O_DIRECT`, bypassing the page cache.
 //!
-//! Through the cache, the kernel allocates pages for each record, finds them again for the sync, and
-//! frees them. Here the records of one sync gather in a buffer, which the disk reads itself. The sync is
-//! still needed, for the disk's own cache. Only whole pages can be written, so the last page stays in the
-//! buffer and is written again with the next record, as the page cache would do.
+//! With the page cache, the kernel allocates pages for each record, looks them up again for the fsync, and
+//! later frees them. This module instead collects the records of one fsync in its own buffer, which the disk
+//! reads directly. The fsync is still needed, to flush the disk's own cache.
+//!
+//! `O_DIRECT` can only write whole pages. The last, partly filled page therefore stays in the buffer, and is
+//! written again with the next record, as the page cache would do.
 
 use std::fs::File;
 use std::io;
@@ -16,13 +18,15 @@ use quorate_core::storage::{DiskError, DiskOp, DiskReply, FileName};
 use super::errors::classify;
 use crate::directory::{Files, ZERO_CHUNK};
 
-/// One huge page, so that a write is one piece of physical memory. Bytes.
+/// The size of the write buffer in bytes. It equals one huge page, so that a write comes from contiguous
+/// physical memory.
 const BUFFER: usize = 2 << 20;
 
-/// The part of it for records. The rest is for the zeros behind them.
+/// The number of buffer bytes available for records. The remainder is reserved for the zero padding after them.
 const RECORDS: usize = BUFFER - ZERO_CHUNK;
 
-/// The end of a segment. After an error it must be dropped: the file may lack what the buffer had.
+/// A buffered `O_DIRECT` writer for the tail of a log segment. Drop it after any error, because the buffered
+/// data may not have reached the file.
 #[derive(Debug)]
 pub struct Direct {
     disk: Files,
@@ -30,25 +34,26 @@ pub struct Direct {
     file: File,
     page: usize,
     buffer: MmapMut,
-    /// The offset of the buffer in the file, a multiple of `page`.
+    /// The file offset that corresponds to the start of the buffer. Always a multiple of `page`.
     start: u64,
-    /// Bytes of records in the buffer.
+    /// The number of bytes of record data in the buffer.
     len: usize,
-    /// The offset up to which the file has to be written, or 0 if nothing waits.
+    /// The file offset up to which the next flush must write, or 0 if there is nothing to flush.
     due: u64,
-    /// Whether the last write was refused, and went through the page cache instead.
+    /// Whether the kernel rejected the last direct write, so that it was repeated through the page cache.
     pub(super) fell_back: bool,
 }
 
 impl Direct {
-    /// `None` if this file is better written through the page cache.
+    /// Opens the segment `name` for direct I/O. Returns `None` if direct I/O is unavailable, in which case the
+    /// caller should write through the page cache.
     pub fn open(disk: &Files, name: FileName) -> Option<Self> {
         Self::of(disk, name, open(&disk.path(name))?)
     }
 
     fn of(disk: &Files, name: FileName, file: File) -> Option<Self> {
         let (buffer, page) = (MmapMut::map_anon(BUFFER).ok()?, rustix::param::page_size());
-        // This is only advice, so an error is ignored.
+        // Huge pages are only an optimization, so a failure is ignored.
         #[cfg(target_os = "linux")]
         let _ = buffer.advise(memmap2::Advice::HugePage);
         Some(Self {
@@ -64,20 +69,21 @@ impl Direct {
         })
     }
 
-    /// A writer whose every write fails with a full disk.
+    /// Returns a writer to `/dev/full`, on which every write fails as on a full disk.
     #[cfg(all(test, target_os = "linux"))]
     pub fn without_space(disk: &Files, name: FileName) -> Self {
         Self::of(disk, name, File::options().write(true).open("/dev/full").unwrap()).unwrap()
     }
 
-    /// Switches to another segment, after a [flush](Self::flush). It keeps the buffer, because allocating one
-    /// would stall a write.
+    /// Switches the writer to the segment `name`. Call [flush](Self::flush) first. The buffer is reused,
+    /// because allocating a new buffer would delay the next write.
     pub fn reopen(self, name: FileName) -> Option<Self> {
         Some(Self { file: open(&self.disk.path(name))?, name, start: 0, len: 0, ..self })
     }
 
-    /// Adds a record, and at most [`ZERO_CHUNK`] zeros that end at a page's end. The file has them after
-    /// the next [flush](Self::flush).
+    /// Buffers the record `data` at `offset`, followed by `zeros` bytes of padding. The padding must be at most
+    /// [`ZERO_CHUNK`] bytes, and must end on a page boundary. The next [flush](Self::flush) writes both to the
+    /// file.
     pub fn write(&mut self, offset: u64, data: &[Bytes], zeros: usize) -> Result<(), DiskError> {
         self.seek(offset)?;
         for mut rest in data.iter().map(|chunk| &chunk[..]) {
@@ -99,7 +105,11 @@ impl Direct {
         self.start + self.len as u64
     }
 
-    /// Moves the end of the buffer to `offset`. Usually that skips the few bytes that align a record.
+    /// Moves the write position to the file offset `offset`.
+    ///
+    /// Usually this only skips a few bytes of alignment within the current page, which are filled with zeros.
+    /// For any other offset, the buffer is flushed, and the start of the target page is read from the file so
+    /// that rewriting the page preserves it.
     fn seek(&mut self, offset: u64) -> Result<(), DiskError> {
         if (self.end()..=self.end().next_multiple_of(self.page as u64)).contains(&offset) {
             let len = (offset - self.start) as usize;
@@ -119,7 +129,7 @@ impl Direct {
         }
     }
 
-    /// Writes the buffered bytes. They are not durable before a sync.
+    /// Writes the buffered bytes to the file. They only become durable with a later fsync.
     pub fn flush(&mut self) -> Result<(), DiskError> {
         if self.due == 0 {
             return Ok(());
@@ -128,7 +138,8 @@ impl Direct {
         pages[self.len..].fill(0);
         self.fell_back = false;
         match self.file.write_all_at(pages, self.start) {
-            // The device has larger blocks, or a short write has ended within one.
+            // `O_DIRECT` rejected the alignment: the device's blocks are larger than a page, or a short write
+            // ended in the middle of a block. Fall back to the page cache.
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
                 self.fell_back = true;
                 let data = [Bytes::copy_from_slice(pages)].into_iter().collect();
@@ -143,7 +154,8 @@ impl Direct {
     }
 }
 
-/// Only on ext4 and XFS. Other file systems ignore the flag, or give it rules of their own.
+/// Opens `path` with `O_DIRECT`, but only on ext4 and XFS. Other file systems ignore the flag or give it
+/// different semantics.
 #[cfg(target_os = "linux")]
 fn open(path: &std::path::Path) -> Option<File> {
     use rustix::fs::{FsWord, Mode, OFlags};
@@ -168,7 +180,7 @@ mod tests {
     const FILE: FileName = FileName::Segment(1);
 
     #[test]
-    fn the_file_gets_what_plain_writes_would_give_it() {
+    fn direct_writes_produce_the_same_file_as_plain_writes() {
         for seed in 0..6 {
             let (dir, mut rng) = (tempfile::tempdir().unwrap(), Rng::stream(seed, 0));
             let disk = Files::open(dir.path()).unwrap();
@@ -193,7 +205,8 @@ mod tests {
                 if rng.below(3) == 0 {
                     direct.flush().unwrap();
                 }
-                // After a full disk, a record is written again.
+                // In a tenth of the cases, reuse the same offset, as happens when a record is retried after a
+                // full disk.
                 if rng.below(10) > 0 {
                     offset = end.next_multiple_of(128);
                 }
@@ -205,7 +218,7 @@ mod tests {
 
     #[test]
     #[cfg(target_os = "linux")]
-    fn a_write_that_finds_no_space_is_a_full_disk() {
+    fn direct_write_to_a_full_disk_returns_no_space_error() {
         let dir = tempfile::tempdir().unwrap();
         let mut direct = Direct::without_space(&Files::open(dir.path()).unwrap(), FILE);
         direct.write(0, &[Bytes::from_static(b"record")], direct.page - 6).unwrap();

@@ -1,7 +1,8 @@
-//! Performs [`DiskOp`]s in one data directory.
+//! Performs [`DiskOp`]s on the files of one data directory. The tests are in `directory/tests.rs`.
 //!
-//! The log lane and the job lanes share one [`Files`]. Open files are in one common table. So if one
-//! lane renames or removes a file, no other lane continues to write to the old one.
+//! The log thread and the job threads share one [`Files`], with a common table of open file handles. When one
+//! thread renames or removes a file, the table is updated for all, so no other thread keeps writing to the old
+//! file.
 
 #[cfg(test)]
 mod tests;
@@ -21,28 +22,30 @@ use crate::errors::{Failed, classify, sync};
 use crate::history;
 use crate::space::{self, Reclaimer};
 
-/// The default length of a log segment.
+/// The default length of a log segment, in bytes.
 #[doc(hidden)]
 pub const SEGMENT_BYTES: u64 = 64 << 20;
 
-/// Most files kept open at once.
+/// The maximum number of file handles that are kept open.
 const MAX_OPEN: usize = 64;
 
-/// Bytes of one write of zeros.
+/// The maximum number of zero bytes that one write call writes.
 pub(crate) const ZERO_CHUNK: usize = 256 << 10;
 
-/// Zeros are synced after this many bytes, because one large flush would delay the log's syncs.
+/// The number of zero bytes written between two fsyncs while zeroing a file. One large fsync at the end would
+/// delay the fsyncs of the log.
 const ZERO_SYNC: u64 = 4 << 20;
 
-/// Most slices that one vectored write takes (the least that POSIX systems in use allow is 1,024).
+/// The maximum number of slices passed to one vectored write. 1,024 is the lowest limit among the POSIX systems
+/// in use.
 const MAX_SLICES: usize = 1024;
 
 pub(crate) static ZEROS: [u8; ZERO_CHUNK] = [0; ZERO_CHUNK];
 
-/// The data directory of one node, locked until all clones are dropped.
+/// The data directory of one node. The directory stays locked until all clones of this value are dropped.
 ///
-/// Its methods block, and each of them is safe to call from several threads. [`Lanes`](crate::Lanes)
-/// runs them on threads of their own.
+/// All methods block, and are safe to call from several threads. [`Lanes`](crate::Lanes) runs them on
+/// background threads.
 #[derive(Debug, Clone)]
 pub struct Files {
     shared: Arc<Shared>,
@@ -54,7 +57,7 @@ struct Shared {
     path: PathBuf,
     directory: File,
     open: Mutex<BTreeMap<FileName, Arc<File>>>,
-    /// Whether operations other than lists and reads are allowed.
+    /// Whether the directory may be modified. If false, only listing and reading are allowed.
     writable: bool,
     lock: Option<DirectoryLock>,
     history: Arc<history::History>,
@@ -71,7 +74,8 @@ impl Files {
         Self::open_to_fill(path)?.finished()
     }
 
-    /// The same for a restore, which may also open what an interrupted one left.
+    /// Like `open`, but also accepts a directory that an interrupted restore left incomplete. Used by the
+    /// restore itself.
     #[doc(hidden)]
     pub fn open_to_fill(path: &Path) -> Result<Self, LockError> {
         let failed = |error| LockError::Directory { path: path.to_owned(), error };
@@ -80,15 +84,15 @@ impl Files {
         Self::locked(path, Some(lock), true).map_err(failed)
     }
 
-    /// Opens an existing data directory for reading. Nothing is written, not even the lock file. If
-    /// the directory [is locked](Self::is_locked), no node can use it until all clones are dropped.
+    /// Opens an existing data directory read-only. Nothing is written, not even the lock file. If the directory
+    /// [is locked](Self::is_locked), no node can use it until all clones are dropped.
     ///
     /// # Errors
     ///
     /// The directory cannot be read, a node uses it, or a restore into it did not finish.
     pub fn open_to_read(path: &Path) -> Result<Self, LockError> {
         let failed = |error| LockError::Directory { path: path.to_owned(), error };
-        // This fails if the path is a file.
+        // Check that the path is a readable directory. `read_dir` fails for a regular file.
         fs::read_dir(path).map_err(failed)?;
         let lock = DirectoryLock::share(path)?;
         Self::locked(path, lock, false).map_err(failed)?.finished()
@@ -118,18 +122,20 @@ impl Files {
         Arc::clone(&self.shared.history)
     }
 
-    /// The same directory, which leaves the space of the files that it removes to `reclaimer`.
+    /// Returns a handle to the same directory that passes removed files to `reclaimer`, which frees their space
+    /// in the background.
     pub(crate) fn reclaimed_by(&self, reclaimer: Reclaimer) -> Self {
         Self { shared: Arc::clone(&self.shared), reclaimer: Some(reclaimer) }
     }
 
-    /// Whether nodes are prevented from using the directory. False only if it was opened for
-    /// reading and has no lock file.
+    /// Returns whether the directory is locked against use by nodes. This is false only if it was opened
+    /// read-only and has no lock file.
     pub fn is_locked(&self) -> bool {
         self.shared.lock.is_some()
     }
 
-    /// Waits until all other clones are dropped, so that the directory can be locked again.
+    /// Blocks until all other clones of this value are dropped. Dropping this last clone then releases the
+    /// lock, so the directory can be opened again.
     #[doc(hidden)]
     pub fn wait_until_unshared(&self) {
         while Arc::strong_count(&self.shared) > 1 {
@@ -137,18 +143,18 @@ impl Files {
         }
     }
 
-    /// Performs the operations of an `Action::Log` in order, and returns the result for
-    /// `Event::DiskDone`.
+    /// Performs the operations of an `Action::Log` in order, and returns the result for `Event::DiskDone`.
     ///
     /// # Errors
     ///
-    /// The first operation that fails. Perform no later batch after an error: the node halts.
+    /// Returns the error of the first operation that fails. Do not perform any later batch after an error,
+    /// because the node halts.
     pub fn write_batch(&self, batch: &DiskBatch) -> Result<(), DiskError> {
         batch.ops.iter().try_for_each(|op| self.perform(op).map(drop))
     }
 
-    /// Runs an `Action::Job` to its end, and returns the job for `Event::JobDone`. The job keeps its
-    /// own result, errors included.
+    /// Runs the job of an `Action::Job` to completion, and returns it for `Event::JobDone`. The job stores its
+    /// own result, including any error.
     pub fn finish<J: DiskJob>(&self, mut job: J) -> J {
         self.run(&mut job);
         job
@@ -162,12 +168,12 @@ impl Files {
         }
     }
 
-    /// Performs one operation.
+    /// Performs one disk operation, blocking until it is complete.
     ///
     /// # Errors
     ///
-    /// The error of the operating system. A full disk is [`DiskError::NoSpace`], or
-    /// [`DiskError::NotSynced`] if a sync has found it.
+    /// Returns the operating system's error. A full disk is reported as [`DiskError::NoSpace`], or as
+    /// [`DiskError::NotSynced`] if it was an fsync that failed.
     pub fn perform(&self, op: &DiskOp) -> DiskResult {
         let done = |()| DiskReply::Done;
         if !self.shared.writable && !matches!(op, DiskOp::List | DiskOp::ReadAt { .. }) {
@@ -206,7 +212,7 @@ impl Files {
             DiskOp::SyncDirectory => {
                 self.shared.directory.sync_all().map(done).map_err(|e| classify(None, &e))
             }
-            // An unknown operation of a newer library must never count as done.
+            // A newer `quorate-core` may add operations. Fail them, so that they are never reported as done.
             _ => Err(DiskError::Io(None, rustix::io::Errno::NOSYS.raw_os_error())),
         }
     }
@@ -221,7 +227,7 @@ impl Files {
         self.shared.path.join(file.to_string())
     }
 
-    /// The open file of that name.
+    /// Returns the cached handle of the file `name`, and opens the file first if necessary.
     fn file(&self, name: FileName) -> io::Result<Arc<File>> {
         let mut open = self.table();
         if let Some(file) = open.get(&name) {
@@ -240,7 +246,7 @@ impl Files {
             match entry.metadata() {
                 Ok(data) if data.is_file() => files.push((name, data.len())),
                 Ok(_) => {}
-                // Removed by the other lane since the name was read.
+                // Another thread removed the file after its directory entry was read.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => return Err(error),
             }
@@ -251,7 +257,7 @@ impl Files {
 
     fn read_at(&self, name: FileName, offset: u64, len: u64) -> io::Result<Bytes> {
         let file = self.file(name)?;
-        // The file's length bounds the allocation, whatever length was requested.
+        // Limit the buffer to what the file holds, so that a huge `len` cannot cause a huge allocation.
         let there = file.metadata()?.len().saturating_sub(offset).min(len);
         let there = usize::try_from(there).map_err(|_| io::Error::from(io::ErrorKind::OutOfMemory))?;
         let mut bytes = vec![0; there];
@@ -278,7 +284,8 @@ impl Files {
 
     fn recycle(&self, from: FileName, to: FileName) -> io::Result<()> {
         match fs::symlink_metadata(self.path(from)) {
-            // Another hard link, such as a backup, still needs the bytes.
+            // The file has another hard link, for example in a backup, so its contents must not be overwritten.
+            // Unlink it and create a new file instead.
             Ok(there) if there.nlink() > 1 => self.remove(from)?,
             Ok(_) => return self.rename(from, to),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -312,24 +319,26 @@ impl Files {
         Ok(())
     }
 
-    /// Performs a [`DiskOp::Truncate`] that nobody waits for, with a `rest` between small pieces.
+    /// Performs a [`DiskOp::Truncate`] as background work: shrinks the file in small steps, and calls `rest`
+    /// between them so that the caller can sleep.
     pub(crate) fn truncate_at_leisure(&self, name: FileName, len: u64, rest: &mut dyn FnMut()) -> DiskResult {
         let file = self.file(name).map_err(|e| classify(Some(name), &e))?;
         space::shorten_at_leisure(&file, len, rest).map(|()| DiskReply::Done).map_err(|e| e.of(name))
     }
 
-    /// The free bytes of the file system, if it reports them.
+    /// Returns the free space of the file system in bytes, or `None` if it cannot be determined.
     pub(crate) fn free_bytes(&self) -> Option<u64> {
         space::free_bytes(&self.shared.directory)
     }
 
-    /// The length of a file, in bytes.
+    /// Returns the length of the file `name` in bytes.
     pub(crate) fn length(&self, name: FileName) -> Result<u64, DiskError> {
         let length = self.file(name).and_then(|file| Ok(file.metadata()?.len()));
         length.map_err(|e| classify(Some(name), &e))
     }
 
-    /// The offset of the first byte that was only [reserved](Self::reserve), or the file's length.
+    /// Returns the offset of the first byte that is [reserved](Self::reserve) but not yet written, or the
+    /// file's length if there is no such byte.
     pub(crate) fn written(&self, name: FileName) -> Result<u64, DiskError> {
         #[cfg(any(target_os = "linux", target_os = "android"))]
         if let Ok(open) = self.file(name)
@@ -340,26 +349,27 @@ impl Files {
         self.length(name)
     }
 
-    /// Drops a synced range of a file from the page cache.
+    /// Asks the kernel to evict the byte range `from..to` of a file from the page cache. The range must already
+    /// be fsynced.
     pub(crate) fn drop_from_cache(&self, name: FileName, from: u64, to: u64) {
         #[cfg(any(target_os = "linux", target_os = "android"))]
         if let (Ok(file), Some(len)) = (self.file(name), std::num::NonZeroU64::new(to - from)) {
-            // This is only advice, so an error is ignored.
+            // Evicting the pages is only an optimization, so a failure is ignored.
             let _ = rustix::fs::fadvise(&*file, from, Some(len), rustix::fs::Advice::DontNeed);
         }
         #[cfg(not(any(target_os = "linux", target_os = "android")))]
         let _ = (name, from, to);
     }
 
-    /// Extends a file that ends at `offset` by `len` zeros, if possible without writing them. The first sync
-    /// after each write there takes longer.
+    /// Extends a file that ends at `offset` by `len` zero bytes. Uses `fallocate` where possible, which avoids
+    /// writing the zeros, but makes the first fsync of each reserved block slower.
     pub(crate) fn reserve(&self, name: FileName, offset: u64, len: u64) -> DiskResult {
         #[cfg(any(target_os = "linux", target_os = "android"))]
         if self.length(name)? <= offset {
             let open = self.file(name).map_err(|e| classify(Some(name), &e))?;
             match rustix::fs::fallocate(&*open, rustix::fs::FallocateFlags::empty(), offset, len) {
                 Ok(()) => return Ok(DiskReply::Done),
-                // Not every file system supports `fallocate`.
+                // The file system does not support `fallocate`, so fall back to writing zeros.
                 Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS | rustix::io::Errno::INVAL) => {}
                 Err(error) => return Err(classify(Some(name), &error.into())),
             }
@@ -371,7 +381,8 @@ impl Files {
         if to == FileName::SpareSnapshot {
             self.shared.history.keep(from);
         }
-        // As in a removal, the space of the replaced file is freed later.
+        // Keep the replaced file open, so that its space is freed after the rename and outside the lock, as in
+        // `remove`.
         let replaced = self.file(to);
         {
             let mut open = self.table();
@@ -388,7 +399,7 @@ impl Files {
 
     fn remove(&self, name: FileName) -> io::Result<()> {
         self.shared.history.keep(name);
-        // An open handle lets the unlink return at once; the space is given back outside the lock.
+        // Keep the file open, so that the unlink returns quickly. Its space is then freed outside the lock.
         let handle = self.file(name);
         let removed = {
             let mut open = self.table();
@@ -402,16 +413,18 @@ impl Files {
         }
     }
 
-    /// Frees the space of a file that has lost its name. That may be slow, so the lock must not be held.
+    /// Frees the space of a file that has been unlinked. This can be slow, so do not call it while the table of
+    /// open files is locked.
     fn free_space(&self, file: Option<Arc<File>>) {
-        // If another thread has the file open, that thread's close frees the space.
+        // If another thread still holds the handle, the space is freed when that thread closes it.
         if let Some(file) = file.and_then(Arc::into_inner) {
             space::free(file, self.reclaimer.as_ref());
         }
     }
 }
 
-/// Puts a file into the table. A full table is emptied first, because reopening a file is cheap and rare.
+/// Adds a file handle to the table of open files. A full table is cleared first, which is acceptable because
+/// that is rare and reopening a file is cheap.
 fn keep(open: &mut BTreeMap<FileName, Arc<File>>, name: FileName, file: &Arc<File>) {
     if open.len() >= MAX_OPEN {
         open.clear();
@@ -419,7 +432,8 @@ fn keep(open: &mut BTreeMap<FileName, Arc<File>>, name: FileName, file: &Arc<Fil
     open.insert(name, Arc::clone(file));
 }
 
-/// Makes a directory and those above it; each new name is made durable in its parent.
+/// Creates a directory and any missing ancestors. Fsyncs the parent of each new directory, so that the new
+/// entry survives a crash.
 fn make_directory(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
@@ -438,8 +452,8 @@ fn make_directory(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Writes all pieces in order. The rest of a short write is retried, which either succeeds or returns the
-/// error that cut it short.
+/// Writes all `chunks` in order, starting at `offset`. After a short write, the remainder is retried, which
+/// either succeeds or returns the underlying error.
 #[cfg(any(target_os = "linux", target_os = "android", target_os = "freebsd"))]
 fn write_chunks(file: &File, mut offset: u64, chunks: &[Bytes]) -> io::Result<()> {
     let slices: Vec<IoSlice<'_>> = chunks.iter().filter(|p| !p.is_empty()).map(|p| IoSlice::new(p)).collect();

@@ -1,5 +1,5 @@
-//! The exclusive lock on a data directory (`storage_rows` 17). Two processes that write to the same
-//! log would destroy it.
+//! The lock file that gives one process exclusive use of a data directory. Two processes that wrote to the same
+//! log would corrupt it. See row 17 of the manual's table of disk faults (`storage_rows`).
 
 use std::fmt;
 use std::fs::{File, OpenOptions};
@@ -11,40 +11,40 @@ use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 use rustix::process::{Pid, test_kill_process};
 
-/// The lock file. It contains the id of the process that holds it, for error messages.
+/// The name of the lock file. The file contains the holder's process id, which is used in error messages.
 pub const NAME: &str = "lock";
 
-/// The file that marks a directory while a restore or a recovery fills it.
+/// The name of the marker file that exists while a restore or a recovery is still filling the directory.
 pub const UNFINISHED: &str = "unfinished-restore";
 
-/// A lock that is held until this value is dropped. The kernel also releases it when the process
+/// A lock on a data directory, held until this value is dropped. The kernel also releases it when the process
 /// ends for any reason.
 #[derive(Debug)]
 pub struct DirectoryLock {
     _file: File,
 }
 
-/// Why this process cannot use a data directory.
+/// The reason why this process cannot use a data directory.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum LockError {
-    /// It cannot be created or opened.
+    /// The directory cannot be created or opened.
     Directory {
-        /// Which one.
+        /// The path of the data directory.
         path: PathBuf,
-        /// What the system says.
+        /// The error from the operating system.
         error: io::Error,
     },
-    /// Another process has it.
+    /// Another process holds the directory's lock.
     Held {
-        /// Which one.
+        /// The path of the data directory.
         path: PathBuf,
         /// The id of the other process, if it is known.
         holder: Option<u32>,
     },
-    /// A restore or a recovery into it did not finish.
+    /// The directory is incomplete, because a restore or a recovery into it did not finish.
     Unfinished {
-        /// Which one.
+        /// The path of the data directory.
         path: PathBuf,
     },
 }
@@ -90,22 +90,24 @@ impl fmt::Display for LockError {
 impl std::error::Error for LockError {}
 
 impl DirectoryLock {
-    /// Locks `directory`, or returns which process uses it. Never waits.
+    /// Takes the exclusive lock on `directory` without blocking. If another process holds it, the error names
+    /// that process where possible.
     pub fn take(directory: &Path) -> Result<Self, LockError> {
         let failed = |error| LockError::Directory { path: directory.to_owned(), error };
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false).mode(0o600);
         let mut file = options.open(directory.join(NAME)).map_err(failed)?;
         lock(directory, &mut file, FlockOperation::NonBlockingLockExclusive)?;
-        // The id is only for error messages. A full disk must not keep a node from starting.
+        // Ignore write errors. The process id is only used in error messages, and a full disk must not prevent
+        // a node from starting.
         let _ = file.set_len(0).and_then(|()| file.rewind());
         let _ = writeln!(file, "{}", std::process::id());
         Ok(Self { _file: file })
     }
 
-    /// Prevents nodes from using `directory` until this value is dropped, without writing anything.
-    /// For commands that only read it. Returns `None` if the directory has no lock file, because no
-    /// node ever used it. Never waits.
+    /// Takes a shared lock on `directory` without blocking or writing, for commands that only read it. Nodes
+    /// cannot use the directory until the lock is dropped. Returns `None` if there is no lock file, which means
+    /// that no node has ever used the directory.
     pub fn share(directory: &Path) -> Result<Option<Self>, LockError> {
         let mut file = match File::open(directory.join(NAME)) {
             Ok(file) => file,
@@ -122,7 +124,8 @@ fn lock(directory: &Path, file: &mut File, how: FlockOperation) -> Result<(), Lo
         Ok(()) => Ok(()),
         Err(Errno::WOULDBLOCK) => {
             let mut text = String::new();
-            // Only for the message: a holder that has not written its id yet is simply not named.
+            // The holder's process id only improves the error message. If the holder has not written it yet,
+            // the message omits it.
             let holder = file.read_to_string(&mut text).ok().and_then(|_| text.trim().parse().ok());
             let holder = holder.filter(|&holder| is_another(holder));
             Err(LockError::Held { path: directory.to_owned(), holder })
@@ -131,8 +134,8 @@ fn lock(directory: &Path, file: &mut File, how: FlockOperation) -> Result<(), Lo
     }
 }
 
-/// Whether this is the id of another process that is visible from here. Ids in another container also start
-/// at 1, so such an id may match no process here, or this one.
+/// Returns whether `process` is the id of a running process other than the current one. A lock holder in
+/// another container has its own id namespace, so its id may match no process here, or even our own id.
 fn is_another(process: u32) -> bool {
     let number = i32::try_from(process).ok().and_then(Pid::from_raw);
     process != std::process::id()
@@ -144,12 +147,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn row_17_a_second_holder_is_refused_and_told_who_holds_it() {
+    fn row_17_second_lock_attempt_fails_and_names_the_holding_process() {
         let dir = tempfile::tempdir().unwrap();
         let first = DirectoryLock::take(dir.path()).unwrap();
         let error = DirectoryLock::take(dir.path()).unwrap_err().to_string();
         assert!(error.contains(dir.path().to_str().unwrap()), "{error}");
-        // The holder has this process's id, so it is taken to be in another container.
+        // The lock file contains our own process id, so the holder is assumed to be in another container.
         assert!(error.contains("in use by another process, perhaps in another container"), "{error}");
         std::fs::write(dir.path().join(NAME), format!("{}\n", std::os::unix::process::parent_id())).unwrap();
         let error = DirectoryLock::take(dir.path()).unwrap_err().to_string();
@@ -162,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn row_17_a_reader_keeps_nodes_out_and_writes_nothing() {
+    fn row_17_shared_lock_excludes_nodes_and_does_not_modify_the_directory() {
         let dir = tempfile::tempdir().unwrap();
         assert!(DirectoryLock::share(dir.path()).unwrap().is_none());
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);

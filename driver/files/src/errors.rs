@@ -1,17 +1,18 @@
-//! Turns errors of the operating system into [`DiskError`]s, and keeps those of a sync apart.
+//! Converts operating system errors into [`DiskError`]s. A failed fsync is distinguished from other failures,
+//! because it may have lost earlier writes.
 
 use std::fs::File;
 use std::io;
 
 use quorate_core::storage::{DiskError, FileName};
 
-/// Makes what was written to a file durable.
+/// Calls fdatasync on `file`, to make the data written to it durable.
 pub(super) fn sync(file: &File) -> Result<(), Failed> {
     file.sync_data().map_err(Failed::InSync)
 }
 
-/// Where an operation failed. Data that a sync fails to write may be lost, and the next sync does not write
-/// it again (fsync(2)).
+/// An I/O error, tagged with whether it came from an fsync. The distinction matters because a failed fsync may
+/// drop the unwritten data, and a later fsync does not retry it (see fsync(2)).
 #[derive(Debug)]
 pub(super) enum Failed {
     InSync(io::Error),
@@ -33,7 +34,8 @@ impl From<io::Error> for Failed {
     }
 }
 
-/// Converts an error of the operating system. It must not come from a sync.
+/// Converts an operating system error into a `DiskError`. Do not use this directly for a failed fsync, which
+/// `Failed::of` handles.
 pub(super) fn classify(file: Option<FileName>, error: &io::Error) -> DiskError {
     match (error.kind(), file) {
         (io::ErrorKind::NotFound, Some(file)) => DiskError::NotFound(file),

@@ -1,7 +1,9 @@
-//! Keeps the segments and snapshots that a node has left behind, for `recover --until`.
+//! Retains the log segments and snapshots that a node has finished with, for point-in-time recovery with
+//! `recover --until`.
 //!
-//! Such a file gets a second name in the folder `history` just before it loses its own, so nothing is copied. It is
-//! needed only for moments before that one. No node reads the folder, and none of its errors stops a node.
+//! Just before the node gives up such a file, the file is hard-linked into the `history` folder, so nothing is
+//! copied. A retained file is only needed to recover to a time before it was given up. Nodes never read the
+//! folder, and errors in it never stop a node.
 
 use std::fs::{self, DirBuilder, File, Metadata};
 use std::os::unix::fs::DirBuilderExt;
@@ -23,21 +25,24 @@ const BETWEEN_WARNINGS: Duration = Duration::from_secs(3600);
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Retention {
     pub time: Option<Duration>,
-    /// The most bytes of the folder, or 0 for what the manual's rule for `maxmemory` leaves.
+    /// The size limit of the `history` folder in bytes. With 0, the folder may use whatever the node's own
+    /// files leave of 6 × `maxmemory` + 1 GiB.
     pub bytes: u64,
     pub maxmemory: u64,
 }
 
 impl Retention {
-    /// The most bytes to keep, if the node's own files have these lengths and the disk has `room` besides them.
+    /// Returns how many bytes of history may be kept. `own` holds the lengths of the node's own files, and
+    /// `room` is the free disk space plus the current size of the history.
     fn budget(self, own: &[u64], room: u64) -> u64 {
         let allowed = match (self.bytes, self.maxmemory) {
             (0, 0) => u64::MAX,
-            // The rule has half a GiB more, which is for the growth between two checks.
+            // The manual asks for a disk of 6 × `maxmemory` + 1.5 GiB. Use only 1 GiB of the constant part
+            // here, so that half a GiB remains for growth between two checks.
             (0, data) => data.saturating_mul(6).saturating_add(1 << 30).saturating_sub(own.iter().sum()),
             (bytes, _) => bytes,
         };
-        // The next snapshot is about as long as the longest file.
+        // Leave enough free space for the next snapshot, whose size is estimated by the node's longest file.
         allowed.min(room.saturating_sub(PLENTY + own.iter().max().unwrap_or(&0)))
     }
 }
@@ -46,7 +51,7 @@ impl Retention {
 pub struct History {
     directory: PathBuf,
     retention: Mutex<Retention>,
-    /// Why the history is shorter than was asked.
+    /// The reason why a file could not be added to the history, kept until the pruning thread reports it.
     trouble: Mutex<Option<String>>,
     free_bytes: AtomicU64,
 }
@@ -55,7 +60,8 @@ fn locked<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
     value.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The files of a node in a folder, which may be missing.
+/// Lists the files in `folder` that have the name of a node's file, such as segments and snapshots. Yields
+/// nothing if the folder does not exist.
 pub fn files(folder: &Path) -> impl Iterator<Item = (FileName, PathBuf, Metadata)> + use<> {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     entries
@@ -71,12 +77,14 @@ impl History {
         *locked(&self.retention) = retention;
     }
 
-    /// The free space of the disk at the last check. A file system may take too long for the loop to ask it.
+    /// Returns the free disk space in bytes, as of the last periodic check. The value is cached because
+    /// querying the file system could block the event loop.
     pub fn free_bytes(&self) -> u64 {
         self.free_bytes.load(Ordering::Relaxed)
     }
 
-    /// Starts the thread that removes what is too old or too much. It ends with the directory's last user.
+    /// Starts the thread that periodically removes history files that exceed the age or size limit. The thread
+    /// exits when this `History` is dropped.
     pub fn start(self: &Arc<Self>, warn: impl Fn(String) + Send + 'static) -> io::Result<()> {
         let (weak, mut warned) = (Arc::downgrade(self), None::<Instant>);
         let run = move || {
@@ -92,7 +100,8 @@ impl History {
         thread::Builder::new().name("history".into()).spawn(run).map(drop)
     }
 
-    /// The node is about to give up this file.
+    /// Hard-links a segment or snapshot into the `history` folder, if history is enabled. Called just before
+    /// the node removes or recycles the file.
     pub(super) fn keep(&self, name: FileName) {
         if locked(&self.retention).time.is_none()
             || !matches!(name, FileName::Segment(_) | FileName::Snapshot { .. })
@@ -113,7 +122,8 @@ impl History {
         }
     }
 
-    /// Returns why something is missing that should have been kept.
+    /// Removes the oldest history files until the rest are within the age and size limits. Returns an
+    /// explanation if the history covers less time than configured.
     fn prune(&self, now: SystemTime) -> Option<String> {
         let free = File::open(&self.directory).ok().and_then(|it| space::free_bytes(&it))?;
         self.free_bytes.store(free, Ordering::Relaxed);
@@ -148,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn history_gets_only_the_space_that_the_node_does_not_need() {
+    fn history_budget_is_limited_by_settings_and_free_disk_space() {
         let gib = |bytes: u64, maxmemory: u64, room: u64| {
             Retention { time: None, bytes: bytes << 30, maxmemory: maxmemory << 30 }
                 .budget(&[1 << 30, 2 << 30], room << 30)

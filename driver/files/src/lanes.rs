@@ -1,4 +1,5 @@
-//! All disk threads of a node as one value: actions go in, and events come out.
+//! Bundles all disk threads of a node behind one interface, which accepts the node's disk actions and returns
+//! their completion events.
 
 use std::task::Waker;
 use std::{io, panic, slice};
@@ -10,33 +11,35 @@ use crate::Files;
 use crate::job_lane::JobLanes;
 use crate::log_lane::{LogLane, written_bytes};
 
-/// The threads that do the disk work of one node. Only [`join`](Self::join) blocks.
+/// The background threads that do the disk work of one node. Only [`join`](Self::join) blocks.
 ///
-/// There are five: for the log, for short jobs, for snapshots, for freeing memory, and for freeing the
-/// space of old files. After this value is dropped, they finish the work that they were given, and end.
-/// The directory stays locked until then.
+/// There are five threads, one each for the log, short jobs, snapshots, freeing memory, and freeing the space
+/// of old files. When this value is dropped, they finish their queued work and exit. The directory stays locked
+/// until then.
 ///
-/// A full disk does not halt the node. The log waits for space, and the node refuses writes meanwhile.
+/// A full disk does not halt the node. The log thread waits for free space, and the node rejects writes
+/// meanwhile.
 #[derive(Debug)]
 pub struct Lanes<S: StateMachine> {
     log: LogLane,
     jobs: JobLanes<S>,
-    /// Whether the node was told that the disk is full.
+    /// Whether the last `Event::DiskRoom` told the node that the disk is full.
     is_full: bool,
 }
 
 impl<S: StateMachine> Lanes<S> {
-    /// Starts the threads. They wake `waker` whenever [`collect`](Self::collect) has something new.
+    /// Starts the threads. They wake `waker` whenever [`collect`](Self::collect) has new events to return.
     ///
     /// # Errors
     ///
-    /// The system refuses to start a thread.
+    /// The operating system fails to start a thread.
     pub fn start(files: &Files, waker: &Waker) -> io::Result<Self> {
         let log = LogLane::start(files.clone(), waker.clone())?;
         Ok(Self { log, jobs: JobLanes::start(files, waker)?, is_full: false })
     }
 
-    /// Takes an [`Action::Log`], [`Action::Job`] or [`Action::Discard`], and returns any other action.
+    /// Queues an [`Action::Log`], [`Action::Job`] or [`Action::Discard`] on the appropriate thread. Any other
+    /// action is returned for the caller to handle.
     #[inline]
     pub fn perform(&mut self, action: Action<S>) -> Option<Action<S>> {
         match action {
@@ -52,14 +55,14 @@ impl<S: StateMachine> Lanes<S> {
         None
     }
 
-    /// Adds the events of all finished work to `events`. Call this before each step of the node.
+    /// Appends the events of all completed work to `events`. Call this before each step of the node.
     ///
-    /// The threads also learn from `node` whether their background work has become urgent.
+    /// Also asks `node` whether any background job has become urgent, and passes that on to the threads.
     ///
     /// # Panics
     ///
-    /// If a thread has panicked. When the state machine panics while it writes or reads a snapshot, this
-    /// call continues that panic, with its message.
+    /// Panics if one of the threads has panicked. If the state machine panicked while writing or reading a
+    /// snapshot, this call resumes that panic with its original message.
     pub fn collect(&mut self, node: &Node<S>, events: &mut Vec<Event<S>>) {
         if let Some(cause) = self.jobs.take_panic() {
             panic::resume_unwind(cause);
@@ -80,14 +83,14 @@ impl<S: StateMachine> Lanes<S> {
         }
     }
 
-    /// Blocks until the threads have finished their work and ended. They no longer keep the directory locked
-    /// afterwards. With a disk that hangs, this call hangs too.
+    /// Blocks until the threads have finished their work and exited, which releases their hold on the directory
+    /// lock. If the disk hangs, this call hangs too.
     pub fn join(self) {
         self.log.join();
         self.jobs.join();
     }
 
-    /// How many times the log was synced so far.
+    /// Returns the number of log fsyncs so far.
     pub fn log_syncs(&self) -> u64 {
         self.log.times().count()
     }

@@ -1,15 +1,16 @@
-//! Performs the disk operations of a [`Node`](quorate_core::node::Node) on real files, for any runtime.
+//! Performs the disk operations of a [`Node`](quorate_core::node::Node) on real files, independently of any
+//! async runtime.
 //!
-//! A node decides what is written and when it is synced, but it opens no file. Its safety rests on the
-//! code that does: a write that is reported too early can lose acknowledged data. This crate is that code.
-//! Both ready drivers use it, `quorate-tokio` and the server's, and so can a driver of your own. It needs
-//! Unix.
+//! A node decides what to write and when to fsync, but does no I/O itself. Its safety depends on the code that
+//! does: reporting a write as durable too early can lose acknowledged data. This crate provides that code. Both
+//! `quorate-tokio` and the server use it, and so can a driver of your own. It requires Unix.
 //!
 //! * [`Files`] is a locked data directory. Its methods block, which suits a test or a simple driver.
-//! * [`Lanes`] runs the same operations on threads, so that a slow fsync never stops the node's heartbeats.
-//!   Log writes that wait together share one fsync, and snapshots are written in the background.
+//! * [`Lanes`] runs the same operations on background threads ("lanes"), so that a slow fsync never delays the
+//!   node's heartbeats. Log writes that are queued together share one fsync, and snapshots are written in the
+//!   background.
 //!
-//! A cluster of one node that writes to a real directory:
+//! This example runs a single-node cluster that writes to a real directory:
 //!
 //! ```
 //! use quorate_core::node::{Action, Actions, Addresses, Config, Event, Node};
@@ -51,13 +52,13 @@
 //!
 //! | files | purpose |
 //! | --- | --- |
-//! | `lanes` | the threads as one value; start reading here |
-//! | `log_lane`, `sync_times` | the thread that writes and syncs the log; its measurements |
-//! | `log_disk`, `direct`, `page_cache` | how the log is written: whole pages, with or without the page cache |
+//! | `lanes` | all disk threads behind one interface; start reading here |
+//! | `log_lane`, `sync_times` | the thread that writes and fsyncs the log; its timing statistics |
+//! | `log_disk`, `direct`, `page_cache` | how the log is written: in whole pages, with or without the page cache |
 //! | `job_lane` | the threads for recovery, snapshots and spare segments |
-//! | `directory`, `directory_lock`, `errors` | single operations; the lock; errors of the operating system |
-//! | `space`, `history` | frees the space of old files slowly; keeps them for `recover --until` |
-//! | `clock` | a clock that also runs while the machine is suspended |
+//! | `directory`, `directory_lock`, `errors` | single file operations; the lock file; conversion of OS errors |
+//! | `space`, `history` | frees the space of old files gradually; keeps old files for `recover --until` |
+//! | `clock` | a clock that keeps running while the machine is suspended |
 #![forbid(unsafe_code)]
 
 mod direct;
@@ -68,7 +69,8 @@ mod log_disk;
 mod page_cache;
 mod space;
 
-// The server's driver uses the parts of `Lanes` one by one, because it reports on each of them.
+// The following modules are public but hidden, because the server's driver needs them. That driver uses the
+// components of `Lanes` individually, so that it can report on each component.
 #[doc(hidden)]
 pub mod clock;
 #[doc(hidden)]
@@ -87,7 +89,8 @@ pub use directory::{Files, SEGMENT_BYTES};
 pub use directory_lock::LockError;
 pub use lanes::Lanes;
 
-/// The text of a panic that was caught, such as one that [`Lanes::collect`] has passed on.
+/// Extracts the message from the payload of a caught panic, such as a panic that [`Lanes::collect`] has
+/// resumed.
 #[doc(hidden)]
 pub fn panic_message(cause: &(dyn std::any::Any + Send)) -> String {
     let formatted = || cause.downcast_ref::<String>().map(String::as_str);

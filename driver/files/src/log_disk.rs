@@ -1,12 +1,13 @@
-//! The disk as the log's thread uses it: whole pages are written, [directly](super::direct) or
-//! through the [page cache](super::page_cache).
+//! Writes log segments in whole pages on behalf of the log thread, either [directly](super::direct) or through
+//! the [page cache](super::page_cache).
 //!
-//! What follows the newest record is not used yet, so it may be overwritten by zeros:
+//! The space after the newest record is unused, so each write is padded with zeros, for two reasons:
 //!
-//! * up to the end of the page. A segment that is used again is not in memory, and the system would read
-//!   the page from the disk before it changes a part of it.
-//! * further where space was only reserved. The first sync of such bytes also has to note that they were
-//!   written, which takes as long as the sync itself. So it is done for many short records at once.
+//! * Padding to the end of the page avoids a read. A recycled segment is not cached, so the kernel would have
+//!   to read the page from disk before changing part of it.
+//! * Where space is only reserved (`fallocate`), the padding goes further. The first fsync of a reserved block
+//!   must also record that the block is now written, which doubles its duration. Initializing many blocks at
+//!   once pays that cost once for many short records.
 
 use std::cell::{Cell, RefCell};
 
@@ -17,21 +18,23 @@ use super::direct::Direct;
 use super::page_cache::CachedRange;
 use crate::directory::{Files, ZERO_CHUNK, ZEROS};
 
-/// A record of this many bytes gets no zeros ahead: writing everything twice costs more than it saves.
+/// A record of at least this many bytes is only padded to the end of its page. Zeroing further ahead would
+/// write the blocks twice, which for long records costs more than it saves.
 const LONG_RECORD: u64 = 32 << 10;
 
-/// A data directory, for the thread that writes the log.
+/// The log thread's access to the data directory. Adds zero padding and direct I/O to writes to log segments.
 #[derive(Debug)]
 pub struct LogDisk {
     disk: Files,
     /// Whether `O_DIRECT` may be used.
     direct_io: bool,
-    /// For the segment that is written, while its records fit into its whole pages and nothing fails.
+    /// The `O_DIRECT` writer for the current segment. `None` if direct I/O is unavailable, if a direct write
+    /// has failed, or if a record has gone beyond the segment's last whole page.
     direct: RefCell<Option<Direct>>,
     cached: Cell<CachedRange>,
-    /// The length of the segment that is written.
+    /// The length of the current segment, in bytes.
     length: Cell<u64>,
-    /// The offset from which the segment is reserved, but not written.
+    /// The offset in the current segment from which space is reserved but has never been written.
     written: Cell<u64>,
 }
 
@@ -47,8 +50,8 @@ impl LogDisk {
         }
     }
 
-    /// Performs an operation. A write to a segment may wait in memory until an operation of another kind, or
-    /// [`flush`](Self::flush).
+    /// Performs a disk operation. A write to a segment may stay buffered in memory until the next operation of
+    /// another kind, or until [`flush`](Self::flush).
     pub fn perform(&self, op: &DiskOp) -> DiskResult {
         if let DiskOp::WriteAt { file: file @ FileName::Segment(_), offset, data } = op {
             return self.append(op, *file, *offset, data);
@@ -61,24 +64,26 @@ impl LogDisk {
                 cached.synced(&self.disk);
             }
             DiskOp::Sync { .. } | DiskOp::SyncDirectory | DiskOp::WriteAt { .. } => {}
-            // The segment's name may refer to another file now.
+            // After a rename, removal or similar operation, the segment's name may refer to a different file,
+            // so forget the cached range.
             _ => cached = CachedRange::default(),
         }
         self.cached.set(cached);
         Ok(done)
     }
 
-    /// Hands all writes to the system.
+    /// Passes all buffered writes to the operating system, without an fsync.
     pub fn flush(&self) -> Result<(), DiskError> {
         self.with_direct(Direct::flush).unwrap_or(Ok(()))
     }
 
-    /// Whether writes to the current segment bypass the page cache.
+    /// Returns whether writes to the current segment bypass the page cache.
     pub fn is_direct(&self) -> bool {
         self.direct.borrow().as_ref().is_some_and(|direct| !direct.fell_back)
     }
 
-    /// After an error, the rest of the segment goes through the page cache.
+    /// Runs `work` on the `O_DIRECT` writer, or returns `None` if there is no such writer. An error drops the
+    /// writer, so the rest of the segment is written through the page cache.
     fn with_direct(
         &self,
         work: impl FnOnce(&mut Direct) -> Result<(), DiskError>,
@@ -103,7 +108,8 @@ impl LogDisk {
         self.disk.perform(&DiskOp::WriteAt { file, offset, data })
     }
 
-    /// Notes a write to `file`, and switches to that segment if the last write went to another.
+    /// Records a write to the segment `file`. If the previous write went to a different segment, flushes that
+    /// segment and switches to `file` first.
     fn follow(&self, write: &DiskOp, file: FileName) -> Result<(), DiskError> {
         let mut cached = self.cached.get();
         if cached.file() != Some(file) {
@@ -121,7 +127,8 @@ impl LogDisk {
         Ok(())
     }
 
-    /// The zeros to be written behind a record from `start` to `end`, as far as the file goes.
+    /// Returns the zero padding to write after a record that spans `start..end`. The padding never extends the
+    /// file.
     fn zeros_behind(&self, start: u64, end: u64) -> &'static [u8] {
         let is_new = end > self.written.get();
         let unit =
@@ -158,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_page_of_a_record_is_written_whole() {
+    fn log_record_is_padded_with_zeros_to_the_end_of_its_page() {
         let page = rustix::param::page_size();
         let all = written(3 * page as u64, 5);
         assert_eq!(&all[..11], b"xxxxxrecord");
@@ -167,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn no_file_becomes_longer_than_its_record_needs() {
+    fn zero_padding_never_extends_the_segment_file() {
         assert_eq!(&written(7, 5)[..], b"xxxxxrecord");
         let page = rustix::param::page_size() as u64;
         assert_eq!(written(page - 1, 0).len() as u64, page - 1);
@@ -175,7 +182,7 @@ mod tests {
 
     #[test]
     #[cfg(target_os = "linux")]
-    fn where_space_was_only_reserved_many_records_are_written_at_once() {
+    fn short_record_in_reserved_space_zero_fills_a_whole_chunk() {
         let dir = tempfile::tempdir().unwrap();
         let disk = Files::open(dir.path()).unwrap();
         disk.perform(&DiskOp::Create { file: FILE }).unwrap();
@@ -196,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn records_reach_their_files_across_segments_new_names_and_the_end_of_the_space() {
+    fn log_writes_survive_segment_switches_renames_and_file_growth() {
         let dir = tempfile::tempdir().unwrap();
         let (disk, page) = (Files::open(dir.path()).unwrap(), rustix::param::page_size());
         let (next, spare) = (FileName::Segment(2), FileName::Spare(1));
@@ -220,7 +227,7 @@ mod tests {
 
     #[test]
     #[cfg(target_os = "linux")]
-    fn after_a_failed_direct_write_the_record_is_repeated_through_the_page_cache() {
+    fn retry_after_failed_direct_write_uses_the_page_cache() {
         let dir = tempfile::tempdir().unwrap();
         let (disk, page) = (Files::open(dir.path()).unwrap(), rustix::param::page_size());
         std::fs::write(disk.path(FILE), vec![0; page]).unwrap();

@@ -1,14 +1,14 @@
-//! The thread that writes and syncs the log, so that a stalled disk never stalls the event loop.
+//! The thread that writes and fsyncs the log, so that a stalled disk never stalls the event loop.
 //!
-//! Batches are written in the order of their ids. Batches that wait when the thread becomes free
-//! form a group and share one sync (group commit). A batch is reported only after that sync.
+//! Batches are written in the order of their ids. All batches that are queued when the thread becomes idle form
+//! a group and share one fsync (group commit). A batch is reported as done only after that fsync.
 //!
-//! A full disk is not a failed disk. The log overwrites its own space, but copy-on-write file
-//! systems (btrfs; XFS after `cp --reflink`) need additional space for that. Then the thread
-//! repeats the group until there is space, and `is_full` returns true.
+//! A full disk is not treated as a failure. The log overwrites space that it already owns, but on copy-on-write
+//! file systems (btrfs, or XFS after `cp --reflink`) even overwriting needs free space. The thread then retries
+//! the group until there is space, and `is_full` returns true meanwhile.
 //!
-//! If the disk is fast, waking a thread and being woken by it take longer than the sync. A caller
-//! that can afford to wait may then perform a group [on its own thread](LogLane::perform_here).
+//! On a fast disk, switching to the thread and back takes longer than the fsync itself. A caller that can
+//! afford to block may then perform a group [on its own thread](LogLane::perform_here).
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,28 +24,30 @@ use super::Files;
 use super::log_disk::LogDisk;
 pub use super::sync_times::SyncTimes;
 
-/// The most batches of one group, so that a result never waits for an endless stream of later batches.
+/// The maximum number of batches in one group commit. The limit prevents a steady stream of new batches from
+/// delaying the earlier results forever.
 const MAX_GROUP: usize = 1024;
 
-/// How long to wait for room on a full disk before the next try.
+/// The delay before a write is retried on a full disk.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// How one batch ended.
+/// The result of writing one batch to the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Completion {
-    /// Which one.
+    /// The id of the batch.
     pub batch: BatchId,
-    /// Success, or the first error.
+    /// `Ok` if the batch is durable, or else the first error that the log encountered.
     pub result: Result<(), DiskError>,
 }
 
-/// The event loop's side of the log thread.
+/// The event loop's handle to the thread that writes the log.
 #[derive(Debug)]
 pub struct LogLane {
     submit: Option<Sender<DiskBatch>>,
-    /// Batches that were handed to the thread and have not come back.
+    /// The number of submitted batches whose results have not been collected yet.
     outstanding: usize,
-    /// The thread holds this lock while it performs a group.
+    /// The writer, shared so that the event loop can also write directly. The log thread holds the lock while
+    /// it performs a group of batches.
     writer: Arc<Mutex<Writer>>,
     completions: Receiver<Completion>,
     thread: Option<JoinHandle<()>>,
@@ -54,12 +56,12 @@ pub struct LogLane {
 }
 
 impl LogLane {
-    /// Starts the thread. It wakes `waker` after each group.
+    /// Starts the log thread, which wakes `waker` after each group of batches.
     pub fn start(disk: Files, waker: Waker) -> io::Result<Self> {
         Self::start_with(disk, waker, true)
     }
 
-    /// The same, with `O_DIRECT` only if `direct_io` allows it.
+    /// Like `start`, but uses `O_DIRECT` only if `direct_io` is true.
     pub fn start_with(disk: Files, waker: Waker, direct_io: bool) -> io::Result<Self> {
         let (submit, batches) = channel();
         let (report, completions) = channel();
@@ -87,31 +89,33 @@ impl LogLane {
         })
     }
 
-    /// Submits a batch. [`try_next`](Self::try_next) returns its result.
+    /// Queues a batch for the log thread. [`try_next`](Self::try_next) later returns its result.
     pub fn submit(&mut self, batch: DiskBatch) {
         self.outstanding += 1;
         if let Some(submit) = &self.submit {
-            // This fails only after a panic of the thread, which `is_alive` detects. No write is reported as
-            // done after that.
+            // Sending only fails if the log thread has panicked, which `is_alive` detects. Ignoring the error
+            // is safe, because the batch is then never reported as done.
             let _ = submit.send(batch);
         }
     }
 
-    /// The next result, in the order of batches, if there is one.
+    /// Returns the next available result without blocking. Results arrive in the order in which the batches
+    /// were submitted.
     pub fn try_next(&mut self) -> Option<Completion> {
         let done = self.completions.try_recv().ok()?;
         self.outstanding = self.outstanding.saturating_sub(1);
         Some(done)
     }
 
-    /// Whether a group may be performed [here](Self::perform_here) and will probably be done soon:
-    /// the thread is idle, and the disk is fast.
+    /// Returns whether writing [on the caller's thread](Self::perform_here) is likely to finish quickly: the
+    /// log thread is idle, and recent fsyncs were fast.
     pub fn is_quick(&self) -> bool {
         self.outstanding == 0 && self.times.are_quick()
     }
 
-    /// Performs a group on the caller's thread if the log thread is idle. Otherwise submits the
-    /// batches to that thread, to keep their order, and returns no result yet.
+    /// Writes and fsyncs `group` on the caller's thread, and returns the results. If the log thread still has
+    /// outstanding batches, submits `group` to it instead, to preserve the order of writes, and returns no
+    /// results.
     pub fn perform_here(&mut self, group: &mut Vec<DiskBatch>) -> Vec<Completion> {
         if self.outstanding > 0 {
             group.drain(..).for_each(|batch| self.submit(batch));
@@ -120,29 +124,30 @@ impl LogLane {
         let mut writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
         let done = writer.attempt(group);
         drop(writer);
-        // Batches that found the disk full go to the thread, which can wait.
+        // Batches without a result hit a full disk. Pass them to the log thread, which can block and retry.
         group.drain(..).skip(done.len()).for_each(|batch| self.submit(batch));
         done
     }
 
-    /// Whether the log waits for free space on the disk.
+    /// Returns whether the log is waiting for free disk space.
     pub fn is_full(&self) -> bool {
         self.full.load(Ordering::Relaxed)
     }
 
-    /// Whether the thread runs.
+    /// Returns whether the log thread is still running.
     pub fn is_alive(&self) -> bool {
         self.thread.as_ref().is_some_and(|thread| !thread.is_finished())
     }
 
-    /// Waits until the thread has finished its queue.
+    /// Blocks until the log thread has processed all queued batches and exited.
     pub(crate) fn join(mut self) {
         self.submit = None;
-        // A panic of the thread has been printed, and no write after it was reported.
+        // Ignore a panic of the thread: its message has already been printed, and no later write was reported
+        // as done.
         let _ = self.thread.take().map(JoinHandle::join);
     }
 
-    /// The number and duration of log syncs.
+    /// Returns the statistics on the number and duration of log fsyncs.
     pub fn times(&self) -> &SyncTimes {
         &self.times
     }
@@ -154,13 +159,13 @@ impl LogLane {
 
 impl Drop for LogLane {
     fn drop(&mut self) {
-        // The thread finishes its queue and ends. It is not joined, because a stalled disk must not delay the
-        // exit, and nothing relies on a write that was not reported.
+        // Closing the channel lets the thread finish its queue and exit. The thread is not joined, because a
+        // stalled disk must not delay shutdown, and nothing relies on a write that was never reported as done.
         self.submit = None;
     }
 }
 
-/// The number of bytes that the batches write.
+/// Returns the total number of bytes that `batches` write.
 pub fn written_bytes(batches: &[DiskBatch]) -> usize {
     let written = |op: &DiskOp| match op {
         DiskOp::WriteAt { data, .. } => data.iter().map(bytes::Bytes::len).sum(),
@@ -179,10 +184,11 @@ fn run(writer: &Mutex<Writer>, batches: &Receiver<DiskBatch>, report: &Sender<Co
                 Err(TryRecvError::Empty | TryRecvError::Disconnected) => break,
             }
         }
-        // A group that panicked is never reported; the loop notices that the thread is gone.
+        // If performing the group panics, no result is sent. The event loop notices through `is_alive` that the
+        // thread has died.
         let mut writer = writer.lock().unwrap_or_else(PoisonError::into_inner);
         for completion in writer.perform(&group) {
-            // This fails only if the event loop has ended.
+            // Sending only fails if the event loop has exited, so the error is ignored.
             let _ = report.send(completion);
         }
         drop(writer);
@@ -191,16 +197,16 @@ fn run(writer: &Mutex<Writer>, batches: &Receiver<DiskBatch>, report: &Sender<Co
     }
 }
 
-/// Performs operations: a directory, or a fake one in tests.
+/// The disk interface of the log writer. Implemented by `LogDisk`, and by a fake disk in tests.
 trait Perform {
     fn perform(&self, op: &DiskOp) -> DiskResult;
 
-    /// Finishes writes that no sync has followed.
+    /// Passes buffered writes to the operating system. Needed for writes that no fsync follows.
     fn flush(&self) -> Result<(), DiskError> {
         Ok(())
     }
 
-    /// Whether writes to the current segment bypass the page cache.
+    /// Returns whether writes to the current segment bypass the page cache.
     fn is_direct(&self) -> bool {
         false
     }
@@ -220,20 +226,21 @@ impl Perform for LogDisk {
     }
 }
 
-/// Performs groups of batches.
+/// Writes groups of log batches to the disk, sharing fsyncs within each group.
 #[derive(Debug)]
 struct Writer<D = LogDisk> {
     disk: D,
     times: Arc<SyncTimes>,
-    /// The disk was full at the last try.
+    /// Whether the last write attempt failed because the disk was full.
     full: Arc<AtomicBool>,
-    /// The first error. Nothing is performed after it, because later records must not become durable before
-    /// the failed one.
+    /// The first fatal disk error. No operation is performed after it, because later records must not become
+    /// durable when an earlier record is missing.
     failed: Option<DiskError>,
 }
 
 impl<D: Perform> Writer<D> {
-    /// Performs a group, and returns the result of each batch in order. Waits while the disk is full.
+    /// Performs a group of batches, and returns their results in order. Blocks and retries while the disk is
+    /// full.
     fn perform(&mut self, group: &[DiskBatch]) -> Vec<Completion> {
         let mut all = Vec::with_capacity(group.len());
         loop {
@@ -246,9 +253,11 @@ impl<D: Perform> Writer<D> {
         }
     }
 
-    /// The same without waiting. If the disk is full, returns only the durable batches, and the caller
-    /// repeats the others whole. A sync that fails for lack of space may have lost the writes before it, even
-    /// if they can be read (fsync(2)).
+    /// Makes one attempt to perform a group of batches, without waiting for free space.
+    ///
+    /// If the disk is full, returns results only for the batches that are already durable, and the caller must
+    /// repeat the others from their start. Repeating only the fsync is not enough: a failed fsync may have
+    /// dropped the preceding writes, even if they can still be read (see fsync(2)).
     fn attempt(&mut self, group: &[DiskBatch]) -> Vec<Completion> {
         let mut durable = 0;
         if self.failed.is_none() {
@@ -270,11 +279,12 @@ impl<D: Perform> Writer<D> {
         done
     }
 
-    /// Performs a group. `durable` counts the leading batches whose syncs are all done.
+    /// Performs the operations of a group of batches. Sets `durable` to the number of leading batches that are
+    /// completely fsynced, also when it returns an error.
     ///
-    /// A sync is deferred to the end of the group, so that later batches can share it. Only plain writes of
-    /// later batches may overtake it. Later operations of its own batch wait for it, and so does every change
-    /// of a name.
+    /// Each fsync is deferred to the end of the group, so that later batches can share it. Only plain writes of
+    /// later batches may be moved ahead of a deferred fsync. A later operation of the same batch forces the
+    /// fsync first, and so does any other kind of operation, such as a rename.
     fn write_and_sync(&self, group: &[DiskBatch], durable: &mut usize) -> Result<(), DiskError> {
         let mut deferred: Vec<&DiskOp> = Vec::new();
         for (i, batch) in group.iter().enumerate() {
@@ -293,7 +303,7 @@ impl<D: Perform> Writer<D> {
                     *durable = i;
                 }
                 match self.disk.perform(op) {
-                    // The previous attempt has renamed the file already.
+                    // On a retry, a missing source file means that the previous attempt has already renamed it.
                     Err(DiskError::NotFound(_)) if matches!(op, DiskOp::Rename { .. }) && self.is_retry() => {
                     }
                     result => drop(result?),
@@ -305,12 +315,12 @@ impl<D: Perform> Writer<D> {
         Ok(())
     }
 
-    /// Whether the last try found the disk full, so that this one repeats it.
+    /// Returns whether the current attempt is a retry after a full disk.
     fn is_retry(&self) -> bool {
         self.full.load(Ordering::Relaxed)
     }
 
-    /// Performs all deferred syncs.
+    /// Performs all deferred fsyncs, records their durations, and flushes any writes that are still buffered.
     fn sync_deferred(&self, deferred: &mut Vec<&DiskOp>) -> Result<(), DiskError> {
         for op in deferred.drain(..) {
             let start = Instant::now();
@@ -370,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_is_synced_once() {
+    fn group_of_log_batches_shares_one_fsync() {
         let (_dir, mut writer) = writer();
         let group: Vec<_> = (0..10).map(|i| batch(i + 1, [write(LOG, i, "x"), sync(LOG)])).collect();
         assert_eq!(perform(&mut writer, &group), vec![Ok(()); 10]);
@@ -380,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn each_file_of_a_group_is_synced_once() {
+    fn group_commit_fsyncs_each_file_once() {
         let (_dir, mut writer) = writer();
         let both = [write(FileName::Vote, 0, "v"), write(LOG, 0, "x"), sync(FileName::Vote), sync(LOG)];
         let group = [batch(1, [write(LOG, 0, "x"), sync(LOG)]), batch(2, both), batch(3, [sync(LOG)])];
@@ -389,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sync_is_not_overtaken_by_what_follows_it_in_its_batch() {
+    fn fsync_is_not_deferred_past_later_writes_of_the_same_batch() {
         let (_dir, mut writer) = writer();
         let ordered = [write(LOG, 0, "a"), sync(LOG), write(LOG, 1, "b"), sync(LOG)];
         assert_eq!(perform(&mut writer, &[batch(1, ordered)]), vec![Ok(())]);
@@ -397,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rename_waits_for_the_syncs_before_it() {
+    fn deferred_fsyncs_run_before_a_rename() {
         let (_dir, mut writer) = writer();
         let rename = DiskOp::Rename { from: FileName::Vote, to: FileName::Temporary(1) };
         let group = [
@@ -409,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn row_04_after_an_error_nothing_is_performed_any_more() {
+    fn row_04_log_writer_fails_all_later_batches_after_a_disk_error() {
         let (_dir, mut writer) = writer();
         let missing = FileName::Segment(9);
         let error = Err(DiskError::NotFound(missing));
@@ -425,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn row_04_a_failed_sync_leaves_no_batch_of_its_group_reported_done() {
+    fn row_04_failed_fsync_fails_every_batch_of_its_group() {
         let (_dir, mut writer) = writer();
         let missing = FileName::Segment(9);
         let group = [batch(1, [write(LOG, 0, "a"), sync(LOG)]), batch(2, [sync(missing)])];
@@ -434,7 +444,7 @@ mod tests {
     }
 
     #[test]
-    fn the_thread_takes_all_that_waits_as_one_group_and_reports_in_order() {
+    fn log_thread_groups_all_queued_batches_and_reports_them_in_order() {
         let (_dir, writer) = writer();
         let (submit, batches) = channel();
         let (report, completions) = channel();
@@ -452,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_that_is_performed_here_does_not_overtake_one_that_was_handed_over() {
+    fn perform_here_does_not_overtake_batches_queued_for_the_log_thread() {
         let dir = tempfile::tempdir().unwrap();
         let disk = Files::open(dir.path()).unwrap();
         disk.perform(&DiskOp::Create { file: LOG }).unwrap();
@@ -468,7 +478,7 @@ mod tests {
         assert_eq!(all, Ok(DiskReply::Bytes("c".into())));
     }
 
-    /// A disk that is full for so many tries, and forgets then what it could not make durable.
+    /// A fake disk whose first `tries` fsyncs fail as on a full disk. Each failure discards the earlier writes.
     #[derive(Debug)]
     struct Full {
         tries: std::cell::Cell<u32>,
@@ -492,9 +502,9 @@ mod tests {
         }
     }
 
-    /// Counterexample: on btrfs, where overwriting needs room, a full disk ended the process.
+    /// Regression test: on btrfs, where overwriting needs free space, a full disk terminated the process.
     #[test]
-    fn row_07_a_group_is_written_again_until_there_is_room() {
+    fn row_07_log_writer_retries_a_group_until_the_disk_has_space() {
         let disk = Full { tries: 2.into(), done: Vec::new().into() };
         let (times, full) = (Arc::default(), Arc::default());
         let mut writer = Writer { disk, times, full, failed: None };

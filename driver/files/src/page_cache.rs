@@ -1,15 +1,16 @@
-//! Drops synced data from the page cache.
+//! Evicts log and snapshot data from the page cache once it has been fsynced.
 //!
-//! Nothing reads the log or a snapshot before the next start, and their pages would evict those of other
-//! programs. Also, allocating a new page costs more than filling it, so reusing the same memory is faster.
+//! These files are normally not read again before the next restart, and their pages would push out those of
+//! other programs. Eviction also makes writes faster: allocating a new page costs more than filling it, so it
+//! pays to reuse the same memory.
 
 use super::Files;
 use quorate_core::storage::{DiskOp, FileName};
 
-/// The least number of bytes that are dropped at a time, because each drop is a system call.
+/// The minimum number of bytes to evict from the page cache at once, because each eviction costs a system call.
 const MIN_DROP: u64 = 1 << 20;
 
-/// The range of a sequentially written file that is still in the cache.
+/// Tracks the byte range of a sequentially written file that is still in the page cache.
 #[derive(Debug, Clone, Copy)]
 pub struct CachedRange {
     file: Option<FileName>,
@@ -25,17 +26,18 @@ impl Default for CachedRange {
 }
 
 impl CachedRange {
-    /// The file that was written to last.
+    /// Returns the file that was written most recently.
     pub fn file(&self) -> Option<FileName> {
         self.file
     }
 
-    /// The size of a page, in bytes.
+    /// Returns the system's page size in bytes.
     pub fn page(&self) -> u64 {
         self.page
     }
 
-    /// Records a write.
+    /// Extends the tracked range by a write operation, or starts a new range if the write goes to another file.
+    /// Other operations are ignored.
     pub fn follow(&mut self, op: &DiskOp) {
         let (file, offset, len) = match op {
             DiskOp::WriteAt { file, offset, data } => {
@@ -50,8 +52,9 @@ impl CachedRange {
         self.to = offset.saturating_add(len);
     }
 
-    /// Drops the range after a sync. The last page stays, or the next write would have to read it from the
-    /// disk first.
+    /// Evicts the tracked range from the page cache, once it is large enough. Call this after an fsync. The
+    /// last, partly filled page stays cached, because otherwise the next write would have to read it from disk
+    /// first.
     pub fn synced(&mut self, disk: &Files) {
         let to = self.to / self.page * self.page;
         if let Some(file) = self.file
@@ -68,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_followed_through_one_file_after_the_other() {
+    fn cached_range_tracks_writes_and_restarts_when_the_file_changes() {
         let dir = tempfile::tempdir().unwrap();
         let disk = Files::open(dir.path()).unwrap();
         let (one, other) = (FileName::Segment(1), FileName::Segment(2));

@@ -1,7 +1,7 @@
-//! Frees the space of files in pieces, and in the background if the disk has enough free space.
+//! Frees the disk space of old files in small chunks, and in the background if the disk has enough free space.
 //!
-//! A file system with `discard` keeps the disk busy when it frees space. Freeing 140 MB at once delayed the
-//! syncs of other files for 60 to 90 ms, and in pieces of 4 MiB for 4 ms.
+//! On a file system mounted with `discard`, freeing space keeps the disk busy. In a measurement, freeing 140 MB
+//! at once delayed the fsyncs of other files by 60 to 90 ms, while chunks of 4 MiB delayed them by 4 ms.
 
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;
@@ -9,25 +9,27 @@ use std::sync::mpsc::{SyncSender, TrySendError};
 
 use super::errors::{Failed, sync};
 
-/// The bytes that are freed between two syncs when the space is needed now.
+/// The number of bytes freed between two fsyncs when the space is needed immediately.
 pub(super) const CHUNK: u64 = 4 << 20;
 
-/// Bytes that are freed between two rests. That takes about as long as two short syncs.
+/// The number of bytes freed between two sleeps in the background. Freeing this much takes about as long as two
+/// short fsyncs.
 const UNHURRIED_CHUNK: u64 = 1 << 20;
 
-/// With less free space than this, removed files give theirs back at once. Bytes.
+/// The free disk space, in bytes, below which removed files are freed immediately instead of in the background.
 pub(crate) const PLENTY: u64 = 1 << 30;
 
-/// Takes unlinked files, and frees their space later.
+/// A handle to the background thread that gradually frees the space of unlinked files.
 #[derive(Debug, Clone)]
 pub(crate) struct Reclaimer {
     pub(crate) files: SyncSender<File>,
-    /// It takes none while the disk has fewer free bytes.
+    /// The free disk space, in bytes, below which the background thread accepts no files.
     pub(crate) min_free: u64,
 }
 
 impl Reclaimer {
-    /// Returns the file if its space is to be freed at once.
+    /// Tries to queue `file` for the background thread. Returns the file if the caller must free it
+    /// immediately: because it is small, the disk is nearly full, or the queue is full.
     fn offer(&self, file: File, len: u64) -> Option<File> {
         if len <= CHUNK || !has_free(&file, self.min_free) {
             return Some(file);
@@ -36,7 +38,8 @@ impl Reclaimer {
     }
 }
 
-/// Frees the space of an unlinked file, unless it has another hard link, as in a backup.
+/// Frees the space of an unlinked file, through `reclaimer` if possible. Does nothing if the file still has
+/// another hard link, for example in a backup.
 pub(super) fn free(file: File, reclaimer: Option<&Reclaimer>) {
     let Some(metadata) = file.metadata().ok().filter(|it| it.nlink() == 0) else { return };
     let left = match reclaimer {
@@ -44,27 +47,29 @@ pub(super) fn free(file: File, reclaimer: Option<&Reclaimer>) {
         None => Some(file),
     };
     if let Some(file) = left {
-        // After an error, closing the file frees the rest.
+        // An error can be ignored, because closing the file frees the remaining space anyway.
         let _ = shorten(&file, 0);
     }
 }
 
-/// Whether the file system of `file` is known to have so many free bytes.
+/// Returns whether the file system of `file` has at least `bytes` bytes free. Returns false if that cannot be
+/// determined.
 pub(crate) fn has_free(file: &File, bytes: u64) -> bool {
     free_bytes(file).is_some_and(|free| free >= bytes)
 }
 
-/// The free bytes of the file system of `file`, if it reports them.
+/// Returns the free space of the file system that holds `file`, in bytes, or `None` if it cannot be determined.
 pub(super) fn free_bytes(file: &File) -> Option<u64> {
     rustix::fs::fstatvfs(file).ok().map(|it| it.f_bavail.saturating_mul(it.f_frsize))
 }
 
-/// Truncates a file to `len`, unless it is shorter. The last piece is not synced.
+/// Truncates `file` to `len` bytes in chunks, with an fsync after each chunk but the last. Does nothing if the
+/// file is already shorter.
 pub(super) fn shorten(file: &File, len: u64) -> Result<(), Failed> {
     shorten_by(CHUNK, file, len, sync, &mut || {})
 }
 
-/// The same in smaller pieces, with a `rest` between them.
+/// Like `shorten`, but uses smaller chunks, and calls `rest` between them so that the caller can sleep.
 pub(super) fn shorten_at_leisure(file: &File, len: u64, rest: &mut dyn FnMut()) -> Result<(), Failed> {
     shorten_by(UNHURRIED_CHUNK, file, len, sync, rest)
 }
@@ -81,7 +86,8 @@ fn shorten_by(
         end = end.saturating_sub(chunk).max(len);
         file.set_len(end)?;
         if end > len {
-            // A file system with a journal frees space only when it commits.
+            // Fsync after each chunk, because a journaling file system only frees the space when its journal
+            // commits.
             sync(file)?;
             rest();
         }
@@ -104,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_shortened_with_a_rest_between_its_pieces() {
+    fn background_truncation_sleeps_between_chunks_and_never_grows_the_file() {
         let file = file_of(2 * UNHURRIED_CHUNK + 7);
         let mut at_rests = Vec::new();
         for len in [5, 9] {
@@ -115,14 +121,15 @@ mod tests {
     }
 
     #[test]
-    fn the_next_piece_waits_for_the_sync_of_the_last() {
+    fn chunked_truncation_stops_when_an_fsync_fails() {
         let file = file_of(25);
         let fails = |_: &File| Err(Failed::InSync(std::io::ErrorKind::Other.into()));
         assert!(matches!(shorten_by(10, &file, 0, fails, &mut || {}), Err(Failed::InSync(_))));
         assert_eq!(length(&file), 15);
     }
 
-    /// The lengths of files after they were freed, and of those that the reclaimer has taken.
+    /// Frees files of the given `lengths`. Returns each file's length afterwards, and the lengths of the files
+    /// that were queued for the reclaimer.
     fn freed(min_free: u64, lengths: &[u64]) -> (Vec<u64>, Vec<u64>) {
         let (files, taken) = std::sync::mpsc::sync_channel(1);
         let reclaimer = Reclaimer { files, min_free };
@@ -135,12 +142,12 @@ mod tests {
     }
 
     #[test]
-    fn a_long_file_is_left_to_the_reclaimer_while_that_has_room() {
+    fn large_file_is_freed_in_the_background_unless_the_queue_is_full() {
         assert_eq!(freed(0, &[CHUNK, CHUNK + 1, CHUNK + 2]), (vec![0, CHUNK + 1, 0], vec![CHUNK + 1]));
     }
 
     #[test]
-    fn a_nearly_full_disk_gets_its_space_at_once() {
+    fn removed_file_is_freed_immediately_when_the_disk_is_nearly_full() {
         assert_eq!(freed(u64::MAX, &[CHUNK + 1]), (vec![0], vec![]));
     }
 }

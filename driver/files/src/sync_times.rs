@@ -1,4 +1,5 @@
-//! Measures the syncs of the log, for INFO, the metrics, and the choice of the thread that syncs.
+//! Timing statistics of the log's fsyncs. They feed `INFO` and the metrics, and decide whether the disk is fast
+//! enough for the event loop to fsync on its own thread.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -9,30 +10,34 @@ use crate::clock::Clock;
 pub const BOUNDS: [u64; 12] =
     [100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 100_000, 250_000, 1_000_000, 5_000_000];
 
-/// A disk is quick while its syncs take less than this on average. Beyond that, two wake-ups of threads
-/// add little to a sync. Microseconds.
+/// The average fsync duration, in microseconds, below which a disk counts as fast. On a slower disk, switching
+/// to the log thread and back adds little compared with the fsync.
 const QUICK: u64 = 2_000;
 
-/// The average that is assumed before the first sync, in microseconds.
+/// The initial average fsync duration, in microseconds. It makes a disk count as slow until measurements show
+/// otherwise.
 const ASSUMED: u64 = 4 * QUICK;
 
-/// A write of the log that takes longer has stalled.
+/// The duration after which an unfinished log write is considered stalled.
 pub const STALLED: Duration = Duration::from_secs(5);
 
-/// The number and duration of log syncs. No value ever decreases.
+/// Counters for the number and duration of log fsyncs. The totals never decrease.
 #[derive(Debug)]
 pub struct SyncTimes {
     count: AtomicU64,
     total_us: AtomicU64,
     max_us: AtomicU64,
-    /// The longest sync since the last [`take_recent_max_us`](Self::take_recent_max_us).
+    /// The duration of the longest fsync since the last call of
+    /// [`take_recent_max_us`](Self::take_recent_max_us), in microseconds.
     recent_max_us: AtomicU64,
-    /// A moving average, in which the last sync has a weight of one eighth.
+    /// The exponential moving average of the fsync duration, in microseconds. The latest fsync has a weight of
+    /// 1/8.
     average_us: AtomicU64,
-    /// The number of syncs between each two of [`BOUNDS`], and above the last.
+    /// The histogram of fsync durations: one counter for each of [`BOUNDS`], and a final counter for longer
+    /// fsyncs.
     buckets: [AtomicU64; 13],
     clock: Clock,
-    /// When the current group began, or 0.
+    /// The monotonic time at which writing the current group of batches began, or 0 if no write is in progress.
     began: AtomicU64,
     was_direct: AtomicBool,
 }
@@ -56,32 +61,33 @@ impl Default for SyncTimes {
 }
 
 impl SyncTimes {
-    /// Calls of fdatasync so far.
+    /// Returns the number of fdatasync calls so far.
     pub fn count(&self) -> u64 {
         self.count.load(Ordering::Relaxed)
     }
 
-    /// Microseconds spent in them.
+    /// Returns the total time spent in fdatasync, in microseconds.
     pub fn total_us(&self) -> u64 {
         self.total_us.load(Ordering::Relaxed)
     }
 
-    /// The longest sync, in microseconds.
+    /// Returns the duration of the longest fsync so far, in microseconds.
     pub fn max_us(&self) -> u64 {
         self.max_us.load(Ordering::Relaxed)
     }
 
-    /// The longest sync since the last call of this function, in microseconds.
+    /// Returns the duration of the longest fsync since the previous call of this method, in microseconds.
     pub fn take_recent_max_us(&self) -> u64 {
         self.recent_max_us.swap(0, Ordering::Relaxed)
     }
 
-    /// Whether recent syncs were fast.
+    /// Returns whether the moving average of the fsync duration is below `QUICK` (2 ms).
     pub fn are_quick(&self) -> bool {
         self.average_us.load(Ordering::Relaxed) < QUICK
     }
 
-    /// How many syncs took at most each of [`BOUNDS`], and how many there were.
+    /// Returns the cumulative histogram: for each of [`BOUNDS`], the number of fsyncs that took at most that
+    /// long. Also returns the total number of fsyncs.
     pub fn histogram(&self) -> ([u64; 12], u64) {
         let mut sum = 0;
         let [within @ .., all] = self.buckets.each_ref().map(|bucket| {
@@ -91,28 +97,28 @@ impl SyncTimes {
         (within, all)
     }
 
-    /// How long the current group has taken so far.
+    /// Returns how long the log write in progress has taken so far, or `None` if no write is in progress.
     pub fn pending(&self) -> Option<Duration> {
         let began = self.began.load(Ordering::Relaxed);
         (began > 0).then(|| Duration::from_micros(self.clock.mono().saturating_sub(began)))
     }
 
-    /// How long the current group has taken so far, if it has stalled.
+    /// Returns how long the log write in progress has taken so far, if that is at least `STALLED`.
     pub fn stalled(&self) -> Option<Duration> {
         self.pending().filter(|time| *time >= STALLED)
     }
 
-    /// Whether the last write to a segment bypassed the page cache.
+    /// Returns whether the last write to a segment bypassed the page cache.
     pub fn was_direct(&self) -> bool {
         self.was_direct.load(Ordering::Relaxed)
     }
 
-    /// Marks the start of a group.
+    /// Records that writing a group of log batches has started.
     pub(super) fn begin(&self) {
         self.began.store(self.clock.mono().max(1), Ordering::Relaxed);
     }
 
-    /// Marks the end of a group.
+    /// Records that writing a group of log batches has finished, and whether it used direct I/O.
     pub(super) fn end(&self, was_direct: bool) {
         self.was_direct.store(was_direct, Ordering::Relaxed);
         self.began.store(0, Ordering::Relaxed);
@@ -124,7 +130,7 @@ impl SyncTimes {
         self.total_us.fetch_add(us, Ordering::Relaxed);
         self.max_us.fetch_max(us, Ordering::Relaxed);
         self.recent_max_us.fetch_max(us, Ordering::Relaxed);
-        // Only one thread syncs at a time: nothing is lost between the load and the store.
+        // Only one thread fsyncs the log at a time, so this separate load and store cannot lose an update.
         let average = self.average_us.load(Ordering::Relaxed);
         self.average_us.store(average - average / 8 + us / 8, Ordering::Relaxed);
     }
@@ -135,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_disk_has_to_show_that_it_is_quick_and_one_stall_counts() {
+    fn disk_counts_as_fast_only_after_many_fast_fsyncs_without_a_stall() {
         let times = SyncTimes::default();
         assert!(!times.are_quick());
         (0..20).for_each(|_| times.add(100));

@@ -58,7 +58,8 @@ impl Model for Store {
 type Node = Handle<Typed<Store>>;
 type Response = Result<String, (StatusCode, String)>;
 
-/// The parameters of a write that its client may repeat.
+/// The optional query parameters of a write: a session and a sequence number, which let the client retry it
+/// safely.
 #[derive(Deserialize)]
 struct Numbered {
     session: Option<u64>,
@@ -139,7 +140,8 @@ async fn serve() -> Result<(), Box<dyn std::error::Error>> {
 
 #[tokio::main]
 async fn main() {
-    // The node says here why it cannot reach a peer, or why the cluster does not form.
+    // Print the node's log messages, which explain, for example, why a peer is unreachable or why the cluster
+    // does not form.
     tracing_subscriber::fmt().with_writer(std::io::stderr).init();
     if let Err(error) = serve().await {
         eprintln!("{error}");

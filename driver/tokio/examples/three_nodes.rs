@@ -30,11 +30,11 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         nodes.push(spawn::<Typed<Counter>>(Config::new(id, founders), files, transport)?);
     }
 
-    // Any node takes a write. The count goes on from the last run of this program.
+    // Any node accepts writes. The count is stored on disk, so it continues from the previous run.
     let count = nodes[0].write(1).await?;
     println!("the count is {count}");
 
-    // Two nodes are a majority.
+    // The cluster keeps working without node 1, because the other two nodes are a majority.
     nodes[0].shutdown().await?;
     assert_eq!(nodes[1].write(1).await?, count + 1);
     assert_eq!(nodes[2].read(()).await?, count + 1);

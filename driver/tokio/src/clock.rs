@@ -1,8 +1,9 @@
-//! The two clocks of a node, on tokio's time.
+//! Provides a node's monotonic clock and wall clock on tokio.
 //!
-//! Elapsed time comes from tokio, so that paused tests and simulators such as turmoil control it. Tokio's clock
-//! stands still while the machine is suspended, which the I/O contract forbids: a leader would resume with a
-//! lease that has expired for everybody else. So the time of suspensions is added.
+//! Elapsed time comes from tokio, so that tests with a frozen clock and simulators such as turmoil can control
+//! it. However, tokio's clock stops while the machine is suspended, which the node's I/O contract forbids: a
+//! leader could resume with a lease that all other nodes consider expired. This module therefore adds the time
+//! spent suspended.
 
 use std::time::{Duration, SystemTime};
 
@@ -10,14 +11,16 @@ use quorate_core::time::{Micros, Now};
 use quorate_files::clock::{micros, suspended};
 use tokio::time::Instant;
 
-/// Less than this is no suspension, but the noise of reading two clocks. Microseconds.
+/// The smallest increase of the suspended time that counts as a suspension, in microseconds. Smaller changes
+/// are noise from reading two clocks one after the other.
 const NOISE: Micros = 100_000;
 
 #[derive(Debug)]
 pub(crate) struct Clock {
     origin: Instant,
     wall: fn() -> SystemTime,
-    /// The machine's total time of suspension at the start, and as far as it was counted since.
+    /// Two readings of the machine's total suspended time, in microseconds: when this clock was created, and
+    /// after the latest detected suspension.
     suspended: (Micros, Micros),
 }
 
@@ -36,7 +39,7 @@ impl Clock {
         Now::new(micros(self.origin.elapsed()) + self.skipped(), micros(since_1970) / 1000)
     }
 
-    /// The moment of tokio's clock at which the monotonic clock reads `at`.
+    /// Converts the node's monotonic time `at` into a tokio `Instant`.
     pub(crate) fn instant(&self, at: Micros) -> Instant {
         self.origin + Duration::from_micros(at.saturating_sub(self.skipped()))
     }

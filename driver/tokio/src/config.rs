@@ -5,11 +5,13 @@ use std::time::{Duration, SystemTime};
 use quorate_core::node::{self, Addresses};
 use quorate_core::raft::{DiskId, NodeId};
 
-/// A node keeps about three segments even when it is empty, so they are shorter than the server's.
+/// The default length of a log segment, in bytes. It is smaller than the server's default, because even an
+/// empty node keeps about three segments on disk.
 const SEGMENT_BYTES: u64 = 16 << 20;
 
-/// All callers of a node share one session, which keeps the replies to their writes in progress. When those exceed
-/// this many bytes, fewer writes run at a time.
+/// The limit on the stored replies of one session, in bytes. All callers of a node share one session, which
+/// keeps the replies to their in-flight writes. If those replies exceed the limit, fewer writes run
+/// concurrently.
 const SESSION_REPLY_BYTES: usize = 4 << 20;
 
 /// The settings of one node.
@@ -22,27 +24,31 @@ const SESSION_REPLY_BYTES: usize = 4 << 20;
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Config {
-    /// Timeouts, limits and snapshots. [`spawn`](crate::spawn) replaces `fresh_disk` and `raft.seed`.
+    /// The settings of the underlying node: timeouts, limits and snapshots. [`spawn`](crate::spawn) overwrites
+    /// `fresh_disk` and `raft.seed`.
     pub node: node::Config,
-    /// How long a call is retried, for example while there is no leader. 10 s by default.
+    /// How long a call is retried before it fails, for example while there is no leader. The default is 10 s.
     pub call_timeout: Duration,
-    /// The seed of the election timeouts, for a test that must repeat. `None` draws one.
+    /// The seed for the randomized election timeouts. Set it to make a test reproducible. With `None`, a random
+    /// seed is used.
     pub seed: Option<u64>,
-    /// Reads the date. Replace it in a simulation. Elapsed time always comes from tokio's clock.
+    /// The function that reads the wall clock, which a simulation can replace. Elapsed time always comes from
+    /// tokio's clock.
     pub wall_clock: fn() -> SystemTime,
 }
 
 impl Config {
-    /// The defaults for node `id`. Ids count from 1.
+    /// Returns the default settings for the node `id`. Node ids start at 1.
     ///
-    /// `founders` are the first members, each with the address at which the [transport](crate::Transport) of
-    /// the others reaches it. All founders need the same list, and the cluster forms once all of them run.
-    /// Later starts take the same values: the membership then comes from the log.
+    /// `founders` are the cluster's initial members, each with the address at which the other nodes'
+    /// [transport](crate::Transport) reaches it. All founders need the same list, and the cluster forms once
+    /// all of them are running. Pass the same values on later starts, although the membership is then read from
+    /// the log.
     ///
-    /// To add a node to a running cluster, give it an id that is not among the `founders`, and list the current
-    /// members there. The node waits until the leader [adds it](crate::Handle::add_learner).
+    /// To add a node to a running cluster, pass the current members as `founders`, and an `id` that is not
+    /// among them. The node waits until the leader [adds it](crate::Handle::add_learner).
     pub fn new<I: Into<NodeId>, A: ToString>(id: I, founders: impl IntoIterator<Item = (I, A)>) -> Self {
-        // Only the server has a port for clients.
+        // The client address stays empty, because only the Redis-compatible server has a client port.
         let addresses = |peer: A| Addresses { peer: peer.to_string(), client: String::new() };
         let founders = founders.into_iter().map(|(id, peer)| (id.into(), addresses(peer))).collect();
         let mut node = node::Config::new(id.into(), founders, DiskId(0), 0);

@@ -1,16 +1,16 @@
-//! Why a node does not start, and why it ends by itself.
+//! The errors of a node: `StartError` when it cannot start, and `Failure` when it stops unexpectedly.
 
 use std::{fmt, io};
 
 use quorate_core::node::Fault;
 
-/// Why a node was not started. Nothing was written.
+/// The reason why a node could not be started. Nothing has been written to its storage.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum StartError {
-    /// A setting cannot work. The text names it.
+    /// A setting is invalid. The message names the setting.
     Config(String),
-    /// The system has refused a thread or random numbers.
+    /// The operating system failed to start a thread or to provide random numbers.
     System(io::Error),
 }
 
@@ -27,16 +27,16 @@ impl fmt::Display for StartError {
 
 impl std::error::Error for StartError {}
 
-/// Why a node has ended without being asked to. All acknowledged writes are safe.
+/// The reason why a node stopped without a shutdown request. No acknowledged write is lost.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Failure {
-    /// The node has halted, for example because its disk has failed or it was removed from the cluster. The
-    /// fault says what to do.
+    /// The node has halted, for example because its disk failed or it was removed from the cluster. The fault's
+    /// message tells the operator what to do.
     Halted(Fault),
-    /// The state machine or the node has panicked, with this message.
+    /// The state machine or the node has panicked. Contains the panic message.
     Panicked(String),
-    /// The runtime was shut down while the node ran.
+    /// The tokio runtime was shut down while the node was running.
     Cancelled,
 }
 
@@ -52,7 +52,8 @@ impl fmt::Display for Failure {
 
 impl std::error::Error for Failure {}
 
-/// A text of the core. Its advice names the commands and flags of the server, so their counterparts are added.
+/// Displays a message from `quorate-core`. Where its advice mentions a command or flag of the server, the
+/// equivalent API of this crate is appended.
 pub(crate) struct Translated<'a>(pub(crate) &'a str);
 
 impl fmt::Display for Translated<'_> {

@@ -1,4 +1,5 @@
-//! Calls to a running node, from any task.
+//! `Handle`, the API through which any task sends writes, reads and membership changes to a running node. Each
+//! call is passed over a channel to the task that owns the node.
 
 use std::fmt;
 use std::panic::{self, AssertUnwindSafe};
@@ -21,10 +22,10 @@ use crate::Failure;
 use crate::random::random;
 use crate::request::TaskRequest;
 
-/// The error of a call to a node that has ended.
+/// The error returned by a call to a node that has already stopped.
 const ENDED: CallError = CallError::Refused(Refused::Stopping);
 
-/// How often [`Handle::add_learner`] looks whether the new node has connected.
+/// How often [`Handle::add_learner`] checks whether the new node has connected.
 const APPLICANT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(crate) struct Shared<S: StateMachine> {
@@ -33,18 +34,20 @@ pub(crate) struct Shared<S: StateMachine> {
     pub(crate) requests: mpsc::UnboundedSender<TaskRequest<S>>,
     pub(crate) roles: watch::Receiver<RoleChange>,
     pub(crate) ended: watch::Receiver<Option<Result<(), Failure>>>,
-    /// The level to which the log that this node has applied has raised the state machine.
+    /// The state machine's feature level, as of the last entry that this node has applied.
     pub(crate) level: Arc<AtomicU64>,
 }
 
-/// A running node. Clones are cheap, and call the same node. The node stops when the last one is dropped.
+/// A handle to a running node. Clones are cheap and refer to the same node. The node stops when the last clone
+/// is dropped.
 ///
-/// Calls wait through a failover, for up to [`Config::call_timeout`](crate::Config::call_timeout). Calls that
-/// are in progress together may run in any order. Dropping the future of a call does not cancel it: a write may
-/// still run, but at most once.
+/// Calls wait through a failover, for up to [`Config::call_timeout`](crate::Config::call_timeout). Concurrent
+/// calls may run in any order. Dropping the future of a call does not cancel it: a write may still run, but at
+/// most once.
 ///
-/// A node takes 65,536 calls with 256 MiB at a time, and refuses more as [`Refused::Busy`]. One command may
-/// have [`max_entry_bytes`](quorate_core::raft::Config::max_entry_bytes), 16 MiB by default.
+/// A node accepts up to 65,536 concurrent calls with a total size of 256 MiB, and rejects further calls with
+/// [`Refused::Busy`]. A single command may be as large as
+/// [`max_entry_bytes`](quorate_core::raft::Config::max_entry_bytes), which is 16 MiB by default.
 #[must_use = "the node stops when its last handle is dropped"]
 pub struct Handle<S: StateMachine>(Arc<Shared<S>>);
 
@@ -60,23 +63,23 @@ impl<S: StateMachine> fmt::Debug for Handle<S> {
     }
 }
 
-/// Typed commands and queries.
+/// Methods for typed commands and queries.
 impl<S: TypedMachine> Handle<S> {
-    /// Runs a command exactly once, and returns its reply. By then the command is synced on a majority of disks.
-    /// A follower forwards the command to the leader.
+    /// Runs a command exactly once, and returns its reply once the command is fsynced on a majority of the
+    /// nodes. A follower forwards the command to the leader.
     ///
     /// # Errors
     ///
-    /// Most often, no majority was reached within the timeout. [`CallError::may_have_run`] says whether the
-    /// command may still take effect. If not, it is safe to call again.
+    /// The most common error is that no majority was reached within the timeout. [`CallError::may_have_run`]
+    /// tells whether the command may still take effect. If it returns false, the call is safe to retry.
     pub async fn write(&self, command: S::Command) -> Result<S::Reply, CallError> {
         let (level, command) = (S::level(&command), typed::encode_checked(&command)?);
         self.require(level).await?;
         typed::decode_reply(self.call(Call::Write(command)).await?)
     }
 
-    /// Answers a query from a state that has every write that was acknowledged before, by any node. The query
-    /// is not written to the log, and costs one round trip to a majority.
+    /// Runs a linearizable query: the result reflects every write that any node acknowledged before this call.
+    /// The query is not written to the log, and costs one round trip to a majority.
     ///
     /// # Errors
     ///
@@ -86,19 +89,21 @@ impl<S: TypedMachine> Handle<S> {
         typed::decode_reply(self.call(Call::Read(query)).await?)
     }
 
-    /// Runs a command exactly once on behalf of a remote client, however often and through whichever nodes the
-    /// client sends it.
+    /// Runs a command exactly once on behalf of a remote client, even if the client retries it, and even
+    /// through different nodes.
     ///
-    /// [`write`](Self::write) survives the failure of any node but this one. If this process dies, its remote
-    /// client does not know whether the write has run. Such a client [opens a session](Self::open_session), and
-    /// numbers its writes 1, 2, 3 and so on. It repeats a number until it has the reply, and only then sends the
-    /// next. A repeated number gets the first reply again, whatever command comes with it.
+    /// [`write`](Self::write) survives the failure of any node except this one. If this process dies, its
+    /// remote client cannot tell whether the write has run. To retry safely, the client [opens a
+    /// session](Self::open_session) and numbers its writes 1, 2, 3 and so on. The client resends a number until
+    /// it gets the reply, and only then sends the next. A repeated number returns the original reply,
+    /// regardless of the command that comes with it.
     ///
     /// # Errors
     ///
-    /// As for `write`, but an error speaks only of this call: an earlier call with the same number may have run.
-    /// So after any error, the client repeats the same number. Only [`CallError::Session`] is final: the session
-    /// has expired, or the client has already sent a higher number.
+    /// The errors are those of `write`, but they describe only this call: an earlier call with the same number
+    /// may have run. After an error, the client should therefore retry with the same number. Only
+    /// [`CallError::Session`] is final. It means that the session has expired, or that the client has already
+    /// sent a higher number.
     pub async fn write_once(
         &self,
         session: SessionId,
@@ -110,11 +115,13 @@ impl<S: TypedMachine> Handle<S> {
         typed::decode_reply(self.call(Call::Other(Request::Once { session, seq, ack: seq, command })).await?)
     }
 
-    /// Fails unless all members understand the commands of level `needed`.
+    /// Returns an error unless the cluster has been upgraded to at least the feature level `needed`, so that
+    /// all members understand the command.
     async fn require(&self, needed: u64) -> Result<(), CallError> {
         let level = || self.0.level.load(Ordering::Acquire);
         if needed > level() {
-            // This node may not have applied the upgrade yet.
+            // This node may lag behind and not have applied the upgrade entry yet. Catch up with a read barrier
+            // before rejecting the command.
             self.call(Call::Other(Request::Barrier)).await?;
         }
         match level() {
@@ -124,28 +131,30 @@ impl<S: TypedMachine> Handle<S> {
     }
 }
 
-/// Calls for any state machine.
+/// Methods that work with any state machine, typed or not.
 impl<S: StateMachine> Handle<S> {
     pub(crate) fn new(shared: Shared<S>) -> Self {
         Self(Arc::new(shared))
     }
 
-    /// Makes a call with bytes. Prefer the typed methods where they apply: a node halts at a command that its
-    /// state machine does not [understand](StateMachine::understands).
+    /// Sends a call whose command or query is already encoded as bytes. Prefer the typed methods where
+    /// possible, because a node halts when it has to apply a command that its state machine does not
+    /// [understand](StateMachine::understands).
     ///
     /// # Errors
     ///
-    /// The call was not done, or it is unknown whether it was.
+    /// The call was not executed, or its outcome is unknown.
     pub async fn call(&self, call: Call) -> Result<Outcome, CallError> {
         let (caller, result) = oneshot::channel();
         self.0.requests.send(TaskRequest::Call(call, caller)).map_err(|_| ENDED)?;
         result.await.unwrap_or(Err(CallError::Undetermined))
     }
 
-    /// Shows the state to a closure, once this node has applied every write that was acknowledged before. This
-    /// is a linearizable read without a query type and without serialization.
+    /// Calls `look` with the state, once this node has applied every write that was acknowledged before this
+    /// call. This is a linearizable read that needs neither a query type nor serialization.
     ///
-    /// `look` runs in the node's task, so it must be quick. If it panics, the caller does, and the node goes on.
+    /// `look` runs in the node's task, so it must return quickly. If it panics, the panic is propagated to the
+    /// caller, and the node keeps running.
     ///
     /// # Errors
     ///
@@ -158,12 +167,13 @@ impl<S: StateMachine> Handle<S> {
         self.inspect_local(look).await
     }
 
-    /// Like [`inspect`](Self::inspect), but asks no other node. It works without a majority, and the state may be
-    /// of any age.
+    /// Like [`inspect`](Self::inspect), but does not contact other nodes. This works without a majority, but
+    /// the state may be arbitrarily stale.
     ///
     /// # Errors
     ///
-    /// The node has ended, or has no state yet because it still reads its disk or waits for the founders.
+    /// The node has stopped, or has no state yet because it is still reading its disk or waiting for the other
+    /// founding members.
     pub async fn inspect_local<T: Send + 'static>(
         &self,
         look: impl FnOnce(&S) -> T + Send + 'static,
@@ -183,16 +193,18 @@ impl<S: StateMachine> Handle<S> {
         Ok(seen.await.map_err(|_| ENDED)?.unwrap_or_else(|cause| panic::resume_unwind(cause)))
     }
 
-    /// Opens a session for [`write_once`](Self::write_once). Every node accepts its id.
+    /// Opens a session for [`write_once`](Self::write_once). The returned id is valid on every node.
     ///
-    /// A session expires after an hour without a write, and a cluster has at most 16,384. Both are settings of
-    /// [`Config::node`](crate::Config::node). Ids are easy to guess, so check that a client uses only its own.
+    /// By default, a session expires after an hour without a write, and a cluster holds at most 16,384
+    /// sessions. Both limits are set in [`Config::node`](crate::Config::node). Session ids are easy to guess,
+    /// so check that each client uses only its own.
     ///
     /// # Errors
     ///
-    /// All sessions are in use, or no majority was reached. It is always safe to call again.
+    /// The session limit is reached, or no majority was reached. Retrying is always safe.
     pub async fn open_session(&self) -> Result<SessionId, CallError> {
-        // Without a nonce the clerk does not repeat the request after a failover, which is the only loss.
+        // If no random number is available, use an empty nonce. The only consequence is that the request is not
+        // retried automatically after a failover.
         let nonce = random().map(|it| Bytes::copy_from_slice(&it.to_le_bytes())).unwrap_or_default();
         match self.call(Call::Other(Request::OpenSession { nonce })).await? {
             Outcome::SessionOpened(session) => Ok(session),
@@ -200,25 +212,25 @@ impl<S: StateMachine> Handle<S> {
         }
     }
 
-    /// Closes a session, and frees its kept reply. Closing one that does not exist is no error.
+    /// Closes a session and frees its stored reply. Closing a session that does not exist is not an error.
     ///
     /// # Errors
     ///
-    /// No majority was reached. It is always safe to call again.
+    /// No majority was reached. Retrying is always safe.
     pub async fn close_session(&self, session: SessionId) -> Result<(), CallError> {
         self.call(Call::Other(Request::CloseSession { session })).await.map(drop)
     }
 }
 
-/// Watching and stopping the node.
+/// Methods for monitoring and stopping the node.
 impl<S: StateMachine> Handle<S> {
-    /// The id of this node.
+    /// Returns the id of this node.
     pub fn id(&self) -> NodeId {
         self.0.id
     }
 
-    /// Watches this node's role, its term and the leader that it knows. A node that ends becomes a follower
-    /// without a leader, and the channel then closes.
+    /// Returns a channel for watching this node's role, its term and the leader that it knows of. When the node
+    /// stops, the channel reports a follower without a leader, and then closes.
     ///
     /// ```
     /// # async fn example(node: quorate_tokio::Handle<quorate_core::replica::testing::Tape>) {
@@ -232,43 +244,44 @@ impl<S: StateMachine> Handle<S> {
     /// # }
     /// ```
     ///
-    /// A leader that is cut off learns of that only after an election timeout, so two nodes may believe for a
-    /// moment that they lead. Give the term to outside systems as a fencing token.
+    /// A partitioned leader only steps down after an election timeout, so two nodes may briefly both believe
+    /// that they are the leader. Pass the term to external systems as a fencing token.
     pub fn role(&self) -> watch::Receiver<RoleChange> {
         let mut roles = self.0.roles.clone();
         roles.mark_unchanged();
         roles
     }
 
-    /// The members, the positions of their logs, and counters for metrics.
+    /// Returns the node's status: the members, the positions of their logs, and counters for metrics.
     ///
     /// # Errors
     ///
-    /// The node has ended.
+    /// The node has stopped.
     pub async fn status(&self) -> Result<Status, CallError> {
         self.look(|node| node.status()).await
     }
 
-    /// Waits until the node has ended. A server should wait for this beside its listener, and exit with it.
+    /// Waits until the node has stopped. A server should await this alongside its listener, and exit when it
+    /// returns.
     ///
     /// # Errors
     ///
-    /// The node has not ended by [`shutdown`](Self::shutdown): it has halted or panicked.
+    /// The node halted or panicked, instead of being stopped by [`shutdown`](Self::shutdown).
     pub async fn ended(&self) -> Result<(), Failure> {
         let mut ended = self.0.ended.clone();
         let outcome = ended.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
         outcome.unwrap_or(Err(Failure::Cancelled))
     }
 
-    /// Stops the node, and waits until its port and its directory are free.
+    /// Stops the node, and waits until its port and its data directory are released.
     ///
-    /// A leader first hands its leadership over, so the cluster needs no election timeout. New calls are
-    /// refused, and those in progress have two election timeouts to end. A snapshot that is being written is
-    /// finished, and a disk that hangs delays the return for as long.
+    /// A leader first transfers its leadership, so the cluster does not have to wait for an election timeout.
+    /// New calls are rejected, and calls in progress get two election timeouts to finish. A snapshot that is
+    /// being written is completed first. If the disk hangs, this method waits for as long as it hangs.
     ///
     /// # Errors
     ///
-    /// The node has halted or panicked before. Port and directory are free then too.
+    /// The node had already halted or panicked. The port and the directory are released in that case too.
     pub async fn shutdown(&self) -> Result<(), Failure> {
         let _ = self.0.requests.send(TaskRequest::Stop);
         let mut ended = self.0.ended.clone();
@@ -277,25 +290,28 @@ impl<S: StateMachine> Handle<S> {
     }
 }
 
-/// Changing the cluster.
+/// Methods for changing the cluster's membership, leader and version.
 ///
-/// Only the leader takes these calls. On another node they fail with [`Refused::NotLeader`], which names it.
-/// After [`CallError::Undetermined`], look at the [`status`](Self::status) to see whether the change was made.
+/// Only the leader accepts these calls. On any other node they fail with [`Refused::NotLeader`], which names
+/// the leader. After [`CallError::Undetermined`], check the [`status`](Self::status) to see whether the change
+/// was made.
 impl<S: StateMachine> Handle<S> {
-    /// Adds a member that receives the log and has no vote. [`promote`](Self::promote) gives it one.
+    /// Adds a learner: a member that receives the log but does not vote. Use [`promote`](Self::promote) to make
+    /// it a voter.
     ///
     /// Start the new node first, with an empty directory: see [`Config::new`](crate::Config::new). `address` is
-    /// where the transports of the others reach it.
+    /// where the other nodes' transports can reach it.
     ///
     /// # Errors
     ///
-    /// The id is a member already, the new node has not connected to this one within the timeout, or nothing
+    /// The id is already a member, the new node has not connected to this node within the timeout, or nothing
     /// answers at `address`.
     pub async fn add_learner(&self, id: impl Into<NodeId>, address: impl ToString) -> Result<(), CallError> {
         let (id, peer_address, began) = (id.into(), address.to_string(), Instant::now());
         let refused = |why| Err(CallError::Refused(why));
-        // A member is bound to its disk, whose name the new node announces when it connects. An earlier
-        // process with this id may have announced another one.
+        // A membership entry includes the member's disk id, which the new node announces when it connects.
+        // Forget any earlier announcement, because a previous process with the same node id may have had a
+        // different disk.
         self.look(move |node| node.forget_applicant(id)).await?;
         let disk = loop {
             let (roster, leader) = (self.status().await?.roster, self.0.roles.borrow().leader);
@@ -310,7 +326,8 @@ impl<S: StateMachine> Handle<S> {
             }
             sleep(APPLICANT_POLL_INTERVAL).await;
         };
-        // The new node has connected to this one, so a wrong address would show only after a later failure.
+        // Check that `address` is reachable. So far the new node has only connected to us, so a wrong address
+        // would otherwise go unnoticed until a later failure.
         let (caller, is_reached) = oneshot::channel();
         self.0.requests.send(TaskRequest::Probe(id, peer_address.clone(), caller)).map_err(|_| ENDED)?;
         if !is_reached.await.map_err(|_| ENDED)? {
@@ -320,51 +337,56 @@ impl<S: StateMachine> Handle<S> {
         self.change_members(Change::one(MemberChange::AddLearner { id, member })).await
     }
 
-    /// Gives a learner a vote, as soon as it has caught up with the log.
+    /// Promotes a learner to a voter, as soon as it has caught up with the log.
     ///
     /// # Errors
     ///
-    /// The node is no learner, or has not caught up within the timeout. Call again for a large state.
+    /// The node is not a learner, or has not caught up within the timeout. With a large state, catching up can
+    /// take longer, so call this again.
     pub async fn promote(&self, id: impl Into<NodeId>) -> Result<(), CallError> {
         self.change_members(Change::one(MemberChange::Promote(id.into()))).await
     }
 
-    /// Removes a member, which may be this leader. The removed node halts when it learns of that.
+    /// Removes a member, which may be the leader itself. The removed node halts when it learns of its removal.
     ///
     /// # Errors
     ///
-    /// The node is no member, or the remaining voters that are up would be no majority.
+    /// The node is not a member, or the reachable voters would not form a majority without it.
     pub async fn remove(&self, id: impl Into<NodeId>) -> Result<(), CallError> {
         self.change_members(Change::one(MemberChange::Remove(id.into()))).await
     }
 
-    /// Makes any change of the membership, such as a new address, or several steps at once by joint consensus.
+    /// Makes an arbitrary membership change, such as updating an address, or several changes at once through
+    /// joint consensus.
     ///
     /// # Errors
     ///
-    /// [`ChangeRefused`] says why the change is not possible.
+    /// The change is not possible, for the reason given in [`ChangeRefused`].
     pub async fn change_members(&self, change: Change) -> Result<(), CallError> {
         self.call(Call::Other(Request::Reconfigure(change))).await.map(drop)
     }
 
-    /// Hands the leadership to a voter, or with `None` to the one that is most up to date.
+    /// Transfers leadership to the voter `to`, or to the most up-to-date voter if `to` is `None`.
     ///
     /// # Errors
     ///
-    /// That node is no voter, or has not taken over in time. This node then continues to lead.
+    /// The target is not a voter, or did not take over in time. This node then remains the leader.
     pub async fn transfer_leadership(&self, to: Option<NodeId>) -> Result<(), CallError> {
         self.call(Call::Other(Request::Transfer(to))).await.map(drop)
     }
 
-    /// Allows the commands of this build's [`LEVEL`](quorate_core::Model::LEVEL), and the newest formats of this
-    /// library. Call it after all members were restarted with the new build. Older builds cannot join afterwards.
+    /// Upgrades the cluster version, which enables the commands of this build's feature level
+    /// ([`LEVEL`](quorate_core::Model::LEVEL)) and this library's newest formats. Call this after all members
+    /// have been restarted with the new build. Older builds cannot join afterwards.
     ///
     /// # Errors
     ///
-    /// A member is not connected, or runs an older build. A cluster that is up to date is no error.
+    /// A member is not connected, or runs an older build. It is not an error if the cluster is already up to
+    /// date.
     pub async fn upgrade(&self) -> Result<(), CallError> {
         let newest = Version::new(CLUSTER_VERSION, S::LEVEL);
-        // A member with an older build can limit a raise to a part of the way. The next attempt then names it.
+        // If a member runs an older build, the upgrade may succeed only up to that member's version. Try again
+        // in that case, so that the second attempt fails with an error that names the member.
         loop {
             match self.call(Call::Other(Request::Raise(newest))).await {
                 Ok(Outcome::Raised(version)) if version != newest => {}

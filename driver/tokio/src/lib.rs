@@ -1,9 +1,10 @@
-//! A replicated state on tokio: a whole Raft node with typed commands, a ready log and TCP.
+//! Replicated state on tokio: a complete Raft node with typed commands, a built-in durable log and a TCP
+//! transport.
 //!
-//! You write a [`Model`]: a state, and what its commands and queries do. [`spawn`] runs one node of a cluster
-//! that replicates it, and returns a [`Handle`]. Any node takes any call. A write is synced to a majority of
-//! disks before it is answered, and runs exactly once even if the leader fails meanwhile. Reads are
-//! linearizable.
+//! You implement a [`Model`]: your state, and the commands and queries on it. [`spawn`] runs one node of a
+//! cluster that replicates the model, and returns a [`Handle`]. Any node accepts any call. A write is fsynced
+//! on a majority of the nodes before it is answered, and runs exactly once even if the leader fails meanwhile.
+//! Reads are linearizable.
 //!
 //! ```no_run
 #![doc = include_str!("../examples/three_nodes.rs")]
@@ -22,23 +23,25 @@
 //! | test your program without sockets and files | [`memory`] |
 //! | test your model with faults | [`Cluster`](quorate_core::node::testing::Cluster), which needs no runtime |
 //!
-//! The node writes its log lines to [`tracing`]. The crate needs Unix, and a runtime with timers and I/O.
+//! The node logs through [`tracing`]. The crate requires Unix, and a runtime with timers and I/O enabled.
 //!
 //! # What runs where
 //!
 //! One task steps the [`Node`](quorate_core::node::Node) and serves its connections. Your `apply` and `query`
-//! run in that task, so they must not block. A command that takes longer than the election timeout (300 ms by
-//! default) costs the leader its leadership. Files are written by the threads of [`quorate_files::Lanes`].
+//! run in that task, so they must not block. If a command takes longer than the election timeout (300 ms by
+//! default), the leader loses its leadership. Files are written by the threads of [`quorate_files::Lanes`].
 //!
 //! # The source
 //!
 //! | files | purpose |
 //! | --- | --- |
-//! | `handle`, `config`, `error` | what a program sees |
-//! | `task` | the task that steps the node and its clerk; start reading here |
-//! | `links`, `link`, `transport` | all connections to peers; one of them; how they are made |
-//! | `storage`, `clock` | where disk operations go; the two clocks |
-//! | `memory` | a network and disks for tests |
+//! | `handle`, `config`, `error` | the public API |
+//! | `task` | the task that steps the node and retries calls; start reading here |
+//! | `request` | the messages from a handle to that task |
+//! | `links`, `link`, `transport` | the set of peer connections; a single connection; how they are opened |
+//! | `storage` | where disk operations go: files or memory |
+//! | `clock`, `random` | the monotonic and wall clocks; random numbers |
+//! | `memory` | an in-memory network and disks for tests |
 #![forbid(unsafe_code)]
 
 mod clock;
@@ -57,7 +60,7 @@ mod transport;
 pub use config::Config;
 pub use error::{Failure, StartError};
 pub use handle::Handle;
-/// The library that this crate drives, for the types that are not listed here.
+/// The sans-IO library that this crate drives, re-exported for access to its other types.
 pub use quorate_core;
 #[doc(no_inline)]
 pub use quorate_core::clerk::CallError;

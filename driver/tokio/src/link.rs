@@ -1,4 +1,5 @@
-//! One connection to another node: frames from its stream, and frames to it.
+//! A single connection ("link") to another node. Decodes incoming bytes into frames, and buffers outgoing
+//! frames until the stream accepts them.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -12,25 +13,27 @@ use quorate_core::replica::StateMachine;
 use quorate_core::time::Micros;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// The most bytes that are read from one link in one turn, so that the others get their share.
+/// The maximum number of bytes read from one connection per iteration of the node's task, so that a busy peer
+/// cannot starve the others.
 const READ_PER_TURN: usize = 1 << 20;
 
-/// The least space for one read, in bytes.
+/// The minimum free space in the input buffer for one read, in bytes.
 const READ_SPACE: usize = 4096;
 
-/// The most slices of one vectored write.
+/// The maximum number of slices passed to one vectored write.
 const MAX_SLICES: usize = 32;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stage {
-    /// The first frame must arrive before this time. Otherwise silent strangers could use up all links.
+    /// Waiting for the peer's first frame, which must arrive before the given time. Without this timeout, idle
+    /// connections from unknown hosts could exhaust the connection limit.
     Greeting(Micros),
     Open,
-    /// The link ends when its output is written, or at this time.
+    /// The connection closes as soon as its queued output is written, or at the given time at the latest.
     Closing(Micros),
 }
 
-/// A link has ended. It has an error if the peer's bytes were no valid frames.
+/// Signals that a connection has closed. Contains an error if the cause was an invalid frame from the peer.
 #[derive(Debug)]
 pub(crate) struct Ended(pub(crate) Option<FrameError>);
 
@@ -42,7 +45,7 @@ pub(crate) struct Link<T> {
     decoder: Decoder,
     output: VecDeque<Bytes>,
     pub(crate) output_bytes: usize,
-    /// Whether the stream may still hold written bytes in a buffer of its own, as TLS does.
+    /// Whether the stream must still be flushed. Some streams, such as TLS, buffer written bytes internally.
     needs_flush: bool,
 }
 
@@ -59,7 +62,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Link<T> {
         }
     }
 
-    /// Turns the bytes that have arrived into events.
+    /// Reads the available bytes from the stream, and pushes an event for each complete frame.
     pub(crate) fn read<S: StateMachine>(
         &mut self,
         cx: &mut Context<'_>,
@@ -94,13 +97,13 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Link<T> {
         Ok(())
     }
 
-    /// Queues a frame. Nothing is written before [`write`](Self::write).
+    /// Queues a frame for sending. Nothing is written until [`write`](Self::write) is called.
     pub(crate) fn queue(&mut self, frame: Frame) {
         self.output_bytes += frame.wire_len();
         self.output.extend(frame.0.into_iter().filter(|chunk| !chunk.is_empty()));
     }
 
-    /// Writes as much as the stream takes.
+    /// Writes as much of the queued output as the stream accepts without blocking.
     pub(crate) fn write(&mut self, cx: &mut Context<'_>) -> Result<(), Ended> {
         match self.poll_write(cx) {
             Poll::Ready(Err(error)) => Err(self.broken(&error)),

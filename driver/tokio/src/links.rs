@@ -1,8 +1,8 @@
-//! All connections of a node to its peers.
+//! Manages all connections ("links") between a node and its peers.
 //!
-//! The node's own task reads and writes the open streams, so a frame passes no channel. A cluster has few
-//! links, and polling one that has nothing costs no system call. Only dialling and handshakes, which run a
-//! transport's code for a long time, have tasks of their own.
+//! The node's own task reads and writes the open streams, so frames never pass through a channel. This is cheap
+//! because a cluster has few connections, and polling an idle connection needs no system call. Only connection
+//! attempts and handshakes run in separate tasks, because they can spend a long time in the transport's code.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -23,38 +23,40 @@ use tokio::time::{sleep, timeout};
 use crate::Transport;
 use crate::link::{Ended, Link, Stage};
 
-/// The most links and handshakes together. Further incoming connections are dropped.
+/// The maximum number of open connections plus pending handshakes. Further incoming connections are dropped.
 const MAX_LINKS: usize = 256;
 
-/// A link is closed when this many bytes wait on it, besides two frames. Raft limits what it sends to one peer
-/// far below that, so the peer has stopped reading.
+/// The limit on a connection's unsent output, in bytes, on top of two frames of the maximum size. A connection
+/// that exceeds it is closed. Raft's flow control stays far below this limit, so reaching it means that the
+/// peer has stopped reading.
 const MAX_OUTPUT: usize = 64 << 20;
 
-/// For dialling, and for the handshake of an incoming connection.
+/// The timeout for connecting to a peer, and for the handshake of an incoming connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// After an error of `accept`, such as too many open files.
+/// The delay before `accept` is retried after an error, such as too many open files.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 const GREETING_TIMEOUT: Micros = 5_000_000;
 const CLOSING_TIMEOUT: Micros = 1_000_000;
 
-/// The least time between two warnings of one peer that cannot be reached.
+/// The minimum interval between two logged warnings about the same unreachable peer.
 const WARNING_INTERVAL: Micros = 60_000_000;
 
-/// The end of dialling a peer, or of the handshake of an incoming connection.
+/// The result of establishing a connection: the peer that was dialled (`None` for an incoming connection), and
+/// the stream or the error.
 type Connected<T> = (Option<NodeId>, io::Result<<T as Transport>::Stream>);
 
 pub(crate) struct Links<T: Transport> {
     transport: Arc<T>,
-    /// `None` until the node listens.
+    /// The future that accepts the next incoming connection, or `None` until the node starts listening.
     accepting: Option<Pin<Box<dyn Future<Output = T::Incoming> + Send>>>,
     connecting: JoinSet<Connected<T>>,
     probes: JoinSet<()>,
     open: Vec<Link<T::Stream>>,
     last_id: LinkId,
     max_frame: usize,
-    /// When the last warning of a failed connection was logged, by peer. `None` stands for incoming ones.
+    /// For each peer, when a failed connection was last logged. The key `None` stands for incoming connections.
     warned: BTreeMap<Option<NodeId>, Micros>,
 }
 
@@ -82,7 +84,7 @@ impl<T: Transport> Links<T> {
         self.accepting.is_some()
     }
 
-    /// Waits for the next incoming connection.
+    /// Starts accepting the next incoming connection. `read` polls the resulting future.
     pub(crate) fn listen(&mut self) {
         let transport = Arc::clone(&self.transport);
         self.accepting = Some(Box::pin(async move {
@@ -101,7 +103,8 @@ impl<T: Transport> Links<T> {
         self.connect(Some(peer), async move { transport.dial(peer, &address).await });
     }
 
-    /// Opens a connection and drops it, and tells `caller` whether that has worked.
+    /// Checks whether `peer` is reachable at `address` by opening a connection and dropping it. Sends the
+    /// result to `caller`.
     pub(crate) fn probe(&mut self, peer: NodeId, address: String, caller: oneshot::Sender<bool>) {
         let transport = Arc::clone(&self.transport);
         while self.probes.try_join_next().is_some() {}
@@ -122,7 +125,8 @@ impl<T: Transport> Links<T> {
         });
     }
 
-    /// Takes new connections, and reads all links. `now` may be up to a second old.
+    /// Accepts new connections, and reads from all open connections into `events`. `now` may be up to a second
+    /// out of date.
     pub(crate) fn read<S: StateMachine>(
         &mut self,
         cx: &mut Context<'_>,
@@ -161,7 +165,8 @@ impl<T: Transport> Links<T> {
                     self.warn(now, dialled, &error);
                     events.extend(dialled.map(|peer| Event::DialFailed { peer }));
                 }
-                // The node waits for the end of each dial, so it cannot go on after a panic of the transport.
+                // Propagate a panic of the transport. The node waits for the result of every connection
+                // attempt, so it could not continue without this result.
                 Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
                 Err(_) => {}
             }
@@ -179,14 +184,14 @@ impl<T: Transport> Links<T> {
         }
     }
 
-    /// Queues a frame, unless the link is gone or closing.
+    /// Queues a frame on the connection `id`. Drops the frame if that connection is closed or closing.
     pub(crate) fn send(&mut self, id: LinkId, frame: Frame) {
         if let Some(link) = self.find(id) {
             link.queue(frame);
         }
     }
 
-    /// Closes a link after its output.
+    /// Closes the connection `id` once its queued output has been written.
     pub(crate) fn close(&mut self, id: LinkId, now: Micros) {
         if let Some(link) = self.find(id) {
             link.stage = Stage::Closing(now + CLOSING_TIMEOUT);
@@ -197,7 +202,8 @@ impl<T: Transport> Links<T> {
         self.open.iter_mut().find(|link| link.id == id && !matches!(link.stage, Stage::Closing(_)))
     }
 
-    /// Writes all queued frames, and ends the links that are overdue or overfull.
+    /// Writes the queued frames of all connections. Closes any connection that has timed out or has too much
+    /// unsent output.
     pub(crate) fn write<S: StateMachine>(
         &mut self,
         cx: &mut Context<'_>,
@@ -212,7 +218,8 @@ impl<T: Transport> Links<T> {
         });
     }
 
-    /// Calls `work` for each link, and reports those that it has ended.
+    /// Calls `work` for each connection. If `work` returns `Ended`, removes the connection and pushes a
+    /// `LinkClosed` event.
     fn retain<S: StateMachine>(
         &mut self,
         events: &mut Vec<Event<S>>,
@@ -225,7 +232,8 @@ impl<T: Transport> Links<T> {
         });
     }
 
-    /// Closes everything. The transport has been dropped when this returns, so its port is free again.
+    /// Closes all connections and aborts pending connection attempts. The transport is dropped before this
+    /// returns, so its port is free again.
     pub(crate) async fn shut_down(mut self) {
         self.connecting.shutdown().await;
         self.probes.shutdown().await;

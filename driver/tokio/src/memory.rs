@@ -1,7 +1,7 @@
-//! A network and disks in memory, for testing a program that embeds nodes.
+//! An in-memory network and in-memory disks, for testing a program that embeds nodes.
 //!
-//! They use no thread, socket or file. So they also work with tokio's paused time, in which an election takes
-//! no time at all.
+//! Neither uses threads, sockets or files. Both therefore work with tokio's `start_paused` clock, under which
+//! an election takes no real time.
 //!
 //! ```
 //! use quorate_core::{clerk::Call, replica::testing::Tape};
@@ -31,13 +31,13 @@ use tokio::sync::{self, mpsc};
 
 use crate::Transport;
 
-/// The bytes that a stream holds in each direction before its writer waits.
+/// The capacity of an in-memory stream in each direction, in bytes. A writer waits while the buffer is full.
 const BUFFER: usize = 1 << 20;
 
-/// A disk in memory. Its clones are the same disk: keep one to start the node again with its data.
+/// An in-memory disk. Clones share the same contents, so keep a clone to restart a node with its data.
 ///
-/// Each write is complete at once, and never lost. To test torn writes, use the
-/// [test cluster](quorate_core::node::testing).
+/// Every write completes immediately and is never lost. To test torn writes, use the [test
+/// cluster](quorate_core::node::testing).
 #[derive(Debug, Clone)]
 pub struct Disk(Arc<Mutex<MemoryDisk>>);
 
@@ -49,17 +49,19 @@ impl Default for Disk {
 
 impl Disk {
     pub(crate) fn lock(&self) -> MutexGuard<'_, MemoryDisk> {
-        // A panic of a state machine ends its job between two operations, which leaves the disk whole.
+        // Ignore poisoning. A state machine can only panic between two disk operations of a job, so the disk
+        // stays consistent.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// A network in memory. Its clones are the same network.
+/// An in-memory network. Clones refer to the same network.
 #[derive(Debug, Clone, Default)]
 pub struct Network(Arc<Mutex<BTreeMap<String, mpsc::UnboundedSender<DuplexStream>>>>);
 
 impl Network {
-    /// The transport of the node at `address`, which may be any text. It replaces an earlier one there.
+    /// Returns the transport for a node that listens at `address`, which may be any string. Replaces any
+    /// earlier listener at that address.
     pub fn bind(&self, address: impl ToString) -> Endpoint {
         let (sender, incoming) = mpsc::unbounded_channel();
         self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(address.to_string(), sender);

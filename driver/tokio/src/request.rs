@@ -6,17 +6,17 @@ use quorate_core::raft::NodeId;
 use quorate_core::replica::{Outcome, StateMachine};
 use tokio::sync::oneshot;
 
-/// Where the result of a call goes.
+/// The channel on which the result of a call is sent back to its caller.
 pub(crate) type Caller = oneshot::Sender<Result<Outcome, CallError>>;
 
-/// Looks at the node between two steps.
+/// A closure that the node's task runs on the node between two steps.
 pub(crate) type Look<S> = Box<dyn FnOnce(&mut Node<S>) + Send>;
 
-/// What a handle asks of the task.
+/// A request from a `Handle` to the task that owns the node.
 pub(crate) enum TaskRequest<S: StateMachine> {
     Call(Call, Caller),
     Look(Look<S>),
-    /// Finds out whether the transport can connect to a node at an address.
+    /// Checks whether the transport can connect to the given node at the given address.
     Probe(NodeId, String, oneshot::Sender<bool>),
     Stop,
 }

@@ -1,4 +1,5 @@
-//! Where a node keeps its log and its snapshots.
+//! The storage of a node's log and snapshots: a data directory that background threads write, or an in-memory
+//! disk for tests.
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -11,13 +12,14 @@ use tokio::sync::oneshot;
 
 use crate::memory;
 
-/// The disk of a node. Pass a [`Files`] or a [`memory::Disk`] wherever one is needed.
+/// The storage of a node. Functions that take `impl Into<Storage>` accept a [`Files`] or a [`memory::Disk`]
+/// directly.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Storage {
-    /// A directory.
+    /// A data directory on a real disk.
     Files(Files),
-    /// Memory, for tests.
+    /// An in-memory disk, for tests.
     Memory(memory::Disk),
 }
 
@@ -33,7 +35,8 @@ impl From<memory::Disk> for Storage {
     }
 }
 
-/// Lets the threads of the disk wake the node's task, which does not exist yet when they start.
+/// A waker through which the disk threads wake the node's task. The inner waker is set later, because the
+/// threads start before the task exists.
 #[derive(Debug, Default)]
 pub(crate) struct TaskWaker(pub(crate) OnceLock<Waker>);
 
@@ -43,16 +46,18 @@ impl Wake for TaskWaker {
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        // A task that has not begun finds the finished work in its first turn.
+        // If the task has not started yet, no wake-up is needed: its first iteration collects any finished
+        // work.
         self.0.get().inspect(|waker| waker.wake_by_ref());
     }
 }
 
-/// The disk of a running node.
+/// Performs the disk actions of a running node.
 #[derive(Debug)]
 pub(crate) enum Disk<S: StateMachine> {
     Threads(Box<Lanes<S>>),
-    /// Does its work at once and on the node's task, so that a simulation stays deterministic.
+    /// An in-memory disk. Operations run synchronously in the node's task, which keeps simulations
+    /// deterministic.
     Memory(memory::Disk),
 }
 
@@ -66,7 +71,8 @@ impl<S: StateMachine> Disk<S> {
         })
     }
 
-    /// Takes an action that is for the disk, and returns any other.
+    /// Performs or queues `action` if it is a disk action. Any other action is returned for the caller to
+    /// handle.
     pub(crate) fn perform(&mut self, action: Action<S>, events: &mut Vec<Event<S>>) -> Option<Action<S>> {
         match (self, action) {
             (Self::Threads(lanes), action) => return lanes.perform(action),
@@ -86,12 +92,13 @@ impl<S: StateMachine> Disk<S> {
         }
     }
 
-    /// Waits until the directory is unlocked.
+    /// Waits until the disk threads have exited and the data directory is unlocked.
     pub(crate) async fn shut_down(self) {
         let Self::Threads(lanes) = self else { return };
         let (done, ended) = oneshot::channel::<()>();
-        // A runtime waits for `spawn_blocking` when it ends, so a disk that hangs would keep the process alive.
-        // If the system refuses the thread, the lanes end by themselves a moment later.
+        // Join on a plain thread instead of `spawn_blocking`: a runtime waits for its blocking tasks at
+        // shutdown, so a hung disk would keep the process alive. If the thread cannot be spawned, the disk
+        // threads still exit on their own shortly afterwards.
         let _ = std::thread::Builder::new().name("shutdown".into()).spawn(move || {
             lanes.join();
             drop(done);

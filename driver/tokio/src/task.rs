@@ -1,14 +1,16 @@
-//! The task that steps a node and its clerk, and performs their actions.
+//! The tokio task that owns a node. It steps the node and its clerk, and performs their actions. The clerk is
+//! the client-side component that retries calls and makes writes run exactly once.
 //!
 //! ```text
-//!  Handle ── orders ──► clerk ── attempts ──► node ◄──► links ◄──► peers
+//!  Handle ─── calls ──► clerk ── attempts ──► node ◄──► links ◄──► peers
 //!     ▲                   │  ◄── outcomes ──   ▲
 //!     └───── results ─────┘                    └──────► disk
 //! ```
 //!
-//! Each poll of the task is one turn of the I/O contract: drain all sources, read the clock, step the batch
-//! once, and perform the actions. All calls that have arrived since the last turn thus share one write of the
-//! log and one message to each peer.
+//! Each poll of the task is one iteration ("turn") of the loop that the I/O contract describes: collect the
+//! events from all sources, read the clock, step the node once with the whole batch, and perform the resulting
+//! actions. All calls that arrived since the previous iteration thus share one log write and one message to
+//! each peer.
 
 use std::future::poll_fn;
 use std::mem;
@@ -37,31 +39,35 @@ use crate::request::{Caller, TaskRequest};
 use crate::storage::{Disk, TaskWaker};
 use crate::{Config, Failure, StartError, Storage, Transport};
 
-/// The most orders of one turn, so that a flood of calls does not delay the heartbeats.
+/// The maximum number of requests from handles that one iteration processes, so that a flood of calls cannot
+/// delay heartbeats.
 const MAX_REQUESTS: usize = 4096;
 
-/// The longest sleep. The timeouts of links and a full disk are noticed in the next turn, whatever causes it.
+/// The maximum time for which the task sleeps, in microseconds. Connection timeouts and a full disk have no
+/// timer of their own, so the task must wake up regularly to notice them.
 const MAX_SLEEP: Micros = 500_000;
 
-/// How long a leader collects writes while its disk syncs the earlier ones, at most. Microseconds.
+/// The maximum time, in microseconds, for which a leader holds back new writes to batch them while its disk
+/// fsyncs earlier writes.
 const GATHERING: Micros = 1_000;
 
-/// Starts a node as a task of the current runtime.
+/// Starts a node as a task on the current tokio runtime, and returns a handle to it.
 ///
 /// `S` is the state machine, usually `Typed<YourModel>`. `storage` is the node's [`Files`](crate::Files), and
-/// `transport` connects it to the other nodes. The function returns at once. Calls wait until the node has
-/// read its disk and a leader is known, up to [`Config::call_timeout`].
+/// `transport` connects it to the other nodes. This function returns immediately. Calls on the handle wait, for
+/// up to [`Config::call_timeout`], until the node has read its disk and knows a leader.
 ///
-/// The node runs until [`Handle::shutdown`], until its last handle is dropped, or until it
-/// [fails](Handle::ended). A damaged directory is such a failure, because it is read after the start.
+/// The node runs until [`Handle::shutdown`] is called, until its last handle is dropped, or until it
+/// [fails](Handle::ended). A damaged data directory is reported as such a failure, because it is only read
+/// after this function has returned.
 ///
 /// # Errors
 ///
-/// A setting cannot work, or the system refuses a thread.
+/// A setting is invalid, or the operating system fails to start a thread.
 ///
 /// # Panics
 ///
-/// Outside a tokio runtime with timers.
+/// Panics if called outside a tokio runtime with timers enabled.
 pub fn spawn<S: StateMachine>(
     config: Config,
     storage: impl Into<Storage>,
@@ -72,12 +78,14 @@ pub fn spawn<S: StateMachine>(
     if settings.founders.is_empty() || id.0 == 0 || settings.founders.keys().any(|founder| founder.0 == 0) {
         return Err(StartError::Config("a cluster needs founders, and the ids of nodes count from 1".into()));
     }
-    // Drawn here and not in `Config`, which may be used twice. An emptied directory that got the name of its old
-    // disk could vote twice in one term, and a clerk with an old nonce would get the replies of old writes.
+    // Generate the random ids here and not in `Config`, because one `Config` may be used for several starts. If
+    // a wiped directory got its old disk id again, the node could vote twice in one term. If the clerk reused
+    // an old nonce, it would get the stored replies of old writes.
     settings.fresh_disk = DiskId(random().map_err(StartError::System)?);
     settings.raft.seed = seed.unwrap_or(random().map_err(StartError::System)? as u64);
     let mut of_clerk = clerk::Config::new([id], random().map_err(StartError::System)?);
-    // The clerk has only this node, which follows a failover by itself.
+    // Give a single attempt the whole call timeout. The clerk has no other node to try, and this node handles a
+    // failover itself.
     (of_clerk.call_timeout, of_clerk.attempt_timeout) = (micros(call_timeout), micros(call_timeout));
 
     let (mut clock, mut actions) = (Clock::start(wall_clock), Actions::with_warnings());
@@ -123,33 +131,34 @@ struct Task<S: StateMachine, T: Transport> {
     timers: Timers,
 
     node: Node<S>,
-    /// The events for the node's next step.
+    /// The events queued for the node's next step.
     events: Vec<Event<S>>,
     actions: Actions<S>,
     clerk: Clerk<Caller>,
-    /// The events for the clerk's next step.
+    /// The events queued for the next step of the clerk, which tracks and retries calls.
     calls: Vec<clerk::Event<Caller>>,
     clerk_actions: Vec<clerk::Action<Caller>>,
 
     disk: Disk<S>,
     links: Links<T>,
     requests: mpsc::UnboundedReceiver<TaskRequest<S>>,
-    /// Empty between turns, and kept for its memory.
+    /// A buffer for the requests received from handles. It is empty between iterations, and kept only to reuse
+    /// its allocation.
     received: Vec<TaskRequest<S>>,
     is_stopping: bool,
-    /// Whether the node has asked to be woken at once, to continue long work.
+    /// Whether the node has asked to be stepped again immediately, to continue long-running work.
     is_wake_due: bool,
 
     role: watch::Sender<RoleChange>,
     level: Arc<AtomicU64>,
-    /// Set when the node has ended.
+    /// The node's final result, set once it has stopped or halted.
     outcome: Option<Result<(), Failure>>,
 }
 
-/// One tokio timer for the wake-ups of both the node and the clerk.
+/// Multiplexes the wake-up times of the node and the clerk onto one tokio timer.
 struct Timers {
     sleep: Pin<Box<Sleep>>,
-    /// The time for which `sleep` is set.
+    /// The time at which `sleep` is currently set to fire.
     armed: Micros,
     node: Option<Micros>,
     clerk: Option<Micros>,
@@ -159,7 +168,8 @@ impl<S: StateMachine, T: Transport> Task<S, T> {
     async fn run(mut self, waker: Arc<TaskWaker>, end: watch::Sender<Option<Result<(), Failure>>>) {
         let _ = waker.0.set(poll_fn(|cx| Poll::Ready(cx.waker().clone())).await);
         let outcome = loop {
-            // Nothing is used after a panic but the clerk, the links and the disk, and only to end them.
+            // `AssertUnwindSafe` is justified: after a panic, only the clerk, the connections and the disk are
+            // used, and only to shut them down.
             let turn = |cx: &mut Context<'_>| match panic::catch_unwind(AssertUnwindSafe(|| self.turn(cx))) {
                 Ok(()) if self.outcome.is_none() && !self.is_wake_due => Poll::Pending,
                 Ok(()) => Poll::Ready(self.outcome.take()),
@@ -169,8 +179,9 @@ impl<S: StateMachine, T: Transport> Task<S, T> {
             };
             match poll_fn(turn).await {
                 Some(outcome) => break outcome,
-                // Unlike a plain wake-up, this makes the runtime poll its sockets first. Otherwise a follower
-                // that works through a backlog would not see the heartbeats that wait there.
+                // Unlike waking the task directly, `yield_now` makes the runtime poll its sockets first.
+                // Otherwise a follower that is working through a backlog would not see the heartbeats waiting
+                // in its sockets.
                 None => tokio::task::yield_now().await,
             }
         };
@@ -190,11 +201,11 @@ impl<S: StateMachine, T: Transport> Task<S, T> {
         }
         links.shut_down().await;
         disk.shut_down().await;
-        // `shutdown` returns when `end` is dropped.
+        // `end` is dropped here, which lets `Handle::shutdown` return.
     }
 
-    /// Ends all calls in progress. No answer can come any more, so the clerk's time jumps to the end, and it says
-    /// for each call whether that may have run.
+    /// Fails all calls in progress, because the stopped node can no longer answer them. Advances the clerk's
+    /// clock past every deadline, so that the clerk reports for each call whether it may have run.
     fn end_calls(&mut self) {
         self.calls.push(clerk::Event::Close);
         self.step_clerk();
@@ -204,8 +215,8 @@ impl<S: StateMachine, T: Transport> Task<S, T> {
     }
 
     fn turn(&mut self, cx: &mut Context<'_>) {
-        // The runtime polls its sockets before it fires timers. So after a stall, the heartbeats that have
-        // arrived meanwhile are read before the node hears that its election timeout has passed.
+        // The runtime polls its sockets before it fires timers. After a stall, the heartbeats that arrived
+        // meanwhile are therefore read before the node is told that its election timeout has passed.
         let has_fired = self.timers.sleep.as_mut().poll(cx).is_ready();
         let wants_stop = self.take_requests(cx);
         self.disk.collect(&self.node, &mut self.events);
@@ -218,7 +229,8 @@ impl<S: StateMachine, T: Transport> Task<S, T> {
         }
         self.step_clerk();
         if wants_stop && !mem::replace(&mut self.is_stopping, true) {
-            // The request that closes the session has to precede the stop, which refuses all later ones.
+            // Close the clerk's session before stopping the node, because a stopping node rejects all further
+            // requests.
             self.calls.push(clerk::Event::Close);
             self.step_clerk();
             self.events.push(Event::Stop);
@@ -241,10 +253,11 @@ impl<S: StateMachine, T: Transport> Task<S, T> {
         }
     }
 
-    /// Returns whether the node should stop: a handle has asked for that, or none is left.
+    /// Processes the pending requests from handles. Returns whether the node should stop, because a handle
+    /// asked for that or all handles were dropped.
     fn take_requests(&mut self, cx: &mut Context<'_>) -> bool {
         let mut wants_stop = false;
-        // Only a poll that is pending registers the waker.
+        // Poll until the channel returns `Pending`, because only then is the waker registered.
         while let Poll::Ready(count) = self.requests.poll_recv_many(cx, &mut self.received, MAX_REQUESTS) {
             wants_stop = count == 0;
             if self.received.len() >= MAX_REQUESTS {
@@ -277,7 +290,7 @@ impl<S: StateMachine, T: Transport> Task<S, T> {
                     let deadline = Some(self.now.mono.saturating_add(timeout));
                     self.events.push(Event::Request { id, epoch: 0, deadline, request });
                 }
-                // The caller may have given up.
+                // Ignore a send error: the caller may have dropped its future.
                 clerk::Action::Done { tag, result } => drop(tag.send(result)),
                 clerk::Action::WakeAt(at) => self.timers.clerk = Some(at),
                 _ => unreachable!("this crate pins the version of its clerk"),
@@ -299,7 +312,8 @@ impl<S: StateMachine, T: Transport> Task<S, T> {
                 }
                 Action::Dial { peer, address } => {
                     self.links.dial(peer, address);
-                    // The next turn registers the waker with the new task.
+                    // Run another iteration, which polls the new connection task and so registers our waker
+                    // with it.
                     cx.waker().wake_by_ref();
                 }
                 Action::CloseLink { link } => self.links.close(link, self.now.mono),
@@ -310,14 +324,16 @@ impl<S: StateMachine, T: Transport> Task<S, T> {
                 other => unreachable!("this driver has not asked for {:?}", mem::discriminant(&other)),
             }
         }
-        // Peers that connect earlier would only be refused.
+        // Start accepting connections only after recovery, because the node would reject peers that connect
+        // earlier.
         if !self.links.is_listening() && !self.node.is_recovering() {
             self.links.listen();
             cx.waker().wake_by_ref();
         }
     }
 
-    /// Tells the handles what has changed. This precedes the replies, so a caller sees what its call has caused.
+    /// Publishes the node's current role and feature level to the handles. This runs before replies are
+    /// delivered, so that a caller can observe the effects of its own call.
     fn publish(&self) {
         let role = self.node.role();
         if *self.role.borrow() != role {
@@ -326,7 +342,8 @@ impl<S: StateMachine, T: Transport> Task<S, T> {
         self.level.store(self.node.version().machine, Ordering::Release);
     }
 
-    /// Moves the timer only if it has fired or is too late. A timer that is too early costs one empty turn.
+    /// Sets the tokio timer for the earliest wake-up. The timer is only reset if it has fired or would fire too
+    /// late, because firing too early merely costs one idle iteration.
     fn arm_timer(&mut self, cx: &mut Context<'_>, has_fired: bool) {
         let Timers { sleep, armed, node, clerk } = &mut self.timers;
         let due = [*node, *clerk].into_iter().flatten().fold(self.now.mono + MAX_SLEEP, Micros::min);

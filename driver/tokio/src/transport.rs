@@ -1,4 +1,5 @@
-//! How nodes connect to each other.
+//! The `Transport` trait, through which nodes open connections to each other, and its implementation for plain
+//! TCP.
 
 use std::io;
 use std::net::SocketAddr;
@@ -7,56 +8,58 @@ use quorate_core::raft::NodeId;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream, ToSocketAddrs};
 
-/// Makes the byte streams between nodes: [`Tcp`], or your own with TLS, QUIC or a gRPC stream.
+/// Opens the byte streams between nodes. Use [`Tcp`], or implement this trait for TLS, QUIC or a gRPC stream.
 ///
-/// A stream must deliver its bytes in order, or end. The node does all the rest: framing, checksums,
-/// heartbeats, timeouts and reconnecting. Each pair of nodes uses one stream, in both directions.
+/// A stream must deliver its bytes in order, or fail. The node handles everything else: framing, checksums,
+/// heartbeats, timeouts and reconnecting. Each pair of nodes uses one stream for both directions.
 ///
-/// **The transport is what keeps strangers out.** A node checks that its peer belongs to the same cluster, but
-/// that only prevents mistakes. Whoever can open a stream can read and change the state.
+/// **The transport is responsible for authentication.** A node checks that its peer belongs to the same
+/// cluster, but that only guards against misconfiguration. Anyone who can open a stream can read and change the
+/// state.
 ///
-/// `tests/nodes/tls.rs` in this crate's source has a transport with mutual TLS.
+/// `tests/nodes/tls.rs` in this crate's source contains a transport with mutual TLS.
 pub trait Transport: Send + Sync + 'static {
     /// A connection to another node.
     type Stream: AsyncRead + AsyncWrite + Send + Unpin + 'static;
     /// An incoming connection before its handshake.
     type Incoming: Send + 'static;
 
-    /// Connects to `peer`. `address` is the text from the [`Config`](crate::Config) or from
-    /// [`add_learner`](crate::Handle::add_learner), and means what the transport wants it to.
+    /// Connects to `peer`. `address` is the string from the [`Config`](crate::Config) or from
+    /// [`add_learner`](crate::Handle::add_learner), and the transport is free to interpret it.
     ///
-    /// After an error, or after three seconds, the node drops the future and tries again later.
+    /// After an error, or after a timeout of three seconds, the node drops the future and retries later.
     fn dial(&self, peer: NodeId, address: &str) -> impl Future<Output = io::Result<Self::Stream>> + Send;
 
-    /// Waits for the next incoming connection. After an error, the node pauses and calls this again.
+    /// Waits for the next incoming connection. After an error, the node calls this again following a short
+    /// delay.
     fn accept(&self) -> impl Future<Output = io::Result<Self::Incoming>> + Send;
 
-    /// Completes an incoming connection, within three seconds. Each handshake runs in a task of its own, so a
-    /// slow peer delays no other.
+    /// Performs the handshake of an incoming connection, with a timeout of three seconds. Each handshake runs
+    /// in its own task, so a slow peer does not delay the others.
     fn handshake(&self, incoming: Self::Incoming) -> impl Future<Output = io::Result<Self::Stream>> + Send;
 }
 
-/// Plain TCP, for a network that you trust. It neither encrypts nor authenticates.
+/// A plain TCP transport, for trusted networks only. It neither encrypts nor authenticates.
 ///
-/// Addresses are `host:port`. A host name is resolved again for each connection.
+/// Addresses have the form `host:port`. A host name is resolved again for each connection.
 #[derive(Debug)]
 pub struct Tcp(TcpListener);
 
 impl Tcp {
-    /// Listens for the other nodes at `address`.
+    /// Binds a listener at `address`, to which the other nodes connect.
     ///
     /// # Errors
     ///
-    /// The address is in use, or is none of this machine.
+    /// The address is already in use, or does not belong to this machine.
     pub async fn bind(address: impl ToSocketAddrs) -> io::Result<Self> {
         TcpListener::bind(address).await.map(Self)
     }
 
-    /// The address at which it listens. Useful after binding port 0.
+    /// Returns the address that the listener is bound to. Useful after binding to port 0.
     ///
     /// # Errors
     ///
-    /// The error of the operating system.
+    /// Returns the operating system's error.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         self.0.local_addr()
     }
@@ -81,7 +84,8 @@ impl Transport for Tcp {
     }
 
     async fn handshake(&self, stream: TcpStream) -> io::Result<TcpStream> {
-        // The node batches its messages itself, and each round trip is part of a commit.
+        // Disable Nagle's algorithm. The node already batches its messages, and any added delay would increase
+        // the commit latency.
         stream.set_nodelay(true)?;
         Ok(stream)
     }

@@ -1,4 +1,5 @@
-//! Sends commands to servers, and waits until enough of them have applied one.
+//! Submits commands to servers and waits until enough servers have applied them. This implements the `Start`
+//! and `one` helpers of the MIT lab.
 
 use bytes::Bytes;
 
@@ -10,38 +11,42 @@ use crate::replica::{Outcome, Request};
 use crate::sim::cluster::{Answer, Checked};
 use crate::time::Micros;
 
-/// A server that knows no leader gives an offer back after so long. A leader has it in its log by then.
+/// The timeout of a submitted command, after which a server that knows no leader rejects it. A leader has
+/// appended the command to its log well before then.
 const PATIENCE: Micros = 2 * MS;
 
-/// How often it is looked whether a server has taken an offer.
+/// The interval, in microseconds, at which the harness checks whether a server has accepted a submitted
+/// command.
 const GLANCE: Micros = 100;
 
-/// A command that was handed to a server: the lab's `Start`, on its way.
+/// A command that was submitted to a server and is not yet accepted or rejected. Corresponds to a pending call
+/// of the lab's `Start`.
 #[derive(Debug)]
 pub(super) struct Offer {
     node: NodeId,
     request: RequestId,
-    /// What identifies the command: no two offers are of the same bytes, even of the same value.
+    /// The command's bytes. They begin with a counter, so they identify this submission even if another has the
+    /// same value.
     command: Bytes,
-    /// The command's entry is above this.
+    /// The server's commit index at the time of submission. The command's entry must have a higher index.
     above: LogIndex,
     is_answered: bool,
 }
 
-/// An offer that a server has taken as the leader.
+/// A submitted command that a leader has appended to its log.
 #[derive(Debug, Clone)]
 pub(super) struct Accepted {
-    /// Which server.
+    /// The leader that accepted the command.
     pub(super) node: NodeId,
-    /// The command's number, if it will be committed.
+    /// The command's position among all client commands (the lab's log index), provided that it commits.
     pub(super) number: usize,
-    /// The term of its entry.
+    /// The term of the command's log entry.
     pub(super) term: Term,
-    /// Its bytes.
+    /// The command's bytes.
     pub(super) command: Bytes,
 }
 
-/// What came of an offer.
+/// The status of a submitted command: still pending, rejected, or appended to a leader's log.
 #[derive(Debug)]
 pub(super) enum Verdict {
     Open,
@@ -50,7 +55,7 @@ pub(super) enum Verdict {
 }
 
 impl Servers {
-    /// Hands a command of this value to a server.
+    /// Submits a command with the given `value` to the server `node`, without waiting for the result.
     pub(super) fn offer(&mut self, node: NodeId, value: &str) -> Offer {
         self.offers += 1;
         let command = Bytes::from([&self.offers.to_le_bytes()[..], value.as_bytes()].concat());
@@ -59,7 +64,7 @@ impl Servers {
         Offer { node, request, command, above, is_answered: false }
     }
 
-    /// What has come of it so far.
+    /// Returns the current status of the submitted command `offer`.
     pub(super) fn verdict(&mut self, offer: &mut Offer) -> Verdict {
         match self.sim.take_answer(offer.request) {
             None => {}
@@ -68,13 +73,13 @@ impl Servers {
         }
         match self.find(offer) {
             Some(accepted) => Verdict::Accepted(accepted),
-            // It was taken and is gone already.
+            // The server has answered, but the command is not in its log any more, so treat it as rejected.
             None if offer.is_answered => Verdict::Refused,
             None => Verdict::Open,
         }
     }
 
-    /// The command in the log of the server that it was offered to.
+    /// Searches for the submitted command in the log of the server that received it.
     fn find(&self, offer: &Offer) -> Option<Accepted> {
         let raft = self.sim.replica(offer.node)?.raft();
         let is_it =
@@ -87,7 +92,8 @@ impl Servers {
         Some(Accepted { node: offer.node, number, term: entry.id.term, command: offer.command.clone() })
     }
 
-    /// Offers one command to each of these servers at once: the lab's `Start`, as often.
+    /// Submits each value to its server concurrently, like several calls of the lab's `Start`. Returns one
+    /// result per command, which is `None` if the server rejected it.
     pub(super) fn start_each(&mut self, offers: &[(NodeId, String)]) -> Checked<Vec<Option<Accepted>>> {
         let offers = offers.iter().map(|(node, value)| (self.offer(*node, value), Verdict::Open));
         let mut offers: Vec<(Offer, Verdict)> = offers.collect();
@@ -106,12 +112,12 @@ impl Servers {
         Ok(offers.into_iter().map(taken).collect())
     }
 
-    /// Offers a command to a server; nothing when it does not lead.
+    /// Submits a command to `node`, like the lab's `Start`. Returns `None` if that server is not the leader.
     pub(super) fn start(&mut self, node: NodeId, value: impl Into<String>) -> Checked<Option<Accepted>> {
         Ok(self.start_each(&[(node, value.into())])?.pop().flatten())
     }
 
-    /// Offers a command to a server, which must take it as this number.
+    /// Submits a command to `node`, and fails the test unless it is accepted as command number `number`.
     pub(super) fn start_at(&mut self, node: NodeId, value: &str, number: usize) -> Checked<()> {
         let accepted = self.start(node, value)?.map(|accepted| accepted.number);
         self.require(accepted == Some(number), || {
@@ -119,7 +125,8 @@ impl Servers {
         })
     }
 
-    /// Has a command of this value applied by so many servers, as number `number`: the lab's `one` without a retry.
+    /// Submits a command without retries, and waits until at least `servers` servers have applied it. Fails the
+    /// test unless it became command number `number`.
     pub(super) fn agree_at(
         &mut self,
         value: impl Into<String>,
@@ -130,7 +137,8 @@ impl Servers {
         self.require(agreed == number, || format!("a command became number {agreed} instead of {number}"))
     }
 
-    /// Has a command of this value applied by so many servers; its number.
+    /// Submits a command, waits until at least `servers` servers have applied it, and returns its command
+    /// number. With `retry`, resubmits the command if it is not applied in time. This is the lab's `one`.
     pub(super) fn agree(&mut self, value: impl Into<String>, servers: usize, retry: bool) -> Checked<usize> {
         let mut agreement = Agreement::new(value, servers, retry, self.sim.now());
         loop {
@@ -142,7 +150,7 @@ impl Servers {
         }
     }
 
-    /// Goes on with the agreements in the background.
+    /// Advances all commands that are being submitted in the background, and removes those that have completed.
     pub(super) fn pursue_agreements(&mut self) -> Checked<()> {
         let mut agreements = core::mem::take(&mut self.background);
         let mut open = Vec::with_capacity(agreements.len());
@@ -156,25 +164,28 @@ impl Servers {
     }
 }
 
-/// An agreement that is being sought: the lab's `one`.
+/// The state of submitting one command and waiting until enough servers have applied it. This is the lab's
+/// `one`, written as a state machine so that several can run concurrently.
 #[derive(Debug)]
 pub(super) struct Agreement {
     value: String,
     servers: usize,
     retry: bool,
     since: Micros,
-    /// The server to be offered to, counted from the first.
+    /// The position of the server that was tried last, in the round-robin search for the leader.
     place: u64,
     stage: Stage,
 }
 
 #[derive(Debug)]
 enum Stage {
-    /// This offer follows this many others that were refused in the same round.
+    /// Trying the servers in turn. `offer` is the pending submission, and `refused` counts the servers tried in
+    /// this round.
     Offering { offer: Option<Offer>, refused: usize },
-    /// A leader has taken it.
+    /// A leader has appended the command. The harness checks at `look_at` whether it is applied, and gives up
+    /// at `until`.
     Waiting { accepted: Accepted, until: Micros, look_at: Micros },
-    /// No server has taken it.
+    /// No server accepted the command. The harness backs off and starts another round at `until`.
     Pausing { until: Micros },
 }
 
@@ -185,7 +196,8 @@ impl Agreement {
         Self { value: value.into(), servers, retry, since: now, place: 0, stage: FRESH }
     }
 
-    /// Goes on; the command's number when it is agreed on.
+    /// Advances the state machine without letting time pass. Returns the command's number once enough servers
+    /// have applied it.
     fn pursue(&mut self, servers: &mut Servers) -> Checked<Option<usize>> {
         let now = servers.sim.now();
         let is_late = now >= self.since + 10_000 * MS;
@@ -217,7 +229,8 @@ impl Agreement {
         Ok(None)
     }
 
-    /// Offers to one server after the other until one takes it.
+    /// Checks the pending submission, and moves on to the next server if it was rejected. Backs off once all
+    /// servers have been tried.
     fn pursue_offer(&mut self, servers: &mut Servers) {
         let (now, count) = (servers.sim.now(), servers.all().len());
         let Stage::Offering { offer, refused } = &mut self.stage else { return };
@@ -244,7 +257,7 @@ impl Agreement {
         }
     }
 
-    /// How long nothing can come of it.
+    /// Returns how long the caller can sleep before `pursue` has anything to do.
     fn pause(&self, now: Micros) -> Micros {
         let at = match self.stage {
             Stage::Offering { .. } => now + GLANCE,

@@ -1,9 +1,10 @@
-//! The lab's tests in their original order.
+//! The table of all MIT lab tests with their parameters, in the lab's original order.
 
 use super::{Figures, LabReport, LabTest, compaction, election, kv, persistence, replication, workload};
 use crate::sim::cluster::Checked;
 
-/// What a test of the lab is unless its row says otherwise.
+/// Returns a test with default parameters: a reliable network, and no crashes, partitions or snapshots. Table
+/// rows override what differs.
 const fn row(
     part: &'static str,
     name: &'static str,
@@ -33,7 +34,7 @@ const fn figures(seconds: f64, rpcs: u64, bytes: Option<u64>, operations: u64) -
     Some(Figures { seconds: Some(seconds), rpcs, bytes, operations })
 }
 
-/// Of a row whose time is cut off in the seeds.
+/// Returns reference statistics for a test whose duration is missing from the recorded lab output.
 const fn timeless(rpcs: u64, operations: u64) -> Option<Figures> {
     Some(Figures { seconds: None, rpcs, bytes: None, operations })
 }
@@ -95,7 +96,7 @@ const CATALOGUE: &[LabTest] = &[
     LabTest { clients: 15, unreliable: true, crash: true, partitions: true, random_keys: true, max_state: Some(1000), delay: 8500, seed_figures: figures(28.7, 41475, None, 1668), ..row("3B", "snapshot_unreliable_recover_concurrent_partition_linearizable_3b", "unreliable net, restarts, partitions, snapshots, random keys, many clients", 7, workload::generic) },
 ];
 
-/// All tests in their original order.
+/// Returns all lab tests, in their original order.
 pub const fn catalogue() -> &'static [LabTest] {
     CATALOGUE
 }

@@ -1,4 +1,4 @@
-//! What the tester of the Raft tests checks at its servers.
+//! The assertions that the lab's Raft tests make about leaders, terms and applied commands.
 
 use std::collections::BTreeMap;
 
@@ -7,14 +7,15 @@ use crate::raft::{NodeId, Term};
 use crate::sim::cluster::Checked;
 
 impl Servers {
-    /// What the connected servers say of their terms and of who leads.
+    /// Returns each connected, running server with its term and whether it considers itself the leader.
     fn roles(&self) -> Vec<(NodeId, Term, bool)> {
         let connected = self.all().into_iter().filter(|&node| self.is_connected(node));
         let role = |node| self.role(node).map(|(term, leads)| (node, term, leads));
         connected.filter_map(role).collect()
     }
 
-    /// The leader among the connected servers, within about five seconds; no term may have two.
+    /// Waits up to about five seconds for a leader among the connected servers, and returns the leader of the
+    /// highest term. Fails the test if there is none, or if one term has two leaders.
     pub(super) fn leader_check(&mut self) -> Checked<NodeId> {
         for _ in 0..10 {
             let pause = (450 + self.rng.below(100)) * MS;
@@ -31,13 +32,13 @@ impl Servers {
         Err(self.violation("no leader, although enough servers are connected".into()))
     }
 
-    /// No connected server takes itself for the leader.
+    /// Fails the test if any connected server considers itself the leader.
     pub(super) fn no_leader_check(&self) -> Checked<()> {
         let leader = self.roles().into_iter().find(|(.., leads)| *leads);
         self.require(leader.is_none(), || format!("a leader without a majority: {leader:?}"))
     }
 
-    /// The term that all connected servers are in.
+    /// Returns the current term, and fails the test unless all connected servers agree on it.
     pub(super) fn term_check(&self) -> Checked<Term> {
         let mut terms: Vec<Term> = self.roles().into_iter().map(|(_, term, _)| term).collect();
         terms.dedup();
@@ -45,7 +46,8 @@ impl Servers {
         Ok(terms[0])
     }
 
-    /// Waits, ever longer, until so many servers have applied this number. `false` when a server has left `term`.
+    /// Waits, with exponential backoff, until at least `servers` servers have applied command number `number`.
+    /// Returns `false` early if `term` is given and some server has moved to a later term.
     pub(super) fn wait_for(&mut self, number: usize, servers: usize, term: Option<Term>) -> Checked<bool> {
         let mut pause = 10 * MS;
         for _ in 0..30 {
@@ -67,7 +69,7 @@ impl Servers {
         Ok(true)
     }
 
-    /// No server has applied this number.
+    /// Fails the test if any server has applied command number `number`.
     pub(super) fn none_applied(&self, number: usize) -> Checked<()> {
         let applied = self.oracle.appliers(number);
         self.require(applied == 0, || format!("{applied} servers applied number {number} too early"))

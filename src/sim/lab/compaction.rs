@@ -1,11 +1,11 @@
-//! Part 2D: log compaction.
+//! The tests of part 2D of the MIT lab: log compaction and snapshots.
 
 use super::persistence::restart_all;
 use super::servers::Servers;
 use super::{LabReport, LabTest};
 use crate::sim::cluster::Checked;
 
-/// Most bytes of Raft state that a server may keep: the lab's `MAXLOGSIZE`.
+/// The limit on the size of a server's Raft state, in bytes (the lab's `MAXLOGSIZE`).
 const MAX_STATE: usize = 2000;
 
 fn check_sizes(servers: &Servers) -> Checked<()> {
@@ -21,7 +21,8 @@ fn agree_on_any(servers: &mut Servers, count: usize) -> Checked<usize> {
     servers.agree(value, count, true)
 }
 
-/// Thirty rounds of commands, in each of which one server may be away, and has to catch up by a snapshot.
+/// Runs thirty rounds of commands. In each round, one server may be disconnected or crashed, and must then
+/// catch up from a snapshot.
 fn compact(test: &LabTest, seed: u64, disconnect: bool) -> Checked<LabReport> {
     let mut servers = Servers::new(test, seed)?;
     agree_on_any(&mut servers, 3)?;
@@ -39,7 +40,7 @@ fn compact(test: &LabTest, seed: u64, disconnect: bool) -> Checked<LabReport> {
         }
         let burst = 5 + servers.rng.below(10);
         for _ in 0..burst {
-            // Not awaited: where the sender does not lead, it refuses.
+            // Do not wait for the result. If `sender` is not the leader, it simply rejects the command.
             let value = servers.number();
             servers.offer(sender, &value);
         }
@@ -60,12 +61,12 @@ fn compact(test: &LabTest, seed: u64, disconnect: bool) -> Checked<LabReport> {
     Ok(servers.report())
 }
 
-/// Nobody leaves, or servers crash, as the test's row says.
+/// Runs the snapshot test without disconnecting servers. Servers crash if `test.crash` is set.
 pub(super) fn snapshots(test: &LabTest, seed: u64) -> Checked<LabReport> {
     compact(test, seed, false)
 }
 
-/// Servers are cut off.
+/// Runs the snapshot test, disconnecting one server in each round.
 pub(super) fn snapshots_disconnected(test: &LabTest, seed: u64) -> Checked<LabReport> {
     compact(test, seed, true)
 }
@@ -86,7 +87,7 @@ pub(super) fn all_crash(test: &LabTest, seed: u64) -> Checked<LabReport> {
     Ok(servers.report())
 }
 
-/// A snapshot is not lost when the state is saved for the first time after a restart.
+/// Checks that a server does not lose its snapshot when it first persists its state after a restart.
 pub(super) fn init(test: &LabTest, seed: u64) -> Checked<LabReport> {
     let mut servers = Servers::new(test, seed)?;
     agree_on_any(&mut servers, 3)?;

@@ -1,4 +1,5 @@
-//! The tests of parts 3A and 3B that do not use the generic test.
+//! The key-value tests of parts 3A and 3B of the MIT lab that have their own script. The others share
+//! `workload::generic`.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +9,8 @@ use super::{LabReport, LabTest};
 use crate::raft::NodeId;
 use crate::sim::cluster::{Checked, ClerkId};
 
-/// A thousand appends of one clerk, one after the other: at least three in the time of a heartbeat.
+/// Checks the speed of 1,000 sequential appends from one client: on average, at least three must complete per
+/// 100 ms, the lab's heartbeat interval.
 pub(super) fn speed(test: &LabTest, seed: u64) -> Checked<LabReport> {
     const OPERATIONS: u64 = 1000;
     let mut service = Service::new(test, seed)?;
@@ -27,7 +29,8 @@ pub(super) fn speed(test: &LabTest, seed: u64) -> Checked<LabReport> {
     Ok(service.report())
 }
 
-/// Five clients append to one key of an unreliable service.
+/// Checks that when five clients append to the same key over an unreliable network, each append appears exactly
+/// once and in its client's order.
 pub(super) fn one_key(test: &LabTest, seed: u64) -> Checked<LabReport> {
     const APPENDS: u64 = 10;
     let mut service = Service::new(test, seed)?;
@@ -67,7 +70,8 @@ pub(super) fn one_key(test: &LabTest, seed: u64) -> Checked<LabReport> {
     Ok(service.report())
 }
 
-/// What the parts of the lab's test of one partition came to: it is printed as three.
+/// The reports of the three phases of the lab's single-partition test. The lab prints each phase as a separate
+/// test.
 struct OnePartition {
     majority: LabReport,
     minority: LabReport,
@@ -79,7 +83,7 @@ fn one_partition(test: &LabTest, seed: u64) -> Checked<OnePartition> {
     let clerk = service.clerk();
     service.put(clerk, "1", "13")?;
     let leader = service.sim.leader().ok_or_else(|| service.violation("no leader after a write".into()))?;
-    // The leader is in the minority.
+    // Split the cluster so that the leader and one other server form the minority.
     let nodes = service.sim.nodes();
     let friend = nodes.iter().copied().find(|&node| node != leader).unwrap_or(leader);
     let minority = [leader, friend];
@@ -115,7 +119,7 @@ fn one_partition(test: &LabTest, seed: u64) -> Checked<OnePartition> {
     }
     service
         .require(!open.contains(&with_minority[0]), || "a write does not complete after the heal".into())?;
-    // The lab's read has ended too, by and by.
+    // The read that was started in the minority must eventually complete too.
     if !open.is_empty() {
         service.await_clerk(with_minority[1])?;
     }
@@ -143,7 +147,7 @@ pub(super) fn completion_after_heal(test: &LabTest, seed: u64) -> Checked<LabRep
     one_partition(test, seed).map(|parts| parts.healed)
 }
 
-/// A server that was away while the log was compacted catches up by a snapshot.
+/// Checks that a server that was partitioned while the log was compacted catches up from a snapshot.
 pub(super) fn snapshot_rpc(test: &LabTest, seed: u64) -> Checked<LabReport> {
     let mut service = Service::new(test, seed)?;
     let clerk = service.clerk();
@@ -161,7 +165,8 @@ pub(super) fn snapshot_rpc(test: &LabTest, seed: u64) -> Checked<LabReport> {
     service.put(with_two, "b", "B")?;
     service.check_sizes()?;
 
-    // Now the third has to have what only a snapshot holds.
+    // Form a majority that includes the third server. The entries that it is missing now exist only in a
+    // snapshot.
     service.partition(&[first, third].into());
     let with_third = service.clerk_of(&[first, third]);
     service.put(with_third, "c", "C")?;
@@ -181,7 +186,7 @@ pub(super) fn snapshot_rpc(test: &LabTest, seed: u64) -> Checked<LabReport> {
     Ok(service.report())
 }
 
-/// Few keys that change often do not make the snapshot long.
+/// Checks that the snapshot stays small when a single key is overwritten many times.
 pub(super) fn snapshot_size(test: &LabTest, seed: u64) -> Checked<LabReport> {
     const MOST: u64 = 500;
     let mut service = Service::new(test, seed)?;

@@ -1,20 +1,19 @@
-//! The tests of the MIT lab (6.824, later 6.5840), in simulated time with the real node, gateway
-//! and clerk.
+//! Runs the Raft and key-value tests of the MIT distributed systems lab (6.824, later 6.5840) against the real
+//! node, gateway and client ("clerk"), in simulated time.
 //!
-//! Each test of the lab's Raft and key-value parts has its original name here, with the same
-//! servers, clients, durations, network, crashes, partitions and assertions ([`catalogue`]). The
-//! tests were written anew from a description of the lab and contain none of its code. They follow
-//! the edition of 2022, to which the reference figures belong, and include the tests of 2020 to
-//! 2023 that it omits.
+//! Each test keeps its original name, and has the same servers, clients, durations, network, crashes,
+//! partitions and assertions ([`catalogue`]). The tests were written from a description of the lab, and contain
+//! none of its code. They follow the 2022 edition, from which the reference figures come, and add the tests of
+//! the other editions from 2020 to 2023 that it lacks.
 //!
 //! # How the lab's environment is simulated
 //!
 //! | in the lab | here |
 //! | --- | --- |
-//! | a call between servers | two messages of the cores, each of which may be lost; a failed call is silence |
+//! | a call between servers | a request and a reply between Raft cores, each of which may be lost; a failed call simply gets no reply |
 //! | the unreliable network | requests delayed by 0 to 26 ms, one request in ten lost, one reply in ten lost |
 //! | long reordering | two replies in three are late by 200 to 2,199 ms, most of them a little |
-//! | calls to a dead server take up to 7 s | a core waits for no call, so nothing takes long |
+//! | calls to a dead server take up to 7 s | not modelled: a Raft core never blocks on a call |
 //! | `disconnect`, `connect` | both directions between a server and all others are cut, and restored |
 //! | `crash`, `start` | the process is killed at any point of its disk operations; the next one recovers from the disk |
 //! | `Start(command)` | a request to a node that does not forward; it is accepted when the command is in the node's log |
@@ -23,13 +22,24 @@
 //! | `Snapshot(index)` | [`Event::TakeSnapshot`](crate::node::Event::TakeSnapshot) when the server has applied a command whose number ends in 9 |
 //! | size of the Raft state | term, vote, and the encoded entries after the snapshot |
 //! | size of the snapshot | length of the snapshot file |
-//! | a clerk | the clerk, over RESP, with the gateway of a node; a lost request or reply breaks their connection |
+//! | a clerk | Quorate's retrying client, over RESP, connected to a node's gateway; a lost request or reply breaks their connection |
 //! | `Get`, `Put`, `Append` | `GET`, `SET`, `APPEND` |
 //! | RPCs | requests between nodes and writes of clerks; replies are not counted, as the lab counts calls |
 //!
-//! The lab's simulated network and disks take no time. Here each test has delays with which a
-//! client completes about as many operations per second as the servers behind the reference
-//! figures, or more.
+//! The lab's simulated network and disks take no time. Here, each test's delays are chosen so that a client
+//! completes at least about as many operations per second as in the reference figures.
+//!
+//! # The files
+//!
+//! | files | purpose |
+//! | --- | --- |
+//! | `catalogue` | the table of all tests and their parameters |
+//! | `election`, `replication`, `persistence`, `compaction` | the Raft tests of parts 2A, 2B, 2C and 2D |
+//! | `servers`, `agreement`, `checks` | their harness: the cluster, submitting commands, and assertions |
+//! | `tester`, `oracle` | their state machine; the check of what each server applies |
+//! | `workload`, `kv` | the key-value tests of parts 3A and 3B: the generic test, and the others |
+//! | `service` | the harness of the key-value tests |
+//! | `pace` | timeouts, disk speed and network conditions |
 
 mod agreement;
 mod catalogue;
@@ -54,34 +64,34 @@ use crate::raft::NodeId;
 use crate::replica::StateMachine;
 use crate::time::Micros;
 
-/// A test of the lab ends within so much time.
+/// The time limit of a lab test, in simulated microseconds (120 s).
 const LONGEST: Micros = 120_000_000;
 
-/// Reference figures of one run of a lab test.
+/// The statistics that the original MIT lab printed for one run of a test, for comparison with ours.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Figures {
-    /// Duration in seconds, if known.
+    /// The duration of the run in seconds, if known.
     pub seconds: Option<f64>,
-    /// Calls of servers and clerks.
+    /// The number of RPCs that servers and clients sent.
     pub rpcs: u64,
-    /// Size of these calls in bytes, if known.
+    /// The total size of those RPCs in bytes, if known.
     pub bytes: Option<u64>,
-    /// Commands or clerks' calls.
+    /// The number of committed commands, or of client calls in a key-value test.
     pub operations: u64,
 }
 
-/// A test of the lab.
+/// A test of the MIT lab, with its parameters and the script that runs it.
 #[derive(Debug, Clone, Copy)]
 pub struct LabTest {
-    /// Its original name, in this project's spelling.
+    /// The test's original name in snake case, such as `basic_agree_2b`.
     pub name: &'static str,
-    /// What the lab prints.
+    /// The description that the original lab prints for this test.
     pub title: &'static str,
-    /// The part of the lab: `2A` to `2D`, `3A`, `3B`.
+    /// The part of the lab that the test belongs to: `2A` to `2D`, `3A` or `3B`.
     pub part: &'static str,
-    /// Servers.
+    /// The number of servers in the cluster.
     pub servers: u64,
-    /// The number of concurrent clients, or 0 if the test itself is the client.
+    /// The number of concurrent clients, or 0 if the test script sends the requests itself.
     pub clients: u64,
     /// Whether the network delays and loses messages.
     pub unreliable: bool,
@@ -89,26 +99,28 @@ pub struct LabTest {
     pub crash: bool,
     /// Whether the network is partitioned at random.
     pub partitions: bool,
-    /// Whether clients use the same random keys.
+    /// Whether the clients share a set of keys and pick them at random, instead of each using its own key.
     pub random_keys: bool,
-    /// The lab's `maxraftstate` in bytes. `None` for no snapshots.
+    /// The size of the Raft state, in bytes, at which a server takes a snapshot (the lab's `maxraftstate`).
+    /// `None` disables snapshots.
     pub max_state: Option<u64>,
-    /// Whether the tester of a Raft test takes snapshots.
+    /// Whether the harness of a Raft test tells the servers to take snapshots.
     pub snapshots: bool,
-    /// The longest delay of a message on the reliable network, in microseconds. The shortest is
-    /// half of it.
+    /// The maximum delay of a message on the reliable network, in microseconds. The minimum is half of this
+    /// value.
     pub delay: Micros,
-    /// What the seeds printed.
+    /// The reference statistics from a run of the original lab, if any are known.
     pub seed_figures: Option<Figures>,
     script: fn(&LabTest, u64) -> Checked<LabReport>,
 }
 
 impl LabTest {
-    /// Runs the test once. The same seed gives the same run.
+    /// Runs the test once. The same seed always produces the same run.
     ///
     /// # Errors
     ///
-    /// The first failed assertion of the test, or of the cluster's own checks.
+    /// Returns the first failed assertion of the test, or the first violation that the simulator's own
+    /// invariant checks find.
     pub fn run(&self, seed: u64) -> Result<LabReport, Violation> {
         let report = (self.script)(self, seed)?;
         if report.time <= LONGEST {
@@ -119,18 +131,18 @@ impl LabTest {
     }
 }
 
-/// The figures of a run, in simulated time.
+/// The statistics of one run of a lab test.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct LabReport {
-    /// Duration in microseconds.
+    /// The duration of the run, in simulated microseconds.
     pub time: Micros,
-    /// Servers.
+    /// The number of servers in the cluster.
     pub peers: u64,
-    /// Requests of servers and clerks.
+    /// The number of requests that servers and clients sent.
     pub rpcs: u64,
-    /// Bytes between servers, and between clerks and servers.
+    /// The number of bytes sent between servers, and between clients and servers.
     pub bytes: u64,
-    /// Committed commands, or calls of clerks.
+    /// The number of committed commands, or of client calls in a key-value test.
     pub operations: u64,
 }
 
@@ -147,7 +159,7 @@ impl LabReport {
         }
     }
 
-    /// What was added since this earlier report of the same run.
+    /// Returns the difference between this report and an `earlier` report of the same run.
     fn since(&self, earlier: &Self) -> Self {
         Self {
             time: self.time - earlier.time,
@@ -158,7 +170,7 @@ impl LabReport {
         }
     }
 
-    /// Adds the figures of another run of the same test.
+    /// Adds the statistics of another run of the same test to this report.
     pub fn add(&mut self, other: &Self) {
         self.time += other.time;
         self.peers = other.peers;
@@ -168,7 +180,7 @@ impl LabReport {
     }
 }
 
-/// The head of the table whose lines [`summary`] returns.
+/// Returns the header line of the table whose rows [`summary`] formats.
 pub fn summary_head() -> String {
     format!(
         "{:<52} {:>6} {:>7} {:>9} {:>9} {:>11} {:>10}",
@@ -182,7 +194,7 @@ pub fn summary_head() -> String {
     )
 }
 
-/// One line with the averages of a test. `sum` is the sum of the reports of this many seeds.
+/// Formats one table row with a test's average statistics. `sum` is the total of the reports of `seeds` runs.
 pub fn summary(test: &LabTest, seeds: u64, sum: &LabReport) -> String {
     let runs = seeds.max(1);
     let seconds = sum.time as f64 / runs as f64 / 1e6;

@@ -1,4 +1,4 @@
-//! Part 2C: persistence and restarts.
+//! The tests of part 2C of the MIT lab: persistence across crashes and restarts.
 
 use bytes::Bytes;
 
@@ -22,7 +22,7 @@ pub(super) fn persist_1(test: &LabTest, seed: u64) -> Checked<LabReport> {
     servers.disconnect(leader);
     servers.agree("14", 2, true)?;
     servers.restart_connected(leader)?;
-    // Before the next leader is made to fail.
+    // Wait until the restarted server has caught up, before the next server is disconnected.
     servers.wait_for(4, 3, None)?;
     let leader = servers.leader_check()?;
     let follower = servers.after(leader, 1);
@@ -81,12 +81,14 @@ pub(super) fn persist_3(test: &LabTest, seed: u64) -> Checked<LabReport> {
     Ok(servers.report())
 }
 
-/// The pause between two rounds of a Figure 8 test: mostly next to nothing, now and then long enough for an election.
+/// Returns a random delay between two rounds of a Figure 8 test. It is usually below 13 ms, but one time in ten
+/// it is up to 500 ms, to leave time for an election.
 fn figure_8_pause(servers: &mut Servers) -> Micros {
     if servers.rng.chance(100, 1000) { servers.rng.below(500) * MS } else { servers.rng.below(13) * MS }
 }
 
-/// Offers a random command to each server that runs, and returns the last connected one that took its command.
+/// Submits a random command to every running server, and returns the last connected server that accepted its
+/// command as leader.
 fn last_to_take(servers: &mut Servers) -> Checked<Option<NodeId>> {
     let up: Vec<NodeId> = servers.all().into_iter().filter(|&node| servers.is_up(node)).collect();
     let offers: Vec<_> = up.into_iter().map(|node| (node, servers.number())).collect();
@@ -94,7 +96,8 @@ fn last_to_take(servers: &mut Servers) -> Checked<Option<NodeId>> {
     Ok(takers.filter(|&node| servers.is_connected(node)).last())
 }
 
-/// The Figure 8 of the paper: leaders crash with entries of older terms in their logs.
+/// Tests the scenario of Figure 8 in the Raft paper: leaders repeatedly crash while their logs hold uncommitted
+/// entries of older terms.
 pub(super) fn figure_8(test: &LabTest, seed: u64) -> Checked<LabReport> {
     let mut servers = Servers::new(test, seed)?;
     let value = servers.number();
@@ -142,7 +145,8 @@ pub(super) fn unreliable_agree(test: &LabTest, seed: u64) -> Checked<LabReport> 
     Ok(servers.report())
 }
 
-/// Figure 8 with cuts instead of crashes, and replies that come late.
+/// Tests the scenario of Figure 8 in the Raft paper on an unreliable network, with disconnections instead of
+/// crashes and with heavily delayed replies.
 pub(super) fn figure_8_unreliable(test: &LabTest, seed: u64) -> Checked<LabReport> {
     let mut servers = Servers::new(test, seed)?;
     let value = servers.number();
@@ -169,7 +173,8 @@ pub(super) fn figure_8_unreliable(test: &LabTest, seed: u64) -> Checked<LabRepor
     Ok(servers.report())
 }
 
-/// A client of the churn tests: offers one value after the other to everyone, and remembers those that it saw committed.
+/// A client of the churn tests. It submits each of its values to all running servers, and remembers the values
+/// that it saw committed.
 #[derive(Debug)]
 struct Churner {
     me: u64,
@@ -181,9 +186,11 @@ struct Churner {
 #[derive(Debug)]
 enum Stage {
     Idle(Micros),
-    /// Since when, the offers without an answer, and the last one that was accepted.
+    /// Waiting for the servers' answers. Holds the time of submission, the pending submissions, and the last
+    /// submission that a leader accepted.
     Offering(Micros, Vec<Offer>, Option<Accepted>),
-    /// Checks whether it is committed, with increasing pauses.
+    /// Polling, with increasing delays, whether the accepted command has committed. Holds the command, the
+    /// number of polls so far, and the time of the next poll.
     Looking(Accepted, usize, Micros),
 }
 
@@ -216,7 +223,7 @@ impl Churner {
                 });
                 if open.is_empty() {
                     self.stage = match taken.take() {
-                        // The first look is at once, and finds nothing.
+                        // Skip the first poll, which would happen immediately and find nothing.
                         Some(accepted) => Stage::Looking(accepted, 1, *since + Self::LOOKS[0] * MS),
                         None => Stage::Idle(now + (79 + 17 * self.me) * MS),
                     };
@@ -253,7 +260,8 @@ fn churn_on(servers: &mut Servers, clients: &mut [Churner], micros: Micros) -> C
     Ok(())
 }
 
-/// One round of what happens to the servers meanwhile.
+/// Injects one round of random faults: may disconnect a server, restart or reconnect a server, and crash a
+/// server.
 fn disturb(servers: &mut Servers) -> Checked<()> {
     if servers.rng.chance(200, 1000) {
         let one = servers.random();
@@ -275,7 +283,8 @@ fn disturb(servers: &mut Servers) -> Checked<()> {
     Ok(())
 }
 
-/// Clients go on while servers crash, come back, and are cut off; what a client saw committed stays.
+/// Runs clients while servers randomly crash, restart and disconnect. Checks that every command that a client
+/// saw committed is in the final log.
 pub(super) fn churn(test: &LabTest, seed: u64) -> Checked<LabReport> {
     let mut servers = Servers::new(test, seed)?;
     let mut clients: Vec<Churner> = (0..3).map(Churner::new).collect();

@@ -1,4 +1,4 @@
-//! Part 2B: agreement on a log.
+//! The tests of part 2B of the MIT lab: log replication.
 
 use super::servers::{ET, MS, Servers};
 use super::{LabReport, LabTest};
@@ -15,7 +15,7 @@ pub(super) fn basic_agree(test: &LabTest, seed: u64) -> Checked<LabReport> {
     Ok(servers.report())
 }
 
-/// Each command crosses to each peer once.
+/// Checks, by counting bytes on the network, that each command is sent to each follower only once.
 pub(super) fn rpc_bytes(test: &LabTest, seed: u64) -> Checked<LabReport> {
     let mut servers = Servers::new(test, seed)?;
     servers.agree(String::from("99"), 3, false)?;
@@ -41,7 +41,7 @@ pub(super) fn follower_failure(test: &LabTest, seed: u64) -> Checked<LabReport> 
     servers.agree("102", 2, false)?;
     servers.sleep(ET)?;
     servers.agree("103", 2, false)?;
-    // Now the other follower too.
+    // Disconnect the remaining follower too, so that the leader cannot commit anything.
     let leader = servers.leader_check()?;
     servers.disconnect(servers.after(leader, 1));
     servers.disconnect(servers.after(leader, 2));
@@ -95,7 +95,8 @@ pub(super) fn fail_no_agree(test: &LabTest, seed: u64) -> Checked<LabReport> {
     servers.start_at(leader, "20", 2)?;
     servers.sleep(2 * ET)?;
     servers.none_applied(2)?;
-    // The majority that comes back may have chosen a leader of its own, which forgets the second command.
+    // The three reconnected servers may have elected their own leader, which discards command 2. The next
+    // command can therefore get number 2 or 3.
     away.iter().for_each(|&node| servers.connect(node));
     let leader = servers.leader_check()?;
     let number = servers.start(leader, "30")?.map(|accepted| accepted.number);
@@ -145,7 +146,7 @@ pub(super) fn rejoin(test: &LabTest, seed: u64) -> Checked<LabReport> {
     for value in ["102", "103", "104"] {
         servers.start(first, value)?;
     }
-    // The new leader commits under the same numbers.
+    // The new leader commits different commands at the indexes that the disconnected leader has just used.
     servers.agree("103", 2, true)?;
     let second = servers.leader_check()?;
     servers.disconnect(second);
@@ -156,7 +157,7 @@ pub(super) fn rejoin(test: &LabTest, seed: u64) -> Checked<LabReport> {
     Ok(servers.report())
 }
 
-/// Commands that cannot be committed.
+/// Submits 50 commands to a leader that has no majority, so they fill its log but cannot commit.
 fn offer_in_vain(servers: &mut Servers, node: NodeId) -> Checked<()> {
     let offers: Vec<_> = (0..50).map(|_| (node, servers.number())).collect();
     servers.start_each(&offers).map(drop)
@@ -183,13 +184,15 @@ pub(super) fn backup(test: &LabTest, seed: u64) -> Checked<LabReport> {
     servers.disconnect(friend);
     trio.iter().for_each(|&node| servers.connect(node));
     agree_often(&mut servers)?;
-    // Another leader and one other that cannot commit.
+    // Disconnect one follower of the new leader, so that this leader also accumulates entries that cannot
+    // commit.
     let second = servers.leader_check()?;
     let other = if second == trio[0] { trio[1] } else { trio[0] };
     servers.disconnect(other);
     offer_in_vain(&mut servers, second)?;
     servers.sleep(ET / 2)?;
-    // The first pair again, with the one that has missed the last commands.
+    // Connect only the first leader, its follower, and the server that missed the second leader's uncommitted
+    // entries. The first two must discard their conflicting entries.
     servers.all().into_iter().for_each(|node| servers.disconnect(node));
     [first, friend, other].into_iter().for_each(|node| servers.connect(node));
     agree_often(&mut servers)?;
@@ -199,7 +202,7 @@ pub(super) fn backup(test: &LabTest, seed: u64) -> Checked<LabReport> {
     Ok(servers.report())
 }
 
-/// Calls that were made between servers so far.
+/// Returns the number of Raft requests that servers have sent to each other so far.
 fn calls(servers: &Servers) -> u64 {
     servers.sim.network.counts().sent(Kinds::CORE_REQUESTS).frames
 }

@@ -1,4 +1,5 @@
-//! The servers of the Raft tests: their connections, crashes and timers.
+//! The harness of the lab's Raft tests. It runs a simulated cluster, and lets a test advance time and
+//! disconnect, crash and restart servers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,41 +13,42 @@ use crate::rng::Rng;
 use crate::sim::cluster::{Checked, Cluster, Crash, Settings, Violation};
 use crate::time::Micros;
 
-/// A millisecond, in microseconds.
+/// A millisecond, expressed in microseconds.
 pub(super) const MS: Micros = 1_000;
 
-/// What the lab's formulas call an election timeout.
+/// The "election timeout" by which the lab's tests measure their waits: one second. The servers' real election
+/// timeout is shorter.
 pub(super) const ET: Micros = 1_000 * MS;
 
-/// How often the tester looks at its servers.
+/// The interval at which the harness checks the servers' applied commands.
 const TICK: Micros = MS;
 
-/// The tester takes a snapshot after so many commands, if the test has any.
+/// The number of commands between two snapshots, in tests that use snapshots.
 const SNAPSHOT_EVERY: usize = 10;
 
-/// The servers of a Raft test, and their tester.
+/// The simulated cluster of a Raft test, together with the state of the test harness.
 #[derive(Debug)]
 pub(super) struct Servers {
     pub(super) sim: Cluster<Tester>,
-    /// Decides the schedule: who is disconnected, how long a pause is.
+    /// The random generator for the fault schedule: which server is disconnected, and how long each wait lasts.
     pub(super) rng: Rng,
-    /// Decides what the commands are.
+    /// The random generator for the contents of commands.
     pub(super) workload: Rng,
     pub(super) oracle: Oracle,
     connected: BTreeSet<NodeId>,
     seed: u64,
-    /// The tester hands its servers snapshots.
+    /// Whether the harness tells the servers to take snapshots.
     takes_snapshots: bool,
-    /// Agreements that are sought beside what the test does.
+    /// The commands that are being submitted in the background, concurrently with the test script.
     pub(super) background: Vec<Agreement>,
-    /// Bytes of Raft state that servers left behind when they went down.
+    /// The size of each crashed server's Raft state at the time of its crash, in bytes.
     left_behind: BTreeMap<NodeId, usize>,
-    /// Offers made so far.
+    /// The number of commands submitted so far. Each command begins with this counter, which makes it unique.
     pub(super) offers: u32,
 }
 
 impl Servers {
-    /// Empty servers, started and connected.
+    /// Starts a cluster of empty servers that are all connected to each other.
     pub(super) fn new(test: &LabTest, seed: u64) -> Checked<Self> {
         let mut settings = Settings::new(seed, test.servers);
         pace::of_servers(test, &mut settings);
@@ -68,7 +70,8 @@ impl Servers {
         })
     }
 
-    /// Lets so much time pass, and does meanwhile what goes on in the background.
+    /// Advances simulated time by `micros` microseconds, while checking the servers and driving the background
+    /// submissions.
     pub(super) fn sleep(&mut self, micros: Micros) -> Checked<()> {
         let end = self.sim.now() + micros;
         while self.sim.now() < end {
@@ -78,13 +81,14 @@ impl Servers {
         Ok(())
     }
 
-    /// Lets a little time pass, and looks at the servers.
+    /// Advances simulated time by `micros` microseconds in one step, and then checks the servers.
     pub(super) fn tick(&mut self, micros: Micros) -> Checked<()> {
         self.sim.run_for(micros)?;
         self.look()
     }
 
-    /// The tester's part in everything that is applied.
+    /// Checks each server's newly applied commands against the committed commands, and triggers any snapshots
+    /// that are due.
     fn look(&mut self) -> Checked<()> {
         self.oracle.learn(self.sim.committed());
         for node in self.sim.nodes() {
@@ -98,7 +102,8 @@ impl Servers {
         Ok(())
     }
 
-    /// Whether the server has applied a command whose number ends in 9, and has no snapshot that covers it.
+    /// Returns whether `node` is due for a snapshot: it has applied a command whose number ends in 9 (9, 19,
+    /// 29, …), and no snapshot covers that command yet.
     fn wants_snapshot(&self, node: NodeId) -> bool {
         let due = (self.oracle.applied(node) + 1) / SNAPSHOT_EVERY * SNAPSHOT_EVERY;
         let Some(replica) = self.sim.replica(node).filter(|_| due > 0) else { return false };
@@ -106,44 +111,44 @@ impl Servers {
         self.oracle.count_upto(covered) + 1 < due
     }
 
-    /// All servers.
+    /// Returns the ids of all servers.
     pub(super) fn all(&self) -> Vec<NodeId> {
         self.sim.nodes()
     }
 
-    /// The server so many places after this one, in a ring.
+    /// Returns the server whose id is `places` higher than `node`, wrapping around after the last server.
     pub(super) fn after(&self, node: NodeId, places: u64) -> NodeId {
         let n = self.sim.nodes().len() as u64;
         NodeId((node.0 - 1 + places) % n + 1)
     }
 
-    /// Any server.
+    /// Returns the id of a randomly chosen server.
     pub(super) fn random(&mut self) -> NodeId {
         NodeId(1 + self.rng.below(self.sim.nodes().len() as u64))
     }
 
-    /// A number as the lab's tests offer it.
+    /// Returns a random number as a string, for use as a command's value.
     pub(super) fn number(&mut self) -> String {
         format!("{}", self.workload.below(1 << 30))
     }
 
-    /// Whether the server is connected to those that are.
+    /// Returns whether `node` is connected to the network.
     pub(super) fn is_connected(&self, node: NodeId) -> bool {
         self.connected.contains(&node)
     }
 
-    /// How many are.
+    /// Returns the number of connected servers.
     pub(super) fn connected(&self) -> usize {
         self.connected.len()
     }
 
-    /// Cuts the server off; it runs on.
+    /// Disconnects `node` from all other servers. Its process keeps running.
     pub(super) fn disconnect(&mut self, node: NodeId) {
         self.connected.remove(&node);
         self.cut_off_the_disconnected();
     }
 
-    /// Connects the server with those that are connected.
+    /// Reconnects `node` to all other connected servers.
     pub(super) fn connect(&mut self, node: NodeId) {
         self.connected.insert(node);
         self.cut_off_the_disconnected();
@@ -157,12 +162,12 @@ impl Servers {
         }
     }
 
-    /// Whether its process runs.
+    /// Returns whether the process of `node` is running.
     pub(super) fn is_up(&self, node: NodeId) -> bool {
         self.sim.is_up(node)
     }
 
-    /// Ends the server's process, if it runs, and cuts it off.
+    /// Kills the process of `node`, if it is running, and disconnects the server.
     pub(super) fn crash(&mut self, node: NodeId) {
         let bytes = self.state_bytes(node);
         self.left_behind.insert(node, bytes);
@@ -170,31 +175,32 @@ impl Servers {
         self.disconnect(node);
     }
 
-    /// Starts the server with what its disk holds, after ending its process if it runs. It is not connected yet.
+    /// Restarts `node` from its disk, killing its process first if necessary. The server stays disconnected.
     pub(super) fn restart(&mut self, node: NodeId) -> Checked<()> {
         self.crash(node);
         self.oracle.restarted(node);
         self.sim.start(node)
     }
 
-    /// [Restarts](Self::restart) and connects the server.
+    /// [Restarts](Self::restart) `node` and reconnects it.
     pub(super) fn restart_connected(&mut self, node: NodeId) -> Checked<()> {
         self.restart(node)?;
         self.connect(node);
         Ok(())
     }
 
-    /// The server's term, and whether it takes itself for the leader.
+    /// Returns the term of `node` and whether it considers itself the leader, or `None` if it is not running.
     pub(super) fn role(&self, node: NodeId) -> Option<(Term, bool)> {
         let status = self.sim.replica(node)?.raft().status();
         Some((status.term, status.role == Role::Leader))
     }
 
-    /// What the lab's persister would hold of this server's Raft state: term and vote, and the entries after the snapshot
-    /// in their packed form.
+    /// Returns the size of the Raft state of `node` in bytes, as the lab's persister would count it: the term,
+    /// the vote, and the encoded entries after the snapshot.
     ///
-    /// It is the logical size: our records are padded to blocks and our segments are written ahead, which the lab's
-    /// in-memory persister knows nothing of. The lab's bound is on what compaction leaves, and that is counted in full.
+    /// This is the logical size. The size on disk would not be comparable, because our records are padded to
+    /// blocks and our segments are preallocated, unlike the lab's in-memory persister. The lab's limit concerns
+    /// what remains after compaction, and that is counted in full.
     pub(super) fn state_bytes(&self, node: NodeId) -> usize {
         const TERM_AND_VOTE: usize = 16;
         match self.sim.replica(node) {
@@ -203,17 +209,17 @@ impl Servers {
         }
     }
 
-    /// What this test came to.
+    /// Returns the statistics of the test so far.
     pub(super) fn report(&self) -> LabReport {
         LabReport::of(&self.sim, self.oracle.count() as u64)
     }
 
-    /// A violation of the test's own.
+    /// Returns a test failure with the message `what`, at the current simulated time.
     pub(super) fn violation(&self, what: String) -> Violation {
         Violation { seed: self.seed, at: self.sim.now(), node: NodeId(0), what }
     }
 
-    /// A violation of the test's own, unless `holds`.
+    /// Fails the test with the message from `what`, unless `holds` is true.
     pub(super) fn require(&self, holds: bool, what: impl FnOnce() -> String) -> Checked<()> {
         if holds { Ok(()) } else { Err(self.violation(what())) }
     }

@@ -1,4 +1,5 @@
-//! The key-value service of the lab's third part, and its clerks.
+//! The harness of the lab's key-value tests (part 3). It runs a simulated cluster with clients ("clerks" in the
+//! lab), and checks their history for linearizability.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,13 +17,14 @@ use crate::sim::cluster::{Checked, ClerkId, Cluster, Crash, Settings, Violation}
 use crate::storage::FileName;
 use crate::time::Micros;
 
-/// Placings that the search for an order may try for one key: a second of it in the lab.
+/// The maximum number of steps that the linearizability checker may take for one key. It stands in for the
+/// lab's time limit of one second.
 const BUDGET: u64 = 2_000_000;
 
-/// How long a call may take when nothing is broken any more.
+/// The time within which a call must complete once all faults are repaired.
 pub(super) const PATIENCE: Micros = 30_000 * MS;
 
-/// What a clerk is asked to do.
+/// A key-value operation that a client performs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Call {
     Get(String),
@@ -45,16 +47,16 @@ impl Call {
     }
 }
 
-/// A call that has ended.
+/// A completed call of a client.
 #[derive(Debug)]
 pub(super) struct Ended {
     pub(super) clerk: ClerkId,
-    /// What it was answered.
+    /// The server's reply to the call.
     pub(super) reply: Value,
 }
 
 impl Ended {
-    /// Whether a `Get` got this value.
+    /// Returns whether this call is a `Get` that returned `value`. A missing key counts as the empty string.
     pub(super) fn is(&self, value: &str) -> bool {
         match &self.reply {
             Value::Bulk(bytes) => bytes == value.as_bytes(),
@@ -62,7 +64,7 @@ impl Ended {
         }
     }
 
-    /// The value that a `Get` got: that of a missing key is empty.
+    /// Returns the value that a `Get` read, or the empty string if the key was missing.
     pub(super) fn value(&self) -> String {
         match &self.reply {
             Value::Bulk(bytes) => String::from_utf8_lossy(bytes).into_owned(),
@@ -71,22 +73,22 @@ impl Ended {
     }
 }
 
-/// Servers of the key-value store and their clerks.
+/// The simulated key-value cluster of a test, with its clients and their history.
 #[derive(Debug)]
 pub(super) struct Service {
     pub(super) sim: Cluster<KvStore>,
-    /// Decides who is on which side of a partition, and for how long.
+    /// The random generator that picks the sides and the duration of each partition.
     pub(super) rng: Rng,
     seed: u64,
     max_state: Option<u64>,
-    /// What clerks asked, where clerks share keys.
+    /// The recorded calls and replies, for the linearizability check at the end of the test.
     history: HistoryOf<KvModel>,
     open: BTreeMap<(ClerkId, CallId), Option<OpId>>,
     calls: u64,
 }
 
 impl Service {
-    /// Empty servers, started and connected.
+    /// Starts a cluster of empty servers that are all connected to each other.
     pub(super) fn new(test: &LabTest, seed: u64) -> Checked<Self> {
         let mut settings = Settings::new(seed, test.servers);
         pace::of_service(test, &mut settings);
@@ -105,21 +107,22 @@ impl Service {
         })
     }
 
-    /// A new clerk that reaches every server.
+    /// Creates a client that can reach every server.
     pub(super) fn clerk(&mut self) -> ClerkId {
         let mut config = self.sim.clerk_config();
         pace::of_clerk(&mut config);
         self.sim.clerk_with(config)
     }
 
-    /// A new clerk that reaches only these servers.
+    /// Creates a client that can reach only the given `servers`.
     pub(super) fn clerk_of(&mut self, servers: &[NodeId]) -> ClerkId {
         let clerk = self.clerk();
         self.sim.confine(clerk, Some(servers.iter().copied().collect()));
         clerk
     }
 
-    /// Begins a call. With `shared` it is written down, to be judged with all others at the end.
+    /// Starts a call without waiting for it. If `shared` is set, the call is recorded in the history that is
+    /// checked for linearizability at the end.
     pub(super) fn begin(&mut self, clerk: ClerkId, call: &Call, shared: bool) -> CallId {
         let words = call.words();
         let arguments: Vec<&[u8]> = words.iter().map(|word| &word[..]).collect();
@@ -130,7 +133,8 @@ impl Service {
         id
     }
 
-    /// Lets time pass until a call ends, or until so much has passed.
+    /// Advances time until at least one call completes, or for at most `bound` microseconds. Returns the
+    /// completed calls.
     pub(super) fn next_ended(&mut self, bound: Micros) -> Checked<Vec<Ended>> {
         self.sim.run_until(bound, |sim| sim.has_finished())?;
         let finished = self.sim.take_finished();
@@ -150,24 +154,26 @@ impl Service {
         Ok(ended)
     }
 
-    /// Lets so much time pass, and has no call end meanwhile.
+    /// Advances time by `micros` microseconds, and fails the test if any call completes meanwhile.
     pub(super) fn sleep(&mut self, micros: Micros) -> Checked<()> {
         let ended = self.next_ended(micros)?;
         self.require(ended.is_empty(), || format!("calls ended too early: {ended:?}"))
     }
 
-    /// Has a clerk do this, and waits until it is done. No other call is under way.
+    /// Performs a call, records it in the history, and waits for its reply. No other call may complete
+    /// meanwhile.
     pub(super) fn call(&mut self, clerk: ClerkId, call: &Call) -> Checked<Ended> {
         self.call_beside(clerk, call, true)
     }
 
-    /// The same; written down only with `shared`.
+    /// Like `call`, but records the call in the history only if `shared` is set.
     pub(super) fn call_beside(&mut self, clerk: ClerkId, call: &Call, shared: bool) -> Checked<Ended> {
         self.begin(clerk, call, shared);
         self.await_clerk(clerk)
     }
 
-    /// Waits until the call of this clerk is done; others may not end before it.
+    /// Waits for the pending call of `clerk` to complete. Fails the test if it times out, or if another
+    /// client's call completes first.
     pub(super) fn await_clerk(&mut self, clerk: ClerkId) -> Checked<Ended> {
         let ended = self.next_ended(PATIENCE)?.into_iter().find(|ended| ended.clerk == clerk);
         ended.ok_or_else(|| self.violation("a call does not end although nothing is broken".into()))
@@ -181,13 +187,13 @@ impl Service {
         Ok(self.call(clerk, &Call::Get(key.into()))?.value())
     }
 
-    /// The lab's `check`: the value that a clerk gets.
+    /// Reads `key`, and fails the test unless it has the given `value`. This is the lab's `check`.
     pub(super) fn expect(&mut self, clerk: ClerkId, key: &str, value: &str) -> Checked<()> {
         let got = self.get(clerk, key)?;
         self.require(got == value, || format!("{key} is {got:?} instead of {value:?}"))
     }
 
-    /// Servers that hear each other are those of one side.
+    /// Partitions the network into `side` and all other servers, replacing any earlier partition.
     pub(super) fn partition(&mut self, side: &BTreeSet<NodeId>) {
         let side: Vec<NodeId> = side.iter().copied().collect();
         let nodes = self.sim.nodes();
@@ -195,15 +201,15 @@ impl Service {
         self.sim.network.partition(&side, nodes);
     }
 
-    /// All processes end, and a second later begin again from their disks.
+    /// Kills the processes of all servers. The caller restarts them later.
     pub(super) fn shut_down_all(&mut self) {
         for node in self.sim.nodes() {
             self.sim.crash(node, Crash::Process);
         }
     }
 
-    /// Checks the sizes that the lab checks: of the Raft state on every server, or that there is no snapshot where none may
-    /// be taken.
+    /// Checks the lab's size limits on every server. With snapshots enabled, the Raft state may be at most 8
+    /// times `maxraftstate`. With snapshots disabled, there must be no snapshot.
     pub(super) fn check_sizes(&mut self) -> Checked<()> {
         for node in self.sim.nodes() {
             match self.max_state {
@@ -222,17 +228,21 @@ impl Service {
         Ok(())
     }
 
-    /// As in the Raft tests: term and vote, and the packed entries after the snapshot.
+    /// Returns the size of the Raft state of `node` in bytes: 16 for the term and vote, plus the encoded
+    /// entries after the snapshot.
     fn state_bytes(&self, node: NodeId) -> u64 {
         let log = self.sim.replica(node).map_or(0, |replica| replica.raft().status().log_bytes);
         16 + log as u64
     }
 
-    /// What the state and the clerks' sessions take in the longest snapshot: what the lab's servers hand to their Raft. The
-    /// rest of the file, which is as long whatever the state is, the lab would keep in its Raft state: position, clocks,
-    /// members with their addresses, and checksums.
+    /// Returns the payload size of the largest snapshot on `node`, in bytes. The payload is the key-value state
+    /// and the client sessions, which is what the lab's servers pass to Raft as a snapshot.
+    ///
+    /// The rest of the file is excluded, because the lab would count it as Raft state, and it does not grow
+    /// with the data: the log position, the clocks, the members with their addresses, and the checksums.
     pub(super) fn snapshot_bytes(&mut self, node: NodeId) -> u64 {
-        /// The file's first and last block; the length of the CBOR between the first and the state is at this place.
+        /// The size of a snapshot file's header block, and of its trailer block. The header bytes at `CBOR_LEN`
+        /// give the length of the CBOR metadata between the header and the state.
         const BLOCK: u64 = 128;
         const CBOR_LEN: core::ops::Range<usize> = 24..32;
         let disk = &self.sim.machine(node).disk;
@@ -245,8 +255,8 @@ impl Service {
         snapshots.map(state).max().unwrap_or(0)
     }
 
-    /// The replies to clerks that share keys have an order on each key. As in the lab, a search that finds nothing
-    /// within its budget counts for them.
+    /// Checks that the recorded calls are linearizable for each key. As in the lab, the check passes if the
+    /// search runs out of budget without a result.
     pub(super) fn check_history(&self) -> Checked<()> {
         match linearizable(&KvModel::default(), &self.history, BUDGET) {
             Verdict::Ok { .. } | Verdict::Undecided { .. } => Ok(()),
@@ -254,17 +264,17 @@ impl Service {
         }
     }
 
-    /// What the test came to so far.
+    /// Returns the statistics of the test so far.
     pub(super) fn report(&self) -> LabReport {
         LabReport::of(&self.sim, self.calls)
     }
 
-    /// A violation of the test's own.
+    /// Returns a test failure with the message `what`, at the current simulated time.
     pub(super) fn violation(&self, what: String) -> Violation {
         Violation { seed: self.seed, at: self.sim.now(), node: NodeId(0), what }
     }
 
-    /// A violation of the test's own, unless `holds`.
+    /// Fails the test with the message from `what`, unless `holds` is true.
     pub(super) fn require(&self, holds: bool, what: impl FnOnce() -> String) -> Checked<()> {
         if holds { Ok(()) } else { Err(self.violation(what())) }
     }

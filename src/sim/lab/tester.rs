@@ -1,12 +1,12 @@
-//! The state machine of the Raft tests. It keeps every command that it applied, in order, without
-//! interpreting it.
+//! The state machine of the lab's Raft tests. It stores every applied command in order, without interpreting
+//! it, so that the harness can compare servers.
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::replica::{Context, RestoreError, Restorer, StateMachine, View};
 
-/// Every command that was applied.
+/// A state machine whose state is the list of all commands that it has applied.
 #[derive(Debug, Clone)]
 pub(super) struct Tester {
     seed: u128,
@@ -15,7 +15,7 @@ pub(super) struct Tester {
 }
 
 impl Tester {
-    /// The commands, the first at command index 1.
+    /// Returns the applied commands in order. Element 0 is command number 1.
     pub(super) fn applied(&self) -> &[Bytes] {
         &self.applied
     }
@@ -55,11 +55,11 @@ impl StateMachine for Tester {
     }
 }
 
-/// A picture of a [`Tester`], which is written as its seed and every command behind its length.
+/// A snapshot view of a [`Tester`]. It serializes the seed, followed by each command with a length prefix.
 #[derive(Debug)]
 pub(super) struct Picture {
     state: Tester,
-    /// The command to write next; `None` before the seed is written.
+    /// The index of the next command to serialize, or `None` if the seed has not been written yet.
     next: Option<usize>,
 }
 
@@ -81,7 +81,7 @@ impl View for Picture {
     }
 }
 
-/// Builds a [`Tester`].
+/// Collects the bytes of a snapshot, and restores a [`Tester`] from them.
 #[derive(Debug)]
 pub(super) struct Rebuilt(Vec<u8>);
 
@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_picture_in_any_division_gives_the_same_state() {
+    fn tester_snapshot_restores_the_same_state_for_any_chunk_size() {
         let mut state = Tester::empty(7);
         for command in [&b"one"[..], b"", b"three"] {
             state.apply(Context::at(1, 1), command, &mut Vec::new());
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_picture_that_ends_too_early_is_refused() {
+    fn truncated_tester_snapshot_is_rejected() {
         let mut whole = Vec::new();
         let mut state = Tester::empty(7);
         state.add(Bytes::from_static(b"command"));

@@ -1,4 +1,5 @@
-//! The lab's generic key-value test and its clients.
+//! The MIT lab's generic key-value test, which most tests of parts 3A and 3B run with different parameters.
+//! Clients issue random operations while the network is partitioned or the servers crash.
 
 use std::collections::BTreeSet;
 
@@ -11,19 +12,19 @@ use crate::rng::Rng;
 use crate::sim::cluster::{Checked, ClerkId};
 use crate::time::Micros;
 
-/// A client: a clerk, and what it expects.
+/// A client of the generic test, with the value that it expects its own key to hold.
 #[derive(Debug)]
 struct Client {
     number: u64,
     clerk: ClerkId,
     rng: Rng,
-    /// How many keys there are, if clients share them.
+    /// The number of keys that all clients share, or `None` if each client uses only its own key.
     shared_keys: Option<u64>,
-    /// Pieces appended so far.
+    /// The number of values that this client has written so far. It makes each written value unique.
     chunks: u64,
-    /// What its own key holds.
+    /// The value that this client's own key is expected to hold.
     value: String,
-    /// What it waits for; `None` when it has stopped.
+    /// The client's pending call, or `None` once the client has stopped.
     waits_for: Option<Call>,
 }
 
@@ -40,7 +41,7 @@ impl Client {
         }
     }
 
-    /// Its own key.
+    /// Returns the key that belongs to this client.
     fn key(&self) -> String {
         format!("{}", self.number)
     }
@@ -76,9 +77,10 @@ impl Client {
         }
     }
 
-    /// Takes the answer, and goes on unless it is to stop.
+    /// Checks the reply to the client's pending call, and starts the next call unless `is_stopping` is set.
     ///
-    /// A key of its own sees one call at a time, so that what is expected of each reply is the whole of linearizability.
+    /// A key that belongs to a single client sees one call at a time, so comparing each reply with the expected
+    /// value is a complete linearizability check.
     fn take(&mut self, service: &mut Service, ended: &Ended, is_stopping: bool) -> Checked<()> {
         let Some(call) = self.waits_for.take() else { return Ok(()) };
         if self.shared_keys.is_none() {
@@ -108,7 +110,8 @@ impl Client {
     }
 }
 
-/// Lets the clients work until then. Those that are to stop finish the call that is under way.
+/// Runs the clients until the time `until`. If `is_stopping` is set, they only finish their pending calls, and
+/// the function returns as soon as all have done so.
 fn work(service: &mut Service, clients: &mut [Client], until: Micros, is_stopping: bool) -> Checked<()> {
     while service.sim.now() < until {
         if is_stopping && clients.iter().all(|client| client.waits_for.is_none()) {
@@ -123,7 +126,8 @@ fn work(service: &mut Service, clients: &mut [Client], until: Micros, is_stoppin
     Ok(())
 }
 
-/// Has the clients work for five seconds, while the servers are divided anew every second or so, and then heals.
+/// Runs the clients for five seconds while the servers are randomly repartitioned about once a second, and then
+/// heals the network.
 fn work_in_partitions(service: &mut Service, clients: &mut [Client]) -> Checked<()> {
     let start = service.sim.now() + 1_000 * MS;
     work(service, clients, start, false)?;
@@ -141,14 +145,14 @@ fn work_in_partitions(service: &mut Service, clients: &mut [Client]) -> Checked<
     work_for_the_rest(service, clients, healed)
 }
 
-/// The clients are to stop, but time passes until then all the same.
+/// Lets the clients finish their pending calls, and advances time to `until` even if they finish earlier.
 fn work_for_the_rest(service: &mut Service, clients: &mut [Client], until: Micros) -> Checked<()> {
     work(service, clients, until, true)?;
     let now = service.sim.now();
     if now < until { service.sleep(until - now) } else { Ok(()) }
 }
 
-/// The lab's generic test, of every row of the tables of its parts 3A and 3B.
+/// Runs the lab's generic key-value test. The fields of `test` select the number of clients and the faults.
 pub(super) fn generic(test: &LabTest, seed: u64) -> Checked<LabReport> {
     let mut service = Service::new(test, seed)?;
     let clerk = service.clerk();
@@ -174,7 +178,7 @@ pub(super) fn generic(test: &LabTest, seed: u64) -> Checked<LabReport> {
             let done = client.waits_for.is_none();
             service.require(done, || format!("client {} does not come to an end", client.number))?;
             let ended = service.call_beside(clerk, &Call::Get(client.key()), test.random_keys)?;
-            // What it has appended is there once and in order, and nothing else is.
+            // The client's key must hold exactly the values that it appended, each once and in order.
             service.require(test.random_keys || ended.is(&client.value), || {
                 format!("client {}'s key holds {ended:?} instead of {:?}", client.number, client.value)
             })?;

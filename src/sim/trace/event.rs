@@ -1,4 +1,5 @@
-//! The events of a run. Each variant is a kind of event.
+//! The types of the events in the trace of a simulation run: faults, messages, disk writes, changes of Raft
+//! state, and client calls.
 
 use std::sync::Arc;
 
@@ -13,163 +14,165 @@ use crate::sim::network::{Region, Weather};
 use crate::storage::BatchId;
 use crate::time::Micros;
 
-/// Something that happened.
+/// An event in the trace of a simulation run.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TraceEvent {
-    /// Simulated time in microseconds.
+    /// The simulated time of the event, in microseconds.
     pub at: Micros,
-    /// The node. `None` for events of the network and of clients.
+    /// The node on which the event happened, or `None` for events of the network and of clients.
     pub node: Option<NodeId>,
-    /// What.
+    /// The kind of event, with its details.
     pub what: What,
 }
 
-/// Identifies a frame between nodes when it is sent and each time it arrives.
+/// The id of a message between nodes. It links the event that sends the message to each event that receives it.
 pub type MessageId = u64;
 
-/// What happened.
+/// The kind of a trace event, with its details.
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub enum What {
-    /// A process started, for the first time or again.
+    /// A node's process started or restarted.
     Start {
-        /// Which one, from 1.
+        /// The number of times that the node has started, including this time.
         life: u64,
     },
-    /// A process was killed or lost power.
+    /// A node's process was killed, or its machine lost power.
     Crash(Crash),
-    /// A process was paused. Events for it wait.
+    /// A node's process was suspended. Its events are queued until it resumes.
     Pause {
-        /// When it goes on.
+        /// The simulated time at which the process resumes.
         until: Micros,
     },
-    /// A paused process goes on.
+    /// A suspended process resumed.
     Resume,
-    /// Everything takes longer on a machine from now on, or the usual time again.
+    /// A machine's speed changed: it was slowed down, or returned to normal.
     Slow {
-        /// How long, in percent of the usual time.
+        /// The time that operations now take, as a percentage of the normal time.
         percent: u64,
     },
-    /// A node halted.
+    /// A node halted because of a fault.
     Halt {
-        /// Why, in the words that a person would read.
+        /// The human-readable description of the fault.
         fault: String,
     },
     /// A machine's disk was replaced by an empty one.
     Wipe,
     /// A machine's disk was replaced by an older image of itself.
     RollBack,
-    /// A machine's clocks jumped or have another rate from now on.
+    /// A machine's wall clock jumped, or the rate of its clocks changed.
     SetClock {
-        /// How they were.
+        /// The clock settings before the change.
         before: Clock,
-        /// How they are.
+        /// The clock settings after the change.
         after: Clock,
     },
-    /// A fault without any other event, such as a flipped bit.
+    /// A fault was injected that has no variant of its own, such as a flipped bit.
     Fault {
-        /// Which one.
+        /// The description of the fault.
         text: String,
     },
     /// A disk operation failed.
     DiskError {
-        /// Which one, and with which error.
+        /// The description of the operation and its error.
         text: String,
     },
-    /// A batch was added to the log queue.
+    /// A node queued a batch of log writes for its disk.
     Persist {
-        /// Which one.
+        /// The id of the batch.
         batch: BatchId,
-        /// The bytes that it writes.
+        /// The number of bytes that the batch writes.
         bytes: usize,
     },
-    /// The node learns the result of a batch in the log queue.
+    /// A node received the result of a batch of log writes.
     Persisted {
-        /// Which one.
+        /// The id of the batch.
         batch: BatchId,
-        /// What it failed with, if it did.
+        /// The error message, if the write failed.
         error: Option<String>,
     },
-    /// A node sent a frame.
+    /// A node sent a message to another node.
     Send {
-        /// Its name.
+        /// The id of the message.
         message: MessageId,
-        /// To whom.
+        /// The node to which the message was sent.
         to: NodeId,
-        /// What becomes of it.
+        /// Whether the network delivers or loses the message.
         fate: Fate,
-        /// What it says.
+        /// A summary of the message's contents.
         said: Arc<Said>,
     },
-    /// A node received a frame. The [`Step`](Self::Step) that follows shows its effect.
+    /// A node received a message. The following [`Step`](Self::Step) event shows its effect.
     Receive {
-        /// Its name.
+        /// The id of the message.
         message: MessageId,
-        /// From whom.
+        /// The node that sent the message.
         from: NodeId,
-        /// When it arrived; the node may look some time later.
+        /// The time at which the message arrived. The node may have processed it later.
         arrived: Micros,
-        /// What it says.
+        /// A summary of the message's contents.
         said: Arc<Said>,
     },
-    /// A node's core was called, and it changed or had messages to process.
+    /// A node's Raft core was stepped, and either changed its state or processed messages.
     Step(Box<Step>),
-    /// A line of the node's log for people.
+    /// A node wrote a human-readable log message.
     Note {
-        /// The line.
+        /// The text of the log message.
         text: String,
     },
-    /// The network was partitioned or repaired. Contains all directions that are cut from now on.
+    /// The network was partitioned or healed.
     Partition {
-        /// From whom to whom, ascending; none when all is mended.
+        /// All directed links that are now cut, as sorted `(from, to)` pairs. Empty if the network is fully
+        /// healed.
         cut: Vec<(NodeId, NodeId)>,
     },
-    /// The weather of the network or a part of it changed.
+    /// The network conditions ("weather": delays, loss and duplication) changed for all or part of the network.
     Weather {
-        /// Which part; `None` for all that has no weather of its own.
+        /// The affected part of the network, or `None` for the default that applies wherever no other
+        /// conditions are set.
         region: Option<Region>,
-        /// How it is.
+        /// The new network conditions.
         weather: Weather,
     },
     /// A client sent a request.
     Invoke {
-        /// Who.
+        /// The client that sent the request.
         client: ClientName,
-        /// Its name for this call.
+        /// The id that the client gave to this call.
         call: u64,
-        /// The words of the command, or the bytes of a request that was handed to a node.
+        /// The command's name and arguments, or the raw bytes of a request that was passed directly to a node.
         words: Vec<Bytes>,
     },
-    /// A client learned the result of its call, or that it never will.
+    /// A client's call ended, either with a result or with an unknown outcome.
     Return {
-        /// Who.
+        /// The client that made the call.
         client: ClientName,
-        /// Its name for this call.
+        /// The id that the client gave to this call.
         call: u64,
-        /// Whether it was done.
+        /// Whether the call took effect.
         ending: Ending,
-        /// The reply, or why there is none.
+        /// The reply as text, or the reason why there is no reply.
         reply: String,
     },
 }
 
-/// The three possible results of a call.
+/// The three possible outcomes of a client's call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ending {
-    /// It was done.
+    /// The call took effect.
     Done,
-    /// It was not done and never will be.
+    /// The call did not take effect, and never will.
     NotDone,
-    /// It may have been done, or may still be done, once.
+    /// The call may have taken effect, or may still do so, but at most once.
     Unknown,
 }
 
-/// Who asked.
+/// Identifies the client that made a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ClientName {
-    /// A clerk of the cluster.
+    /// A simulated client that uses a clerk, the component that retries calls across nodes.
     Clerk(ClerkId),
-    /// A client without a clerk, identified by its connection.
+    /// A client that sends requests directly, identified by its connection id.
     Connection(u64),
 }
 
@@ -182,73 +185,74 @@ impl core::fmt::Display for ClientName {
     }
 }
 
-/// What the network does with a frame.
+/// What the simulated network does with a message between nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fate {
-    /// It arrives at these times, twice if it was duplicated. A node that is down then does not
-    /// [receive](What::Receive) it.
+    /// The message arrives at the given times, of which there are two if it was duplicated. A node that is down
+    /// at that time does not [receive](What::Receive) it.
     Arrives(SmallVec<[Micros; 2]>),
-    /// It is lost.
+    /// The message is lost.
     Lost,
-    /// The connection breaks.
+    /// The message is lost, and its connection breaks.
     Breaks,
-    /// The connection had been closed or broken before.
+    /// The message is dropped, because its connection was already closed or broken.
     Closed,
 }
 
-/// The result of one step of a node's core. A step processes a batch of events, so it may make
-/// several changes.
+/// The effect of one step of a node's Raft core. A step processes a batch of events, so it can make several
+/// changes.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Step {
-    /// The differences from the state after the previous step, the most important first.
+    /// The changes since the previous step, with the most important change first.
     pub changes: SmallVec<[Change; 4]>,
-    /// The state after the step.
+    /// The core's state after the step.
     pub state: Arc<State>,
-    /// The change of the end of the log, if there is one.
+    /// The entries that the step appended or replaced, if the log's tail changed.
     pub log: Option<LogChange>,
 }
 
-/// A change made by a step. The names are those of the actions in specifications of Raft.
+/// A change of Raft state that a step made. The variants are named after the actions in formal specifications
+/// of Raft.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Change {
-    /// The core starts from the data on disk. This is the first step of a process.
+    /// The Raft core was initialized from the data on disk. This is the first step after each start.
     Recover,
-    /// It leads.
+    /// The node became the leader.
     BecomeLeader,
-    /// It campaigns in a new term and votes for itself.
+    /// The node became a candidate in a new term, and voted for itself.
     Timeout,
-    /// It starts a pre-vote.
+    /// The node started a pre-vote.
     BecomePreCandidate,
-    /// It does not lead any more.
+    /// The leader stepped down to follower.
     StepDown,
-    /// It stops campaigning.
+    /// A candidate or pre-candidate returned to being a follower.
     BecomeFollower,
-    /// It replaced its log and state by a leader's snapshot.
+    /// The node replaced its log and state with a snapshot from the leader.
     InstallSnapshot,
-    /// It removed entries from its log that contradicted the leader's.
+    /// The node removed log entries that conflicted with the leader's log.
     TruncateLog,
-    /// Another configuration is in use.
+    /// The set of voters changed.
     ChangeConfiguration,
-    /// It voted for someone else.
+    /// The node voted for another node.
     GrantVote,
-    /// It learned of a later term.
+    /// The node moved to a higher term.
     UpdateTerm,
-    /// It knows who leads.
+    /// The node learned of a new leader.
     FollowLeader,
-    /// The commit index rose.
+    /// The commit index advanced.
     AdvanceCommit,
-    /// The log grew, at a leader by new requests, at a follower by entries from the leader.
+    /// The log grew: by new requests on a leader, or by replicated entries on a follower.
     AppendLog,
-    /// A snapshot of the node's own state replaced the beginning of the log.
+    /// The node took a snapshot of its own state, which replaces the start of its log.
     TakeSnapshot,
-    /// More of the log is durable.
+    /// The index up to which the log is durable advanced.
     PersistLog,
-    /// More of the log is applied.
+    /// The applied index advanced.
     Apply,
 }
 
 impl Change {
-    /// Its name.
+    /// Returns the variant's name, as it appears in trace files.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Recover => "Recover",
@@ -272,48 +276,49 @@ impl Change {
     }
 }
 
-/// The state of a core, and the digest of its state machine.
+/// The state of a node's Raft core after a step, and the digest of its state machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct State {
-    /// Its role.
+    /// The node's Raft role.
     pub role: Role,
-    /// Its term.
+    /// The node's current term.
     pub term: Term,
-    /// Its vote in that term.
+    /// The candidate that the node voted for in the current term, if any.
     pub vote: Option<NodeId>,
-    /// The leader, if known.
+    /// The current leader, if the node knows it.
     pub leader: Option<NodeId>,
     /// The commit index.
     pub commit: LogIndex,
-    /// The applied index.
+    /// The index of the last applied entry.
     pub applied: LogIndex,
-    /// The last index on its disk.
+    /// The index of the last entry that is durable on the node's disk.
     pub persisted: LogIndex,
-    /// The first index in its log.
+    /// The index of the first entry in the node's log.
     pub first: LogIndex,
-    /// The last position of the log.
+    /// The term and index of the last log entry.
     pub last: LogId,
-    /// The last position covered by the snapshot.
+    /// The term and index of the last entry that the node's snapshot covers, if it has a snapshot.
     pub snapshot: Option<LogId>,
-    /// The voters. In a joint configuration, the new ones.
+    /// The voting members. During a joint configuration, these are the voters of the new configuration.
     pub voters: Vec<NodeId>,
-    /// In a joint configuration, the old voters.
+    /// The voters of the old configuration during a joint configuration. Empty otherwise.
     pub outgoing: Vec<NodeId>,
-    /// The digest of the state machine at the applied index.
+    /// The hash of the state machine's contents at the applied index.
     pub digest: u128,
 }
 
-/// The log now ends with these entries.
+/// A change to the tail of a log: everything after index `after` was replaced by `entries`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogChange {
-    /// The index before the first of them.
+    /// The index of the last entry that did not change.
     pub after: LogIndex,
-    /// They.
+    /// The entries that now follow index `after`.
     pub entries: Vec<EntryMark>,
 }
 
 impl What {
-    /// The name of the event, as a specification of Raft would name the action.
+    /// Returns the event's name in trace files, such as `SendAppend` or `BecomeLeader`, in the style of actions
+    /// in a formal Raft specification.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Start { life: 1 } => "Start",

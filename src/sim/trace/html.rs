@@ -1,4 +1,5 @@
-//! Renders a run as a web page: a single file that loads nothing from a network.
+//! Renders the trace of a simulation run as a single, self-contained HTML file that loads nothing from the
+//! network.
 
 use super::event::{TraceEvent, What};
 use super::{RunFacts, write_ndjson};
@@ -9,14 +10,14 @@ const MODEL: &str = include_str!("page/model.js");
 const DRAW: &str = include_str!("page/draw.js");
 const MAIN: &str = include_str!("page/main.js");
 
-/// Renders the page of a run. Steps without changes are left out.
+/// Returns the HTML page for a run. Steps that changed nothing are omitted.
 pub fn render_html<'a>(facts: &RunFacts, events: impl IntoIterator<Item = &'a TraceEvent>) -> String {
     let matters = |event: &&TraceEvent| match &event.what {
         What::Step(step) => !step.changes.is_empty(),
         _ => true,
     };
     let mut trace = String::new();
-    // A string takes all that is written to it.
+    // Writing to a `String` cannot fail.
     let _ = write_ndjson(facts, events.into_iter().filter(matters), &mut trace);
     let parts = [
         ("/*STYLE*/", STYLE),
@@ -45,7 +46,7 @@ mod tests {
     use crate::sim::Violation;
 
     #[test]
-    fn the_page_is_whole_asks_for_nothing_and_cannot_be_broken_by_what_it_shows() {
+    fn html_page_is_self_contained_and_escapes_script_tags_in_the_trace() {
         let hostile = "</script><script src=//x> /*DRAW*/";
         let node = NodeId(1);
         let facts = RunFacts {

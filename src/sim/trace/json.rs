@@ -1,8 +1,8 @@
-//! The part of JSON that a trace needs: objects with numbers, booleans, strings, lists and objects.
+//! A minimal JSON writer for trace files. It supports objects, arrays, integers, booleans, strings and null.
 
 use core::fmt::{self, Write};
 
-/// An object, or a list, that is being written to the end of a string.
+/// A JSON object or array that is being appended to a string. Dropping it writes the closing bracket.
 pub(super) struct Json<'a> {
     out: &'a mut String,
     close: char,
@@ -10,40 +10,40 @@ pub(super) struct Json<'a> {
 }
 
 impl<'a> Json<'a> {
-    /// Begins an object; it ends when this is dropped.
+    /// Starts a JSON object in `out`. The object is closed when the returned value is dropped.
     pub(super) fn object(out: &'a mut String) -> Self {
         out.push('{');
         Self { out, close: '}', empty: true }
     }
 
-    /// Begins a list.
+    /// Starts a JSON array in `out`.
     fn list(out: &'a mut String) -> Self {
         out.push('[');
         Self { out, close: ']', empty: true }
     }
 
-    /// A number: its digits are JSON's.
+    /// Writes the field `name` with an integer value.
     pub(super) fn number(&mut self, name: &str, value: impl Into<i128>) -> &mut Self {
         self.name(name);
         self.digits(value.into());
         self
     }
 
-    /// A flag.
+    /// Writes the field `name` with a boolean value.
     pub(super) fn flag(&mut self, name: &str, value: bool) -> &mut Self {
         self.name(name);
         self.out.push_str(if value { "true" } else { "false" });
         self
     }
 
-    /// A string.
+    /// Writes the field `name` with an escaped string value.
     pub(super) fn text(&mut self, name: &str, value: impl fmt::Display) -> &mut Self {
         self.name(name);
         self.string(value);
         self
     }
 
-    /// A number, or nothing known.
+    /// Writes the field `name` with an integer value, or with `null` if `value` is `None`.
     pub(super) fn maybe(&mut self, name: &str, value: Option<u64>) -> &mut Self {
         match value {
             Some(value) => self.number(name, value),
@@ -55,19 +55,19 @@ impl<'a> Json<'a> {
         }
     }
 
-    /// An object within this one.
+    /// Writes the field `name` with a nested object, whose fields `write` adds.
     pub(super) fn inner(&mut self, name: &str, write: impl FnOnce(&mut Json<'_>)) -> &mut Self {
         self.name(name);
         write(&mut Json::object(self.out));
         self
     }
 
-    /// A list of numbers.
+    /// Writes the field `name` with an array of integers.
     pub(super) fn numbers(&mut self, name: &str, values: impl IntoIterator<Item = u64>) -> &mut Self {
         self.each(name, values, |list, value| list.digits(value.into()))
     }
 
-    /// A list of strings.
+    /// Writes the field `name` with an array of strings.
     pub(super) fn texts<T: fmt::Display>(
         &mut self,
         name: &str,
@@ -76,7 +76,7 @@ impl<'a> Json<'a> {
         self.each(name, values, |list, value| list.string(value))
     }
 
-    /// A list of objects.
+    /// Writes the field `name` with an array of objects. `write` adds the fields of the object for each value.
     pub(super) fn objects<T>(
         &mut self,
         name: &str,
@@ -116,7 +116,7 @@ impl<'a> Json<'a> {
     }
 
     fn digits(&mut self, value: i128) {
-        // A string takes all that is written to it.
+        // Writing to a `String` cannot fail.
         let _ = write!(self.out, "{value}");
     }
 
@@ -133,7 +133,8 @@ impl Drop for Json<'_> {
     }
 }
 
-/// Escapes what JSON's strings may not hold (RFC 8259 §7), and what would end the script of a page that holds them.
+/// A writer that escapes the characters that JSON strings may not contain (RFC 8259 §7). It also escapes `<`,
+/// so that the JSON can be embedded in an HTML `<script>` element.
 struct Escaping<'a>(&'a mut String);
 
 impl Write for Escaping<'_> {
@@ -142,7 +143,8 @@ impl Write for Escaping<'_> {
             match char {
                 '"' | '\\' => self.0.extend(['\\', char]),
                 '\n' => self.0.push_str("\\n"),
-                // Line separators end a line for some readers, and '<' may begin a tag.
+                // Besides control characters, escape U+2028 and U+2029, which some parsers treat as line
+                // breaks, and `<`, which could start an HTML tag.
                 '\0'..='\x1f' | '\x7f' | '<' | '\u{2028}' | '\u{2029}' => {
                     write!(self.0, "\\u{:04x}", u32::from(char))?;
                 }
@@ -158,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whatever_a_string_holds_it_stays_one_string_on_one_line() {
+    fn json_strings_escape_quotes_control_characters_and_html_tags() {
         let mut out = String::new();
         Json::object(&mut out).text("a\"b", "\\ \" \n \r \t \0 \u{7f} </script> \u{2028} ünï 🦀");
         let expected = r#"{"a\"b":"\\ \" \n \u000d \u0009 \u0000 \u007f \u003c/script> \u2028 ünï 🦀"}"#;
@@ -166,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn objects_and_lists_nest() {
+    fn json_writer_nests_objects_and_arrays() {
         let mut out = String::new();
         Json::object(&mut out)
             .number("n", u64::MAX)

@@ -1,8 +1,18 @@
-//! Records what happened in a run.
+//! Records what happens during a simulation run, in up to three forms:
 //!
-//! Always as a [hash](Trace::hash): if two runs of the same seed have different hashes, something
-//! depends on more than the seed. Optionally as lines, to look for a bug in the simulator itself.
-//! And optionally as [`TraceEvent`]s, from which the files and pages for people are made.
+//! * A [hash](Trace::hash), which is always computed. If two runs of the same seed have different hashes, the
+//!   simulation is not deterministic.
+//! * Optional text lines, for debugging the simulator itself.
+//! * Optional [`TraceEvent`]s, from which trace files, web pages and timelines are generated.
+//!
+//! | files | purpose |
+//! | --- | --- |
+//! | `event`, `said` | the event types; the summary of a message between nodes |
+//! | `recorder` | stores events, and derives them from changes of state |
+//! | `ndjson`, `json` | the trace file format; a minimal JSON writer |
+//! | `html`, `page/` | the self-contained web page of a run; its HTML, CSS and JavaScript |
+//! | `timeline`, `words` | a short summary for the terminal; each event as one line of text |
+//! | `tests` | tests on whole runs |
 
 mod event;
 mod html;
@@ -35,28 +45,28 @@ use crate::raft::NodeId;
 use crate::storage::{DiskOp, DiskResult};
 use crate::time::Micros;
 
-/// Facts about a run for the head of a file or page.
+/// Metadata about a simulation run, for the header of a trace file or web page.
 #[derive(Debug, Clone)]
 pub struct RunFacts {
-    /// What decided everything.
+    /// The random seed that determines the whole run.
     pub seed: u64,
-    /// The name of its profile.
+    /// The name of the run's simulation profile.
     pub profile: String,
-    /// The command that repeats it.
+    /// The command line that reproduces the run.
     pub replay: String,
-    /// The nodes.
+    /// The ids of the cluster's nodes.
     pub nodes: Vec<NodeId>,
-    /// The number of earlier events that were not [kept](Trace::forgotten).
+    /// The number of earlier events that were [dropped](Trace::forgotten) because of the event limit.
     pub forgotten: u64,
-    /// The violation that ended it, if there was one.
+    /// The violation that ended the run, if any.
     pub violation: Option<Violation>,
 }
 
-/// Lines kept for a person, when they are kept at all.
+/// The maximum number of recent text lines that a trace keeps, if lines are enabled.
 const LINES: usize = 2000;
 
-/// A running hash of all actions of nodes and results of disks. Optionally also the latest lines or
-/// events.
+/// The trace of a simulation run: a running hash of all node actions and disk results. It can also keep the
+/// most recent text lines or events.
 #[derive(Default)]
 pub struct Trace {
     hash: Xxh3,
@@ -64,7 +74,8 @@ pub struct Trace {
     lines: Option<VecDeque<String>>,
     recorder: Option<Box<Recorder>>,
     messages: MessageId,
-    /// Empty between records; kept for its space.
+    /// A scratch buffer for formatting disk operations. It is empty between calls, and kept only to reuse its
+    /// allocation.
     words: String,
 }
 
@@ -75,65 +86,66 @@ impl core::fmt::Debug for Trace {
 }
 
 impl Trace {
-    /// Keeps the latest lines from now on.
+    /// Starts keeping the most recent records as text lines.
     pub fn keep_lines(&mut self) {
         self.lines = Some(VecDeque::with_capacity(LINES));
     }
 
-    /// The lines kept.
+    /// Returns the kept text lines, oldest first.
     pub fn lines(&self) -> impl Iterator<Item = &str> {
         self.lines.iter().flatten().map(String::as_str)
     }
 
-    /// The hash so far.
+    /// Returns the hash of everything recorded so far.
     pub fn hash(&self) -> u64 {
         self.hash.digest()
     }
 
-    /// The number of recorded events.
+    /// Returns the number of records that have been hashed so far.
     pub fn events(&self) -> u64 {
         self.events
     }
 
-    /// Keeps the latest `limit` events from now on.
+    /// Starts keeping events, up to the most recent `limit` of them.
     pub fn keep_events(&mut self, limit: usize) {
         self.recorder = Some(Recorder::new(limit).into());
     }
 
-    /// The events kept, in order.
+    /// Returns the kept events, oldest first.
     pub fn kept(&self) -> impl Iterator<Item = &TraceEvent> {
         self.recorder.iter().flat_map(|recorder| recorder.events())
     }
 
-    /// The number of earlier events that were dropped because of the limit.
+    /// Returns the number of earlier events that were dropped because of the limit.
     pub fn forgotten(&self) -> u64 {
         self.recorder.as_ref().map_or(0, |recorder| recorder.forgotten())
     }
 
-    /// Removes and returns the kept events. Later ones are kept as before.
+    /// Removes and returns the kept events. Recording continues afterwards.
     pub fn take_kept(&mut self) -> Vec<TraceEvent> {
         self.recorder.as_mut().map_or_else(Vec::new, |recorder| recorder.take())
     }
 
-    /// Keeps an event, if events are kept. This does not change the hash.
+    /// Stores the event that `what` builds, if keeping events is enabled. This does not affect the hash.
     pub fn event(&mut self, at: Micros, node: impl Into<Option<NodeId>>, what: impl FnOnce() -> What) {
         if let Some(recorder) = &mut self.recorder {
             recorder.push(at, node.into(), what());
         }
     }
 
-    /// Who finds out what to keep, if events are kept.
+    /// Returns the event recorder, or `None` if keeping events is disabled.
     pub(in crate::sim) fn recorder(&mut self) -> Option<&mut Recorder> {
         self.recorder.as_deref_mut()
     }
 
-    /// A name for the next frame.
+    /// Allocates the id of the next message between nodes.
     pub(in crate::sim) fn name_message(&mut self) -> MessageId {
         self.messages += 1;
         self.messages
     }
 
-    /// Records an event of a node. `what` is formatted only if lines are kept.
+    /// Adds a record about `node` to the hash. `what` provides its text line, and is only called if lines are
+    /// kept.
     pub fn record(
         &mut self,
         at: Micros,
@@ -159,7 +171,7 @@ impl Trace {
     /// Records a disk operation and its result.
     pub fn record_disk(&mut self, at: Micros, node: NodeId, op: &DiskOp, result: &DiskResult) {
         let mut words = core::mem::take(&mut self.words);
-        // A string takes all that is written to it.
+        // Writing to a `String` cannot fail.
         let _ = put_in_words(&mut words, op);
         self.begin(at, node, "disk");
         self.part(words.as_bytes());
@@ -201,7 +213,7 @@ impl Trace {
     }
 }
 
-/// An operation without its bytes.
+/// Appends a description of a disk operation to `to`, without the data that it writes.
 #[deny(clippy::wildcard_enum_match_arm)]
 fn put_in_words(to: &mut String, op: &DiskOp) -> core::fmt::Result {
     match op {

@@ -1,10 +1,10 @@
-//! Writes a run as NDJSON: one JSON object per line.
+//! Writes the trace of a simulation run as NDJSON (one JSON object per line), so that other tools can read it.
 //!
 //! # The first line: the run
 //!
-//! `trace` (the schema's version, 1), `build` (Quorate's), `seed`, `profile`, `replay` (the command
-//! that repeats the run), `nodes` (their ids), `forgotten` (how many earlier events are missing
-//! because only the latest were kept).
+//! The first line has the fields `trace` (the schema's version, 1), `build` (Quorate's version), `seed`,
+//! `profile`, `replay` (the command that repeats the run), `nodes` (their ids), `forgotten` (how many earlier
+//! events are missing because only the latest were kept).
 //!
 //! # Every other line: an event
 //!
@@ -13,7 +13,7 @@
 //! | `at` | simulated time in microseconds; never decreases from line to line |
 //! | `name` | the event, as a specification of Raft names the action: see below |
 //! | `node` | the node; absent for events of the network and of clients |
-//! | `text` | the event in words |
+//! | `text` | a human-readable description of the event |
 //!
 //! The other fields depend on the name:
 //!
@@ -32,23 +32,23 @@
 //! | `Weather` | `from`, `to`, `kinds` (absent: any); `min_delay`, `max_delay`, `late_least`, `late_tail`, `clog` in microseconds; `lost`, `doubled`, `overtaken`, `late` of a thousand; `clogged`, `broken` of a million |
 //! | `Invoke` | `client`, `call`, `words` |
 //! | `Return` | `client`, `call`, `outcome` (`done`, `not-done`, `unknown`: at most once), `reply` |
-//! | `Violation` | `reason`; the last line, if a promise was broken |
+//! | `Violation` | `reason`; the last line, if a guarantee was violated |
 //!
-//! `state`: `role`, `term`, `vote`, `leader`, `commit`, `applied`, `persisted`, `first` and `last`
-//! of the log, `snapshot` (the last position it covers), `voters` and `outgoing` (the configuration
-//! in use), `digest` (of the state machine). `log`: after index `after` the log now contains
-//! exactly `entries`, each with `term`, `kind` and a `hash` of its data; `first` in `state` tells
-//! where the log begins. A position is `{"term":…,"index":…}`. Client data is text, in which a
-//! backslash is doubled and other bytes are `\xNN`.
+//! The object `state` has the fields `role`, `term`, `vote`, `leader`, `commit`, `applied`, `persisted`,
+//! `first` and `last` of the log, `snapshot` (the last position it covers), `voters` and `outgoing` (the
+//! configuration in use), `digest` (of the state machine). The object `log` means that after index `after`, the
+//! log now contains exactly `entries`, each with `term`, `kind` and a `hash` of its data; `first` in `state`
+//! tells where the log begins. A log position is written as `{"term":…,"index":…}`. Client data is text, in
+//! which a backslash is doubled and other bytes are `\xNN`.
 //!
 //! # Checking a run against a specification
 //!
-//! A node processes received frames in batches. The lines of one step of a node follow each other
-//! and have the same time: first a `Receive…` for each message it processed, in order; then, if the
-//! core changed or had messages to process, one step with all changes of the batch and the
-//! resulting state; then a `Send…` for each message that it sent. `Recover` is the first step after
-//! a start: its `log` and `state` are those on disk. So a specification combines the actions named
-//! by the messages and `changes`, in any order that leads to `state`.
+//! A node processes received frames in batches. The lines of one step of a node follow each other and have the
+//! same time: first a `Receive…` for each message it processed, in order; then, if the core changed or had
+//! messages to process, one step with all changes of the batch and the resulting state; then a `Send…` for each
+//! message that it sent. `Recover` is the first step after a start: its `log` and `state` are those on disk. To
+//! check a step, a specification must therefore find some order of the actions named by the messages and by
+//! `changes` that leads to `state`.
 
 use core::fmt::{self, Write};
 
@@ -60,16 +60,17 @@ use super::words::{in_text, kinds_of};
 use crate::raft::{EntryKind, LogId, NodeId};
 use crate::sim::network::{Region, Weather};
 
-/// The version of the schema.
+/// The version of the trace file's schema.
 const VERSION: u64 = 1;
 
-/// Most bytes of a client's word that are written.
+/// The maximum number of bytes of each command argument that are written to the trace.
 const WORD: usize = 4096;
 
-/// Writes a run.
+/// Writes a run to `out` as NDJSON: a header line, one line per event, and finally the violation, if any.
 ///
 /// # Errors
-/// Those of `out`.
+///
+/// Returns any error from writing to `out`.
 pub fn write_ndjson<'a>(
     facts: &RunFacts,
     events: impl IntoIterator<Item = &'a TraceEvent>,
@@ -306,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_line_is_the_run_and_the_last_its_violation() {
+    fn ndjson_starts_with_run_metadata_and_ends_with_the_violation() {
         let violation = Violation { seed: 7, at: 9, node: N2, what: "a \"promise\"".into() };
         let lines = lines([], Some(violation));
         assert!(lines[0].starts_with(r#"{"trace":1,"build":""#));
@@ -319,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_is_written_with_its_fields_and_its_fate() {
+    fn ndjson_message_events_include_fields_and_arrival_times() {
         let message = Message::Append {
             term: 2,
             previous: LogId::new(1, 4),
@@ -347,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn a_step_is_written_with_its_state_and_the_end_of_its_log() {
+    fn ndjson_step_event_includes_raft_state_and_log_changes() {
         let state = State {
             role: crate::raft::Role::Follower,
             term: 2,
@@ -378,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn the_world_and_clients_have_no_node() {
+    fn ndjson_network_and_client_events_have_no_node_field() {
         let client = ClientName::Clerk(0);
         let words = [Bytes::from_static(b"GET"), Bytes::from_static(b"\xff\"")].into();
         let lines = lines(

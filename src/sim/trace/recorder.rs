@@ -1,5 +1,5 @@
-//! Keeps events, and determines the changes of each step by a comparison with the node's previous
-//! state.
+//! Stores the events of a trace. Nodes do not report what a step changed, so the recorder derives that by
+//! comparing each node's state with its state after the previous step.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -14,7 +14,8 @@ use crate::sim::clock::Clock;
 use crate::sim::network::{Network, Region, Weather};
 use crate::time::Micros;
 
-/// The events of a run, or the last of them.
+/// Stores the most recent events of a run, up to a limit, along with the last known state of each node and of
+/// the network.
 #[derive(Debug)]
 pub(in crate::sim) struct Recorder {
     limit: usize,
@@ -26,7 +27,8 @@ pub(in crate::sim) struct Recorder {
     conditions: BTreeMap<NodeId, Condition>,
 }
 
-/// What a scenario does to a machine by setting it.
+/// The settings through which a scenario injects faults into a machine: its clock, a suspension, and a
+/// slowdown.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(in crate::sim) struct Condition {
     pub(in crate::sim) clock: Clock,
@@ -34,14 +36,14 @@ pub(in crate::sim) struct Condition {
     pub(in crate::sim) slowness: u64,
 }
 
-/// What is known of one node.
+/// The recorder's last known state of one node, with which the next step is compared.
 #[derive(Debug, Default)]
 struct Known {
-    /// Its core's state after its last step in this life.
+    /// The Raft state after the node's last step, or `None` if it has not been stepped since it started.
     state: Option<Arc<State>>,
-    /// The terms of its log from the state's first index on.
+    /// The term of each entry in the node's log, starting at index `state.first`.
     terms: Vec<Term>,
-    /// What has arrived and was not looked at.
+    /// The messages that have arrived at the node but that it has not processed yet.
     inbox: Vec<Arrival>,
 }
 
@@ -70,7 +72,7 @@ impl Recorder {
         self.events.iter()
     }
 
-    /// How many were dropped because there were more than the limit.
+    /// Returns the number of events that were dropped because of the limit.
     pub(super) fn forgotten(&self) -> u64 {
         self.forgotten
     }
@@ -87,7 +89,7 @@ impl Recorder {
         self.events.push_back(TraceEvent { at, node, what });
     }
 
-    /// A frame reached a running node, which will look at it in its next step.
+    /// Records that a message has arrived at a running node, which will process it in its next step.
     pub(in crate::sim) fn arrived(
         &mut self,
         at: Micros,
@@ -100,12 +102,14 @@ impl Recorder {
         known.inbox.push(Arrival { message, from, at, payload });
     }
 
-    /// The node's process ended, with all that it had in memory.
+    /// Forgets the known state and the pending messages of `node`, because its process has ended.
     pub(in crate::sim) fn process_ended(&mut self, node: NodeId) {
         self.nodes.remove(&node);
     }
 
-    /// The node was stepped; `core` is its core, how far its state has come, and the state's digest, once it has them.
+    /// Records a step of `node`: a `Receive` event for each pending message, and then a `Step` event with the
+    /// changes. `core` holds the Raft core, its status and the state machine's digest, or is `None` if the node
+    /// has no core yet.
     pub(in crate::sim) fn stepped(&mut self, at: Micros, node: NodeId, core: Option<(&Raft, Status, u128)>) {
         let inbox = core::mem::take(&mut self.nodes.entry(node).or_default().inbox);
         let heard = !inbox.is_empty();
@@ -134,7 +138,7 @@ impl Recorder {
         self.push(at, Some(node), What::Step(Step { changes, state, log }.into()));
     }
 
-    /// Looks at what a scenario may have changed since the last look.
+    /// Records an event for each change to the network's partitions or conditions since the previous call.
     pub(in crate::sim) fn look_at_network(&mut self, at: Micros, network: &Network) {
         if self.cut != *network.cuts() {
             self.cut.clone_from(network.cuts());
@@ -143,7 +147,8 @@ impl Recorder {
         }
         if !network.weathers().eq(self.weather.iter().copied()) {
             let before = core::mem::replace(&mut self.weather, network.weathers().collect());
-            // Where a part has no weather of its own any more, the general one holds again.
+            // If a region's own conditions were removed, the default conditions apply there again, so report
+            // the default once more.
             let cleared = self.weather.len() < before.len();
             for (region, weather) in self.weather.clone() {
                 if !before.contains(&(region, weather)) || (cleared && region.is_none()) {
@@ -153,7 +158,7 @@ impl Recorder {
         }
     }
 
-    /// The same for a machine.
+    /// Records an event for each change to a machine's clock, speed or suspension since the previous call.
     pub(in crate::sim) fn look_at_machine(&mut self, at: Micros, node: NodeId, mut now: Condition) {
         if now.paused_until <= at {
             now.paused_until = 0;
@@ -178,7 +183,8 @@ impl Recorder {
 }
 
 impl Known {
-    /// Brings the known terms up to the core's log: how the log's end changed, and whether it lost entries to others.
+    /// Updates `terms` to match the core's log. Returns the change to the log's tail, if any, and whether
+    /// entries were truncated.
     fn follow_log(&mut self, raft: &Raft, state: &State) -> (Option<LogChange>, bool) {
         let (first, last) = (state.first, state.last.index);
         let (known_first, known_last) = match &self.state {
@@ -188,7 +194,8 @@ impl Known {
         let end = known_last.min(last);
         let term = |index: LogIndex| raft.entries(index, index).next().map(|entry| entry.id.term);
         let known = |index: LogIndex| self.terms.get((index - known_first) as usize).copied();
-        // A log that has an entry of one index and term has the same entries before it.
+        // Search backwards for the last entry whose term is unchanged. By Raft's Log Matching property, all
+        // earlier entries are unchanged too.
         let agreed = (first.max(known_first)..=end).rev().find(|&index| known(index) == term(index));
         let after = agreed.unwrap_or(first.max(known_first).saturating_sub(1)).max(first.saturating_sub(1));
         let truncated = after < end;
@@ -221,7 +228,8 @@ fn state_of(raft: &Raft, status: Status, digest: u128) -> State {
     }
 }
 
-/// What distinguishes two states, apart from entries that were replaced.
+/// Returns the changes between two states of a node. Log truncation is not included, because only `follow_log`
+/// can detect it.
 fn changes(before: Option<&State>, now: &State) -> SmallVec<[Change; 4]> {
     let Some(before) = before else { return SmallVec::from_slice(&[Change::Recover]) };
     let new_term = now.term > before.term;

@@ -1,5 +1,5 @@
-//! The contents of a frame between nodes without its bulk data: marks instead of entries, and a
-//! length instead of a snapshot's bytes.
+//! Summarizes messages between nodes for a trace, without their bulk data. Log entries are reduced to short
+//! hashes, and snapshot chunks to their length.
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
@@ -8,52 +8,53 @@ use crate::codec::peer::{Facts, PeerMessage};
 use crate::raft::{Entry, EntryKind, LogId, Message, NodeId, QueryId, SnapshotProgress, Term};
 use crate::sim::network::Kind;
 
-/// Identifies one entry of a log by a hash of its bytes.
+/// A compact summary of a log entry, which identifies it by a hash of its data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EntryMark {
-    /// Its term.
+    /// The term of the entry.
     pub term: Term,
-    /// Its kind.
+    /// The kind of the entry, such as a command or a no-op.
     pub kind: EntryKind,
-    /// The low half of its data's hash.
+    /// The low 32 bits of the hash of the entry's data.
     pub hash: u32,
 }
 
 impl EntryMark {
-    /// The mark of an entry.
+    /// Returns the summary of `entry`.
     pub fn of(entry: &Entry) -> Self {
         Self { term: entry.id.term, kind: entry.kind, hash: xxh3_64(&entry.data) as u32 }
     }
 }
 
-/// What a frame says.
+/// A summary of a message between nodes: its kind and its named fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Said {
-    /// Which message it is.
+    /// The kind of the message.
     pub kind: Kind,
-    /// Its fields by name, the most useful for people first.
+    /// The message's fields as name and value pairs, with the most informative field first.
     pub fields: Vec<(&'static str, Value)>,
 }
 
-/// A field of a message.
+/// The value of one field in a message summary.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Value {
-    /// A term, an index, a count.
+    /// An integer, such as a term, an index or a count.
     Number(u64),
-    /// Yes or no.
+    /// A boolean, such as whether a vote was granted.
     Flag(bool),
-    /// A position in a log.
+    /// The term and index of a log entry.
     Position(LogId),
-    /// Words.
+    /// A string, such as the reason for a refusal.
     Text(String),
-    /// Entries.
+    /// The summaries of the log entries in an append message.
     Entries(Vec<EntryMark>),
 }
 
-/// The names of a sending and a receiving of each kind.
+/// Generates the function `names` from the list of all message kinds.
 macro_rules! names {
     ($($kind:ident)*) => {
-        /// What the sending and the receiving of a message of this kind are called.
+        /// Returns the event names for sending and for receiving a message of this kind, such as
+        /// `("SendVote", "ReceiveVote")`.
         pub(super) const fn names(kind: Kind) -> (&'static str, &'static str) {
             match kind {
                 $(Kind::$kind => (concat!("Send", stringify!($kind)), concat!("Receive", stringify!($kind))),)*
@@ -69,7 +70,8 @@ names! {
 }
 
 impl Said {
-    /// Parses the payload of a frame.
+    /// Parses the payload of a frame into a summary. A payload that cannot be parsed yields `Kind::Unknown`,
+    /// with the error as a field.
     pub fn read(payload: &Bytes) -> Self {
         match PeerMessage::open(payload) {
             Ok((message, _)) => Self::of(&message),
@@ -79,7 +81,7 @@ impl Said {
         }
     }
 
-    /// What a message says.
+    /// Returns the summary of `message`.
     #[deny(clippy::wildcard_enum_match_arm)]
     pub fn of(message: &PeerMessage) -> Self {
         let (kind, fields) = match message {

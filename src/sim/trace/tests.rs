@@ -1,4 +1,5 @@
-//! Events of a whole run, held against what the nodes say of themselves.
+//! Tests that record the trace of a whole simulation run, and compare its events with the state that the nodes
+//! report.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,8 +15,9 @@ use crate::sim::{Cluster, Crash, Settings, Weather};
 
 const SECOND: u64 = 1_000_000;
 
-/// A short run with everything in it: foul weather, crashes, a partition, and with an odd seed snapshots. (With an even one
-/// a node that was cut off gets the log, and may have to truncate its own.)
+/// Runs a short simulation with many kinds of event: a lossy network, a partition, a suspension and a crash.
+/// Odd seeds enable snapshots. With even seeds, the partitioned node catches up from the log instead, and may
+/// have to truncate its own.
 fn eventful(seed: u64, limit: Option<usize>) -> Cluster<KvStore> {
     let mut settings = Settings::new(seed, 3);
     settings.node.snapshot_log_bytes = (seed % 2 == 1).then_some(2 << 10);
@@ -61,7 +63,7 @@ fn names(sim: &Cluster<KvStore>) -> BTreeSet<&'static str> {
 }
 
 #[test]
-fn keeping_events_does_not_change_the_run() {
+fn recording_trace_events_does_not_change_the_run_hash() {
     let (kept, plain) = (eventful(1, Some(usize::MAX)), eventful(1, None));
     assert_eq!(kept.trace.hash(), plain.trace.hash());
     assert_eq!((plain.trace.kept().count(), plain.trace.forgotten()), (0, 0));
@@ -72,9 +74,10 @@ fn keeping_events_does_not_change_the_run() {
     assert_eq!((some.trace.take_kept().len(), some.trace.kept().count()), (100, 0));
 }
 
-/// What a specification needs to follow a run: whoever reads the steps has each node's log and state.
+/// A trace must be complete enough to check against a specification: its step events alone must reproduce each
+/// node's log and state.
 #[test]
-fn logs_and_states_can_be_rebuilt_from_steps() {
+fn node_logs_and_states_can_be_rebuilt_from_step_events() {
     let mut truncated = false;
     for seed in 0..2 {
         let mut sim = eventful(seed, Some(usize::MAX));
@@ -120,7 +123,7 @@ fn logs_and_states_can_be_rebuilt_from_steps() {
 }
 
 #[test]
-fn each_arrival_has_its_sending_and_each_kind_of_event_occurs() {
+fn every_receive_event_matches_a_send_and_all_event_kinds_occur() {
     let is_rich =
         |sim: &Cluster<KvStore>| ["InstallSnapshot", "TruncateLog"].iter().all(|it| names(sim).contains(it));
     let sim = (3..40)
@@ -182,7 +185,7 @@ fn each_arrival_has_its_sending_and_each_kind_of_event_occurs() {
 }
 
 #[test]
-fn any_difference_shows_and_lines_do_not_change_the_hash() {
+fn trace_hash_depends_on_time_kind_and_data_but_not_on_kept_lines() {
     let run = |at, kind, bytes: &[&[u8]], lines: bool| {
         let mut trace = Trace::default();
         if lines {
@@ -203,7 +206,7 @@ fn any_difference_shows_and_lines_do_not_change_the_hash() {
 }
 
 #[test]
-fn weather_is_told_when_it_changes_and_where_it_ends() {
+fn trace_records_when_network_conditions_are_set_and_cleared() {
     let mut sim: Cluster<KvStore> = Cluster::new(Settings::new(1, 3));
     sim.trace.keep_events(usize::MAX);
     sim.start_all().expect("starts");

@@ -1,5 +1,5 @@
-//! Summarizes a failure in a few dozen lines for a terminal: elections, commits, crashes, faults,
-//! partitions, the calls on one key, and the violation.
+//! Summarizes a failed simulation run in a few dozen lines for the terminal: elections, commits, crashes,
+//! faults, partitions, the calls on one key, and the violation.
 
 use core::fmt::Write;
 
@@ -8,10 +8,10 @@ use super::event::{Change, ClientName, TraceEvent, What};
 use crate::raft::{LogIndex, NodeId, Role};
 use crate::time::Micros;
 
-/// Most lines of a timeline, the violation's aside.
+/// The maximum number of event lines in a timeline, not counting the header and the violation.
 const LINES: usize = 60;
 
-/// One line.
+/// A line of a timeline: the time, the node or client, and a description of the event.
 struct Line {
     at: Micros,
     who: String,
@@ -19,17 +19,19 @@ struct Line {
     kind: Kind,
 }
 
-/// What kind of line it is, which decides what may join it.
+/// The kind of a timeline line, which determines whether consecutive lines are merged.
 #[derive(Clone, Copy, PartialEq)]
 enum Kind {
-    /// A client's request or its result. It does not interrupt a series of commits.
+    /// A client's request or its result. Such a line does not prevent the commit lines around it from being
+    /// merged.
     Call,
-    /// A leader's commit index. Only the last of a series is shown.
+    /// An advance of a leader's commit index. Consecutive commits by the same leader are merged into one line.
     Commit(NodeId, LogIndex),
     Turn,
 }
 
-/// The latest important lines. A call is shown if one of its words is `key`.
+/// Formats the most recent important events as a timeline. A client's call is included only if `key` is one of
+/// its arguments.
 pub fn timeline<'a>(
     facts: &RunFacts,
     events: impl IntoIterator<Item = &'a TraceEvent>,
@@ -50,7 +52,7 @@ pub fn timeline<'a>(
     let left_out = lines.len().saturating_sub(LINES);
     let mut out = String::new();
     let replay = &facts.replay;
-    // A string takes all that is written to it.
+    // Writing to a `String` cannot fail.
     let _ = writeln!(
         out,
         "seed {}, profile {}, {} nodes: {replay}",
@@ -75,7 +77,8 @@ fn in_ms(at: Micros) -> String {
     format!("{}.{:03}", at / 1000, at % 1000)
 }
 
-/// The line of an event, if it matters. `shown` are the calls that were shown and have not returned.
+/// Returns the timeline line for `event`, or `None` if the event is not important. `shown` tracks the displayed
+/// calls that are still pending, so that their results are displayed too.
 fn line_of(event: &TraceEvent, key: Option<&[u8]>, shown: &mut Vec<(ClientName, u64)>) -> Option<Line> {
     let mut kind = Kind::Turn;
     let matters = match &event.what {
@@ -99,7 +102,7 @@ fn line_of(event: &TraceEvent, key: Option<&[u8]>, shown: &mut Vec<(ClientName, 
                 if let Some(node) = event.node {
                     kind = Kind::Commit(node, step.state.commit);
                 }
-                // What followers learn of it would fill the lines.
+                // Show only the leader's commits. Those of the followers would flood the timeline.
                 step.state.role == Role::Leader
             }
             first => first.is_some_and(|change| *change <= Change::GrantVote),
@@ -179,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn what_matters_is_shown_and_runs_of_commits_are_one_line() {
+    fn timeline_shows_important_events_and_merges_consecutive_commits() {
         let [get, got] = call(1, ["GET", "k"]);
         let [other, answer] = call(2, ["GET", "another"]);
         let events = [
@@ -211,7 +214,7 @@ seed 7, profile calm, 3 nodes: again
     }
 
     #[test]
-    fn only_the_last_lines_are_shown_and_how_many_came_before() {
+    fn timeline_keeps_the_last_lines_and_counts_the_omitted_lines() {
         let events: Vec<_> = (0..LINES as u64 + 5).map(|at| event(at, 1, What::Wipe)).collect();
         let text = timeline(&facts(None), &events, None);
         let lines: Vec<_> = text.lines().collect();

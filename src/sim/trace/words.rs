@@ -1,4 +1,4 @@
-//! Formats events as single lines, for timelines, pages and text searches.
+//! Formats each trace event as one line of text, for timelines, web pages and searching with grep.
 
 use core::fmt::{self, Display, Formatter};
 
@@ -8,7 +8,7 @@ use crate::raft::NodeId;
 use crate::sim::cluster::Crash;
 use crate::sim::network::{Kind, Kinds, Region, Weather};
 
-/// Most characters of a client's word that are shown.
+/// The maximum number of characters shown of a command argument or a reply.
 const WORD: usize = 40;
 
 impl Display for What {
@@ -157,7 +157,7 @@ impl Display for Value {
     }
 }
 
-/// A part of the network.
+/// Displays a region of the network: its sender, its receiver and its message kinds.
 struct Part<'a>(&'a Region);
 
 impl Display for Part<'_> {
@@ -172,12 +172,12 @@ impl Display for Part<'_> {
     }
 }
 
-/// The kinds of a set, unless it holds all of them.
+/// Returns the message kinds in `kinds`, or `None` if the set contains every kind.
 pub(super) fn kinds_of(kinds: Kinds) -> Option<impl Iterator<Item = Kind>> {
     (kinds != Kinds::ALL).then(|| Kind::ALL.into_iter().filter(move |&kind| kinds.contains(kind)))
 }
 
-/// What of a weather is worth saying.
+/// Displays network conditions: the range of delays, and each fault rate that is not zero.
 struct Figures<'a>(&'a Weather);
 
 impl Display for Figures<'_> {
@@ -197,7 +197,7 @@ impl Display for Figures<'_> {
     }
 }
 
-/// How many entries.
+/// Displays the number of log entries, such as "no entries" or "3 entries".
 struct Count<'a>(&'a [EntryMark]);
 
 impl Display for Count<'_> {
@@ -210,8 +210,8 @@ impl Display for Count<'_> {
     }
 }
 
-/// Bytes as text, so that different bytes are different texts: a backslash is doubled, and what is no UTF-8 or cannot be seen
-/// is `\xNN`.
+/// Converts bytes to printable text, such that different inputs always give different outputs. Backslashes are
+/// doubled, and control characters and invalid UTF-8 are written as `\xNN`.
 pub(in crate::sim) fn in_text(bytes: &[u8]) -> String {
     let mut out = String::new();
     for chunk in bytes.utf8_chunks() {
@@ -227,7 +227,7 @@ pub(in crate::sim) fn in_text(bytes: &[u8]) -> String {
     out
 }
 
-/// The beginning of a text, and how much there is besides.
+/// Truncates `text` to `WORD` characters, and appends the number of omitted bytes, as in `abc…+6`.
 pub(super) fn shortened(text: &str) -> String {
     match text.char_indices().nth(WORD) {
         Some((end, _)) => format!("{}…+{}", &text[..end], text.len() - end),
@@ -240,13 +240,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_that_differ_are_texts_that_differ() {
+    fn in_text_escapes_backslashes_control_characters_and_invalid_utf8() {
         assert_eq!(in_text("grün".as_bytes()), "grün");
         assert_eq!(in_text(b"a\\xff\xff\n"), "a\\\\xff\\xff\\x0a");
     }
 
     #[test]
-    fn long_words_are_cut_between_characters() {
+    fn long_arguments_are_truncated_at_a_character_boundary() {
         let long = "ü".repeat(WORD + 3);
         assert_eq!(shortened(&long), format!("{}…+6", "ü".repeat(WORD)));
         assert_eq!(shortened("short"), "short");

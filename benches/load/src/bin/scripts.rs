@@ -1,5 +1,5 @@
-//! The loads of `benches/scripts.py`, for any RESP server on loopback. Prints the rate, and the median and 99th
-//! percentile of the latency in microseconds.
+//! Generates the workloads of `benches/scripts.py` against any RESP server on loopback. Prints the throughput,
+//! and the median and 99th percentile of the latency in microseconds.
 //!
 //! ```text
 //! scripts limit SECONDS CONNECTIONS WAIT PORT           a rate limiter on one key; with WAIT 1, each call waits for a replica
@@ -34,7 +34,7 @@ struct Clients {
 }
 
 impl Clients {
-    /// Adds a connection, once it has the reply to its `first` command.
+    /// Opens a connection to `port`, sends the command `first`, and waits for its reply.
     fn connect(&mut self, port: usize, first: &[&str]) -> Result<()> {
         let mut socket = std::net::TcpStream::connect(("127.0.0.1", u16::try_from(port)?))?;
         socket.set_nodelay(true)?;
@@ -47,7 +47,7 @@ impl Clients {
         Ok(())
     }
 
-    /// Waits, and returns how many replies each ready connection has got.
+    /// Waits for input, and returns the index and the number of complete replies of each readable connection.
     fn receive(&mut self) -> Result<Vec<(usize, usize)>> {
         self.poll.poll(&mut self.events, Some(Duration::from_secs(10)))?;
         let mut got = Vec::new();
@@ -93,7 +93,8 @@ impl Clients {
         Ok(times)
     }
 
-    /// The time until the last subscriber has a message.
+    /// Publishes batches of `batch` messages until `end`. Returns the latency of each message, measured until
+    /// the last subscriber has received its batch.
     fn publish(&mut self, end: Instant, batch: usize) -> Result<Vec<Duration>> {
         let (bytes, mut times) = (request(&["PUBLISH", "news", &"m".repeat(100)]).repeat(batch), Vec::new());
         while Instant::now() < end {

@@ -1,4 +1,5 @@
-//! openraft's network in memory: a request is a call of the target node, and nothing is serialized.
+//! An in-memory network for openraft. Each RPC is a direct method call on the target node, so nothing is
+//! serialized.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -13,7 +14,7 @@ use openraft::{BasicNode, RaftNetworkFactory, RaftNetworkV2};
 use super::{Raft, RpcResult, Snapshot, Types, Vote, no_answer};
 use crate::options::Appends;
 
-/// All nodes by id. Its clones are the same network.
+/// The registry of all nodes by id. Clones share the same registry.
 #[derive(Clone)]
 pub struct Network {
     nodes: Arc<Mutex<BTreeMap<u64, Raft>>>,
@@ -21,7 +22,7 @@ pub struct Network {
 }
 
 impl Network {
-    /// A network without nodes.
+    /// Creates an empty network.
     pub fn new(appends: Appends) -> Self {
         Self { nodes: Arc::default(), appends }
     }
@@ -40,7 +41,7 @@ impl RaftNetworkFactory<Types> for Network {
     }
 }
 
-/// Calls one other node.
+/// The RPC client for one target node, which calls that node's methods directly.
 pub struct Peer {
     node: Raft,
     appends: Appends,

@@ -1,4 +1,5 @@
-//! Frames: a length of four bytes, followed by a value in the postcard format.
+//! Length-prefixed frames for openraft's TCP messages and log records: a four-byte length, followed by a value
+//! in the postcard format.
 
 use std::io;
 
@@ -9,10 +10,10 @@ use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
 const READ_BUFFER: usize = 256 << 10;
-/// The longest frame. A snapshot of the store has about 1 MiB.
+/// The maximum length of a received frame, in bytes. For comparison, a snapshot of the store is about 1 MiB.
 const MAX_FRAME: usize = 64 << 20;
 
-/// Appends the frame of `value` to `out`.
+/// Serializes `value` as a length-prefixed frame, and appends the frame to `out`.
 pub fn encode(value: &impl Serialize, out: &mut Vec<u8>) -> io::Result<()> {
     let start = out.len();
     out.extend_from_slice(&[0; 4]);
@@ -22,12 +23,12 @@ pub fn encode(value: &impl Serialize, out: &mut Vec<u8>) -> io::Result<()> {
     Ok(())
 }
 
-/// Decodes a value without its length.
+/// Deserializes a value from `bytes`, which must not include the frame's length prefix.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
     postcard::from_bytes(bytes).map_err(io::Error::other)
 }
 
-/// Turns a connection into its two directions, and sets `TCP_NODELAY`.
+/// Sets `TCP_NODELAY` on `stream`, and splits it into a frame reader and a frame writer.
 pub fn split(stream: TcpStream) -> io::Result<(Reader, Writer)> {
     stream.set_nodelay(true)?;
     let (read, write) = stream.into_split();
@@ -35,14 +36,14 @@ pub fn split(stream: TcpStream) -> io::Result<(Reader, Writer)> {
     Ok((reader, Writer { socket: write, frames: Vec::new() }))
 }
 
-/// The receiving direction of a connection.
+/// The read half of a TCP connection, which receives frames.
 pub struct Reader {
     socket: BufReader<OwnedReadHalf>,
     frame: Vec<u8>,
 }
 
 impl Reader {
-    /// Waits for the next frame.
+    /// Reads the next frame from the socket, and deserializes its value.
     pub async fn receive<T: DeserializeOwned>(&mut self) -> io::Result<T> {
         let length = self.socket.read_u32_le().await? as usize;
         if length > MAX_FRAME {
@@ -54,7 +55,7 @@ impl Reader {
     }
 }
 
-/// The sending direction of a connection.
+/// The write half of a TCP connection, which sends frames.
 pub struct Writer {
     socket: OwnedWriteHalf,
     frames: Vec<u8>,

@@ -26,19 +26,19 @@ enum Record<'a> {
 struct Contents {
     vote: Option<Vote>,
     purged: Option<LogId>,
-    /// Consecutive entries.
+    /// The entries that have not been purged, in index order and without gaps.
     entries: VecDeque<Entry>,
 }
 
 impl Contents {
-    /// The number of kept entries whose index is below `index`.
+    /// Returns the number of stored entries whose index is below `index`.
     fn count_before(&self, index: u64) -> usize {
         let first = self.entries.front().map_or(0, |entry| entry.log_id.index);
         index.saturating_sub(first).min(self.entries.len() as u64) as usize
     }
 }
 
-/// Reads the log for replication and for the state machine.
+/// A shared handle through which openraft reads the log, to replicate and to apply entries.
 #[derive(Clone, Default)]
 pub struct Reader(Arc<RwLock<Contents>>);
 
@@ -70,12 +70,12 @@ pub struct Log {
 }
 
 impl Log {
-    /// An empty log. Without a file, an entry counts as flushed as soon as it is in memory.
+    /// Creates an empty log. If `file` is `None`, an entry counts as flushed as soon as it is in memory.
     pub fn new(file: Option<LogFile>) -> Self {
         Self { memory: Reader::default(), file }
     }
 
-    /// Writes a record, and waits until it is synced.
+    /// Writes `record` to the log file and waits for the fsync. Does nothing if the log has no file.
     async fn persist(&self, record: Record<'_>) -> io::Result<()> {
         let Some(file) = &self.file else { return Ok(()) };
         let (mut bytes, (sender, synced)) = (Vec::new(), oneshot::channel());
@@ -104,7 +104,8 @@ impl RaftLogStorage<Types> for Log {
         Ok(())
     }
 
-    // Returns before the sync, so that a leader replicates entries while its own disk writes them.
+    // Returns before the fsync, so that a leader can replicate entries while its own disk is still writing
+    // them.
     async fn append<I>(&mut self, entries: I, flushed: IOFlushed<Types>) -> io::Result<()>
     where
         I: IntoIterator<Item = Entry> + Send,
@@ -115,7 +116,7 @@ impl RaftLogStorage<Types> for Log {
             return Ok(());
         };
         let entries: Vec<Entry> = entries.into_iter().collect();
-        // An entry of the load takes about 130 bytes.
+        // An entry of this workload encodes to about 130 bytes, so 160 bytes per entry avoid a reallocation.
         let mut bytes = Vec::with_capacity(entries.len() * 160);
         entries.iter().try_for_each(|entry| frames::encode(&Record::Entry(entry), &mut bytes))?;
         self.memory.0.write().unwrap().entries.extend(entries);
@@ -137,7 +138,7 @@ impl RaftLogStorage<Types> for Log {
         let kept = contents.entries.split_off(count);
         let purged = std::mem::replace(&mut contents.entries, kept);
         contents.purged = Some(last);
-        // Freeing half a million entries here would stall the node.
+        // Free the purged entries on another thread. Freeing half a million entries here would stall the node.
         tokio::task::spawn_blocking(move || drop(purged));
         Ok(())
     }

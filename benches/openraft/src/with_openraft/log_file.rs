@@ -1,8 +1,9 @@
-//! A file that a thread of its own appends to, with group commit: all that arrives during one fdatasync
-//! shares the next.
+//! An append-only file with group commit. A dedicated thread writes it, and all appends that arrive during one
+//! fdatasync share the next.
 //!
-//! A sync is slower if it also has to record a new file length, or that a reserved block is now in use. So the
-//! file is preallocated, and short writes carry zeros for the blocks ahead. Quorate's log does both too.
+//! An fdatasync is slower if the file system also has to record a new file length, or that a preallocated block
+//! is now in use. To avoid both, the file is preallocated, and short writes are padded with zeros that
+//! initialize the following blocks. Quorate's log uses the same two techniques.
 
 use std::fs::File;
 use std::io;
@@ -15,9 +16,10 @@ use rustix::fs::{FallocateFlags, fallocate};
 
 /// The file grows in steps of this many bytes.
 const GROWTH: u64 = 64 << 20;
-/// The zeros behind a short write that reaches unused blocks.
+/// The number of zero bytes appended to a short write that reaches uninitialized blocks.
 const ZEROS_AHEAD: usize = 256 << 10;
-/// A write of this many bytes gets no zeros, because writing everything twice would cost more than it saves.
+/// A write of at least this many bytes is not padded with zeros, because writing the blocks twice would cost
+/// more than it saves.
 const LONG_WRITE: usize = 32 << 10;
 
 struct Append {
@@ -25,9 +27,10 @@ struct Append {
     on_synced: Box<dyn FnOnce(io::Result<()>) + Send>,
 }
 
-/// The handle of the thread. Dropping it waits until the file is closed.
+/// A handle to the thread that writes the log file. Dropping the handle blocks until the file is closed.
 pub struct LogFile {
-    // Fields are dropped in order: closing the channel is what ends the thread.
+    // Fields are dropped in declaration order. The sender must come first, because the thread only exits once
+    // the channel is closed.
     appends: Sender<Append>,
     _thread: JoinOnDrop,
 }
@@ -41,7 +44,7 @@ impl LogFile {
         Ok(Self { appends, _thread: JoinOnDrop(Some(thread)) })
     }
 
-    /// Queues `bytes`. The thread calls `on_synced` after the fdatasync that covers them.
+    /// Queues `bytes` for writing. The writer thread calls `on_synced` once an fdatasync has made them durable.
     pub fn append(
         &self,
         bytes: Vec<u8>,
@@ -62,11 +65,11 @@ impl Drop for JoinOnDrop {
 
 struct Writer {
     file: File,
-    /// The offset of the next record.
+    /// The file offset at which the next record is written.
     end: u64,
-    /// The file holds records or written zeros up to this offset.
+    /// The offset up to which the file has been written, with either records or zero padding.
     initialized: u64,
-    /// The length of the file.
+    /// The preallocated length of the file, in bytes.
     allocated: u64,
 }
 

@@ -15,7 +15,8 @@ use tokio::task::spawn_blocking;
 use super::{LogId, Snapshot, SnapshotMeta, Types, frames};
 use crate::store::Store;
 
-/// The store, and the position in the log that it has reached. A clone builds a snapshot.
+/// The store, and the log position up to which it has applied entries. A clone of this value serves as
+/// openraft's snapshot builder.
 #[derive(Clone)]
 pub struct Machine {
     store: Store,
@@ -24,13 +25,14 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// An empty store. Snapshots are also synced to `snapshot_path`, if there is one.
+    /// Creates a state machine with an empty store. If `snapshot_path` is given, snapshots are also written to
+    /// that file and fsynced.
     pub fn new(snapshot_path: Option<PathBuf>) -> Self {
         let snapshots = Arc::new(Snapshots { path: snapshot_path, newest: Mutex::default() });
         Self { store: Store::default(), position: SnapshotMeta::default(), snapshots }
     }
 
-    /// The number of commands that have run.
+    /// Returns the number of commands that have been applied.
     pub fn applied(&self) -> u64 {
         self.store.applied()
     }
@@ -85,7 +87,7 @@ impl RaftSnapshotBuilder<Types> for Machine {
     type SnapshotData = Vec<u8>;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
-        // openraft uses each builder once, so the store can be moved out of this one.
+        // openraft uses each snapshot builder only once, so the store can be moved out instead of cloned.
         let (store, meta) = (std::mem::take(&mut self.store), self.position.clone());
         let snapshots = Arc::clone(&self.snapshots);
         let build = move || {
@@ -98,14 +100,15 @@ impl RaftSnapshotBuilder<Types> for Machine {
     }
 }
 
-/// Where a node keeps its newest snapshot.
+/// Holds a node's newest snapshot in memory, and optionally in a file.
 struct Snapshots {
     path: Option<PathBuf>,
     newest: Mutex<Option<Snapshot>>,
 }
 
 impl Snapshots {
-    /// Replaces the saved snapshot, unless a newer one arrived from the leader while this one was built.
+    /// Stores `snapshot` as the newest. Does nothing if a newer snapshot is already stored, which happens when
+    /// the leader sent one while `snapshot` was being built.
     fn save(&self, snapshot: Snapshot) -> io::Result<()> {
         let mut newest = self.newest.lock().unwrap();
         if newest.as_ref().is_some_and(|it| it.meta.last_log_id > snapshot.meta.last_log_id) {

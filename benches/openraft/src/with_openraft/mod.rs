@@ -1,11 +1,12 @@
-//! A cluster of openraft, with the parts that its user has to write.
+//! The openraft side of the comparison: a three-node cluster, with the storage and network that openraft leaves
+//! to its user.
 //!
 //! | files | purpose |
 //! | --- | --- |
 //! | `machine` | the store as a state machine, and its snapshots |
-//! | `log`, `log_file` | the entries in memory; the thread that syncs them to a file |
-//! | `direct` | the network of the mode `memory` |
-//! | `tcp`, `frames` | the network of the mode `files`; the encoding of its messages and of the log's records |
+//! | `log`, `log_file` | the entries in memory; the thread that writes and fsyncs them |
+//! | `direct` | the network for the `memory` mode |
+//! | `tcp`, `frames` | the network for the `files` mode; the encoding of its messages and of the log's records |
 
 mod direct;
 mod frames;
@@ -43,10 +44,10 @@ type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<Types>;
 type Snapshot = openraft::type_config::alias::SnapshotOf<Types, Vec<u8>>;
 type RpcResult<T> = std::result::Result<T, RPCError<Types>>;
 
-/// The nodes, and the members' addresses.
+/// The started nodes, and the address of each member by its id.
 type Started = (Vec<Raft>, BTreeMap<u64, BasicNode>);
 
-/// The three nodes. The first is the leader.
+/// The three openraft nodes. The first node is the leader.
 pub struct Nodes(Vec<Raft>);
 
 impl Cluster for Nodes {
@@ -57,7 +58,8 @@ impl Cluster for Nodes {
         };
         nodes[0].initialize(members).await?;
         for node in &nodes {
-            // Entry 0 is the membership, and entry 1 is the first of the leader's term.
+            // Wait until the election is complete: entry 0 is the initial membership, and entry 1 is the new
+            // leader's first entry.
             node.wait(None).applied_index_at_least(Some(1), "the first election").await?;
         }
         Ok(Self(nodes))
@@ -79,16 +81,19 @@ impl Cluster for Nodes {
     }
 }
 
-/// openraft's settings. Its defaults already batch concurrent writes, up to 4,096 in one append to the log.
+/// Returns openraft's settings for the benchmark. Write batching needs no setting: by default, up to 4,096
+/// concurrent writes share one append to the log.
 fn config() -> Result<Arc<Config>> {
     let config = Config {
-        // openraft does not forward writes, so an election on a busy machine would end the benchmark.
+        // Use long timeouts to avoid spurious elections on a busy machine. openraft does not forward writes, so
+        // a change of leader would abort the benchmark.
         election_timeout_min: 1_000,
         election_timeout_max: 2_000,
-        // About the 256 KiB that Quorate puts into one message.
+        // 2,048 entries are about 256 KiB, which is what Quorate puts into one append message.
         max_payload_entries: 2_048,
         snapshot_policy: SnapshotPolicy::LogsSinceLast((64 << 20) / (KEY_BYTES + VALUE_BYTES) as u64),
-        // A follower that lags a little at the time of a snapshot should get entries, not the snapshot.
+        // Keep some log after a snapshot, so that a slightly lagging follower gets entries instead of the whole
+        // snapshot.
         max_in_snapshot_log_to_keep: 50_000,
         install_snapshot_timeout: 10_000,
         ..Config::default()
@@ -121,7 +126,7 @@ async fn start_with_files(appends: Appends, directory: &Path) -> Result<Started>
     Ok((nodes, members))
 }
 
-/// Tells openraft that a peer did not answer.
+/// Wraps `error` in the RPC error that tells openraft that the peer is unreachable.
 fn no_answer(error: impl std::error::Error + 'static) -> RPCError<Types> {
     RPCError::Unreachable(Unreachable::new(&error))
 }

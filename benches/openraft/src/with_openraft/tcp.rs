@@ -25,7 +25,7 @@ use super::frames::{self, Reader, Writer};
 use super::{Raft, RpcResult, Snapshot, SnapshotMeta, Types, Vote, no_answer};
 use crate::options::Appends;
 
-/// The most frames that share one write to a socket, if they are ready at the same time.
+/// The maximum number of ready frames that are combined into one socket write.
 const FRAMES_PER_WRITE: usize = 16;
 
 #[derive(Serialize, Deserialize)]
@@ -38,7 +38,7 @@ enum Request {
 /// Accepts connections for `node` until the runtime ends.
 pub async fn serve(listener: TcpListener, node: Raft) {
     while let Ok((socket, _)) = listener.accept().await {
-        // An error closes the connection, which tells the peer.
+        // The task's result is ignored: an error closes the connection, which is how the peer learns of it.
         tokio::spawn(answer(socket, node.clone()));
     }
 }
@@ -56,7 +56,8 @@ async fn answer(socket: TcpStream, node: Raft) -> crate::Result<()> {
     }
 }
 
-/// Passes appends to the node as they arrive, without waiting for the sync of earlier ones.
+/// Serves a connection that carries appends. Passes each append to the node as it arrives, without waiting for
+/// the fsync of earlier appends.
 async fn answer_appends(
     first: AppendEntriesRequest<Types>,
     reader: Reader,
@@ -76,7 +77,7 @@ async fn answer_appends(
     Ok(())
 }
 
-/// Makes the peers of a node.
+/// The factory that creates a TCP client (`Peer`) for each target node.
 pub struct Network(pub Appends);
 
 impl RaftNetworkFactory<Types> for Network {
@@ -87,12 +88,13 @@ impl RaftNetworkFactory<Types> for Network {
     }
 }
 
-/// Calls one other node.
+/// The RPC client for one target node, over TCP.
 pub struct Peer {
     address: String,
     appends: Appends,
-    /// The connection, while no reply is outstanding. A call takes it out, so a call that fails or is
-    /// cancelled closes it, and no later call can read a stale reply.
+    /// The open connection, present only while no reply is outstanding. A call takes the connection out and
+    /// puts it back on success. A failed or cancelled call thus closes it, and no later call can read a stale
+    /// reply.
     idle: Option<(Reader, Writer)>,
 }
 
@@ -112,7 +114,7 @@ impl Peer {
         Ok(reply)
     }
 
-    /// Sends the requests from a task of their own, and returns the replies.
+    /// Sends `requests` from a separate task, without waiting for replies, and returns the stream of replies.
     async fn pipeline<S>(
         &mut self,
         requests: S,
@@ -121,7 +123,8 @@ impl Peer {
         S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
     {
         let (reader, mut writer) = self.take_connection().await?;
-        // The channel has one item for each reply that is due. A `JoinSet` aborts its task when it is dropped.
+        // The sending task puts one item into the channel per request, so the reader knows how many replies to
+        // expect. The task runs in a `JoinSet` so that dropping the stream aborts it.
         let ((expect_reply, due), mut sender) = (mpsc::unbounded_channel(), JoinSet::new());
         sender.spawn(async move {
             let mut batches = requests.ready_chunks(FRAMES_PER_WRITE);
@@ -158,7 +161,7 @@ impl RaftNetworkV2<Types> for Peer {
         let reply: StreamAppendResult<Types> =
             self.call(Request::Append(request)).await.map_err(no_answer)?;
         if reply.is_err() {
-            // The follower closes the connection after it has rejected an append.
+            // Discard the connection, because the follower closes it after rejecting an append.
             self.idle = None;
         }
         Ok(reply.map_err(Into::into))

@@ -24,7 +24,7 @@ fn bytes(bytes: &'static [u8]) -> DiskResult {
 }
 
 #[test]
-fn what_is_opened_to_be_read_is_not_written() {
+fn read_only_directory_rejects_writes_and_is_never_created() {
     let (dir, disk) = disk();
     disk.perform(&DiskOp::Create { file: FILE }).unwrap();
     disk.perform(&write(0, &[b"abc"])).unwrap();
@@ -40,7 +40,7 @@ fn what_is_opened_to_be_read_is_not_written() {
 }
 
 #[test]
-fn pieces_are_written_one_after_the_other() {
+fn write_at_stores_its_chunks_consecutively() {
     let (_dir, disk) = disk();
     disk.perform(&DiskOp::Create { file: FILE }).unwrap();
     disk.perform(&write(0, &[b"ab", b"", b"cde"])).unwrap();
@@ -51,7 +51,7 @@ fn pieces_are_written_one_after_the_other() {
 }
 
 #[test]
-fn more_pieces_than_one_vectored_write_takes() {
+fn write_at_handles_more_chunks_than_one_vectored_write_allows() {
     let (_dir, disk) = disk();
     disk.perform(&DiskOp::Create { file: FILE }).unwrap();
     let data = (0..MAX_SLICES * 3).map(|i| Bytes::from(vec![i as u8])).collect();
@@ -61,7 +61,7 @@ fn more_pieces_than_one_vectored_write_takes() {
 }
 
 #[test]
-fn a_read_past_the_end_is_short_and_allocates_only_what_is_there() {
+fn read_past_end_of_file_returns_only_the_existing_bytes() {
     let (_dir, disk) = disk();
     disk.perform(&DiskOp::Create { file: FILE }).unwrap();
     disk.perform(&write(0, &[b"abc"])).unwrap();
@@ -71,7 +71,7 @@ fn a_read_past_the_end_is_short_and_allocates_only_what_is_there() {
 }
 
 #[test]
-fn zeros_cover_exactly_their_range() {
+fn zero_operation_overwrites_exactly_the_requested_range() {
     let (_dir, disk) = disk();
     disk.perform(&DiskOp::Create { file: FILE }).unwrap();
     disk.perform(&write(0, &[b"abcd"])).unwrap();
@@ -87,7 +87,7 @@ fn zeros_cover_exactly_their_range() {
 }
 
 #[test]
-fn a_missing_file_is_named() {
+fn operations_on_a_missing_file_return_not_found_except_remove() {
     let (_dir, disk) = disk();
     assert_eq!(read(&disk, FILE, 0, 1), Err(DiskError::NotFound(FILE)));
     assert_eq!(disk.perform(&write(0, &[b"x"])), Err(DiskError::NotFound(FILE)));
@@ -98,7 +98,7 @@ fn a_missing_file_is_named() {
 }
 
 #[test]
-fn a_removed_file_is_emptied_unless_it_lives_on_under_another_name() {
+fn removed_file_is_truncated_unless_it_has_another_hard_link() {
     let (dir, disk) = disk();
     let len = 2 * space::CHUNK + 7;
     for linked in [false, true] {
@@ -116,9 +116,10 @@ fn a_removed_file_is_emptied_unless_it_lives_on_under_another_name() {
     }
 }
 
-/// Counterexample: with `discard`, the removal of old segments slowed writes to a seventh for seconds.
+/// Regression test: with the `discard` mount option, removing old segments cut the write throughput to a
+/// seventh for several seconds.
 #[test]
-fn a_removed_or_replaced_file_goes_to_the_reclaimer() {
+fn removed_or_replaced_file_is_queued_for_background_freeing() {
     let (dir, disk) = disk();
     let (files, taken) = std::sync::mpsc::sync_channel(2);
     let disk = disk.reclaimed_by(Reclaimer { files, min_free: 0 });
@@ -132,7 +133,7 @@ fn a_removed_or_replaced_file_goes_to_the_reclaimer() {
 }
 
 #[test]
-fn a_recycled_file_keeps_its_bytes_unless_somebody_else_wants_them() {
+fn recycle_reuses_a_file_unless_it_has_another_hard_link() {
     let (dir, disk) = disk();
     let to = FileName::Temporary(1);
     let recycle = || disk.perform(&DiskOp::Recycle { from: FILE, to });
@@ -156,7 +157,7 @@ fn a_recycled_file_keeps_its_bytes_unless_somebody_else_wants_them() {
 }
 
 #[test]
-fn a_rename_replaces_and_takes_its_open_file_along() {
+fn rename_replaces_the_target_and_updates_cached_file_handles() {
     let (_dir, disk) = disk();
     let spare = FileName::Spare(2);
     disk.perform(&DiskOp::Create { file: FILE }).unwrap();
@@ -177,7 +178,7 @@ fn a_rename_replaces_and_takes_its_open_file_along() {
 }
 
 #[test]
-fn the_list_is_ascending_and_leaves_foreign_names_out() {
+fn list_returns_sorted_files_and_skips_unknown_names() {
     let (dir, disk) = disk();
     for file in [FileName::Segment(3), FileName::Identity, FileName::Segment(1)] {
         disk.perform(&DiskOp::Create { file }).unwrap();
@@ -191,7 +192,7 @@ fn the_list_is_ascending_and_leaves_foreign_names_out() {
 }
 
 #[test]
-fn a_full_table_of_open_files_loses_nothing() {
+fn files_stay_usable_when_the_open_file_table_overflows() {
     let (_dir, disk) = disk();
     for n in 0..MAX_OPEN as u64 * 2 {
         disk.perform(&DiskOp::Create { file: FileName::Segment(n) }).unwrap();
@@ -202,7 +203,7 @@ fn a_full_table_of_open_files_loses_nothing() {
 }
 
 #[test]
-fn errors_keep_their_number_and_a_full_disk_its_name() {
+fn os_errors_keep_their_errno_and_full_disk_errors_are_recognized() {
     let full = io::Error::from_raw_os_error(rustix::io::Errno::NOSPC.raw_os_error());
     assert_eq!(classify(Some(FILE), &full), DiskError::NoSpace(FILE));
     let quota = io::Error::from_raw_os_error(rustix::io::Errno::DQUOT.raw_os_error());
@@ -216,7 +217,7 @@ fn errors_keep_their_number_and_a_full_disk_its_name() {
 }
 
 #[test]
-fn a_new_directory_is_made_with_its_parents() {
+fn open_creates_the_data_directory_and_missing_parents() {
     let dir = tempfile::tempdir().unwrap();
     let deep = dir.path().join("a/b/c");
     let disk = Files::open(&deep).unwrap();
@@ -224,7 +225,7 @@ fn a_new_directory_is_made_with_its_parents() {
 }
 
 #[test]
-fn a_file_in_place_of_the_directory_is_refused_by_name() {
+fn open_on_a_regular_file_fails_with_the_path_in_the_error() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("file");
     fs::write(&file, "").unwrap();

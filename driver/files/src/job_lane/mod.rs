@@ -1,6 +1,10 @@
-//! Threads that run the node's disk jobs other than log writes: recovery, snapshots and spare
-//! segments. They also free data that would take the event loop too long. Short jobs do not wait
-//! for long ones, and jobs that nothing waits for run last.
+//! The threads ("lanes") that run a node's disk jobs other than log writes: recovery, snapshots and spare
+//! segments. Another thread frees large in-memory values, which would block the event loop for too long.
+//!
+//! Short and long jobs have separate threads, so a short job never waits behind a long job. Background jobs,
+//! which nothing waits for, are throttled while the node serves clients.
+//!
+//! `pacer` implements that throttling, and `reclaim` is the thread that frees the disk space of removed files.
 
 mod pacer;
 mod reclaim;
@@ -23,20 +27,21 @@ use self::pacer::Pacer;
 use crate::Files;
 use crate::page_cache::CachedRange;
 
-/// Garbage is freed for this long between two rests.
+/// How long the garbage thread frees memory before it sleeps.
 const DROP_TIME: Duration = Duration::from_micros(500);
 
-/// Background zeros are written and synced in pieces of this size.
+/// The number of zero bytes that a background job writes between two fsyncs.
 const ZEROS: u64 = 256 << 10;
 
-/// One item in a lane's queue.
+/// An item in the queue of a job thread: a disk job, or data to free.
 enum Work<S: StateMachine> {
     Job(Box<Job<S>>),
     Drop(Garbage<S>),
 }
 
 impl<S: StateMachine> Work<S> {
-    /// Whether the work ahead of this item should hurry. Background jobs can wait.
+    /// Returns whether this item is urgent, so that the work queued ahead of it must stop throttling itself.
+    /// Only background jobs are not urgent.
     fn is_urgent(&self) -> bool {
         match self {
             Self::Job(job) => !matches!(job.pace(), Pace::Ahead | Pace::Leisure),
@@ -45,20 +50,20 @@ impl<S: StateMachine> Work<S> {
     }
 }
 
-/// The event loop's side of the threads.
+/// The event loop's handle to the threads for short jobs, long jobs and freeing memory.
 #[derive(Debug)]
 pub struct JobLanes<S: StateMachine> {
     short: JobLane<S>,
     long: JobLane<S>,
-    /// It has no jobs, so that no garbage piles up behind a snapshot.
+    /// The thread that frees memory. It runs no disk jobs, so garbage never piles up behind a snapshot.
     garbage: JobLane<S>,
-    /// Counts the turns in which the loop served a client or a leader. Background jobs rest only while it
-    /// grows.
+    /// The number of event loop iterations that served a client or the leader. Background jobs throttle
+    /// themselves only while this counter keeps increasing.
     served: Arc<AtomicU64>,
 }
 
 impl<S: StateMachine> JobLanes<S> {
-    /// Starts the threads. They wake `waker` after each job.
+    /// Starts the job threads, which wake `waker` after each finished job.
     pub fn start(disk: &Files, waker: &Waker) -> io::Result<Self>
     where
         Job<S>: Send,
@@ -70,7 +75,8 @@ impl<S: StateMachine> JobLanes<S> {
         Ok(Self { short: start("jobs")?, long: start("snapshots")?, garbage: start("garbage")?, served })
     }
 
-    /// Submits a job. [`try_next`](Self::try_next) returns it when it is done.
+    /// Queues a job on the thread for short or for long jobs. [`try_next`](Self::try_next) returns the job when
+    /// it is done.
     pub fn submit(&self, job: Job<S>) {
         match job.pace() {
             Pace::Short | Pace::Ahead => self.short.submit(job),
@@ -78,99 +84,106 @@ impl<S: StateMachine> JobLanes<S> {
         }
     }
 
-    /// Frees data on a thread of its own.
+    /// Queues `garbage` to be freed on a background thread.
     pub fn discard(&self, garbage: Garbage<S>) {
         self.garbage.shared.drops[0].fetch_add(1, Relaxed);
         self.garbage.send(Work::Drop(garbage));
     }
 
-    /// How many of those wait, and how many are done.
+    /// Returns the number of discarded values that are still waiting to be freed, and the number already freed.
     pub fn discards(&self) -> [u64; 2] {
         let [sent, done] = self.garbage.shared.drops.each_ref().map(|it| it.load(Relaxed));
         [sent - done, done]
     }
 
-    /// Whether jobs that run [ahead](quorate_core::node::Pace::Ahead) of time or at
-    /// [leisure](quorate_core::node::Pace::Leisure) have become urgent.
+    /// Sets whether background jobs are urgent and must run without throttling. `ahead` applies to spare
+    /// segments, which are created [ahead](quorate_core::node::Pace::Ahead) of time, and `leisure` to
+    /// snapshots, which are saved at [leisure](quorate_core::node::Pace::Leisure).
     pub fn press(&self, ahead: bool, leisure: bool) {
         self.short.shared.urgent.store(ahead, Relaxed);
         self.long.shared.urgent.store(leisure, Relaxed);
     }
 
-    /// Records bytes for the log, with which an urgent snapshot [keeps pace](Job::keep_pace).
+    /// Records that `bytes` bytes were added to the log. An urgent snapshot uses the count to [keep
+    /// pace](Job::keep_pace) with the log's growth.
     pub fn logged(&self, bytes: usize) {
         if self.long.shared.urgent.load(Relaxed) {
             self.long.shared.logged.fetch_add(bytes as u64, Relaxed);
         }
     }
 
-    /// Records that a client or a leader is being served, so jobs at leisure pause.
+    /// Records that the node is serving a client or the leader, which makes background jobs throttle
+    /// themselves.
     pub fn served(&self) {
         self.served.fetch_add(1, Relaxed);
     }
 
-    /// The next finished job, if there is one. Jobs of one thread are returned in the order in
+    /// Returns the next finished job without blocking. The jobs of each thread are returned in the order in
     /// which they were submitted.
     pub fn try_next(&self) -> Option<Job<S>> {
         self.try_next_report().map(|report| *report.job)
     }
 
-    /// The same, with the state of the disk at the job's end.
+    /// Like `try_next`, but also returns the free disk space at the time the job finished.
     pub fn try_next_report(&self) -> Option<Report<S>> {
         self.short.finished.try_recv().or_else(|_| self.long.finished.try_recv()).ok()
     }
 
-    /// Whether the node cannot start because the disk has no free space.
+    /// Returns whether the node's startup is blocked because the disk is full. Despite its name, this method
+    /// does not wait.
     pub fn wait_for_room(&self) -> bool {
         self.short.shared.waits_for_room.load(Relaxed) || self.long.shared.waits_for_room.load(Relaxed)
     }
 
-    /// Takes the panic that has ended one of the threads. Jobs run the state machine's own code when they
-    /// write or read a snapshot, so pass the panic on by [`std::panic::resume_unwind`].
+    /// Returns the payload of a panic that has terminated one of the threads, if any. Jobs run the state
+    /// machine's own code when they write or read a snapshot, so the caller should propagate the panic with
+    /// [`std::panic::resume_unwind`].
     pub fn take_panic(&self) -> Option<Box<dyn Any + Send>> {
         [&self.short, &self.long, &self.garbage].iter().find_map(|lane| lane.panic.try_recv().ok())
     }
 
-    /// Waits until the threads have finished their queues.
+    /// Blocks until the threads have processed all queued work and exited.
     pub(crate) fn join(self) {
         for JobLane { submit, thread, .. } in [self.short, self.long, self.garbage] {
             drop(submit);
-            // The thread catches its panics.
+            // Joining cannot fail, because the thread catches its own panics.
             let _ = thread.join();
         }
     }
 
-    /// Whether the threads run.
+    /// Returns whether all three threads are still running.
     pub fn are_alive(&self) -> bool {
         self.short.is_alive() && self.long.is_alive() && self.garbage.is_alive()
     }
 }
 
-/// A finished job.
+/// A finished job, as a job thread reports it to the event loop.
 #[derive(Debug)]
 pub struct Report<S: StateMachine> {
     pub job: Box<Job<S>>,
-    /// The free bytes of the disk. The lane reads them, because a file system may take long to answer.
+    /// The free disk space in bytes when the job finished. The job thread queries it, because the query could
+    /// block the event loop.
     pub free_bytes: Option<u64>,
 }
 
-/// The state that the event loop and a lane share.
+/// The state shared between the event loop and one job thread.
 #[derive(Debug, Default)]
 struct Shared {
-    /// The garbage that was sent, and that which is freed.
+    /// Two counters: the number of values queued to be freed, and the number already freed.
     drops: [AtomicU64; 2],
-    /// The number of urgent items that are queued and not started.
+    /// The number of urgent items that are queued but not yet started.
     waiting: AtomicUsize,
-    /// Whether a background job has become urgent.
+    /// Whether this thread's background jobs have become urgent and must run without throttling.
     urgent: AtomicBool,
-    /// Bytes that were added to the log while a job was urgent, since the last sync of a job at leisure.
+    /// The number of bytes added to the log since the background job's last fsync. Only counted while the job
+    /// is urgent.
     logged: AtomicU64,
-    /// Whether the node cannot start until the disk has free space.
+    /// Whether the node's startup is blocked until the disk has free space.
     waits_for_room: AtomicBool,
 }
 
-/// The event loop's end of one lane. Dropping it ends the thread without waiting for it: saving a snapshot may take
-/// long, and an unfinished one is harmless.
+/// The event loop's handle to one job thread. Dropping the handle lets the thread exit, but does not wait for
+/// it: saving a snapshot can take long, and an unfinished snapshot is harmless.
 #[derive(Debug)]
 struct JobLane<S: StateMachine> {
     submit: Sender<Work<S>>,
@@ -194,7 +207,7 @@ impl<S: StateMachine> JobLane<S> {
         let lane = Lane { disk, work, shared: Arc::clone(&shared), served, report, waker: lane_waker };
         let run = move || {
             if let Err(cause) = panic::catch_unwind(AssertUnwindSafe(|| lane.run())) {
-                // This fails only if the event loop has ended.
+                // Sending only fails if the event loop has exited, so the error is ignored.
                 let _ = report_panic.send(cause);
                 waker.wake();
             }
@@ -213,15 +226,15 @@ impl<S: StateMachine> JobLane<S> {
 
     fn send(&self, work: Work<S>) {
         self.shared.waiting.fetch_add(usize::from(work.is_urgent()), Relaxed);
-        // This fails only after a panic of the thread, which `is_alive` detects.
+        // Sending only fails if the job thread has panicked, which `is_alive` detects.
         let _ = self.submit.send(work);
     }
 }
 
-/// How long to wait for room on a full disk before the next try.
+/// The delay before a write is retried on a full disk.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// A lane's thread.
+/// The state owned by one job thread.
 struct Lane<S: StateMachine> {
     disk: Files,
     work: Receiver<Work<S>>,
@@ -245,7 +258,7 @@ impl<S: StateMachine> Lane<S> {
                         }
                         _ => run_job(&self.disk, &mut *job),
                     }
-                    // This fails only if the event loop has ended.
+                    // Sending only fails if the event loop has exited, so the error is ignored.
                     let _ = self.report.send(Report { job, free_bytes: self.disk.free_bytes() });
                     self.waker.wake_by_ref();
                 }
@@ -257,7 +270,8 @@ impl<S: StateMachine> Lane<S> {
         }
     }
 
-    /// Runs a background job, with rests while the loop serves requests.
+    /// Runs a background job. While the node serves requests, sleeps after each fsync to leave the disk to
+    /// them.
     fn run_at_leisure(&self, job: &mut Job<S>) {
         let mut last = None;
         let mut pacer = Pacer::new(&self.served);
@@ -287,7 +301,7 @@ impl<S: StateMachine> Lane<S> {
         }
     }
 
-    /// Frees garbage, with rests while the loop serves requests.
+    /// Frees `garbage` incrementally, and sleeps in between while the node serves requests.
     fn drop_at_leisure(&self, mut garbage: Garbage<S>) {
         let mut pacer = Pacer::new(&self.served);
         while garbage.drop_some() {
@@ -297,14 +311,17 @@ impl<S: StateMachine> Lane<S> {
         }
     }
 
-    /// Whether the current work is urgent, or urgent work is queued behind it.
+    /// Returns whether throttling must stop, because the current work is urgent or urgent work is queued behind
+    /// it.
     fn is_in_a_hurry(&self) -> bool {
         self.shared.waiting.load(Relaxed) > 0 || self.shared.urgent.load(Relaxed)
     }
 }
 
-/// Writes zeros, with a sync after each piece. Once the job is urgent, the rest is only reserved: a log of
-/// long entries that waits for its next segment leaves the disk no time to write it twice.
+/// Fills a file range with zeros in chunks, with an fsync after each chunk.
+///
+/// Once the job becomes urgent, the remaining range is only reserved. A log that is already waiting for its
+/// next segment, as happens with large entries, leaves the disk no time to write that segment twice.
 fn zero(
     file: FileName,
     mut offset: u64,
@@ -326,8 +343,8 @@ fn zero(
     Ok(DiskReply::Done)
 }
 
-/// Performs a job's operations, and retries an overwrite of the node's files while the disk is full. Sets
-/// `waits` meanwhile.
+/// Runs a job that the node needs in order to start. If overwriting the identity file, the vote file or a
+/// segment fails because the disk is full, retries until there is space. `waits` is true during that time.
 fn run_waiting_for_space(
     perform: impl Fn(&DiskOp) -> DiskResult,
     job: &mut impl DiskJob,
@@ -339,7 +356,8 @@ fn run_waiting_for_space(
         }
         _ => false,
     };
-    // The writes that a sync on a full disk may lose (fsync(2)).
+    // The writes since the last successful fsync. A retry repeats them, because an fsync that fails on a full
+    // disk may have dropped them (see fsync(2)).
     let mut unsynced: Vec<DiskOp> = Vec::new();
     let mut last = None;
     while let Some(op) = job.next(last) {
@@ -360,7 +378,7 @@ fn run_waiting_for_space(
     }
 }
 
-/// Performs all operations of a job.
+/// Runs `job` to completion on the calling thread.
 pub fn run_job(disk: &Files, job: &mut impl DiskJob) {
     disk.run(job);
 }
@@ -370,7 +388,7 @@ mod tests {
     use super::*;
     use quorate_core::storage::DiskError;
 
-    /// Makes a file, then reads one that is missing.
+    /// A test job that creates one file, fsyncs another file that does not exist, and records both results.
     #[derive(Default)]
     struct Script(Vec<DiskResult>);
 
@@ -386,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lane_hurries_when_it_is_pressed_or_other_work_waits() {
+    fn job_thread_stops_throttling_when_urgent_or_when_work_is_queued() {
         let dir = tempfile::tempdir().unwrap();
         let waker = Waker::noop().clone();
         let (disk, work, report) = (Files::open(dir.path()).unwrap(), channel().1, channel().0);
@@ -401,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_urgent_snapshot_is_told_how_much_the_log_has_grown() {
+    fn log_growth_is_counted_only_while_the_snapshot_is_urgent() {
         let dir = tempfile::tempdir().unwrap();
         let waker = Waker::noop().clone();
         let lanes: JobLanes<quorate_core::replica::testing::Tape> =
@@ -416,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn zeros_that_nobody_waits_for_are_synced_piece_by_piece() {
+    fn background_zero_fill_fsyncs_each_chunk_and_only_reserves_once_urgent() {
         let file = FileName::Temporary(1);
         let chunks = |hurry_from: usize| {
             let ops = std::cell::RefCell::new(Vec::new());
@@ -444,7 +462,7 @@ mod tests {
         assert_eq!(zero(file, 0, 2 * ZEROS, || false, |_| full.clone(), |_, _| panic!()), full);
     }
 
-    /// Writes twice, then syncs.
+    /// A test job that writes to the vote file twice and then fsyncs it.
     struct Overwrite(usize);
 
     impl DiskJob for Overwrite {
@@ -456,9 +474,9 @@ mod tests {
         }
     }
 
-    /// Counterexample: on btrfs a node that was started on a full disk ended, and could not be started again.
+    /// Regression test: on btrfs, a node that started on a full disk exited, and could not be restarted.
     #[test]
-    fn row_07_a_start_waits_for_room_to_overwrite_what_is_there() {
+    fn row_07_startup_job_retries_overwrites_until_the_disk_has_space() {
         let done = std::cell::RefCell::new(Vec::new());
         let (full, waits) = (std::cell::Cell::new(2), AtomicBool::new(false));
         let perform = |op: &DiskOp| {
@@ -478,7 +496,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_gets_the_result_of_each_operation_and_decides_what_follows() {
+    fn run_job_passes_the_result_of_each_operation_to_the_job() {
         let dir = tempfile::tempdir().unwrap();
         let mut job = Script::default();
         run_job(&Files::open(dir.path()).unwrap(), &mut job);

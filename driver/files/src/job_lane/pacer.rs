@@ -1,36 +1,39 @@
-//! Slows down background work, so that it leaves the disk and the processors to clients.
+//! Throttles background work by sleeping between its steps, so that the disk and the CPU stay available to
+//! clients.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Work rests for this multiple of the time that it took. So it uses a tenth of a processor and of the disk
-/// at most.
+/// The ratio of sleeping time to working time. With 9, background work uses at most a tenth of one CPU and of
+/// the disk's time.
 const REST: u32 = 9;
 
-/// The longest rest.
+/// The maximum duration of one sleep between steps of work.
 const MAX_REST: Duration = Duration::from_millis(200);
 
-/// A rest consists of naps, so that it ends soon when the work becomes urgent.
+/// A sleep is split into intervals of this length, so that it ends promptly when the work becomes urgent.
 const NAP: Duration = Duration::from_millis(5);
 
-/// After this much rest with no request served, the node counts as idle and the work stops resting. It is
-/// much longer than a busy disk delays clients, so nodes that share a disk do not mistake each other's stalls
-/// for idleness.
+/// The node counts as idle, and throttling stops, once the work has slept this long without any request being
+/// served.
+///
+/// The value is much longer than the delays that a busy disk causes. Otherwise a node whose clients are stalled
+/// by another node on the same disk would appear idle.
 const IDLE_AFTER: Duration = Duration::from_secs(1);
 
-/// The pace of one piece of work.
+/// Throttles one background task, by sleeping in proportion to the time that the task has worked.
 #[derive(Debug)]
 pub(super) struct Pacer {
-    /// Grows whenever the event loop serves a client or a leader.
+    /// A counter that the event loop increments whenever it serves a client or the leader.
     served: Arc<AtomicU64>,
-    /// Its value at the last check.
+    /// The value of `served` at the last check.
     seen: u64,
-    /// The time rested since it last grew. Working time does not count, because clients may wait for the disk
-    /// then.
+    /// The time slept since `served` last changed. Working time is not counted, because clients may be blocked
+    /// on the disk during it, which would make the node appear idle.
     quiet: Duration,
-    /// The end of the last rest.
+    /// The time at which the last sleep ended.
     resumed: Instant,
 }
 
@@ -39,12 +42,13 @@ impl Pacer {
         Self { served: Arc::clone(served), seen: 0, quiet: Duration::ZERO, resumed: Instant::now() }
     }
 
-    /// The time since the last rest.
+    /// Returns the time worked since the last sleep.
     pub(super) fn worked(&self) -> Duration {
         self.resumed.elapsed()
     }
 
-    /// Rests in proportion to the work since the last rest, unless the work `is_urgent` or the node is idle.
+    /// Sleeps in proportion to the time worked since the last sleep. Returns early if `is_urgent` returns true
+    /// or the node is idle.
     pub(super) fn rest(&mut self, is_urgent: impl Fn() -> bool) {
         self.rest_for((self.worked() * REST).min(MAX_REST), is_urgent);
         self.resumed = Instant::now();
@@ -79,7 +83,7 @@ mod tests {
     const HOUR: Duration = Duration::from_secs(3600);
 
     #[test]
-    fn work_on_an_idle_node_does_not_rest() {
+    fn pacer_stops_sleeping_when_the_node_is_idle() {
         let served = Arc::default();
         let mut pacer = Pacer { quiet: IDLE_AFTER - NAP, ..Pacer::new(&served) };
         pacer.rest_for(HOUR, || false);
@@ -89,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn urgent_work_does_not_rest() {
+    fn pacer_does_not_sleep_when_the_work_is_urgent() {
         let mut pacer = Pacer::new(&Arc::default());
         pacer.rest_for(HOUR, || true);
         assert_eq!(pacer.quiet, Duration::ZERO);

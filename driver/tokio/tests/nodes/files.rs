@@ -1,4 +1,4 @@
-//! Nodes with real files and TCP.
+//! Tests of nodes that store their data in real directories: restarts, directory mix-ups and snapshot failures.
 
 use std::path::Path;
 
@@ -24,7 +24,8 @@ async fn a_node_that_was_shut_down_starts_again_at_once_and_catches_up() {
     assert!(Files::open(&root.path().join("3")).is_err(), "a running node locks its directory");
 
     nodes[2].shutdown().await.unwrap();
-    // Node 3 dials the others, so it needs no fixed port, which another test could take meanwhile.
+    // Restart node 3 on a new port, because another test may have taken its old port. That works because node 3
+    // is the side that opens its connections.
     let transport = Tcp::bind("127.0.0.1:0").await.unwrap();
     drop(Files::open(&root.path().join("3")).unwrap());
     for _ in 0..20 {
@@ -60,7 +61,7 @@ async fn a_panic_while_a_snapshot_is_written_is_reported_with_its_message() {
     let directory = tempfile::tempdir().unwrap();
     let node = alone(1, directory.path());
     node.write(Command::Spoil).await.unwrap();
-    // This write makes a snapshot due, so the node may end before its reply.
+    // Ignore the result: this write triggers the snapshot that panics, so the node may stop before it replies.
     let _ = node.write(append(&"a".repeat(20_000))).await;
     let Err(Failure::Panicked(message)) = node.ended().await else { panic!("it has not panicked") };
     assert!(message.contains("does not survive serialization: it is spoiled"), "{message}");

@@ -1,4 +1,4 @@
-//! The methods of a handle, in memory and with paused time.
+//! Tests of the methods of `Handle`, with in-memory disks and network, and tokio's simulated clock.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::store::{Command, Node, Reply, Store, append, config, leader, value};
 
 const STOPPING: CallError = CallError::Refused(Refused::Stopping);
 
-/// The machines of the nodes 1 to 4. Each node's address is its id.
+/// The in-memory network and disks for nodes 1 to 4. Each node's address is its id.
 struct Site {
     founders: u64,
     network: memory::Network,

@@ -1,4 +1,8 @@
-//! Tests of whole nodes on tokio. They share one program, because each program compiles the node again.
+//! Integration tests of complete nodes on tokio. They are modules of one test binary, because each separate
+//! binary would compile the generic node code again.
+//!
+//! `handle` tests the API in memory, `files` uses real directories, `tls` uses a custom transport, and
+//! `turmoil` injects network faults and crashes. `store` is the state machine that they share.
 
 mod files;
 mod handle;

@@ -1,4 +1,4 @@
-//! The model of all tests, and helpers for its clusters.
+//! The replicated state machine that all these tests use, and helpers for running clusters of it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,7 +6,8 @@ use std::time::Duration;
 use quorate_tokio::{Config, Context, Handle, Model, Role, Typed};
 use serde::{Deserialize, Serialize, Serializer, ser::Error};
 
-/// Strings by key. `LEVEL` stands for the build: only build 1 may be sent `Clear`.
+/// A map of strings. The feature level `LEVEL` simulates an old (0) or a new (1) build of the application. The
+/// `Clear` command requires level 1.
 #[derive(Default, Clone, Serialize, Deserialize)]
 pub struct Store<const LEVEL: u64 = 0> {
     pub values: BTreeMap<String, String>,
@@ -23,7 +24,7 @@ pub enum Command {
     Append(String, String),
     Clear,
     Panic,
-    /// Makes all later snapshots fail.
+    /// Makes serialization of the store fail, so that every later snapshot panics.
     Spoil,
 }
 
@@ -76,7 +77,8 @@ pub async fn value<const LEVEL: u64>(node: &Node<LEVEL>) -> String {
     }
 }
 
-/// Small files and frequent snapshots. Calls have time for the slowest machine.
+/// Returns test settings with small log segments and frequent snapshots. The call timeout is long enough for
+/// very slow machines.
 pub fn config<A: ToString>(id: u64, founders: impl IntoIterator<Item = (u64, A)>) -> Config {
     let mut config = Config::new(id, founders);
     (config.node.segment_bytes, config.node.snapshot_log_bytes) = (64 << 10, Some(8 << 10));
@@ -85,7 +87,7 @@ pub fn config<A: ToString>(id: u64, founders: impl IntoIterator<Item = (u64, A)>
     config
 }
 
-/// Waits for a leader among the nodes, and returns its position.
+/// Waits until one of `nodes` is the leader, and returns its index in the slice.
 pub async fn leader<const LEVEL: u64>(nodes: &[Node<LEVEL>]) -> usize {
     for _ in 0..6000 {
         if let Some(position) = nodes.iter().position(|node| node.role().borrow().role == Role::Leader) {

@@ -1,4 +1,4 @@
-//! A second transport: mutual TLS by tokio-rustls. Copy `Tls` into your own program.
+//! Tests a custom transport: mutual TLS with tokio-rustls. You can copy `Tls` into your own program.
 
 use std::io;
 use std::sync::Arc;
@@ -15,7 +15,8 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 use crate::store::{Node, append, config, value};
 
-/// Both ends of a connection need a certificate of the cluster's own authority. That of node 1 has the name `node-1`.
+/// A mutual TLS transport. Both ends of a connection need a certificate signed by the cluster's own CA.
+/// Certificates are named after their node, for example `node-1`.
 struct Tls {
     tcp: Tcp,
     connector: TlsConnector,
@@ -84,21 +85,22 @@ async fn nodes_replicate_over_mutual_tls_and_keep_strangers_out() {
         transports.push(transport(id, &ours, &ours).await);
     }
     let addresses: Vec<_> = transports.iter().map(|it| it.tcp.local_addr().unwrap()).collect();
-    // A connection that never begins its handshake must not keep the peers waiting.
+    // Open a connection that never starts its handshake, to check that it does not block the real peers.
     let _silent = TcpStream::connect(addresses[0]).await.unwrap();
     let start = |(id, transport)| {
         spawn(config(id, (1..).zip(&addresses)), memory::Disk::default(), transport).unwrap()
     };
     let nodes: Vec<Node> = (1..).zip(transports).map(start).collect();
 
-    // Much longer than a record of TLS and than its buffer.
+    // Use a value that is much larger than a TLS record and than the TLS stream's buffer.
     let long = "x".repeat(1 << 20);
     nodes[0].write(append(&long)).await.unwrap();
     nodes[0].shutdown().await.unwrap();
     nodes[1].write(append("y")).await.unwrap();
     assert!(value(&nodes[2]).await == long + "y");
 
-    // In TLS 1.3 a client learns only at its first read that its certificate was refused.
+    // Connect with a certificate from another CA. In TLS 1.3, the client only learns at its first read that its
+    // certificate was rejected.
     let stranger = transport(4, &ours, &authority()).await;
     let mut stream = stranger.dial(NodeId(2), &addresses[1].to_string()).await.unwrap();
     let error = stream.read_u8().await.unwrap_err();

@@ -1,7 +1,7 @@
-//! The driver under turmoil, which simulates hosts, TCP and time. Clients call while a seeded schedule cuts
-//! links and crashes hosts, and their history must be linearizable.
+//! Tests the driver under turmoil, which simulates hosts, TCP and time. Clients send calls while a seeded
+//! schedule partitions the network and crashes hosts. The resulting history must be linearizable.
 //!
-//! `QUORATE_SEEDS=200` runs more seeds.
+//! Set `QUORATE_SEEDS=200` to run more seeds.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -40,13 +40,13 @@ impl Transport for Simulated {
     }
 }
 
-/// What all hosts share with the test.
+/// The state that all simulated hosts share with the test.
 #[derive(Default)]
 struct Shared {
     history: RefCell<HistoryOf<KvModel>>,
-    /// Numbers the clients of all hosts and lives.
+    /// The next client id. Ids are unique across all hosts and their restarts.
     clients: Cell<u64>,
-    /// When each host has last had a write acknowledged.
+    /// For each host, the simulated time of its most recently acknowledged write.
     last_write: [Cell<Duration>; 3],
     highest_term: Cell<u64>,
 }
@@ -55,8 +55,8 @@ fn now() -> Duration {
     turmoil::sim_elapsed().expect("it runs in a host")
 }
 
-/// Appends and reads without end. Each reply to an append depends on all earlier ones, so a lost or doubled
-/// write shows.
+/// Runs a client that appends to and reads random keys forever. An append returns the value's new length, which
+/// depends on all earlier appends, so a lost or duplicated write is detected.
 async fn client(node: Node, shared: Rc<Shared>, seed: u64) {
     let id = shared.clients.replace(shared.clients.get() + 1);
     let mut rng = Rng::stream(seed, id);
@@ -155,7 +155,7 @@ fn run(seed: u64) -> Rc<Shared> {
 }
 
 #[test]
-fn the_history_is_linearizable_under_partitions_and_crashes() {
+fn client_history_is_linearizable_under_partitions_and_crashes() {
     let seeds = std::env::var("QUORATE_SEEDS").map_or(3, |it| it.parse().unwrap());
     let (mut answered, mut unknown, mut terms) = (0, 0, 0);
     for seed in 0..seeds {
