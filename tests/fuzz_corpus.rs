@@ -1,4 +1,5 @@
-//! Replays the fuzzers' corpus, so that what a fuzzer once found stays mended and everyone can run it.
+//! Runs the stored fuzzing corpus as ordinary tests, so that bugs found by a fuzzer stay fixed and can be
+//! checked without a fuzzer.
 
 #[macro_use]
 mod corpus;

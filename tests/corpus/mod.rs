@@ -1,10 +1,11 @@
-//! Replays a fuzzer's corpus, for the tests of both crates.
+//! Helpers that run a fuzzing corpus as ordinary tests. The library and the driver both use them.
 
 use std::fs;
 use std::panic::{self, AssertUnwindSafe};
 use std::path::Path;
 
-/// Runs a target over its corpus; a failure names the file. `corpus` is relative to the crate.
+/// Calls `run` on every file in the corpus of the fuzz target `target`, and panics with the names of the files
+/// that fail. The path `corpus` is relative to the crate's root.
 pub fn replay(corpus: &str, target: &str, run: fn(&[u8])) {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join(corpus).join(target);
     let mut paths: Vec<_> = fs::read_dir(&directory)
@@ -23,7 +24,7 @@ pub fn replay(corpus: &str, target: &str, run: fn(&[u8])) {
     assert!(failed.is_empty(), "{target} fails on {failed:#?}");
 }
 
-/// A test for each of these functions of `fuzz`.
+/// Defines one test for each listed fuzz target in the `fuzz` module. The test replays the target's corpus.
 macro_rules! replay {
     ($corpus:literal: $($target:ident),*) => {$(
         #[test]

@@ -1,4 +1,5 @@
-//! What every app gets without writing it.
+//! Tests what every `App` gets from the library: the state machine implementation, timers, argument errors,
+//! feature levels and snapshots.
 
 use quorate::app::*;
 use quorate::codec::resp::Value;
@@ -6,7 +7,7 @@ use quorate::gateway::Service;
 use quorate::replica::{Context, Restorer, StateMachine, View};
 use quorate::sim::{check_machine, lines};
 
-/// Notes that are forgotten at a time.
+/// A sample app that stores notes, each with the time at which it expires.
 #[derive(Debug, Default, Clone, PartialEq, serde::Serialize, serde::Deserialize)]
 struct Notes(Vec<(u64, String)>);
 
@@ -48,7 +49,7 @@ fn apply(state: &mut AppState<Notes>, at: u64, line: &str) -> Value {
 }
 
 #[test]
-fn an_app_keeps_the_rules_of_a_state_machine() {
+fn app_passes_the_state_machine_conformance_check() {
     check_machine::<AppState<Notes>>(lines::<Notes>(|rng| match rng.below(4) {
         0 => "NOTES".into(),
         1 => "FORGET".into(),
@@ -57,7 +58,7 @@ fn an_app_keeps_the_rules_of_a_state_machine() {
 }
 
 #[test]
-fn what_is_due_is_done_before_the_next_command() {
+fn app_timer_fires_before_the_next_command_is_applied() {
     let mut state = AppState::<Notes>::empty(0);
     assert_eq!(apply(&mut state, 1, "NOTE 1000 early"), Value::Integer(1));
     assert_eq!(apply(&mut state, 1, "NOTE 9000 late"), Value::Integer(2));
@@ -67,7 +68,7 @@ fn what_is_due_is_done_before_the_next_command() {
 }
 
 #[test]
-fn a_wrong_argument_is_the_clients_error_and_changes_nothing() {
+fn invalid_app_argument_returns_an_error_and_leaves_the_state_unchanged() {
     let mut state = AppState::<Notes>::empty(0);
     for line in ["NOTE soon x", "NOTE -1 x"] {
         assert!(
@@ -81,7 +82,7 @@ fn a_wrong_argument_is_the_clients_error_and_changes_nothing() {
 }
 
 #[test]
-fn a_command_of_a_later_build_is_not_understood_and_a_new_one_raises_the_level() {
+fn app_rejects_unknown_commands_and_derives_its_level_from_its_commands() {
     let state = AppState::<Notes>::empty(0);
     assert!(state.understands(&request("FORGET")));
     assert!(!state.understands(b"\x05BURN!"));
@@ -90,7 +91,7 @@ fn a_command_of_a_later_build_is_not_understood_and_a_new_one_raises_the_level()
 }
 
 #[test]
-fn a_damaged_snapshot_is_refused() {
+fn corrupt_or_truncated_app_snapshot_is_rejected() {
     let mut state = AppState::<Notes>::empty(7);
     apply(&mut state, 1, "NOTE 1000 text");
     let mut snapshot = Vec::new();

@@ -1,12 +1,13 @@
-//! Golden runs of whole clusters on the simulator: real nodes, disks that forget, networks that lose, one seed each.
+//! Tests whole clusters in the deterministic simulator. The real node code runs on simulated disks that lose
+//! unsynced data and on a network that loses messages. A seed determines each run.
 //!
-//! A failure names its seed. To run that one alone, with the last lines of what happened:
+//! A failure prints its seed. To rerun only that seed and see the end of its trace:
 //!
 //! ```text
 //! QUORATE_SEED=17 cargo test --test simulated <name of the test> -- --nocapture
 //! ```
 //!
-//! `QUORATE_SEEDS=1000` runs so many seeds of each test instead of the few that everyone runs.
+//! `QUORATE_SEEDS=1000` runs 1,000 seeds of each test instead of the default few.
 
 use std::cell::Cell;
 
@@ -22,7 +23,7 @@ use crate::support::{
 };
 
 #[test]
-fn a_quiet_cluster_serves_and_agrees() {
+fn cluster_without_faults_serves_writes_and_converges() {
     with_seeds(0..3, |seed, slot| {
         let sim = formed(Settings::new(seed, 3), slot)?;
         let mut clients = appenders(seed);
@@ -33,7 +34,7 @@ fn a_quiet_cluster_serves_and_agrees() {
 }
 
 #[test]
-fn same_seed_same_run_to_the_byte() {
+fn same_seed_produces_an_identical_simulation_trace() {
     let run = |seed| {
         let mut slot = None;
         let sim = formed(Settings::new(seed, 3), &mut slot)?;
@@ -50,7 +51,8 @@ fn same_seed_same_run_to_the_byte() {
     assert_ne!(run(6), Ok(first));
 }
 
-/// Crashes of any node at any moment, between and within disk operations; whole clusters lose power too.
+/// Random nodes crash at random moments, both between and during disk operations. Sometimes all nodes lose
+/// power together.
 #[test]
 fn acknowledged_writes_survive_any_crashes() {
     let acknowledged = Cell::new(0);
@@ -59,7 +61,7 @@ fn acknowledged_writes_survive_any_crashes() {
         let mut clients = appenders(seed);
         let mut rng = Rng::stream(seed, 50);
         for _ in 0..15 {
-            // Now and then long enough for an election, mostly not.
+            // The nodes sometimes stay up long enough for an election, but usually do not.
             let up = if rng.chance(1, 3) { 800_000 } else { 100_000 };
             work(sim, &mut clients, rng.below(up))?;
             let crash = if rng.chance(2, 3) { Crash::Power } else { Crash::Process };
@@ -81,9 +83,10 @@ fn acknowledged_writes_survive_any_crashes() {
     assert!(acknowledged.get() > 10_000, "only {} writes: the crashes leave no time", acknowledged.get());
 }
 
-/// The same under a network that loses, doubles and reorders what cores say, and that is cut at random.
+/// Nodes crash at random while the network is partitioned at random, and loses, duplicates and reorders Raft
+/// messages.
 #[test]
-fn acknowledged_writes_survive_crashes_in_foul_weather() {
+fn acknowledged_writes_survive_crashes_on_an_unreliable_network() {
     with_seeds(100..170, |seed, slot| {
         let sim = formed(Settings::new(seed, 3), slot)?;
         let mut clients = appenders(seed);
@@ -105,10 +108,11 @@ fn acknowledged_writes_survive_crashes_in_foul_weather() {
     });
 }
 
-/// Clerks and gateways, byte for byte: INCR under crashes and cuts counts each call that was reported done once, and those
-/// reported as not known at most once.
+/// Sends `INCR` through the real client and gateway code, as RESP bytes, while nodes crash and the network
+/// loses messages. Each call reported as successful must count exactly once, and each call with an unknown
+/// outcome at most once.
 #[test]
-fn clerks_count_exactly_once_through_crashes() {
+fn client_increments_are_applied_exactly_once_despite_crashes() {
     with_seeds(600..640, |seed, slot| {
         let sim = formed(Settings::new(seed, 3), slot)?;
         if seed % 2 == 1 {
@@ -156,9 +160,9 @@ fn clerks_count_exactly_once_through_crashes() {
     });
 }
 
-/// The power fails while the cluster forms: it forms all the same, and only once.
+/// Nodes lose power while the cluster is first being formed. Exactly one cluster must still form.
 #[test]
-fn formation_survives_crashes() {
+fn cluster_formation_completes_despite_crashes() {
     with_seeds(200..300, |seed, slot| {
         let sim = slot.insert(Cluster::new(Settings::new(seed, 3)));
         let mut rng = Rng::stream(seed, 50);
@@ -176,9 +180,10 @@ fn formation_survives_crashes() {
     });
 }
 
-/// A node that was away while the log was cut catches up by a snapshot, and so does one that is cut off during it.
+/// A node that was down while the log was compacted must catch up from a snapshot, even if it crashes again
+/// during the transfer.
 #[test]
-fn a_snapshot_brings_a_late_node_up() {
+fn lagging_node_catches_up_by_installing_a_snapshot() {
     with_seeds(300..306, |seed, slot| {
         let mut settings = Settings::new(seed, 3);
         settings.node.snapshot_log_bytes = Some(8 << 10);
@@ -202,9 +207,10 @@ fn a_snapshot_brings_a_late_node_up() {
     });
 }
 
-/// A leader behind a partition acknowledges nothing, and what it took is gone or done, never both.
+/// A leader that is partitioned into a minority must not acknowledge a write. The write must be refused, or
+/// reported with an unknown outcome.
 #[test]
-fn a_partitioned_leader_acknowledges_nothing() {
+fn leader_in_a_minority_partition_acknowledges_no_write() {
     with_seeds(400..406, |seed, slot| {
         let sim = formed(Settings::new(seed, 3), slot)?;
         let old = sim.settle(10 * SECOND)?.expect("a leader");
@@ -224,16 +230,18 @@ fn a_partitioned_leader_acknowledges_nothing() {
     });
 }
 
-/// Changes a record through `node`, by what that node knows.
+/// Builds a request that sets the record `name` in the catalog (the replicated users and settings) to `value`.
+/// The request is conditional on the record's current value as `node` sees it.
 fn amendment(sim: &crate::support::Sim, node: NodeId, name: &[u8], value: &str) -> Option<Request> {
     let mut amendment = Amendment::default();
     amendment.set(sim.replica(node)?.catalog(), name, value.as_bytes());
     Some(amendment.into_request())
 }
 
-/// The simulator compares the digests of all nodes at every index, and these include the catalog.
+/// The simulator compares the state digests of all nodes at every log index. The digests cover the catalog,
+/// which holds the users and memory limits, so any divergence fails the test.
 #[test]
-fn users_and_memory_limits_are_alike_on_all_nodes_through_crashes_cuts_and_snapshots() {
+fn users_and_maxmemory_stay_consistent_across_crashes_partitions_and_snapshots() {
     let [refused, evicted, installed, amended] = [0; 4].map(Cell::new);
     with_seeds(0..12, |seed, slot| {
         let mut settings = Settings::new(seed, 3);
@@ -300,7 +308,7 @@ fn users_and_memory_limits_are_alike_on_all_nodes_through_crashes_cuts_and_snaps
 }
 
 #[test]
-fn a_node_that_has_missed_an_amendment_forwards_nothing_that_it_took_before() {
+fn writes_accepted_by_a_node_with_outdated_acl_users_are_not_executed() {
     with_seeds(0..8, |seed, slot| {
         let sim = formed(Settings::new(seed, 3), slot)?;
         sim.run_for(SECOND)?;
@@ -314,7 +322,8 @@ fn a_node_that_has_missed_an_amendment_forwards_nothing_that_it_took_before() {
             early.push(sim.request(away, Request::Write(write(&[b"INCR", b"k"]))));
             sim.run_for(5_000)?;
         }
-        // The last one may arrive after the amendment.
+        // Exclude the last request, which may have reached the node after it had applied the change to the
+        // user.
         early.pop();
         for id in early {
             assert!(!matches!(sim.answer(id)?, Answer::Outcome(Outcome::Reply(_))));
@@ -324,7 +333,7 @@ fn a_node_that_has_missed_an_amendment_forwards_nothing_that_it_took_before() {
 }
 
 #[test]
-fn after_a_barrier_a_node_has_applied_every_acknowledged_write() {
+fn read_barrier_returns_only_after_the_node_has_applied_all_acknowledged_writes() {
     with_seeds(0..6, |seed, slot| {
         let mut settings = Settings::new(seed, 3);
         settings.node.forward = seed % 2 == 0;

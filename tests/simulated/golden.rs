@@ -1,9 +1,12 @@
-//! What a cluster has stored means for ever what it meant to the build that wrote it. `tests/golden` has directories of each
-//! cluster version, named by the release that brought it. For each entry there are the digest of the state behind it and a
-//! hash of the reply, and at the end a hash of the snapshot that would be saved. A change of any of them is a change of what
-//! `apply` does: it needs a cluster version of its own.
+//! Checks that data directories written by earlier releases still replay with exactly the same results.
 //!
-//! `expected.txt` was written by the code of that release, with this test and its name in `QUORATE_UPDATE`.
+//! `tests/golden` has data directories for each cluster version, in a folder named after the release that
+//! introduced the version. Each `expected.txt` records, for every log entry, the digest of the state after the
+//! entry and a hash of the reply, and finally a hash of the snapshot that would be saved. If any of these
+//! changes, the behaviour of `apply` has changed, and that change needs a new cluster version.
+//!
+//! Each `expected.txt` was written by the code of its own release, by running this test with the release's name
+//! in `QUORATE_UPDATE`.
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
@@ -19,7 +22,7 @@ use quorate::storage::{
     DiskJob, DiskOp, DiskReply, DiskResult, FileName, LoadSnapshot, Opened, Recovery, Settings,
 };
 
-/// The releases, each with the cluster version that it brought.
+/// The releases, each with the cluster version that it introduced.
 const RELEASES: [(&str, u16); 7] =
     [("0.1.0", 1), ("0.1.1", 2), ("0.1.2", 3), ("0.1.3", 4), ("0.1.4", 5), ("0.1.5", 6), ("0.1.6", 7)];
 
@@ -27,7 +30,7 @@ fn golden(release: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(release)
 }
 
-/// Performs what a job asks of a directory that is only read.
+/// Runs a storage job against the real files in `directory`. Panics if the job tries to write.
 fn run(directory: &Path, job: &mut impl DiskJob) {
     let bytes = |file: FileName| fs::read(directory.join(format!("{file}"))).expect("it is there");
     let perform = |op: DiskOp| -> DiskResult {
@@ -57,7 +60,8 @@ fn run(directory: &Path, job: &mut impl DiskJob) {
     }
 }
 
-/// What the entries of a directory do, a line for each.
+/// Replays the log in `directory` and returns the text to compare with `expected.txt`: one line per entry, with
+/// the state digest and a hash of the reply.
 fn account(directory: &Path, node: u64, cluster_version: u16) -> String {
     let name = directory.display();
     let settings = Settings {
@@ -102,7 +106,7 @@ fn account(directory: &Path, node: u64, cluster_version: u16) -> String {
 }
 
 #[test]
-fn directories_of_each_release_mean_what_they_meant() {
+fn data_directories_of_every_release_replay_with_the_same_results() {
     let updated = env::var("QUORATE_UPDATE").unwrap_or_default();
     for (release, cluster_version) in RELEASES {
         for (name, node) in [("log", 1), ("snapshot", 1), ("member", 2)]

@@ -1,4 +1,4 @@
-//! What each node can say about the whole cluster.
+//! Tests what a single node can report about the health of the whole cluster.
 
 use quorate::gateway::{Health, Process};
 use quorate::node::{Event, Vitals};
@@ -8,7 +8,8 @@ use quorate::sim::{Crash, Settings};
 
 use crate::support::{SECOND, Sim, formed};
 
-/// These nodes report the times of their syncs for two seconds, and the first one judges.
+/// Runs the cluster for two seconds while each of `nodes` reports the given fsync latency in microseconds.
+/// Returns the cluster's health as the first of these nodes sees it.
 fn judged(sim: &mut Sim, nodes: &[(NodeId, u64)]) -> Health {
     for _ in 0..2 {
         for &(id, sync_us) in nodes {
@@ -24,7 +25,7 @@ fn judged(sim: &mut Sim, nodes: &[(NodeId, u64)]) -> Health {
 }
 
 #[test]
-fn a_follower_names_the_slow_disk_of_another_node_a_lost_leader_and_a_lost_majority() {
+fn follower_health_reports_a_slow_peer_disk_a_lost_leader_and_a_lost_majority() {
     let mut slot = None;
     let sim = formed(Settings::new(1, 3), &mut slot).unwrap();
     let leader = sim.leader().unwrap();
@@ -50,7 +51,7 @@ fn a_follower_names_the_slow_disk_of_another_node_a_lost_leader_and_a_lost_major
 }
 
 #[test]
-fn a_node_lacks_the_users_of_its_cluster_until_it_is_added() {
+fn joining_node_learns_the_acl_users_only_after_it_is_added() {
     let (mut slot, mut process, id) = (None, Process::default(), NodeId(4));
     let sim = formed(Settings { spares: 1, ..Settings::new(1, 3) }, &mut slot).unwrap();
     let mut later = |sim: &mut Sim| {

@@ -1,13 +1,14 @@
-//! Every test of the MIT lab, in simulated time, under its own name. What they are is on the page of
-//! [`quorate::sim::lab`].
+//! Runs every test of the MIT 6.824 Raft and key-value labs in the simulator, under the lab's own test names.
+//! [`quorate::sim::lab`] describes the tests.
 //!
-//! A failure names its seed. To run that one alone:
+//! A failure prints its seed. To rerun only that seed:
 //!
 //! ```text
 //! QUORATE_SEED=17 cargo test --test simulated lab::<name of the test>
 //! ```
 //!
-//! `QUORATE_SEEDS=1000` runs so many seeds of each test instead of one; `--nocapture` shows what each came to.
+//! `QUORATE_SEEDS=1000` runs 1,000 seeds of each test instead of one. `--nocapture` shows each test's
+//! statistics.
 
 use quorate::sim::lab::{LabReport, catalogue, summary};
 
@@ -42,7 +43,7 @@ macro_rules! lab_tests {
         })*
 
         #[test]
-        fn every_test_of_the_catalogue_is_here() {
+        fn every_lab_scenario_has_a_test_function() {
             let names: Vec<&str> = catalogue().iter().map(|test| test.name).collect();
             assert_eq!(names, [$(stringify!($name)),*]);
         }
@@ -106,7 +107,7 @@ lab_tests! {
 }
 
 #[test]
-fn same_seed_same_run() {
+fn lab_scenario_gives_the_same_report_for_the_same_seed() {
     let test = catalogue().iter().find(|test| test.name == "unreliable_churn_2c").expect("is there");
     assert_eq!(test.run(7), test.run(7));
     assert_ne!(test.run(7), test.run(8));

@@ -1,20 +1,22 @@
-//! A few random runs of the simulator, as `quorate sim` makes them by the thousand, and their hashes: another build, another
-//! process and another machine must do the same, to the byte.
+//! Runs a few seeds of the random simulation that `quorate sim` runs by the thousand, and compares their trace
+//! hashes with `tests/runs.txt`. Every build, process and machine must produce exactly the same traces.
 //!
-//! When a change of the code changes what it does, `QUORATE_UPDATE=1 cargo test --test simulated runs::` writes the new hashes.
+//! After an intended change of behaviour, `QUORATE_UPDATE=1 cargo test --test simulated runs::` writes the new
+//! hashes.
 
 use std::fmt::Write;
 use std::{env, fs};
 
 use quorate::sim::{KvWorkload, Plan, run, run_recorded};
 
-/// A file, so that a release build of the command can be held against it, too.
+/// The path of the expected hashes. They are kept in a file so that `.ci/release` can check the release build
+/// of `quorate sim` against them too.
 const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/runs.txt");
 
 const SECONDS: u64 = 20;
 
 #[test]
-fn runs_keep_every_promise_and_have_the_known_hashes() {
+fn random_simulations_violate_no_invariant_and_match_the_stored_hashes() {
     let mut lines = String::new();
     for seed in 1..=12 {
         let report = run(&Plan::draw(seed, None, None, SECONDS), KvWorkload::draw(seed));
@@ -30,7 +32,7 @@ fn runs_keep_every_promise_and_have_the_known_hashes() {
 }
 
 #[test]
-fn a_run_that_is_recorded_is_the_same_run() {
+fn recording_the_trace_does_not_change_a_simulation_run() {
     let plan = Plan::draw(3, None, None, 5);
     let (plain, recorded) = (run(&plan, KvWorkload::draw(3)), run_recorded(&plan, KvWorkload::draw(3)));
     assert_eq!((plain.hash, plain.events), (recorded.hash, recorded.events));

@@ -1,7 +1,8 @@
-//! Every row of the page `storage_rows` as a scenario: what goes wrong with a disk, and what the node, its cluster and its clients
-//! see of it. `src/docs/running/disk_faults.md` is the table; real processes test row 17.
+//! Simulates each disk fault listed in `src/docs/running/disk_faults.md`, and checks how the node, its cluster
+//! and its clients are affected. The tests for case N of that page have names that begin with `row_N`. Case 17
+//! is tested with real processes instead.
 //!
-//! A failure names its seed. To run that one alone, with the last lines of what happened:
+//! A failure prints its seed. To rerun only that seed and see the end of its trace:
 //!
 //! ```text
 //! QUORATE_SEED=17 cargo test --test simulated <name of the test> -- --nocapture
@@ -24,14 +25,16 @@ use crate::support::{
     Appender, SECOND, Sim, ask, check_end, formed, read, total, value, with_seeds, work, write,
 };
 
-/// A cluster of three in which halts are part of the scenario.
+/// Returns the settings for a cluster of three in which a node may halt without failing the test. A halt for a
+/// Raft fault or for diverged state still fails it.
 fn tolerant(seed: u64) -> Settings {
     let mut settings = Settings::new(seed, 3);
     settings.tolerated = |fault| !matches!(fault, Fault::Raft(_) | Fault::Diverged { .. });
     settings
 }
 
-/// Segments and snapshots so small that a second of writing goes through several of them.
+/// Makes the segment size and the snapshot threshold so small that one second of writes produces several
+/// segments and snapshots.
 fn tiny(mut settings: Settings) -> Settings {
     settings.node.segment_bytes = 8 << 10;
     settings.node.snapshot_log_bytes = Some(12 << 10);
@@ -39,12 +42,12 @@ fn tiny(mut settings: Settings) -> Settings {
     settings
 }
 
-/// The node that has the bad luck this time.
+/// Returns the node whose disk gets the fault in the run with this `seed`.
 fn chosen(sim: &Sim, seed: u64) -> NodeId {
     sim.nodes()[(seed % 3) as usize]
 }
 
-/// Two are enough to keep the disks busy.
+/// Returns two writing clients, which are enough to keep the disks busy.
 fn appenders(seed: u64) -> Vec<Appender> {
     (0..2).map(|number| Appender::new(seed, number)).collect()
 }
@@ -54,7 +57,7 @@ fn contents(disk: &Disk) -> Vec<(FileName, Vec<u8>)> {
     disk.list().into_iter().map(|(file, _)| (file, bytes(file))).collect()
 }
 
-/// Puts a file's bytes on a disk, synced, whatever was there.
+/// Overwrites `file` on the simulated disk with `bytes`, and fsyncs the file and the directory.
 fn replace(disk: &mut Disk, file: FileName, bytes: Vec<u8>) {
     let data = [Bytes::from(bytes)].into_iter().collect();
     for op in [
@@ -67,8 +70,8 @@ fn replace(disk: &mut Disk, file: FileName, bytes: Vec<u8>) {
     }
 }
 
-/// Starts a node whose disk is at fault: it does what it must, a refusal leaves its directory as it is, and the others go on
-/// and have lost nothing.
+/// Starts a node whose disk is damaged, and asserts that it reacts as `expected`. Also asserts that a refusal
+/// to start leaves the directory unchanged, and that the other nodes keep serving without losing a write.
 fn start_expecting(
     sim: &mut Sim,
     node: NodeId,
@@ -85,7 +88,8 @@ fn start_expecting(
     nothing_is_lost(sim, clients)
 }
 
-/// Lets the clients work until it is seen what a node does that was just started, and that writes are acknowledged again.
+/// Runs the clients until the newly started `node` has either halted or found a leader, and writes are being
+/// acknowledged again.
 fn outlive(sim: &mut Sim, node: NodeId, clients: &mut [Appender]) -> Checked<()> {
     let (done, end) = (total(clients), sim.now() + 3 * SECOND);
     work(sim, clients, SECOND / 5)?;
@@ -108,7 +112,8 @@ fn nothing_is_lost(sim: &mut Sim, clients: &[Appender]) -> Checked<()> {
     Ok(())
 }
 
-/// Lets a fault strike the disk of a stopped node after some work, and starts it.
+/// Runs some writes, crashes a node, injects `fault` into its disk, and checks how the node reacts when it
+/// restarts.
 fn struck_while_down(seed: u64, slot: &mut Option<Sim>, settings: Settings, fault: DiskFault) -> Checked<()> {
     let sim = formed(settings, slot)?;
     let mut clients = appenders(seed);
@@ -126,7 +131,8 @@ fn struck_while_down(seed: u64, slot: &mut Option<Sim>, settings: Settings, faul
     if expected == Expectation::Survives { check_end(sim, &mut clients) } else { Ok(()) }
 }
 
-/// The power fails while clients write. A slow disk has more that is not synced then.
+/// Cuts the power of `node` while clients write. The disk is slowed down first, so that more data is unsynced
+/// at the crash.
 fn lose_power(sim: &mut Sim, node: NodeId, clients: &mut [Appender]) -> Checked<()> {
     hang(sim, node, 20);
     work(sim, clients, SECOND / 10)?;
@@ -136,7 +142,7 @@ fn lose_power(sim: &mut Sim, node: NodeId, clients: &mut [Appender]) -> Checked<
 }
 
 #[test]
-fn row_01_a_torn_tail_is_cut_kept_aside_and_reported() {
+fn row_01_torn_log_tail_is_truncated_saved_to_a_file_and_reported() {
     let cuts = Cell::new(0);
     with_seeds(1000..1004, |seed, slot| {
         let sim = formed(Settings::new(seed, 3), slot)?;
@@ -158,19 +164,21 @@ fn row_01_a_torn_tail_is_cut_kept_aside_and_reported() {
 }
 
 #[test]
-fn row_02_rot_in_the_log_is_refused() {
+fn row_02_node_refuses_to_start_with_a_corrupt_log_record() {
     with_seeds(580..584, |seed, slot| struck_while_down(seed, slot, tolerant(seed), DiskFault::RottenRecord));
 }
 
 #[test]
-fn row_02_a_rotten_segment_header_is_refused() {
+fn row_02_node_refuses_to_start_with_a_corrupt_segment_header() {
     let fault = DiskFault::RottenSegmentHeader;
     with_seeds(1020..1023, |seed, slot| struck_while_down(seed, slot, tiny(tolerant(seed)), fault));
 }
 
-/// One write per group of requests; and after a quiet second the last record with entries is proven, too.
+/// Concurrent requests are batched into few log records. Once the log is idle, the node appends a marker record
+/// which proves that the last record with entries was fsynced. Damage to that record must then be reported as
+/// corruption, not truncated as a torn write.
 #[test]
-fn row_03_a_group_is_one_record_and_a_quiet_tail_is_marked() {
+fn row_03_corruption_of_the_last_record_is_detected_once_the_log_is_idle() {
     with_seeds(1030..1033, |seed, slot| {
         let sim = formed(tolerant(seed), slot)?;
         let node = sim.settle(10 * SECOND)?.expect("a leader");
@@ -197,9 +205,10 @@ fn row_03_a_group_is_one_record_and_a_quiet_tail_is_marked() {
     });
 }
 
-/// A failed sync halts the node with an exit code of its own; the others go on, and nothing acknowledged is lost.
+/// A failed fsync halts the node with the exit code for disk errors. The other nodes keep serving, and no
+/// acknowledged write is lost.
 #[test]
-fn row_04_a_failed_sync_halts_the_node() {
+fn row_04_failed_fsync_halts_the_node() {
     with_seeds(540..546, |seed, slot| {
         let sim = formed(tolerant(seed), slot)?;
         let mut clients = appenders(seed);
@@ -212,10 +221,11 @@ fn row_04_a_failed_sync_halts_the_node() {
     });
 }
 
-/// After a failed sync the cache may hold what the disk does not, and take it for clean. The next life reads it, and must
-/// not rest on it: the power fails as soon as it has acknowledged anything.
+/// After a failed fsync, the page cache may hold data that is not on disk but is marked clean. The restarted
+/// node reads that data, and must write it again before relying on it. The test cuts the power soon after the
+/// restart to check this.
 #[test]
-fn row_05_what_was_only_in_the_cache_is_written_again() {
+fn row_05_restart_after_a_failed_fsync_rewrites_data_from_the_page_cache() {
     let only_cached = Cell::new(0);
     with_seeds(1050..1058, |seed, slot| {
         let sim = formed(tolerant(seed), slot)?;
@@ -239,13 +249,15 @@ fn row_05_what_was_only_in_the_cache_is_written_again() {
     assert!(only_cached.get() > 1, "the cache never lied");
 }
 
-/// A leader whose disk hangs counts itself only when its disk has answered; its followers' disks are a majority, and no
-/// acknowledgement waits for it. (It does not hand over: there is no transfer of leadership.)
+/// A leader counts itself toward a majority only after its own fsync. While its disk hangs, the two followers
+/// form a majority, so acknowledgements need not wait for the leader's disk. (The test ends before the leader
+/// would transfer leadership because of its disk.)
 #[test]
-fn row_06_a_slow_disk_of_the_leader_holds_up_no_acknowledgement() {
+fn row_06_slow_leader_disk_does_not_delay_acknowledgements() {
     with_seeds(1060..1063, |seed, slot| {
         let mut settings = Settings::new(seed, 3);
-        // As long as it hangs the disk makes no spare: here none is needed.
+        // A hanging disk cannot prepare a spare segment, so use segments large enough that the test needs no
+        // spare.
         settings.node.segment_bytes = 1 << 20;
         settings.node.snapshot_log_bytes = None;
         let sim = formed(settings, slot)?;
@@ -265,9 +277,10 @@ fn row_06_a_slow_disk_of_the_leader_holds_up_no_acknowledgement() {
     });
 }
 
-/// Two slow disks of three: a write is acknowledged when one of them has answered, and not before.
+/// With two slow disks out of three, a write must not be acknowledged until one of the slow disks has fsynced
+/// it.
 #[test]
-fn row_06_a_majority_of_slow_disks_is_waited_for() {
+fn row_06_write_waits_when_a_majority_of_disks_is_slow() {
     with_seeds(1065..1068, |seed, slot| {
         let sim = formed(Settings::new(seed, 3), slot)?;
         let leader = sim.settle(10 * SECOND)?.expect("a leader");
@@ -283,7 +296,7 @@ fn row_06_a_majority_of_slow_disks_is_waited_for() {
     });
 }
 
-/// Lets everything on a disk take so many times as long.
+/// Makes every operation on the disk of `node` take `times` times as long as normal.
 fn hang(sim: &mut Sim, node: NodeId, times: u32) {
     let disk = &mut sim.machine(node).disk;
     let mut weather = *disk.weather();
@@ -291,15 +304,17 @@ fn hang(sim: &mut Sim, node: NodeId, times: u32) {
     disk.set_weather(weather);
 }
 
-/// A full disk refuses writes and loses none; when there is room again they go on.
+/// While all disks are full, the cluster acknowledges no writes and loses none. Writes resume when space is
+/// freed.
 #[test]
-fn row_07_a_full_disk_refuses_and_resumes() {
+fn row_07_writes_stop_on_full_disks_and_resume_when_space_is_freed() {
     with_seeds(560..563, |seed, slot| full_disks(seed, slot, |_, _| true));
 }
 
-/// A torn tail is kept aside before it is cut: a start that has no room for that changes nothing, and the next one finds all.
+/// Recovery copies a torn tail to a file before truncating the log. If the disk has no space for the copy, the
+/// node must halt without changing the log, and a later start must recover everything.
 #[test]
-fn row_07_a_start_without_room_for_a_torn_tail_halts() {
+fn row_07_startup_halts_if_there_is_no_space_to_save_a_torn_tail() {
     let halts = Cell::new(0);
     with_seeds(1070..1074, |seed, slot| {
         let sim = formed(tolerant(seed), slot)?;
@@ -323,9 +338,9 @@ fn row_07_a_start_without_room_for_a_torn_tail_halts() {
     assert!(halts.get() > 0, "no start had a tail to keep");
 }
 
-/// The leader has room and sends entries; its followers have none.
+/// The leader has free space and sends entries, but the disks of both followers are full.
 #[test]
-fn row_07_a_follower_without_room_takes_no_entries() {
+fn row_07_follower_with_a_full_disk_acknowledges_no_entries() {
     with_seeds(575..578, |seed, slot| full_disks(seed, slot, |leader, node| node != leader));
 }
 
@@ -349,7 +364,8 @@ fn full_disks(seed: u64, slot: &mut Option<Sim>, is_full: fn(NodeId, NodeId) -> 
     }
     let reply = ask(sim, &read(&[b"GET", clients[0].key.as_bytes()]))?;
     clients[0].check(value(&reply));
-    // Requests that were under way are answered after their deadline of 5 s at the latest.
+    // Wait up to 6 s: requests that were in flight are answered by their 5 s deadline at the latest, and only
+    // then do the clients send new writes.
     let end = sim.now() + 6 * SECOND;
     while total(&clients) == done {
         assert!(sim.now() < end, "writes do not resume");
@@ -358,9 +374,10 @@ fn full_disks(seed: u64, slot: &mut Option<Sim>, is_full: fn(NodeId, NodeId) -> 
     check_end(sim, &mut clients)
 }
 
-/// Whichever read of a start fails: the node stops, and the next start finds everything.
+/// Fails each of the first four reads of startup in turn. The node must halt each time, and the next start must
+/// find all data.
 #[test]
-fn row_08_a_read_error_is_never_taken_for_an_empty_log() {
+fn row_08_read_error_at_startup_halts_the_node_and_loses_no_data() {
     with_seeds(1080..1083, |seed, slot| {
         let sim = formed(tolerant(seed), slot)?;
         let mut clients = appenders(seed);
@@ -377,9 +394,10 @@ fn row_08_a_read_error_is_never_taken_for_an_empty_log() {
     });
 }
 
-/// Recycled segments hold what older lives wrote, behind the end of the log; no start takes it for more of the log.
+/// A recycled segment file still holds records from its earlier use, after the end of the log. Recovery must
+/// not mistake them for part of the log.
 #[test]
-fn row_09_leftovers_in_recycled_segments_end_the_log() {
+fn row_09_recovery_ignores_stale_records_in_recycled_segments() {
     let leftovers = Cell::new(0);
     with_seeds(1090..1093, |seed, slot| {
         let sim = formed(tiny(Settings::new(seed, 3)), slot)?;
@@ -396,7 +414,8 @@ fn row_09_leftovers_in_recycled_segments_end_the_log() {
     assert!(leftovers.get() > 20, "{} leftovers: segments are not recycled", leftovers.get());
 }
 
-/// Blocks that begin like a record and are none of the log's.
+/// Counts the blocks in segment files that start with a record's magic bytes but do not belong to the current
+/// log.
 fn records_out_of_the_log(disk: &Disk) -> usize {
     let survey = disk.survey().expect("a member's");
     let mut found = 0;
@@ -410,11 +429,12 @@ fn records_out_of_the_log(disk: &Disk) -> usize {
     found
 }
 
-/// Lengths in a record's header that say anything at all are found out before they are believed. (That a header whose
-/// checksum is right is held against its file's length, storage's own tests show.)
+/// A corrupt length in a record header must be detected before it is used. (The storage unit tests check that a
+/// header with a valid checksum is also validated against the length of its file.)
 #[test]
-fn row_10_a_wild_length_is_found_out() {
-    // Where the header has the lengths of the snapshot switch and of the entries.
+fn row_10_corrupt_length_in_a_record_header_is_detected() {
+    // The offsets of the record header's two length fields: that of the switch to a new snapshot, and that of
+    // the entries.
     for at in [80, 88] {
         with_seeds(1100..1102, |seed, slot| {
             let sim = formed(tolerant(seed), slot)?;
@@ -435,23 +455,24 @@ fn row_10_a_wild_length_is_found_out() {
 }
 
 #[test]
-fn row_11_a_stale_write_is_refused() {
+fn row_11_node_refuses_to_start_after_the_disk_silently_drops_a_write() {
     with_seeds(1110..1113, |seed, slot| struck_while_down(seed, slot, tolerant(seed), DiskFault::StaleWrite));
     gone_astray(1115..1119, |disk, skip| disk.go_stale_after(skip));
 }
 
 #[test]
-fn row_11_a_misdirected_write_is_refused() {
+fn row_11_node_refuses_to_start_after_a_misdirected_write() {
     let fault = DiskFault::MisdirectedWrite;
     with_seeds(1120..1123, |seed, slot| struck_while_down(seed, slot, tiny(tolerant(seed)), fault));
     gone_astray(1125..1129, |disk, skip| disk.misdirect_after(skip));
 }
 
-/// A write of a running node goes astray; it shows when the power fails, some time later.
+/// Uses `trap` to make the disk of a running node lose or misdirect one write. The page cache hides the damage
+/// until a later power failure, after which the node must refuse to start.
 fn gone_astray(seeds: std::ops::Range<u64>, trap: fn(&mut Disk, u64)) {
     with_seeds(seeds, |seed, slot| {
         let mut settings = tolerant(seed);
-        // What a snapshot covers goes, and what went astray with it.
+        // Disable snapshots: log compaction would delete the damaged record before recovery could find it.
         settings.node.snapshot_log_bytes = None;
         let sim = formed(settings, slot)?;
         let mut clients = appenders(seed);
@@ -474,9 +495,10 @@ fn gone_astray(seeds: std::ops::Range<u64>, trap: fn(&mut Disk, u64)) {
     });
 }
 
-/// Segments, spares and snapshots come and go while the power fails: a name is there with all its bytes, or not at all.
+/// The power fails while segment, spare and snapshot files are being created, renamed or removed. After the
+/// crash each file must either exist with all its bytes, or not exist.
 #[test]
-fn row_12_names_that_a_crash_loses_are_made_again() {
+fn row_12_node_recovers_when_a_crash_loses_directory_entries() {
     let lost = Cell::new(0);
     with_seeds(1130..1134, |seed, slot| {
         let sim = formed(tiny(Settings::new(seed, 3)), slot)?;
@@ -485,7 +507,8 @@ fn row_12_names_that_a_crash_loses_are_made_again() {
         for _ in 0..12 {
             work(sim, &mut clients, rng.below(SECOND / 5))?;
             let node = chosen(sim, rng.below(3));
-            // In the middle of what changes names.
+            // Run until the node changes a directory entry, so that the crash comes in the middle of such a
+            // change.
             let names = sim.machine(node).disk.counts().names;
             sim.run_until(SECOND / 2, |sim| {
                 clients.iter_mut().for_each(|client| client.step(sim));
@@ -501,9 +524,10 @@ fn row_12_names_that_a_crash_loses_are_made_again() {
     assert!(lost.get() > 3, "only {} names were lost", lost.get());
 }
 
-/// The power fails when a snapshot has its name, and before the log says that it goes on from it.
+/// The power fails after a snapshot file has been renamed into place, but before the log records the switch to
+/// that snapshot.
 #[test]
-fn row_13_a_snapshot_that_the_log_does_not_name_changes_nothing() {
+fn row_13_snapshot_file_that_the_log_does_not_reference_is_harmless() {
     with_seeds(1140..1144, |seed, slot| {
         let sim = formed(tiny(Settings::new(seed, 3)), slot)?;
         let mut clients = appenders(seed);
@@ -523,7 +547,7 @@ fn row_13_a_snapshot_that_the_log_does_not_name_changes_nothing() {
     });
 }
 
-/// Whether a snapshot is there that the log does not go on from.
+/// Returns whether the newest snapshot file on `disk` is not yet referenced by the log.
 fn unnamed_snapshot(disk: &Disk) -> bool {
     let snapshots = disk.list().into_iter().filter(|f| matches!(f.0, FileName::Snapshot { .. })).map(|f| f.0);
     let newest = snapshots.max();
@@ -531,7 +555,7 @@ fn unnamed_snapshot(disk: &Disk) -> bool {
 }
 
 #[test]
-fn row_13_a_gap_in_the_log_is_refused() {
+fn row_13_node_refuses_to_start_with_a_missing_log_segment() {
     with_seeds(1145..1148, |seed, slot| {
         let mut settings = tiny(tolerant(seed));
         settings.node.snapshot_log_bytes = None;
@@ -553,15 +577,16 @@ fn row_13_a_gap_in_the_log_is_refused() {
     });
 }
 
-/// The snapshot is judged before anything is written: a refusal changes nothing, not even the number of boots.
+/// Recovery verifies the snapshot before it writes anything, so a refusal to start changes nothing on disk, not
+/// even the boot counter.
 #[test]
-fn row_14_a_rotten_snapshot_is_refused() {
+fn row_14_node_refuses_to_start_with_a_corrupt_snapshot() {
     let fault = DiskFault::RottenSnapshot;
     with_seeds(1150..1154, |seed, slot| struck_while_down(seed, slot, tiny(tolerant(seed)), fault));
 }
 
 #[test]
-fn row_14_a_snapshot_that_was_cut_short_is_refused() {
+fn row_14_node_refuses_to_start_with_a_truncated_snapshot() {
     with_seeds(1155..1158, |seed, slot| {
         let sim = formed(tiny(tolerant(seed)), slot)?;
         let mut clients = appenders(seed);
@@ -578,9 +603,10 @@ fn row_14_a_snapshot_that_was_cut_short_is_refused() {
     });
 }
 
-/// A snapshot that rots under a running leader is sent, and not taken; the leader finds out, and saves a new one.
+/// The leader's snapshot file is corrupted while the leader runs. The follower that receives the snapshot must
+/// reject it, and the leader must then save and send a new snapshot.
 #[test]
-fn row_14_a_snapshot_that_does_not_verify_is_not_installed() {
+fn row_14_follower_rejects_a_corrupt_snapshot_and_the_leader_replaces_it() {
     with_seeds(1160..1163, |seed, slot| {
         let sim = formed(tiny(tolerant(seed)), slot)?;
         let mut clients = appenders(seed);
@@ -588,13 +614,14 @@ fn row_14_a_snapshot_that_does_not_verify_is_not_installed() {
         let late = sim.nodes().into_iter().find(|&node| node != leader).expect("three nodes");
         sim.crash(late, Crash::Power);
         work(sim, &mut clients, SECOND)?;
-        // A snapshot that is being saved now would be sent instead, and is sound.
+        // Let any snapshot in progress finish first. Otherwise the leader would send that intact snapshot
+        // instead of the corrupted file.
         sim.run_for(SECOND / 2)?;
         let disk = &mut sim.machine(leader).disk;
         let snapshot = disk.survey().and_then(|survey| survey.snapshot).expect("a snapshot");
         disk.rot(snapshot.file, snapshot.len / 2, 4);
         sim.start(late)?;
-        // Nobody writes anything meanwhile.
+        // No client writes during this time, so log growth cannot be what triggers the new snapshot.
         sim.run_for(3 * SECOND)?;
         let installed = sim.status(late).map_or(0, |status| status.counters.snapshots_installed);
         assert_eq!((installed, sim.fault(late)), (1, None));
@@ -606,9 +633,10 @@ fn row_14_a_snapshot_that_does_not_verify_is_not_installed() {
     });
 }
 
-/// A command that is sent again after every node was started from a snapshot is not done again, and has the same reply.
+/// A command that is retried after all nodes have restarted from a snapshot must not run again, and must get
+/// its original reply.
 #[test]
-fn row_15_sessions_and_their_replies_come_back_from_a_snapshot() {
+fn row_15_sessions_and_their_cached_replies_are_restored_from_a_snapshot() {
     with_seeds(1170..1173, |seed, slot| {
         let sim = formed(tiny(Settings::new(seed, 3)), slot)?;
         let nonce = Bytes::from_static(b"once");
@@ -645,13 +673,13 @@ fn row_15_sessions_and_their_replies_come_back_from_a_snapshot() {
 }
 
 #[test]
-fn row_16_a_vote_has_a_second_copy() {
+fn row_16_node_survives_corruption_of_one_copy_of_its_vote() {
     let fault = DiskFault::RottenVoteCopy;
     with_seeds(1180..1183, |seed, slot| struck_while_down(seed, slot, tolerant(seed), fault));
 }
 
 #[test]
-fn row_16_a_lost_vote_is_refused_and_never_term_zero() {
+fn row_16_node_with_a_lost_vote_file_refuses_to_start_instead_of_using_term_0() {
     let fault = DiskFault::RottenVote;
     with_seeds(1185..1188, |seed, slot| struck_while_down(seed, slot, tolerant(seed), fault));
     with_seeds(1190..1192, |seed, slot| {
@@ -669,12 +697,11 @@ fn row_16_a_lost_vote_is_refused_and_never_term_zero() {
     });
 }
 
-// Row 17, a second process on the same directory, is the driver's: a simulated directory has no lock. See
-// `row_17_a_second_holder_is_refused_and_told_who_holds_it` (driver/files/src/directory_lock.rs) and
-// `row_17_a_second_process_on_one_directory_is_refused` (driver/tests/cluster/faults.rs).
+// Case 17, a second process on the same directory, cannot be simulated, because a simulated directory has no
+// lock. See the `row_17_*` tests in driver/files/src/directory_lock.rs and driver/tests/cluster/faults.rs.
 
 #[test]
-fn row_18_the_directory_of_another_node_is_refused_by_name() {
+fn row_18_node_refuses_the_directory_of_another_node_and_names_both_ids() {
     with_seeds(1200..1203, |seed, slot| {
         let sim = formed(tolerant(seed), slot)?;
         let mut clients = appenders(seed);
@@ -688,7 +715,7 @@ fn row_18_the_directory_of_another_node_is_refused_by_name() {
 }
 
 #[test]
-fn row_18_the_directory_of_another_cluster_is_refused_by_name() {
+fn row_18_node_with_a_directory_from_another_cluster_is_refused() {
     with_seeds(1205..1208, |seed, slot| {
         let mut other = None;
         let image = {
@@ -697,7 +724,8 @@ fn row_18_the_directory_of_another_cluster_is_refused_by_name() {
             other.crash(node, Crash::Process);
             other.machine(node).disk.clone()
         };
-        // The checks after every step would take the stranger's log for a member's.
+        // Disable the simulator's invariant checks, which would mistake the other cluster's log for that of a
+        // member.
         let sim = formed(Settings { watched: false, ..tolerant(seed) }, slot)?;
         let mut clients = appenders(seed);
         work(sim, &mut clients, SECOND / 5)?;
@@ -709,15 +737,16 @@ fn row_18_the_directory_of_another_cluster_is_refused_by_name() {
 }
 
 #[test]
-fn row_18_the_identity_has_a_second_copy_and_its_loss_is_refused() {
+fn row_18_node_starts_with_one_corrupt_identity_copy_but_not_with_two() {
     for fault in [DiskFault::RottenIdentityCopy, DiskFault::RottenIdentity] {
         with_seeds(1210..1213, |seed, slot| struck_while_down(seed, slot, tolerant(seed), fault));
     }
 }
 
-/// A node whose disk was replaced under its old id may not vote or count: it is refused by name.
+/// A node that restarts with an empty disk under its old id must not vote or count toward a majority. The
+/// cluster refuses the node with a message that gives the cause.
 #[test]
-fn row_19_a_wiped_disk_is_fenced() {
+fn row_19_node_with_a_wiped_disk_cannot_rejoin_or_vote() {
     with_seeds(500..503, |seed, slot| {
         let sim = formed(tolerant(seed), slot)?;
         let mut clients = appenders(seed);
@@ -729,7 +758,7 @@ fn row_19_a_wiped_disk_is_fenced() {
         let running = sim.status(wiped).is_some_and(|status| status.phase == Phase::Running);
         assert!(!running, "a disk that forgot takes part");
         DiskFault::Wiped.expected().met_by(sim.fault(wiped)).unwrap_or_else(|what| panic!("{what}"));
-        // One more down: the wiped node must not help to a majority.
+        // Crash a second node. The wiped node must not help the remaining node to form a majority.
         let other = sim.nodes().into_iter().find(|&node| node != wiped).expect("three nodes");
         sim.crash(other, Crash::Process);
         sim.start(wiped)?;
@@ -741,10 +770,10 @@ fn row_19_a_wiped_disk_is_fenced() {
     });
 }
 
-/// A node whose disk went back in time is fenced as far as peers remember: a leader remembers what its
-/// followers acknowledged, and everyone how often everyone else has started.
+/// A node whose disk was rolled back is refused if its peers remember a later state. The leader remembers what
+/// each follower acknowledged, and every node remembers how often each other node has started.
 #[test]
-fn row_19_a_rolled_back_disk_is_fenced() {
+fn row_19_node_with_a_rolled_back_disk_is_refused_by_its_peers() {
     with_seeds(520..526, |seed, slot| {
         let sim = formed(tolerant(seed), slot)?;
         let mut clients = appenders(seed);
@@ -767,9 +796,10 @@ fn row_19_a_rolled_back_disk_is_fenced() {
     });
 }
 
-/// One node: nothing is acknowledged before its own disk has answered, and all of that survives.
+/// A single-node cluster must acknowledge a write only after its own fsync, and every acknowledged write must
+/// survive a power failure.
 #[test]
-fn row_20_a_single_node_waits_for_its_own_disk() {
+fn row_20_single_node_acknowledges_a_write_only_after_fsync() {
     with_seeds(1220..1226, |seed, slot| {
         let sim = formed(Settings::new(seed, 1), slot)?;
         let node = NodeId(1);
@@ -796,7 +826,8 @@ fn row_20_a_single_node_waits_for_its_own_disk() {
     });
 }
 
-/// A state that depends on more than its log: every copy counts the commands that any copy has applied.
+/// A deliberately nondeterministic state machine. Its state comes from a counter that all replicas share, so
+/// the replicas diverge.
 struct Fickle(u64);
 
 thread_local! {
@@ -831,7 +862,7 @@ impl StateMachine for Fickle {
     }
 }
 
-/// No run of it takes a snapshot.
+/// A stub snapshot view and restorer for `Fickle`. The test never takes a snapshot.
 struct Picture;
 
 impl View for Picture {
@@ -852,10 +883,10 @@ impl Restorer for Picture {
     }
 }
 
-/// The simulator compares states at once, before the nodes do. (How a node halts that differs from the majority is shown by
-/// `row_21_a_state_that_differs_from_the_majority_halts_its_node` in src/core/node/tests.)
+/// The simulator compares the replicas' states immediately, before the nodes compare their own digests. A
+/// `row_21_*` test in src/core/node/tests shows how a node halts when its state differs from the majority's.
 #[test]
-fn row_21_states_that_differ_are_caught() {
+fn row_21_simulator_detects_diverging_state_machines() {
     for seed in 1230..1233 {
         let mut sim: Cluster<Fickle> = Cluster::new(Settings::new(seed, 3));
         sim.start_all().expect("no promise is broken");
@@ -866,9 +897,9 @@ fn row_21_states_that_differ_are_caught() {
     }
 }
 
-/// A file from the future is told from a rotten one.
+/// A file in a newer format version must be reported as such, and not as corrupt.
 #[test]
-fn row_22_a_file_of_an_unknown_version_is_refused_by_name() {
+fn row_22_node_refuses_a_file_of_unknown_version_and_names_the_file() {
     for file in [FileName::Identity, FileName::Vote] {
         with_seeds(1240..1242, |seed, slot| {
             let sim = formed(tolerant(seed), slot)?;
@@ -886,10 +917,10 @@ fn row_22_a_file_of_an_unknown_version_is_refused_by_name() {
     }
 }
 
-/// One disk of three in any weather: its node halts, is started again, or is refused with a name for what was lost; whatever
-/// it does, it is what its disk demands, and the others go on.
+/// Injects random faults into one disk out of three. The node may halt, restart, or refuse to start with a
+/// message about what was lost. Its reaction must fit the actual damage, and the other nodes must keep serving.
 #[test]
-fn whatever_befalls_one_disk_is_met_as_the_table_says() {
+fn random_faults_on_one_disk_are_handled_as_documented() {
     let (halts, refusals) = (Cell::new(0), Cell::new(0));
     with_seeds(1300..1312, |seed, slot| {
         let sim = formed(tolerant(seed), slot)?;

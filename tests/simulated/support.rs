@@ -1,7 +1,7 @@
-//! A simulated cluster and its clients for the tests of this directory.
+//! Shared helpers for the simulator tests: cluster setup, writing clients, and final consistency checks.
 //!
-//! A failure names its seed. `QUORATE_SEED=17` runs that one alone, with the last lines of what happened;
-//! `QUORATE_SEEDS=1000` runs so many seeds of each test instead of the few that everyone runs.
+//! A failure prints its seed. `QUORATE_SEED=17` reruns only that seed and shows the end of its trace.
+//! `QUORATE_SEEDS=1000` runs 1,000 seeds of each test instead of the default few.
 
 use std::collections::BTreeMap;
 use std::panic::{self, AssertUnwindSafe};
@@ -17,7 +17,8 @@ pub(crate) type Sim = Cluster<KvStore>;
 
 pub(crate) const SECOND: u64 = 1_000_000;
 
-/// Runs a scenario for each seed, or for the one that `QUORATE_SEED` names.
+/// Runs `scenario` for each seed in `seeds`, or only for the seed in `QUORATE_SEED`. A failure panics with the
+/// command that replays it.
 pub(crate) fn with_seeds(
     seeds: std::ops::Range<u64>,
     scenario: impl Fn(u64, &mut Option<Sim>) -> Checked<()>,
@@ -44,7 +45,7 @@ pub(crate) fn with_seeds(
     }
 }
 
-/// A cluster of three that has a leader.
+/// Creates a simulated cluster in `slot`, starts its nodes, and waits until it has a leader.
 pub(crate) fn formed(settings: Settings, slot: &mut Option<Sim>) -> Checked<&mut Sim> {
     let sim = slot.insert(Cluster::new(settings));
     if std::env::var("QUORATE_SEED").is_ok() {
@@ -73,12 +74,13 @@ pub(crate) fn read(query: &[&[u8]]) -> Request {
     }
 }
 
-/// A client with a session: one APPEND at a time to a key of its own, the same one again until it knows how it ended.
+/// A client with a session that sends one `APPEND` at a time to its own key, and retries each until it is
+/// acknowledged.
 pub(crate) struct Appender {
     pub(crate) key: String,
     session: Option<SessionId>,
     seq: u64,
-    /// Pieces whose append was acknowledged, and the one under way.
+    /// The strings whose `APPEND` was acknowledged, in order.
     pub(crate) acknowledged: Vec<String>,
     under_way: Option<quorate::node::RequestId>,
     rng: Rng,
@@ -100,7 +102,8 @@ impl Appender {
         format!("[{}:{:0>width$}]", self.key, self.seq, width = 4 + (self.seq % 40) as usize)
     }
 
-    /// Takes the answer to what is under way, if there is one, and asks the next thing, of a node at random.
+    /// Processes the answer to the pending request, and sends the next request to a random node. Does nothing
+    /// while the answer is outstanding.
     pub(crate) fn step(&mut self, sim: &mut Sim) {
         if let Some(id) = self.under_way {
             let Some(answer) = sim.take_answer(id) else { return };
@@ -127,13 +130,15 @@ impl Appender {
                 self.acknowledged.push(self.chunk());
                 self.seq += 1;
             }
-            // Neither done nor certainly not done, or certainly not: the session lets it be asked again.
+            // The write was refused, or its outcome is unknown. The session makes it safe to retry in both
+            // cases.
             Answer::ConnectionLost | Answer::Outcome(Outcome::Undetermined | Outcome::Refused(_)) => {}
             other => panic!("{} at {}: {other:?}", self.key, self.seq),
         }
     }
 
-    /// Every acknowledged append is there exactly once, in order; the one under way at most once.
+    /// Asserts that `value` contains every acknowledged append exactly once and in order, followed at most by
+    /// the pending append.
     pub(crate) fn check(&self, value: &[u8]) {
         let value = String::from_utf8_lossy(value);
         let expected = self.acknowledged.concat();
@@ -143,7 +148,7 @@ impl Appender {
     }
 }
 
-/// Lets the clients work for so long.
+/// Runs the clients for `micros` microseconds of simulated time.
 pub(crate) fn work(sim: &mut Sim, clients: &mut [Appender], micros: u64) -> Checked<()> {
     let end = sim.now() + micros;
     while sim.now() < end {
@@ -153,7 +158,7 @@ pub(crate) fn work(sim: &mut Sim, clients: &mut [Appender], micros: u64) -> Chec
     Ok(())
 }
 
-/// Asks until it is answered.
+/// Sends `request` to the leader, and retries until it gets a reply.
 pub(crate) fn ask(sim: &mut Sim, request: &Request) -> Checked<Bytes> {
     for _ in 0..200 {
         let nodes = sim.nodes();
@@ -167,7 +172,7 @@ pub(crate) fn ask(sim: &mut Sim, request: &Request) -> Checked<Bytes> {
     panic!("no answer: the cluster does not recover");
 }
 
-/// The value in a reply to GET; empty when there is none.
+/// Extracts the value from a reply to `GET`. Returns an empty slice if the key does not exist.
 pub(crate) fn value(reply: &[u8]) -> &[u8] {
     match reply.strip_prefix(b"$") {
         Some(rest) => {
@@ -178,13 +183,15 @@ pub(crate) fn value(reply: &[u8]) -> &[u8] {
     }
 }
 
-/// Everyone is up, the network is fair: writes go on, all acknowledged ones are there, and all states are equal.
+/// Ends a scenario: heals the network and starts all nodes. Asserts that writes resume, that no acknowledged
+/// write was lost, and that all nodes reach the same state.
 pub(crate) fn check_end(sim: &mut Sim, clients: &mut [Appender]) -> Checked<()> {
     sim.network.heal();
     sim.network.set_weather(Weather::FAIR);
     sim.start_all()?;
     assert!(sim.settle(30 * SECOND)?.is_some(), "no leader although all is well");
-    // What was sent into a cut is answered after its deadline of 5 s at the latest; only then does its client go on.
+    // Wait up to 6 s: a request that was lost in a partition is answered by its 5 s deadline at the latest, and
+    // only then does its client send a new write.
     let (before, end) = (total(clients), sim.now() + 6 * SECOND);
     while total(clients) == before {
         assert!(sim.now() < end, "no writes although all is well");
@@ -197,7 +204,8 @@ pub(crate) fn check_end(sim: &mut Sim, clients: &mut [Appender]) -> Checked<()> 
     equal_states(sim, 20 * SECOND)
 }
 
-/// All running nodes reach one applied index with one digest.
+/// Runs the simulation until all nodes have the same applied index and state digest. Panics after `bound`
+/// microseconds.
 pub(crate) fn equal_states(sim: &mut Sim, bound: u64) -> Checked<()> {
     let states = |sim: &mut Sim| -> BTreeMap<NodeId, Option<(u64, u128)>> {
         let state = |status: quorate::node::Status| status.raft.map(|raft| (raft.applied, status.digest));

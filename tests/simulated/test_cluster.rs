@@ -1,4 +1,4 @@
-//! The Redis store in the core's test cluster, which knows nothing of it.
+//! Runs the Redis store in the core's generic test cluster, which has no knowledge of that store.
 
 use quorate::clerk::Call;
 use quorate::kv::{self, KvStore};
@@ -11,7 +11,7 @@ fn call(line: &'static str) -> Call {
 }
 
 #[test]
-fn an_append_runs_once_although_its_reply_is_lost_and_the_leader_crashes() {
+fn append_is_applied_once_when_its_reply_is_lost_and_the_leader_crashes() {
     let mut cluster = Cluster::<KvStore>::of(3);
     cluster.call(call("SET k a")).unwrap();
     let append = cluster.begin(call("APPEND k b"));
@@ -22,7 +22,7 @@ fn an_append_runs_once_although_its_reply_is_lost_and_the_leader_crashes() {
 }
 
 #[test]
-fn random_faults_raise_no_alarm() {
+fn redis_store_violates_no_invariant_under_random_faults() {
     let calls = ["INCR n", "RPUSH l a", "LPOP l", "SET t v PX 300", "PTTL t", "GET n"].map(call);
     for mut rng in (0..20).map(Rng::new) {
         let mut cluster = Cluster::<KvStore>::of(3);

@@ -1,4 +1,5 @@
-//! `quorate bench` against real nodes, and against servers that misbehave. What is asserted are counts, never times.
+//! Tests `quorate bench` against real nodes and against mock servers that misbehave. The tests assert only
+//! counts, never timings.
 
 use std::io::{Read, Write};
 use std::net::TcpListener;
@@ -10,7 +11,7 @@ use quorate::codec::resp::Value;
 
 use crate::support::{Alone, Cluster, PATIENCE, QUORATE, ask};
 
-/// Runs `quorate bench` with the words of `line` against `address`, in `directory`.
+/// Runs `quorate bench` in `directory` against `address`, with the space-separated arguments in `line`.
 fn bench(directory: &Path, address: &str, line: &str) -> Output {
     let words = line.split_whitespace();
     Command::new(QUORATE)
@@ -21,7 +22,7 @@ fn bench(directory: &Path, address: &str, line: &str) -> Output {
         .unwrap()
 }
 
-/// The object that a run has printed, which has to have ended well.
+/// Asserts that a benchmark run succeeded, and returns the JSON object that it printed.
 fn measured(output: &Output) -> String {
     let said = String::from_utf8_lossy(&output.stderr);
     assert_eq!((output.status.code(), said.as_ref()), (Some(0), ""));
@@ -30,7 +31,7 @@ fn measured(output: &Output) -> String {
     text
 }
 
-/// The number behind the first `name` in `object` after `place`.
+/// Returns the number in the first field called `name` that follows the text `place` in the JSON text `object`.
 fn number(object: &str, place: &str, name: &str) -> u64 {
     let (_, after) = object.split_once(place).unwrap_or_else(|| panic!("no {place} in {object}"));
     let (_, after) = after.split_once(&format!("\"{name}\":")).unwrap();
@@ -39,11 +40,12 @@ fn number(object: &str, place: &str, name: &str) -> u64 {
 }
 
 #[test]
-fn every_command_of_a_run_is_done_and_counted() {
+fn bench_executes_and_counts_every_requested_command() {
     let cluster = Cluster::start(1, &[]);
     let (directory, address) = (cluster.directory.path(), cluster.address(1));
 
-    // Each key is written once, however the requests are spread over the connections.
+    // The sequential distribution writes each key exactly once, however the requests are spread over the
+    // connections.
     let fill = "--reads 0 --distribution sequential --keys 500 --requests 500 --connections 7 --pipeline 5 \
                 --value-bytes 33 --plot picture.svg";
     let object = measured(&bench(directory, address, fill));
@@ -56,7 +58,7 @@ fn every_command_of_a_run_is_done_and_counted() {
     assert_eq!(ask(&mut connection, &["DBSIZE"]), Value::Integer(500));
     assert_eq!(ask(&mut connection, &["STRLEN", "key:000000000499"]), Value::Integer(33));
 
-    // Every other key that is read is one that nobody has written.
+    // Only 500 of these 1,000 keys were written above, so half of the reads find nothing.
     let read =
         "--reads 100 --distribution sequential --keys 1000 --requests 3000 --connections 3 --pipeline 16";
     let object = measured(&bench(directory, address, read));
@@ -70,19 +72,20 @@ fn every_command_of_a_run_is_done_and_counted() {
 }
 
 #[test]
-fn a_connection_goes_where_it_is_pointed_to_and_the_errors_are_counted() {
+fn bench_follows_moved_redirects_and_counts_them_as_errors() {
     let cluster = Cluster::start(3, &["--redirect=moved"]);
     let follower = cluster.address(cluster.follower());
     for pace in ["", "--rate 5000"] {
         let line = format!("--requests 400 --connections 4 --pipeline 3 --reads 0 {pace}");
         let object = measured(&bench(cluster.directory.path(), follower, &line));
-        // At least the first command of each connection came to the follower, and no command is forgotten.
+        // Each of the 4 connections gets `MOVED` at least once, because it starts at the follower. Successful
+        // writes and errors together must account for all 400 requests.
         assert!(number(&object, "{\"kind\":\"MOVED\"", "count") >= 4, "{object}");
         let errors = object.match_indices("{\"kind\"").map(|(at, _)| number(&object[at..], "", "count"));
         let errors: u64 = errors.sum();
         assert_eq!(number(&object, "\"writes\":", "commands") + errors, 400, "{object}");
     }
-    // So does the connection that fills collections.
+    // The connection that fills the collections before the measurement must follow `MOVED` as well.
     let object = measured(&bench(
         cluster.directory.path(),
         follower,
@@ -92,7 +95,7 @@ fn a_connection_goes_where_it_is_pointed_to_and_the_errors_are_counted() {
 }
 
 #[test]
-fn collections_are_filled_first_and_an_empty_list_ends_the_measurement() {
+fn bench_prefills_collections_and_stops_when_lpop_finds_an_empty_list() {
     let cluster = Cluster::start(1, &[]);
     let run = |line: &str| {
         let line = format!("--keys 2 --elements 300 --connections 1 --pipeline 8 --command {line}");
@@ -110,7 +113,7 @@ fn collections_are_filled_first_and_an_empty_list_ends_the_measurement() {
         assert_eq!(count(command, &format!("{key}:000000000001")), Value::Integer(300), "{command}");
     }
 
-    // The second run starts from the same size as the first.
+    // Each run resets the set to 300 elements first, so the second run also ends with 350.
     for _ in 0..2 {
         run("sadd --distribution sequential --requests 100");
         assert_eq!(count("SCARD", "set:000000000000"), Value::Integer(350));
@@ -120,7 +123,8 @@ fn collections_are_filled_first_and_an_empty_list_ends_the_measurement() {
     assert_eq!(number(&object, "\"writes\":", "commands"), 600, "{object}");
 }
 
-/// A server that answers whatever comes first on each connection with `reply` and closes the connection.
+/// Starts a mock server and returns its address. On each connection the server reads once, sends `reply`, and
+/// closes the connection.
 fn misbehaving(reply: &'static str) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -136,9 +140,9 @@ fn misbehaving(reply: &'static str) -> String {
 }
 
 #[test]
-fn servers_that_are_not_there_or_misbehave_are_named_with_what_they_did() {
+fn bench_reports_address_and_cause_when_a_server_is_down_or_misbehaves() {
     let directory = Alone::new();
-    // A port that was free just now, and on which nothing listens.
+    // Bind a free port and release it at once, to get an address on which nothing listens.
     let nobody = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     let table = [
         (nobody, 3, "cannot be reached"),
@@ -152,7 +156,8 @@ fn servers_that_are_not_there_or_misbehave_are_named_with_what_they_did() {
         (misbehaving("+OK\r\n+OK\r\n+OK\r\n+OK\r\n+OK\r\n"), 3, "unexpected reply"),
     ];
     for (address, code, expected) in table {
-        // The whole pipeline is one write.
+        // The benchmark sends all 4 pipelined requests in one write, so the mock server's single read gets them
+        // all.
         let output = bench(directory.path(), &address, "--connections 1 --pipeline 4 --requests 4");
         let said = String::from_utf8(output.stderr).unwrap();
         assert_eq!(output.status.code(), Some(code), "{said}");
@@ -163,7 +168,7 @@ fn servers_that_are_not_there_or_misbehave_are_named_with_what_they_did() {
 }
 
 #[test]
-fn a_run_of_nothing_but_errors_says_so() {
+fn bench_exits_with_an_error_when_every_command_fails() {
     let directory = Alone::new();
     let refusing = misbehaving("-NOAUTH Authentication required.\r\n");
     let output = bench(directory.path(), &refusing, "--connections 1 --requests 1");
@@ -175,9 +180,10 @@ fn a_run_of_nothing_but_errors_says_so() {
 }
 
 #[test]
-fn a_write_with_a_wait_is_done_when_both_are_answered_and_fails_if_either_does() {
+fn bench_with_wait_counts_a_write_only_if_the_write_and_its_wait_succeed() {
     let directory = Alone::new();
-    // Two writes and their waits. What comes after a connection's last reply is never read.
+    // Each case lists the mock server's replies to two writes, each followed by a `WAIT`. The benchmark never
+    // reads past the last reply that it expects on a connection.
     let table = [
         ("+OK\r\n:1\r\n+OK\r\n:1\r\n", 0, 2, r#""errors":[]"#),
         (

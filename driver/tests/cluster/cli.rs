@@ -1,4 +1,5 @@
-//! What the command says to those who mistype: exit code 2, one line that names the thing and the cure, nothing on disk.
+//! Tests the help and error messages of the `quorate` command. A usage error must exit with code 2, print one
+//! line that names the mistake and its fix, and create nothing on disk.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -28,7 +29,7 @@ fn refused(directory: &Path, line: &str, expected: &[&str]) {
 }
 
 #[test]
-fn every_bad_flag_of_serve_is_named_with_its_cure() {
+fn serve_rejects_invalid_flags_and_says_how_to_fix_them() {
     let directory = Alone::new();
     let table: &[(&str, &[&str])] = &[
         ("serve", &["--id is missing", "serve --help"]),
@@ -83,7 +84,7 @@ fn every_bad_flag_of_serve_is_named_with_its_cure() {
 }
 
 #[test]
-fn every_bad_flag_of_the_other_commands_is_named_with_its_cure() {
+fn other_subcommands_reject_invalid_flags_and_say_how_to_fix_them() {
     let directory = Alone::new();
     let table: &[(&str, &[&str])] = &[
         ("frobnicate", &["'frobnicate'", "quorate help"]),
@@ -135,7 +136,7 @@ fn every_bad_flag_of_the_other_commands_is_named_with_its_cure() {
 }
 
 #[test]
-fn an_address_in_use_is_refused_before_anything_is_created() {
+fn serve_fails_before_creating_files_if_its_address_is_in_use() {
     let directory = Alone::new();
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap().to_string();
@@ -145,9 +146,9 @@ fn an_address_in_use_is_refused_before_anything_is_created() {
 }
 
 #[test]
-fn a_cluster_that_does_not_answer_is_named_with_its_addresses() {
+fn cli_error_for_an_unreachable_cluster_lists_the_addresses_tried() {
     let directory = Alone::new();
-    // A port that was free just now, and on which nothing listens.
+    // Bind a free port and release it at once, to get an address on which nothing listens.
     let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     for command in ["get k", "put k v"] {
         let output = quorate(directory.path(), &format!("{command} --connect {address} --timeout-ms 100"));
@@ -164,7 +165,7 @@ fn a_cluster_that_does_not_answer_is_named_with_its_addresses() {
 }
 
 #[test]
-fn a_file_in_the_place_of_the_data_directory_is_named_with_the_cure() {
+fn serve_rejects_a_data_dir_that_is_a_regular_file() {
     let directory = Alone::new();
     fs::write(directory.path().join("d"), "mine").unwrap();
     let line = "serve --id 1 --data-dir d --cluster 1=127.0.0.1:27303/127.0.0.1:27304";
@@ -173,7 +174,7 @@ fn a_file_in_the_place_of_the_data_directory_is_named_with_the_cure() {
 }
 
 #[test]
-fn the_directory_of_another_node_is_named_with_its_path() {
+fn serve_rejects_the_data_directory_of_another_node() {
     let directory = Alone::new();
     let serve = |id: u64| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
@@ -184,7 +185,7 @@ fn the_directory_of_another_node_is_named_with_its_path() {
     };
     let mut first =
         serve(1).arg("--exit-with-parent").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-    // The identity is renamed into its place when it is whole.
+    // The node creates the `identity` file by a rename, so the file is complete as soon as it exists.
     let identity = directory.path().join("d/identity");
     while !identity.exists() {
         assert!(first.try_wait().unwrap().is_none(), "it ended");
@@ -201,7 +202,7 @@ fn the_directory_of_another_node_is_named_with_its_path() {
 }
 
 #[test]
-fn status_tells_a_cluster_that_was_never_formed_from_one_without_a_majority() {
+fn status_reports_that_a_cluster_has_not_formed_yet() {
     let directory = Alone::new();
     let mut first = Command::new(env!("CARGO_BIN_EXE_quorate"))
         .current_dir(directory.path())
@@ -215,7 +216,7 @@ fn status_tells_a_cluster_that_was_never_formed_from_one_without_a_majority() {
     let mut ready = String::new();
     BufReader::new(first.stdout.take().unwrap()).read_line(&mut ready).unwrap();
     assert!(ready.starts_with("ready id=1"), "{ready}");
-    // It accepts clients before it has read its directory.
+    // The node accepts clients before it has read its data directory, so poll until it reports `forming`.
     let said = loop {
         let output = quorate(directory.path(), "status --connect 127.0.0.1:27310");
         assert_eq!(output.status.code(), Some(3));
@@ -229,17 +230,17 @@ fn status_tells_a_cluster_that_was_never_formed_from_one_without_a_majority() {
 }
 
 #[test]
-fn row_17_a_directory_in_use_is_refused_by_name() {
+fn row_17_serve_rejects_a_locked_data_directory_and_names_the_lock_holder() {
     let directory = Alone::new();
     let _held = quorate_driver::disk::Disk::open(&directory.path().join("d")).unwrap();
     let process = format!("process {}", std::process::id());
-    // Ports of its own, as tests run beside each other.
+    // Use ports that no other test uses, to avoid a conflict between tests.
     let line = "serve --id 1 --data-dir d --cluster 1=127.0.0.1:27301/127.0.0.1:27302";
     refused(directory.path(), line, &["data directory d is in use", &process]);
 }
 
 #[test]
-fn every_command_explains_itself() {
+fn every_subcommand_prints_its_usage_for_the_help_flag() {
     let directory = Alone::new();
     let commands = [
         "serve", "dev", "demo", "get", "put", "append", "del", "status", "health", "member", "transfer",
@@ -261,13 +262,14 @@ fn every_command_explains_itself() {
 }
 
 #[test]
-fn a_variable_that_is_no_setting_is_named_without_its_value() {
+fn warning_about_an_ignored_environment_variable_omits_its_value() {
     let directory = Alone::new();
     let place = quorate_driver::fleet::free_base(1, 28_400).unwrap();
     let place = quorate_driver::fleet::local_places(directory.path(), 1, place).remove(0);
     let ignored = ["REQUIREPASS", "MAXMEMORY", "MAXMEMORY_POLICY", "NOTIFY_KEYSPACE_EVENTS", "ACL_FILE"];
     let others = ["PASSWORD", "SERVICE_HOST", "PEERS_PORT_7201_TCP_ADDR"];
-    // Without a standard input, the second ends as soon as it has started.
+    // With `--exit-with-parent` the node exits right after it has started, because its standard input is
+    // closed.
     for flag in ["--check", "--exit-with-parent"] {
         let output = Command::new(env!("CARGO_BIN_EXE_quorate"))
             .current_dir(directory.path())

@@ -1,4 +1,4 @@
-//! `quorate demo` and `quorate dev` as a newcomer runs them.
+//! Tests `quorate demo` and `quorate dev`, run as a new user would run them.
 
 use std::io::{BufRead, BufReader};
 use std::net::TcpStream;
@@ -12,7 +12,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::support::{Alone, QUORATE};
 
 #[test]
-fn the_demo_shows_that_nothing_is_lost() {
+fn demo_kills_the_leader_and_reports_no_lost_writes() {
     let directory = Alone::new();
     let output = Command::new(QUORATE).arg("demo").env("TMPDIR", directory.path()).output().unwrap();
     let (said, failed) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
@@ -24,7 +24,7 @@ fn the_demo_shows_that_nothing_is_lost() {
 }
 
 #[test]
-fn an_interrupted_demo_leaves_nothing_behind() {
+fn interrupted_demo_removes_its_temporary_files() {
     let directory = Alone::new();
     let mut demo = Command::new(QUORATE)
         .arg("demo")
@@ -41,7 +41,7 @@ fn an_interrupted_demo_leaves_nothing_behind() {
 }
 
 #[test]
-fn dev_stays_up_until_it_is_told_to_stop_and_leaves_nothing_behind() {
+fn dev_runs_until_sigint_then_stops_its_nodes_and_removes_its_files() {
     let directory = Alone::new();
     let mut dev = Command::new(QUORATE)
         .args(["dev", "--nodes=3", "--base-port=18501"])
@@ -63,7 +63,7 @@ fn dev_stays_up_until_it_is_told_to_stop_and_leaves_nothing_behind() {
 }
 
 #[test]
-fn the_nodes_of_dev_end_with_it_even_when_it_is_killed() {
+fn dev_cluster_nodes_exit_when_their_parent_process_is_killed() {
     let directory = Alone::new();
     let mut dev = Command::new(QUORATE)
         .args(["dev", "--nodes=1", "--base-port=18601", "--data-dir"])

@@ -1,11 +1,11 @@
-//! Databases on real nodes, and the replies that Lua gets there.
+//! Tests numbered databases (`SELECT`) on real nodes, and how Lua scripts see RESP2 and RESP3 replies.
 
 use quorate::codec::resp::Value;
 
 use crate::support::{Cluster, ask};
 
 #[test]
-fn databases_outlast_a_snapshot_and_a_restart() {
+fn numbered_databases_survive_a_snapshot_and_a_restart() {
     let mut cluster = Cluster::start(3, &[]);
     let run = |cluster: &Cluster, id, lines: &[&str]| {
         let mut connection = cluster.connection(id);
@@ -33,7 +33,7 @@ fn databases_outlast_a_snapshot_and_a_restart() {
 }
 
 #[test]
-fn scripts_get_scores_sets_and_pairs_in_the_protocol_that_they_choose() {
+fn scripts_receive_replies_in_the_resp_version_chosen_with_setresp() {
     let cluster = Cluster::start(1, &[]);
     let mut connection = cluster.connection(1);
     for line in ["SELECT 9", "ZADD z 1.5 a inf b", "SADD s x", "HSET h f v"] {

@@ -1,4 +1,5 @@
-//! `quorate import` and `quorate export` with a real node. `operations/round_trip.py` adds real Redis servers.
+//! Tests `quorate import` and `quorate export` against a real node. `operations/round_trip.py` tests both
+//! commands against real Redis servers as well.
 
 use std::io::{Read, Write};
 use std::net::TcpListener;
@@ -13,7 +14,7 @@ use crate::support::{Cluster, QUORATE, ask, done};
 
 const DUMP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/dumps/valkey-9.1.rdb");
 
-/// Checks the exit code, and returns all that was printed.
+/// Asserts that the exit code is `code`, and returns standard output followed by standard error.
 #[track_caller]
 fn said(output: Output, code: i32) -> String {
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
@@ -29,7 +30,7 @@ fn path(cluster: &Cluster, name: &str) -> String {
     cluster.directory.path().join(name).to_str().unwrap().into()
 }
 
-/// Saves `backup`, and returns its keys as sorted lines of JSON.
+/// Saves a backup of the cluster to the file `backup`, and returns the keys in it as sorted JSON lines.
 fn keys(cluster: &Cluster) -> Vec<String> {
     let backup = path(cluster, "backup");
     done(cluster, &["snapshot", "save", &backup]);
@@ -39,14 +40,14 @@ fn keys(cluster: &Cluster) -> Vec<String> {
     lines
 }
 
-/// The line of a list of so many numbers.
+/// Returns the JSON export line of a list named `key` that holds the numbers `0..len`.
 fn list(key: &str, len: usize) -> String {
     let elements: Vec<_> = (0..len).map(|n| n.to_string()).collect();
     format!(r#"{{"db":2,"key":"{key}","list":{elements:?},"expires_at_ms":4102444800000}}"#).replace(' ', "")
 }
 
 #[test]
-fn all_types_and_databases_go_in_and_out() {
+fn import_and_export_round_trip_all_types_and_databases() {
     let cluster = Cluster::start(1, &[]);
     let flush = || ask(&mut cluster.connection(1), &["FLUSHALL"]);
     let with_arrays = DUMP.replace("valkey-9.1", "redis-8.8");
@@ -64,7 +65,7 @@ fn all_types_and_databases_go_in_and_out() {
     assert!(!Path::new(&rdb).exists());
     let export =
         |choice| said(quorate(&["export", &backup, "--format=rdb", &rdb, "--field-deadlines", choice]), 0);
-    assert!(export("drop").contains("left out: the deadlines of 4 fields"));
+    assert!(export("drop").contains("left out: the TTLs of 4 fields"));
     for (choice, file) in [("redis", &rdb), ("valkey", &rdb), ("drop", &backup)] {
         export(choice);
         flush();
@@ -81,7 +82,7 @@ fn all_types_and_databases_go_in_and_out() {
 }
 
 #[test]
-fn an_existing_key_is_kept_or_replaced_and_never_merged() {
+fn import_keeps_or_replaces_an_existing_key_and_never_merges_it() {
     let cluster = Cluster::start(1, &[]);
     let (file, new) = (path(&cluster, "json"), [list("free", 2), list("large", 9000), list("small", 2)]);
     fs::write(&file, new.join("\n")).unwrap();
@@ -101,8 +102,8 @@ fn an_existing_key_is_kept_or_replaced_and_never_merged() {
     }
 }
 
-/// Imports a list of three pieces through a relay. When the node has run the second piece, the relay calls
-/// `meanwhile`, and ends the connection in place of the reply.
+/// Imports a list that takes three chunks through a proxy that loses one reply. After the node has executed the
+/// second chunk, the proxy calls `meanwhile` and closes the connection instead of forwarding the reply.
 fn import_with_a_lost_reply(cluster: &Cluster, meanwhile: impl FnOnce()) -> Output {
     let (listener, file) = (TcpListener::bind("127.0.0.1:0").unwrap(), path(cluster, "json"));
     fs::write(&file, list("large", 9000)).unwrap();
@@ -126,20 +127,20 @@ fn import_with_a_lost_reply(cluster: &Cluster, meanwhile: impl FnOnce()) -> Outp
             }
         }
     }
-    // The import has learned the node's own address.
+    // The proxy can go away: the importer has learned the node's own address and reconnects there.
     drop(listener);
     import.join().unwrap()
 }
 
 #[test]
-fn a_piece_that_is_sent_again_adds_nothing() {
+fn import_does_not_duplicate_elements_when_it_resends_a_chunk() {
     let cluster = Cluster::start(1, &[]);
     said(import_with_a_lost_reply(&cluster, || {}), 0);
     assert!(keys(&cluster) == [list("large", 9000)]);
 }
 
 #[test]
-fn a_collection_that_loses_its_first_pieces_does_not_get_its_name() {
+fn import_fails_without_creating_the_key_if_earlier_chunks_were_deleted() {
     let cluster = Cluster::start(1, &[]);
     let output = import_with_a_lost_reply(&cluster, || drop(ask(&mut cluster.connection(1), &["FLUSHALL"])));
     assert!(said(output, 3).contains("the first part of \"large\" was"));
@@ -149,7 +150,7 @@ fn a_collection_that_loses_its_first_pieces_does_not_get_its_name() {
 }
 
 #[test]
-fn a_cluster_below_level_1_takes_only_strings_and_names_the_cure() {
+fn import_below_feature_level_1_accepts_only_strings_and_suggests_upgrade() {
     let mut cluster = Cluster::planned(1, &[]);
     let (place, data) = (cluster.fleet.place(1).unwrap().clone(), cluster.data(1));
     let backup = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/golden/0.1.4/backup.qs");

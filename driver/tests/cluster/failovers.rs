@@ -1,4 +1,4 @@
-//! What plain clients notice when the leader changes, and where it lives.
+//! Tests what ordinary Redis clients see when the leader changes, and how member priorities choose the leader.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
@@ -8,11 +8,11 @@ use quorate::codec::resp::Value;
 
 use crate::support::{Cluster, PATIENCE, ask, done};
 
-/// However busy the machine is, no request reaches its deadline.
+/// A request timeout so long that no request times out, even on a busy machine.
 const PATIENT: &str = "--request-timeout-ms=60000";
 
 #[test]
-fn clients_of_a_follower_count_on_without_an_error_when_the_leader_is_killed() {
+fn clients_of_a_follower_see_no_error_when_the_leader_is_killed() {
     let mut cluster = Cluster::start(3, &[PATIENT]);
     let (leader, follower) = (cluster.leader(), cluster.follower());
     cluster.wait_for("the newest version", || {
@@ -50,8 +50,8 @@ fn clients_of_a_follower_count_on_without_an_error_when_the_leader_is_killed() {
 }
 
 #[test]
-fn many_clients_that_write_long_values_at_once_wait_their_turn() {
-    // However busy the machine is: this is not about elections.
+fn concurrent_writes_of_large_values_from_many_clients_all_succeed() {
+    // The long election timeout prevents spurious elections on a busy machine.
     let cluster = Cluster::start(3, &[PATIENT, "--election-timeout-ms=2000"]);
     let value = &vec![b'v'; 1 << 20];
     thread::scope(|scope| {
@@ -74,9 +74,9 @@ fn the_leadership_moves_to_the_member_with_the_highest_priority() {
     assert_eq!(cluster.run(&["member", "priority", "9", "5"]).status.code(), Some(3));
 }
 
-/// Counterexample: a stopping node answered CLUSTERDOWN, which ends workers.
+/// Regression test: a node that was shutting down answered `CLUSTERDOWN`, an error that makes job workers exit.
 #[test]
-fn a_stopping_leader_serves_an_open_transaction_and_closes_behind_its_reply() {
+fn stopping_leader_finishes_an_open_transaction_before_closing_the_connection() {
     let mut cluster = Cluster::start(3, &["--drain-ms=600000", "--election-timeout-ms=1000"]);
     let leader = cluster.leader();
     let (connection, operator) = (&mut cluster.connection(leader), &mut cluster.connection(leader));

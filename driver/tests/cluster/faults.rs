@@ -1,4 +1,5 @@
-//! Clusters of real processes: what they survive.
+//! Tests that clusters of real processes survive crashes, stalls, damaged data directories, malformed input and
+//! heavy load.
 
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
@@ -18,7 +19,7 @@ use rustix::process::Signal;
 
 use crate::support::{Cluster, PATIENCE, QUORATE, ask, get, small_disk};
 
-/// The segments of a node's log, oldest first.
+/// Returns the paths of the log segments in a node's data directory, oldest first.
 fn segments(directory: &PathBuf) -> Vec<PathBuf> {
     let names = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
     let is_segment = |p: &PathBuf| p.file_name().unwrap().to_str().unwrap().starts_with("segment-");
@@ -28,7 +29,7 @@ fn segments(directory: &PathBuf) -> Vec<PathBuf> {
 }
 
 #[test]
-fn what_was_acknowledged_outlives_the_leader() {
+fn acknowledged_writes_survive_killing_the_leader() {
     let mut cluster = Cluster::start(3, &[]);
     let leader = cluster.leader();
     let stop = Arc::new(AtomicBool::new(false));
@@ -63,7 +64,7 @@ fn what_was_acknowledged_outlives_the_leader() {
 }
 
 #[test]
-fn what_was_acknowledged_outlives_all_nodes_at_once() {
+fn acknowledged_writes_survive_killing_all_nodes() {
     let mut cluster = Cluster::start(3, &[]);
     let mut connection = cluster.redis(cluster.leader());
     for n in 0..200 {
@@ -80,7 +81,7 @@ fn what_was_acknowledged_outlives_all_nodes_at_once() {
 }
 
 #[test]
-fn a_cluster_of_one_needs_nobody_and_forgets_nothing() {
+fn single_node_cluster_keeps_its_data_across_a_crash() {
     let mut cluster = Cluster::start(1, &[]);
     let mut connection = cluster.redis(1);
     let () = connection.set("k", "v").unwrap();
@@ -91,13 +92,14 @@ fn a_cluster_of_one_needs_nobody_and_forgets_nothing() {
 }
 
 #[test]
-fn two_hundred_clients_at_once_count_without_an_error() {
-    // However busy the machine is: this is not about elections.
+fn two_hundred_concurrent_clients_increment_a_counter_without_errors() {
+    // The long election timeout prevents spurious elections on a busy machine.
     let cluster = Cluster::start(3, &["--election-timeout-ms=2000"]);
     let ids = cluster.ids();
     let clients: Vec<_> = (0..200)
         .map(|n| {
-            // Of all nodes: two thirds are forwarded to the leader.
+            // Spread the clients over all three nodes, so that two thirds of the requests are forwarded to the
+            // leader.
             let address = cluster.address(ids[n % ids.len()]).to_owned();
             thread::spawn(move || {
                 let until = Instant::now() + PATIENCE;
@@ -121,7 +123,7 @@ fn two_hundred_clients_at_once_count_without_an_error() {
 }
 
 #[test]
-fn a_pipeline_is_answered_in_order() {
+fn pipelined_commands_are_answered_in_order() {
     let cluster = Cluster::start(3, &[]);
     for id in cluster.ids() {
         let mut connection = cluster.redis(id);
@@ -135,8 +137,9 @@ fn a_pipeline_is_answered_in_order() {
 }
 
 #[test]
-fn a_pipeline_goes_on_when_its_long_replies_are_written() {
-    // All requests arrive at once; a connection stops at its output's soft limit, and nothing but its own output wakes it.
+fn pipeline_resumes_after_a_full_output_buffer_drains() {
+    // All requests arrive at once, and the connection stops executing them when its output buffer reaches the
+    // soft limit. No more input follows, so only the draining of that buffer can resume the connection.
     let cluster = Cluster::start(1, &[]);
     let mut stream = TcpStream::connect(&cluster.fleet.clients()[0]).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
@@ -154,8 +157,8 @@ fn a_pipeline_goes_on_when_its_long_replies_are_written() {
 }
 
 #[test]
-fn a_large_value_passes_whole() {
-    // However busy the machine is: this is not about elections.
+fn large_value_is_written_and_read_intact_through_every_node() {
+    // The long election timeout prevents spurious elections on a busy machine.
     let cluster = Cluster::start(3, &["--election-timeout-ms=2000"]);
     let value: Vec<u8> = (0..7_000_000u32).map(|n| (n % 251) as u8).collect();
     for id in cluster.ids() {
@@ -166,9 +169,9 @@ fn a_large_value_passes_whole() {
     cluster.converged();
 }
 
-/// Counterexample: the log of long values filled the disk before a snapshot was due, and writes never resumed.
+/// Regression test: a log of large values filled the disk before a snapshot was due, and writes never resumed.
 #[test]
-fn long_values_are_compacted_before_they_fill_a_small_disk() {
+fn log_of_large_values_is_compacted_before_it_fills_a_small_disk() {
     let Some(prelude) = small_disk(160) else { return };
     let mut cluster = Cluster::planned(1, &[]);
     let command = cluster.directory.path().join("quorate");
@@ -177,7 +180,8 @@ fn long_values_are_compacted_before_they_fill_a_small_disk() {
     cluster.fleet.set_executable(1, &command);
     cluster.restart(1);
     let (mut connection, value) = (cluster.redis(cluster.leader()), vec![b'x'; 256 << 10]);
-    // Each round writes a little more than `snapshot-log-bytes`, and all of them more than the disk holds.
+    // Each round writes a little more than `snapshot-log-bytes`. The three rounds together write more than the
+    // disk holds.
     for round in 1..=3 {
         (0..270).for_each(|_| connection.set("key", &value).unwrap());
         cluster
@@ -186,12 +190,12 @@ fn long_values_are_compacted_before_they_fill_a_small_disk() {
 }
 
 #[test]
-fn a_follower_that_was_away_for_long_catches_up_by_a_snapshot() {
+fn follower_behind_the_compacted_log_catches_up_from_a_snapshot() {
     let mut cluster = Cluster::start(3, &["--snapshot-log-bytes=256KiB"]);
     let away = cluster.follower();
     cluster.fleet.kill(away);
     let mut client = cluster.client();
-    // More than a leader keeps behind a snapshot for those who are a little late.
+    // Write more than the trailing log that the leader keeps after a snapshot for slightly lagging followers.
     let value = "v".repeat(100_000);
     for n in 0..120 {
         client.write(&["SET", &format!("key-{}", n % 20), &format!("{n}-{value}")]).unwrap();
@@ -204,7 +208,7 @@ fn a_follower_that_was_away_for_long_catches_up_by_a_snapshot() {
     cluster.converged();
     let info = cluster.info(away).unwrap();
     assert!(info.number("snapshots_installed") >= Some(1), "{info:?}");
-    // And it goes on from there, over a restart of its own.
+    // The follower must also be able to restart from the installed snapshot and catch up again.
     cluster.fleet.kill(away);
     client.write(&["SET", "after", "it"]).unwrap();
     cluster.restart(away);
@@ -212,7 +216,7 @@ fn a_follower_that_was_away_for_long_catches_up_by_a_snapshot() {
 }
 
 #[test]
-fn a_paused_leader_is_replaced_and_follows_when_it_wakes() {
+fn suspended_leader_is_replaced_and_serves_no_stale_read_when_resumed() {
     let cluster = Cluster::start(3, &[]);
     let mut client = cluster.client();
     client.write(&["SET", "k", "before"]).unwrap();
@@ -223,9 +227,10 @@ fn a_paused_leader_is_replaced_and_follows_when_it_wakes() {
         others.iter().find(|id| cluster.info(**id).is_some_and(|info| info.leads())).copied()
     });
     client.write(&["SET", "k", "after"]).unwrap();
-    // A shorter pause may have fallen between two wake-ups.
+    // Keep the process stopped long enough for the node to detect the stall. A shorter stall could fall between
+    // two wake-ups of its event loop.
     thread::sleep(Duration::from_millis(300));
-    // What waited for the paused leader must not be answered from its old state.
+    // A read that was sent to the old leader while it was stopped must not be answered from its stale state.
     let mut connection = cluster.connection(paused);
     let until = Instant::now() + PATIENCE;
     let asked = thread::spawn(move || connection.ask(&["GET", "k"], until));
@@ -238,7 +243,7 @@ fn a_paused_leader_is_replaced_and_follows_when_it_wakes() {
 }
 
 #[test]
-fn without_a_majority_nothing_is_acknowledged_and_with_it_all_goes_on() {
+fn requests_fail_without_a_majority_and_succeed_when_it_returns() {
     let mut cluster = Cluster::start(3, &["--request-timeout-ms=500"]);
     let leader = cluster.leader();
     let others: Vec<_> = cluster.ids().into_iter().filter(|id| *id != leader).collect();
@@ -260,7 +265,7 @@ fn without_a_majority_nothing_is_acknowledged_and_with_it_all_goes_on() {
 }
 
 #[test]
-fn a_clean_end_is_quick_and_loses_nothing() {
+fn graceful_shutdown_is_fast_and_loses_no_data() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.client().write(&["SET", "k", "v"]).unwrap();
     for id in cluster.ids() {
@@ -274,7 +279,7 @@ fn a_clean_end_is_quick_and_loses_nothing() {
 }
 
 #[test]
-fn row_19_a_wiped_directory_is_refused_with_the_cure() {
+fn row_19_node_with_a_wiped_directory_is_refused_and_told_how_to_rejoin() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.client().write(&["SET", "k", "v"]).unwrap();
     let wiped = cluster.follower();
@@ -287,7 +292,7 @@ fn row_19_a_wiped_directory_is_refused_with_the_cure() {
 }
 
 #[test]
-fn row_18_a_foreign_directory_is_refused_by_name() {
+fn row_18_node_refuses_another_nodes_directory_and_names_its_owner() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.client().write(&["SET", "k", "v"]).unwrap();
     cluster.fleet.kill(1);
@@ -319,8 +324,9 @@ fn row_17_a_second_process_on_one_directory_is_refused() {
 }
 
 #[test]
-fn row_02_a_corrupt_log_is_refused_and_the_others_go_on() {
-    // Every node needs many records: damage to the last one looks like a torn tail.
+fn row_02_node_with_a_corrupt_log_refuses_to_start_while_the_others_serve() {
+    // Eager replication gives every node many log records. The test needs that, because damage to the last
+    // record would look like a torn write instead of corruption.
     let mut cluster = Cluster::start(3, &["--replication", "eager"]);
     let mut client = cluster.client();
     for n in 0..50 {
@@ -328,7 +334,7 @@ fn row_02_a_corrupt_log_is_refused_and_the_others_go_on() {
     }
     let broken = cluster.follower();
     cluster.fleet.kill(broken);
-    // Bytes in the midst of what was synced long ago.
+    // Corrupt bytes in the middle of the log, in records that were fsynced long ago.
     let first = segments(&cluster.data(broken)).remove(0);
     let file = OpenOptions::new().read(true).write(true).open(&first).unwrap();
     let mut bytes = [0; 1];
@@ -343,7 +349,7 @@ fn row_02_a_corrupt_log_is_refused_and_the_others_go_on() {
 }
 
 #[test]
-fn malformed_requests_end_their_connection_and_nothing_else() {
+fn malformed_client_request_closes_only_its_own_connection() {
     let cluster = Cluster::start(3, &[]);
     let until = Instant::now() + PATIENCE;
     let garbage: &[&[u8]] = &[
@@ -365,7 +371,7 @@ fn malformed_requests_end_their_connection_and_nothing_else() {
 }
 
 #[test]
-fn malformed_frames_end_their_link_and_nothing_else() {
+fn malformed_peer_frame_closes_only_its_own_connection() {
     let cluster = Cluster::start(3, &[]);
     let peer = cluster.fleet.place(1).unwrap().peer.clone();
     let until = Instant::now() + PATIENCE;
@@ -386,7 +392,7 @@ fn malformed_frames_end_their_link_and_nothing_else() {
 }
 
 #[test]
-fn one_client_too_many_is_told_so() {
+fn client_beyond_max_clients_gets_an_error_reply() {
     let cluster = Cluster::start(1, &["--max-clients=2"]);
     let mut first = cluster.connection(1);
     ask(&mut first, &["PING"]);
@@ -404,7 +410,7 @@ fn one_client_too_many_is_told_so() {
 }
 
 #[test]
-fn a_client_that_does_not_read_does_not_stop_the_others() {
+fn client_that_does_not_read_its_replies_does_not_block_other_clients() {
     let cluster = Cluster::start(1, &[]);
     let mut writer = cluster.connection(1);
     ask(&mut writer, &["SET", "big", &"x".repeat(1 << 20)]);
@@ -417,7 +423,8 @@ fn a_client_that_does_not_read_does_not_stop_the_others() {
     for n in 0..100 {
         ask(&mut writer, &["SET", "k", &n.to_string()]);
     }
-    // It gets what it asked for when it reads at last, or it was cut off; it never gets anything else.
+    // When the slow client finally reads, it must get complete replies or find its connection closed. Any other
+    // reply is a bug.
     let until = Instant::now() + PATIENCE;
     for _ in 0..200 {
         match greedy.reply(until) {
@@ -429,7 +436,7 @@ fn a_client_that_does_not_read_does_not_stop_the_others() {
 }
 
 #[test]
-fn a_follower_redirects_when_told_to() {
+fn follower_in_redirect_mode_answers_writes_with_moved() {
     let cluster = Cluster::start(3, &["--redirect=moved"]);
     let (leader, follower) = (cluster.leader(), cluster.follower());
     let reply = ask(&mut cluster.connection(follower), &["SET", "k", "v"]);
@@ -440,7 +447,7 @@ fn a_follower_redirects_when_told_to() {
 }
 
 #[test]
-fn the_commands_about_a_key_and_their_exit_codes() {
+fn cli_key_commands_and_status_give_the_expected_output_and_exit_codes() {
     let cluster = Cluster::start(3, &[]);
     let run = |words: &[&str]| {
         let output = cluster.run(words);
@@ -467,7 +474,7 @@ fn the_commands_about_a_key_and_their_exit_codes() {
 }
 
 #[test]
-fn a_cluster_that_is_not_there_is_said_to_be_so() {
+fn cli_exits_with_code_3_when_no_node_is_running() {
     let cluster = Cluster::planned(1, &[]);
     let output = cluster.run(&["put", "k", "v", "--timeout-ms=300"]);
     assert_eq!(output.status.code(), Some(3));
@@ -476,7 +483,7 @@ fn a_cluster_that_is_not_there_is_said_to_be_so() {
 }
 
 #[test]
-fn a_real_client_library_at_work() {
+fn redis_rs_client_works_against_a_follower() {
     let cluster = Cluster::start(3, &[]);
     let mut connection = cluster.redis(cluster.follower());
     let () = connection.mset(&[("a", 1), ("b", 2)]).unwrap();
@@ -488,14 +495,15 @@ fn a_real_client_library_at_work() {
     assert!(error.to_string().contains("wrong number of arguments"), "{error}");
 }
 
-/// The node is paused while they send, so it reads and writes them together, in more than one batch.
+/// The node is suspended while the clients send. When it resumes, all sockets are ready at once, so it reads
+/// and writes them in several batches.
 #[test]
-fn clients_that_are_ready_at_once_get_their_own_replies() {
+fn batched_socket_io_delivers_each_reply_to_the_right_client() {
     let cluster = Cluster::start(1, &[]);
     let mut asking = cluster.connection(1);
     ask(&mut asking, &["SET", "k", "v"]);
     let exchange = |n: usize| {
-        // Below, around and above the 4 KiB of a first read.
+        // Use request sizes below, around and above 4 KiB, the size of the node's first read from a socket.
         let text = format!("{n:x<width$}", width = [3, 4000 + n, 9000][n % 3]);
         let bulk = format!("${}\r\n{text}\r\n", text.len());
         (format!("*2\r\n$4\r\nECHO\r\n{bulk}"), bulk)
@@ -516,7 +524,7 @@ fn clients_that_are_ready_at_once_get_their_own_replies() {
     for (n, mut client) in clients.into_iter().enumerate() {
         client.write_all(exchange(n).0.as_bytes()).unwrap();
         match n % 5 {
-            // Resets its connection.
+            // With a linger time of zero, dropping the client resets its connection.
             0 => rustix::net::sockopt::set_socket_linger(&client, Some(Duration::ZERO)).unwrap(),
             1 => {
                 client.shutdown(Shutdown::Write).unwrap();
@@ -532,7 +540,7 @@ fn clients_that_are_ready_at_once_get_their_own_replies() {
             assert_eq!(client.read(&mut [0]).unwrap(), 0);
         }
     }
-    // The 90 that are still open, and the one that asks.
+    // Expect the 90 clients that are still open, plus the connection that sends `INFO`.
     cluster.wait_for("the others to be gone", || {
         let Value::Bulk(info) = ask(&mut asking, &["INFO", "clients"]) else { return None };
         String::from_utf8_lossy(&info).contains("connected_clients:91\r\n").then_some(())
@@ -540,7 +548,7 @@ fn clients_that_are_ready_at_once_get_their_own_replies() {
 }
 
 #[test]
-fn a_seed_of_math_random_ends_with_its_script() {
+fn lua_math_randomseed_does_not_affect_later_scripts() {
     let cluster = Cluster::start(1, &["--election-timeout-ms=900"]);
     let mut client = cluster.client();
     let mut run = |script: &str| client.write(&["EVAL", script, "0"]);

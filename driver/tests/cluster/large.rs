@@ -1,4 +1,4 @@
-//! Commands that are longer than an entry, or more work than a step.
+//! Tests commands that are too large for one log entry, or too slow for one step of the event loop.
 
 use std::sync::{Condvar, Mutex};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::server::members;
 use crate::support::{Alone, Cluster, PATIENCE, places};
 
 #[test]
-fn long_values_transactions_and_scripts_pass_a_follower_and_a_restart() {
+fn large_values_transactions_and_scripts_work_via_a_follower_and_survive_restart() {
     let mut cluster = Cluster::start(3, &["--election-timeout-ms=1000"]);
     let follower = cluster.follower();
     let (client, long) = (&mut cluster.redis(follower), b"0123456789a".repeat(1_600_000));
@@ -37,7 +37,7 @@ fn long_values_transactions_and_scripts_pass_a_follower_and_a_restart() {
     assert!(got.as_bytes() == long && count == 1);
 }
 
-/// Whether the commands of [`Slow`] may end.
+/// The commands of [`Slow`] block until this flag is set to `true`.
 static GATE: (Mutex<bool>, Condvar) = (Mutex::new(false), Condvar::new());
 
 #[derive(Default, Clone, serde::Serialize, serde::Deserialize)]
@@ -64,7 +64,7 @@ impl Slow {
 }
 
 #[test]
-fn a_service_whose_command_takes_five_seconds_keeps_its_leader() {
+fn heavy_command_that_runs_for_five_seconds_causes_no_election() {
     let directory = Alone::new();
     let places = places(directory.path(), 3);
     let members = crate::server::members(&places);
@@ -76,7 +76,8 @@ fn a_service_whose_command_takes_five_seconds_keeps_its_leader() {
             .unwrap()
     };
     let nodes: Vec<Running> = places.iter().map(start).collect();
-    // The term once all nodes say that they have been busy for so long.
+    // Waits until all three nodes report that they have been running `REBUILD` for at least `micros`
+    // microseconds, and returns the current term.
     let term_after = |micros| {
         let poll = |_| {
             std::thread::sleep(PATIENCE / 500);

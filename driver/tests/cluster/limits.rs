@@ -1,4 +1,5 @@
-//! Clients that ask for too much, at real sockets and with the command's allocator.
+//! Tests how a real `quorate` process, with real sockets and its own allocator, limits the memory and other
+//! resources that clients can use.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -22,13 +23,13 @@ fn field(cluster: &Cluster, name: &str) -> u64 {
     text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')?.parse().ok()).unwrap()
 }
 
-/// Reads until the end, or `most` bytes.
+/// Reads from `socket` until it closes or `most` bytes have arrived, and returns the number of bytes read.
 fn count_bytes(socket: &TcpStream, most: u64) -> u64 {
     std::io::copy(&mut socket.take(most), &mut std::io::sink()).unwrap()
 }
 
 #[test]
-fn clients_that_stop_reading_are_closed_with_a_line_and_a_count() {
+fn clients_exceeding_maxmemory_clients_are_evicted_logged_and_counted() {
     let cluster = Cluster::start(1, &["--maxmemory-clients=8MiB"]);
     run(&cluster, "SETRANGE page 99999 x");
     let mut idle = cluster.connection(1);
@@ -43,7 +44,7 @@ fn clients_that_stop_reading_are_closed_with_a_line_and_a_count() {
 }
 
 #[test]
-fn a_client_may_send_more_than_sockets_hold_before_it_reads() {
+fn client_can_pipeline_more_than_the_socket_buffers_hold_before_reading() {
     let (cluster, word) = (Cluster::start(1, &[]), "x".repeat(10_000));
     let mut socket = connect(&cluster);
     socket.write_all(format!("ECHO {word}\r\n").repeat(3_000).as_bytes()).unwrap();
@@ -56,13 +57,14 @@ fn bytes_after_a_protocol_error_do_not_keep_the_socket_open() {
     let (mut socket, mut reply) = (connect(&cluster), String::new());
     socket.write_all(b"*x\r\n").and_then(|()| socket.read_to_string(&mut reply)).unwrap();
     assert!(reply.starts_with("-ERR Protocol error"), "{reply}");
-    // A node reads at most 4 MiB of them in 5 ms, so a slow machine only lowers the number.
+    // After the error the node discards at most 4 MiB of input every 5 ms. A slow machine therefore accepts
+    // fewer chunks before the socket closes, never more.
     let chunk = vec![b'x'; 1 << 20];
     assert!((0..500).any(|_| socket.write_all(&chunk).is_err()));
 }
 
 #[test]
-fn slow_readers_keep_only_so_many_old_lists() {
+fn oldest_slow_reader_is_closed_when_readers_retain_too_many_deleted_lists() {
     let cluster = Cluster::start(1, &[]);
     let element = "x".repeat(4_000_000);
     let readers = [(); 5].map(|()| {
@@ -77,7 +79,7 @@ fn slow_readers_keep_only_so_many_old_lists() {
 }
 
 #[test]
-fn sessions_end_with_their_user_or_by_an_administrator() {
+fn acl_deluser_and_session_kill_remove_sessions() {
     let cluster = Cluster::start(1, &[]);
     let mut last = Value::Null;
     for user in ["ann", "bob", "eve"] {
@@ -111,10 +113,11 @@ fn the_memory_of_deleted_keys_returns_to_the_system() {
     cluster.wait_for("the return", || (field(&cluster, "used_memory_rss") < 100 << 20).then_some(()));
 }
 
-/// The allocator had taken the huge page from the log's buffer.
+/// Regression test: the allocator disabled transparent huge pages for the whole process, so the log's write
+/// buffer could not use a huge page.
 #[test]
 #[cfg(target_os = "linux")]
-fn huge_pages_are_allowed_where_the_heap_gets_none() {
+fn transparent_huge_pages_are_enabled_only_in_madvise_mode() {
     let has = |path: &str, text| std::fs::read_to_string(path).is_ok_and(|it| it.contains(text));
     let cluster = Cluster::start(1, &[]);
     assert_eq!(

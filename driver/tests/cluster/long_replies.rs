@@ -1,4 +1,5 @@
-//! Listings that are longer than a frame between nodes, and than the output that a client may have waiting.
+//! Tests replies, such as those of `LRANGE`, that exceed both the maximum frame size between nodes and the
+//! limit of a client's output buffer.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -13,7 +14,7 @@ fn element(number: usize) -> String {
     format!("{number:010}").repeat(100)
 }
 
-/// A command with these elements after its key.
+/// Builds the arguments `command key element...`, with one generated element for each number in `numbers`.
 fn with_elements(command: &str, key: &str, numbers: std::ops::Range<usize>) -> Vec<String> {
     [command.to_owned(), key.to_owned()].into_iter().chain(numbers.map(element)).collect()
 }
@@ -28,7 +29,7 @@ fn expect(socket: &mut TcpStream, expected: &[u8]) {
 }
 
 #[test]
-fn a_follower_lists_70_megabytes_in_both_protocols_while_the_key_changes() {
+fn follower_streams_a_70_mb_list_in_resp2_and_resp3_while_the_key_is_deleted() {
     const LEN: usize = 70_000;
     let cluster = Cluster::start(3, &["--election-timeout-ms=2000"]);
     let (follower, mut client) = (cluster.follower(), cluster.client());
@@ -67,7 +68,7 @@ fn a_follower_lists_70_megabytes_in_both_protocols_while_the_key_changes() {
 }
 
 #[test]
-fn a_call_within_the_process_gets_a_long_reply_whole() {
+fn in_process_call_receives_a_large_reply_in_full() {
     let directory = Alone::new();
     let place = &places(directory.path(), 1)[0];
     let server = Server::<KvStore>::new(place.id, &place.directory, &at(place)).log(|_| ());
@@ -81,7 +82,7 @@ fn a_call_within_the_process_gets_a_long_reply_whole() {
 }
 
 #[test]
-fn long_reads_between_writes_see_their_own_moments_at_every_node() {
+fn pipelined_large_reads_see_exactly_the_preceding_writes_on_every_node() {
     let cluster = Cluster::start(3, &["--election-timeout-ms=2000"]);
     let mut client = cluster.client();
     for node in 1..=3 {
@@ -89,7 +90,7 @@ fn long_reads_between_writes_see_their_own_moments_at_every_node() {
         client.write(&with_elements("RPUSH", &key, 0..1000)).unwrap();
         let mut socket = TcpStream::connect(cluster.address(node)).unwrap();
         socket.set_read_timeout(Some(PATIENCE)).unwrap();
-        // The node knows the cluster's version once it has answered this.
+        // Send one small read first. Once the node has answered it, the node knows the cluster version.
         write!(socket, "LLEN {key}\r\n").unwrap();
         expect(&mut socket, b":1000\r\n");
         let (mut commands, mut expected) = (String::new(), Vec::new());

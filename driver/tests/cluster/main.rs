@@ -1,6 +1,19 @@
-//! The command and its nodes as real processes. All these tests are one program, so that they are linked once.
+//! Integration tests of the `quorate` command and of nodes that run as real processes. All modules form one
+//! test binary, so that they are linked only once.
 //!
-//! Each test begins with a [`support::Cluster`] or with [`support::Alone`], which make the tests take turns.
+//! Each test begins by creating a [`support::Cluster`] or a [`support::Alone`]. Both hold a global lock, so the
+//! tests run one at a time.
+//!
+//! * `bench`, `cli`, `commands`, `dumps`: `quorate bench`, usage errors, `demo` and `dev`, `import` and
+//!   `export`.
+//! * `faults`, `failovers`, `clocks`: crashes and bad input, leader changes, wrong wall clocks.
+//! * `membership`, `recover`, `set_back`: membership changes, recovery from a lost majority, rolled-back data
+//!   directories.
+//! * `large`, `long_replies`, `limits`: large commands, large replies, limits on clients.
+//! * `databases`, `scripts`, `modes`: numbered databases, Lua scripts, standalone and Sentinel modes.
+//! * `operate`: signals, system limits and health checks.
+//! * `server`: nodes embedded in the test process.
+//! * `tls`: TLS on the client and peer ports.
 
 mod bench;
 mod cli;

@@ -1,4 +1,5 @@
-//! Members that come and go under load, by the command line.
+//! Tests adding, removing and moving members, and transferring leadership, through the command line and partly
+//! under write load.
 
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,32 +12,33 @@ use quorate_driver::fleet::{Place, local_places};
 
 use crate::support::{Cluster, PATIENCE, at, done, get, lead};
 
-/// Writers that append numbers to diaries of their own, exactly once each.
+/// Background clients that each append consecutive numbers to their own key (`diary-N`), each number exactly
+/// once.
 struct Writers {
     stop: Arc<AtomicBool>,
     pulse: Arc<Mutex<Pulse>>,
-    /// How many each has written, and its longest wait.
+    /// The writer threads. Each returns its number of writes and the longest time that it waited for one write.
     threads: Vec<JoinHandle<(u64, Duration)>>,
 }
 
-/// When a write was last acknowledged to any of them, and the longest time without one.
+/// Tracks when any writer last had a write acknowledged, and the longest gap between two acknowledgements.
 struct Pulse {
     last: Instant,
     longest: Duration,
 }
 
-/// What the writers went through.
+/// The statistics that the writers collected during a test.
 #[derive(Debug)]
 struct Account {
     writes: u64,
-    /// The longest time in which nobody's write was acknowledged.
+    /// The longest interval in which no writer had a write acknowledged.
     pause: Duration,
-    /// The longest time that anybody waited for one write.
+    /// The highest latency of any single write.
     wait: Duration,
 }
 
 impl Writers {
-    /// Writers that know all of these nodes.
+    /// Starts `count` writers. Each has its own client, which knows all the addresses in `nodes`.
     fn start(nodes: &[String], count: u64) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let pulse = Arc::new(Mutex::new(Pulse { last: Instant::now(), longest: Duration::ZERO }));
@@ -59,7 +61,8 @@ impl Writers {
         Self { stop, pulse, threads }
     }
 
-    /// Stops them; each acknowledged write is there once, in order.
+    /// Stops the writers, asserts that every acknowledged write is stored exactly once and in order, and
+    /// returns the statistics.
     fn finish(self, cluster: &Cluster) -> Account {
         self.stop.store(true, Ordering::Relaxed);
         let mut client = cluster.client();
@@ -85,7 +88,7 @@ impl Pulse {
     }
 }
 
-/// The members, each with its role.
+/// Returns the id and role of each member, as printed by `quorate member list`.
 fn members(cluster: &Cluster) -> Vec<(u64, String)> {
     let output = cluster.run(&["member", "list"]);
     let text = String::from_utf8(output.stdout).unwrap();
@@ -96,7 +99,7 @@ fn members(cluster: &Cluster) -> Vec<(u64, String)> {
     text.lines().filter_map(member).collect()
 }
 
-/// Places for nodes beyond those that found the cluster.
+/// Returns ids, addresses and data directories for `count` nodes in addition to the cluster's initial members.
 fn more_places(cluster: &Cluster, count: u64) -> Vec<Place> {
     let first = cluster.fleet.place(1).unwrap();
     let base: u16 = first.client.rsplit(':').next().unwrap().parse().unwrap();
@@ -105,7 +108,7 @@ fn more_places(cluster: &Cluster, count: u64) -> Vec<Place> {
     all.into_iter().skip(usize::try_from(founders).unwrap()).collect()
 }
 
-/// A node comes: started, added, and given a vote when it has caught up.
+/// Starts a new node, adds it to the cluster, and promotes it to a voter once it has caught up.
 fn admit(cluster: &mut Cluster, place: &Place) {
     cluster.fleet.join(place.clone());
     cluster.restart(place.id);
@@ -113,7 +116,7 @@ fn admit(cluster: &mut Cluster, place: &Place) {
     done(cluster, &["member", "promote", &place.id.to_string()]);
 }
 
-/// A node goes, and its process ends by itself.
+/// Removes node `id` from the cluster, and asserts that its process then exits by itself.
 fn dismiss(cluster: &mut Cluster, id: u64) {
     done(cluster, &["member", "remove", &id.to_string()]);
     let status = cluster.fleet.wait(id, PATIENCE).expect("who is removed ends by itself");
@@ -122,7 +125,7 @@ fn dismiss(cluster: &mut Cluster, id: u64) {
 }
 
 #[test]
-fn three_nodes_become_five_and_then_three_others_under_load_and_no_write_is_lost() {
+fn replacing_all_three_members_under_load_loses_no_write() {
     let mut cluster = Cluster::start(3, &[]);
     let places = more_places(&cluster, 3);
     let mut nodes = cluster.fleet.clients();
@@ -132,16 +135,17 @@ fn three_nodes_become_five_and_then_three_others_under_load_and_no_write_is_lost
     admit(&mut cluster, &places[1]);
     assert_eq!(members(&cluster).len(), 5);
     admit(&mut cluster, &places[2]);
-    // The old ones go in their order, the leader among them.
+    // Remove the three original members in order of id. One of them is the leader.
     (1..=3).for_each(|id| dismiss(&mut cluster, id));
     let voters = [4, 5, 6].map(|id| (id, "voter".to_owned()));
     assert_eq!(members(&cluster), voters);
     println!("{:?}", writers.finish(&cluster));
 }
 
-/// Found by README's own commands: the leader had never heard of a node that was told of a follower alone.
+/// Regression test, found by running the commands in the README: the leader never heard of a joining node that
+/// had been given only a follower's address.
 #[test]
-fn a_node_that_knows_only_a_follower_is_added_all_the_same() {
+fn new_node_can_join_knowing_only_a_followers_address() {
     let mut cluster = Cluster::start(3, &[]);
     let follower = cluster.fleet.place(cluster.follower()).unwrap().clone();
     let [place] = more_places(&cluster, 1).try_into().unwrap();
@@ -153,7 +157,7 @@ fn a_node_that_knows_only_a_follower_is_added_all_the_same() {
 }
 
 #[test]
-fn a_node_comes_back_under_another_address() {
+fn node_rejoins_at_a_new_address_after_member_move() {
     let mut cluster = Cluster::start(3, &[]);
     let [spare] = more_places(&cluster, 1).try_into().unwrap();
     cluster.fleet.kill(2);
@@ -165,13 +169,14 @@ fn a_node_comes_back_under_another_address() {
     let listed = cluster.run(&["member", "list"]);
     let listed = String::from_utf8_lossy(&listed.stdout).into_owned();
     assert!(listed.contains(&format!("{}/{}", moved.peer, moved.client)), "{listed}");
-    // Others find it, and send clients there.
+    // Make the moved node the leader, to check that the other nodes reach it and send clients to its new
+    // address.
     lead(&cluster, 2);
     cluster.client().write(&["SET", "k", "v"]).unwrap();
 }
 
 #[test]
-fn a_cluster_that_moved_as_a_whole_finds_itself_by_its_settings_and_tells_clients() {
+fn cluster_restarted_at_new_addresses_reconnects_and_updates_its_member_list() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.client().write(&["SET", "k", "v"]).unwrap();
     let spares = more_places(&cluster, 3);
@@ -195,7 +200,7 @@ fn a_cluster_that_moved_as_a_whole_finds_itself_by_its_settings_and_tells_client
 }
 
 #[test]
-fn a_wiped_node_comes_back_by_the_commands_that_its_refusal_names() {
+fn wiped_node_is_refused_and_rejoins_after_member_remove_and_add() {
     let mut cluster = Cluster::start(3, &[]);
     let mut client = cluster.client();
     client.write(&["SET", "k", "v"]).unwrap();
@@ -208,7 +213,7 @@ fn a_wiped_node_comes_back_by_the_commands_that_its_refusal_names() {
         assert!(log.contains(command), "{command} is not in {log}");
     }
     done(&cluster, &["member", "remove", "3"]);
-    // With the settings of its first start, by which it is a founder.
+    // Restart the node with its original flags, which still list it as a founding member.
     cluster.restart(3);
     done(&cluster, &["member", "add", &at(&place)]);
     done(&cluster, &["member", "promote", "3"]);
@@ -219,15 +224,16 @@ fn a_wiped_node_comes_back_by_the_commands_that_its_refusal_names() {
     cluster.converged();
 }
 
-/// The role and the term that a node took, if that is what a line of its log says.
+/// Parses a log line that announces a role change into the new role and term. Returns `None` for other lines.
 fn role(line: &str) -> Option<(&str, u64)> {
     let (before, after) = line.split_once(" in term ")?;
     Some((before.rsplit(' ').next()?, after.split(',').next()?.parse().ok()?))
 }
 
 #[test]
-fn a_leader_that_is_told_to_stop_hands_over_first() {
-    // Nobody loses patience with a leader, or with a successor, within the time that a handover takes.
+fn leader_transfers_leadership_before_a_graceful_shutdown() {
+    // The election timeout is longer than a leadership transfer takes, so no node starts an election of its own
+    // against the old leader or its successor.
     let mut cluster = Cluster::start(3, &["--election-timeout-ms=2000"]);
     for _ in 0..3 {
         let leader = cluster.leader();
@@ -253,10 +259,11 @@ fn a_leader_that_is_told_to_stop_hands_over_first() {
 }
 
 #[test]
-fn leadership_goes_where_it_is_told_to() {
+fn transfer_command_moves_leadership_to_the_given_voter() {
     let cluster = Cluster::start(3, &[]);
     let to = cluster.follower();
-    // A follower knows its leader before the leader has heard from it.
+    // A follower can know the leader before the leader has heard from that follower. The transfer is refused
+    // until then, so retry.
     let output = cluster.wait_for("contact with the follower", || {
         let output = cluster.run(&["transfer", &to.to_string()]);
         (!String::from_utf8_lossy(&output.stderr).contains("cannot be reached")).then_some(output)
@@ -268,8 +275,9 @@ fn leadership_goes_where_it_is_told_to() {
     assert!(String::from_utf8_lossy(&output.stderr).contains("node 9 has no vote"));
 }
 
-/// How long the writes of a client pause when the leader stops in good order, and when it is killed: a measurement, which
-/// decides nothing (`cargo test --release -p quorate-driver --test cluster membership:: -- --ignored --nocapture`).
+/// Measures how long a client's writes stall when the leader shuts down gracefully, and when it is killed. The
+/// test only prints the times and sets no limit on them. Run it with `cargo test --release -p quorate-driver
+/// --test cluster membership:: -- --ignored --nocapture`.
 #[test]
 #[ignore = "measures"]
 fn pauses_of_writes_when_the_leader_stops_and_when_it_is_killed() {

@@ -1,4 +1,5 @@
-//! What a node says that it is, and the settings of Redis that take effect.
+//! Tests how a node presents itself to clients (as a standalone master or as a Sentinel), and that Redis
+//! settings take effect.
 
 use std::time::Instant;
 
@@ -7,7 +8,8 @@ use quorate_driver::blocking_client::BlockingConnection;
 
 use crate::support::{Cluster, PATIENCE, ask, done};
 
-/// Checks that the reply to each line contains the text beside it. `_` is a space within a word.
+/// Sends each command line and asserts that the reply contains the text paired with it. In a command line, `_`
+/// stands for a space inside an argument.
 #[track_caller]
 fn expect(connection: &mut BlockingConnection, lines: &[(&str, &str)]) {
     for (line, part) in lines {
@@ -26,7 +28,7 @@ fn soon() -> Instant {
 }
 
 #[test]
-fn every_node_is_one_plain_master_and_its_sentinel_nothing_else() {
+fn standalone_node_poses_as_master_and_its_sentinel_port_acts_only_as_sentinel() {
     let mut cluster = Cluster::planned(3, &["--redis-mode=standalone", "--election-timeout-ms=1000"]);
     let free = [(); 3].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
     let sentinels = free.map(|it| it.local_addr().unwrap().to_string());
@@ -75,7 +77,7 @@ fn every_node_is_one_plain_master_and_its_sentinel_nothing_else() {
 }
 
 #[test]
-fn a_script_through_a_follower_leaves_its_denial_in_the_log_there() {
+fn acl_denial_in_a_forwarded_script_appears_in_the_followers_acl_log() {
     let cluster = Cluster::start(3, &[]);
     expect(
         &mut cluster.connection(cluster.follower()),
@@ -96,7 +98,7 @@ fn a_script_through_a_follower_leaves_its_denial_in_the_log_there() {
 }
 
 #[test]
-fn a_busy_script_and_a_client_that_does_not_read_meet_their_settings() {
+fn busy_reply_threshold_and_client_output_buffer_limit_take_effect() {
     let cluster =
         Cluster::start(1, &["--busy-reply-threshold=1", "--client-output-buffer-limit=normal 100kb 0 0"]);
     let (mut script, other) = (cluster.connection(1), &mut cluster.connection(1));
@@ -110,7 +112,7 @@ fn a_busy_script_and_a_client_that_does_not_read_meet_their_settings() {
 }
 
 #[test]
-fn a_waiting_consumer_is_listed_and_claims_what_becomes_idle() {
+fn blocking_xreadgroup_creates_its_consumer_and_claims_idle_entries() {
     let cluster = Cluster::start(1, &[]);
     expect(
         &mut cluster.connection(1),

@@ -1,4 +1,5 @@
-//! What somebody meets who runs a cluster: odd clients, signals, limits, and whether writes are accepted.
+//! Tests situations that an operator meets: unusual clients, signals, system limits, I/O settings and the
+//! health check.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -10,9 +11,10 @@ use rustix::process::Signal;
 
 use crate::support::{Alone, Cluster, PATIENCE, QUORATE, ask, done};
 
-/// Counterexample: the server closed while the client was still sending, which then saw a broken pipe and no reason.
+/// Regression test: the server closed the connection while the client was still sending, so the client saw a
+/// broken pipe instead of the error reply.
 #[test]
-fn a_command_that_is_too_long_is_answered_while_it_is_still_sent() {
+fn client_still_sending_an_oversized_command_receives_the_error_reply() {
     let cluster = Cluster::start(1, &[]);
     let mut client = TcpStream::connect(cluster.address(1)).unwrap();
     client.set_read_timeout(Some(PATIENCE)).unwrap();
@@ -27,9 +29,10 @@ fn a_command_that_is_too_long_is_answered_while_it_is_still_sent() {
 }
 
 #[test]
-fn who_is_refused_for_want_of_room_hears_so_and_so_do_people() {
+fn refusal_at_max_clients_is_sent_to_the_client_and_logged() {
     let cluster = Cluster::start(1, &["--max-clients=2"]);
-    // Connections of the start may not be gone yet.
+    // The connections that waited for the cluster to start may still count against the limit, so retry until a
+    // connection is served.
     let served = || {
         let mut connection = cluster.connection(1);
         let reply = connection.ask(&["PING"], Instant::now() + PATIENCE).ok()?;
@@ -47,32 +50,34 @@ fn who_is_refused_for_want_of_room_hears_so_and_so_do_people() {
 }
 
 #[test]
-fn a_low_limit_of_open_files_is_told_at_the_start() {
+fn low_open_file_limit_is_logged_at_startup() {
     let cluster = Cluster::planned(1, &[]);
     let command = cluster.fleet.command(cluster.fleet.place(1).unwrap());
     let mut limited = Command::new("sh");
     limited.args(["-c", "ulimit -n 1024 && exec \"$0\" \"$@\"", QUORATE]).args(command.get_args());
     let mut node = limited.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
     let lines = BufReader::new(node.stderr.take().unwrap()).lines().map_while(Result::ok);
-    // The next line comes when the node has begun.
+    // Collect the startup log. The line "a member of cluster" marks the end of startup.
     let log: Vec<_> = lines.take_while(|line| !line.contains("a member of cluster")).collect();
     node.kill().unwrap();
     node.wait().unwrap();
     assert!(log.iter().any(|line| line.contains("only 512 clients can connect, not 10000")), "{log:?}");
 }
 
-/// A terminal that is closed, or a supervisor that asks for settings to be read again, ends no node.
+/// SIGHUP must not stop a node. The signal arrives when a terminal closes, or when a supervisor asks for the
+/// settings to be reloaded.
 #[test]
-fn a_hangup_ends_nobody() {
+fn sighup_does_not_stop_the_node() {
     let cluster = Cluster::start(1, &[]);
     cluster.fleet.signal(1, Signal::HUP);
     let mut connection = cluster.connection(1);
     assert_eq!(ask(&mut connection, &["PING"]), Value::Simple("PONG".into()));
 }
 
-/// As in `quorate help | head -1`: a reader that has gone away ends a command, and makes it panic no more.
+/// When standard output is closed early, as in `quorate help | head -1`, the command must exit quietly instead
+/// of panicking.
 #[test]
-fn a_reader_that_has_gone_away_is_no_fault() {
+fn cli_exits_cleanly_when_stdout_is_a_broken_pipe() {
     let _alone = Alone::new();
     for words in
         [&["help"][..], &["version"], &["serve", "--help"], &["status", "--help"], &["sim", "--help"]]
@@ -86,7 +91,7 @@ fn a_reader_that_has_gone_away_is_no_fault() {
 }
 
 #[test]
-fn health_says_whether_writes_are_taken() {
+fn health_command_reports_whether_writes_are_accepted() {
     let mut cluster = Cluster::start(3, &[]);
     done(&cluster, &["health"]);
     let keys = ask(&mut cluster.connection(1), &["DBSIZE"]);
@@ -99,7 +104,7 @@ fn health_says_whether_writes_are_taken() {
     assert!(said.starts_with("quorate: writes are not accepted: "), "{said}");
 }
 
-/// The value of a setting on node 1.
+/// Returns the value of the setting `name` on node 1, read with `CONFIG GET`.
 fn setting(cluster: &Cluster, name: &str) -> Value {
     match ask(&mut cluster.connection(1), &["CONFIG", "GET", name]) {
         Value::Array(mut pair) if pair.len() == 2 => pair.remove(1),
@@ -108,7 +113,7 @@ fn setting(cluster: &Cluster, name: &str) -> Value {
 }
 
 #[test]
-fn replication_is_eager_unless_thrifty_is_chosen() {
+fn replication_setting_defaults_to_eager_and_writes_work_in_both_modes() {
     for (flags, expected) in [(&[][..], "eager"), (&["--replication=thrifty"], "thrifty")] {
         let cluster = Cluster::start(3, flags);
         assert_eq!(setting(&cluster, "replication"), Value::from(expected));
@@ -122,7 +127,8 @@ fn replication_is_eager_unless_thrifty_is_chosen() {
     }
 }
 
-/// Whether node 1 uses `io_uring` and `O_DIRECT`. INFO must agree with the kernel's list of its open files.
+/// Returns whether node 1 uses `io_uring` and whether it uses `O_DIRECT`, according to its open files in
+/// `/proc`. Asserts that `INFO` reports the same.
 #[cfg(target_os = "linux")]
 fn io_in_use(cluster: &Cluster) -> [bool; 2] {
     use std::fs;
@@ -132,7 +138,7 @@ fn io_in_use(cluster: &Cluster) -> [bool; 2] {
     let mut open = [false; 2];
     for file in fs::read_dir(process.join("fd")).unwrap().map(Result::unwrap) {
         let details = fs::read_to_string(process.join("fdinfo").join(file.file_name()));
-        // A socket may have been closed meanwhile.
+        // Skip a file descriptor, such as a socket, that was closed after the directory was listed.
         let (Ok(name), Ok(details)) = (fs::read_link(file.path()), details) else { continue };
         let flags = details.lines().find_map(|line| line.strip_prefix("flags:")).unwrap();
         open[0] |= name.as_os_str() == "anon_inode:[io_uring]";
@@ -148,8 +154,8 @@ fn io_in_use(cluster: &Cluster) -> [bool; 2] {
 
 #[test]
 #[cfg(target_os = "linux")]
-fn io_uring_and_direct_io_can_be_switched_off_and_info_says_what_is_in_use() {
-    // The system decides what is used by default.
+fn io_uring_and_direct_io_can_be_disabled_and_info_reports_their_use() {
+    // The defaults depend on what this system supports, so find them out first.
     let [ring, direct] = io_in_use(&Cluster::start(1, &[]));
     for (name, expected) in [("io-uring", [false, direct]), ("direct-io", [ring, false])] {
         let cluster = Cluster::start(1, &[&format!("--{name}=no")]);

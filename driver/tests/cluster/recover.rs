@@ -1,4 +1,5 @@
-//! A cluster that lost its majority for good goes on from what one disk holds.
+//! Tests `quorate recover`, which builds a new cluster from one surviving data directory after the majority has
+//! been lost permanently.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -44,8 +45,9 @@ fn fleet(places: Vec<Place>) -> Fleet {
 }
 
 #[test]
-fn what_one_disk_holds_becomes_a_cluster_that_old_nodes_cannot_come_back_into() {
-    // Snapshots are taken at once, so that state comes from a snapshot and from the log after it.
+fn recover_builds_a_new_cluster_from_one_disk_and_rejects_old_nodes() {
+    // Take snapshots very often, so that the recovered state comes partly from a snapshot and partly from the
+    // log after it.
     let mut cluster = Cluster::start(3, &["--snapshot-log-bytes=4k", "--trailing-log-bytes=0"]);
     let mut client = cluster.client();
     let mut diary = String::new();
@@ -89,8 +91,8 @@ fn what_one_disk_holds_becomes_a_cluster_that_old_nodes_cannot_come_back_into() 
     assert!(said.contains(&start), "{said}");
     assert!(said.contains(&format!("quorate member add {}", at(&places[1]))), "{said}");
 
-    // The node goes on, at its addresses, and so do clients of the old cluster, sessions and all.
-    // All keep the settings of their first start.
+    // The recovered node serves at its old addresses, and clients of the old cluster continue with their
+    // existing sessions. All nodes keep their original flags.
     let recovered = Place { directory: new, ..places[2].clone() };
     cluster.fleet = fleet(vec![places[0].clone(), places[1].clone(), recovered]);
     cluster.restart(3);
@@ -100,13 +102,14 @@ fn what_one_disk_holds_becomes_a_cluster_that_old_nodes_cannot_come_back_into() 
     diary.push_str("and on");
     assert_eq!(ask(&mut cluster.connection(3), &["INCR", "count"]), Value::Integer(6));
 
-    // A wiped node joins. Counterexample: it waited to found the old cluster for ever.
+    // A wiped node can join the recovered cluster. Regression test: such a node waited forever to found the old
+    // cluster.
     cluster.restart(2);
     done(&cluster, &["member", "add", &at(&places[1])]);
     done(&cluster, &["member", "promote", "2"]);
     agree(&cluster);
 
-    // An old one does not.
+    // A node that still has its data from the old cluster must be refused.
     let stray = Place { directory: kept, ..places[0].clone() };
     let mut strays = fleet([&[stray], &places[1..]].concat());
     strays.start(1).unwrap();
@@ -128,7 +131,7 @@ fn agree(cluster: &Cluster) {
 }
 
 #[test]
-fn a_restore_and_a_recovery_fill_mounted_volumes() {
+fn restore_and_recover_can_write_into_a_mount_point() {
     if crate::support::small_disk(1).is_none() {
         return;
     }
@@ -144,6 +147,7 @@ touch file; mount --bind file file
     let mut shell = Command::new("unshare");
     shell.args(["--user", "--map-root-user", "--mount", "sh", "-ec", script, QUORATE, backup]);
     let said = String::from_utf8(shell.current_dir(&cluster.directory).output().unwrap().stderr).unwrap();
-    // Only the last command fails: a file that is mounted by itself cannot be replaced at once.
+    // Only the last command, the export, fails: a file that is itself a mount point cannot be replaced
+    // atomically.
     assert!(said.contains("file: is a mount point, and was not replaced; mount its directory"), "{said}");
 }

@@ -1,4 +1,5 @@
-//! Scripts that are too long for a step of the event loop.
+//! Tests Lua scripts that run longer than one step of the event loop, and the limits and settings of the
+//! interpreter.
 
 use std::thread;
 
@@ -6,7 +7,7 @@ use quorate::codec::resp::Value;
 
 use crate::support::{Cluster, ask};
 
-/// However busy the machine is, nothing times out and the leader stays.
+/// Flags with timeouts so long that nothing times out and no election starts, even on a busy machine.
 const CALM: &[&str] =
     &["--request-timeout-ms=60000", "--script-timeout-ms=40000", "--election-timeout-ms=2000"];
 
@@ -29,7 +30,7 @@ fn kill(cluster: &Cluster, id: u64) {
 }
 
 #[test]
-fn a_script_that_is_killed_or_out_of_time_has_done_nothing() {
+fn killed_or_timed_out_script_leaves_no_changes() {
     let cluster = Cluster::start(3, CALM);
     let (leader, follower) = (cluster.leader(), cluster.follower());
     for (eval, script, at, killed_at) in [
@@ -50,7 +51,7 @@ fn a_script_that_is_killed_or_out_of_time_has_done_nothing() {
 }
 
 #[test]
-fn a_script_clears_a_prefix_among_more_keys_than_a_step_lists() {
+fn script_deletes_a_prefix_with_keys_or_scan_in_a_large_keyspace() {
     let cluster = Cluster::start(3, CALM);
     let connection = &mut cluster.connection(cluster.follower());
     let mut eval = |script: &str| ask(connection, &["EVAL", script, "0"]);
@@ -74,7 +75,7 @@ fn a_script_clears_a_prefix_among_more_keys_than_a_step_lists() {
 }
 
 #[test]
-fn a_script_has_the_same_result_whether_or_not_it_fits_into_a_step() {
+fn long_running_scripts_return_correct_results_with_eval_and_eval_ro() {
     let cluster = Cluster::start(1, CALM);
     let connection = &mut cluster.connection(cluster.leader());
     for (script, result) in [
@@ -93,7 +94,7 @@ fn a_script_has_the_same_result_whether_or_not_it_fits_into_a_step() {
 }
 
 #[test]
-fn settings_of_cjson_end_with_their_script() {
+fn cjson_settings_apply_only_to_the_script_that_sets_them() {
     let cluster = Cluster::start(1, &[]);
     let mut connection = cluster.connection(1);
     let mut encode = |setting: &str, value: &str| {
@@ -119,9 +120,10 @@ fn settings_of_cjson_end_with_their_script() {
     }
 }
 
-/// Counterexamples: each script failed behind its pop, where Redis goes on.
+/// Regression test: each of these scripts, which Redis runs to the end, hit a limit of the interpreter after
+/// its `LPOP`. The popped job must not be lost.
 #[test]
-fn a_limit_of_the_interpreter_costs_no_job() {
+fn script_that_hits_an_interpreter_limit_is_rolled_back() {
     let cluster = Cluster::start(1, CALM);
     let connection = &mut cluster.connection(cluster.leader());
     ask(connection, &["RPUSH", "jobs", "job"]);

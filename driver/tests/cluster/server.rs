@@ -1,4 +1,4 @@
-//! Nodes within this process: [`Server`], [`Running`] and [`Handle`].
+//! Tests nodes that are embedded in the test process through [`Server`], [`Running`] and [`Handle`].
 
 use std::pin::Pin;
 use std::sync::mpsc::channel;
@@ -32,7 +32,7 @@ fn call(handle: &Handle, command: &str) -> Result<Value, CallError> {
 }
 
 #[test]
-fn a_cluster_in_one_process_goes_on_without_its_leader() {
+fn embedded_cluster_keeps_serving_after_its_leader_stops() {
     let directory = Alone::new();
     let places = places(directory.path(), 3);
     let members = members(&places);
@@ -48,7 +48,8 @@ fn a_cluster_in_one_process_goes_on_without_its_leader() {
     let leader = nodes.iter().position(leads).expect("somebody leads");
     let leader = nodes.remove(leader);
     let handle = leader.handle();
-    // These are at every stage when the leader goes.
+    // Start many calls without waiting, so that they are at different stages of processing when the leader
+    // stops.
     let calls = |_| nodes[0].handle().call(&["INCR", "during"]);
     let during: Vec<_> = (0..500).map(calls).collect();
     leader.stop(STOP).unwrap();
@@ -62,14 +63,14 @@ fn a_cluster_in_one_process_goes_on_without_its_leader() {
 }
 
 #[test]
-fn a_node_is_started_again_on_its_directory_and_not_twice_at_once() {
+fn embedded_node_locks_its_directory_and_can_restart_from_it() {
     let directory = Alone::new();
     let places = places(directory.path(), 1);
     let members = members(&places);
     let node = server(&places[0], &members).start().unwrap();
     assert_eq!(call(&node.handle(), "SET greeting hello"), Ok(Value::from(())));
 
-    // Elsewhere, but with the same directory.
+    // Try to start a second node on other ports but with the same data directory.
     let free = crate::support::places(directory.path(), 1).remove(0);
     let second = server(&places[0], &members).set(|settings| {
         settings.listen_client = Some(free.client);
@@ -87,7 +88,7 @@ fn a_node_is_started_again_on_its_directory_and_not_twice_at_once() {
 }
 
 #[test]
-fn a_call_says_what_became_of_the_command() {
+fn call_errors_distinguish_unexecuted_commands_from_failed_commands() {
     let directory = Alone::new();
     let places = places(directory.path(), 1);
     let (line, lines) = channel();
@@ -107,7 +108,7 @@ fn a_call_says_what_became_of_the_command() {
 }
 
 #[test]
-fn a_setting_that_cannot_be_used_is_named_before_anything_is_made() {
+fn server_start_names_an_invalid_setting_before_creating_any_file() {
     let directory = Alone::new();
     let data = directory.path().join("data");
     let said = |server: Server<KvStore>| match server.start() {
@@ -126,7 +127,7 @@ fn a_setting_that_cannot_be_used_is_named_before_anything_is_made() {
 }
 
 #[test]
-fn each_start_has_another_run_id_although_the_process_id_is_the_same() {
+fn each_server_start_in_one_process_gets_a_new_run_id() {
     let directory = Alone::new();
     let places = places(directory.path(), 1);
     let run_id = |_| {
@@ -140,7 +141,7 @@ fn each_start_has_another_run_id_although_the_process_id_is_the_same() {
 }
 
 #[test]
-fn a_handle_announces_each_new_role_until_its_node_ends() {
+fn next_role_reports_role_changes_and_fails_when_the_node_stops() {
     let directory = Alone::new();
     let places = places(directory.path(), 1);
     let node = server(&places[0], &members(&places)).start().unwrap();

@@ -1,5 +1,8 @@
-//! Data directories that were set back to an earlier state or copied: who has forgotten something is refused, with the cure, and the
-//! others go on and lose nothing. `QUORATE_RUNS=20` runs each test so often.
+//! Tests data directories that were rolled back to an earlier state, or copied. A node that has lost
+//! acknowledged state must be refused with a message that gives the fix, while the other nodes keep serving and
+//! lose nothing.
+//!
+//! `QUORATE_RUNS=20` repeats each test 20 times.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -17,11 +20,12 @@ use crate::support::{Cluster, PATIENCE, QUORATE, ask, get, lead, places};
 /// The exit code of a node that the cluster refuses.
 const REFUSED: Option<i32> = Some(4);
 
-/// Nodes tell each other once a second what their disks hold, and what is younger than two seconds may go with a power cut
-/// (`storage_rows`): a directory is set back by more.
+/// How far the tests roll a data directory back. A shorter rollback could go undetected: nodes tell each other
+/// what their disks hold only once a second, and a power cut may lose the reports of the last two seconds (see
+/// `storage_rows`).
 const SET_BACK_BY: Duration = Duration::from_secs(4);
 
-/// Runs a test as often as the environment says, each time with another number.
+/// Runs `test` as many times as `QUORATE_RUNS` says (once by default), and passes it the number of the run.
 fn runs(test: impl Fn(u64)) {
     let count =
         std::env::var("QUORATE_RUNS").map_or(1, |count| count.parse().expect("QUORATE_RUNS is a number"));
@@ -33,7 +37,7 @@ fn runs(test: impl Fn(u64)) {
     }
 }
 
-/// What one client writes, of which all is acknowledged.
+/// A client that appends consecutive numbers to the key `diary`, and counts the acknowledged writes.
 struct Diary {
     client: Client,
     written: u64,
@@ -44,7 +48,7 @@ impl Diary {
         Self { client: cluster.client(), written: 0 }
     }
 
-    /// Writes so many more pages, and more until `least` is over.
+    /// Appends at least `pages` numbers, and keeps appending until the duration `least` has passed.
     fn write(&mut self, pages: u64, least: Duration) {
         let (last, begun) = (self.written + pages, Instant::now());
         while self.written < last || begun.elapsed() < least {
@@ -53,7 +57,7 @@ impl Diary {
         }
     }
 
-    /// No page is gone, and none is there twice.
+    /// Asserts that the key holds every acknowledged number exactly once and in order.
     fn check(&mut self) {
         let expected: String = (0..self.written).map(|n| format!("{n},")).collect();
         let found = get(&mut self.client, "diary").unwrap().unwrap_or_default();
@@ -67,7 +71,7 @@ fn copy(from: &Path, to: &Path) {
     assert!(status.success(), "cp -a {} {}", from.display(), to.display());
 }
 
-/// Copies the directory of a node, which is stopped for that and goes on afterwards.
+/// Kills node `id`, copies its data directory, and restarts the node. Returns the path of the copy.
 fn back_up(cluster: &mut Cluster, id: u64) -> PathBuf {
     let backup = cluster.directory.path().join("backup");
     cluster.fleet.kill(id);
@@ -77,13 +81,13 @@ fn back_up(cluster: &mut Cluster, id: u64) -> PathBuf {
     backup
 }
 
-/// Puts a copy in the place of the directory of a node that does not run.
+/// Replaces the data directory of the stopped node `id` with `backup`.
 fn restore(cluster: &Cluster, id: u64, backup: &Path) {
     fs::remove_dir_all(cluster.data(id)).unwrap();
     fs::rename(backup, cluster.data(id)).unwrap();
 }
 
-/// The power of all nodes is cut.
+/// Imitates a power cut by killing all nodes at the same time.
 fn cut_power(cluster: &mut Cluster) {
     for id in cluster.ids() {
         cluster.fleet.signal(id, Signal::KILL);
@@ -91,7 +95,8 @@ fn cut_power(cluster: &mut Cluster) {
     cluster.ids().into_iter().for_each(|id| cluster.fleet.kill(id));
 }
 
-/// Whether this text says what happened to a node's directory, and what to do.
+/// Returns whether `log` says that the data directory was rolled back, and that the node must be removed and
+/// added again.
 fn names_the_cure(log: &str) -> bool {
     log.contains("restored to an earlier state") && log.contains("remove") && log.contains("add")
 }
@@ -106,7 +111,7 @@ fn after_a_power_cut_a_node_that_was_set_back_is_refused_and_nothing_is_lost() {
         let backup = back_up(&mut cluster, 3);
         lead(&cluster, 2);
         diary.write(300, SET_BACK_BY);
-        // The last pages are on nodes 2 and 3 alone: node 1 was a moment behind.
+        // Suspend node 1, so that the last writes are stored only on nodes 2 and 3.
         cluster.fleet.signal(1, Signal::STOP);
         diary.write(50, Duration::ZERO);
         cut_power(&mut cluster);
@@ -114,7 +119,7 @@ fn after_a_power_cut_a_node_that_was_set_back_is_refused_and_nothing_is_lost() {
 
         cluster.fleet.start(1).unwrap();
         cluster.fleet.start(3).unwrap();
-        // Node 2 comes two seconds later, or when the matter is settled.
+        // Start node 2 after two seconds, or earlier if node 3 has already been refused.
         let early = cluster.fleet.wait(3, Duration::from_secs(2));
         cluster.restart(2);
         let status = early.or_else(|| cluster.fleet.wait(3, PATIENCE));
@@ -128,7 +133,7 @@ fn after_a_power_cut_a_node_that_was_set_back_is_refused_and_nothing_is_lost() {
 }
 
 #[test]
-fn a_leader_that_was_set_back_while_it_was_dead_is_refused() {
+fn former_leader_restarted_from_an_old_backup_is_refused() {
     runs(|run| {
         let mut cluster = Cluster::start(3, &[]);
         let mut diary = Diary::new(&cluster);
@@ -148,9 +153,9 @@ fn a_leader_that_was_set_back_while_it_was_dead_is_refused() {
 }
 
 #[test]
-fn a_copy_of_a_living_leader_is_refused_and_its_original_never_notices() {
+fn clone_of_a_running_leader_is_refused_without_disturbing_the_original() {
     runs(|run| {
-        // However busy the machine is: this is not about elections.
+        // The long election timeout prevents spurious elections on a busy machine.
         let cluster = Cluster::start(3, &["--election-timeout-ms=2000"]);
         let mut diary = Diary::new(&cluster);
         let leader = run % 3 + 1;
@@ -158,7 +163,7 @@ fn a_copy_of_a_living_leader_is_refused_and_its_original_never_notices() {
         diary.write(300, Duration::ZERO);
         let term = cluster.info(leader).unwrap().number("term");
 
-        // Somebody copies the directory, and starts the copy at an address of its own.
+        // Copy the leader's data directory, and start a second process on the copy at a different address.
         let spare = tempfile::tempdir().unwrap();
         let directory = spare.path().join("copy");
         copy(&cluster.data(leader), &directory);
@@ -205,8 +210,10 @@ fn a_copy_of_a_living_leader_is_refused_and_its_original_never_notices() {
     });
 }
 
-/// Two leaders have had one term, because a vote was forgotten, and nobody there could know. When the log of the one meets that of
-/// the other, a cluster once stood still with a leader, and without a word.
+/// A rolled-back node forgets its vote, so two leaders are elected in the same term, and no running node can
+/// detect it. When their conflicting logs meet, the cluster must either serve writes or report the problem.
+///
+/// Regression test: the cluster had a leader but made no progress, and logged nothing.
 #[test]
 #[ignore = "slow; see .ci/release set-back"]
 fn two_nodes_one_of_which_was_set_back_serve_or_say_what_is_wrong() {
@@ -219,7 +226,8 @@ fn two_nodes_one_of_which_was_set_back_serve_or_say_what_is_wrong() {
         cluster.fleet.kill(back);
         let backup = cluster.directory.path().join("backup");
         copy(&cluster.data(back), &backup);
-        // Whoever was there at this page wins an election against the copy.
+        // Write data that the backup lacks, so that a node with this data wins an election against the restored
+        // node.
         diary.write(10, Duration::ZERO);
         cluster.fleet.kill(first);
         cluster.restart(back);

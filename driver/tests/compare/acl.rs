@@ -1,4 +1,4 @@
-//! Users, logins and CLIENT KILL, beside redis-server.
+//! Compares `ACL`, `AUTH` and `CLIENT KILL` with a real redis-server.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -53,7 +53,7 @@ fn rules(rng: &mut Rng, names: &[String], categories: &[String]) -> String {
 }
 
 #[test]
-fn dryrun_answers_as_redis_for_every_common_command_and_200_random_users() {
+fn acl_dryrun_matches_redis_for_all_shared_commands_and_200_random_users() {
     let Some(redis) = Redis::start(&[]) else { return };
     let cluster = Cluster::start(1, &[]);
     let (mut both, mut rng) =
@@ -86,18 +86,21 @@ fn dryrun_answers_as_redis_for_every_common_command_and_200_random_users() {
                 argv[2] = if argv.len() > 3 { "1" } else { "0" };
             }
             match name.as_str() {
-                // Without a valid count Redis finds no key, not even the destination. The command fails anyway.
+                // Give these commands a valid key count. Without it Redis finds no key to check, not even the
+                // destination. The command would fail anyway.
                 "zdiffstore" | "zinterstore" | "zunionstore" => argv[2] = "1",
                 "lmpop" | "sintercard" | "zdiff" | "zinter" | "zintercard" | "zmpop" | "zunion" => {
                     argv[1] = "1"
                 }
-                // Redis judges the patterns of GET only when the command runs.
+                // Avoid the `GET` option of `SORT`: Redis checks the permissions for its patterns only when the
+                // command runs, not in a dry run.
                 "sort" | "sort_ro" => {
                     argv.iter_mut().filter(|word| **word == "get").for_each(|word| *word = "c")
                 }
-                // Without a source, Redis 7.0 forgets to check the destination.
+                // Always give `PFMERGE` a source key. Without a source, Redis 7.0 fails to check the
+                // permissions for the destination.
                 "pfmerge" => argv.push("b1"),
-                // The page's `zrank-withscore`.
+                // Keep only the key and the member, without an argument in the position of `WITHSCORE`.
                 "zrank" | "zrevrank" => argv.truncate(3),
                 _ => {}
             }
@@ -113,7 +116,7 @@ fn dryrun_answers_as_redis_for_every_common_command_and_200_random_users() {
 }
 
 #[test]
-fn logins_rules_and_their_errors_have_the_texts_of_redis() {
+fn auth_and_acl_replies_and_error_messages_match_redis() {
     let Some(redis) = Redis::start(&[]) else { return };
     let cluster = Cluster::start(1, &[]);
     let script = "acl setuser a; acl getuser a; acl list; acl getuser nobody; acl whoami; acl whoami x; acl foo;

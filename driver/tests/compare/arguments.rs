@@ -1,8 +1,8 @@
-//! What arguments are drawn from: what a command takes, and what looks like it.
+//! Generates random command arguments: valid values of each kind, and near misses that a server may reject.
 
 use quorate::rng::Rng;
 
-/// An argument's meaning.
+/// The kind of a command argument, which decides what values are generated for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Arg {
     Key,
@@ -11,19 +11,20 @@ pub(crate) enum Arg {
     Float,
     /// A time to live in seconds.
     Seconds,
-    /// The same in milliseconds.
+    /// A time to live in milliseconds.
     Millis,
-    /// A point in time in seconds.
+    /// A Unix time in seconds.
     AtSeconds,
-    /// The same in milliseconds.
+    /// A Unix time in milliseconds.
     AtMillis,
-    /// A place in a string, from its start or its end.
+    /// An index into a string. A negative index counts from the end.
     Index,
-    /// A place to write at.
+    /// A byte offset at which to write into a string, as in `SETRANGE`.
     Offset,
     BitOffset,
     Bit,
-    /// The type of a bit field, its offset, and a number to write or add.
+    /// The type of a `BITFIELD` field, such as `u8`. The next two variants are the field's offset, and the
+    /// number to write or add.
     FieldType,
     FieldOffset,
     FieldValue,
@@ -36,9 +37,9 @@ pub(crate) enum Arg {
     Slot,
     CommandName,
     Database,
-    /// The word itself.
+    /// Exactly this keyword.
     Word(&'static str),
-    /// One of these.
+    /// A keyword chosen at random from this list.
     OneOf(&'static [&'static str]),
 }
 
@@ -69,7 +70,8 @@ const VALUES: &[&[u8]] = &[
     b"1e400",
 ];
 
-/// Numbers and near-numbers: what they mean differs from command to command.
+/// Numbers at the edges of their ranges, and strings that only look like numbers. Commands differ in which of
+/// them they accept.
 const ODD: &[&[u8]] = &[
     b"",
     b"-",
@@ -176,8 +178,8 @@ const WORDS: &[&[u8]] = &[
     b"0",
 ];
 
-/// Seconds between two drawn times: the two servers' clocks stay far nearer to each other than that, so that a comparison
-/// of two deadlines has the same result on both.
+/// The granularity of generated TTLs and expiry times, in seconds. The clocks of the two servers differ by far
+/// less than this, so comparing two expiry times (as `EXPIRE GT` does) has the same result on both servers.
 const STEP: u64 = 1000;
 
 pub(crate) fn pick<T: Copy>(rng: &mut Rng, all: &[T]) -> T {
@@ -189,9 +191,10 @@ fn number(number: impl ToString) -> Vec<u8> {
 }
 
 impl Arg {
-    /// What the command takes.
+    /// Returns a random valid value for this kind of argument.
     pub(crate) fn good(self, rng: &mut Rng) -> Vec<u8> {
-        // Until the year 2060 by a relative time, later by an absolute one: they never meet.
+        // Relative TTLs end by about the year 2060, and future absolute times lie much later. Comparing the two
+        // kinds therefore never depends on a server's clock.
         let relative = STEP * (10 + rng.below(1_000_000));
         let absolute = 4_000_000_000 + STEP * rng.below(1_000_000);
         match self {
@@ -240,15 +243,16 @@ impl Arg {
         }
     }
 
-    /// What it may not take.
+    /// Returns a random unusual value for this kind of argument, which the command may reject.
     pub(crate) fn odd(self, rng: &mut Rng) -> Vec<u8> {
         match self {
-            // Any bytes are a key or a value.
+            // Keys and values cannot be invalid, because any bytes are allowed.
             Self::Key => pick(rng, KEYS).to_vec(),
             Self::Value => pick(rng, ODD).to_vec(),
             Self::Word(_) | Self::OneOf(_) | Self::Type | Self::CommandName => pick(rng, WORDS).to_vec(),
             Self::Name => pick(rng, &[&b"a b"[..], b"\n", b"\x80", b"~!", b" "]).to_vec(),
-            // Redis compares the ends of a range as C's `char`, so the sign of 0xff depends on its processor.
+            // Avoid 0xff as the end of a range in a glob pattern. Redis compares range ends as C `char`, whose
+            // signedness depends on the processor.
             Self::Pattern => loop {
                 let pattern: Vec<u8> = (0..rng.below(8)).map(|_| pick(rng, b"ab[]^-\\*?\xff\0")).collect();
                 let mut pairs = pattern.windows(2).skip_while(|pair| pair[0] != b'[');
@@ -266,7 +270,8 @@ impl Arg {
                 pick(rng, &[&b"-"[..], b"x", b"1x", b" 0", b"0 ", b"18446744073709551616", b"00", b"7"])
                     .to_vec()
             }
-            // A short time: the key would live or not by chance.
+            // Use zero or a negative time. With a short positive TTL, whether the key still exists later would
+            // depend on timing.
             Self::Seconds | Self::Millis | Self::AtSeconds | Self::AtMillis if rng.chance(1, 3) => {
                 number(-rng.below(3).cast_signed())
             }
@@ -280,7 +285,8 @@ impl Arg {
     }
 }
 
-/// Whether it is a number of seconds or milliseconds that may be over before the test is.
+/// Returns whether `text`, as a TTL in seconds or milliseconds, is short enough that it might run out during
+/// the test.
 fn is_short(text: &[u8]) -> bool {
     str::from_utf8(text)
         .ok()
@@ -288,7 +294,7 @@ fn is_short(text: &[u8]) -> bool {
         .is_some_and(|n| (1..10_000_000_000).contains(&n))
 }
 
-/// A word in another case.
+/// Returns `word` unchanged, in lower case, or in random mixed case.
 pub(crate) fn recased(word: &[u8], rng: &mut Rng) -> Vec<u8> {
     match rng.below(4) {
         0 => word.to_ascii_lowercase(),
@@ -300,7 +306,7 @@ pub(crate) fn recased(word: &[u8], rng: &mut Rng) -> Vec<u8> {
     }
 }
 
-/// A word that no command expects where it stands.
+/// Returns a random keyword to use as an unexpected extra argument.
 pub(crate) fn stray(rng: &mut Rng) -> Vec<u8> {
     pick(rng, WORDS).to_vec()
 }

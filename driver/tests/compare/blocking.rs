@@ -1,10 +1,12 @@
-//! Blocking commands on several connections, at all nodes. Each waiter gets the reply that Redis gives it.
+//! Compares blocking commands with Redis. Clients block at different nodes of a cluster, and each must get the
+//! reply that Redis gives.
 
 use std::time::{Duration, Instant};
 
 use super::{Cluster, Redis, Wire, shown};
 
-/// Commands that block, in this order, and what another connection then sends. That ends all of them.
+/// The test scenarios. Each has the blocking commands, sent in order on separate connections, and the commands
+/// that another connection then sends to unblock them all.
 const SCENES: &[(&[&str], &[&str])] = &[
     (&["BLPOP a 0", "BRPOP b a 0", "BLMPOP 0 2 a b LEFT COUNT 5"], &["RPUSH a 1 2 3 4"]),
     (&["BLMOVE b c LEFT RIGHT 0", "BRPOPLPUSH a b 0", "BLPOP c 0"], &["LPUSH a 1"]),
@@ -21,7 +23,7 @@ const SCENES: &[(&[&str], &[&str])] = &[
     ),
 ];
 
-/// Commands that end by themselves.
+/// Commands that return without another client's help: they time out, find data at once, or fail.
 const ALONE: &[&str] = &[
     "BLPOP a 0.01",
     "BLMOVE a b LEFT LEFT 0.01",
@@ -43,7 +45,8 @@ fn ask(wire: &mut Wire, line: &str) -> String {
     shown(&wire.ask(&line.split(' ').collect::<Vec<_>>()).unwrap())
 }
 
-/// Sends a command on a new connection, and waits until it is blocked. Also returns the connection's id.
+/// Sends `line` on a new connection and waits until the client is blocked. Returns the connection and its
+/// client id.
 fn block(address: &str, protocol: &str, line: &str) -> (Wire, String) {
     let (mut wire, mut observer) = (Wire::connect(address).unwrap(), Wire::connect(address).unwrap());
     let mut blocked = || {
@@ -57,12 +60,14 @@ fn block(address: &str, protocol: &str, line: &str) -> (Wire, String) {
     while blocked() == before {
         assert!(Instant::now() < end, "{line} does not block");
     }
-    // A write takes the same way to the leader, so the command has arrived there.
+    // This write follows the same path to the leader as the blocking command. Its reply therefore shows that
+    // the blocking command has reached the leader.
     ask(&mut observer, "DEL z");
     (wire, id)
 }
 
-/// All replies, with the waiters at these addresses in turn.
+/// Runs all scenarios and returns their replies. The blocking clients connect to `addresses` in round-robin
+/// order.
 fn play(addresses: &[String], protocol: &str) -> Vec<String> {
     let (mut other, mut replies) = (Wire::connect(&addresses[0]).unwrap(), Vec::new());
     let reset =
@@ -89,7 +94,7 @@ fn play(addresses: &[String], protocol: &str) -> Vec<String> {
 }
 
 #[test]
-fn waiters_at_all_nodes_get_the_replies_of_redis() {
+fn blocking_commands_on_any_node_get_the_same_replies_as_in_redis() {
     let Some(redis) = Redis::start(&[]) else { return };
     let cluster = Cluster::start(3, &[]);
     cluster.leader();

@@ -1,58 +1,65 @@
-//! The table of commands: how each is drawn, and how its replies are compared.
+//! The tables of commands to compare with Redis. Each entry says how to generate the command's arguments and
+//! how to compare its replies.
 
 use super::arguments::Arg::{self, *};
 use super::collections::replies::Freedom;
 
-/// How two replies to one command are compared.
+/// How the replies of Redis and Quorate to one command are compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Compare {
-    /// Byte by byte.
+    /// The replies must be equal byte for byte.
     Exact,
-    /// Numbers that depend on the time of the call, so far apart at most; what is negative is exact.
+    /// The replies are time-dependent integers, such as TTLs, and may differ by at most this much. Negative
+    /// values must be equal.
     Near(i64),
-    /// The time, about the same, in the form of TIME.
+    /// The replies have the format of `TIME`, and must show about the same time.
     Time,
-    /// Arrays in any order.
+    /// The replies are arrays that must have the same elements, in any order.
     Set,
-    /// The rest of the iteration is made on both; all that it gives is compared as a set.
+    /// The scan is run to its end on both servers, and the sets of returned keys must be equal.
     Scan,
-    /// A live key of both.
+    /// Each reply must name a key that exists on both servers.
     RandomKey,
-    /// Keys that are dead count until they are removed: the same in the end.
+    /// The key counts must become equal eventually. `DBSIZE` counts expired keys until a server has removed
+    /// them.
     Dbsize,
-    /// Byte by byte; after an error the names of the connections are compared too.
+    /// The replies must be equal byte for byte. After an error, the connection names (`CLIENT GETNAME`) are
+    /// compared as well.
     Hello,
-    /// The connection is closed behind it.
+    /// Both servers must send the same reply and then close the connection.
     Quit,
-    /// The key is dead soon: both servers are given the time.
+    /// The command sets a TTL of a few milliseconds. The test waits until the key has expired on both servers.
     Mortal,
-    /// A reply about a collection, in which each server has some freedom.
+    /// The reply is about a collection, and each server may choose the order or the selection of its elements.
     Free(Freedom),
 }
 
-/// An option, with what follows it.
+/// A command option: its keyword and the arguments that follow the keyword.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Opt {
     pub(crate) word: &'static str,
     pub(crate) arguments: &'static [Arg],
-    /// Options of one group exclude each other; those of group 0 exclude none.
+    /// Options with the same nonzero group number are mutually exclusive, such as `NX` and `XX`. Group 0
+    /// excludes nothing.
     pub(crate) group: u8,
 }
 
-/// One form of a command.
+/// A syntactic form of a command, from which random commands are generated.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Form {
-    /// The name, and for a container the subcommand.
+    /// The command's name, followed by the subcommand if it has any, as in `client list`.
     pub(crate) name: &'static str,
-    /// What is counted: `name`, or with it what tells this form from others.
+    /// The label under which the statistics count this form: `name`, plus a suffix if the command has several
+    /// forms.
     pub(crate) label: &'static str,
     pub(crate) arguments: &'static [Arg],
-    /// May be repeated, behind `arguments`.
+    /// Arguments that may be repeated after `arguments`, such as the further keys of `DEL`.
     pub(crate) more: &'static [Arg],
     pub(crate) options: &'static [Opt],
     pub(crate) compare: Compare,
     pub(crate) weight: u64,
-    /// Is refused whatever its arguments are.
+    /// Whether the command is expected to fail with any arguments. Such a form is not counted in the
+    /// statistics.
     pub(crate) fails: bool,
 }
 
@@ -138,8 +145,8 @@ const BITFIELD_OPTIONS: &[Opt] = &[
 
 const UNITS: &[&str] = &["BYTE", "BIT"];
 
-/// Times on the two servers differ by this much at most, in seconds: far less than drawn times differ, far more than a busy
-/// machine needs.
+/// The tolerance for time-dependent replies, in seconds. The value is far less than the distance between two
+/// generated times, and far more than the delay on a busy machine.
 pub(crate) const SKEW: i64 = 60;
 
 /// Commands that read or change keys, and all their options.
@@ -208,7 +215,7 @@ pub(crate) const DATA: &[Form] = &[
     form("unlink", &[Key]).more(&[Key]),
 ];
 
-/// Keys that die while the test runs.
+/// Commands that set a TTL of 1 to 3 ms, so that keys expire during the test.
 pub(crate) const MORTAL: &[Form] = &[
     form("set", &[Key, Value, Word("PX"), OneOf(&["1", "2", "3"])])
         .label("set, soon dead")
@@ -266,7 +273,7 @@ pub(crate) const CONTROL: &[Form] = &[
     form("wait", &[Word("0"), Word("0")]),
 ];
 
-/// What a server that is part of a cluster answers; compared with a Redis that is.
+/// Commands of Redis Cluster. Their replies are compared with those of a Redis server in cluster mode.
 pub(crate) const CLUSTER: &[Form] = &[
     form("asking", &[]),
     form("cluster countkeysinslot", &[Slot]).fails(),
@@ -281,7 +288,7 @@ pub(crate) const CLUSTER: &[Form] = &[
     form("readwrite", &[]),
 ];
 
-/// What is queued in transactions beside [`DATA`].
+/// Commands that generated transactions contain in addition to those in [`DATA`].
 pub(crate) const QUEUED: &[Form] = &[
     form("ping", &[]),
     form("echo", &[Value]),
@@ -289,10 +296,10 @@ pub(crate) const QUEUED: &[Form] = &[
     form("ping", &[Value]).label("ping message"),
 ];
 
-/// What transactions are made with.
+/// The names of the commands that control transactions.
 pub(crate) const TRANSACTIONS: &[&str] = &["discard", "exec", "multi", "unwatch", "watch"];
 
-/// Commands that no server has.
+/// Commands and subcommands that neither server knows.
 pub(crate) const UNKNOWN: &[Form] = &[
     form("nonsense", &[]).more(&[Value]).fails(),
     form("client nonsense", &[]).more(&[Value]).fails(),
@@ -301,7 +308,7 @@ pub(crate) const UNKNOWN: &[Form] = &[
     form("", &[]).more(&[Value]).fails(),
 ];
 
-/// Commands of Redis that are about types that Quorate lacks, or that other tests compare.
+/// A few commands from areas that other tests compare in depth: HyperLogLog, geo, pub/sub and scripts.
 pub(crate) const OTHERS: &[Form] = &[
     form("pfcount", &[Key]).fails(),
     form("geohash", &[Key, Key]).fails(),

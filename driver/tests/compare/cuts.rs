@@ -1,11 +1,12 @@
-//! One pipeline of everything, cut in two at each of its bytes: the same replies.
+//! Helpers for testing that a pipeline gets the same replies wherever its bytes are split into two writes.
 
 use std::io;
 
 use super::generate::Command;
 use super::wire::Wire;
 
-/// Commands of both forms and both protocols; each run of them begins with the same keys, and they change the keys' values.
+/// The commands of the pipeline, each with whether it is sent inline instead of as a RESP array. The pipeline
+/// first deletes its keys, so every run starts from the same state.
 const LINES: &[(&str, bool)] = &[
     ("DEL a b", false),
     ("SET a 1", false),
@@ -27,7 +28,7 @@ const LINES: &[(&str, bool)] = &[
     ("STRLEN", false),
 ];
 
-/// The pipeline's commands, each with its bytes.
+/// Returns the encoded bytes of each command in the pipeline.
 pub(crate) fn pipeline() -> Vec<Vec<u8>> {
     let bytes = |&(line, inline): &(&str, bool)| {
         if inline {
@@ -37,20 +38,22 @@ pub(crate) fn pipeline() -> Vec<Vec<u8>> {
         Command::plain(&argv).bytes()
     };
     let mut commands: Vec<Vec<u8>> = LINES.iter().map(bytes).collect();
-    // Any bytes in a value; and a command in another version of the protocol.
+    // Add a value that contains RESP syntax, and a read of a missing key, whose reply differs between RESP2 and
+    // RESP3.
     commands.push(b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$6\r\n\r\n*1\r\n\r\n".to_vec());
     commands.push(b"*2\r\n$3\r\nGET\r\n$1\r\na\r\n".to_vec());
     commands.push(b"*2\r\n$3\r\nGET\r\n$4\r\nnone\r\n".to_vec());
     commands
 }
 
-/// All replies, and what comes behind them until the end, when the first `cut` bytes arrive before the others are sent.
+/// Sends `commands` in two parts, and makes sure that the server has read the first `cut` bytes before sending
+/// the rest. Returns all bytes that the server sends until it closes the connection.
 pub(crate) fn replies(address: &str, protocol: u8, commands: &[Vec<u8>], cut: usize) -> io::Result<Vec<u8>> {
     let bytes = commands.concat();
     let mut wire = Wire::connect(address)?;
-    // Its reply has a number that no other connection's has.
+    // Discard the reply to `HELLO`: it contains the client id, which differs for each connection.
     wire.ask(&["HELLO", &protocol.to_string()])?;
-    // Answered when the first part has been read: it is in the same write.
+    // The `PING` is in the same write as the first part, so its reply shows that the server has read that part.
     wire.send(&[b"PING\r\n", &bytes[..cut]].concat())?;
     let mut end = 0;
     let mut whole = 0;

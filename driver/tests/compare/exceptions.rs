@@ -1,5 +1,6 @@
-//! The differences that are meant: each is a row of `src/docs/using/redis_compatibility.md`, and says here exactly which pairs of
-//! replies it covers.
+//! The intended differences between Quorate and Redis. Each exception corresponds to an item in
+//! `src/docs/using/redis_compatibility.md`, and has a predicate that says exactly which pairs of replies it
+//! excuses.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -8,14 +9,15 @@ use super::collections;
 use super::generate::{Command, Kind};
 use super::wire::{elements, integer, is_null, text};
 
-/// A difference that the page explains.
+/// An intended difference from Redis that is documented in `redis_compatibility.md`.
 #[derive(Debug)]
 pub(crate) struct Exception {
-    /// The words with which the page begins to explain it.
+    /// The first words of the item in `redis_compatibility.md` that documents this difference.
     pub(crate) name: &'static str,
-    /// Where it is met.
+    /// The kind of generated command sequence in which this difference occurs.
     pub(crate) kind: Kind,
-    /// Whether it covers these replies of Redis and of Quorate.
+    /// Returns whether this exception explains the difference, given the command, Redis's reply and Quorate's
+    /// reply.
     pub(crate) covers: Covers,
 }
 
@@ -33,7 +35,7 @@ const fn bytes(name: &'static str, covers: Covers) -> Exception {
     Exception { name, kind: Kind::Bytes, covers }
 }
 
-/// All of them, in the page's order.
+/// Returns all exceptions, in the order in which `redis_compatibility.md` lists them.
 pub(crate) fn all_exceptions() -> impl Iterator<Item = &'static Exception> {
     EXCEPTIONS.iter().chain(collections::exceptions::EXCEPTIONS)
 }
@@ -74,7 +76,7 @@ fn any(all: &[Covers], command: &Command, redis: &[u8], ours: &[u8]) -> bool {
     all.iter().any(|covers| covers(command, redis, ours))
 }
 
-/// A map of either protocol.
+/// Parses a RESP3 map, or a RESP2 array of alternating keys and values. Returns `None` for other replies.
 fn map(reply: &[u8]) -> Option<BTreeMap<&[u8], &[u8]>> {
     if !matches!(reply[0], b'%' | b'*') {
         return None;
@@ -90,7 +92,7 @@ fn names(reply: &[u8]) -> Vec<&[u8]> {
 fn hello_fields(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
     const OWN: [&[u8]; 2] = [b"version", b"id"];
     let (Some(theirs), Some(mine)) = (map(redis), map(ours)) else { return false };
-    // Redis 8 comes with a module.
+    // Redis 8 lists a built-in module in `HELLO`, while Quorate's list of modules is empty.
     let has_no_modules = |name: &[u8]| name == b"modules" && mine.get(name) == Some(&&b"*0\r\n"[..]);
     let same =
         |name: &&[u8]| theirs.get(name) == mine.get(name) || OWN.contains(name) || has_no_modules(name);
@@ -101,7 +103,7 @@ fn client_id_number(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
     command.is_sub("client", "id") && integer(redis).is_some() && integer(ours).is_some()
 }
 
-/// The fields of a line of CLIENT LIST.
+/// Parses one line of `CLIENT LIST` into its `name=value` fields.
 fn fields(line: &[u8]) -> BTreeMap<&[u8], &[u8]> {
     let argv = line.trim_ascii_end().split(|&byte| byte == b' ');
     argv.filter_map(|word| {
@@ -161,7 +163,8 @@ fn command_docs_text(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
     command.is_sub("command", "docs") && redis[0] == ours[0] && (equal || !named)
 }
 
-/// Tips, notes and the list of subcommands may differ. `rows.rs` compares key specifications.
+/// Accepts `COMMAND INFO` replies that differ only in tips, key specifications and subcommands. `rows.rs`
+/// compares the key specifications, without their notes.
 fn command_info_details(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
     let same = |(theirs, mine): (&&[u8], &&[u8])| {
         let (a, b) = (elements(theirs), elements(mine));
@@ -173,7 +176,7 @@ fn command_info_details(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
     command.is_sub("command", "info") && redis[0] == ours[0] && equal
 }
 
-/// What is wrong with arguments whatever the key holds.
+/// Returns whether `ours` is an error about the arguments, which does not depend on the key's value.
 fn is_wrong(ours: &[u8]) -> bool {
     ours == b"-ERR syntax error\r\n" || ours == b"-ERR value is not an integer or out of range\r\n"
 }
@@ -183,7 +186,8 @@ fn getex_of_nothing(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
     command.is("getex") && is_null(redis) && (expire || is_wrong(ours))
 }
 
-/// A cursor that no iteration gave: what comes behind it is in the order of each server.
+/// Accepts different replies to a scan from a cursor that no earlier scan returned. What follows such a cursor
+/// depends on each server's internal order.
 fn scan_from_anywhere(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
     let of_a_key = ["hscan", "sscan", "zscan"].iter().any(|name| command.is(name));
     let begins = command
@@ -191,7 +195,8 @@ fn scan_from_anywhere(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
         .get(1 + usize::from(of_a_key))
         .is_none_or(|cursor| cursor.iter().all(|byte| b"+-0".contains(byte)));
     let form = |reply: &[u8]| reply.starts_with(b"*2\r\n");
-    // Releases have taken an empty or a negative cursor, and clients with signed integers send the latter.
+    // Quorate accepts an empty or negative cursor, which Redis may reject. Earlier releases accepted both, and
+    // clients that store cursors as signed integers send negative values.
     let is_odd = command
         .argv
         .get(1 + usize::from(of_a_key))
@@ -201,7 +206,7 @@ fn scan_from_anywhere(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
 }
 
 fn config_get_names(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
-    /// Of the settings of `quorate serve`, those that a pattern of these tests matches.
+    /// The Quorate-only settings that match a `CONFIG GET` pattern used in these tests.
     const OWN: [&[u8]; 3] = [b"max-clients", b"command-max-growth", b"command-max-work-ms"];
     let (Some(theirs), Some(mine)) = (map(redis), map(ours)) else { return false };
     command.is_sub("config", "get")
@@ -234,7 +239,7 @@ fn cluster_myid(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
     command.is_sub("cluster", "myid") && is_node_name(text(redis)) && is_node_name(text(ours))
 }
 
-/// All words but the node's name, its address and its times are the same.
+/// Accepts `CLUSTER NODES` replies that differ only in the node's id, address, ping and pong times, and epoch.
 fn cluster_nodes_line(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
     const OWN: [usize; 5] = [0, 1, 4, 5, 6];
     let words = |reply| text(reply).trim_ascii().split(|&byte| byte == b' ').collect::<Vec<_>>();
@@ -243,7 +248,8 @@ fn cluster_nodes_line(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
     command.is_sub("cluster", "nodes") && redis[0] == ours[0] && theirs.len() == mine.len() && same
 }
 
-/// One shard, with the same slots, and one node with the same fields.
+/// Accepts `CLUSTER SHARDS` replies that both show one shard with the same slots, and one node with the same
+/// field names.
 fn cluster_shards_node(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
     let shape = |reply| {
         let [shard] = elements(reply)[..] else { return None };
@@ -256,7 +262,8 @@ fn cluster_shards_node(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
     command.is_sub("cluster", "shards") && redis[0] == ours[0] && equal
 }
 
-/// One range, with the same slots, and one node: its host, port, name and nothing else.
+/// Accepts `CLUSTER SLOTS` replies that both show the same slot range with one node, and differ only in that
+/// node's host, port and id.
 fn cluster_slots_node(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
     let shape = |reply| {
         let [range] = elements(reply)[..] else { return None };
@@ -268,12 +275,13 @@ fn cluster_slots_node(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
     command.is_sub("cluster", "slots") && equal
 }
 
-/// Redis finds no end of a line with a NUL in it, and waits for more.
+/// Accepts extra replies from Quorate if the input contains a NUL byte. Redis does not find the end of such a
+/// line, and waits for more input.
 fn nul_in_a_line(sent: &Command, redis: &[u8], ours: &[u8]) -> bool {
     sent.argv[0].contains(&0) && ours.starts_with(redis)
 }
 
-/// Whether a number in this range stands behind a `mark`.
+/// Returns whether `sent` contains the byte `mark` (`*` or `$`) followed by a length in the range `numbers`.
 fn announces(sent: &[u8], mark: u8, numbers: RangeInclusive<u64>) -> bool {
     sent.split(|&byte| byte == mark).skip(1).any(|rest| {
         let digits = rest.split(|byte| !byte.is_ascii_digit()).next().unwrap_or_default();

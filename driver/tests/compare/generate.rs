@@ -1,4 +1,4 @@
-//! Episodes: sequences of commands that begin with no keys and new connections.
+//! Generates episodes: random sequences of commands that run on an empty database and on new connections.
 
 use std::fmt;
 
@@ -8,18 +8,19 @@ use quorate::rng::Rng;
 use super::arguments::{pick, recased, stray};
 use super::commands::{CLUSTER, CONTROL, Compare, DATA, Form, MORTAL, OTHERS, Opt, QUEUED, UNKNOWN};
 
-/// A command, ready to be sent.
+/// A generated command, with the information needed to send it and to compare its replies.
 #[derive(Debug, Clone)]
 pub(crate) struct Command {
-    /// Which of the two connections sends it.
+    /// The index (0 or 1) of the connection that sends the command.
     pub(crate) connection: usize,
     pub(crate) argv: Vec<Vec<u8>>,
-    /// As a line instead of an array.
+    /// Whether the command is sent as an inline command instead of a RESP array.
     pub(crate) inline: bool,
-    /// What its success counts for.
+    /// The labels under which the statistics count this command: its form and each of its options.
     pub(crate) counts: Vec<String>,
     pub(crate) compare: Compare,
-    /// Whether the collections of its episode may outgrow a record.
+    /// Whether the collections in this command's episode may grow too large for Quorate's compact encoding,
+    /// which keeps insertion order.
     pub(crate) meets_large: bool,
 }
 
@@ -39,12 +40,13 @@ impl Command {
         Self { counts: vec![argv[0].to_lowercase()], ..Self::plain(argv) }
     }
 
-    /// Whether the servers are asked about its reply, so that nothing may be under way behind it.
+    /// Returns whether the command must be the last of a pipelined batch, because checking its reply sends
+    /// further commands.
     pub(crate) fn is_last(&self) -> bool {
         matches!(self.compare, Compare::Free(_))
     }
 
-    /// Whether nothing else may be under way beside it.
+    /// Returns whether the command must be sent on its own, outside any pipelined batch.
     pub(crate) fn is_alone(&self) -> bool {
         !matches!(self.compare, Compare::Exact | Compare::Near(_) | Compare::Time | Compare::Set)
             && !self.is_last()
@@ -54,7 +56,7 @@ impl Command {
         self.argv.first().is_some_and(|word| word.eq_ignore_ascii_case(name.as_bytes()))
     }
 
-    /// Its subcommand's name is this.
+    /// Returns whether this is the command `name` with the given `subcommand`, ignoring case.
     pub(crate) fn is_sub(&self, name: &str, subcommand: &str) -> bool {
         self.is(name) && self.argv.get(1).is_some_and(|w| w.eq_ignore_ascii_case(subcommand.as_bytes()))
     }
@@ -99,23 +101,25 @@ impl fmt::Display for Command {
     }
 }
 
-/// What an episode is made of.
+/// The kinds of commands that an episode (a generated command sequence) contains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// Keys, transactions, and the connection.
+    /// Commands on keys, transactions, and connection and server commands.
     Mixed,
-    /// Keys and transactions alone.
+    /// Only commands on keys, and transactions.
     Keys,
-    /// Hashes, lists, sets, sorted sets and databases.
+    /// Commands on hashes, lists, sets, sorted sets and databases.
     Collections,
-    /// What a server that is part of a cluster answers.
+    /// Commands of Redis Cluster.
     Cluster,
-    /// Bytes that may be no commands.
+    /// Raw bytes, which need not be valid commands.
     Bytes,
 }
 
-/// Behind a SELECT of a database that is not there Redis goes on in the last one, and Quorate writes nothing, as the page says. So
-/// each is followed by one of database 0.
+/// Yields `command`, followed by `SELECT 0` if `command` selects a database that does not exist.
+///
+/// After such a failed `SELECT`, Redis stays in the previous database, whereas Quorate refuses writes (see
+/// `redis_compatibility.md`). The extra `SELECT 0` brings both servers back to the same state.
 pub(crate) fn going_back(command: Command) -> impl Iterator<Item = Command> {
     let database = command.argv.get(1).and_then(|word| std::str::from_utf8(word).ok()?.parse::<i32>().ok());
     let strays = command.is("select")
@@ -125,7 +129,7 @@ pub(crate) fn going_back(command: Command) -> impl Iterator<Item = Command> {
     std::iter::once(command).chain(back)
 }
 
-/// Draws commands.
+/// A seeded generator of random commands.
 pub(crate) struct Generator {
     rng: Rng,
 }
@@ -162,7 +166,7 @@ impl Generator {
         }
     }
 
-    /// A command of these forms.
+    /// Generates a command from one of `forms`, chosen at random by weight.
     pub(crate) fn one(&mut self, forms: &[Form]) -> Command {
         let total = forms.iter().map(|form| form.weight).sum();
         let mut left = self.rng.below(total);
@@ -176,7 +180,8 @@ impl Generator {
         self.draw(drawn.expect("less than all weights"))
     }
 
-    /// A command of the data that may be under way beside others.
+    /// Generates a data command for the given `connection`. Returns `None` if the command cannot be pipelined
+    /// with others.
     fn beside(&mut self, connection: usize) -> Option<Command> {
         let command = self.one(DATA);
         (!command.is_alone()).then_some(Command { connection, ..command })
@@ -194,7 +199,7 @@ impl Generator {
         command
     }
 
-    /// A command whose arguments are as they should be, and which may yet fail for the key's sake.
+    /// Generates a command with valid arguments. The command may still fail because of the key's value.
     fn right(&mut self, form: &Form) -> Command {
         let mut command = self.begin(form);
         for _ in 0..if form.more.is_empty() { 0 } else { self.rng.below(4) } {
@@ -227,7 +232,8 @@ impl Generator {
         Command { argv, counts, compare: form.compare, ..Command::plain(&[]) }
     }
 
-    /// A command with something odd about it: an argument, their number, or options that exclude each other or come twice.
+    /// Generates a command that is probably invalid: it may have an unusual argument, the wrong number of
+    /// arguments, or conflicting or repeated options.
     fn perhaps_wrong(&mut self, form: &Form) -> Command {
         let mut command = self.right(form);
         command.counts.clear();
@@ -261,7 +267,8 @@ impl Generator {
         command
     }
 
-    /// MULTI … EXEC, with everything that may go wrong with it.
+    /// Appends a random transaction to `out`. Some transactions contain invalid commands, lack their `MULTI`,
+    /// or race with writes on the second connection.
     fn transaction(&mut self, out: &mut Vec<Command>) {
         let others = self.rng.chance(1, 2);
         if self.rng.chance(1, 2) {
@@ -269,7 +276,8 @@ impl Generator {
         }
         if self.rng.chance(1, 12) {
             out.push(Command::plain(&[pick(&mut self.rng, &["EXEC", "DISCARD"])]));
-            // Neither has forgotten what is watched.
+            // `EXEC` or `DISCARD` without `MULTI` fails and leaves the keys watched, so unwatch them
+            // explicitly.
             return out.push(Command::plain(&["UNWATCH"]));
         }
         out.push(Command::counted(&["MULTI"]));
@@ -294,7 +302,8 @@ impl Generator {
         out.push(Command::counted(&[end]));
     }
 
-    /// WATCH, with keys that are there or not, and what changes them or does not.
+    /// Appends a `WATCH` of existing or missing keys to `out`, followed by random commands that may or may not
+    /// modify those keys.
     fn watch(&mut self, out: &mut Vec<Command>) {
         let there = self.rng.chance(2, 3);
         let before =

@@ -1,10 +1,30 @@
-//! Random commands to a real redis-server and to Quorate: the same replies, byte for byte, but for the differences that
-//! `src/docs/using/redis_compatibility.md` lists.
+//! Differential tests against Redis. The tests send the same random commands to a real redis-server and to
+//! Quorate, and require the same replies byte for byte, except for the differences listed in
+//! `src/docs/using/redis_compatibility.md`.
 //!
-//! `cargo test` compares a few thousand commands with fixed seeds. `QUORATE_COMPARE=100000` compares so many, prints how often
-//! each command and each option was done, and fails where that is too seldom; `QUORATE_SEED` gives it other commands.
-//! Without a `redis-server-7.4` in `PATH` the comparison is left out, and says so. So is that with Redis 8 without a
-//! `redis-server-8`. `redis_server.sh` installs both.
+//! `cargo test` compares a few thousand commands with fixed seeds. `QUORATE_COMPARE=100000` requests a full run
+//! of 100,000 commands, which prints how often each command and option succeeded, and fails if any was too
+//! rare. `QUORATE_SEED` selects other random commands.
+//!
+//! The comparisons are skipped, with a message, if `redis-server-7.4` is not in `PATH`. The comparisons with
+//! Redis 8 likewise need `redis-server-8`. `redis_server.sh` installs both.
+//!
+//! The harness:
+//!
+//! * `commands`, `arguments`, `generate`: the command tables, random arguments, and random command sequences
+//!   (episodes).
+//! * `run`: runs an episode on both servers, and shrinks it if the replies differ.
+//! * `exceptions`: the intended differences.
+//! * `redis`, `wire`: a redis-server process, and a connection that returns raw replies.
+//!
+//! The areas with their own inputs:
+//!
+//! * `collections`, `streams`, `sketches_and_places`: collections, streams, and HyperLogLog, geo and `DUMP`.
+//! * `scripts`, `blocking`, `acl`: Lua and pub/sub, blocking commands, and users.
+//! * `scenes`: the scripted multi-connection scenarios in `scenes.txt`.
+//! * `rows`: `COMMAND INFO` and `COMMAND DOCS`.
+//! * `verdicts`, `cuts`: malformed requests, and pipelines split at every byte.
+//! * `vectors`: fixed test vectors for newer commands.
 
 mod acl;
 mod arguments;
@@ -42,30 +62,33 @@ use vectors::{SCRIPTS, Script};
 use verdicts::{answer, draw};
 use wire::{Wire, elements, shown, text};
 
-/// What lists the differences.
+/// The text of the manual page that lists the intended differences from Redis.
 const PAGE: &str = include_str!("../../../src/docs/using/redis_compatibility.md");
 
-/// Commands of one episode.
+/// The number of commands in one episode (a generated command sequence).
 const EPISODE: usize = 400;
 
-/// In a full run everything is done at least so often.
+/// The minimum number of times that each command and option must succeed in a full run.
 const ENOUGH: u64 = 200;
 
-/// Most differences that one run shows.
+/// The maximum number of differences that one run prints.
 const SHOWN: usize = 12;
 
 fn number(name: &str) -> Option<u64> {
     Some(env::var(name).ok()?.parse().unwrap_or_else(|_| panic!("{name} is a number")))
 }
 
-/// Compares `length` commands; what was met, and what differs.
+/// Runs at least `length` random commands on both servers, and returns the statistics. Panics if the replies
+/// differ unexpectedly.
 fn compare(servers: &Servers, kind: Kind, length: u64) -> Tally {
     compare_episodes(servers, |seed, _, tally| {
         (tally.commands < length).then(|| Generator::new(seed).episode(kind, EPISODE))
     })
 }
 
-/// Compares episodes as long as `next` gives one. It gets a seed, the number of episodes so far, and the tally.
+/// Runs episodes on both servers until `next` returns `None`, and returns the statistics. `next` receives a
+/// seed, the number of episodes so far, and the statistics so far. An unexpected difference is shrunk and
+/// printed, and fails the test at the end.
 fn compare_episodes(servers: &Servers, next: impl Fn(u64, u64, &Tally) -> Option<Vec<Command>>) -> Tally {
     let first = number("QUORATE_SEED").unwrap_or(1);
     let (mut tally, mut differences) = (Tally::default(), 0);
@@ -105,7 +128,8 @@ fn print(tally: &Tally) {
     }
 }
 
-/// A cluster with the `proto-max-bulk-len` that these tests give Redis. Random offsets then make no huge strings.
+/// Starts a cluster with the same `proto-max-bulk-len` that these tests give Redis. The limit keeps random
+/// offsets from creating huge strings.
 fn cluster_of(nodes: u64) -> Cluster {
     cluster_in(nodes, "standalone")
 }
@@ -124,7 +148,7 @@ fn cluster_in(nodes: u64, mode: &str) -> Cluster {
 }
 
 #[test]
-fn replies_are_those_of_redis() {
+fn replies_to_random_commands_match_redis() {
     let Some(redis) = Redis::start(&[]) else { return };
     let cluster = cluster_of(1);
     let address = cluster.address(1).to_owned();
@@ -139,9 +163,10 @@ fn replies_are_those_of_redis() {
     }
 }
 
-/// Through a node that forwards, while another connection asks the leader.
+/// The main connection goes to a follower, which forwards its commands. The second connection goes directly to
+/// the leader.
 #[test]
-fn replies_that_are_forwarded_are_those_of_redis() {
+fn replies_forwarded_through_a_follower_match_redis() {
     let Some(redis) = Redis::start(&[]) else { return };
     let cluster = cluster_of(3);
     let ours = [cluster.follower(), cluster.leader()].map(|id| cluster.address(id).to_owned());
@@ -151,9 +176,10 @@ fn replies_that_are_forwarded_are_those_of_redis() {
     print(&tally);
 }
 
-/// The tool itself: it finds no difference where there is none, and what it draws succeeds.
+/// Checks the test harness itself: comparing two Redis servers must find no difference, and every generated
+/// form of a command must succeed sometimes.
 #[test]
-fn redis_differs_in_nothing_from_redis() {
+fn harness_finds_no_difference_between_two_redis_servers() {
     let (Some(redis), Some(other)) = (Redis::start(&[]), Redis::start(&[])) else { return };
     let servers =
         Servers { redis: redis.address.clone(), ours: [other.address.clone(), other.address.clone()] };
@@ -168,7 +194,7 @@ fn redis_differs_in_nothing_from_redis() {
 }
 
 #[test]
-fn the_page_and_the_exceptions_name_the_same_differences() {
+fn compatibility_page_lists_exactly_the_tolerated_differences() {
     let (_, page) = PAGE.split_once("\n## Replies\n").unwrap();
     let (page, _) = page.split_once("\n## Commands that are not there").unwrap();
     let mut items = page.split("\n* ").skip(1);
@@ -179,7 +205,7 @@ fn the_page_and_the_exceptions_name_the_same_differences() {
 }
 
 #[test]
-fn the_page_names_every_command_that_is_not_there() {
+fn compatibility_page_lists_every_unsupported_redis_command() {
     let Some(redis) = Redis::start(&[]) else { return };
     let cluster = cluster_of(1);
     let is_unknown = |argv: &[&str]| {
@@ -192,7 +218,7 @@ fn the_page_names_every_command_that_is_not_there() {
         .into_iter()
         .map(|name| str::from_utf8(text(name)).unwrap().to_ascii_uppercase())
         .map(|name| name.split('|').map(str::to_owned).collect::<Vec<_>>())
-        // Whose subcommand it is stands for it.
+        // Skip a subcommand if its whole parent command is unsupported: the page lists only the parent.
         .filter(|argv| argv.len() == 1 || !is_unknown(&[&argv[0]]))
         .filter(|argv| is_unknown(&argv.iter().map(String::as_str).collect::<Vec<_>>()))
         .map(|argv| argv.join(" "))
@@ -206,7 +232,7 @@ fn the_page_names_every_command_that_is_not_there() {
 }
 
 #[test]
-fn a_cluster_answers_as_a_cluster_of_redis() {
+fn cluster_mode_replies_match_redis_cluster() {
     let Some(redis) = Redis::start_cluster() else { return };
     let cluster = cluster_in(1, "cluster");
     let address = cluster.address(1).to_owned();
@@ -217,9 +243,10 @@ fn a_cluster_answers_as_a_cluster_of_redis() {
     assert_met(&tally, Kind::Cluster, if full.is_some() { ENOUGH } else { 50 });
 }
 
-/// The parser of requests: the same bytes are accepted, refused in the same words, and end the connection.
+/// Quorate's request parser must accept the same byte sequences as Redis's, reject the others with the same
+/// error text, and close the connection in the same cases.
 #[test]
-fn bytes_are_judged_as_redis_judges_them() {
+fn request_parser_accepts_and_rejects_the_same_bytes_as_redis() {
     let Some(redis) = Redis::start(&[]) else { return };
     let cluster = cluster_of(1);
     let ours = cluster.address(1);
@@ -256,13 +283,14 @@ fn bytes_are_judged_as_redis_judges_them() {
 }
 
 #[test]
-fn a_pipeline_cut_anywhere_is_answered_the_same() {
+fn pipeline_split_at_any_byte_gets_the_same_replies() {
     let cluster = cluster_of(1);
     let commands = cuts::pipeline();
     let bytes: usize = commands.iter().map(Vec::len).sum();
     for protocol in [2, 3] {
         let replies = |cut| shown(&cuts::replies(cluster.address(1), protocol, &commands, cut).unwrap());
-        // So that the keys are what the pipeline leaves behind.
+        // Run the pipeline once beforehand, so that every compared run starts with the keys that the pipeline
+        // leaves behind.
         replies(bytes);
         let whole = replies(bytes);
         for cut in 0..bytes {
@@ -272,7 +300,7 @@ fn a_pipeline_cut_anywhere_is_answered_the_same() {
 }
 
 #[test]
-fn a_key_made_and_deleted_under_watch_ends_a_transaction() {
+fn creating_and_deleting_a_watched_key_aborts_the_transaction() {
     let Some(redis) = Redis::start(&[]) else { return };
     let cluster = cluster_of(1);
     let mut wires = [&redis.address[..], cluster.address(1)].map(|address| Wire::connect(address).unwrap());
@@ -281,9 +309,10 @@ fn a_key_made_and_deleted_under_watch_ends_a_transaction() {
     assert_eq!(theirs, ours);
 }
 
-/// What is newer than the redis-server that is compared with.
+/// Checks commands that are newer than the redis-server used for comparison, against test vectors from Redis's
+/// documentation.
 #[test]
-fn newer_commands_answer_as_documented() {
+fn set_ifeq_delex_and_msetex_reply_as_redis_documents() {
     let cluster = cluster_of(1);
     let mut wire = Wire::connect(cluster.address(1)).unwrap();
     for Script { name, lines } in SCRIPTS {
@@ -297,8 +326,9 @@ fn newer_commands_answer_as_documented() {
     }
 }
 
-/// Everything was done at least `enough` times, a good part of them in each version of the protocol, and every difference
-/// that the page lists of this kind of episode was met.
+/// Asserts that the run had enough coverage. Each command and option must have succeeded at least `enough`
+/// times, and at least `enough / 8` times in each of RESP2 and RESP3. Each documented difference for this
+/// `kind` of episode must have occurred.
 fn assert_met(tally: &Tally, kind: Kind, enough: u64) {
     let is_seldom = |count: &Count| {
         count.done < enough || count.resp3 < enough / 8 || count.done - count.resp3 < enough / 8

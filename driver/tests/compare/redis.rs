@@ -1,4 +1,4 @@
-//! A real redis-server, for as long as a test runs.
+//! Runs a real redis-server process for the duration of a test.
 
 use std::env;
 use std::net::TcpListener;
@@ -12,7 +12,8 @@ use tempfile::TempDir;
 use crate::support::PATIENCE;
 use crate::wire::Wire;
 
-/// A server with limits like those of a Quorate node. It is killed when this is dropped.
+/// A redis-server process, configured with limits like those of a Quorate node. Dropping this value kills the
+/// process.
 pub(crate) struct Redis {
     pub(crate) address: String,
     child: Child,
@@ -20,7 +21,7 @@ pub(crate) struct Redis {
 }
 
 impl Redis {
-    /// Starts a server; says that it is not there, and gives nothing, on a machine without one.
+    /// Starts Redis 7.4 with the extra `flags`. Prints a message and returns `None` if it is not installed.
     pub(crate) fn start(flags: &[&str]) -> Option<Self> {
         Self::start_named("redis-server-7.4", flags)
     }
@@ -35,12 +36,12 @@ impl Redis {
             println!("{name} is not installed: the comparison with it is left out");
             return None;
         };
-        // Between the look for a free port and its use another process may take it.
+        // Retry, because another process may take the free port before redis-server binds it.
         let redis = (0..5).find_map(|_| Self::try_start(&executable, flags));
         Some(redis.expect("redis-server starts"))
     }
 
-    /// Starts a server that is a cluster of one.
+    /// Starts a Redis server in cluster mode, as a single node that owns all slots.
     pub(crate) fn start_cluster() -> Option<Self> {
         let bus = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port().to_string();
         let redis = Self::start(&["--cluster-enabled", "yes", "--cluster-port", &bus])?;
@@ -61,7 +62,7 @@ impl Redis {
             .args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--dir"])
             .arg(directory.path())
             .args(["--save", "", "--appendonly", "no", "--proto-max-bulk-len", "8mb"])
-            // SORT … ALPHA follows the locale.
+            // The order of `SORT … ALPHA` depends on the locale, so fix the locale.
             .env("LC_ALL", "C")
             .args(flags)
             .stdin(Stdio::null())
@@ -83,7 +84,7 @@ impl Redis {
 
 impl Drop for Redis {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // Ignore errors: the process may already have exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

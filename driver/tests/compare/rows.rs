@@ -1,4 +1,5 @@
-//! What COMMAND INFO and COMMAND DOCS say of every command and subcommand that both servers have.
+//! Compares the output of `COMMAND INFO` and `COMMAND DOCS` with Redis, for every command and subcommand that
+//! both servers have.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +22,7 @@ fn field<'a>(map: &'a Value, name: &str) -> Option<&'a Value> {
     pairs.iter().find(|(key, _)| key.text().is_some_and(|key| key == name)).map(|(_, value)| value)
 }
 
-/// The tokens and the types of values among the arguments of a command.
+/// Returns all keywords and argument types, at any depth, in a command's `COMMAND DOCS` description.
 fn words(described: &Value) -> BTreeSet<Bytes> {
     let mut all = BTreeSet::new();
     for argument in field(described, "arguments").map_or(&[][..], items) {
@@ -32,7 +33,7 @@ fn words(described: &Value) -> BTreeSet<Bytes> {
 }
 
 #[test]
-fn rows_are_those_of_redis() {
+fn command_info_and_command_docs_match_redis() {
     let Some(redis) = Redis::start(&[]) else { return };
     let cluster = Cluster::start(1, &[]);
     let mut wires = [&redis.address[..], cluster.address(1)].map(|address| Wire::connect(address).unwrap());
@@ -46,11 +47,11 @@ fn rows_are_those_of_redis() {
     let mut wrong = Vec::new();
     for name in shared.iter().map(|name| str::from_utf8(name.text().unwrap()).unwrap()) {
         let [theirs, ours] = ask(&["COMMAND", "INFO", name]).map(|reply| items(&items(&reply)[0]).to_vec());
-        // Name, arity, flags, positions of keys, categories.
+        // The first seven fields are the name, arity, flags, three key positions, and ACL categories.
         wrong.extend(
             theirs.iter().zip(&ours).take(7).filter(|(a, b)| a != b).map(|it| format!("{name}: {it:?}")),
         );
-        // Redis adds notes to some key specifications.
+        // Compare key specifications without the free-text notes that Redis adds to some of them.
         let specs = |info: &[Value]| {
             let parts = |spec| ["flags", "begin_search", "find_keys"].map(|part| field(spec, part).cloned());
             items(&info[8]).iter().map(parts).collect::<Vec<_>>()
@@ -60,7 +61,8 @@ fn rows_are_those_of_redis() {
         let [theirs, ours] = ask(&["COMMAND", "DOCS", name]).map(|reply| words(field(&reply, name).unwrap()));
         wrong.extend(theirs.difference(&ours).map(|it| format!("{name} lacks {it:?}")));
     }
-    // Redis 8 has dropped `denyoom` from HEXPIRE and its relatives, which help a full server.
+    // Ignore the `denyoom` flag of `HEXPIRE` and related commands. Redis 8 has dropped that flag, because these
+    // commands help a full server to free memory.
     wrong.retain(|it| !((it.starts_with("hexpire") || it.starts_with("hpexpire")) && it.contains("denyoom")));
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
     for call in ["set k v", "set k v get", "rename a b", "eval s 1 k a", "spublish c m", "client list a"] {

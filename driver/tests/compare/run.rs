@@ -1,4 +1,5 @@
-//! Episodes on both servers, in step; what differs is made short.
+//! Runs an episode (a generated command sequence) on both servers in lockstep and compares the replies. If they
+//! differ, shrinks the episode to a short reproduction.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -14,18 +15,18 @@ use super::generate::{Command, Kind};
 use super::wire::{Wire, elements, integer, is_error, is_null, shown, text};
 use crate::support::PATIENCE;
 
-/// Most commands that are under way on one connection.
+/// The maximum number of commands that are pipelined on one connection.
 const BATCH: usize = 50;
 
-/// The two servers.
+/// The addresses of the Redis server and of the Quorate nodes under comparison.
 #[derive(Debug, Clone)]
 pub(crate) struct Servers {
     pub(crate) redis: String,
-    /// Where the two connections to Quorate go.
+    /// The Quorate address for each of the test's two connections.
     pub(crate) ours: [String; 2],
 }
 
-/// A difference that no exception covers.
+/// A command whose replies differ between Redis and Quorate in a way that is not documented as intended.
 #[derive(Debug)]
 pub(crate) struct Difference {
     pub(crate) command: Command,
@@ -35,7 +36,7 @@ pub(crate) struct Difference {
 
 impl fmt::Display for Difference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Long replies are shown from a little before the first byte that differs.
+        // Show long replies starting 100 bytes before their first difference.
         let from = self.redis.iter().zip(&self.ours).take_while(|(a, b)| a == b).count().saturating_sub(100);
         let [redis, ours] = [&self.redis, &self.ours].map(|reply| shown(&reply[from..]));
         write!(
@@ -46,18 +47,19 @@ impl fmt::Display for Difference {
     }
 }
 
-/// How often something was done.
+/// How often one command or option succeeded and failed.
 #[derive(Debug, Default, Clone, Copy)]
 pub(crate) struct Count {
     pub(crate) done: u64,
-    /// Of those, in RESP3.
+    /// The number of successes on a RESP3 connection.
     pub(crate) resp3: u64,
-    /// Of those, with a null for a reply.
+    /// The number of successes with a null reply.
     pub(crate) null: u64,
     pub(crate) failed: u64,
 }
 
-/// What a run has met.
+/// The statistics of a run: the number of commands, the counts for each command and option, and how often each
+/// intended difference occurred.
 #[derive(Debug, Default)]
 pub(crate) struct Tally {
     pub(crate) commands: u64,
@@ -80,12 +82,12 @@ impl Tally {
     }
 }
 
-/// One connection to each server.
+/// A connection to Redis and a connection to Quorate, which receive the same commands.
 pub(crate) struct Pair {
     pub(crate) redis: Wire,
     pub(crate) ours: Wire,
     is_resp3: bool,
-    /// The commands that are queued by MULTI.
+    /// The commands queued since `MULTI`, or `None` outside a transaction.
     queued: Option<Vec<Command>>,
 }
 
@@ -100,7 +102,7 @@ impl Pair {
     }
 }
 
-/// Gives both servers no keys.
+/// Deletes all keys on both servers.
 fn clear(servers: &Servers) -> io::Result<()> {
     for address in [&servers.redis, &servers.ours[0]] {
         let reply = Wire::connect(address)?.ask(&["FLUSHALL"])?;
@@ -111,7 +113,7 @@ fn clear(servers: &Servers) -> io::Result<()> {
     Ok(())
 }
 
-/// What a whole iteration gives that begins with this command.
+/// Runs the `SCAN` in `command` until its cursor returns to 0, and returns all keys that it found.
 fn scan(wire: &mut Wire, command: &[Vec<u8>]) -> io::Result<BTreeSet<Vec<u8>>> {
     let mut argv = command.to_vec();
     let mut found = BTreeSet::new();
@@ -130,7 +132,8 @@ fn invalid(what: &str, reply: &[u8]) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, format!("{what} was answered {}", shown(reply)))
 }
 
-/// Runs an episode, from no keys on new connections, up to the first difference.
+/// Runs an episode on empty servers and new connections. Returns the first unexpected difference in the replies
+/// or keyspace events, if any.
 pub(crate) fn play(
     servers: &Servers,
     commands: &[Command],
@@ -143,11 +146,15 @@ pub(crate) fn play(
     Ok(in_replies.or(in_events.flatten()))
 }
 
+/// Sends `commands` to both servers in pipelined batches, and returns the first unexpected difference in their
+/// replies. A batch holds consecutive commands of one connection, and ends early at a command whose check needs
+/// an idle connection.
 fn send(servers: &Servers, commands: &[Command], tally: &mut Tally) -> io::Result<Option<Difference>> {
     let mut pairs = [Pair::connect(servers, 0)?, Pair::connect(servers, 1)?];
     let mut rest = commands;
     while let Some(first) = rest.first() {
-        // Redis 7.4 does not answer a failed login while it holds other replies.
+        // Never pipeline `AUTH` or `HELLO`: Redis 7.4 does not answer a failed login while it has other replies
+        // buffered.
         let logs_in = |command: &Command| command.is("auth") || command.is("hello");
         let fits = |command: &&Command| {
             !command.is_alone() && !logs_in(command) && command.connection == first.connection
@@ -164,7 +171,8 @@ fn send(servers: &Servers, commands: &[Command], tally: &mut Tally) -> io::Resul
         for command in batch {
             let redis = pair.redis.reply()?.unwrap_or_default();
             let ours = pair.ours.reply()?.unwrap_or_default();
-            // What is under way is waited for even then: the next episode must not meet it.
+            // Keep reading the batch's replies after a difference, so that no command is still running when the
+            // next episode starts.
             if found.is_none() {
                 tally.commands += 1;
                 found = look(pair, command, redis, ours, tally)?;
@@ -180,7 +188,8 @@ fn send(servers: &Servers, commands: &[Command], tally: &mut Tally) -> io::Resul
     Ok(None)
 }
 
-/// The difference between two replies, if there is one that no exception covers. Counts what was done.
+/// Compares the two replies to `command` and updates `tally`. Returns their difference, unless they match or
+/// the difference is intended.
 fn look(
     pair: &mut Pair,
     command: &Command,
@@ -190,7 +199,7 @@ fn look(
 ) -> io::Result<Option<Difference>> {
     let difference = |redis, ours| Ok(Some(Difference { command: command.clone(), redis, ours }));
     if redis.is_empty() || ours.is_empty() {
-        // Closed.
+        // An empty reply means that the server closed the connection.
         return if redis == ours { Ok(None) } else { difference(redis, ours) };
     }
     if !judge(pair, command, &redis, &ours, tally)? {
@@ -203,7 +212,7 @@ fn look(
         pair.is_resp3 = false;
     }
     if command.is("hello") && !is_error(&redis) {
-        // Only RESP3 has maps.
+        // The reply to `HELLO` is a map (`%`) only in RESP3, so it shows which protocol is in use.
         pair.is_resp3 = redis.starts_with(b"%");
     }
     if command.compare == Compare::Hello && is_error(&redis) {
@@ -216,7 +225,8 @@ fn look(
     Ok(None)
 }
 
-/// Whether an exception covers the difference. Counts it.
+/// Returns whether the difference between the replies is intended and documented. If so, counts the matching
+/// exception in `tally`.
 pub(crate) fn is_covered(
     kind: Kind,
     command: &Command,
@@ -234,7 +244,8 @@ pub(crate) fn is_covered(
     found.is_some()
 }
 
-/// Whether the replies are equal, as this command's are compared. Counts what was done then.
+/// Returns whether the replies match under the command's comparison rule. If they do, counts the command in
+/// `tally`.
 fn judge(
     pair: &mut Pair,
     command: &Command,
@@ -271,7 +282,8 @@ fn judge(
             redis == ours && pair.redis.reply()?.is_none() && pair.ours.reply()?.is_none()
         }
         Compare::Mortal if !is_error(redis) => {
-            // Time is known to Quorate's state by what is written.
+            // Wait for the TTL to pass, then send a write: Quorate's state machine learns the time only from
+            // log entries.
             thread::sleep(Duration::from_millis(8));
             pair.both(&[b"DEL", b"no such key"])?;
             redis == ours
@@ -339,14 +351,15 @@ fn equal(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
                 all.sort_unstable();
                 all
             };
-            // With the same first byte and the same number of elements.
+            // The replies must have the same RESP type (the first byte) and the same elements.
             redis[0] == ours[0] && !is_error(redis) && sorted(redis) == sorted(ours)
         }
         _ => false,
     }
 }
 
-/// Waits until both count the same keys, as they do when those that are dead are removed.
+/// Polls `DBSIZE` until both servers agree, which happens once both have removed their expired keys. Returns
+/// `false` on timeout.
 fn same_in_the_end(pair: &mut Pair, redis: &[u8], ours: &[u8]) -> io::Result<bool> {
     let until = Instant::now() + PATIENCE / 3;
     let mut replies = (redis.to_vec(), ours.to_vec());
@@ -360,8 +373,8 @@ fn same_in_the_end(pair: &mut Pair, redis: &[u8], ours: &[u8]) -> io::Result<boo
     Ok(true)
 }
 
-/// The shortest sequence found that still ends with a difference in the replies to the same command; an empty one if it does
-/// not come again.
+/// Shrinks `commands` by removing ever smaller chunks, as long as the replies to the same command still differ.
+/// Returns an empty sequence if the difference cannot be reproduced.
 pub(crate) fn shrink(
     servers: &Servers,
     commands: &[Command],
@@ -374,7 +387,7 @@ pub(crate) fn shrink(
     if !differs(commands)? {
         return Ok(Vec::new());
     }
-    // It need not be the shortest.
+    // Limit the time spent on shrinking. The result need not be minimal.
     let until = Instant::now() + PATIENCE;
     let mut kept = commands.to_vec();
     let mut chunk = kept.len().div_ceil(2);
@@ -396,7 +409,7 @@ pub(crate) fn shrink(
     }
 }
 
-/// All forms of a kind of episode.
+/// Returns the command tables from which episodes of this `kind` are generated.
 fn forms(kind: Kind) -> &'static [&'static [Form]] {
     match kind {
         Kind::Mixed => &[DATA, CONTROL, MORTAL],
@@ -406,7 +419,7 @@ fn forms(kind: Kind) -> &'static [&'static [Form]] {
     }
 }
 
-/// All that is counted in a kind of episode.
+/// Returns the labels of all commands and options that episodes of this `kind` are expected to exercise.
 pub(crate) fn labels(kind: Kind) -> BTreeSet<String> {
     let transactions: &[&str] = if kind == Kind::Mixed { TRANSACTIONS } else { &[] };
     let mut labels: BTreeSet<_> = transactions.iter().map(|&label| label.to_owned()).collect();

@@ -1,20 +1,22 @@
-//! Scenes on several connections, with pushes and missing replies. `scenes.txt` has them.
+//! Compares scripted scenarios with Redis that involve several connections, push messages and suppressed
+//! replies. The scenarios are in `scenes.txt`.
 
 use std::collections::BTreeMap;
 
 use super::{Cluster, Redis, Wire, shown, text};
 
-/// Sends a line, and returns all that comes before the reply to a PING behind it.
+/// Sends `line` followed by a `PING`, and returns everything that arrives before the reply to the `PING`.
 fn exchange(wire: &mut Wire, line: &str) -> String {
     wire.send(format!("{}\r\nPING the-end\r\n", line.replace(" ; ", "\r\n")).as_bytes()).unwrap();
     let replies = std::iter::repeat_with(|| shown(&wire.reply().unwrap().expect(line)));
     let replies =
         replies.take_while(|it| !it.ends_with("the-end\\r\\n")).filter(|it| !it.contains("the-end"));
-    // A line of MONITOR begins with a time and an address.
+    // Strip the timestamp and client address from `MONITOR` lines, because they differ between the servers.
     replies.map(|it| it.split_once("] \\\"").map_or(it.clone(), |(_, argv)| argv.into())).collect()
 }
 
-/// What each connection has got after each line.
+/// Runs one scenario against `address`. Returns, for each line of the scenario, what every connection received
+/// after it.
 fn play(address: &str, scene: &str) -> Vec<String> {
     exchange(&mut Wire::connect(address).unwrap(), "FLUSHALL ; FUNCTION FLUSH");
     let mut wires = BTreeMap::from([("a", 3), ("b", 2), ("c", 2)].map(|(name, protocol)| {
@@ -36,7 +38,7 @@ fn play(address: &str, scene: &str) -> Vec<String> {
 }
 
 #[test]
-fn all_connections_get_what_redis_sends() {
+fn multi_connection_scenarios_get_the_same_replies_and_pushes_as_in_redis() {
     let (Some(redis), Some(newer)) = (Redis::start(&[]), Redis::start_newer()) else { return };
     let (cluster, mut differences) = (Cluster::start(1, &["--election-timeout-ms", "4000"]), String::new());
     for scene in include_str!("scenes.txt").split("\n\n") {

@@ -1,4 +1,5 @@
-//! Random scripts, messages and keyspace events, beside redis-server. Quorate is asked through followers.
+//! Compares random Lua scripts, pub/sub messages and keyspace events with redis-server. Quorate runs as three
+//! nodes, so that commands and messages also pass through followers.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +10,8 @@ use crate::redis::Redis;
 use crate::support::Cluster;
 use crate::wire::{Wire, elements, is_error, shown};
 
-/// Each `@name@` is replaced by one of that rule's alternatives, which ` ¦ ` separates.
+/// The grammar from which random scripts and commands are generated. Each rule lists alternatives separated by
+/// ` ¦ `, and `@name@` expands to a random alternative of the rule `name`.
 const GRAMMAR: &[(&str, &str)] = &[
     (
         "script",
@@ -154,7 +156,8 @@ impl Comparison {
         self.ask(both, &line.split(' ').collect::<Vec<_>>())
     }
 
-    /// Sends a subscriber's command, and compares all that it has got since the last one. Returns how much that is.
+    /// Sends `line` on a subscriber connection to both servers, and compares everything received since the
+    /// previous call. Returns the number of pub/sub messages received.
     fn hear(&mut self, both: &mut [Wire; 2], line: &str, context: &str) -> usize {
         let mut bytes = Vec::new();
         for line in ["unsubscribe first", line, "unsubscribe last"] {
@@ -164,7 +167,8 @@ impl Comparison {
             wire.send(&bytes).unwrap();
             let replies = std::iter::from_fn(|| wire.reply().unwrap());
             let mut all: Vec<_> = replies.take_while(|it| !shown(it).contains("last")).collect();
-            // Redis has no order among the patterns that match one message.
+            // When several patterns match one message, Redis delivers the copies in no defined order, so sort
+            // them.
             all.chunk_by_mut(|a, b| elements(a).len() == 4 && elements(a).get(2..) == elements(b).get(2..))
                 .for_each(<[_]>::sort);
             all.concat()
@@ -183,7 +187,7 @@ fn turns(usual: u64) -> u64 {
 }
 
 #[test]
-fn random_scripts_answer_as_in_redis() {
+fn random_lua_scripts_get_the_same_replies_as_in_redis() {
     let Some(mut it) = Comparison::start() else { return };
     let (mut wires, mut failed) = (["2", "3"].map(|protocol| it.connect(it.cluster.follower(), protocol)), 0);
     for _ in 0..turns(2_500) {
@@ -212,7 +216,7 @@ fn random_scripts_answer_as_in_redis() {
 }
 
 #[test]
-fn commands_and_rights_of_scripts_have_the_texts_of_redis() {
+fn script_command_replies_and_acl_errors_match_redis() {
     let Some(mut it) = Comparison::start() else { return };
     let mut both = it.connect(it.cluster.follower(), "2");
     let lines = "eval x; eval x y; eval x -1; eval x 2 a; evalsha x 0; evalsha SHA 0; script exists SHA x; eval return(1) 0;
@@ -235,7 +239,7 @@ fn commands_and_rights_of_scripts_have_the_texts_of_redis() {
 }
 
 #[test]
-fn random_messages_arrive_as_in_redis() {
+fn random_pubsub_commands_deliver_the_same_messages_as_in_redis() {
     let Some(mut it) = Comparison::start() else { return };
     let (mut speaker, mut heard) = (it.connect(it.cluster.leader(), "2"), 0);
     let mut listeners = [1, 2, 3].map(|node| it.connect(node, "2"));
@@ -254,7 +258,7 @@ fn random_messages_arrive_as_in_redis() {
 }
 
 #[test]
-fn random_writes_have_the_events_of_redis() {
+fn random_writes_emit_the_same_keyspace_events_as_in_redis() {
     let Some(mut it) = Comparison::start() else { return };
     let ([mut writer, mut listener], mut heard) =
         ([it.cluster.leader(), it.cluster.follower()].map(|node| it.connect(node, "2")), 0);

@@ -1,15 +1,17 @@
-//! Random commands for HyperLogLogs and places, and the payloads of DUMP in both directions.
+//! Compares random HyperLogLog and geo commands with Redis, and checks that each server can restore the other's
+//! `DUMP` payloads.
 
 use quorate::rng::Rng;
 
 use super::{Cluster, Redis, Wire, number, shown, text};
 
-/// A word that begins with `$` is drawn.
+/// The command templates. `expand` replaces each placeholder that begins with `$` by random arguments.
 const FORMS: &[&str] = &[
     "PFADD $h $many",
     "PFADD $h $m",
     "PFADD $h",
-    // With two keys, Redis caches no count in the string.
+    // Give `PFCOUNT` two keys. With one key, Redis would cache the count inside the string, which `GET` would
+    // then show.
     "PFCOUNT $h $h",
     "PFMERGE $h $h $h",
     "GET $h",
@@ -45,7 +47,7 @@ fn expand(form: &str, rng: &mut Rng) -> String {
             "$m" => return rng.below(60).to_string(),
             "$number" => return (rng.below(1_000) << rng.below(8)).to_string(),
             "$degrees" => {
-                // Also near the date line and a pole.
+                // Include points near the date line and near a pole.
                 let (x, y) =
                     [(13.0, 52.0), (176.0, -3.0), (-180.0, -3.0), (-20.0, 81.0)][rng.below(4) as usize];
                 return [x, y].map(|it| (it + rng.below(4_000_000) as f64 / 1e6).to_string()).join(" ");
@@ -88,7 +90,7 @@ fn connect(redis: &Redis, cluster: &Cluster) -> [Wire; 2] {
 }
 
 #[test]
-fn random_commands_get_the_replies_of_redis() {
+fn random_hyperloglog_and_geo_commands_match_redis() {
     let Some(redis) = Redis::start(&[]) else { return };
     let cluster = crate::cluster_of(1);
     let (wires, rng) =
@@ -106,7 +108,7 @@ fn random_commands_get_the_replies_of_redis() {
 }
 
 #[test]
-fn each_server_restores_the_dumps_of_the_other() {
+fn redis_and_quorate_restore_each_others_dump_payloads() {
     let Some(redis) = Redis::start(&[]) else { return };
     let cluster = crate::cluster_of(1);
     let (wires, rng) = (&mut connect(&redis, &cluster), &mut Rng::stream(1, 0));

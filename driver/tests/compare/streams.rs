@@ -1,4 +1,5 @@
-//! Random commands for streams, beside Redis 7.4. Ids are given, and a script hides what depends on a clock.
+//! Compares random stream commands with Redis 7.4, and newer commands with Redis 8. To keep clocks out of the
+//! replies, the commands use explicit entry ids, and a Lua script masks the time fields.
 
 use quorate::rng::Rng;
 
@@ -8,7 +9,8 @@ use crate::redis::Redis;
 use crate::run::Servers;
 use crate::{compare_episodes, number};
 
-/// `[…]` is optional, `a|b` are alternatives, and `<…>` is drawn. `_` joins the words of one part.
+/// The command templates. `[…]` is optional, `a|b` are alternatives, `<…>` is replaced by a random value, and
+/// `_` joins several arguments into one part.
 const FORMS: &[&str] = &[
     "xadd <key> <new> f <n>",
     "xadd <key> <new> f <n> [g_v]",
@@ -38,7 +40,7 @@ const FORMS: &[&str] = &[
     "type_<key>|copy_<key>_<key>_REPLACE|object_encoding_<key>|exists_<key>",
 ];
 
-/// What Redis 8 has added, and enough to give it something to do.
+/// Templates for the commands and options that Redis 8 added, plus older commands that create data for them.
 const NEWER: &[&str] = &[
     "xadd <key> <new> f <n>",
     "xadd <key> <new> g <n>",
@@ -57,7 +59,8 @@ const NEWER: &[&str] = &[
 
 const ODD: &[&str] = &["", "x", "-1", "-", "+", "(", "1-", "1-1-1", "COUNT", "LIMIT", "99999999999999999999"];
 
-/// Runs a command, and replaces times and the sizes of Redis's tree by 0.
+/// A Lua script that runs its arguments as a command, and zeroes the times and the sizes of Redis's radix tree
+/// in the reply.
 const HIDING: &str = "local function hide(all)
       for at, it in ipairs(all) do
         if type(it) == 'table' then hide(it)
@@ -69,7 +72,8 @@ const HIDING: &str = "local function hide(all)
     end
     return hide({redis.pcall(unpack(ARGV))})[1]";
 
-/// `top` is about the first part of the highest id.
+/// Generates the arguments of a random command from `forms`. `top` approximates the millisecond part of the
+/// highest entry id so far, and grows with each new id.
 fn draw(forms: &[&'static str], rng: &mut Rng, top: &mut u64) -> Vec<String> {
     let mut argv = Vec::new();
     for part in pick(rng, forms).split(' ') {
@@ -125,12 +129,12 @@ fn episode(forms: &[&'static str], seed: u64) -> Vec<Command> {
 }
 
 #[test]
-fn replies_and_events_of_streams_are_those_of_redis() {
+fn stream_replies_and_keyspace_events_match_redis() {
     compare(Redis::start(&[]), FORMS);
 }
 
 #[test]
-fn later_additions_answer_as_in_redis_8() {
+fn stream_and_string_commands_added_in_redis_8_match_redis_8() {
     compare(Redis::start_newer(), NEWER);
 }
 

@@ -1,6 +1,8 @@
-//! What is newer than Redis 7.0, by vectors written from Redis's documentation: scripts, and the replies to them.
+//! Test vectors for commands newer than Redis 7.0: sequences of commands with their expected replies, written
+//! from Redis's documentation.
 
-/// One script, which begins with no keys: commands with their replies, in which `|` stands for a line's end.
+/// A named sequence of commands with their expected replies, which starts with none of its keys present. In a
+/// reply, `|` stands for CRLF.
 pub(crate) struct Script {
     pub(crate) name: &'static str,
     pub(crate) lines: &'static [(&'static str, &'static str)],

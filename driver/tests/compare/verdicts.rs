@@ -1,4 +1,5 @@
-//! Bytes that are requests, nearly are, or are none: what a server makes of them, on a connection of their own.
+//! Generates valid, nearly valid and invalid request bytes for comparing the request parsers. Each input is
+//! sent on its own connection.
 
 use std::io;
 
@@ -7,7 +8,7 @@ use quorate::rng::Rng;
 use super::arguments::pick;
 use super::wire::Wire;
 
-/// Pieces that are whole.
+/// Well-formed requests, from which inputs are assembled.
 const WHOLE: &[&[u8]] = &[
     b"*1\r\n$4\r\nPING\r\n",
     b"*2\r\n$4\r\nECHO\r\n$3\r\na\r\n\r\n",
@@ -33,7 +34,7 @@ const WHOLE: &[&[u8]] = &[
     b"nonsense \xff\xfe\r\n",
 ];
 
-/// Pieces with something wrong.
+/// Malformed, incomplete or oversized requests, from which inputs are assembled.
 const BROKEN: &[&[u8]] = &[
     b"*\r\n",
     b"*x\r\n",
@@ -104,10 +105,12 @@ const BROKEN: &[&[u8]] = &[
     b"Host: x\r\n",
 ];
 
-/// Bytes that mean something, and some that do not. No letter that makes another command of Redis of one that is drawn.
+/// The bytes that random mutations insert: RESP syntax characters and a few others. The letters are chosen so
+/// that a mutation cannot turn a generated command into another Redis command.
 const BYTES: &[u8] = b"*$+-:0123456789 \r\n\r\n\t\"'\\xPINGECO\0\x7f\x80\xff";
 
-/// What to send.
+/// Generates a random input by joining up to four valid or malformed requests, and sometimes mutating a few
+/// bytes.
 pub(crate) fn draw(rng: &mut Rng) -> Vec<u8> {
     if rng.chance(1, 100) {
         return too_long(rng);
@@ -130,13 +133,14 @@ pub(crate) fn draw(rng: &mut Rng) -> Vec<u8> {
         }
     }
     if rng.chance(1, 2) {
-        // Shows whether commands are still taken.
+        // The reply to a final `PING` shows whether the server still accepts commands.
         bytes.extend(b"\r\n*1\r\n$4\r\nPING\r\n");
     }
     bytes
 }
 
-/// A line that exceeds the limit of one by far, with its end or without: Redis sees only how much has come without an end.
+/// Generates a line far above the length limit, with or without a line ending. The excess must be large,
+/// because Redis checks only how many bytes have arrived without a line ending.
 fn too_long(rng: &mut Rng) -> Vec<u8> {
     let mut bytes = pick(rng, &[&b"ECHO "[..], b"*", b"*1\r\n$", b"*12"]).to_vec();
     bytes.extend([b'1'].repeat(1_000_000));
@@ -144,15 +148,17 @@ fn too_long(rng: &mut Rng) -> Vec<u8> {
     bytes
 }
 
-/// All that a server answers, when nothing more is sent, until it closes the connection.
+/// Sends `bytes` on a new connection, shuts down the sending side, and returns all that the server sends until
+/// it closes the connection.
 pub(crate) fn answer(address: &str, bytes: &[u8]) -> io::Result<Vec<u8>> {
     let mut wire = Wire::connect(address)?;
-    // A server that refuses the beginning may have closed before the end is sent.
+    // Ignore a write error: a server that rejects the first bytes may close the connection before the rest is
+    // sent.
     let _ = wire.send(bytes);
     wire.finish()
 }
 
-/// The shortest bytes found that are still answered differently.
+/// Shrinks `bytes` by removing ever smaller chunks, as long as `differs` still reports different replies.
 pub(crate) fn shrink(bytes: &[u8], differs: impl Fn(&[u8]) -> bool) -> Vec<u8> {
     let mut kept = bytes.to_vec();
     let mut chunk = kept.len().div_ceil(2);

@@ -1,11 +1,12 @@
-//! A connection that gives replies as the bytes that came, of either version of the protocol.
+//! A minimal Redis client that returns RESP2 or RESP3 replies as raw bytes, and helpers for inspecting those
+//! bytes.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpStream};
 
 use crate::support::PATIENCE;
 
-/// One connection.
+/// A connection to a server, with a buffer of the bytes received from it.
 pub(crate) struct Wire {
     stream: TcpStream,
     input: Vec<u8>,
@@ -25,7 +26,7 @@ impl Wire {
         self.stream.write_all(bytes)
     }
 
-    /// The next reply; `None` when the server has closed the connection.
+    /// Reads the next complete reply. Returns `None` if the server has closed the connection.
     pub(crate) fn reply(&mut self) -> io::Result<Option<Vec<u8>>> {
         loop {
             let waiting = &self.input[self.taken..];
@@ -44,7 +45,7 @@ impl Wire {
         }
     }
 
-    /// Sends a command and gives its reply, which has to come.
+    /// Sends a command and returns its reply. A closed connection is an error.
     pub(crate) fn ask<W: AsRef<[u8]>>(&mut self, argv: &[W]) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
         quorate::codec::resp::write::request(&mut bytes, argv);
@@ -52,10 +53,11 @@ impl Wire {
         self.reply()?.ok_or_else(|| ErrorKind::UnexpectedEof.into())
     }
 
-    /// Sends nothing more, and gives all that still comes until the server closes.
+    /// Shuts down the sending side, and returns all remaining bytes that arrive until the server closes the
+    /// connection.
     pub(crate) fn finish(mut self) -> io::Result<Vec<u8>> {
         match self.stream.shutdown(Shutdown::Write) {
-            // It has closed already.
+            // The server has already closed the connection.
             Err(error) if error.kind() == ErrorKind::NotConnected => {}
             other => other?,
         }
@@ -71,14 +73,15 @@ impl Wire {
                 self.input.extend_from_slice(&chunk[..n]);
                 Ok(n)
             }
-            // Closed while bytes were on their way to it: what it had said before has come.
+            // A reset means that the server closed the socket with unread input. Its earlier replies have
+            // arrived, so treat the reset as the end of the stream.
             Err(error) if error.kind() == ErrorKind::ConnectionReset => Ok(0),
             Err(error) => Err(error),
         }
     }
 }
 
-/// The length of the reply at the start of `bytes`, if it is whole.
+/// Returns the length of the first reply in `bytes`, or `None` if that reply is incomplete.
 fn reply_length(bytes: &[u8]) -> Option<usize> {
     let (mut at, mut wanted) = (0, 1);
     while wanted > 0 {
@@ -89,7 +92,8 @@ fn reply_length(bytes: &[u8]) -> Option<usize> {
     Some(at)
 }
 
-/// How many elements are inside the first one, and how long it is without them.
+/// Parses the first RESP value in `bytes`. Returns the number of its direct children, and its length in bytes
+/// without them, or `None` if it is incomplete.
 fn element(bytes: &[u8]) -> Option<(usize, usize)> {
     let line = bytes.windows(2).position(|pair| pair == b"\r\n")?;
     let number = || str::from_utf8(&bytes[1..line]).ok()?.parse::<i64>().ok();
@@ -105,7 +109,7 @@ fn element(bytes: &[u8]) -> Option<(usize, usize)> {
     (whole.1 <= bytes.len()).then_some(whole)
 }
 
-/// The replies inside an array, a set, or a map.
+/// Returns the direct children of an array, set or map reply.
 pub(crate) fn elements(reply: &[u8]) -> Vec<&[u8]> {
     let Some((count, mut at)) = element(reply) else { return Vec::new() };
     let mut found = Vec::new();
@@ -117,7 +121,7 @@ pub(crate) fn elements(reply: &[u8]) -> Vec<&[u8]> {
     found
 }
 
-/// The replies at any depth inside this one that contain no others; the reply itself if it is such a one.
+/// Flattens a nested reply into its scalar values. A scalar reply yields itself.
 pub(crate) fn leaves(reply: &[u8]) -> Vec<&[u8]> {
     if is_null(reply) || !b"*~%".contains(&reply[0]) {
         return vec![reply];
@@ -125,7 +129,8 @@ pub(crate) fn leaves(reply: &[u8]) -> Vec<&[u8]> {
     elements(reply).into_iter().flat_map(leaves).collect()
 }
 
-/// The text of a bulk string, or of a line; nothing for a null.
+/// Returns the content of a string, error or number reply without its RESP framing. A null yields an empty
+/// slice.
 pub(crate) fn text(reply: &[u8]) -> &[u8] {
     if is_null(reply) {
         return &[];
@@ -138,7 +143,7 @@ pub(crate) fn text(reply: &[u8]) -> &[u8] {
     }
 }
 
-/// The number of an integer reply.
+/// Returns the value of an integer reply, or `None` for any other reply.
 pub(crate) fn integer(reply: &[u8]) -> Option<i64> {
     str::from_utf8(reply.strip_prefix(b":")?.strip_suffix(b"\r\n")?).ok()?.parse().ok()
 }
@@ -151,7 +156,7 @@ pub(crate) fn is_null(reply: &[u8]) -> bool {
     matches!(reply, b"$-1\r\n" | b"*-1\r\n" | b"_\r\n")
 }
 
-/// Bytes as a person reads them.
+/// Escapes `bytes` for display, truncated to the first 1,000 bytes.
 pub(crate) fn shown(bytes: &[u8]) -> String {
     const MOST: usize = 1000;
     let cut = &bytes[..bytes.len().min(MOST)];
@@ -160,7 +165,7 @@ pub(crate) fn shown(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn replies_are_divided_as_they_came() {
+fn raw_reply_helpers_split_a_nested_reply_into_its_elements() {
     let reply = b"*3\r\n%1\r\n+a\r\n~1\r\n:1\r\n$-1\r\n$2\r\n\r\n\r\n";
     assert_eq!(reply_length(reply), Some(reply.len()));
     assert!((0..reply.len()).all(|cut| reply_length(&reply[..cut]).is_none()));

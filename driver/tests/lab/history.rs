@@ -1,4 +1,4 @@
-//! Clerks, and the book in which all their calls stand.
+//! Test clients (the MIT lab calls them clerks), and the history of their calls for the linearizability check.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
@@ -8,11 +8,11 @@ use quorate::codec::resp::Value;
 use quorate::sim::check::{HistoryOf, KvModel, KvOp, Verdict, linearizable};
 use quorate_driver::blocking_client::Client;
 
-/// The most placings that are tried for one key: many times what a sound history needs. As in the lab, a history that is
-/// too hard to judge passes.
+/// The maximum number of search steps that the linearizability checker may take for one key. A correct history
+/// needs far fewer. As in the MIT lab, a history that exceeds the limit passes.
 const BUDGET: u64 = 1_000_000;
 
-/// All calls of all clerks.
+/// The recorded history of all clients' calls, with their start and end times.
 pub(crate) struct Book {
     began: Instant,
     history: Mutex<HistoryOf<KvModel>>,
@@ -31,12 +31,12 @@ impl Book {
         u64::try_from(self.began.elapsed().as_micros()).unwrap_or(u64::MAX)
     }
 
-    /// How many calls have ended.
+    /// Returns the number of calls that have received a reply.
     pub(crate) fn operations(&self) -> usize {
         self.history().operations().iter().filter(|call| call.reply().is_some()).count()
     }
 
-    /// Checks that one order of all calls explains what each returned.
+    /// Panics if the history is not linearizable.
     pub(crate) fn check(&self) {
         if let Verdict::Illegal(illegal) = linearizable(&KvModel::default(), &self.history(), BUDGET) {
             panic!("{illegal}");
@@ -44,7 +44,8 @@ impl Book {
     }
 }
 
-/// The lab's clerk: a call ends only when it is done, and each write is done once.
+/// A client that records its calls in the history. Like the MIT lab's clerk, it retries each call until it
+/// succeeds, and each write is executed exactly once.
 pub(crate) struct Clerk {
     client: Client,
     number: u64,
@@ -56,7 +57,7 @@ impl Clerk {
         Self { client, number, book }
     }
 
-    /// The key's value; of a key that is not there the empty one.
+    /// Returns the value of `key`, or an empty string if the key does not exist.
     pub(crate) fn get(&mut self, key: &str) -> String {
         let value = self.call(&["GET", key]);
         value.text().map_or_else(String::new, |text| String::from_utf8_lossy(text).into_owned())

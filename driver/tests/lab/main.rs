@@ -1,11 +1,20 @@
-//! The key-value tests of the lab, over real sockets and processes: the same servers, clients, schedules and assertions
-//! under the same titles.
+//! The key-value tests of MIT's course 6.824 (labs 3A and 3B), run with real processes and sockets. The tests
+//! keep the lab's titles, numbers of servers and clients, fault schedules and assertions.
 //!
-//! `cargo test` runs three, for a shorter time, and `-- --include-ignored` all. `QUORATE_LAB=full` runs the lab's
-//! own durations and prints what each has cost. With `TMPDIR` on a file system in memory nothing waits for a disk.
+//! `cargo test` runs three of the tests with shortened durations, and `-- --include-ignored` runs all of them.
+//! `QUORATE_LAB=full` uses the lab's original durations and prints the statistics of each test. To avoid
+//! waiting for a disk, put `TMPDIR` on an in-memory file system.
 //!
-//! A clerk's calls may take as long as they need: what is judged is what they return, never how soon. The speed test has
-//! the lab's own bound, which is far away.
+//! The tests check what the clients' calls return, not how fast they are. The exception is the speed test,
+//! which uses the lab's own generous limit.
+//!
+//! * `workload`: the lab's generic test, which most tests run with different parameters.
+//! * `special`: the remaining tests.
+//! * `service`: starts and inspects the server processes.
+//! * `network`: a proxy that delays and drops messages and creates partitions.
+//! * `history`: the clients (clerks) and the linearizability check.
+//! * `pace`: the full and the shortened durations.
+//! * `report`: prints statistics, and limits how many tests run at once.
 
 mod history;
 mod network;
@@ -19,16 +28,17 @@ mod workload;
 
 use workload::Row;
 
-/// The lab's `maxraftstate` of its tests with snapshots.
+/// The log size in bytes at which servers take a snapshot in the snapshot tests. The MIT lab calls it
+/// `maxraftstate`.
 const MAX_STATE: u64 = 1000;
 
-/// Rows without snapshots.
+/// The base parameters for the tests without snapshots (lab 3A).
 const A: Row = Row::CALM;
 
-/// Rows with snapshots.
+/// The base parameters for the tests with snapshots (lab 3B).
 const B: Row = Row { max_state: Some(MAX_STATE), ..Row::CALM };
 
-/// Rows with all faults.
+/// The base parameters for tests with all faults: an unreliable network, crashes and partitions.
 const WILD: Row = Row { unreliable: true, crash: true, partitions: true, ..A };
 
 macro_rules! tests {

@@ -1,25 +1,27 @@
-//! How long things take: as in the lab, or shorter.
+//! The durations and timeouts of the tests: either the MIT lab's original values, or shorter values for
+//! everyday runs.
 
 use std::time::Duration;
 
-/// Durations of a test.
+/// The durations and timeouts that a test uses.
 #[derive(Debug)]
 pub(crate) struct Pace {
-    /// How long clients run in one iteration. Milliseconds, as all below.
+    /// How long the clients run in one iteration, in milliseconds.
     pub(crate) run_ms: u64,
-    /// How long the lab waits for something to show: before the first partition, after healing, while all servers are down.
+    /// How long a test sleeps before the first partition, after healing the network, and while all servers are
+    /// down, in milliseconds.
     pub(crate) pause_ms: u64,
-    /// How long a partition lasts at least.
+    /// The minimum duration of a partition, in milliseconds.
     pub(crate) partition_ms: u64,
-    /// ... and how much longer at most.
+    /// The maximum random time added to `partition_ms`, in milliseconds.
     pub(crate) partition_more_ms: u64,
-    /// The servers' election timeout.
+    /// The servers' election timeout, in milliseconds.
     pub(crate) election_ms: u64,
-    /// Their heartbeat.
+    /// The servers' heartbeat interval, in milliseconds.
     pub(crate) heartbeat_ms: u64,
 }
 
-/// The lab's own.
+/// The original durations of the MIT lab.
 const FULL: Pace = Pace {
     run_ms: 5000,
     pause_ms: 1000,
@@ -29,7 +31,8 @@ const FULL: Pace = Pace {
     heartbeat_ms: 100,
 };
 
-/// Shorter; elections too, so that a partition still leaves time for one.
+/// Shortened durations. The election timeout is shortened too, so that an election still fits into one
+/// partition.
 const SHORT: Pace = Pace {
     run_ms: 900,
     pause_ms: 250,
@@ -40,7 +43,8 @@ const SHORT: Pace = Pace {
 };
 
 impl Pace {
-    /// The lab's own with `QUORATE_LAB=full` in the environment, otherwise the shorter one.
+    /// Returns the MIT lab's original durations if `QUORATE_LAB=full` is set, and the shortened durations
+    /// otherwise.
     pub(crate) fn chosen() -> &'static Self {
         if Self::is_full() { &FULL } else { &SHORT }
     }

@@ -1,4 +1,4 @@
-//! What a test has cost, in the lab's own form.
+//! Prints each test's duration and traffic in the style of the MIT lab, and limits how many tests run at once.
 
 use std::io::{self, Write};
 use std::sync::{Condvar, Mutex, PoisonError};
@@ -8,14 +8,14 @@ use crate::network::Sent;
 use crate::pace::Pace;
 use crate::service::Service;
 
-/// How many tests may begin.
+/// The number of further tests that may start, or `None` before the first test starts.
 static FREE: Mutex<Option<u32>> = Mutex::new(None);
 
-/// One has ended.
+/// Notified when a test ends, so that a waiting test can start.
 static ENDED: Condvar = Condvar::new();
 
-/// The right to run: the tests share one machine, and most of them wait for disks and delays most of the time. What is
-/// measured runs alone.
+/// A permit to run a test. Normally two tests run at once, because they mostly wait for disks and delays. With
+/// `QUORATE_LAB=full` the tests are measured, so only one runs at a time.
 pub(crate) struct Turn(());
 
 impl Turn {
@@ -37,7 +37,7 @@ impl Drop for Turn {
     }
 }
 
-/// Measures one of the lab's tests.
+/// The time and counters at the start of a test, from which the test's statistics are computed.
 pub(crate) struct Report {
     title: String,
     began: Instant,
@@ -55,7 +55,8 @@ impl Report {
         }
     }
 
-    /// Says that the test has passed: seconds, servers, calls of the lab's kind, all messages, bytes, clerks' calls.
+    /// Prints that the test passed, with its duration and its numbers of servers, RPCs, messages, bytes and
+    /// client operations.
     pub(crate) fn passed(self, service: &Service) {
         let Self { title, began, sent, operations } = self;
         let (seconds, now) = (began.elapsed().as_secs_f64(), service.network.sent());
@@ -70,7 +71,8 @@ impl Report {
     }
 }
 
-/// Says a line: past the capturing of output when a person has asked for the lab's own durations.
+/// Prints `line`. With `QUORATE_LAB=full`, writes directly to standard error, so that the test harness does not
+/// capture the line.
 pub(crate) fn say(line: &str) {
     if Pace::is_full() {
         let _ = writeln!(io::stderr().lock(), "{line}");

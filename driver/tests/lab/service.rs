@@ -1,4 +1,4 @@
-//! The servers of one test as real processes behind the lab's network, and the clerks that call them.
+//! Runs the servers of one test as real processes behind the fault-injecting proxy, and creates their clients.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,10 +18,11 @@ use crate::network::fate::Party;
 use crate::pace::Pace;
 use crate::support::{PATIENCE, QUORATE, places};
 
-/// A call that takes longer has failed: the lab gives a whole test no more.
+/// The timeout of one client call. The MIT lab allows the same time for a whole test.
 const CALL_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Servers, with ids from 1, and what lies between them and the clerks.
+/// The server processes of one test, with ids from 1, together with the proxy network and the history of client
+/// calls.
 pub(crate) struct Service {
     pub(crate) network: Arc<Network>,
     pub(crate) book: Arc<Book>,
@@ -32,8 +33,8 @@ pub(crate) struct Service {
 }
 
 impl Service {
-    /// Servers that run and have formed a cluster. `max_state` is the lab's `maxraftstate`: the bytes of log at which a
-    /// server takes a snapshot; `None` for never.
+    /// Starts `servers` server processes as one cluster. `max_state` is the log size in bytes at which a server
+    /// takes a snapshot (the MIT lab's `maxraftstate`). `None` disables snapshots.
     pub(crate) fn start(servers: u64, max_state: Option<u64>, seed: u64) -> Self {
         let pace = Pace::chosen();
         let directory = tempfile::tempdir().unwrap();
@@ -54,7 +55,8 @@ impl Service {
         self.fleet.places().iter().map(|place| place.id).collect()
     }
 
-    /// A clerk that reaches all servers as far as its links live. Two clerks of one number share their links.
+    /// Creates a client that connects to all servers through the proxy. Clients with the same `number` share
+    /// their proxy ports, and so are partitioned together.
     pub(crate) fn clerk(&mut self, number: u64) -> Clerk {
         let mut endpoints = Vec::new();
         for place in self.fleet.places() {
@@ -72,18 +74,18 @@ impl Service {
         }
     }
 
-    /// Starts all servers again on what their directories hold.
+    /// Restarts all servers from their data directories.
     pub(crate) fn restart_all(&mut self) {
         self.fleet.start_all(Instant::now() + PATIENCE).unwrap();
     }
 
-    /// What a server says of itself, past the network.
+    /// Fetches `INFO` from server `id` directly, bypassing the proxy.
     pub(crate) fn info(&self, id: u64) -> Option<NodeInfo> {
         let address = &self.fleet.place(id)?.client;
         NodeInfo::fetch(address, Instant::now() + Duration::from_secs(2)).ok()
     }
 
-    /// The server that leads in the latest term.
+    /// Waits until some server is leader, and returns the id of the leader with the highest term.
     pub(crate) fn leader(&self) -> u64 {
         self.wait_for("a leader", || {
             let leaders = self.ids().into_iter().filter_map(|id| {
@@ -94,7 +96,7 @@ impl Service {
         })
     }
 
-    /// Waits until `find` finds something; fails with what the servers have written after long.
+    /// Polls `find` until it returns a value. On timeout, panics with the servers' log output.
     pub(crate) fn wait_for<T>(&self, what: &str, find: impl Fn() -> Option<T>) -> T {
         let until = Instant::now() + PATIENCE;
         loop {
@@ -108,14 +110,15 @@ impl Service {
         }
     }
 
-    /// What the servers have written for people.
+    /// Returns the concatenated log output of all servers.
     pub(crate) fn logs(&self) -> String {
         let log = |id| fs::read_to_string(self.fleet.log_file(id)?).ok();
         self.ids().into_iter().filter_map(log).collect()
     }
 
-    /// Checks that no server keeps more than 8 times `max_state` bytes beside its state, or any snapshot where it may take
-    /// none. A snapshot is saved beside the requests; the last one may still be on its way.
+    /// Asserts that each server's Raft log is at most `8 * max_state` bytes, or, if `max_state` is `None`, that
+    /// no server has a snapshot. The size check waits, because snapshots are saved in the background and the
+    /// last may still be in progress.
     pub(crate) fn check_sizes(&self, max_state: Option<u64>) {
         for id in self.ids() {
             match max_state {
@@ -128,37 +131,42 @@ impl Service {
         }
     }
 
-    /// What the lab calls raft state: the entries behind the snapshot, and what else has to be known of the ones before.
-    /// Segments are allocated ahead; this is what they hold, not their length.
+    /// Returns the size of what the MIT lab calls the Raft state: the log entries after the snapshot, plus the
+    /// snapshot's metadata. Segment files are preallocated, so this counts their contents instead of their
+    /// length.
     fn log_bytes(&self, id: u64) -> Option<u64> {
         let envelope = self.snapshot(id).map_or(0, |snapshot| snapshot.envelope);
         Some(self.info(id)?.number("log_held_bytes")? + envelope)
     }
 
-    /// A server's latest snapshot, by its file.
+    /// Reads the latest snapshot file of server `id` and returns its sizes, or `None` if there is no snapshot.
     pub(crate) fn snapshot(&self, id: u64) -> Option<Snapshot> {
         let directory = &self.fleet.place(id)?.directory;
         let paths = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
         let is_snapshot = |path: &PathBuf| {
             path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"snapshot-"))
         };
-        // Names are in the order of the log. A file that is removed before it is read was an older one.
+        // Snapshot file names sort by log position, so the greatest is the latest. The read fails if a newer
+        // snapshot has just replaced that file.
         let bytes = fs::read(paths.filter(is_snapshot).max()?).ok()?;
         Some(Snapshot::of(&bytes))
     }
 }
 
-/// The two parts of a snapshot's file, in bytes.
+/// The sizes of the two parts of a snapshot file, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Snapshot {
-    /// The state and the clerks' sessions: what the lab's servers hand to their raft.
+    /// The size of the key-value state and the client sessions. This corresponds to the snapshot in the MIT
+    /// lab.
     pub(crate) state: u64,
-    /// Position, clocks, members with their addresses, checksums: what the lab keeps in its raft state.
+    /// The size of the metadata: log position, clocks, members with their addresses, and checksums. The MIT lab
+    /// counts such data as Raft state.
     pub(crate) envelope: u64,
 }
 
 impl Snapshot {
-    /// A file begins with a block that has the length of the CBOR behind it at a fixed place, and ends with a block.
+    /// Splits the size of a snapshot file into state and metadata. The metadata is a 128-byte header, the CBOR
+    /// that follows it (whose length is at bytes 24 to 32 of the header), and a 128-byte trailer.
     fn of(file: &[u8]) -> Self {
         const BLOCK: u64 = 128;
         let cbor = file.get(24..32).and_then(|bytes| bytes.try_into().ok()).map_or(0, u64::from_le_bytes);

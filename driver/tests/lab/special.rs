@@ -1,4 +1,4 @@
-//! The lab's tests that are no rows of the generic one.
+//! The tests of the MIT lab that are not variants of the generic test in `workload.rs`.
 
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::thread;
@@ -9,13 +9,13 @@ use crate::report::{Report, Turn, say};
 use crate::service::Service;
 use crate::support::PATIENCE;
 
-/// At the seeds' three operations in a heartbeat interval of 100 ms, 1,000 operations take no longer.
+/// The time limit for 1,000 operations. The MIT lab requires three operations per heartbeat interval of 100 ms.
 const SPEED_BOUND: Duration = Duration::from_millis(33_333);
 
-/// What the lab allows a snapshot of one small key and one clerk to take.
+/// The maximum size in bytes that the MIT lab allows for a snapshot with one small key and one client.
 const SNAPSHOT_BOUND: u64 = 500;
 
-/// One clerk appends a thousand times, one after the other.
+/// Checks that one client completes 1,000 sequential appends within the time limit.
 pub(crate) fn speed(title: &str, max_state: Option<u64>) {
     let _turn = Turn::wait();
     let mut service = Service::start(3, max_state, 1);
@@ -38,7 +38,8 @@ pub(crate) fn speed(title: &str, max_state: Option<u64>) {
     report.passed(&service);
 }
 
-/// Five clerks append to one key at the same time.
+/// Five clients append to one key concurrently over an unreliable network. Each append must appear exactly
+/// once, in its client's order.
 pub(crate) fn unreliable_one_key(title: &str) {
     const CLERKS: u64 = 5;
     const APPENDS: u64 = 10;
@@ -75,7 +76,8 @@ pub(crate) fn unreliable_one_key(title: &str) {
     report.passed(&service);
 }
 
-/// A leader that is cut off in a minority; three of the lab's tests over one cluster.
+/// Partitions the leader into a minority. Runs three of the MIT lab's tests on one cluster: the majority makes
+/// progress, the minority does not, and the minority's requests complete after the partition heals.
 pub(crate) fn one_partition(titles: [&str; 3]) {
     let _turn = Turn::wait();
     let mut service = Service::start(5, None, 3);
@@ -120,7 +122,8 @@ pub(crate) fn one_partition(titles: [&str; 3]) {
     report.passed(&service);
 }
 
-/// A server that was cut off while the others let go of their logs.
+/// Checks that a server that was partitioned away while the others compacted their logs catches up by
+/// installing a snapshot.
 pub(crate) fn snapshot_rpc(title: &str, max_state: u64) {
     let _turn = Turn::wait();
     let mut service = Service::start(3, Some(max_state), 4);
@@ -164,7 +167,8 @@ pub(crate) fn snapshot_rpc(title: &str, max_state: u64) {
     report.passed(&service);
 }
 
-/// Many writes of one small key leave a small snapshot: a clerk's memory is per clerk, not per request.
+/// Checks that many writes to one small key leave a small snapshot. The state for deduplication must grow with
+/// the number of clients, not with the number of requests.
 pub(crate) fn snapshot_size(title: &str, max_state: u64) {
     let _turn = Turn::wait();
     let mut service = Service::start(3, Some(max_state), 5);
@@ -186,7 +190,7 @@ pub(crate) fn snapshot_size(title: &str, max_state: u64) {
     report.passed(&service);
 }
 
-/// A clerk that reaches only some servers, until the network is healed.
+/// Creates a client that can reach only the servers in `reach`, until the network is healed.
 fn limited(service: &mut Service, number: u64, reach: &[u64]) -> Clerk {
     service.network.limit(number, reach, &service.ids());
     service.clerk(number)

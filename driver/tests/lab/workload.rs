@@ -1,5 +1,5 @@
-//! The lab's generic test: clients that write and read for a while, on a net that is cut and mended, over servers that are
-//! killed and started again.
+//! The generic test of the MIT lab. Clients write and read for a while. Depending on the parameters, the
+//! network loses messages and is partitioned, and all servers are killed and restarted.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,13 +14,13 @@ use crate::pace::Pace;
 use crate::report::{Report, Turn};
 use crate::service::Service;
 
-/// How often the whole is done.
+/// The number of times that a test repeats its cycle of load, faults and checks.
 const ITERATIONS: u64 = 3;
 
-/// Clients number their writes from multiples of this on, so that no two write the same.
+/// In iteration `i`, clients number their writes from `i * DISTINCT`, so that no value is written twice.
 const DISTINCT: u64 = 1_000_000;
 
-/// One row of the lab's table.
+/// The parameters of one variant of the generic test.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Row {
     pub(crate) title: &'static str,
@@ -29,14 +29,14 @@ pub(crate) struct Row {
     pub(crate) unreliable: bool,
     pub(crate) crash: bool,
     pub(crate) partitions: bool,
-    /// Clients share keys instead of having one each.
+    /// Whether clients pick shared keys at random, instead of each using its own key.
     pub(crate) random_keys: bool,
-    /// The bytes of log at which a server takes a snapshot.
+    /// The log size in bytes at which a server takes a snapshot, or `None` for no snapshots.
     pub(crate) max_state: Option<u64>,
 }
 
 impl Row {
-    /// One client, five servers, and nothing happens to them.
+    /// The default parameters: one client, five servers and no faults.
     pub(crate) const CALM: Self = Self {
         title: "",
         clients: 1,
@@ -50,7 +50,7 @@ impl Row {
 
     pub(crate) fn run(self) {
         let _turn = Turn::wait();
-        // Rows differ in what happens to them; so do their draws.
+        // Derive the seed from the title, so that each test makes different random choices.
         let seed = self.title.bytes().fold(1, |seed: u64, byte| seed.wrapping_mul(31) ^ u64::from(byte));
         let mut service = Service::start(self.servers, self.max_state, seed);
         let report = Report::begin(self.title, &service);
@@ -100,7 +100,8 @@ impl Row {
         service.check_sizes(self.max_state);
     }
 
-    /// What one client does until it is told to stop; the value that its own key must have.
+    /// Runs one client's random writes and reads until `stop` is set. Returns the value that the client's own
+    /// key must then have.
     fn write_and_read(
         self,
         mut clerk: Clerk,
@@ -138,7 +139,7 @@ impl Row {
     }
 }
 
-/// Puts each server into one of two groups by a fair coin, and others a while later, until it is told to stop.
+/// Spawns a thread that repeatedly partitions the servers into two random groups, until `stop` is set.
 fn partition_again_and_again(
     network: &Arc<Network>,
     servers: Vec<u64>,

@@ -1,4 +1,4 @@
-//! A cluster of real processes for the tests of this directory.
+//! Shared helpers that run a cluster of real `quorate` processes for the driver's integration tests.
 
 #![allow(dead_code, reason = "each test program uses its part")]
 
@@ -16,23 +16,25 @@ use quorate_driver::fleet::{Fleet, Logs, Place, free_base, local_places};
 use quorate_driver::node_info::NodeInfo;
 use tempfile::TempDir;
 
-/// How long anything may take that a test waits for: reached only when the test fails.
+/// The timeout for anything that a test waits for. Only a failing test reaches it.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Tests run one after the other. They share the processors, and a child process briefly holds all files of its parent:
-/// another test's ports, its directory locks, and scripts that it is about to run.
+/// A lock that makes the tests run one at a time. Concurrent tests would compete for the processors. Also, a
+/// newly forked child briefly holds all file descriptors of its parent, including another test's listening
+/// sockets, directory locks, and scripts that the other test is about to execute.
 static GATE: Mutex<()> = Mutex::new(());
 
 fn take_turn() -> MutexGuard<'static, ()> {
     GATE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Ports below those that systems give to outgoing connections.
+/// The offset of the next block of ports to try. The ports lie below the ephemeral range that the system uses
+/// for outgoing connections.
 static NEXT_PORT: AtomicU16 = AtomicU16::new(0);
 
 pub(crate) const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
 
-/// Places of nodes below `directory`, at ports that are free.
+/// Returns ids, free local ports, and data directories under `directory` for `nodes` nodes.
 pub(crate) fn places(directory: &Path, nodes: u64) -> Vec<Place> {
     let offset = NEXT_PORT.fetch_add(10, Ordering::Relaxed) % 90;
     let process = u16::try_from(std::process::id() % 40).unwrap();
@@ -40,8 +42,11 @@ pub(crate) fn places(directory: &Path, nodes: u64) -> Vec<Place> {
     local_places(directory, nodes, base)
 }
 
-/// Shell commands that give a node a disk of so many MiB, which ends with it. They come first in a script
-/// that starts the node. `None` if this user may not mount one. Call this before a cluster is planned.
+/// Returns shell commands that mount a tmpfs of `mib` MiB on a node's data directory, for the lifetime of the
+/// node's process. Put the commands at the start of the script that launches the node. Returns `None` if this
+/// user may not mount file systems.
+///
+/// Call this function before creating a `Cluster`, because both take the global test lock.
 pub(crate) fn small_disk(mib: u64) -> Option<String> {
     let _turn = take_turn();
     let spaces = ["--user", "--map-root-user", "--mount"];
@@ -57,8 +62,8 @@ mkdir -p "$data" && mount -t tmpfs -o size={mib}m tmpfs "$data" || exit 99"#
     ))
 }
 
-/// A temporary directory for a test without a [`Cluster`]. No other test runs while it exists, so a test that has both
-/// waits for ever.
+/// A temporary directory for a test that has no [`Cluster`]. Like a cluster, it holds the global test lock, so
+/// a test that creates both will deadlock.
 pub(crate) struct Alone {
     directory: TempDir,
     _turn: MutexGuard<'static, ()>,
@@ -74,7 +79,7 @@ impl Alone {
     }
 }
 
-/// A cluster in a temporary directory. Its processes end with it.
+/// A cluster of real processes in a temporary directory. Dropping the cluster kills its processes.
 pub(crate) struct Cluster {
     pub(crate) fleet: Fleet,
     pub(crate) directory: TempDir,
@@ -82,7 +87,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Nodes that are not started yet.
+    /// Configures a cluster of `nodes` nodes with the given `flags`, without starting the nodes.
     pub(crate) fn planned(nodes: u64, flags: &[&str]) -> Self {
         let turn = take_turn();
         let directory = tempfile::tempdir().unwrap();
@@ -92,7 +97,7 @@ impl Cluster {
         Self { fleet: Fleet::new(Path::new(QUORATE), places, all, Logs::Files), directory, _turn: turn }
     }
 
-    /// Running nodes, one of which leads.
+    /// Starts a cluster of `nodes` nodes with the given `flags`, and waits until it has a leader.
     pub(crate) fn start(nodes: u64, flags: &[&str]) -> Self {
         let mut cluster = Self::planned(nodes, flags);
         cluster.fleet.start_all(Instant::now() + PATIENCE).unwrap();
@@ -112,7 +117,7 @@ impl Cluster {
         self.fleet.place(id).unwrap().directory.clone()
     }
 
-    /// What a node has written to its log for people.
+    /// Returns the log output (not the Raft log) that node `id` has written so far.
     pub(crate) fn log(&self, id: u64) -> String {
         std::fs::read_to_string(self.fleet.log_file(id).unwrap()).unwrap_or_default()
     }
@@ -121,7 +126,7 @@ impl Cluster {
         NodeInfo::fetch(self.address(id), Instant::now() + Duration::from_secs(2)).ok()
     }
 
-    /// Waits until `find` finds something.
+    /// Polls `find` until it returns a value. On timeout, panics with `what` and the log output of all nodes.
     pub(crate) fn wait_for<T>(&self, what: &str, mut find: impl FnMut() -> Option<T>) -> T {
         let until = Instant::now() + PATIENCE;
         loop {
@@ -136,7 +141,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until a running node leads and all others that run follow it.
+    /// Waits until all running nodes agree on a running leader, and returns the leader's id.
     pub(crate) fn leader(&self) -> u64 {
         self.wait_for("a leader that all follow", || {
             let running: Vec<_> = self.ids().into_iter().filter(|id| self.fleet.pid(*id).is_some()).collect();
@@ -148,13 +153,13 @@ impl Cluster {
         })
     }
 
-    /// Any running node that does not lead.
+    /// Waits for a leader, and returns the id of some other running node.
     pub(crate) fn follower(&self) -> u64 {
         let leader = self.leader();
         self.ids().into_iter().find(|id| *id != leader && self.fleet.pid(*id).is_some()).unwrap()
     }
 
-    /// Waits until all nodes hold the same state at the same index, which is returned.
+    /// Waits until all nodes have the same state at the same log index, and returns that index.
     pub(crate) fn converged(&self) -> u64 {
         self.wait_for("equal states", || {
             let states: Vec<_> = self.ids().iter().map(|id| self.info(*id)).collect::<Option<_>>()?;
@@ -163,17 +168,17 @@ impl Cluster {
         })
     }
 
-    /// A client of the whole cluster.
+    /// Returns a client that knows the addresses of all nodes.
     pub(crate) fn client(&self) -> Client {
         Client::new(self.fleet.clients(), PATIENCE).unwrap()
     }
 
-    /// A connection to one node.
+    /// Opens a plain connection to node `id`.
     pub(crate) fn connection(&self, id: u64) -> BlockingConnection {
         BlockingConnection::connect(self.address(id), Instant::now() + PATIENCE).unwrap()
     }
 
-    /// A connection of the library that applications use.
+    /// Opens a connection to node `id` with the redis-rs client library.
     pub(crate) fn redis(&self, id: u64) -> redis::Connection {
         redis::Client::open(format!("redis://{}/", self.address(id))).unwrap().get_connection().unwrap()
     }
@@ -184,7 +189,7 @@ impl Cluster {
         self.fleet.wait_ready(id, Instant::now() + PATIENCE).unwrap();
     }
 
-    /// Starts a node that has to refuse, and says with which exit code it ends and what it has said.
+    /// Starts node `id`, which is expected to exit with an error. Returns its exit code and its log output.
     pub(crate) fn refused(&mut self, id: u64) -> (Option<i32>, String) {
         self.fleet.start(id).unwrap();
         let status = self.fleet.wait(id, PATIENCE).expect("the node should have ended");
@@ -198,12 +203,12 @@ impl Cluster {
     }
 }
 
-/// Asks, and takes any error for a failed test.
+/// Sends `command` and returns its reply, which may be an error reply. Panics on an I/O error or a timeout.
 pub(crate) fn ask(connection: &mut BlockingConnection, command: &[&str]) -> Value {
     connection.ask(command, Instant::now() + PATIENCE).unwrap()
 }
 
-/// Reads a key as text; `None` if there is none.
+/// Reads the value of `key` as text. Returns `None` if the key does not exist.
 pub(crate) fn get(client: &mut Client, key: &str) -> Result<Option<String>, ClerkError> {
     Ok(match client.read(&["GET", key])? {
         Value::Null => None,
@@ -211,14 +216,15 @@ pub(crate) fn get(client: &mut Client, key: &str) -> Result<Option<String>, Cler
     })
 }
 
-/// Runs a command that has to succeed.
+/// Runs a `quorate` subcommand against the cluster, and asserts that it exits with code 0.
 pub(crate) fn done(cluster: &Cluster, words: &[&str]) {
     let output = cluster.run(words);
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(0), "{words:?}: {said}");
 }
 
-/// Hands leadership to a node, as often as it takes: right after a start, or on a busy machine, it may be out of contact.
+/// Transfers leadership to node `id`, and retries until that node leads. A transfer can fail right after
+/// startup or on a busy machine, because the leader may be out of contact with the node.
 pub(crate) fn lead(cluster: &Cluster, id: u64) {
     cluster.wait_for("another leader", || {
         let leads = cluster.leader() == id;
@@ -229,7 +235,7 @@ pub(crate) fn lead(cluster: &Cluster, id: u64) {
     });
 }
 
-/// A place as the command line names it.
+/// Formats a node's id and addresses as the command line expects them: `ID=PEER/CLIENT`.
 pub(crate) fn at(place: &Place) -> String {
     format!("{}={}/{}", place.id, place.peer, place.client)
 }

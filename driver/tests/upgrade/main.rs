@@ -1,4 +1,7 @@
-//! A cluster changes its build node by node while it serves. `.ci/upgrade` builds the released one and runs this.
+//! Rolling upgrade tests: a cluster switches between a released build and the current build, node by node,
+//! while it serves clients. `.ci/upgrade` builds the release and runs these tests.
+//!
+//! `newer.rs` checks the commands that become available only after the cluster version is upgraded.
 
 mod newer;
 #[path = "../support/mod.rs"]
@@ -20,7 +23,8 @@ use quorate::replica::StateMachine;
 use quorate_driver::blocking_client::{BlockingConnection, Client};
 use support::{Cluster, PATIENCE, QUORATE, ask, get, lead, places};
 
-/// All orders in which three nodes can be replaced; how many of them are tried.
+/// All orders in which three nodes can be replaced. `QUORATE_ORDERS` says how many of them are tested (one by
+/// default).
 const ORDERS: [[u64; 3]; 6] = [[1, 2, 3], [3, 1, 2], [2, 3, 1], [1, 3, 2], [2, 1, 3], [3, 2, 1]];
 
 fn released() -> PathBuf {
@@ -29,13 +33,13 @@ fn released() -> PathBuf {
         .into()
 }
 
-/// The newest cluster version of the released build.
+/// Returns the newest cluster version that the released build supports.
 fn released_version() -> u16 {
     let version = std::env::var("QUORATE_RELEASED_VERSION").ok().and_then(|text| text.parse().ok());
     version.expect("QUORATE_RELEASED_VERSION is a number: run .ci/upgrade")
 }
 
-/// The level of the store in the released build.
+/// Returns the store's feature level in the released build.
 fn released_level() -> u64 {
     match released_version() {
         ..6 => 0,
@@ -44,7 +48,8 @@ fn released_level() -> u64 {
     }
 }
 
-/// Starts all nodes with the released build, and waits until they have raised their cluster.
+/// Starts three nodes with the released build, and waits until the cluster has reached that build's newest
+/// cluster version.
 fn released_cluster(flags: &[&str]) -> Cluster {
     let mut cluster = Cluster::planned(3, flags);
     cluster.ids().into_iter().for_each(|id| cluster.fleet.set_executable(id, &released()));
@@ -63,7 +68,8 @@ fn orders() -> &'static [[u64; 3]] {
     &ORDERS[..count]
 }
 
-/// Sends `commands` at once and counts the replies until the first error or the end of the connection.
+/// Sends the lines of `commands` as one pipeline. Returns the number of successful replies before the first
+/// error or the end of the connection.
 fn pipeline(connection: &mut BlockingConnection, commands: &str) -> u64 {
     let until = Instant::now() + PATIENCE;
     if connection.send(commands.as_bytes(), until).is_err() {
@@ -73,7 +79,7 @@ fn pipeline(connection: &mut BlockingConnection, commands: &str) -> u64 {
     commands.lines().map_while(|_| connection.reply(until).ok().filter(is_done)).count() as u64
 }
 
-/// What goes on while nodes are replaced.
+/// Background client threads that keep writing while nodes are replaced.
 struct Load {
     over: Arc<AtomicBool>,
     diary: JoinHandle<u64>,
@@ -84,7 +90,8 @@ impl Load {
     fn start(cluster: &Cluster, step: usize) -> Self {
         let over = Arc::new(AtomicBool::new(false));
         let nodes = cluster.fleet.clients();
-        // A session: each page exactly once, however often it is sent.
+        // This client uses a session, so each number must be appended exactly once, however often it is
+        // retried.
         let diary = {
             let (over, mut client) = (Arc::clone(&over), cluster.client());
             thread::spawn(move || {
@@ -96,7 +103,8 @@ impl Load {
                 pages
             })
         };
-        // Pipelines and transactions, which are joined to one entry, with deadlines among them.
+        // The counter clients send pipelines and transactions, whose commands share one log entry. Some of the
+        // commands set TTLs.
         let counters = (0..nodes.len())
             .map(|node| {
                 let (over, nodes) = (Arc::clone(&over), nodes.clone());
@@ -136,7 +144,8 @@ impl Load {
         Self { over, diary, counters }
     }
 
-    /// Ends it: nothing that was acknowledged is gone, nothing was done that was never asked for, and all states are equal.
+    /// Stops the clients. Asserts that no acknowledged write was lost, that no counter exceeds the number of
+    /// increments sent, and that all nodes have the same state.
     fn finish(self, cluster: &Cluster, step: usize) {
         self.over.store(true, Ordering::Relaxed);
         let pages = self.diary.join().unwrap();
@@ -158,11 +167,12 @@ impl Load {
     }
 }
 
-/// What a release with scripts stores besides values: a user, a session of that user, a script and a lifetime.
+/// State other than plain values that must survive an upgrade: an ACL user, a session of that user, a cached
+/// script, and a TTL. Only releases that support scripts can store all of it.
 struct Kept {
     session: String,
     script: String,
-    /// The lifetime began between these times.
+    /// The instants just before and just after the TTL was set.
     began: [Instant; 2],
 }
 
@@ -184,7 +194,8 @@ impl Kept {
         Self { session: session.to_string(), script, began: [before, Instant::now()] }
     }
 
-    /// Every node has all of it, whichever build it runs.
+    /// Asserts that every node, whichever build it runs, still has the user, the session, the script and the
+    /// TTL.
     fn check(&self, cluster: &Cluster) {
         for id in cluster.ids() {
             let mut connection = cluster.connection(id);
@@ -193,11 +204,12 @@ impl Kept {
             assert!(is_error(ask(&["AUTH", "app", "wrong"]), b"WRONGPASS"), "node {id}");
             assert!(matches!(ask(&["AUTH", "app", "password"]), Value::Simple(_)), "node {id}");
             assert!(is_error(ask(&["GET", "other"]), b"NOPERM"), "node {id}");
-            // The retry gets its first reply, and the script finds that it did not run again.
+            // Retrying the session's write must return its original reply. The script then reads the counter,
+            // to confirm that the write did not run again.
             assert_eq!(ask(&["ONCE", &self.session, "1", "0", "INCR", "kept:count"]), Value::Integer(1));
             assert_eq!(ask(&["EVALSHA", &self.script, "1", "kept:count"]), Value::Integer(1), "node {id}");
             let Value::Integer(left) = ask(&["PTTL", "kept:brief"]) else { panic!("no lifetime") };
-            // A change of the leader may prolong a lifetime a little, and never shortens it.
+            // A leader change may extend a TTL slightly, but must never shorten it.
             let [least, exact] = self.began.map(|at| Self::TTL_MS - at.elapsed().as_millis() as i64);
             assert!((least - 100..Self::TTL_MS.min(exact + 10_000) + 1).contains(&left), "node {id}: {left}");
         }
@@ -209,13 +221,14 @@ fn asks_for_retry(reply: &Value) -> bool {
     matches!(reply, Value::Error(text) if codes.iter().any(|code| text.starts_with(code.as_bytes())))
 }
 
-/// The first reply that does not ask for a retry.
+/// Sends `command`, and retries until the reply is not a transient error such as `TRYAGAIN`. Returns that
+/// reply.
 fn settled(cluster: &Cluster, connection: &mut BlockingConnection, command: &[&str]) -> Value {
     cluster.wait_for(command[0], || Some(ask(connection, command)).filter(|reply| !asks_for_retry(reply)))
 }
 
 #[test]
-fn a_cluster_changes_its_build_node_by_node_and_back_and_is_raised_while_it_serves() {
+fn rolling_upgrade_downgrade_and_version_upgrade_under_load_lose_no_data() {
     let (released, has_collections) = (released(), released_level() >= 1);
     for order in orders() {
         let mut cluster = released_cluster(&["--snapshot-log-bytes=256KiB"]);
@@ -262,7 +275,8 @@ fn a_cluster_changes_its_build_node_by_node_and_back_and_is_raised_while_it_serv
         });
         Newer(&cluster).work();
         load.finish(&cluster, steps.len());
-        // The raise may change how data is kept, so it is read from the disks once more.
+        // Upgrading the cluster version may change how data is stored, so restart every node and check the data
+        // again as read from disk.
         kept.iter().for_each(|kept| kept.check(&cluster));
         for id in cluster.ids() {
             cluster.fleet.stop(id, PATIENCE);
@@ -274,7 +288,7 @@ fn a_cluster_changes_its_build_node_by_node_and_back_and_is_raised_while_it_serv
     }
 }
 
-/// The names and bytes of a directory's files, but for the lock's.
+/// Returns the name and contents of every file in `directory`, except the lock file.
 fn bytes(directory: &Path) -> BTreeMap<String, Vec<u8>> {
     let file = |entry: std::io::Result<fs::DirEntry>| {
         let entry = entry.unwrap();
@@ -284,7 +298,7 @@ fn bytes(directory: &Path) -> BTreeMap<String, Vec<u8>> {
 }
 
 #[test]
-fn the_released_build_refuses_a_raised_cluster_and_its_directories_and_changes_nothing() {
+fn released_build_cannot_join_an_upgraded_cluster_or_open_its_data() {
     let (released, old) = (released(), released_version());
     if old == CLUSTER_VERSION {
         return eprintln!("not tested: this build adds no cluster version");
@@ -338,7 +352,8 @@ fn the_released_build_refuses_a_raised_cluster_and_its_directories_and_changes_n
     assert_eq!(String::from_utf8(output.stdout).unwrap(), done);
     cluster.converged();
 
-    // Its directory, with the raise in the log and with a snapshot in its place.
+    // The released build must refuse node 3's data directory, both while the upgrade entry is in the log and
+    // after a snapshot has replaced that entry.
     for has_snapshot in [false, true] {
         if has_snapshot {
             let mut connection = cluster.connection(3);
@@ -352,12 +367,14 @@ fn the_released_build_refuses_a_raised_cluster_and_its_directories_and_changes_n
         cluster.fleet.set_executable(3, &released);
         let mark = cluster.log(3).len();
         let (code, log) = cluster.refused(3);
-        // The first release refuses the identity. Later ones find the version in the log or the snapshot.
+        // The first release already rejects the `identity` file (exit code 2). Later releases find the newer
+        // version in the log or the snapshot (exit code 6).
         assert_eq!(code, Some(if old == 1 { 2 } else { 6 }), "{log}");
         assert!(log[mark..].contains("newer") && !log[mark..].contains("remove"), "{}", &log[mark..]);
         let mut after = bytes(&cluster.data(3));
         if old > 1 && !has_snapshot {
-            // They count their start before they apply the log.
+            // Later releases record their start in these two files before they apply the log and find the
+            // upgrade entry, so ignore changes to these files.
             after.extend(["identity", "vote"].map(|name| (name.to_owned(), before[name].clone())));
         }
         assert!(after == before, "nothing is changed");
@@ -366,7 +383,7 @@ fn the_released_build_refuses_a_raised_cluster_and_its_directories_and_changes_n
         cluster.leader();
     }
 
-    // A new node of the released build.
+    // A new node that runs the released build must be refused when it tries to join.
     let newest = Version::new(CLUSTER_VERSION, KvStore::LEVEL);
     let place = places(cluster.directory.path(), 4).pop().unwrap();
     cluster.fleet.set_executable(4, &released);

@@ -1,4 +1,5 @@
-//! Collections, and databases besides 0: refused on every route until the cluster is raised, and served afterwards.
+//! Checks the commands for collections and for databases other than 0. They must be refused, however they are
+//! sent, until the cluster version is upgraded, and must work afterwards.
 
 use std::fs;
 use std::time::Instant;
@@ -8,24 +9,27 @@ use quorate::codec::resp::{Value, write};
 use crate::asks_for_retry;
 use crate::support::{Cluster, PATIENCE};
 
-/// A script runs on the released nodes too, and can store the text of an error. So it gets their errors, which
-/// name no cure.
+/// The errors that a script gets for the newer commands. A script also runs on nodes with the released build
+/// and could store an error's text, so the current build must use the released texts, which do not suggest an
+/// upgrade.
 const IN_A_SCRIPT: [&str; 2] =
     ["ERR Unknown Redis command called from script", "ERR DB index is out of range"];
 
-/// A leader of the first release has no scripts at all.
+/// The error for any script while the leader runs the first release, which has no scripting.
 const NO_SCRIPTS: &str = "ERR no command of this version has the opcode 0x44";
 
-/// `quorate upgrade` sends UPGRADE.
+/// Returns whether `error` tells the user to upgrade, with either `quorate upgrade` or the `UPGRADE` command
+/// that it sends.
 fn names_the_cure(error: &str) -> bool {
     error.contains("quorate upgrade") || error.contains("send UPGRADE")
 }
 
-/// The newer commands of a cluster whose database 0 has the key `old:kept`, with the value 0.
+/// Runs checks of the newer commands against a cluster. Database 0 of the cluster must hold the key `old:kept`
+/// with the value 0.
 pub(crate) struct Newer<'c>(pub(crate) &'c Cluster);
 
 impl Newer<'_> {
-    /// For each type a write, and a read that then counts one element.
+    /// For each collection type, a write that adds one element and a read that returns the number of elements.
     const TYPES: [[&'static str; 2]; 4] = [
         ["HSET new:hash field value", "HLEN new:hash"],
         ["RPUSH new:list element", "LLEN new:list"],
@@ -33,7 +37,8 @@ impl Newer<'_> {
         ["ZADD new:sorted 1 member", "ZCARD new:sorted"],
     ];
 
-    /// The lines that carry `line` on each route. They are sent together. `session` is for ONCE.
+    /// Returns the five ways to send the command `line`, each with its name: alone, in a pipeline, in a
+    /// transaction, with `ONCE` in `session`, and from a script.
     fn routes(line: &str, session: i64) -> [(&'static str, String); 5] {
         [
             ("alone", line.to_owned()),
@@ -44,7 +49,8 @@ impl Newer<'_> {
         ]
     }
 
-    /// Sends `lines` on a new connection, and returns the replies once none asks for a retry.
+    /// Sends `lines` to node `id` on a new connection, and returns the replies. Retries while any reply is a
+    /// transient error.
     fn send(&self, id: u64, lines: &str) -> Vec<Value> {
         self.0.wait_for(lines, || {
             let (mut connection, until) = (self.0.connection(id), Instant::now() + PATIENCE);
@@ -54,7 +60,8 @@ impl Newer<'_> {
         })
     }
 
-    /// Sends `line` to node `id` on each route, after `before`. ONCE takes only writes.
+    /// Sends `line` to node `id` in each of the ways that `routes` lists, each time after the command `before`,
+    /// and passes the replies to `check`. Reads are not sent with `ONCE`, which accepts only writes.
     fn on_each_route(&self, id: u64, line: &str, before: &str, check: impl Fn(&str, Vec<Value>)) {
         let [Value::Integer(session)] = self.send(id, "SESSION OPEN")[..] else { panic!("no session") };
         let is_write = Self::TYPES.iter().any(|[write, _]| *write == line);
@@ -70,7 +77,8 @@ impl Newer<'_> {
         Self::TYPES.into_iter().flatten().chain(["SELECT 1"])
     }
 
-    /// Node `id` runs this build, whichever build leads.
+    /// Asserts that node `id` refuses all newer commands. That node must run the current build, while the
+    /// leader may run either build.
     pub(crate) fn are_refused(&self, id: u64) {
         for line in Self::lines() {
             self.on_each_route(id, line, "PING", |what, replies| {
@@ -80,12 +88,14 @@ impl Newer<'_> {
                 assert!(names_the_cure(&said) || is_as_released, "{what}: {said}");
             });
         }
-        // A client that ignores the refusal must not overwrite the keys of database 0.
+        // A client that ignores the failure of `SELECT 1` must not overwrite keys in database 0.
         self.send(id, "SELECT 1\r\nSET old:kept 1");
         self.find_only_the_old_data(id);
     }
 
-    /// At level 1, both builds run the rest of a transaction that meets a limit. Every node must agree on that.
+    /// Runs a transaction on node `id` in which one command exceeds a limit, and asserts that all nodes have
+    /// the result that belongs to the feature level `level`. At level 1, both builds execute the remaining
+    /// commands. From level 2 on, the transaction has no effect.
     pub(crate) fn has_transactions_of_level(&self, level: u64, id: u64) {
         self.send(id, "SET old:job 1\r\nMULTI\r\nSETRANGE old:long 200000000 x\r\nDEL old:job\r\nEXEC");
         for other in self.0.ids() {
@@ -102,7 +112,8 @@ impl Newer<'_> {
         assert_eq!(replies, [Value::Bulk("0".into()), Value::Integer(0)], "node {id}");
     }
 
-    /// Imports an AOF of these lines. Returns whether that succeeded, and what was said.
+    /// Imports an AOF file with the commands in `lines`. Returns whether the import succeeded, and its standard
+    /// error.
     fn import(&self, lines: &[&str]) -> (bool, String) {
         let (file, mut bytes) = (self.0.directory.path().join("newer.aof"), Vec::new());
         lines.iter().for_each(|line| write::request(&mut bytes, &line.split(' ').collect::<Vec<_>>()));
@@ -142,7 +153,7 @@ impl Newer<'_> {
         }
     }
 
-    /// Every node has what [`work`](Self::work) has imported, beside the old data.
+    /// Asserts that every node has both the old data and the data that [`work`](Self::work) imported.
     pub(crate) fn are_kept(&self) {
         for id in self.0.ids() {
             for [_, read] in Self::TYPES {

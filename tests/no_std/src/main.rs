@@ -1,5 +1,6 @@
-//! A cluster of one, in a process without Rust's standard library: its own panic handler, its own allocator, and of the C
-//! library only the entry point and `abort`. Exits 0 when a proposal is applied.
+//! Checks that the Raft core runs without Rust's standard library. The program runs a single-node cluster with
+//! its own panic handler and allocator, and uses only the entry point and `abort` from the C library. It exits
+//! with code 0 once a proposal is applied.
 #![no_std]
 #![no_main]
 
@@ -29,11 +30,12 @@ fn panic(_: &PanicInfo<'_>) -> ! {
     abort()
 }
 
-/// Never called: everything aborts. The prebuilt `core` and `alloc` name it all the same.
+/// A stub that is never called, because panics abort. The prebuilt `core` and `alloc` refer to this symbol, so
+/// the linker needs it.
 #[unsafe(no_mangle)]
 extern "C" fn rust_eh_personality() {}
 
-/// Never called, and named like the above.
+/// A stub that is never called, because panics abort. The prebuilt `core` and `alloc` refer to this symbol too.
 #[unsafe(no_mangle)]
 extern "C" fn _Unwind_Resume() -> ! {
     abort()
@@ -41,17 +43,19 @@ extern "C" fn _Unwind_Resume() -> ! {
 
 const HEAP: usize = 4 << 20;
 
-/// Memory that is handed out once and never taken back: enough for a test, and all that one can do without a system.
+/// A bump allocator over a static buffer. It never frees memory, which is enough for this test and needs no
+/// operating system.
 #[repr(align(16))]
 struct Bump {
     bytes: UnsafeCell<[u8; HEAP]>,
     used: AtomicUsize,
 }
 
-// SAFETY: each byte is handed out at most once, by the atomic counter.
+// SAFETY: the atomic counter ensures that each byte is handed out at most once.
 unsafe impl Sync for Bump {}
 
-// SAFETY: the pieces are disjoint, inside `bytes`, and aligned as asked, up to the 16 bytes that `Bump` itself has.
+// SAFETY: allocations are disjoint, lie inside `bytes`, and are aligned to 16 bytes, like `Bump` itself.
+// Requests for a larger alignment fail.
 unsafe impl GlobalAlloc for Bump {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let len = layout.size().next_multiple_of(16);
@@ -77,7 +81,7 @@ extern "C" fn main() -> i32 {
     }
 }
 
-/// A single voter elects itself, takes a proposal and applies it, its disk answering at once.
+/// Runs a single voter that elects itself, accepts a proposal and applies it. Returns `None` on failure.
 fn run() -> Option<()> {
     let id = NodeId(1);
     let member = Member { disk: DiskId(1), peer_address: String::new(), client_address: String::new() };
@@ -96,7 +100,8 @@ fn run() -> Option<()> {
     drive(&mut raft, now, actions).then_some(())
 }
 
-/// Performs the actions and those that follow from them; whether the proposal was applied.
+/// Performs `actions` and all actions that result from them, completing each disk write at once. Returns
+/// whether the proposal was applied.
 fn drive(raft: &mut Raft, now: Now, mut actions: Actions) -> bool {
     let mut applied = false;
     while !actions.is_empty() {

@@ -1,5 +1,9 @@
-//! Keys live as long as was asked, whatever wall clocks do and whoever leads: real processes with wall
-//! clocks of their own. The simulator does the same with many more faults: `quorate sim --lifetimes`.
+//! Tests that keys expire after the requested TTL even if wall clocks are wrong or jump, and across leader
+//! changes.
+//!
+//! Each node is a real process with its own wall clock: `shim.c` is preloaded into the process and adds an
+//! offset that the test controls. `quorate sim --lifetimes` checks the same in the simulator, with many more
+//! faults.
 
 use std::fs::{self, File};
 use std::os::unix::fs::{FileExt, PermissionsExt};
@@ -15,14 +19,15 @@ use crate::support::{Cluster, PATIENCE, QUORATE, ask, small_disk};
 
 const HOUR: i64 = 3600;
 
-/// The wall clock of one node.
+/// The adjustable wall clock of one node: a wrapper script that starts the node, and the file that holds the
+/// clock's offset.
 struct WallClock {
     command: PathBuf,
     ahead: File,
 }
 
 impl WallClock {
-    /// A clock that is right. `prelude` runs in the node's shell, before the node.
+    /// Creates a clock with an offset of zero. The shell commands in `prelude` run just before the node starts.
     fn new(directory: &Path, id: u64, prelude: &str) -> Self {
         let path = |what: &str| directory.join(format!("{what}-{id}"));
         let (shim, command, file) = (path("shim"), path("quorate"), path("ahead"));
@@ -42,13 +47,13 @@ impl WallClock {
         clock
     }
 
-    /// Puts it so many seconds ahead of the right time.
+    /// Sets the clock to `ahead` seconds after the real time.
     fn put(&self, ahead: i64) {
         self.ahead.write_all_at(&ahead.to_ne_bytes(), 0).unwrap();
     }
 }
 
-/// A cluster whose nodes have such clocks, ahead by so many seconds.
+/// A cluster of three nodes, each with its own adjustable wall clock.
 struct Clocks {
     cluster: Cluster,
     clocks: Vec<WallClock>,
@@ -77,7 +82,8 @@ impl Clocks {
         clocks
     }
 
-    /// Sets all clocks, and checks that the nodes see it.
+    /// Sets the offset of each node's clock, in seconds, and asserts that `TIME` on each node shows that
+    /// offset.
     fn put(&self, ahead: [i64; 3]) {
         self.clocks.iter().zip(ahead).for_each(|(clock, ahead)| clock.put(ahead));
         self.have_moved(ahead);
@@ -91,7 +97,8 @@ impl Clocks {
     }
 }
 
-/// Milliseconds that a key still lives, and between which times that was told.
+/// Returns the `PTTL` of `key` in milliseconds, with the instants at which the request was sent and the reply
+/// arrived.
 fn left(node: &mut BlockingConnection, key: &str) -> (i64, Instant, Instant) {
     let asked = Instant::now();
     match ask(node, &["PTTL", key]) {
@@ -104,21 +111,22 @@ fn millis(duration: Duration) -> i64 {
     i64::try_from(duration.as_millis()).unwrap()
 }
 
-/// By how many seconds a Unix time that a node told is ahead of the right one.
+/// Returns by how many seconds the Unix time `told` is ahead of the real time.
 fn ahead(told: i64) -> i64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
     told - i64::try_from(now.as_secs()).unwrap()
 }
 
-/// The wall clock of a node.
+/// Returns a node's wall clock as Unix time in seconds, read with `TIME`.
 fn wall_clock(node: &mut BlockingConnection) -> i64 {
     let Value::Array(time) = ask(node, &["TIME"]) else { panic!("TIME tells seconds and microseconds") };
     String::from_utf8_lossy(time[0].text().unwrap()).parse().unwrap()
 }
 
-/// All clocks were an hour ahead, or behind, and are corrected: a key of two seconds lives two seconds.
+/// All clocks jump by an hour, backward or forward. After each jump, a key with a TTL of two seconds must live
+/// for two seconds.
 #[test]
-fn a_lifetime_is_as_long_as_was_asked_when_the_clocks_are_corrected() {
+fn ttl_stays_accurate_after_all_wall_clocks_jump() {
     let clocks = Clocks::start([HOUR; 3], "");
     let mut node = clocks.cluster.connection(clocks.cluster.leader());
     for (ahead, what) in [(0, "corrected"), (-HOUR, "put back by an hour"), (0, "put forward by an hour")] {
@@ -129,7 +137,8 @@ fn a_lifetime_is_as_long_as_was_asked_when_the_clocks_are_corrected() {
         assert!(first > 0 && first <= 2_000, "{first} ms are left, with clocks {what}");
         thread::sleep(Duration::from_millis(500));
         let (second, asked_again, told_again) = left(&mut node, "lock");
-        // However long the machine takes for this: a lifetime passes like time.
+        // The TTL must fall by the real time between the two `PTTL` calls. The bounds come from measured
+        // instants, so they also hold on a slow machine.
         let passed = first - second.max(0);
         let least = millis(asked_again - told).min(first) - 3;
         assert!(passed >= least, "{passed} ms passed in {least} ms or more, with clocks {what}");
@@ -141,11 +150,12 @@ fn a_lifetime_is_as_long_as_was_asked_when_the_clocks_are_corrected() {
     }
 }
 
-/// Clocks are 8 s apart, and the leader fails: the next one has another clock.
+/// The wall clocks of the nodes are 8 s apart. A key's remaining TTL must not jump when the leader is killed
+/// and a node with a different clock takes over.
 #[test]
-fn a_lifetime_is_as_long_as_was_asked_when_the_next_leader_has_another_clock() {
+fn ttl_stays_accurate_after_failover_to_a_leader_with_a_skewed_clock() {
     let mut clocks = Clocks::start([8, 0, -8], "");
-    // The keys are to outlive the election. Each leader that fails has another clock.
+    // The TTL of 20 s is long enough to outlast an election. Two rounds kill two leaders with different clocks.
     for _ in 0..2 {
         let leader = clocks.cluster.leader();
         let mut node = clocks.cluster.connection(leader);
@@ -157,16 +167,16 @@ fn a_lifetime_is_as_long_as_was_asked_when_the_next_leader_has_another_clock() {
         let (left, asked_again, told) = left(&mut next, "lock");
         let least = 20_000 - millis(told - asked) - 12;
         assert!(left >= least, "{left} ms are left, not {least}: it ends early");
-        // Late by what the last heartbeat took, which on a busy machine may be a while.
+        // The key may expire late by the delay of the last heartbeat, which can be long on a busy machine.
         let most = 20_000 - millis(asked_again - written) + 2_000;
         assert!(left <= most, "{left} ms are left, not {most}: it ends late");
         clocks.cluster.restart(leader);
     }
 }
 
-/// Nothing can be written any more: what is over is over all the same.
+/// A key must expire on time even when the disks are full and nothing can be appended to the log.
 #[test]
-fn a_key_dies_when_all_disks_are_full() {
+fn key_expires_even_when_all_disks_are_full() {
     let Some(prelude) = small_disk(12) else { return };
     let clocks = Clocks::start([0; 3], &prelude);
     let leader = clocks.cluster.leader();
@@ -193,9 +203,10 @@ fn a_key_dies_when_all_disks_are_full() {
     assert!(is_full(&mut node, "more"), "the disks are still full");
 }
 
-/// One clock is wrong, and whoever leads: dates are those of the others.
+/// The clock of one node is wrong by 8 s. Whichever node leads, an absolute expiry time (`PXAT`) must be
+/// interpreted by the clocks of the other two nodes.
 #[test]
-fn a_date_comes_by_the_clocks_of_the_majority() {
+fn absolute_expiry_time_follows_the_clocks_of_the_majority() {
     for wrong in [[8, 0, 0], [0, -8, 0]] {
         let clocks = Clocks::start(wrong, "");
         for id in clocks.cluster.ids() {
@@ -206,11 +217,11 @@ fn a_date_comes_by_the_clocks_of_the_majority() {
                 let date = millis(now) + 20_000;
                 ask(&mut node, &["SET", "k", "v", "PXAT", &date.to_string()]);
                 let (left, _, told) = left(&mut node, "k");
-                // 50 ms, and half a round trip.
+                // The tolerance of 80 ms below allows for a clock error of 50 ms plus half a round trip.
                 let wrong = (left - (20_000 - millis(told - begun))).abs();
                 (wrong <= 80).then_some(())
             });
-            // Another one leads.
+            // Transfer leadership, so that the next round runs under a different leader.
             Command::new(QUORATE)
                 .args(["transfer", &id.to_string()])
                 .arg(format!("--connect={}", clocks.cluster.fleet.clients().join(",")))

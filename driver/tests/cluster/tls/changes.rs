@@ -1,4 +1,4 @@
-//! Modes, certificates and CAs change while the cluster serves.
+//! Tests changing TLS modes, certificates and CAs while the cluster keeps serving.
 
 use std::io::{Read, Write};
 use std::sync::Arc;
@@ -13,12 +13,13 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use super::*;
 use crate::support::{ask, get};
 
-/// A shared machine may stand still for longer than the default timeout. `.ci/release` sets the default.
+/// Returns the election timeout flag: `TEST_ELECTION_MS`, or 1,000 ms if that is unset. A shared machine may
+/// stall for longer than the server's default timeout. `.ci/release` sets the variable to the server's default.
 fn election_timeout() -> String {
     format!("--election-timeout-ms={}", std::env::var("TEST_ELECTION_MS").unwrap_or_else(|_| "1000".into()))
 }
 
-/// A client at each node that increments one counter.
+/// Background write load: one client per node, all incrementing the same counter.
 struct Load {
     stop: Arc<AtomicBool>,
     done: Arc<AtomicU64>,
@@ -47,7 +48,7 @@ impl Load {
         cluster.wait_for("writes", || (self.done.load(Relaxed) > before + 50).then_some(()));
     }
 
-    /// The number of acknowledged writes.
+    /// Checks that writes still succeed, stops the writers, and returns the number of acknowledged writes.
     fn end(self, cluster: &Cluster) -> u64 {
         self.goes_on(cluster);
         self.stop.store(true, Relaxed);
@@ -78,7 +79,8 @@ fn a_cluster_under_load_moves_to_tls_and_to_new_cas_without_an_election() {
     nodes.reload(&nodes.settings(""), "all connections to other nodes use TLS");
     assert_eq!(idle.reply(Instant::now() + PATIENCE).unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
 
-    // Trust both CAs, replace the certificates, and trust the new CAs alone.
+    // Rotate the CAs in three steps: trust both the old and the new CAs, replace the certificates, then trust
+    // only the new CAs.
     let [client_ca, peer_ca] =
         ["clients-2", "peers-2"].map(|name| Ca::new(nodes.cluster.directory.path(), name));
     let pairs = [(&nodes.client_ca, &client_ca), (&nodes.peer_ca, &peer_ca)];
@@ -98,7 +100,7 @@ fn a_cluster_under_load_moves_to_tls_and_to_new_cas_without_an_election() {
     nodes.cluster.wait_for("the refusal of an old certificate", || nodes.info(1, &nodes.app).err());
     nodes.app = app;
 
-    // Its links come back only if the others use the new files.
+    // Restart a follower. It can reconnect to its peers only if they really use the new certificates.
     let follower = leader % 3 + 1;
     nodes.cluster.fleet.kill(follower);
     nodes.cluster.restart(follower);
@@ -125,11 +127,13 @@ fn the_leader_stays_while_two_thousand_clients_reconnect_at_once() {
     for _ in 0..2 {
         let mut all: Vec<_> =
             (0..2_000).map(|_| clients::open(&config, nodes.cluster.address(office.0))).collect();
-        // A write that fails here fails again below.
+        // Start all 2,000 handshakes at once. Errors are ignored here, because a failed write fails again in
+        // `ping` below.
         all.iter_mut().for_each(|client| drop(client.conn.write_tls(&mut client.sock)));
         for client in &mut all {
             let reply = ping(client).or_else(|_| {
-                // On a busy machine, this one thread takes longer for all handshakes than the node waits.
+                // On a busy machine this single thread may not finish all handshakes within the node's
+                // handshake timeout. Check that the node logged that reason, and reconnect.
                 let is_logged = || nodes.cluster.log(office.0).contains("handshake in time").then_some(());
                 nodes.cluster.wait_for("the reason", is_logged);
                 ping(&mut clients::open(&config, nodes.cluster.address(office.0)))
@@ -164,7 +168,7 @@ fn wrong_files_and_settings_leave_the_old_ones_in_force() {
 }
 
 #[test]
-fn a_server_within_a_program_changes_its_tls() {
+fn embedded_server_can_reload_its_tls_settings() {
     let nodes = Secured::planned(1, &[]);
     let place = nodes.cluster.fleet.place(1).unwrap();
     let server = Server::<KvStore>::new(1, &place.directory, &crate::support::at(place)).log(|_| ());

@@ -1,4 +1,4 @@
-//! The client port, and the tools.
+//! Tests TLS on the client port, and in the command-line tools.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -13,7 +13,8 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned, Support
 use super::*;
 use crate::support::{QUORATE, ask, get};
 
-/// A client of rustls itself, without a certificate.
+/// Returns a plain rustls client configuration that trusts `ca`, uses only the TLS version `version`, and has
+/// no client certificate.
 pub(super) fn config(ca: &Ca, version: &'static SupportedProtocolVersion) -> Arc<ClientConfig> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(&ca.file).unwrap()).unwrap();
@@ -33,7 +34,7 @@ pub(super) fn open(config: &Arc<ClientConfig>, address: &str) -> StreamOwned<Cli
 }
 
 #[test]
-fn a_client_with_a_bad_certificate_is_refused_and_both_sides_say_why() {
+fn bad_client_certificate_is_rejected_and_both_sides_report_the_reason() {
     for auth in ["--tls-auth-clients=yes", "--tls-auth-clients=optional"] {
         let nodes = Secured::planned(1, &[auth]).start();
         for flaw in [Flaw::WrongCa, Flaw::Expired, Flaw::ServerOnly] {
@@ -47,7 +48,7 @@ fn a_client_with_a_bad_certificate_is_refused_and_both_sides_say_why() {
 }
 
 #[test]
-fn a_server_with_a_bad_certificate_is_refused_and_both_sides_say_why() {
+fn bad_server_certificate_is_rejected_and_both_sides_report_the_reason() {
     for flaw in [Flaw::WrongCa, Flaw::WrongName, Flaw::Expired, Flaw::ClientOnly] {
         let nodes = Secured::planned(1, &[]);
         nodes.client_ca.issue("server", Some(flaw));
@@ -59,7 +60,7 @@ fn a_server_with_a_bad_certificate_is_refused_and_both_sides_say_why() {
 }
 
 #[test]
-fn every_tool_speaks_tls_and_says_why_it_is_refused() {
+fn cli_tools_connect_over_tls_and_explain_tls_failures() {
     let nodes = Secured::planned(3, &["--redirect=moved", "--election-timeout-ms=1000"]).start();
     nodes.office();
     let run = |line: &str, files| nodes.cluster.run(&[line.split(' ').collect(), flags(files)].concat());
@@ -72,7 +73,8 @@ fn every_tool_speaks_tls_and_says_why_it_is_refused() {
         assert_says(&run(&hasty, &plain), 3, "this port speaks TLS only");
         assert_says(&run(&hasty, &anonymous), 3, "it requires a certificate");
     }
-    // No retry cures this, so the command does not wait for its timeout.
+    // Retrying cannot fix a missing TLS flag, so the command must fail at once instead of waiting for its
+    // one-hour timeout.
     assert_says(&run("member promote 1 --timeout-ms=3600000", &plain), 3, "give --tls-ca-cert-file");
     assert_says(&run("get a --tls-server-name server.test", &nodes.app), 0, "1");
     assert_says(
@@ -92,7 +94,7 @@ fn every_tool_speaks_tls_and_says_why_it_is_refused() {
 }
 
 #[test]
-fn the_longest_value_passes_through_a_follower() {
+fn value_of_8_mib_round_trips_through_a_follower_over_tls() {
     let nodes = Secured::planned(2, &["--election-timeout-ms=1000"]).start();
     let value: String = (0..1 << 20).map(|n| format!("{n:08}")).collect();
     let follower = nodes.cluster.address(3 - nodes.office().0).to_owned();
@@ -101,7 +103,7 @@ fn the_longest_value_passes_through_a_follower() {
     assert!(get(&mut client, "long").unwrap() == Some(value));
 }
 
-/// Sends each byte in a packet of its own.
+/// A TCP stream that sends each byte in a separate packet.
 struct Trickle(TcpStream);
 
 impl Write for Trickle {
@@ -122,7 +124,7 @@ impl Read for Trickle {
 }
 
 #[test]
-fn one_byte_at_a_time_is_served_in_both_versions_and_refused_in_plain_text() {
+fn tls_port_serves_tls_and_rejects_plain_text_sent_one_byte_at_a_time() {
     let nodes = Secured::planned(1, &["--tls-auth-clients=no"]).start();
     for version in rustls::ALL_VERSIONS {
         let StreamOwned { conn, sock } = open(&config(&nodes.client_ca, version), nodes.cluster.address(1));
@@ -136,7 +138,7 @@ fn one_byte_at_a_time_is_served_in_both_versions_and_refused_in_plain_text() {
 }
 
 #[test]
-fn half_a_command_never_runs_however_the_connection_ends() {
+fn partial_command_is_never_executed_however_the_tls_connection_ends() {
     let nodes = Secured::planned(1, &["--tls-auth-clients=no"]).start();
     nodes.office();
     for end in ["close_notify", "between records", "within a record", "a changed record"] {
@@ -167,7 +169,7 @@ fn half_a_command_never_runs_however_the_connection_ends() {
 }
 
 #[test]
-fn a_client_above_the_limit_is_told_so_within_tls() {
+fn client_beyond_max_clients_gets_the_error_over_tls() {
     let nodes = Secured::planned(1, &["--max-clients=1"]).start();
     let mut first = nodes.connect(1, &nodes.app).unwrap();
     assert_eq!(ask(&mut first, &["PING"]), Value::Simple("PONG".into()));

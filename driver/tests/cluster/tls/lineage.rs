@@ -1,8 +1,9 @@
-//! A CA for clients and a CA for peers of which one has signed the other.
+//! Tests setups in which the client CA has signed the peer CA, or the other way round. The danger is that a
+//! client certificate could be accepted as that of a cluster member.
 
 use super::*;
 
-/// Appends the certificates of `cas` to that of `files`.
+/// Appends the certificates of `cas` to the certificate file in `files`, to form a certificate chain.
 fn with_chain(files: TlsFiles, cas: &[&Ca]) -> TlsFiles {
     let chain: String = cas.iter().map(|ca| ca.pem()).collect();
     fs::write(path(&files.certificate), fs::read_to_string(path(&files.certificate)).unwrap() + &chain)
@@ -11,7 +12,7 @@ fn with_chain(files: TlsFiles, cas: &[&Ca]) -> TlsFiles {
 }
 
 #[test]
-fn a_client_ca_below_the_peer_ca_is_refused_and_unrelated_ones_are_not() {
+fn client_ca_signed_by_the_peer_ca_is_rejected_but_unrelated_cas_are_accepted() {
     let nodes = Secured::planned(1, &[]);
     let check = |server: &TlsFiles, peer: &TlsFiles, more: &str| {
         nodes.configure(1, &(settings(server, peer) + more));
@@ -31,7 +32,7 @@ fn a_client_ca_below_the_peer_ca_is_refused_and_unrelated_ones_are_not() {
 }
 
 #[test]
-fn a_peer_ca_below_the_client_ca_is_a_warning() {
+fn peer_ca_signed_by_the_client_ca_only_logs_a_warning() {
     let nodes = Secured::planned(2, &[]);
     let ca = nodes.client_ca.below("members");
     let peer = with_chain(ca.issue("member", None), &[&ca, &nodes.client_ca]);
@@ -42,7 +43,7 @@ fn a_peer_ca_below_the_client_ca_is_a_warning() {
 }
 
 #[test]
-fn the_peer_port_refuses_a_chain_through_a_client_ca_that_no_file_links_to_the_peer_ca() {
+fn peer_port_rejects_a_certificate_chain_that_passes_through_the_client_ca() {
     let nodes = Secured::planned(2, &[]);
     let unknown = nodes.peer_ca.below("unknown");
     let clients = unknown.below("apps");

@@ -1,4 +1,12 @@
-//! TLS with real processes: what is refused, and what changes while a cluster serves.
+//! Tests TLS with real processes: which connections are refused, and how TLS settings change while a cluster
+//! serves. This file holds the shared cluster setup.
+//!
+//! * `clients`: the client port and the command-line tools.
+//! * `peers`: connections between nodes.
+//! * `settings`: validation of the TLS settings.
+//! * `changes`: reloading modes, certificates and CAs at run time.
+//! * `lineage`: a client CA and a peer CA of which one has signed the other.
+//! * `pki`: generates the CAs and certificates for these tests.
 
 mod changes;
 mod clients;
@@ -25,14 +33,15 @@ struct Secured {
     cluster: Cluster,
     client_ca: Ca,
     peer_ca: Ca,
-    /// The files of all nodes for their two ports, and those of an application.
+    /// The TLS files that all nodes use on the client port. `peer` holds the files for the peer port, and `app`
+    /// those of a client application.
     server: TlsFiles,
     peer: TlsFiles,
     app: TlsFiles,
 }
 
 impl Secured {
-    /// Nodes that will require TLS and certificates on both ports.
+    /// Configures a cluster that requires TLS and certificates on both ports, without starting its nodes.
     fn planned(nodes: u64, flags: &[&str]) -> Self {
         let cluster = Cluster::planned(nodes, flags);
         let [client_ca, peer_ca] = ["clients", "peers"].map(|name| Ca::new(cluster.directory.path(), name));
@@ -55,7 +64,7 @@ impl Secured {
         self.cluster.directory.path().join(format!("{id}.toml"))
     }
 
-    /// The usual settings, and `more`.
+    /// Returns the text of a configuration file with this cluster's TLS files, followed by the lines in `more`.
     fn settings(&self, more: &str) -> String {
         settings(&self.server, &self.peer) + more
     }
@@ -64,7 +73,8 @@ impl Secured {
         fs::write(self.config(id), settings).unwrap();
     }
 
-    /// Gives all nodes these settings at once, and waits until each has logged `line` once more.
+    /// Writes `settings` to every node's configuration file and sends SIGHUP. Waits until each node has logged
+    /// `line` once more.
     fn reload(&self, settings: &str, line: &str) {
         self.until_all_log(line, || {
             for id in self.cluster.ids() {
@@ -97,7 +107,7 @@ impl Secured {
         NodeInfo::ask(&mut self.connect(id, files)?, Instant::now() + PATIENCE)
     }
 
-    /// The leader that all nodes follow, and its term.
+    /// Waits until all nodes agree on the leader, and returns the leader's id and term.
     fn office(&self) -> (u64, u64) {
         self.cluster.wait_for("a leader that all follow", || {
             let of =
@@ -123,7 +133,8 @@ fn anonymous(files: &TlsFiles) -> TlsFiles {
     TlsFiles { certificate: None, key: None, ..files.clone() }
 }
 
-/// Lines of a configuration file.
+/// Returns the lines of a configuration file that set the TLS files of the client port (`server`) and of the
+/// peer port (`peer`).
 fn settings(server: &TlsFiles, peer: &TlsFiles) -> String {
     [
         ("tls-cert-file", &server.certificate),
@@ -138,7 +149,7 @@ fn settings(server: &TlsFiles, peer: &TlsFiles) -> String {
     .collect()
 }
 
-/// The flags of a tool.
+/// Returns the flags that make a command-line tool use the TLS files in `files`.
 fn flags(files: &TlsFiles) -> Vec<&str> {
     [
         ("--tls-cert-file", &files.certificate),
@@ -157,7 +168,8 @@ fn assert_says(output: &Output, code: i32, text: &str) {
     assert!(output.status.code() == Some(code) && said.contains(text), "{text}: {}: {said}", output.status);
 }
 
-/// What the side that checks a certificate says of a flaw, and what the side that showed it says.
+/// Returns the two error messages expected for a certificate with `flaw`: first that of the side that verifies
+/// the certificate, then that of the side that presented it.
 fn complaints(flaw: Flaw) -> (&'static str, &'static str) {
     match flaw {
         Flaw::WrongCa => ("its certificate is not signed by a CA", "it does not trust the CA"),

@@ -1,10 +1,11 @@
-//! Who is a member.
+//! Tests TLS between nodes: only a node with a valid peer certificate may connect to the peer port.
 
 use super::*;
 
 #[test]
-fn a_node_with_a_bad_certificate_is_refused_and_both_sides_say_why() {
-    // Node 2 dials first, so node 1 is the server.
+fn bad_peer_certificate_is_rejected_and_both_nodes_log_the_reason() {
+    // Each case is a flaw and the node whose certificate has it. Node 2 connects first, so node 1 is the TLS
+    // server.
     for (flaw, bad) in [
         (Flaw::WrongCa, 1),
         (Flaw::WrongCa, 2),
@@ -24,7 +25,7 @@ fn a_node_with_a_bad_certificate_is_refused_and_both_sides_say_why() {
 }
 
 #[test]
-fn neither_a_client_nor_a_stranger_can_speak_at_the_peer_port() {
+fn peer_port_rejects_client_certificates_and_anonymous_connections() {
     let nodes = Secured::planned(1, &[]).start();
     let client = TlsFiles { ca: nodes.peer.ca.clone(), ..nodes.app.clone() };
     for (files, why) in
@@ -38,7 +39,7 @@ fn neither_a_client_nor_a_stranger_can_speak_at_the_peer_port() {
 }
 
 #[test]
-fn names_narrow_the_members_of_a_ca() {
+fn peer_tls_names_rejects_certificates_without_a_matching_name() {
     let nodes = Secured::planned(2, &[]);
     (1..=2).for_each(|id| nodes.configure(id, &nodes.settings("peer-tls-names = '*.other.test'")));
     let nodes = nodes.start();
@@ -50,7 +51,7 @@ fn names_narrow_the_members_of_a_ca() {
 }
 
 #[test]
-fn a_node_of_plain_text_is_told_so_and_no_dial_falls_back() {
+fn tls_node_rejects_a_plain_text_peer_and_never_falls_back_to_plain_text() {
     let nodes = Secured::planned(2, &[]);
     nodes.configure(2, "");
     let nodes = nodes.start();
@@ -61,7 +62,7 @@ fn a_node_of_plain_text_is_told_so_and_no_dial_falls_back() {
 }
 
 #[test]
-fn strangers_who_say_nothing_keep_no_member_out() {
+fn idle_connections_to_the_peer_port_do_not_lock_out_a_member() {
     let mut nodes = Secured::planned(2, &[]);
     nodes.cluster.restart(1);
     let address = &nodes.cluster.fleet.place(1).unwrap().peer;
@@ -71,7 +72,7 @@ fn strangers_who_say_nothing_keep_no_member_out() {
 }
 
 #[test]
-fn a_node_that_has_moved_enters_its_address_with_its_own_certificate() {
+fn moved_node_registers_its_new_address_in_a_tls_cluster() {
     let mut nodes = Secured::planned(3, &[]).start();
     nodes.office();
     nodes.cluster.fleet.kill(3);

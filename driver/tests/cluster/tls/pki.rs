@@ -1,4 +1,4 @@
-//! CAs and certificates, good and bad.
+//! Generates CAs and certificates for the TLS tests, both valid and deliberately flawed.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,6 +7,8 @@ use quorate_driver::TlsFiles;
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 
+/// A defect that a test certificate can be issued with. `ClientOnly` and `ServerOnly` restrict the extended key
+/// usage to one side of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Flaw {
     WrongCa,
@@ -40,7 +42,7 @@ impl Ca {
         Self { issuer: issuer(name, None), file: directory.join(format!("{name}-ca.crt")) }.saved()
     }
 
-    /// An intermediate CA that this one signs.
+    /// Creates an intermediate CA that is signed by this CA.
     pub(crate) fn below(&self, name: &str) -> Self {
         Self { issuer: issuer(name, Some(self)), file: self.file.with_file_name(format!("{name}-ca.crt")) }
             .saved()
@@ -55,7 +57,8 @@ impl Ca {
         self.issuer.pem()
     }
 
-    /// Writes `NAME.crt` for `NAME.test` and 127.0.0.1, and `NAME.key`.
+    /// Issues a certificate for the names `NAME.test` and 127.0.0.1, with `flaw` if given, and writes it to
+    /// `NAME.crt` and its key to `NAME.key`.
     pub(crate) fn issue(&self, name: &str, flaw: Option<Flaw>) -> TlsFiles {
         let mut params = CertificateParams::new([format!("{name}.test"), "127.0.0.1".into()]).unwrap();
         params.extended_key_usages = vec![ServerAuth, ClientAuth];

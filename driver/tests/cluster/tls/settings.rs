@@ -1,9 +1,9 @@
-//! Settings and files that cannot be used.
+//! Tests how a node validates its TLS settings and reads its certificate files at startup.
 
 use super::*;
 
 #[test]
-fn a_start_names_the_setting_and_the_cause_and_creates_nothing() {
+fn invalid_tls_setting_fails_startup_with_its_cause_and_creates_no_files() {
     let nodes = Secured::planned(1, &[]);
     let (server, peer) = (&nodes.server, &nodes.peer);
     let file = |name: &str, bytes: &[u8]| {
@@ -41,7 +41,7 @@ fn a_start_names_the_setting_and_the_cause_and_creates_nothing() {
 }
 
 #[test]
-fn files_as_windows_saves_them_are_read_and_so_is_one_file_for_both() {
+fn pem_file_with_bom_crlf_and_both_key_and_certificate_is_accepted() {
     let nodes = Secured::planned(1, &[]);
     let saved = |file| format!("\u{feff}{}", fs::read_to_string(path(file)).unwrap().replace('\n', "\r\n"));
     let both = saved(&nodes.server.key) + &saved(&nodes.server.certificate);

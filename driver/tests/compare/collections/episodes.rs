@@ -1,5 +1,6 @@
-//! Episodes of commands on collections: valid and not, alone, in transactions and in scripts, between
-//! commands on strings, keys and databases.
+//! Builds episodes (random command sequences) for collections. An episode mixes valid and invalid commands,
+//! sends them directly, in transactions and in scripts, and interleaves commands on strings, keys and
+//! databases.
 
 use std::collections::BTreeSet;
 
@@ -14,16 +15,16 @@ use crate::arguments::{Arg, pick, recased, stray};
 use crate::commands::{Compare, DATA};
 use crate::generate::{Command, Generator, going_back};
 
-/// An episode has at least so many commands of the types, and others between them.
+/// The minimum number of collection commands in one episode. Other commands are interleaved and do not count.
 pub(super) const OF_THE_TYPES: u64 = 250;
 
-/// What is compared.
+/// The set of commands to compare with one version of Redis.
 #[derive(Debug)]
 pub(super) struct Subject {
-    /// An episode has one or two of these.
+    /// The command families (one per collection type) to choose from. Each episode uses one or two families.
     families: &'static [&'static Family],
     others: &'static [&'static str],
-    /// Whether the other server is Redis 8. Then only the forms of the families get wrong arguments.
+    /// Whether the reference server is Redis 8. If so, only the commands in `families` get invalid arguments.
     is_newer: bool,
 }
 
@@ -40,7 +41,7 @@ pub(super) const OF_REDIS_8: Subject = Subject {
 };
 
 impl Subject {
-    /// Every command and option that is counted.
+    /// Returns the labels of all commands and options that the statistics count.
     pub(super) fn labels(&self) -> BTreeSet<String> {
         let forms = self.families.iter().flat_map(|family| family.forms).chain(self.others);
         forms.flat_map(|form| labels(form, form.split(' ').filter(|token| is_option(token)))).collect()
@@ -80,7 +81,8 @@ struct Episode<'s> {
     values: Values,
     strings: Generator,
     families: [&'static Family; 2],
-    /// Keyspace events are compared. Nothing expires then, because each server announces that in its own time.
+    /// Whether this episode compares keyspace events. Such an episode lets no key expire, because the servers
+    /// would emit the expiry events at different times.
     has_events: bool,
     out: Vec<Command>,
 }
@@ -90,7 +92,7 @@ impl Episode<'_> {
         &mut self.values.rng
     }
 
-    /// Adds some commands, and returns how many of them are of the types.
+    /// Appends a few random commands, and returns how many of them are collection commands.
     fn step(&mut self) -> u64 {
         match self.rng().below(200) {
             0..6 => return self.transaction(),
@@ -114,7 +116,7 @@ impl Episode<'_> {
         0
     }
 
-    /// Gives most keys a good part of the elements.
+    /// Appends commands that fill most of the episode's keys with many elements.
     fn fill_all(&mut self) {
         for family in self.families {
             for key in family.keys {
@@ -126,7 +128,7 @@ impl Episode<'_> {
         }
     }
 
-    /// Adds a command, now and then within a script or on the second connection.
+    /// Appends `command`, occasionally wrapped in a Lua script or sent on the second connection.
     fn push(&mut self, mut command: Command) {
         command.connection = usize::from(self.rng().chance(1, 20));
         let fits = is_for_one_step(&command) && command.argv.len() < 1000;
@@ -173,7 +175,8 @@ impl Episode<'_> {
         }
     }
 
-    /// Makes something odd about the arguments: one of them, their number, their order, or an option.
+    /// Mutates `argv` so that it is probably invalid: replaces, removes, adds or swaps arguments, or inserts an
+    /// option.
     fn spoil(&mut self, form: &'static str, argv: &mut Vec<Vec<u8>>) {
         let another = self.values.draw(form).argv;
         let options: Vec<_> = form.split(' ').filter(|token| is_option(token)).collect();
@@ -195,7 +198,8 @@ impl Episode<'_> {
         }
     }
 
-    /// A command of the comparison of strings, on the keys of the collections.
+    /// Appends a command from the string comparison tests, with its keys replaced by keys that hold
+    /// collections.
     fn on_a_string(&mut self) {
         let mut command = self.strings.one(DATA);
         self.values.keys = self.families[0].keys.to_vec();
@@ -205,7 +209,8 @@ impl Episode<'_> {
         self.out.push(Command { counts: Vec::new(), ..command });
     }
 
-    /// A key or some fields expire. Redis counts them until it has looked at them, so a read follows.
+    /// Appends a command that makes a key or some hash fields expire, followed by a read of them. The read is
+    /// needed because Redis counts expired data until it is accessed.
     fn let_expire(&mut self) {
         self.values.keys = self.families[0].keys.to_vec();
         let (form, read, fields) = match self.subject.is_newer {
@@ -233,7 +238,8 @@ impl Episode<'_> {
         of_the_types
     }
 
-    /// Shows whether one command counts as a change of a key.
+    /// Appends `WATCH`, one random command and a transaction, to compare whether that command counts as
+    /// modifying the watched key. Returns the number of collection commands added.
     fn watch(&mut self) -> u64 {
         let is_other = self.rng().chance(1, 3);
         let command = if is_other { self.other() } else { self.of_a_type() };
@@ -245,12 +251,12 @@ impl Episode<'_> {
         let connection = usize::from(self.rng().chance(1, 2));
         let name = String::from_utf8_lossy(&command.argv[0]).to_lowercase();
         self.out.push(Command { connection, ..command });
-        // The reply names the command, for the exceptions.
+        // Echo the command's name, so that the reply to `EXEC` shows which command was tested.
         self.out.extend([&["MULTI"][..], &["ECHO", &name], &["EXEC"]].map(Command::plain));
         u64::from(!is_other)
     }
 
-    /// Reads what the episode has left, so that a wrong write does not pass unseen.
+    /// Appends reads of all keys at the end of an episode, so that a wrong write cannot go unnoticed.
     fn read_all(&mut self) {
         for database in ["0", "1", "15"] {
             self.out.push(Command::plain(&["SELECT", database]));

@@ -1,4 +1,4 @@
-//! The keyspace events of an episode that turns them on with its first command.
+//! Compares the keyspace events of the two servers, for episodes whose first command enables those events.
 
 use std::io;
 
@@ -6,7 +6,7 @@ use crate::generate::Command;
 use crate::run::{Difference, Servers};
 use crate::wire::{Wire, elements, text};
 
-/// A subscriber on each server.
+/// Two connections that subscribe to keyspace events: the first on Redis, the second on Quorate.
 pub(crate) struct Listeners([Wire; 2]);
 
 impl Listeners {
@@ -21,7 +21,8 @@ impl Listeners {
         Ok(Some(Self(wires)))
     }
 
-    /// Turns the events off, and returns the first that differs, with some that follow it.
+    /// Disables keyspace events and compares the events that both servers sent. Returns the first differing
+    /// event and the next few, or `None` if all are equal.
     pub(crate) fn finish(mut self, servers: &Servers) -> io::Result<Option<Difference>> {
         let mut heard = [Vec::new(), Vec::new()];
         for (at, address) in [&servers.redis, &servers.ours[0]].into_iter().enumerate() {

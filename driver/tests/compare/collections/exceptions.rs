@@ -1,4 +1,5 @@
-//! The differences of collections that are meant. The page lists them behind the others.
+//! The intended differences from Redis for collections. `redis_compatibility.md` lists them after the general
+//! differences.
 
 use super::replies::inner;
 use crate::exceptions::{Covers, Exception};
@@ -9,7 +10,7 @@ const fn named(name: &'static str, covers: Covers) -> Exception {
     Exception { name, kind: Kind::Collections, covers }
 }
 
-/// All of them, in the page's order.
+/// The exceptions for collections, in the order in which `redis_compatibility.md` lists them.
 pub(crate) const EXCEPTIONS: &[Exception] = &[
     named("A score has the fewest digits", score_digits),
     named("A set or a large hash has another", order_of_elements),
@@ -18,7 +19,8 @@ pub(crate) const EXCEPTIONS: &[Exception] = &[
     named("`MEMORY USAGE` gives the", own_measures),
 ];
 
-/// Redis sometimes writes a digit more, or an exponent. Ours are the fewest that give the same number, and a zero may have the other sign.
+/// Accepts scores that are equal as numbers but formatted differently. Redis sometimes prints an extra digit or
+/// an exponent, while Quorate prints the shortest text that round-trips. The sign of a zero may also differ.
 fn score_digits(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
     fn same(redis: &[u8], ours: &[u8]) -> bool {
         let (theirs, mine) = (elements(redis), elements(ours));
@@ -35,8 +37,8 @@ fn score_digits(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
     inner(command).argv[0].first().is_some_and(|letter| b"zZ".contains(letter)) && same(redis, ours)
 }
 
-/// The same elements came in another order, or in other pages, from a key that Redis has packed in `encoding`.
-/// Redis 8 orders a packed hash by the deadlines of its fields.
+/// Accepts the same elements in a different order, or in different scan pages, for a key that Redis stores in
+/// the compact `encoding`. For example, Redis 8 orders a compact hash by the expiry times of its fields.
 fn order_of_elements(command: &Command, encoding: &[u8], _: &[u8]) -> bool {
     let is_unsorted_set =
         command.argv.get(1).is_some_and(|name| name.starts_with(b"sort")) && text(encoding) == b"intset";
@@ -50,6 +52,7 @@ fn arguments_before_type(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
     is_named && is_of_type && ours.starts_with(b"-ERR ")
 }
 
+/// Accepts `OBJECT ENCODING` replies that name different encodings of the same data type.
 fn object_encoding(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
     const TYPES: [&[&str]; 4] = [
         &["int", "embstr", "raw"],
@@ -64,7 +67,8 @@ fn object_encoding(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
 
 fn own_measures(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
     let (is, redis, ours) = (|name, sub| inner(command).is_sub(name, sub), integer(redis), integer(ours));
-    // Redis shares the objects of small integers, and their idle times.
+    // Redis shares one object for each small integer, so its reference count and idle time reflect other keys
+    // too.
     (is("memory", "usage") && redis > Some(0) && ours > Some(0))
         || (is("object", "refcount") && redis > Some(1) && ours == Some(1))
         || (is("object", "idletime") && redis >= Some(0) && ours >= Some(0))

@@ -1,7 +1,15 @@
-//! Hashes, lists, sets, sorted sets and databases, beside Redis 7.4. What is newer is compared with Redis 8.
+//! Compares commands on hashes, lists, sets, sorted sets and databases with Redis 7.4, and newer commands with
+//! Redis 8.
 //!
-//! `QUORATE_COMPARE` is the number of commands of these types in each version of the protocol. Commands on keys,
-//! strings and databases come on top.
+//! `QUORATE_COMPARE` sets the number of collection commands for each of RESP2 and RESP3. Commands on keys,
+//! strings and databases are sent in addition.
+//!
+//! * `forms`: the command templates.
+//! * `values`: expands a template into random arguments.
+//! * `episodes`: builds sequences of commands.
+//! * `replies`: compares replies whose order or selection of elements is unspecified.
+//! * `events`: compares keyspace events.
+//! * `exceptions`: the intended differences.
 
 mod episodes;
 pub(crate) mod events;
@@ -17,10 +25,11 @@ use crate::run::{Servers, Tally};
 use crate::support::Cluster;
 use crate::{compare_episodes, number, print};
 
-/// In a full run every command and option succeeds at least so often in each version of the protocol.
+/// The minimum number of times that each command and option must succeed in a full run, in each of RESP2 and
+/// RESP3.
 const ENOUGH: u64 = 20;
 
-/// Compares at least `length` commands of the types in each version of the protocol.
+/// Compares at least `length` collection commands in each of RESP2 and RESP3, and returns the statistics.
 fn compare(servers: &Servers, subject: &Subject, length: u64) -> Tally {
     let episodes = 2 * length.div_ceil(OF_THE_TYPES);
     let tally = compare_episodes(servers, |seed, played, _| {
@@ -44,7 +53,7 @@ fn servers(redis: &Redis, cluster: &Cluster, nodes: [u64; 2]) -> Servers {
 }
 
 #[test]
-fn replies_and_events_are_those_of_redis() {
+fn collection_replies_and_keyspace_events_match_redis() {
     let Some(redis) = Redis::start(&[]) else { return };
     let (cluster, full) = (crate::cluster_of(1), number("QUORATE_COMPARE"));
     let tally = compare(&servers(&redis, &cluster, [1, 1]), &OF_REDIS_7, full.unwrap_or(2000));
@@ -56,9 +65,10 @@ fn replies_and_events_are_those_of_redis() {
     }
 }
 
-/// Through a node that forwards, while another connection asks the leader.
+/// The main connection goes to a follower, which forwards its commands. The second connection goes directly to
+/// the leader.
 #[test]
-fn forwarded_replies_and_events_are_those_of_redis() {
+fn collection_replies_and_events_through_a_follower_match_redis() {
     let Some(redis) = Redis::start(&[]) else { return };
     let cluster = crate::cluster_of(3);
     let servers = servers(&redis, &cluster, [cluster.follower(), cluster.leader()]);
@@ -67,7 +77,7 @@ fn forwarded_replies_and_events_are_those_of_redis() {
 }
 
 #[test]
-fn newer_commands_answer_as_in_redis_8() {
+fn newer_hash_and_sorted_set_commands_match_redis_8() {
     let Some(redis) = Redis::start_newer() else { return };
     let (cluster, full) = (crate::cluster_of(1), number("QUORATE_COMPARE"));
     let tally = compare(&servers(&redis, &cluster, [1, 1]), &OF_REDIS_8, full.map_or(750, |full| full / 5));
@@ -76,9 +86,10 @@ fn newer_commands_answer_as_in_redis_8() {
     }
 }
 
-/// The tool itself: it sends nothing whose reply depends on the seed of a hash table or on the clock.
+/// Checks the test harness itself: it must send no command whose result depends on a hash table's seed or on
+/// the clock.
 #[test]
-fn redis_differs_in_nothing_from_redis() {
+fn harness_finds_no_difference_between_two_redis_servers() {
     let older: fn() -> Option<Redis> = || Redis::start(&[]);
     for (start, subject) in [(older, &OF_REDIS_7), (Redis::start_newer, &OF_REDIS_8)] {
         let (Some(redis), Some(other)) = (start(), start()) else { continue };

@@ -1,4 +1,4 @@
-//! How replies are compared that depend on a server's order or on its dice.
+//! Compares replies that depend on a server's internal order of elements or on its random choices.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -9,7 +9,7 @@ use crate::generate::{Command, Kind};
 use crate::run::{Pair, Tally, is_covered};
 use crate::wire::{Wire, elements, integer, is_error, is_null, leaves, text};
 
-/// Scripts that run their arguments as a command.
+/// Lua scripts that execute their arguments as a Redis command.
 pub(super) const SCRIPTS: &[&str] = &[
     "return redis.call(unpack(ARGV))",
     "return redis.pcall(unpack(ARGV))",
@@ -17,25 +17,26 @@ pub(super) const SCRIPTS: &[&str] = &[
     "redis.call('select', 1) return redis.pcall(unpack(ARGV))",
 ];
 
-/// The command that a script of [`SCRIPTS`] runs, or the command itself.
+/// Returns the command that `command` wraps if it is an `EVAL` of one of [`SCRIPTS`]. Otherwise returns a copy
+/// of `command`.
 pub(crate) fn inner(command: &Command) -> Command {
     let is_wrapped = command.is("eval") && command.argv.len() > 3;
     let is_wrapped = is_wrapped && SCRIPTS.iter().any(|script| script.as_bytes() == command.argv[1]);
     Command { argv: command.argv[if is_wrapped { 3 } else { 0 }..].to_vec(), ..command.clone() }
 }
 
-/// What a server is free to choose in a reply.
+/// The aspect of a reply that is unspecified, and in which the two servers may therefore differ.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Freedom {
-    /// The order of the key's elements, where Redis keeps them in a hash table.
+    /// The order of a collection's elements, if Redis stores them in a hash table.
     Order,
-    /// The same, for a whole iteration.
+    /// The order and paging of the elements over a whole `HSCAN`, `SSCAN` or `ZSCAN` iteration.
     Scan,
-    /// The order of a result, which Redis builds as a set.
+    /// The order of a computed result, such as that of `SUNION`, which Redis builds as a set.
     Result,
-    /// The elements.
+    /// Which elements are chosen at random, as by `SRANDMEMBER`.
     Sample,
-    /// The elements, which are removed.
+    /// Which elements are chosen at random and removed, as by `SPOP`.
     Pop,
 }
 
@@ -47,7 +48,7 @@ fn has(command: &Command, option: &str) -> bool {
     command.argv.iter().skip(2).any(|word| word.eq_ignore_ascii_case(option.as_bytes()))
 }
 
-/// The words that follow each `option`.
+/// Returns the argument that follows each occurrence of `option` in `command`.
 fn behind<'c>(command: &'c Command, option: &str) -> Vec<&'c [u8]> {
     let pairs = command.argv.windows(2).filter(|pair| pair[0].eq_ignore_ascii_case(option.as_bytes()));
     pairs.map(|pair| &pair[1][..]).collect()
@@ -74,14 +75,17 @@ pub(super) fn way_to_compare(command: &Command) -> Compare {
     }
 }
 
-/// Whether the reply can be judged without further commands, as that of a transaction or a script must be.
+/// Returns whether the command's reply can be checked without sending further commands. Only such commands may
+/// be used inside a transaction or script.
 pub(super) fn is_for_one_step(command: &Command) -> bool {
     !matches!(command.compare, Compare::Scan | Compare::Free(Freedom::Scan | Freedom::Pop))
 }
 
-/// Whether Redis defines what the command does. Two servers of Redis may answer others differently.
+/// Returns whether the command's result is deterministic in Redis. Other commands are not sent, because even
+/// two Redis servers could answer them differently.
 pub(super) fn is_decided(command: &Command) -> bool {
-    // A lifetime that may end during the episode, or that may be drawn twice and be compared with itself.
+    // Exclude a TTL that may run out during the episode, or that may be generated twice and then compared with
+    // itself by `GT` or `LT`.
     let is_close = |word: &[u8], unit: i64| {
         let number = str::from_utf8(word).ok().and_then(|text| text.parse::<i64>().ok());
         number.is_some_and(|it| {
@@ -93,10 +97,12 @@ pub(super) fn is_decided(command: &Command) -> bool {
         [("ex", "expire hexpire", 1), ("px", "hpexpire", 1000)].into_iter().any(|(option, names, unit)| {
             behind(command, option).into_iter().chain(third(names)).any(|it| is_close(it, unit))
         });
-    // Weights that are equal as text leave the order open, unless they are all that is returned.
+    // With `SORT BY … ALPHA`, the order of elements with equal weights is unspecified. That is harmless only if
+    // the reply consists of the weights themselves.
     let by = behind(command, "by");
     let has_ties = !by.is_empty() && has(command, "alpha") && (by.len() > 1 || behind(command, "get") != by);
-    // Ranges of names need equal scores.
+    // Lexicographic ranges are defined only if all scores are equal, so they may use only the key whose scores
+    // are all 0.
     let goes_by_name =
         is_any(command, "zlexcount zrangebylex zremrangebylex zrevrangebylex") || has(command, "bylex");
     let at = 1 + usize::from(command.is("zrangestore"));
@@ -111,8 +117,9 @@ pub(super) fn is_decided(command: &Command) -> bool {
     !(has_close_ttl || has_ties || has_other_scores)
 }
 
-/// Whether only one of the servers is meant to run the command. No exception can cover that, because their data
-/// differ afterwards. `scenes.txt` and the store's own tests have these commands.
+/// Returns whether, by design, only one of the two servers executes the command. Such a command cannot be
+/// listed as an exception, because the servers' data would differ afterwards. `scenes.txt` and the store's unit
+/// tests cover these commands instead.
 pub(super) fn is_run_by_one(command: &Command) -> bool {
     let index = command.argv.get(2).and_then(|word| str::from_utf8(word).ok()?.parse::<i64>().ok());
     let wraps_in_redis = command.is("lset") && index.is_some_and(|index| i32::try_from(index).is_err());
@@ -121,7 +128,8 @@ pub(super) fn is_run_by_one(command: &Command) -> bool {
     wraps_in_redis || is_of_valkey || is_of_redis_8
 }
 
-/// The elements of a reply, each with its value or score if it has one. Scores are compared by value.
+/// Splits a reply into rows: each element together with its value or score, if any. Scores are normalized so
+/// that they compare as numbers.
 fn rows(command: &Command, reply: &[u8]) -> Vec<Vec<Vec<u8>>> {
     let with = |name, option| command.is(name) && has(command, option);
     let has_scores = is_any(command, "zscan zrange") || with("zrandmember", "withscores");
@@ -141,7 +149,7 @@ fn sorted<T: Ord>(mut all: Vec<T>) -> Vec<T> {
     all
 }
 
-/// Whether both replies are of one type and length, and so is each of their parts.
+/// Returns whether both replies have the same RESP type and number of elements, at every level of nesting.
 fn have_one_shape(redis: &[u8], ours: &[u8]) -> bool {
     let (theirs, mine) = (elements(redis), elements(ours));
     let alike = |(a, b): (&&[u8], &&[u8])| is_null(a) || is_null(b) || have_one_shape(a, b);
@@ -152,16 +160,18 @@ fn have_one_shape(redis: &[u8], ours: &[u8]) -> bool {
     redis[0] == ours[0] && theirs.len() == mine.len() && theirs.iter().zip(&mine).all(alike)
 }
 
-/// Compares replies as far as that is possible without the servers.
+/// Returns whether the replies match, as far as that can be checked without querying the servers.
 pub(crate) fn equal(freedom: Freedom, command: &Command, redis: &[u8], ours: &[u8]) -> bool {
     let command = &inner(command);
-    // Which elements a LIMIT takes of a set depends on its order.
+    // For an unsorted `SORT` of a set, `LIMIT` selects elements by the set's internal order, so the selection
+    // may differ.
     let is_drawn =
         matches!(freedom, Freedom::Sample | Freedom::Pop) || is_unsorted(command) && has(command, "limit");
     have_one_shape(redis, ours) && (is_drawn || sorted(rows(command, redis)) == sorted(rows(command, ours)))
 }
 
-/// Compares replies, and asks the servers what that needs. No other command is under way.
+/// Returns whether the replies match, and sends further commands to the servers where the check needs them. No
+/// other command may be in flight on `pair`.
 pub(crate) fn judge(
     pair: &mut Pair,
     freedom: Freedom,
@@ -188,10 +198,11 @@ pub(crate) fn judge(
     }
 }
 
-/// Whether Redis keeps the key in a hash table, or an exception covers the other order.
+/// Returns whether the elements of the command's key may come in a different order: either Redis stores the key
+/// in a hash table, or a documented exception applies.
 fn has_no_order(pair: &mut Pair, command: &Command, tally: &mut Tally) -> io::Result<bool> {
     let redis = pair.redis.ask(&[&b"OBJECT"[..], b"ENCODING", &command.argv[1]])?;
-    // The order of a packed set is an accident of the commands that have made it.
+    // The order of a set in listpack encoding depends on the commands that built it.
     let is_packed_set =
         text(&redis) == b"listpack" && pair.redis.ask(&[&b"TYPE"[..], &command.argv[1]])? == b"+set\r\n";
     let is_hashed = text(&redis) == b"hashtable" || text(&redis) == b"skiplist" && command.is("zscan");
@@ -201,7 +212,7 @@ fn has_no_order(pair: &mut Pair, command: &Command, tally: &mut Tally) -> io::Re
     Ok(is_hashed || is_covered(Kind::Collections, &order, encoding, encoding, tally))
 }
 
-/// All that an iteration gives whose first reply is `first`.
+/// Continues the scan whose first reply is `first` to its end, and returns all elements that it found.
 fn iterate(wire: &mut Wire, command: &Command, first: &[u8]) -> io::Result<BTreeSet<Vec<Vec<u8>>>> {
     let (mut argv, mut reply, mut found) = (command.argv.clone(), first.to_vec(), BTreeSet::new());
     loop {
@@ -215,7 +226,8 @@ fn iterate(wire: &mut Wire, command: &Command, first: &[u8]) -> io::Result<BTree
     }
 }
 
-/// Whether Redis has each element of our reply, and none comes twice unless the count is negative.
+/// Returns whether Quorate's reply `ours` is a valid random sample: each element exists in Redis's copy of the
+/// key, and none repeats unless the count is negative.
 fn is_a_sample(pair: &mut Pair, command: &Command, ours: &[u8]) -> io::Result<bool> {
     let mut read = Command::plain(match () {
         () if command.is("hrandfield") => &["hgetall"],
@@ -233,8 +245,9 @@ fn is_a_sample(pair: &mut Pair, command: &Command, ours: &[u8]) -> io::Result<bo
         && (may_repeat || drawn.iter().collect::<BTreeSet<_>>().len() == drawn.len()))
 }
 
-/// Puts back what either server has popped, and removes from both what Quorate chose. The replies are equal
-/// only if each server had popped distinct members, and those that it named.
+/// Checks the replies to `SPOP`, and makes both servers' sets equal again. Adds back on both servers what
+/// either has popped, then removes from both what Quorate popped. Returns `true` only if each server had
+/// removed distinct members, and exactly those named in its reply.
 fn pop_the_same(pair: &mut Pair, key: &[u8], redis: &[u8], ours: &[u8]) -> io::Result<bool> {
     let [theirs, mine] = [redis, ours].map(|reply| leaves(reply).into_iter().map(text).collect::<Vec<_>>());
     if sorted(theirs.clone()) == sorted(mine.clone()) {

@@ -1,4 +1,4 @@
-//! Turns a form into the words of a command.
+//! Expands a command template from `forms.rs` into random arguments.
 
 use quorate::rng::Rng;
 
@@ -7,7 +7,8 @@ use crate::arguments::{Arg, pick, recased};
 
 type Word = Vec<u8>;
 
-/// Short names. Some are numbers to `SORT`, and none of those is also the text of a score in 17 digits.
+/// Short element names. `SORT` parses some of them as numbers. None of those numbers equals the text of a score
+/// printed with 17 digits.
 const NAMES: &[&[u8]] =
     &[b"a", b"b", b"c", b"ab", b"B", b"1", b"2", b"10", b"-3", b"01", b"1.5", b"", b"\xff\r\n", b"a[b]?\\"];
 
@@ -32,30 +33,30 @@ const SCORES: &[&str] = &[
     "1700000000123.5",
 ];
 
-/// What the elements of an episode look like.
+/// The kind of elements that the collections of an episode hold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Elements {
     Names,
-    /// Redis keeps a small set of these in order.
+    /// Integers, which Redis keeps sorted in a small set (an intset).
     Integers,
-    /// Names of up to 200 bytes: few fit into a leaf, so that trees grow deep.
+    /// Names of up to 200 bytes. Few such names fit into one leaf, so Quorate's trees grow deep.
     Long,
 }
 
-/// Draws the arguments of one episode.
+/// Generates the random arguments for one episode.
 #[derive(Debug)]
 pub(super) struct Values {
     pub(super) rng: Rng,
     pub(super) elements: Elements,
-    /// How many different elements there are, and so about the size of a collection.
+    /// The number of distinct elements to choose from, which roughly sets the size of a collection.
     pub(super) size: u64,
-    /// What `<key>` stands for.
+    /// The key names from which `<key>` is chosen.
     pub(super) keys: Vec<&'static str>,
-    /// The number of the last `#( … )`.
+    /// The count chosen for the most recent `#( … )`, which `=( … )` reuses.
     count: u64,
 }
 
-/// The words of a command so far, and the options among them.
+/// The arguments generated so far for a command, and the option keywords among them.
 #[derive(Debug, Default)]
 pub(super) struct Drawn {
     pub(super) argv: Vec<Word>,
@@ -70,7 +71,8 @@ fn word(text: impl ToString) -> Word {
     text.to_string().into_bytes()
 }
 
-/// Splits the tokens behind an opening bracket into its alternatives and what follows the bracket.
+/// Parses the tokens that follow an opening bracket. Returns the comma-separated alternatives inside the
+/// bracket, and the tokens after the closing bracket.
 fn bracket<'t>(tokens: &'t [&'static str]) -> (Vec<&'t [&'static str]>, &'t [&'static str]) {
     let (mut alternatives, mut start, mut depth) = (Vec::new(), 0, 0);
     for (at, token) in tokens.iter().enumerate() {
@@ -95,7 +97,8 @@ impl Values {
         Self { rng, elements, size, keys: Vec::new(), count: 0 }
     }
 
-    /// Whether a collection may pass the 1 KiB that Quorate keeps in the order of arrival.
+    /// Returns whether a collection may exceed 1 KiB, the size up to which Quorate keeps elements in insertion
+    /// order.
     pub(super) fn may_be_large(&self) -> bool {
         self.size > NAMES.len() as u64 || self.elements == Elements::Long
     }
@@ -124,7 +127,8 @@ impl Values {
         }
     }
 
-    /// What a bracket sends of its alternatives.
+    /// Chooses which of a bracket's `alternatives` to expand, and how often, according to the `opening`
+    /// bracket.
     fn choose<T: Copy>(&mut self, opening: &str, mut alternatives: Vec<T>, out: &mut Drawn) -> Vec<T> {
         let times = match opening {
             "{" => {
@@ -188,7 +192,7 @@ impl Values {
                 _ => word(pick(&mut self.rng, &self.keys)),
             },
             "member" => self.element(size),
-            // The elements that have weights for SORT.
+            // Choose among the first few elements, for which the episode sets `SORT` weights.
             "name" => self.element(size.min(NAMES.len() as u64)),
             "value" if rng.chance(1, 2) => word(rng.below(100)),
             "value" => Arg::Value.good(rng),
@@ -216,7 +220,7 @@ impl Values {
         }
     }
 
-    /// One of the first `among` elements.
+    /// Returns a random element from the first `among` possible elements.
     fn element(&mut self, among: u64) -> Word {
         let number = usize::try_from(self.rng.below(among)).unwrap();
         match self.elements {

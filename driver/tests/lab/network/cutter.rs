@@ -1,4 +1,5 @@
-//! A connection's bytes, cut into whole messages that are passed on as they came.
+//! Splits a connection's byte stream into whole messages, so that the proxy can delay or drop each message
+//! without changing its bytes.
 
 use bytes::{Bytes, BytesMut};
 use quorate::codec::frame::Decoder;
@@ -8,26 +9,26 @@ use quorate::codec::resp::{ReplyParser, RequestLimits, RequestParser};
 
 use super::fate::Class;
 
-/// Longest frame or reply that is passed on; longer ones do not occur in the lab.
+/// The maximum size of a frame or reply, in bytes. These tests send nothing larger.
 const MAX: usize = 64 << 20;
 
-/// Bytes that parsers allocate at a time.
+/// The number of bytes that the parsers' input buffers allocate at a time.
 const CHUNK: usize = 64 << 10;
 
-/// A whole message.
+/// A complete message, with its original bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Message {
     pub(crate) bytes: Bytes,
     pub(crate) class: Class,
-    /// Who speaks, if the message says so: the first frame of who dialled.
+    /// The id of the sending node, if this message is the `Hello` frame that opens a connection between nodes.
     pub(crate) speaker: Option<u64>,
 }
 
-/// Cuts one direction of a connection.
+/// Splits one direction of a connection into messages.
 #[derive(Debug)]
 pub(crate) struct Cutter {
     language: Language,
-    /// What has come and is not part of a whole message yet.
+    /// The received bytes that do not form a complete message yet.
     raw: BytesMut,
 }
 
@@ -39,18 +40,18 @@ enum Language {
 }
 
 impl Cutter {
-    /// For frames between nodes.
+    /// Creates a cutter for the frames that nodes send to each other.
     pub(crate) fn of_frames() -> Self {
         Self::new(Language::Frames(Decoder::new(MAX)))
     }
 
-    /// For what a clerk sends.
+    /// Creates a cutter for the RESP requests that a client sends.
     pub(crate) fn of_requests() -> Self {
         let parser = RequestParser::new(RequestLimits::default());
         Self::new(Language::Requests(parser, Input::new(CHUNK), Vec::new()))
     }
 
-    /// For what a clerk is sent.
+    /// Creates a cutter for the RESP replies that a client receives.
     pub(crate) fn of_replies() -> Self {
         Self::new(Language::Replies(ReplyParser::new(MAX), Input::new(CHUNK)))
     }
@@ -59,11 +60,11 @@ impl Cutter {
         Self { language, raw: BytesMut::new() }
     }
 
-    /// The messages that are whole with these bytes.
+    /// Consumes newly received `bytes`, and returns the messages that they complete.
     ///
     /// # Errors
     ///
-    /// The bytes are none of the language, in words.
+    /// Returns the parser's error message if the bytes are not valid in this connection's protocol.
     pub(crate) fn cut(&mut self, mut bytes: &[u8]) -> Result<Vec<Message>, String> {
         self.raw.extend_from_slice(bytes);
         let mut messages = Vec::new();
@@ -81,7 +82,7 @@ impl Cutter {
 }
 
 impl Language {
-    /// Takes as many of the bytes as there is space for, and says how many.
+    /// Copies as many of `bytes` as fit into the parser's buffer, and returns the number copied.
     fn fill(&mut self, bytes: &[u8]) -> usize {
         let space = match self {
             Self::Frames(decoder) => decoder.space(1),
@@ -97,7 +98,8 @@ impl Language {
         n
     }
 
-    /// The next whole message: what it is, who speaks, and how many of the bytes taken lie behind it.
+    /// Parses the next complete message, if any. Returns its class, the sender's id if it is a `Hello`, and the
+    /// number of buffered bytes that follow it.
     fn next(&mut self) -> Result<Option<(Class, Option<u64>, usize)>, String> {
         match self {
             Self::Frames(decoder) => {
@@ -121,19 +123,22 @@ impl Language {
     }
 }
 
-/// What a frame between nodes is, by its first bytes: an array of three, the version and the kind.
+/// Classifies a frame between nodes by its first bytes: the CBOR header of a three-element array, the version,
+/// and the message kind.
 fn class_of(payload: &[u8]) -> Class {
     match payload {
-        // Pre-vote, vote, append, heartbeat, a piece of a snapshot, a word to a successor, a follower's read.
+        // The Raft requests: pre-vote, vote, append, heartbeat, snapshot chunk, `TimeoutNow` and `ReadIndex`.
+        // The next arm has their replies.
         [0x83, 0x01, 16 | 18 | 20 | 23, ..] | [0x83, 0x01, 0x18, 25 | 27 | 28, ..] => Class::Request,
         [0x83, 0x01, 17 | 19 | 21 | 22, ..] | [0x83, 0x01, 0x18, 24 | 26 | 29, ..] => Class::Reply,
-        // Hello, forwarded requests and pings are answered; everything else is not, or is an answer.
+        // `Hello`, forwarded requests and pings expect a reply. All other frames are replies or one-way
+        // messages.
         [0x83, 0x01, 1 | 5 | 9, ..] => Class::Ordered(true),
         _ => Class::Ordered(false),
     }
 }
 
-/// Who says hello, if this frame does.
+/// Returns the sender's node id if `payload` is a `Hello` frame.
 fn speaker_of(payload: &Bytes) -> Option<u64> {
     if !payload.starts_with(&[0x83, 0x01, 1]) {
         return None;
@@ -170,13 +175,13 @@ mod tests {
         })
     }
 
-    /// Cuts `bytes`, which come in pieces of `step` bytes.
+    /// Feeds `bytes` to `cutter` in chunks of `step` bytes, and returns all messages.
     fn cut(mut cutter: Cutter, bytes: &[u8], step: usize) -> Vec<Message> {
         bytes.chunks(step).flat_map(|chunk| cutter.cut(chunk).unwrap()).collect()
     }
 
     #[test]
-    fn frames_are_told_apart_by_what_they_can_bear() {
+    fn peer_frames_are_classified_as_raft_request_raft_reply_or_ordered() {
         let (term, last) = (1, LogId::ZERO);
         let snapshot = SnapshotId { last, checksum: 0 };
         let core = |message| PeerMessage::Raft(message);
@@ -210,14 +215,14 @@ mod tests {
     }
 
     #[test]
-    fn the_first_frame_says_who_speaks() {
+    fn only_the_hello_frame_identifies_the_sending_node() {
         let bytes = [wire(&hello(5)), wire(&PeerMessage::Formed { cluster: 1 })].concat();
         let speakers: Vec<_> = cut(Cutter::of_frames(), &bytes, 7).iter().map(|m| m.speaker).collect();
         assert_eq!(speakers, [Some(5), None]);
     }
 
     #[test]
-    fn what_is_passed_on_is_what_came_however_it_was_divided() {
+    fn messages_are_reassembled_unchanged_for_any_chunk_size() {
         let frames: Vec<_> = (1..5).map(|node| wire(&hello(node))).collect();
         let mut requests = vec![b"PING inline\r\n".to_vec()];
         let mut request = Vec::new();
@@ -238,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_an_error() {
+    fn malformed_frames_requests_and_replies_are_errors() {
         assert!(Cutter::of_frames().cut(&[0; 16]).is_err());
         assert!(Cutter::of_replies().cut(b"hello\r\n").is_err());
         assert!(Cutter::of_requests().cut(b"*1\r\nhello\r\n").is_err());

@@ -1,72 +1,77 @@
-//! What becomes of one message: the lab's rules, without sockets and clocks.
+//! Decides whether a message is delivered, delayed or lost. These are the MIT lab's network rules, kept apart
+//! from sockets and clocks.
 //!
-//! | message | on the unreliable net | on a dead link |
+//! | message | on the unreliable network | on a cut link |
 //! | --- | --- | --- |
-//! | request between cores | 0 to 26 ms late, then one in ten is lost | lost |
-//! | reply between cores | one in ten is lost | lost |
-//! | hello, forwarded requests | 0 to 26 ms late, in order; at one in a hundred the connection breaks | the connection breaks |
-//! | any other frame between nodes | at one in a hundred the connection breaks | the connection breaks |
-//! | a clerk's request | 0 to 26 ms late, then at one in ten the connection breaks | the connection breaks |
-//! | the reply to a clerk | at one in ten the connection breaks | the connection breaks |
+//! | Raft request | delayed by 0 to 26 ms, then 10 % are lost | lost |
+//! | Raft reply | 10 % are lost | lost |
+//! | `Hello`, forwarded requests | delayed by 0 to 26 ms, in order; 1 % break the connection | the connection breaks |
+//! | any other frame between nodes | 1 % break the connection | the connection breaks |
+//! | client request | delayed by 0 to 26 ms, then 10 % break the connection | the connection breaks |
+//! | reply to a client | 10 % break the connection | the connection breaks |
 //!
-//! The lab tells a caller at once that its call has failed. Between cores silence says the same, for a later message makes up
-//! for a lost one. A clerk's connection that breaks is that word. Frames that are no messages between cores (the handshake,
-//! forwarded requests) rely on their connection as on any TCP connection: they arrive in order or it ends. TCP repeats what
-//! a network loses, so that most losses only cost them time.
+//! In the MIT lab, a lost message makes the caller's RPC fail at once. Here a Raft message is dropped silently,
+//! because a later message makes up for it. A client learns of the failure because its connection breaks.
+//!
+//! The other frames between nodes (the handshake and forwarded requests) rely on TCP's guarantee: they arrive
+//! in order, or the connection ends. Their failure rate is lower because TCP retransmits lost packets, so most
+//! losses would only delay them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate::rng::Rng;
 
-/// One who sends and receives.
+/// An endpoint of the network: a server or a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Party {
     /// A server, by its id.
     Server(u64),
-    /// A clerk, by its number.
+    /// A client (a clerk in the MIT lab), identified by its number.
     Clerk(u64),
 }
 
-/// What a message is to the network.
+/// The category of a message, which decides how the network may delay or lose it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Class {
-    /// A message between cores that asks for another one.
+    /// A Raft request, such as a vote request or an append.
     Request,
-    /// The answer to one.
+    /// The reply to a Raft request.
     Reply,
-    /// Any other frame between nodes; `true` for those that ask for an answer.
+    /// A frame between nodes that is not a Raft message, and must arrive in order. The flag is `true` if the
+    /// frame expects a reply.
     Ordered(bool),
-    /// A clerk's request.
+    /// A client's request to a server.
     Call,
-    /// A server's reply to a clerk.
+    /// A server's reply to a client.
     Return,
 }
 
 impl Class {
-    /// Whether a message of this class may be missing without an end of its connection.
+    /// Returns whether a message of this class may be dropped without closing its connection.
     pub(crate) fn is_loose(self) -> bool {
         matches!(self, Self::Request | Self::Reply)
     }
 
-    /// Whether it counts as a call of the lab's.
+    /// Returns whether a message of this class counts as an RPC in the statistics.
     pub(crate) fn is_call(self) -> bool {
         matches!(self, Self::Request | Self::Call | Self::Ordered(true))
     }
 }
 
-/// What becomes of a message.
+/// What the network does with a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fate {
-    /// It arrives so much later.
+    /// The message is delivered after this delay.
     Arrives(Duration),
-    /// It does not.
+    /// The message is dropped, and the connection stays open.
     Lost,
-    /// Its connection ends so much later, and nothing arrives behind what was sent before.
+    /// The message is dropped, and the connection closes after this delay. Earlier messages still arrive, but
+    /// later messages do not.
     Breaks(Duration),
 }
 
-/// The state of the net.
+/// The current network conditions: whether the network is unreliable, and which links are cut.
 #[derive(Debug)]
 pub(crate) struct Rules {
     rng: Rng,
@@ -75,7 +80,7 @@ pub(crate) struct Rules {
 }
 
 impl Rules {
-    /// A reliable net on which all reach all.
+    /// Creates the rules for a reliable network without partitions.
     pub(crate) fn new(seed: u64) -> Self {
         Self { rng: Rng::new(seed), unreliable: false, dead: BTreeSet::new() }
     }
@@ -84,7 +89,7 @@ impl Rules {
         self.unreliable = unreliable;
     }
 
-    /// Lets both directions between two parties die, or live.
+    /// Cuts (`dead` is `true`) or restores the link between `a` and `b`, in both directions.
     pub(crate) fn set_dead(&mut self, a: Party, b: Party, dead: bool) {
         for pair in [(a, b), (b, a)] {
             if dead {
@@ -95,7 +100,7 @@ impl Rules {
         }
     }
 
-    /// All links live.
+    /// Restores all cut links.
     pub(crate) fn heal(&mut self) {
         self.dead.clear();
     }
@@ -104,7 +109,7 @@ impl Rules {
         self.dead.contains(&(from, to))
     }
 
-    /// What becomes of a message that is sent now.
+    /// Decides whether a message that is sent now is delivered, lost, or breaks its connection.
     pub(crate) fn fate(&mut self, from: Party, to: Party, class: Class) -> Fate {
         if self.is_dead(from, to) {
             return self.swallow(class);
@@ -127,7 +132,8 @@ impl Rules {
         }
     }
 
-    /// What becomes of a message whose link is dead, when it is sent or when it would arrive.
+    /// Returns the fate of a message on a cut link: a Raft message is lost, and any other message breaks the
+    /// connection. This applies both when a message is sent and when it is due to arrive.
     pub(crate) fn swallow(&mut self, class: Class) -> Fate {
         if class.is_loose() { Fate::Lost } else { Fate::Breaks(self.milliseconds(100)) }
     }
@@ -145,7 +151,8 @@ mod tests {
     const B: Party = Party::Server(2);
     const C: Party = Party::Clerk(1);
 
-    /// Of 4,000 messages: how many arrive, are lost, break their connection, and the longest delay.
+    /// Sends 4,000 messages of `class`. Returns how many arrive, how many are lost, how many break their
+    /// connection, and the longest delay in milliseconds.
     fn of_4000(rules: &mut Rules, class: Class) -> (usize, usize, usize, u128) {
         let fates: Vec<_> = (0..4000).map(|_| rules.fate(A, B, class)).collect();
         let longest = fates.iter().filter_map(|fate| match fate {
@@ -162,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reliable_net_delivers_all_at_once() {
+    fn reliable_network_delivers_every_message_without_delay() {
         let mut rules = Rules::new(1);
         for class in [Class::Request, Class::Reply, Class::Ordered(false), Class::Call, Class::Return] {
             assert_eq!(of_4000(&mut rules, class), (4000, 0, 0, 0), "{class:?}");
@@ -170,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn the_unreliable_net_is_as_bad_as_the_lab_says() {
+    fn unreliable_network_has_the_specified_loss_rates_and_delays() {
         let mut rules = Rules::new(2);
         rules.set_unreliable(true);
         for (class, loose, ordered, longest) in [
@@ -189,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dead_link_swallows_what_may_be_lost_and_ends_the_connection_of_the_rest() {
+    fn cut_link_drops_raft_messages_and_breaks_the_connection_for_other_frames() {
         let mut rules = Rules::new(3);
         rules.set_dead(A, B, true);
         assert_eq!(of_4000(&mut rules, Class::Request), (0, 4000, 0, 0));

@@ -1,8 +1,13 @@
-//! The lab's network between real processes: a relay in the middle of each connection.
+//! The MIT lab's unreliable network for real processes: a proxy (the relay) in the middle of every connection.
 //!
-//! Each server has a door for its peers, whose address stands in `--cluster`, so that all founders agree on one list; who
-//! comes through it is told by the first frame, as the handshake tells it. Each clerk has a door of its own to each server. One
-//! thread carries whole messages between the two sockets of a connection and gives each its [`Fate`](fate::Fate).
+//! Each server has one proxy port, called a door, for all its peers. The door's address is the one in
+//! `--cluster`, so that all founding members agree on one list. The relay learns which peer has connected from
+//! the first frame of the handshake. Each client has its own door to each server. One thread forwards whole
+//! messages between the two sockets of each connection, and decides the [`Fate`](fate::Fate) of each message.
+//!
+//! * `cutter`: splits a byte stream into messages.
+//! * `fate`: decides whether a message is delivered, delayed or lost.
+//! * `relay`: the thread that accepts connections and forwards messages.
 
 mod cutter;
 pub(crate) mod fate;
@@ -18,29 +23,30 @@ use fate::{Party, Rules};
 use mio::Waker;
 use relay::Relay;
 
-/// A way to a server.
+/// A listening proxy port that forwards connections to one server.
 #[derive(Debug)]
 pub(crate) struct Door {
     listener: TcpListener,
-    /// Who comes through it; nodes say it themselves.
+    /// The party that connects through this port. `None` for a peer port, where each node identifies itself in
+    /// its handshake.
     from: Option<Party>,
     to: u64,
-    /// Where the server listens.
+    /// The real address of the server.
     server: String,
 }
 
-/// What was sent so far.
+/// Counters of the traffic that has been sent through the proxy.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Sent {
-    /// Messages that ask for an answer: what the lab counts as calls.
+    /// The number of messages that expect a reply, which the MIT lab counts as RPCs.
     pub(crate) calls: u64,
-    /// All messages.
+    /// The total number of messages.
     pub(crate) messages: u64,
-    /// Their bytes.
+    /// The total size of all messages, in bytes.
     pub(crate) bytes: u64,
 }
 
-/// What the thread of the relay and the tests share.
+/// The state shared between the relay thread and the test.
 #[derive(Debug)]
 struct Shared {
     rules: Mutex<Rules>,
@@ -56,7 +62,8 @@ impl Shared {
     }
 }
 
-/// A running network. It ends, with all its connections, when it is dropped.
+/// A handle to the running proxy network. Dropping the handle stops the relay thread and closes all
+/// connections.
 #[derive(Debug)]
 pub(crate) struct Network {
     shared: Arc<Shared>,
@@ -66,7 +73,8 @@ pub(crate) struct Network {
 }
 
 impl Network {
-    /// A reliable network. `seed` decides what it does to messages, as far as their order does not.
+    /// Starts a network that is initially reliable. `seed` drives the random delays and losses, which also
+    /// depend on the order in which messages arrive.
     pub(crate) fn start(seed: u64) -> Self {
         let shared = Arc::new(Shared {
             rules: Mutex::new(Rules::new(seed)),
@@ -82,12 +90,14 @@ impl Network {
         Self { shared, doors, waker, thread: Some(thread.expect("a thread")) }
     }
 
-    /// A door for all peers of server `to`, which listens at `server`; the door's address.
+    /// Opens the proxy port through which all peers reach server `to`, whose real address is `server`. Returns
+    /// the port's address.
     pub(crate) fn door_for_peers(&self, to: u64, server: &str) -> String {
         self.open(None, to, server)
     }
 
-    /// A door for one party to server `to`, which listens at `server`; the door's address.
+    /// Opens a proxy port through which `from` reaches server `to`, whose real address is `server`. Returns the
+    /// port's address.
     pub(crate) fn door(&self, from: Party, to: u64, server: &str) -> String {
         self.open(Some(from), to, server)
     }
@@ -100,12 +110,12 @@ impl Network {
         address
     }
 
-    /// From now on messages are late and lost, or are not.
+    /// Turns random delays and losses of messages on or off.
     pub(crate) fn set_unreliable(&self, unreliable: bool) {
         self.shared.rules().set_unreliable(unreliable);
     }
 
-    /// Servers of one group reach each other and none of the other group.
+    /// Partitions the servers into two groups. Servers can reach each other only within their group.
     pub(crate) fn partition(&self, one: &[u64], other: &[u64]) {
         let mut rules = self.shared.rules();
         for a in one.iter().chain(other) {
@@ -116,7 +126,8 @@ impl Network {
         }
     }
 
-    /// A clerk reaches only these of all servers.
+    /// Cuts the links between client `clerk` and those of `servers` that are not in `reach`, and restores its
+    /// other links.
     pub(crate) fn limit(&self, clerk: u64, reach: &[u64], servers: &[u64]) {
         let mut rules = self.shared.rules();
         for server in servers {
@@ -124,12 +135,12 @@ impl Network {
         }
     }
 
-    /// All links live.
+    /// Restores all cut links.
     pub(crate) fn heal(&self) {
         self.shared.rules().heal();
     }
 
-    /// What was sent so far, arrived or not.
+    /// Returns the traffic counters, which include messages that were lost.
     pub(crate) fn sent(&self) -> Sent {
         let read = |count: &AtomicU64| count.load(Ordering::Relaxed);
         let Shared { calls, messages, bytes, .. } = &*self.shared;
@@ -142,7 +153,7 @@ impl Drop for Network {
         self.shared.ended.store(true, Ordering::Relaxed);
         let woken = self.waker.wake().is_ok();
         if let Some(thread) = self.thread.take().filter(|_| woken) {
-            // It has told of its panic itself.
+            // Ignore the result: if the thread panicked, it has already printed its message.
             let _ = thread.join();
         }
     }
@@ -159,7 +170,7 @@ mod tests {
 
     const CLERK: Party = Party::Clerk(1);
 
-    /// A server that answers each PING of each connection; where it listens.
+    /// Starts a mock server that answers every `PING`, and returns its address.
     fn server() -> String {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
@@ -181,7 +192,7 @@ mod tests {
         stream
     }
 
-    /// Whether a PING is answered; otherwise the connection has ended.
+    /// Sends `PING` and returns whether it was answered. `false` means that the connection has closed.
     fn ping(stream: &mut TcpStream) -> bool {
         let mut reply = [0; 7];
         stream.write_all(b"PING\r\n").is_ok()
@@ -190,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dead_link_ends_a_clerks_connection_and_a_healed_one_takes_another() {
+    fn cut_link_closes_client_connections_until_the_network_is_healed() {
         let network = Network::start(1);
         let door = network.door(CLERK, 2, &server());
         let mut stream = connect(&door);
@@ -204,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn on_the_unreliable_net_connections_end_again_and_again() {
+    fn unreliable_network_delays_requests_and_breaks_client_connections() {
         let network = Network::start(2);
         let door = network.door(CLERK, 2, &server());
         network.set_unreliable(true);
@@ -223,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_is_gone_ends_the_connection() {
+    fn proxy_closes_the_connection_if_the_server_is_down() {
         let network = Network::start(3);
         let nobody = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
         assert!(!ping(&mut connect(&network.door(CLERK, 2, &nobody))));

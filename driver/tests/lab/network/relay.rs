@@ -1,4 +1,5 @@
-//! The thread in the middle: accepts, dials on, carries messages when their time has come.
+//! The proxy thread. Accepts connections, connects each to its server, and forwards every message when its
+//! delay has passed.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -17,13 +18,14 @@ use super::cutter::{Cutter, Message};
 use super::fate::{Fate, Party};
 use super::{Door, Shared};
 
-/// The token of the waker. Door n has 3n+1, the near end of connection n 3n+2 and its far end 3n; connections count from 1.
+/// The poll token of the waker. Listener `n` has the token `3n + 1`. Connection `n` has `3n + 2` for its near
+/// end and `3n` for its far end. Connections are numbered from 1, so token 0 is free.
 const WAKER: Token = Token(0);
 
-/// Bytes read at a time.
+/// The size of the read buffer, in bytes.
 const CHUNK: usize = 64 << 10;
 
-/// The two ends of a connection: who came through the door, and the server behind it.
+/// An end of a proxied connection. `Near` faces the party that connected, and `Far` faces the server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Side {
     Near,
@@ -39,21 +41,23 @@ impl Side {
     }
 }
 
-/// One end of a connection, with what comes from it and what waits to be written to it.
+/// A socket at one end of a proxied connection, with its input parser and its output buffer.
 #[derive(Debug)]
 struct End {
     stream: TcpStream,
     cutter: Cutter,
     output: BytesMut,
-    /// When the last of what came from here and keeps its order arrives at the other end: later ones may not overtake it.
+    /// The delivery time of the latest order-preserving message from this end. Later messages must not be
+    /// delivered before this time.
     last_arrival: Instant,
-    /// Nothing that comes from here is passed on any more.
+    /// Whether further input from this end is discarded, because the connection is about to close.
     silent: bool,
-    /// Something that keeps its order has gone missing on the way: nothing may arrive behind it.
+    /// Whether an order-preserving message from this end was lost in transit. No later message may be delivered
+    /// after such a loss.
     gap: bool,
 }
 
-/// A connection through a door.
+/// A proxied connection: its two sockets, and the parties that it connects.
 #[derive(Debug)]
 struct Pair {
     from: Option<Party>,
@@ -62,12 +66,12 @@ struct Pair {
     far: End,
 }
 
-/// Something whose time comes.
+/// An action that is scheduled for a later time.
 #[derive(Debug)]
 enum Due {
-    /// A message that came from this side arrives at the other.
+    /// Deliver a message that came from the given side to the other side.
     Arrives(Side, Message),
-    /// The connection ends.
+    /// Close the connection.
     Breaks,
 }
 
@@ -99,7 +103,7 @@ impl Ord for Planned {
     }
 }
 
-/// The state of the thread.
+/// The state of the proxy thread: its listeners, connections and scheduled deliveries.
 pub(super) struct Relay {
     shared: Arc<Shared>,
     new_doors: Receiver<Door>,
@@ -110,9 +114,9 @@ pub(super) struct Relay {
     next_pair: u64,
     planned: BinaryHeap<Reverse<Planned>>,
     next_planned: u64,
-    /// Connections to which something was written in this turn.
+    /// The sockets to flush at the end of the current loop iteration, by connection number and side.
     unwritten: BTreeSet<(u64, Side)>,
-    /// Space to read into.
+    /// The read buffer, shared by all sockets.
     chunk: Vec<u8>,
 }
 
@@ -139,7 +143,7 @@ impl Relay {
         Arc::clone(&self.waker)
     }
 
-    /// Carries messages until the network is dropped.
+    /// Runs the event loop that forwards messages, until the `Network` is dropped.
     pub(super) fn run(&mut self) {
         let mut events = Events::with_capacity(256);
         while !self.shared.ended.load(Ordering::Relaxed) {
@@ -187,12 +191,13 @@ impl Relay {
         }
     }
 
-    /// Takes all who wait at a door, and dials on for each.
+    /// Accepts all pending connections on listener `door`, and opens a connection to the server for each.
     fn accept(&mut self, door: usize) {
         while let Ok((near, _)) = self.doors[door].0.accept() {
             let (_, from, to, server) = &self.doors[door];
             let (from, to) = (*from, *to);
-            // Who dials a server that does not run is told so, as without a door.
+            // If the server is down, drop the accepted connection, so that the caller sees a failure as it
+            // would without the proxy.
             let Ok(far) = TcpStream::connect(server.parse().expect("an address")) else { continue };
             let (near_cutter, far_cutter) = match from {
                 None => (Cutter::of_frames(), Cutter::of_frames()),
@@ -211,7 +216,8 @@ impl Relay {
         }
     }
 
-    /// Reads all there is, and gives each message its fate.
+    /// Reads all available bytes from one side of connection `number`, and schedules or drops each complete
+    /// message.
     fn read(&mut self, number: u64, side: Side) {
         let Some(pair) = self.pairs.get_mut(&number) else { return };
         let (chunk, mut messages) = (&mut self.chunk, Vec::new());
@@ -232,13 +238,15 @@ impl Relay {
             self.send(number, side, message);
         }
         let Some(pair) = self.pairs.get_mut(&number).filter(|_| ended) else { return };
-        // What was sent before arrives before the end does.
+        // The socket has closed. Close the connection only after the messages that it sent earlier have been
+        // delivered.
         let at = pair.end(side).last_arrival;
         pair.end(side).silent = true;
         self.plan(number, at, Due::Breaks);
     }
 
-    /// A message came from one side of a connection.
+    /// Counts a message that was read from `side`, decides its fate, and schedules its delivery or the closing
+    /// of the connection.
     fn send(&mut self, number: u64, side: Side, message: Message) {
         let Some(pair) = self.pairs.get_mut(&number).filter(|pair| !pair.end_of(side).silent) else {
             return;
@@ -268,7 +276,8 @@ impl Relay {
         }
     }
 
-    /// Nothing more is passed on from this side, and soon the connection ends.
+    /// Stops forwarding input from `side`, and schedules the connection to close at `at`, or after its pending
+    /// deliveries if they are later.
     fn fall_silent(&mut self, number: u64, side: Side, at: Instant) {
         let Some(pair) = self.pairs.get_mut(&number) else { return };
         let end = pair.end(side);
@@ -282,7 +291,7 @@ impl Relay {
         self.planned.push(Reverse(Planned { at, number: self.next_planned, pair, due }));
     }
 
-    /// Delivers all whose time has come.
+    /// Performs all scheduled deliveries and closes that are due.
     fn carry(&mut self) {
         let now = Instant::now();
         while self.planned.peek().is_some_and(|Reverse(next)| next.at <= now) {
@@ -299,7 +308,7 @@ impl Relay {
         }
     }
 
-    /// A message that came from `side` is there, unless its link has died on the way.
+    /// Delivers a message from `side` to the other side, unless its link was cut while the message was delayed.
     fn arrive(&mut self, number: u64, side: Side, message: &Message) {
         let Some(pair) = self.pairs.get_mut(&number).filter(|pair| !pair.end_of(side).gap) else { return };
         if let Some((from, to)) = pair.way(side) {
@@ -337,7 +346,7 @@ impl Relay {
 
 impl End {
     fn new(stream: TcpStream, cutter: Cutter) -> Self {
-        // A help, not a need.
+        // `TCP_NODELAY` is only an optimization, so ignore a failure.
         let _ = stream.set_nodelay(true);
         Self {
             stream,
@@ -365,7 +374,8 @@ impl Pair {
         }
     }
 
-    /// From whom to whom messages of this side go, once it is known.
+    /// Returns the sender and the receiver of messages from `side`, or `None` if the connecting node has not
+    /// identified itself yet.
     fn way(&self, side: Side) -> Option<(Party, Party)> {
         let from = self.from?;
         Some(match side {
@@ -375,7 +385,8 @@ impl Pair {
     }
 }
 
-/// Whether a socket is not ready, which its readiness will tell.
+/// Returns whether `error` only means that the socket is not ready yet. A later readiness event resumes the
+/// I/O.
 fn is_pause(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::NotConnected)
 }

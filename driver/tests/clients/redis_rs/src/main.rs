@@ -1,4 +1,9 @@
-//! redis-rs, as survive.py wants it.
+//! The redis-rs client program for `survive.py`, which checks that a client library keeps working when the
+//! leader is killed.
+//!
+//! The arguments are `MODE PORT STEP...`. The program runs the named steps and prints `ready`. Its workers then
+//! increment counters until standard input ends, and it prints how many increments were acknowledged and how
+//! many had an unknown outcome.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -12,7 +17,8 @@ use tokio::task::LocalSet;
 
 const WORKERS: usize = 16;
 
-/// Above the longest that a command may take while a leader is looked for; the default is half a second.
+/// The client's response timeout. The value exceeds the longest time that a command may wait for a new leader.
+/// The default of redis-rs is only half a second.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 async fn strings<C: ConnectionLike + Send + Sync>(c: &mut C) -> RedisResult<()> {

@@ -1,4 +1,5 @@
-//! redis-rs, as operations/test_users.py wants it.
+//! The redis-rs client program for `operations/test_users.py`. Logs in through the URL, `AUTH` or `HELLO`, and
+//! prints the reply to `ACL WHOAMI`.
 
 use std::env;
 use std::error::Error;

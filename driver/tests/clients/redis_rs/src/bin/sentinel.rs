@@ -1,4 +1,5 @@
-//! redis-rs in Sentinel mode: sentinel PASSWORD PORT... Increments a counter for each line of its input.
+//! A redis-rs client that finds the master through Sentinel. Usage: `sentinel PASSWORD PORT...`. For each line
+//! of standard input, the program increments a counter and prints its value.
 
 use std::time::Duration;
 use std::{env, io, thread};
@@ -13,7 +14,8 @@ fn main() -> RedisResult<()> {
     let login = RedisConnectionInfo::default().set_password(&password);
     let login = SentinelNodeConnectionInfo::default().set_redis_connection_info(login);
     for _ in io::stdin().lines() {
-        // The library checks the role, and leaves it to its caller to ask again during an election.
+        // redis-rs verifies the master's role, but does not retry when that fails during an election, so retry
+        // here.
         let ask = |_| {
             thread::sleep(Duration::from_millis(100));
             sentinel.master_for("shop", Some(&login)).ok()

@@ -1,4 +1,5 @@
-//! redis-rs, as tls.py wants it.
+//! The redis-rs client program for `tls.py`. Connects over TLS, stores its standard input in a key, and prints
+//! the value that it reads back.
 
 use std::error::Error;
 use std::{env, fs, io};
