@@ -1,5 +1,8 @@
-//! A full cache goes through failovers and restores, with one of the policies that evict. The cluster compares the
-//! digests of its nodes at every entry, so all must evict alike.
+//! A run that uses the store as a full cache, with one of the eviction policies, through failovers and
+//! restores.
+//!
+//! The simulated cluster compares the state digests of its nodes after every entry, so all nodes must evict the
+//! same keys.
 
 use super::{MS, Run};
 use crate::codec::resp::Value;
@@ -17,10 +20,10 @@ const POLICIES: [&str; 7] = [
     "volatile-random",
 ];
 
-/// Enough for about 200 keys.
+/// The value of `maxmemory` in bytes, which is enough for about 200 keys.
 const LIMIT: u64 = 30_000;
 
-/// The next command of a client.
+/// Returns a random command for a client that uses the store as a cache.
 pub(super) fn draw(rng: &mut Rng) -> String {
     let range = 1 << rng.below(16);
     let key = rng.below(range);
@@ -28,7 +31,7 @@ pub(super) fn draw(rng: &mut Rng) -> String {
         0..6 => format!("GET {key}"),
         6 => format!("DEL {key}"),
         7 => format!("SET {key} brief PX 50"),
-        // It adds more than the leader foresees.
+        // COPY adds more data than the leader can predict from the command.
         8 => format!("COPY {key} copy:{key}"),
         _ => format!("SET {key} *{} EX 3600", 1 << rng.below(10)),
     }
@@ -50,14 +53,18 @@ impl Run {
         Err(self.violation("liveness: no leader of a calm cluster outlasts the filling of a cache".into()))
     }
 
-    /// No write is refused, the size stays at the limit, and keys that are read at a follower stay too. A new leader
-    /// knows no earlier reads, so `false` says that the trial has to be repeated.
+    /// Fills the cache while a few hot keys are read at a follower. Checks that no write is refused, that the
+    /// size stays at the limit, and that LRU and LFU policies keep the hot keys.
+    ///
+    /// Returns `false` if the leader changed meanwhile. The check must then be repeated, because a new leader
+    /// does not know about earlier reads.
     fn fill_beside_hot_keys(&mut self, policy: &str) -> Checked<bool> {
         let (leader, mut others) = (self.until("a leader", |run| Ok(run.cluster.leader()))?, self.members());
         others.retain(|node| *node != leader);
         let follower = others.pop().unwrap_or(leader);
         let mut found = Value::Null;
-        // With the quirk of little uncommitted data, a nomination has space for four victims.
+        // With `Quirk::LittleUncommitted`, the leader can nominate only four keys for eviction at a time, so
+        // send fewer writes at once.
         let most = self.cluster.replica(leader).map_or(0, |it| it.config().raft.max_uncommitted_bytes);
         let at_once = if most < 64 << 10 { 2 } else { 20 };
         for round in 0..40 {

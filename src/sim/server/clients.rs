@@ -1,5 +1,5 @@
-//! Plain Redis clients: they write bytes to any node, parse what comes back, and never retry unless they
-//! have a session. Their calls are the history that is judged.
+//! Simulated Redis clients. They write bytes to any node, parse the replies, and never retry a write unless it
+//! uses a session. The record of their calls is the history that the judge checks.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -17,121 +17,129 @@ use crate::rng::Rng;
 use crate::sim::{ClerkId, Cluster};
 use crate::time::Micros;
 
-/// The users besides `default`. Their names had the same owner of sessions before cluster version 6.
+/// The ACL users besides `default`. The two names are chosen to collide: before cluster version 6, both mapped
+/// to the same session owner.
 pub(super) const USERS: [&str; 2] = ["app172", "app310"];
 
-/// A client with more calls under way sends no further ones.
+/// A client sends nothing further while more than this number of its commands are unanswered.
 const UNDER_WAY: usize = 24;
 
-/// Even a slow reader gets its next bytes within this time.
+/// The longest gap between two deliveries of pending bytes to a client, even if the client reads slowly.
 const QUIET: Micros = 100_000;
 
-/// What a client does.
+/// The behavior of a simulated client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Role {
     /// Sends pipelines of writes and reads.
     Application,
-    /// Changes users and `maxmemory`.
+    /// Changes ACL users and `maxmemory`.
     Administrator,
-    /// Logs in, and tries keys and sessions of all users.
+    /// Logs in as an ACL user, and tries to access the keys and sessions of all users.
     Tenant,
-    /// Subscribes, as `default` or after a login.
+    /// Subscribes to the channel, either as the user `default` or after logging in.
     Subscriber,
-    /// Pushes jobs.
+    /// Pushes jobs onto queues.
     Producer,
-    /// Blocks until it gets one.
+    /// Waits for jobs with blocking pops.
     Worker,
-    /// Reads and fills a cache.
+    /// Uses the store as a cache: reads keys, and writes keys with a TTL.
     Caching,
-    /// Counts, and keeps counters in a cache of its own.
+    /// Increments counters, and caches their values on the client side with `CLIENT TRACKING`.
     Tracking,
 }
 
-/// Each with the number of such clients.
+/// The default mix of clients: each role with its number of clients.
 const ROLES: [(Role, usize); 4] =
     [(Role::Application, 14), (Role::Administrator, 1), (Role::Tenant, 3), (Role::Subscriber, 4)];
 
-/// What a call asks for.
+/// The kind of request in a call, with the details that the judge needs to check the reply.
 #[derive(Debug, Clone)]
 pub(super) enum Ask {
-    /// The operation with this number.
+    /// The write operation at index `number` of `Clients::ops`. `is_once` says whether it is sent with `ONCE`.
     Write {
         number: usize,
         is_once: bool,
     },
     Read(Part),
-    /// AUTH, with the place in [`USERS`] and the number of the password.
+    /// An AUTH command. `user` is an index into [`USERS`], and `grant` is the number that serves as the
+    /// password.
     LogIn {
         user: usize,
         grant: u64,
     },
-    /// GET of the key that comes with this password.
+    /// A GET of the key `own:<grant>`, which only the user with the password `grant` may read.
     Key {
         grant: u64,
     },
     OpenSession,
-    /// A ONCE in this session, which may be another user's.
+    /// A `ONCE` command in the session with this id, which may belong to another user.
     UseSession(i64),
     Subscribe,
-    /// A push of the job with this number.
+    /// A push of the job `number` onto the queue `queue`.
     Push {
         queue: usize,
         number: usize,
     },
-    /// A blocking pop.
+    /// A blocking pop from the queue `queue`. `number` identifies the pop.
     Pop {
         queue: usize,
         number: usize,
     },
-    /// INCR of this counter, and a GET whose reply the client caches.
+    /// `Count` is an INCR of the counter with this number. `Cache` is a GET of a counter, whose reply the
+    /// client caches.
     Count(i64),
     Cache(i64),
-    /// Nothing is promised about its reply.
+    /// Any other command. The judge expects no particular reply.
     Other,
 }
 
-/// When something happened.
+/// The time at which a call was sent or answered, together with the progress of the cluster at that time.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Moment {
     pub(super) at: Micros,
-    /// The last index that any node had committed.
+    /// The highest log index that any node had committed.
     pub(super) committed: LogIndex,
-    /// The last index that the client's node had applied.
+    /// The highest log index that the client's node had applied.
     pub(super) applied: LogIndex,
-    /// How often a snapshot had replaced its state. `None` if it did not run, or before cluster version 6.
+    /// The number of times that a snapshot had replaced the state of the client's node. `None` if the node was
+    /// not running, or before cluster version 6.
     pub(super) switches: Option<u64>,
 }
 
+/// One request of a client, with its outcome. A call can consist of several commands, such as a transaction.
 #[derive(Debug)]
 pub(super) struct Call {
     pub(super) ask: Ask,
-    /// The same for calls that were written in one piece.
+    /// Identifies the pipeline of the call. Calls that were written to the socket together have the same
+    /// number.
     pub(super) batch: usize,
     pub(super) sent: Moment,
-    /// The replies to its earlier commands that were `OOM`, or a refusal.
+    /// The `OOM` errors and refusals that the commands before the call's last command received, for example
+    /// while they were queued after MULTI.
     pub(super) spoilt_by: Vec<Value>,
-    /// The reply to its last command.
+    /// The reply to the last command of the call, and the moment at which the reply arrived.
     pub(super) answer: Option<(Value, Moment)>,
 }
 
-/// One connection.
+/// The history of one client connection.
 #[derive(Debug)]
 pub(super) struct Conversation {
     pub(super) node: NodeId,
     pub(super) calls: Vec<Call>,
-    /// The numbers of the messages that it got.
+    /// The operation numbers of the pub/sub messages that the connection received, in order of arrival.
     pub(super) messages: Vec<usize>,
     pub(super) is_open: bool,
-    /// Whether the server has closed it by its own decision, while the client was reading.
+    /// Whether the server decided to close the connection while the client was still reading.
     pub(super) was_closed: bool,
-    /// For each reply to come, the call that it ends.
+    /// The replies that are still outstanding, in order. Each element is the index of the call that the reply
+    /// completes, or `None` if more replies of that call follow.
     awaited: VecDeque<Option<usize>>,
     input: Vec<u8>,
     cached: Cached,
 }
 
 impl Conversation {
-    /// The user and password with which it has logged in.
+    /// Returns the user and password number with which the connection has logged in, if its AUTH succeeded.
     pub(super) fn login(&self) -> Option<(usize, u64)> {
         match self.calls.first()? {
             Call { ask: Ask::LogIn { user, grant }, answer: Some((Value::Simple(_), _)), .. } => {
@@ -141,12 +149,12 @@ impl Conversation {
         }
     }
 
-    /// The reply to its last call, once that has come.
+    /// Returns the reply to the connection's last call, or `None` if that reply has not arrived.
     pub(super) fn last_reply(&self) -> Option<&Value> {
         self.calls.last()?.answer.as_ref().map(|(reply, _)| reply)
     }
 
-    /// Whether all its calls have their replies.
+    /// Returns whether every call on the connection has been answered.
     pub(super) fn is_answered(&self) -> bool {
         self.awaited.is_empty()
     }
@@ -177,30 +185,33 @@ impl Conversation {
     }
 }
 
-/// All connections since the cluster was founded.
+/// The histories of all client connections since the cluster was founded.
 pub(super) type History = BTreeMap<ClerkId, Conversation>;
 
 #[derive(Debug)]
 pub(super) struct Clients {
     rng: Rng,
     pub(super) has_collections: bool,
-    /// Whether users and limits are changed.
+    /// Whether the administrator client is active, and so changes users and `maxmemory`.
     pub(super) has_administrator: bool,
     clients: Vec<(Role, Option<ClerkId>)>,
     history: History,
-    /// By their numbers. They outlive a cluster, as its log does.
+    /// All write operations, indexed by operation number. They are kept when a cluster is restored, because its
+    /// log is kept too.
     pub(super) ops: Vec<Op>,
-    /// The session of all applications, and its last operation.
+    /// `session` is the session that all application clients share. `last_once` is the number of the last
+    /// operation sent in it.
     pub(super) session: i64,
     last_once: Option<usize>,
-    /// The last password of each user, and the last session that any of them has opened.
+    /// `grants` holds the latest password of each user. `last_session` is the session that any user opened most
+    /// recently.
     grants: [u64; USERS.len()],
     last_session: i64,
-    /// The number of the last push or pop.
+    /// The number given to the most recent push or pop.
     last_job: usize,
-    /// When the last bytes came for a subscriber.
+    /// The time at which any subscriber last received bytes.
     last_message_at: Micros,
-    /// When each value of each counter was acknowledged.
+    /// Maps (counter, value) to the time at which the INCR that produced the value was acknowledged.
     pub(super) counted: BTreeMap<(i64, i64), Micros>,
 }
 
@@ -228,24 +239,25 @@ impl Clients {
         self.clients = [vec![(Role::Producer, None); 3], vec![(Role::Worker, None); 12]].concat();
     }
 
-    /// Replaces all clients by users of a cache.
+    /// Replaces all clients with clients that use the store as a cache.
     pub(super) fn use_cache(&mut self) {
         self.clients = vec![(Role::Caching, None); 6];
     }
 
-    /// Replaces all clients by such that cache values themselves.
+    /// Replaces all clients with clients that use client-side caching (`CLIENT TRACKING`).
     pub(super) fn use_tracking(&mut self) {
         self.clients = vec![(Role::Tracking, None); 8];
     }
 
-    /// The caches of those that are connected, each with its node.
+    /// Returns the client-side cache of each connected tracking client, together with the client's node.
     pub(super) fn caches(&self) -> impl Iterator<Item = (NodeId, &Cached)> {
         let sockets =
             self.clients.iter().filter_map(|(role, socket)| socket.filter(|_| *role == Role::Tracking));
         sockets.map(|socket| &self.history[&socket]).filter(|it| it.is_open).map(|it| (it.node, &it.cached))
     }
 
-    /// One client does its next thing.
+    /// Picks a random client and performs its next action: connecting, sending commands or closing its
+    /// connection.
     pub(super) fn act(&mut self, cluster: &mut Cluster<KvStore>) {
         let which = self.rng.below(self.clients.len() as u64) as usize;
         let (role, socket) = self.clients[which];
@@ -344,12 +356,14 @@ impl Clients {
         }
     }
 
-    /// Sends one command on a connection of its own, for [`take_result`](Self::take_result).
+    /// Sends one command on a new connection. Pass the returned socket to [`take_result`](Self::take_result) to
+    /// get the reply.
     pub(super) fn ask_once(&mut self, cluster: &mut Cluster<KvStore>, node: NodeId, line: &str) -> ClerkId {
         self.ask_all(cluster, node, false, &[line.into()])
     }
 
-    /// The same for a pipeline.
+    /// Sends `lines` as a pipeline on a new connection, and returns the socket. With `is_slow`, the client
+    /// reads slowly.
     pub(super) fn ask_all(
         &mut self,
         cluster: &mut Cluster<KvStore>,
@@ -362,7 +376,7 @@ impl Clients {
         socket
     }
 
-    /// Sends commands as one call on an open connection.
+    /// Sends `requests` on an open connection, and records them as a single call.
     pub(super) fn ask_more(
         &mut self,
         cluster: &mut Cluster<KvStore>,
@@ -376,7 +390,8 @@ impl Clients {
         &self.history[&socket]
     }
 
-    /// `None` while the command is under way, then its reply if it has one.
+    /// Returns `None` while the command on `socket` is still in flight. Otherwise closes the socket and returns
+    /// the reply, or `Some(None)` if the connection ended without a reply.
     pub(super) fn take_result(
         &mut self,
         cluster: &mut Cluster<KvStore>,
@@ -394,7 +409,7 @@ impl Clients {
         self.adopt(cluster.open_socket(node, is_slow), node)
     }
 
-    /// Begins the history of a new socket.
+    /// Starts recording the history of a newly opened socket.
     pub(super) fn adopt(&mut self, socket: ClerkId, node: NodeId) -> ClerkId {
         let (calls, messages, awaited, input, cached) = Default::default();
         let (is_open, was_closed) = (true, false);
@@ -423,7 +438,7 @@ impl Clients {
         cluster.write_socket(socket, bytes.into());
     }
 
-    /// Parses what has arrived.
+    /// Parses the bytes that have arrived on all sockets, and records the replies in the history.
     pub(super) fn receive(&mut self, cluster: &mut Cluster<KvStore>) -> Result<(), String> {
         for (socket, bytes) in cluster.read_sockets() {
             let Some(conversation) = self.history.get_mut(&socket).filter(|it| it.is_open) else { continue };
@@ -456,12 +471,13 @@ impl Clients {
         self.history.values().all(|conversation| !conversation.is_open || conversation.awaited.is_empty())
     }
 
-    /// Whether slow subscribers have read all that their nodes had for them.
+    /// Returns whether the subscribers, including slow readers, have received all pending messages. This is
+    /// assumed once no subscriber has received anything for `QUIET`.
     pub(super) fn have_messages(&self, now: Micros) -> bool {
         self.last_message_at + QUIET <= now
     }
 
-    /// Closes all connections, and returns them as they were.
+    /// Closes all connections, and returns their histories as they were just before the close.
     pub(super) fn end(&mut self, cluster: &mut Cluster<KvStore>) -> History {
         self.history.keys().for_each(|socket| cluster.close_socket(*socket));
         self.clients.iter_mut().for_each(|(_, socket)| *socket = None);

@@ -1,7 +1,8 @@
-//! A few commands of hashes, lists, sets and sorted sets, and their model.
+//! Generates a few commands for hashes, lists, sets and sorted sets, and models their results.
 //!
-//! Each type has a key, which grows beyond what fits into a record. All types and strings compete for the
-//! key `any`. The replies of these commands are the same in both protocols.
+//! Each type has its own key, whose value grows too large to be stored in a single record. The key `any` is
+//! used with all types and with strings, which provokes type errors. The commands have the same replies in
+//! RESP2 and RESP3.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,27 +16,28 @@ use crate::time::Millis;
 
 const KEYS: [&str; 5] = ["hash", "list", "set", "ranks", "any"];
 
-/// More bytes than all keys of a run have.
+/// A `maxmemory` value that exceeds the total size of all keys in a run.
 pub(super) const AMPLE: u64 = 1 << 20;
 
-/// Values of `maxmemory`. The size of a collection depends on its stored form, which the model does not know. So
-/// a limit has room for all keys or for none.
+/// The `maxmemory` values for runs with collections. The model cannot compute the size of a collection, which
+/// depends on its stored form. Each limit therefore either fits all keys or fits no key.
 pub(super) const LIMITS: [u64; 4] = [0, 0, AMPLE, 1];
 
 const WRONGTYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
 
-/// Whether a command is for a key of this file.
+/// Returns whether the command in `line` uses one of the collection keys in `KEYS`.
 pub(super) fn owns(line: &str) -> bool {
     line.split(' ').nth(1).is_some_and(|key| KEYS.contains(&key))
 }
 
-/// One of the four types by its place in [`KEYS`], and a key for it.
+/// Picks a random collection type, as an index into [`KEYS`], and a key to use with that type.
 fn draw_type(rng: &mut Rng) -> (usize, &'static str) {
     let kind = rng.below(4) as usize;
     (kind, if rng.chance(1, 5) { "any" } else { KEYS[kind] })
 }
 
-/// Commands for a script or a transaction. An element is known by its length.
+/// Returns random commands for a script or a transaction. Elements are written as `*N`, meaning N bytes, so
+/// they differ only in length.
 pub(super) fn draw_commands(rng: &mut Rng) -> Vec<String> {
     let ((kind, key), score, lifetime) = (draw_type(rng), rng.below(5), 1 << rng.below(10));
     let [one, other] = [rng.below(16), rng.below(16)];
@@ -55,7 +57,7 @@ pub(super) fn draw_commands(rng: &mut Rng) -> Vec<String> {
     lines.split(',').map(String::from).collect()
 }
 
-/// A single write that contains `mark`.
+/// Returns a random write command that contains `mark`, by which the model finds the write in the log.
 pub(super) fn draw_write(rng: &mut Rng, mark: &str) -> String {
     match (draw_type(rng), rng.below(16)) {
         ((0, key), one) => format!("HSET {key} f{one} {mark}"),
@@ -65,7 +67,8 @@ pub(super) fn draw_write(rng: &mut Rng, mark: &str) -> String {
     }
 }
 
-/// A read whose reply depends on the log alone. So it avoids hashes, whose fields expire.
+/// Returns a random read whose reply depends only on the log, not on the time. Hashes are left out because
+/// their fields expire.
 pub(super) fn draw_read(rng: &mut Rng) -> String {
     ["LRANGE list 0 -1", "SCARD set", "ZRANGE ranks 0 -1"][rng.below(3) as usize].into()
 }
@@ -73,7 +76,7 @@ pub(super) fn draw_read(rng: &mut Rng) -> String {
 #[derive(Debug, Clone)]
 enum Held {
     String(Bytes),
-    /// Each field with its value and its deadline.
+    /// Maps each field to its value and its expiry time.
     Hash(BTreeMap<Bytes, (Bytes, Option<Millis>)>),
     List(Vec<Bytes>),
     Set(BTreeSet<Bytes>),
@@ -81,7 +84,8 @@ enum Held {
 }
 
 impl Held {
-    /// What a command finds at a missing key.
+    /// Returns an empty collection of the type that the command `name` works on, which is how the command sees
+    /// a missing key.
     fn empty_for(name: &[u8]) -> Self {
         match name {
             [b'H', ..] => Self::Hash(BTreeMap::new()),
@@ -91,7 +95,7 @@ impl Held {
         }
     }
 
-    /// The number of its elements, and their bytes.
+    /// Returns the number of elements in the value, and their total size in bytes.
     fn measure(&self) -> (usize, usize) {
         match self {
             Self::String(text) => (1, text.len()),
@@ -104,7 +108,8 @@ impl Held {
         }
     }
 
-    /// The reply to a command for this type. `None` for any other.
+    /// Runs the command `name` on this value and returns the reply. Returns `None` if the command is for a
+    /// different type.
     fn run(&mut self, now: Millis, name: &[u8], arguments: &[Bytes]) -> Option<Value> {
         let len = self.measure().0;
         Some(match (self, name, arguments) {
@@ -166,7 +171,7 @@ fn number(word: &[u8]) -> i64 {
     String::from_utf8_lossy(word).parse().unwrap_or_default()
 }
 
-/// From `start` to `stop`, both included. Negative ones count from the end.
+/// Returns the elements from `start` to `stop` inclusive. Negative indexes count from the end.
 fn range<'a>(all: &'a [Bytes], start: &[u8], stop: &[u8]) -> &'a [Bytes] {
     let place = |at: i64| if at < 0 { all.len().saturating_add_signed(at as isize) } else { at as usize };
     all.get(place(number(start))..all.len().min(place(number(stop)) + 1)).unwrap_or_default()
@@ -178,12 +183,13 @@ fn ranked(scores: &BTreeMap<Bytes, i64>) -> Vec<Bytes> {
     members
 }
 
-/// What the [`KEYS`] hold.
+/// The model's values for the collection keys in [`KEYS`].
 #[derive(Debug, Clone, Default)]
 pub(super) struct Collections(BTreeMap<Bytes, Held>);
 
 impl Collections {
-    /// Runs a command that this file [`owns`], at the log time `now`.
+    /// Runs a command on the model at the log time `now`, and returns the expected reply. [`owns`] must be true
+    /// for the command.
     pub(super) fn say(&mut self, now: Millis, line: &str) -> Value {
         self.expire(now);
         let argv = words(line);
@@ -202,13 +208,14 @@ impl Collections {
         }
     }
 
-    /// The number of keys at the log time `now`.
+    /// Returns the number of collection keys that exist at the log time `now`.
     pub(super) fn keys(&mut self, now: Millis) -> u64 {
         self.expire(now);
         self.0.len() as u64
     }
 
-    /// Counts what a run should meet, after a write with this reply.
+    /// Records coverage in `tally` after a write with the given `reply`: type errors, and collections that are
+    /// too large for a single record.
     pub(super) fn count(&self, reply: &[u8], tally: &mut Tally) {
         if reply.windows(WRONGTYPE.len()).any(|part| part == WRONGTYPE.as_bytes()) {
             tally.add("writes to another type");

@@ -1,4 +1,5 @@
-//! What happens to the cluster while its clients go on. After each episode every member must serve.
+//! The episodes of a run: faults and operator actions that hit the cluster while its clients keep sending
+//! commands. After each episode, every member must serve clients again.
 
 use super::collections::AMPLE;
 use super::{MS, Run, SECOND};
@@ -11,9 +12,10 @@ use crate::sim::cluster::Remnant;
 use crate::sim::faults::{Fault, Nemesis, Operator, Who};
 use crate::sim::{Checked, Crash, Plan, Profile, Weather};
 
-/// A storm has the faults of so many times as long.
+/// The factor by which a storm compresses its fault plan. A plan for 72 seconds is played in 9 seconds.
 const HURRY: u64 = 8;
-/// Within this time, idle nodes have marked their logs and stored each other's promises.
+/// The time within which idle nodes have written a marker to their logs and stored each other's acknowledged
+/// state.
 const HOUSEKEEPING: u64 = 3_500 * MS;
 
 impl Run {
@@ -28,7 +30,8 @@ impl Run {
         }
     }
 
-    /// Random faults and changes of the membership, often on slow links.
+    /// Runs a *storm*: several seconds of random faults and membership changes, often on links with limited
+    /// bandwidth.
     pub(super) fn storm(&mut self) -> Checked<()> {
         let (seed, begin) = (self.rng.next_u64(), self.cluster.now());
         let mut plan = Plan::draw(seed, Some(Profile::Churn), None, 9 * HURRY);
@@ -69,7 +72,7 @@ impl Run {
         self.check_service()
     }
 
-    /// Whether all members run, and no change of the membership is under way or may still commit.
+    /// Returns whether all members are running, and no membership change is in progress or could still commit.
     fn is_settled(&self) -> bool {
         let runs = |node| self.cluster.status(node).is_some_and(|status| status.phase == Phase::Running);
         let Some(leader) = self.cluster.leader().and_then(|leader| self.cluster.replica(leader)) else {
@@ -81,7 +84,8 @@ impl Run {
             && self.cluster.committed_configuration().is_some_and(|it| it == configuration && !it.is_joint())
     }
 
-    /// A follower is paused, the leader fails, and the follower reads its last heartbeats seconds later.
+    /// Stalls a follower and crashes the leader, so that the follower reads the leader's last heartbeats
+    /// seconds late. The judge later checks that log time kept pace with true time.
     fn pause_follower(&mut self) -> Checked<()> {
         self.pass(SECOND)?;
         let (leader, mut voters) = (self.cluster.leader(), self.voters());
@@ -93,7 +97,8 @@ impl Run {
         let (before, lasts) = (self.rng.below(300 * MS), SECOND + self.rng.below(4 * SECOND));
         self.cluster.machine(follower).paused_until = self.cluster.now() + before + lasts;
         if self.rng.chance(1, 2) {
-            // The paused follower alone gets the last entries, so it must lead next.
+            // Cut off the other voters. Only the stalled follower then gets the last entries, so it must become
+            // the next leader.
             voters
                 .iter()
                 .filter(|other| **other != follower)
@@ -108,12 +113,14 @@ impl Run {
         Ok(())
     }
 
-    /// The disks fill up, while scripts write much more than their requests show.
+    /// Fills the disks of all members for three seconds. Meanwhile clients run scripts whose log entries are
+    /// much larger than their requests.
     fn fill_disks(&mut self) -> Checked<()> {
         self.tally.add("disks filled");
         for node in self.members() {
             let machine = self.cluster.machine(node);
-            // A long record needs more than the allocated space, and may be the first to find the disk full.
+            // A halt for a full disk is allowed here. A long record needs more than the preallocated space, so
+            // its write may be the first to find the disk full.
             machine.provoked.insert(Halt::DISK);
             machine.disk.fill_up(0);
         }
@@ -122,7 +129,7 @@ impl Run {
         self.check_service()
     }
 
-    /// A backup is taken, life goes on, and the backup is restored.
+    /// Takes a backup, runs a storm of faults, and then restores the cluster from the backup.
     pub(super) fn restore(&mut self) -> Checked<()> {
         self.tally.add("backups restored");
         let (node, acknowledged) = (self.any(&self.members()), self.cluster.committed().len() as u64);
@@ -134,7 +141,8 @@ impl Run {
         self.refound(founder, remnant)
     }
 
-    /// All nodes end after a change of a setting. One comes back, and its backup is restored.
+    /// Changes a setting, cuts the power of all nodes, restarts one node, and restores the cluster from a
+    /// backup of that node.
     fn restore_from_survivor(&mut self) -> Checked<()> {
         self.tally.add("backups of a lone survivor restored");
         self.judge()?;
@@ -166,7 +174,8 @@ impl Run {
         }
     }
 
-    /// A node ends, the others go on and are lost later, and the cluster is recovered from its directory.
+    /// Crashes one node while the others keep running. Later discards the other nodes, and recovers the cluster
+    /// from the crashed node's data directory.
     fn recover(&mut self) -> Checked<()> {
         self.tally.add("directories recovered");
         let survivor = self.any(&self.members());
@@ -178,8 +187,10 @@ impl Run {
         self.refound(survivor, remnant)
     }
 
-    /// The other members lose their disks one by one, and come back empty while old nodes still run. Then
-    /// `founder` begins a new cluster, and adds them.
+    /// Replaces the cluster with a new cluster that starts from the data in `remnant`.
+    ///
+    /// The other members lose their disks one at a time, and restart empty while old nodes are still running.
+    /// Then `founder` founds the new cluster and adds them.
     fn refound(&mut self, founder: NodeId, remnant: Remnant<KvStore>) -> Checked<()> {
         let members = self.members();
         let others: Vec<NodeId> = members.iter().copied().filter(|node| *node != founder).collect();
@@ -208,7 +219,8 @@ impl Run {
         self.check_service()
     }
 
-    /// Adds an empty node that has greeted `member`, and promotes it.
+    /// Starts the empty node `id`, waits until it has contacted `member`, adds it as a learner, and promotes it
+    /// to a voter.
     fn add(&mut self, member: NodeId, id: NodeId) -> Checked<()> {
         self.cluster.start(id)?;
         self.until(&format!("the greeting of {id:?}"), |run| {
@@ -226,9 +238,11 @@ impl Run {
         })
     }
 
-    /// A directory is set back to when its node was the only member. The node writes alone for a while, and
-    /// must halt when a member reaches it. No other node may halt, even if this one was restarted in between
-    /// and can no longer tell.
+    /// Rolls a node's data directory back to the time when the node was the only member.
+    ///
+    /// The node accepts writes alone for a while, and must halt as soon as another member reaches it. No other
+    /// node may halt, even if the rolled-back node was restarted in between and so cannot detect the rollback
+    /// itself.
     pub(super) fn set_back(&mut self) -> Checked<()> {
         let Some((node, image, from)) = self.alone.take() else { return Ok(()) };
         let mut others = self.voters();
@@ -282,7 +296,7 @@ impl Run {
         }
     }
 
-    /// Starts the members that are down. Each member must then answer a linearizable read.
+    /// Starts the members that are down, and checks that every member answers a linearizable read.
     pub(super) fn check_service(&mut self) -> Checked<()> {
         self.members().into_iter().try_for_each(|node| self.cluster.start(node))?;
         self.members().into_iter().try_for_each(|node| self.insist(node, "GET count").map(drop))

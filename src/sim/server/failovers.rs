@@ -1,5 +1,5 @@
-//! An episode in which only the leader fails, again and again. The clients of all other nodes may notice nothing
-//! but pauses.
+//! An episode in which only the leader fails, repeatedly. The clients of all other nodes may see delays, but no
+//! errors.
 
 use super::{MS, Run, SECOND};
 use crate::node::Event;
@@ -8,7 +8,7 @@ use crate::replica::Request;
 use crate::sim::{Checked, Crash};
 use crate::time::Micros;
 
-/// A time in which a node has lived and could reach a majority.
+/// A time interval in which `node` was running and could reach a majority, so its clients must see no error.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Spared {
     pub(super) node: NodeId,
@@ -18,7 +18,8 @@ pub(super) struct Spared {
 
 impl Run {
     pub(super) fn fail_over(&mut self) -> Checked<()> {
-        // A node that reconnects refuses commands until it knows the latest users.
+        // Stop changing users during this episode. A node that reconnects refuses commands until it has the
+        // latest users, and the judge would count those refusals as errors.
         self.clients.has_administrator = false;
         for _ in 0..6 {
             self.check_service()?;
@@ -50,7 +51,8 @@ impl Run {
         members.iter().copied().all(knows_all)
     }
 
-    /// Lets one thing happen to the leader during a burst of the clients. Returns the node that is not spared.
+    /// Injects one random fault or leadership change while the clients send a burst of commands. Returns the
+    /// node whose clients may see errors as a result, if there is such a node.
     pub(super) fn strike(&mut self, leader: NodeId, others: &[NodeId]) -> Checked<Option<NodeId>> {
         let timeout = self.cluster.machine(leader).config.raft.election_timeout;
         let (other, lasts) = (self.any(others), self.rng.below(4 * timeout));
@@ -66,7 +68,8 @@ impl Run {
                 self.cluster.machine(leader).paused_until = self.cluster.now() + lasts;
                 self.burst()?;
                 self.pass(lasts + 100 * MS)?;
-                // Its next term finds what has waited there.
+                // Transfer leadership back to the stalled node, so that requests that waited there are still
+                // present in its next term.
                 self.transfer(Some(leader));
                 ("leaders paused", None)
             }
@@ -74,7 +77,8 @@ impl Run {
                 self.cluster.network.partition(&[leader], self.cluster.machines());
                 self.pass(lasts)?;
                 self.cluster.network.heal();
-                // Otherwise a single link might stay silent for a second, and strand its follower.
+                // Break the old links so that the nodes reconnect. Otherwise a single link might stay silent
+                // for a second, and leave its follower without a leader.
                 others.iter().for_each(|other| self.cluster.break_links(*other, leader));
                 ("leaders cut off", Some(leader))
             }
@@ -88,7 +92,8 @@ impl Run {
                 ("priorities set", None)
             }
             6 => {
-                // What the follower has sent for this term arrives in the next but one.
+                // Delay the follower's messages while leadership moves away and back. Messages sent for this
+                // term then reach the same leader two terms later.
                 self.cluster.network.clog(other, leader, self.cluster.now() + 400 * MS);
                 self.burst()?;
                 for to in [others.iter().copied().find(|third| *third != other), Some(leader)] {
@@ -121,7 +126,8 @@ impl Run {
         Ok(victim)
     }
 
-    /// The clients send much within a moment, so that writes are at every stage.
+    /// Makes the clients send many commands within a few milliseconds, so that there are writes at every stage
+    /// of processing.
     fn burst(&mut self) -> Checked<()> {
         for _ in 0..self.rng.below(20) {
             self.clients.act(&mut self.cluster);
@@ -136,8 +142,9 @@ impl Run {
         }
     }
 
-    /// A follower loses its link, and the leader dials the next one. What the follower sends on that is so late that a
-    /// third link has overtaken it.
+    /// Makes forwarded writes arrive out of order across links. The link between `follower` and `leader`
+    /// breaks, and the leader opens a second link. The follower's messages on the second link are delayed until
+    /// a third link has replaced it.
     fn overtake_link(&mut self, leader: NodeId, follower: NodeId) -> Checked<()> {
         self.cluster.break_links(follower, leader);
         self.cluster.network.hold_welcome(leader, follower, SECOND);

@@ -1,5 +1,7 @@
-//! Clients that ask for more than the budgets allow. The cluster checks those after every step. Here the modest
-//! clients must be served meanwhile.
+//! A run with clients that demand more memory than the budgets allow.
+//!
+//! The simulated cluster checks the budgets after every step. This module checks that well-behaved clients are
+//! still served.
 
 use super::{Run, SECOND};
 use crate::codec::resp::Value;
@@ -15,7 +17,8 @@ impl Run {
         self.abandon_sessions(node)
     }
 
-    /// Sends a pipeline, and waits for all of its replies.
+    /// Sends `lines` as a pipeline and waits for all replies. If any reply is an error, reports a violation
+    /// under the name `checker`.
     pub(super) fn expect_no_error(&mut self, checker: &str, node: NodeId, lines: &[String]) -> Checked<()> {
         let socket = self.clients.ask_all(&mut self.cluster, node, false, lines);
         let replies: Vec<_> = self.until("a pipeline", |run| {

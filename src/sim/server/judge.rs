@@ -1,4 +1,5 @@
-//! Compares what clients saw with what the log has done. Each function checks one promise.
+//! Compares the replies that clients received with the model's replay of the committed log. Each function
+//! checks one guarantee.
 
 use std::collections::BTreeMap;
 
@@ -13,8 +14,8 @@ use crate::raft::LogIndex;
 use crate::sim::Tally;
 use crate::time::Micros;
 
-/// By how many milliseconds log time may part from true time within an episode: drift, and the way of a
-/// heartbeat and a vote.
+/// The number of milliseconds by which log time may diverge from true time within an episode. The tolerance
+/// covers clock drift and the network delay of a heartbeat and a vote.
 const TOLERANCE: i64 = 20;
 
 type Verdict = Result<(), String>;
@@ -42,22 +43,23 @@ pub(super) fn all(
     steady.iter().try_for_each(|span| lifetimes(history, log, *span, tally))
 }
 
-/// Whether a reply says that nothing was done, and that the command may be sent again.
+/// Returns whether `reply` is an error that means that the command was not executed and may be retried.
 pub(super) fn is_refusal(reply: &Value) -> bool {
     matches!(reply.error_code(), Some(b"TRYAGAIN" | b"CLUSTERDOWN" | b"MISCONF" | b"LOADING"))
 }
 
-/// Whether a reply says that the command needs a higher level.
+/// Returns whether `reply` is the error for a command that needs a higher feature level.
 fn is_too_new(reply: &Value) -> bool {
     matches!(reply, Value::Error(text) if text.ends_with(b"send UPGRADE"))
 }
 
-/// Whether the level at `index` is too low for one of these commands.
+/// Returns whether the feature level at the log index `index` is too low for any of the commands in `parts`.
 fn lacks(log: &Log, index: LogIndex, parts: &[Part]) -> bool {
     log.states.get(index as usize).is_some_and(|state| parts.iter().any(|part| state.lacks(part)))
 }
 
-/// Where the write of a call ran.
+/// Returns the log index at which the write in `call` ran. Returns `None` for other calls, including writes
+/// sent with `ONCE`.
 fn index_of(call: &Call, log: &Log) -> Option<LogIndex> {
     let Ask::Write { number, is_once: false } = call.ask else { return None };
     log.ran.get(&number).map(|(index, _)| *index)
@@ -67,7 +69,8 @@ fn states(log: &Log, from: LogIndex, to: LogIndex) -> &[State] {
     log.states.get(from as usize..=to as usize).unwrap_or_default()
 }
 
-/// An acknowledged write is in the log with its reply. A refused one is not, nor is the rest of its pipeline.
+/// Checks that each acknowledged write is in the log, and got the reply that the model expects. A refused write
+/// must not be in the log, and neither may the later writes of its pipeline.
 fn writes(conversation: &Conversation, ops: &[Op], log: &Log, tally: &mut Tally) -> Verdict {
     let mut broken = None;
     for call in &conversation.calls {
@@ -104,7 +107,8 @@ fn writes(conversation: &Conversation, ops: &[Op], log: &Log, tally: &mut Tally)
                     ran.map_or_else(is_logged, |(_, it)| *it == Some(Value::Error(OOM.into()))),
                 )
             }
-            // A node that lags behind the raise aborts a transaction too, if it cannot catch up.
+            // A node that has not applied the upgrade entry, and cannot catch up, also aborts a transaction
+            // with newer commands.
             (Some(reply), _) if reply.error_code() == Some(b"EXECABORT") => {
                 let is_early = lacks(log, call.sent.applied, ops[number].parts());
                 ("writes: aborted behind the raise", is_early && (is_once || ran.is_none()))
@@ -127,8 +131,9 @@ fn writes(conversation: &Conversation, ops: &[Op], log: &Log, tally: &mut Tally)
     Ok(())
 }
 
-/// A write is undetermined only after its `timeout`, after a snapshot, or if its node stops. While a node is spared, no
-/// call fails before its timeout.
+/// Checks the errors that failovers cause. A write may get `UNDETERMINED` only after `timeout`, after its node
+/// installed a snapshot, or if its node stops. Within the intervals in `spared`, no call may fail before its
+/// timeout.
 pub(super) fn failovers(
     conversation: &Conversation,
     spared: &[Spared],
@@ -141,19 +146,21 @@ pub(super) fn failovers(
         let is_spared = |it: &Spared| {
             it.node == conversation.node && (it.from..it.to).contains(&call.sent.at) && answered.at < it.to
         };
-        // A node's clock may be fast.
+        // Allow 1 % of slack, because the node's clock may run fast.
         let is_late = answered.at - call.sent.at >= timeout - timeout / 100;
         let is_skipped = call.sent.switches.is_none() || call.sent.switches != answered.switches;
         let is_refused = is_refusal(reply) || call.spoilt_by.iter().any(is_refusal);
         let (met, is_right) = match reply.error_code() {
             Some(b"UNDETERMINED") if is_late => ("failovers: undetermined at the timeout", true),
             Some(b"UNDETERMINED") => ("failovers: undetermined by a snapshot or a stop", is_skipped),
-            // A read beside a write shares its entry. It cannot be asked again, because later writes may have run.
+            // This error is allowed after a snapshot or a stop. A read that is pipelined with writes shares
+            // their log entry, and the node cannot repeat the read because later writes may already have run.
             _ if is_skipped && matches!(reply, Value::Error(it) if it.starts_with(b"TRYAGAIN the read")) => {
                 ("", true)
             }
             _ if !spared.iter().any(is_spared) => ("", true),
-            // A refusal holds for the rest of its pipeline.
+            // After one refusal, further refusals are allowed, because the server refuses the rest of the
+            // pipeline too.
             _ => ("failovers: calls spared", !is_refused || is_late || has_failed),
         };
         if !is_right {
@@ -172,7 +179,8 @@ pub(super) fn failovers(
     Ok(())
 }
 
-/// The calls of a connection take effect in their order, each between its sending and its reply.
+/// Checks that the calls of a connection take effect in the order in which they were sent, each between its
+/// request and its reply.
 fn order(conversation: &Conversation, log: &Log, tally: &mut Tally) -> Verdict {
     let mut reached = (0, 0);
     for call in &conversation.calls {
@@ -180,7 +188,8 @@ fn order(conversation: &Conversation, log: &Log, tally: &mut Tally) -> Verdict {
             continue;
         };
         if let Ask::Read(read) = &call.ask {
-            // The gateway refuses without waiting for earlier writes, which may run behind the raise.
+            // Skip a read that was refused for the feature level. The gateway refuses it without waiting for
+            // earlier writes, which may then run after the upgrade entry.
             if is_too_new(reply) && lacks(log, call.sent.committed, core::slice::from_ref(read)) {
                 continue;
             }
@@ -209,7 +218,8 @@ fn order(conversation: &Conversation, log: &Log, tally: &mut Tally) -> Verdict {
     Ok(())
 }
 
-/// The place in `USERS` of a connection's user, and the index at which that was created.
+/// Returns the user as whom a connection logged in: the index into `USERS`, and the log index at which the user
+/// was created.
 fn user_of(conversation: &Conversation, log: &Log) -> Result<Option<(usize, LogIndex)>, String> {
     let Some((user, grant)) = conversation.login() else { return Ok(None) };
     let found = log.states.iter().find_map(|state| state.users[user].filter(|it| it.grant == grant));
@@ -219,7 +229,8 @@ fn user_of(conversation: &Conversation, log: &Log) -> Result<Option<(usize, LogI
     )))
 }
 
-/// A command is judged by rules of the very user who logged in, and by none older than its node has applied.
+/// Checks that each command was authorized by the rules of the user who logged in, and not of a later user with
+/// the same name. The rules must be at least as recent as the state that the node had applied.
 fn permissions(conversation: &Conversation, log: &Log, tally: &mut Tally) -> Verdict {
     let Some((user, born)) = user_of(conversation, log)? else { return Ok(()) };
     for call in &conversation.calls {
@@ -246,7 +257,7 @@ fn permissions(conversation: &Conversation, log: &Log, tally: &mut Tally) -> Ver
     Ok(())
 }
 
-/// No two users open or use the same session.
+/// Checks that no two users open or use the same session.
 fn sessions(
     conversation: &Conversation,
     log: &Log,
@@ -275,8 +286,9 @@ fn sessions(
     Ok(())
 }
 
-/// A subscriber gets no message from before SUBSCRIBE, and each one from the confirmation on, once and in
-/// order, until it is closed. The deletion of its user closes it.
+/// Checks the messages of a subscriber. It must get no message from before its SUBSCRIBE. From the confirmation
+/// until the connection closes, it must get every message, once and in order. It must get no message after its
+/// user was deleted.
 fn messages(conversation: &Conversation, log: &Log, tally: &mut Tally) -> Verdict {
     let got = &conversation.messages;
     let Some(call) = conversation.calls.iter().find(|call| matches!(call.ask, Ask::Subscribe)) else {
@@ -308,9 +320,11 @@ fn messages(conversation: &Conversation, log: &Log, tally: &mut Tally) -> Verdic
     Ok(())
 }
 
-/// Between `from` and `to`, log time passes as true time does, and so do the lifetimes that the model counts by it.
+/// Checks that log time advances at the rate of true time between `from` and `to`. The model measures TTLs in
+/// log time, so this also checks that keys live for the right time.
 fn lifetimes(history: &History, log: &Log, (from, to): (Micros, Micros), tally: &mut Tally) -> Verdict {
-    // By how much log time is ahead of true time, at least and at most.
+    // The lower and upper bound, in milliseconds, of the offset of log time from true time. Each timed write
+    // narrows the bounds.
     let (mut least, mut most) = (i64::MIN, i64::MAX);
     for call in history.values().flat_map(|conversation| &conversation.calls) {
         let Some((index, (reply, answered))) = index_of(call, log).zip(call.answer.as_ref()) else {

@@ -1,6 +1,8 @@
-//! Large commands: any entry may be heavy, and entries are so short that many requests travel in parts.
+//! Runs with large commands. Any entry may be treated as *heavy*, which means that a background task applies
+//! it. The entry size limit is so low that many requests are split into fragments.
 //!
-//! The usual episodes and their judge show that this changes no result. The pauses here show that it costs no error.
+//! The usual episodes and their judge check that this changes no result. The scenarios in this file check that
+//! a node that is busy with a slow task causes no errors for clients.
 
 use bytes::Bytes;
 
@@ -12,12 +14,13 @@ use crate::raft::NodeId;
 use crate::sim::cluster::Tasks;
 use crate::sim::{Checked, ClerkId};
 
-/// A longer command has parts.
+/// The maximum size of a log entry in these runs. A longer command is split into fragments.
 pub(super) const ENTRY_BYTES: usize = 600;
 
 pub(super) const RANDOM: Tasks = Tasks { per_mille: 100, longest: 150 * MS, slow: None };
 
-/// It is heavy, like every request in parts.
+/// Returns an APPEND command with a value of `len` bytes. A command that is long enough to be fragmented is
+/// always treated as heavy.
 fn long_append(len: usize) -> String {
     format!("APPEND long {}", "x".repeat(len))
 }
@@ -43,13 +46,16 @@ impl Run {
         socket
     }
 
-    /// One node takes two request timeouts for an entry. Clients everywhere only wait.
+    /// Makes the node `slow` spend two request timeouts on applying one entry. Checks that the clients of all
+    /// nodes only wait and get no error, and that the term does not change.
     fn pause_of(&mut self, slow: NodeId, leader: NodeId) -> Checked<()> {
         self.slow_down(slow);
         let script = [words("EVAL toy 0"), vec!["INCR count".into()]].concat();
         let term = self.cluster.replica(leader).map(|it| it.status().term);
-        // A leader holds writes back behind an entry that its applied state shows to be heavy. The BITOP is heavy
-        // only through the write before it, which a short delay keeps uncommitted. So the fork is the first to notice.
+        // Test that the leader's fork (its copy of the state for running scripts) does not run a heavy entry. A
+        // leader normally holds writes back behind an entry that is heavy according to its applied state. This
+        // BITOP is heavy only because of the SETRANGE before it, which a short network delay keeps uncommitted.
+        // The fork is therefore the first to notice.
         let heavy = words(&format!("BITOP OR wide{}", " s".repeat(80)));
         let until = self.cluster.now() + 40 * MS;
         self.members().into_iter().for_each(|node| self.cluster.network.clog(leader, node, until));
@@ -97,7 +103,8 @@ impl Run {
         self.insist(slow, "DEL wide s long").and_then(|_| self.check_service())
     }
 
-    /// A follower is cut off during its task, and needs a snapshot before that ends.
+    /// Cuts a follower off while it applies a heavy entry in a background task, so that it must install a
+    /// snapshot before the task ends.
     fn snapshot_overtakes_a_task(&mut self, follower: NodeId, leader: NodeId) -> Checked<()> {
         self.slow_down(follower);
         self.insist(leader, &long_append(1_000))?;
@@ -117,7 +124,8 @@ impl Run {
         self.insist(follower, "DEL long").and_then(|_| self.check_service())
     }
 
-    /// A transfer that fails makes the leader give up a request between two parts, and begin it again.
+    /// Starts a leadership transfer that fails while a fragmented request is being appended. The leader must
+    /// abandon the request between two fragments and start it again.
     fn parts_are_abandoned(&mut self, leader: NodeId) -> Checked<()> {
         let target = self.members().into_iter().find(|it| *it != leader);
         self.cluster.network.partition(target.as_slice(), self.cluster.machines());

@@ -1,5 +1,9 @@
-//! The whole server as its clients meet it: RESP bytes go through [`Connection`](crate::gateway::Connection)s
-//! to nodes that have users, `maxmemory`, scripts and subscribers.
+//! Simulates the whole server from the point of view of its clients. Simulated clients send RESP bytes through
+//! [`Connection`](crate::gateway::Connection)s to nodes that have users, `maxmemory`, scripts and subscribers.
+//!
+//! A run is a series of *episodes*, such as a storm of random faults or a restore from a backup. The clients
+//! record a history of their calls. Afterwards a model replays the committed log, and the judge compares the
+//! history with the model.
 //!
 //! ```text
 //!  episodes ─► cluster ◄─ bytes ─► clients ─► history ─┐
@@ -8,21 +12,23 @@
 //!
 //! | file | job | a new feature adds |
 //! | --- | --- | --- |
-//! | `ops` | the commands, scripts and transactions of clients | its commands |
-//! | `collections` | the commands of other types than strings, and their model | a type |
-//! | `clients` | connections, and the history of their calls | a kind of client |
-//! | `episodes` | what happens to the cluster | a situation |
-//! | `failovers` | the episode in which clients may see no error | a way to lose a leader |
-//! | `queues` | the episode in which workers block, and its judge | a blocking command |
-//! | `client_rules` | a run that checks replies, retries and silence, under shortages, stops and moves | a way to close or refuse |
-//! | `pressure` | a run in which queues meet limits, load and a full disk | a limit |
-//! | `large` | runs with heavy entries, requests in parts, and long pauses | a rule of those |
-//! | `cache`, `greed` | runs of their own, with a full cache and with clients beyond the budgets | a budget |
-//! | `tracking` | a run in which clients cache values, and its judge | a mode of tracking |
-//! | `model` | what the log should have done | its rules, unless [`KvModel`](super::check::KvModel) has them |
-//! | `judge` | compares history and model | its promises |
+//! | `ops` | the commands, scripts and transactions that clients send | its commands |
+//! | `collections` | the commands for types other than strings, and their model | a data type |
+//! | `clients` | the connections, and the history of their calls | a kind of client |
+//! | `episodes` | the faults and operator actions that happen to the cluster | a scenario |
+//! | `failovers` | the episode in which leaders fail and clients must see no error | a way to lose a leader |
+//! | `queues` | the episode in which workers block, and its checks | a blocking command |
+//! | `client_rules` | a run that checks replies, retries and silence during shortages, stops and migrations | a way to close a connection or refuse a command |
+//! | `pressure` | a run in which job queues meet limits, load and a full disk | a limit |
+//! | `large` | runs with heavy entries, fragmented requests and slow nodes | a rule for large commands |
+//! | `cache` | a run with a full cache that evicts keys | an eviction policy |
+//! | `greed` | a run with clients that exceed the memory budgets | a budget |
+//! | `tracking` | a run in which clients cache values, and its checks | a tracking mode |
+//! | `model` | computes the expected results from the committed log | its rules, unless [`KvModel`](super::check::KvModel) has them |
+//! | `judge` | compares the history with the model | its guarantees |
+//! | `tests` | runs a few seeds, with and without planted bugs | its planted bugs |
 //!
-//! [The page on testing](crate::docs::testing#the-whole-server) lists the promises.
+//! [The page on testing](crate::docs::testing#the-whole-server) lists the guarantees that are checked.
 
 mod cache;
 mod client_rules;
@@ -55,14 +61,14 @@ use clients::Clients;
 const MS: Micros = 1_000;
 const SECOND: Micros = 1_000 * MS;
 
-/// How long a healthy cluster may take for anything.
+/// The longest time that a healthy cluster may take for any operation. A longer wait is a liveness violation.
 const PATIENCE: Micros = 20 * SECOND;
 
-/// Runs one seed, and returns what it has met.
+/// Runs the simulation for one seed, and returns how often each kind of situation occurred.
 ///
 /// # Errors
 ///
-/// A promise was broken.
+/// Returns a violation if the server broke one of its guarantees.
 pub fn run(seed: u64) -> Checked<Tally> {
     let mut tally = play(seed, seed % 8 == 7)?;
     tally.merge(&client_rules::play(seed)?);
@@ -103,7 +109,7 @@ fn play_tracking(seed: u64) -> Checked<Tally> {
 
 fn play_pressure(seed: u64) -> Checked<()> {
     let mut run = Run::with(seed, |_| {
-        // A stalled disk would pass the bounds of time.
+        // Disk stalls are turned off, because a stall would exceed the time bounds that this run checks.
         let mut settings = Settings { stalls: 0, ..Settings::new(seed, 3) };
         settings.node.snapshot_log_bytes = None;
         settings
@@ -117,7 +123,8 @@ fn play_greed(seed: u64) -> Checked<()> {
     let mut run = Run::with(seed, |_| {
         let mut settings = Settings::new(seed, 3);
         settings.node.snapshot_log_bytes = None;
-        // Near this limit, a node steps its replica once for each event.
+        // Use a low limit for uncommitted bytes. Near that limit a node steps its replica once per event
+        // instead of once per batch, and this run should cover that path.
         settings.node.raft.max_uncommitted_bytes = 256 << 10;
         settings.node.raft.max_entry_bytes = 128 << 10;
         settings
@@ -137,7 +144,8 @@ fn play_large(seed: u64) -> Checked<Tally> {
     play_episodes(run, seed, seed % 4 == 3)
 }
 
-/// A storm spares clocks and disks, and this does not.
+/// Runs large commands under all kinds of faults, including the clock faults and lost disks that `Run::storm`
+/// leaves out.
 fn play_large_under_all_faults(seed: u64) -> Checked<()> {
     let plan = super::Plan::draw(seed, None, None, 30);
     super::run::run_large(&plan, large::RANDOM, super::workload::KvWorkload::draw(seed))
@@ -182,19 +190,21 @@ fn play_episodes(mut run: Run, seed: u64, has_queues: bool) -> Checked<Tally> {
     Ok(run.tally)
 }
 
+/// One simulation run: a cluster, its clients, and the data that the judge needs afterwards.
 struct Run {
     cluster: Cluster<KvStore>,
     clients: Clients,
     rng: Rng,
-    /// Whether the clients send anything.
+    /// Whether the background clients send commands as time passes.
     is_busy: bool,
-    /// Whether the store's level is raised only after the first storm.
+    /// Whether the cluster starts at feature level 0, and is upgraded only after the first storm of faults.
     begins_at_level_0: bool,
-    /// When log time must keep pace with true time.
+    /// The time intervals, as (start, end), in which log time must advance at the rate of true time.
     steady: Vec<(Micros, Micros)>,
-    /// When the clients of a node may see no error.
+    /// The time intervals in which the clients of a given node must see no error.
     spared: Vec<failovers::Spared>,
-    /// The directory of a node that is the only member, and the length of its log.
+    /// A copy of a node's disk from the time when the node was the only member, with the node's id and the
+    /// length of its log. `set_back` later rolls the node back to this copy.
     alone: Option<(NodeId, Disk, u64)>,
     tally: Tally,
 }
@@ -212,10 +222,12 @@ impl Run {
             node.gather_writes(1_000);
         });
         cluster.start_all()?;
-        // Collections make a run slower, and need other limits of memory. So every fifth seed has them.
+        // Only every fifth seed uses collections (hashes, lists, sets and sorted sets), because they slow a run
+        // down and need different memory limits.
         let (has_collections, begins_at_level_0) = (seed % 5 == 4, seed % 10 == 9);
         if begins_at_level_0 {
-            // Only the processes that have founded a cluster raise it by themselves.
+            // Only the processes that founded a cluster upgrade its version automatically. Restart all nodes,
+            // so that the cluster stays at feature level 0.
             cluster.run_until(PATIENCE, |cluster| cluster.leader().is_some())?;
             cluster.nodes().into_iter().for_each(|node| cluster.crash(node, Crash::Process));
             cluster.start_all()?;
@@ -247,7 +259,7 @@ impl Run {
         Ok(run)
     }
 
-    /// Raises the cluster to the newest version, with this level of the store.
+    /// Upgrades the cluster to the newest cluster version, with `level` as the store's feature level.
     fn raise(&mut self, level: u64) -> Checked<()> {
         let version = Version::new(CLUSTER_VERSION, level);
         self.until("the raise", |run| {
@@ -258,7 +270,8 @@ impl Run {
         })
     }
 
-    /// Lets a moment pass: a few hundred microseconds within a burst of clients, or the gap between two.
+    /// Lets one client act if the run is busy, advances simulated time, and reads the replies. The time step is
+    /// under 300 µs within a burst of commands, and up to 60 ms between two bursts.
     fn tick(&mut self) -> Checked<()> {
         if self.is_busy {
             self.clients.act(&mut self.cluster);
@@ -277,14 +290,16 @@ impl Run {
         Ok(())
     }
 
-    /// Lets time pass until `attempt` succeeds. A healthy cluster must get there.
+    /// Advances simulated time until `attempt` returns a value. Reports a liveness violation, described by
+    /// `what`, if that takes longer than `PATIENCE`.
     fn until<T>(
         &mut self,
         what: &str,
         mut attempt: impl FnMut(&mut Self) -> Checked<Option<T>>,
     ) -> Checked<T> {
-        // The end of a fault does not shorten a disk operation that has begun under it. A hang of half a second
-        // lasts for half a minute on a machine that is 60 times as slow, and the cluster is healthy only afterwards.
+        // Start the timeout only when all running disk operations have ended. Ending a fault does not shorten
+        // an operation that began during the fault. For example, a hang of half a second lasts half a minute on
+        // a machine that is slowed down 60 times, and the cluster is healthy only afterwards.
         let disks = self.cluster.nodes().into_iter().map(|node| self.cluster.machine(node).disk_busy_until);
         let end = disks.max().unwrap_or(0).max(self.cluster.now()) + PATIENCE;
         while self.cluster.now() < end {
@@ -305,19 +320,21 @@ impl Run {
         Err(self.violation(text))
     }
 
-    /// Sends a command on a new connection. `None` if that ends without a reply.
+    /// Sends a command on a new connection and waits for the reply. Returns `None` if the connection closes
+    /// without a reply.
     fn ask(&mut self, node: NodeId, line: &str) -> Checked<Option<Value>> {
         let call = self.clients.ask_once(&mut self.cluster, node, line);
         self.until(&format!("{line} at {node:?}"), |run| Ok(run.clients.take_result(&mut run.cluster, call)))
     }
 
-    /// Repeats a command until its reply is no error.
+    /// Retries a command until the reply is not an error, and returns that reply.
     fn insist(&mut self, node: NodeId, line: &str) -> Checked<Value> {
         let is_done = |reply: &Value| reply.error_code().is_none();
         self.until(&format!("{line} at {node:?}"), |run| Ok(run.ask(node, line)?.filter(is_done)))
     }
 
-    /// Waits for all replies, and judges the history since the cluster was founded.
+    /// Stops the clients, waits for all replies, and checks the history since the cluster was founded against
+    /// the model.
     fn judge(&mut self) -> Checked<()> {
         self.is_busy = false;
         self.until("the last reply", |run| Ok(run.clients.are_answered().then_some(())))?;
@@ -349,7 +366,8 @@ fn settings(seed: u64, rng: &mut Rng) -> Settings {
     }
     let node = &mut settings.node;
     (node.session_window, node.session_reply_bytes) = (1 << 20, 1 << 20);
-    // Writes often wait for the next of such small segments.
+    // Half of the runs use log segments of a quarter of the size, so that writes often have to wait for the
+    // next segment.
     node.segment_bytes >>= 2 * rng.below(2);
     node.snapshot_log_bytes = Some(if rng.chance(1, 2) { 32 << 10 } else { 1 << 20 });
     settings

@@ -1,5 +1,5 @@
-//! Replays the committed log by the manual's rules: what each write must have answered, and which state,
-//! users and messages there were at each index.
+//! The reference model of the server. It replays the committed log by the rules of the manual, and computes the
+//! expected reply to each write, and the keys, users and messages at each log index.
 
 use std::collections::BTreeMap;
 
@@ -15,57 +15,62 @@ use crate::sim::check::{KvModel, KvOp, Model};
 use crate::sim::{Committed, Tally};
 use crate::time::Millis;
 
-/// What a key counts for `maxmemory` besides its name and value.
+/// The overhead in bytes that each key counts toward `maxmemory`, in addition to its name and value.
 const PER_KEY: u64 = 96;
 
-/// A user of the catalog.
+/// An ACL user, as the model tracks it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct User {
-    /// The index at which it was created.
+    /// The log index at which the user was created.
     pub(super) born: LogIndex,
-    /// The number of its password and of its one key.
+    /// The number that is both the user's password and the suffix of the only key that the user may access,
+    /// `own:<grant>`.
     pub(super) grant: u64,
 }
 
-/// The state after an entry.
+/// The expected state of the store after a log entry has been applied.
 #[derive(Debug, Clone, Default)]
 pub(super) struct State {
     keys: KvModel,
     collections: Collections,
-    /// The level of the store.
+    /// The feature level of the store.
     level: u64,
     catalog: Catalog,
     pub(super) time: Millis,
     index: LogIndex,
-    /// In the order of [`USERS`].
+    /// The ACL users in the order of [`USERS`], with `None` for a user that does not exist.
     pub(super) users: [Option<User>; USERS.len()],
 }
 
-/// A moment of the log: an entry, and how many of its commands have run. [`usize::MAX`] stands for all.
+/// A position in the log: the index of an entry, and the number of its commands that have run. [`usize::MAX`]
+/// means that all of them have run.
 pub(super) type LogPosition = (LogIndex, usize);
 
-/// What the log has done.
+/// The result of replaying the committed log on the model.
 #[derive(Debug, Default)]
 pub(super) struct Log {
-    /// By index, from 0.
+    /// The state after each entry, indexed by log index. Element 0 is the empty initial state.
     pub(super) states: Vec<State>,
-    /// The states that the reads within entries see.
+    /// The state seen by each read that is part of a log entry, keyed by the position of the read.
     within: BTreeMap<LogPosition, State>,
-    /// The place behind each operation that ran.
+    /// Maps the number of each operation that ran to the log position just after it.
     pub(super) places: BTreeMap<usize, LogPosition>,
-    /// The operations that ran, by their numbers: where, and with which reply. That of PUBLISH is unknown.
+    /// Maps the number of each operation that ran to its log index and its expected reply. The reply is `None`
+    /// for PUBLISH, because the model does not know the number of subscribers.
     pub(super) ran: BTreeMap<usize, (LogIndex, Option<Value>)>,
-    /// Index and number of each message.
+    /// The log index and the operation number of each published message.
     pub(super) messages: Vec<(LogIndex, usize)>,
-    /// The entries of transactions with scripts that were refused for `maxmemory`. They have no mark.
+    /// The log indexes of transactions with scripts that were refused because of `maxmemory`. These entries
+    /// contain no operation number, so they cannot be matched to an operation.
     pub(super) out_of_memory: Vec<LogIndex>,
     pub(super) evictions: u64,
-    /// What the collections have come to.
+    /// Coverage counters for the situations that occurred in the log, such as writes beside a large collection.
     pub(super) met: Tally,
 }
 
 impl Log {
-    /// Fails if a write ran twice, or if a script in the log has not seen exactly the entries before it.
+    /// Replays the committed `entries` on the model. Fails if a write ran twice, or if the logged reply of a
+    /// script shows that the script did not see exactly the entries before it.
     pub(super) fn replay(entries: &[Committed], ops: &[Op]) -> Result<Self, String> {
         let (mut state, mut parts) = (State::default(), Vec::new());
         let mut log = Self { states: vec![state.clone()], ..Self::default() };
@@ -88,7 +93,8 @@ impl Log {
                 }
                 Some(Request::Once { command, .. }) => log.apply(&mut state, &command, true, ops)?,
                 Some(Request::Amend(amendment)) => {
-                    // Before version 6 the catalog knows no identities, so `born` is the model's own.
+                    // Before cluster version 6 the catalog has no user identities, so the model tracks each
+                    // user's creation index (`born`) itself.
                     state.catalog.amend(entry.id, Version::FIRST, &amendment, &mut Vec::new());
                     state.follow_users();
                 }
@@ -99,7 +105,8 @@ impl Log {
         Ok(log)
     }
 
-    /// The states that a read may see from `from` to the end of the entry `to`, in their order.
+    /// Returns, in log order, every state that a read could have seen between the position `from` and the end
+    /// of the entry at index `to`.
     pub(super) fn readable(
         &self,
         from: LogPosition,
@@ -142,7 +149,8 @@ impl Log {
         Ok(())
     }
 
-    /// Keys are evicted before an operation, and the size at that moment decides about all its commands.
+    /// Runs an operation on the model, and returns its expected reply. Keys are evicted only before the
+    /// operation, and the memory usage at that point decides whether its commands may add data.
     fn run(&mut self, state: &mut State, op: &Op, number: usize) -> Option<Value> {
         let grows =
             op.parts().iter().any(|part| matches!(part, Part::Command(line) if has_flag(line, "denyoom")));
@@ -167,7 +175,7 @@ fn has_flag(line: &str, flag: &str) -> bool {
 }
 
 impl State {
-    /// The reply to a read.
+    /// Returns the expected reply to a read in this state.
     pub(super) fn read(&self, part: &Part) -> Option<Value> {
         self.clone().run(part, true, || {})
     }
@@ -183,7 +191,7 @@ impl State {
         match part {
             Part::Command(line) => call(line),
             Part::Script(lines) => {
-                // As in Redis, a script that has begun to write may finish.
+                // As in Redis, a script that has already written something is not stopped by `maxmemory`.
                 let mut may_grow = has_room;
                 let replies = lines.iter().filter_map(|line| {
                     if !may_grow && has_flag(line, "denyoom") {
@@ -197,12 +205,14 @@ impl State {
         }
     }
 
-    /// Whether a part is a command that does not exist yet. A script runs, and gets an error for such a call.
+    /// Returns whether `part` is a command that the current feature level lacks. Always `false` for a script:
+    /// the script runs, and its call of such a command gets an error.
     pub(super) fn lacks(&self, part: &Part) -> bool {
         matches!(part, Part::Command(line) if self.too_new(line).is_some())
     }
 
-    /// The commands for collections exist from level 1 on.
+    /// Returns the error for a command that the current feature level lacks. The commands for collections need
+    /// level 1.
     fn too_new(&self, line: &str) -> Option<CommandError> {
         let is_old = |info: &CommandInfo| matches!(info.group, Group::String | Group::Generic);
         spec_of(line)
@@ -224,7 +234,7 @@ impl State {
         if let Value::Integer(number) = self.say(&format!("{command} {key}")) { number } else { 0 }
     }
 
-    /// Evicts what the policy allows. Returns whether the data is within `maxmemory` then.
+    /// Evicts keys as far as the eviction policy allows. Returns whether the data then fits within `maxmemory`.
     fn make_room(&mut self, evictions: &mut u64) -> bool {
         let limit = self.catalog.memory_limit();
         if limit.bytes == 0 {

@@ -1,6 +1,8 @@
-//! What clients write and read, and the interpreter of their scripts.
+//! Generates the writes and reads that simulated clients send, and provides a toy interpreter for their
+//! scripts.
 //!
-//! Each write contains a *mark* with its number, by which the model finds it in the log.
+//! Each write contains a *mark*, such as `#op#17#`, with its operation number. The model uses the mark to find
+//! the write in the log.
 
 use bytes::Bytes;
 
@@ -9,43 +11,47 @@ use crate::codec::resp::write;
 use crate::rng::Rng;
 use crate::script::{Abort, Host, Interpreter, Script};
 
-/// Precedes the number of an operation.
+/// The prefix that marks an operation number in a command, as in `#op#17#`.
 const MARK: &str = "#op#";
-/// The channel of all messages.
+/// The pub/sub channel on which all messages are published.
 pub(super) const CHANNEL: &str = "news";
-/// The keys of strings. No two of them can expire at the same time, so the order of evictions is known.
+/// The keys that hold strings. No two of them can have the same expiry time, so the model can predict the order
+/// of evictions.
 pub(super) const KEYS: [&str; 5] = ["count", "short", "hits", "long", "cache"];
-/// As a line of a script: the script runs out of time.
+/// A special script line that makes the script abort as if it had run out of time.
 pub(super) const ABORT: &str = "ABORT";
 
-/// A write of a client.
+/// A write operation of a client: a single command or script, or a MULTI transaction.
 #[derive(Debug, Clone)]
 pub(super) enum Op {
     Alone(Part),
     Multi(Vec<Part>),
 }
 
-/// A command of a client, as lines for [`argv`].
+/// A single command or script within an operation. Each command is a line of text that is split at spaces into
+/// arguments.
 #[derive(Debug, Clone)]
 pub(super) enum Part {
     Command(String),
-    /// A script that calls these commands, and returns the replies of all but PUBLISH.
+    /// A script that calls these commands in order, and returns an array with their replies, except those of
+    /// PUBLISH.
     Script(Vec<String>),
 }
 
-/// Splits a line. A word `*N` stands for N bytes, so that a short script can have long effects.
+/// Splits a line at spaces into command arguments. An argument `*N` expands to N bytes, so that a short script
+/// can write a lot of data.
 pub(super) fn words(line: &str) -> Vec<Bytes> {
     let long = |word: &str| Some("-".repeat(word.strip_prefix('*')?.parse().ok()?));
     line.split(' ').map(|word| long(word).unwrap_or_else(|| word.to_string()).into()).collect()
 }
 
-/// The number in the first mark.
+/// Returns the operation number from the first mark (`#op#<number>#`) in `bytes`.
 pub(super) fn mark_in(bytes: &[u8]) -> Option<usize> {
     String::from_utf8_lossy(bytes).split_once(MARK)?.1.split('#').next()?.parse().ok()
 }
 
-/// Commands for a script or a transaction. Reads stand before writes of the same key, to show an eviction
-/// between them.
+/// Returns random commands for a script or a transaction. A key is read before it is written, so that an
+/// eviction between the two commands would show in the replies.
 fn commands(rng: &mut Rng, is_script: bool, has_collections: bool) -> Vec<String> {
     if has_collections && rng.chance(2, 3) {
         return [collections::draw_commands(rng), collections::draw_commands(rng)].concat();
@@ -62,7 +68,8 @@ fn commands(rng: &mut Rng, is_script: bool, has_collections: bool) -> Vec<String
     lines.iter().map(ToString::to_string).collect()
 }
 
-/// A read. Its keys outlive a run, so its reply depends on the log alone.
+/// Returns a random read. The keys that it reads never expire during a run, so the reply depends only on the
+/// log.
 pub(super) fn draw_read(rng: &mut Rng, has_collections: bool) -> Part {
     match rng.below(if has_collections { 6 } else { 3 }) {
         0 => Part::Script(vec!["GET hits".into(), "STRLEN long".into(), "GET count".into()]),
@@ -117,9 +124,10 @@ impl Op {
             .any(|part| matches!(part, Part::Script(lines) if lines.iter().any(|it| it == ABORT)))
     }
 
-    /// The commands to send, each as its words. `once` precedes the one that runs it.
+    /// Returns the commands that a client sends for this operation, each as a list of arguments. `once` is put
+    /// in front of the command that executes the operation, which is EXEC for a transaction.
     pub(super) fn requests(&self, number: usize, once: Vec<Bytes>) -> Vec<Vec<Bytes>> {
-        // The text changes now and then, so that nodes have to remember new ones.
+        // Change the script text every 100 operations, so that the nodes keep having to cache new scripts.
         let eval = format!("EVAL toy{} 0", number / 100);
         match self {
             Self::Alone(part) => vec![[once, part.request(&eval)].concat()],
@@ -132,7 +140,8 @@ impl Op {
 }
 
 impl Part {
-    /// Its words. Those of a script begin with `eval`.
+    /// Returns the name and arguments of the command to send. For a script, these are `eval` followed by the
+    /// script's lines.
     pub(super) fn request(&self, eval: &str) -> Vec<Bytes> {
         match self {
             Self::Command(line) => words(line),
@@ -143,14 +152,15 @@ impl Part {
     }
 }
 
-/// Runs a [`Part::Script`], whose lines are its arguments. Lua is the driver's.
+/// A toy interpreter that runs a [`Part::Script`] by calling each of the script's arguments as a command. The
+/// simulator cannot use Lua, which lives in the driver crate.
 #[derive(Debug)]
 pub(super) struct Toy;
 
 impl Interpreter for Toy {
     fn begin(&mut self) {}
 
-    /// So a step has time for three.
+    /// Reports a fixed cost per script, chosen so that one step of a node has time for three scripts.
     fn spent(&self) -> u64 {
         700_000
     }

@@ -1,4 +1,5 @@
-//! Job queues under pressure: a backlog, rival workers, heavy writers, a full disk, and a right that ends.
+//! A run that puts job queues under pressure: a backlog, competing workers, heavy writers, a full disk, and a
+//! revoked permission.
 
 use std::collections::BTreeSet;
 
@@ -14,10 +15,12 @@ use crate::replica::StateMachine;
 use crate::sim::{Checked, ClerkId, Crash};
 use crate::time::Micros;
 
-/// A waiter has its reply at most this long after the write that feeds it has its own.
+/// The longest allowed delay between the reply to a push and the reply to the blocked client that gets the
+/// pushed job.
 const SERVED_WITHIN: Micros = SECOND;
 
-/// Commands that Redis runs without an error. `page` has 8 MiB, and `backlog` three times as much.
+/// Commands that stay within the server's command limits (`WITHIN_LIMITS`) or exceed them (`BEYOND_LIMITS`).
+/// Redis runs all of them without an error. The key `page` holds 8 MiB, and `backlog` holds 24 MiB.
 const WITHIN_LIMITS: [&str; 4] = ["INCR count", "RPUSH done job", "LPOP done", "SET flag up"];
 const BEYOND_LIMITS: [&str; 6] = [
     "LRANGE backlog 0 -1",
@@ -28,7 +31,8 @@ const BEYOND_LIMITS: [&str; 6] = [
     "COPY backlog copy",
 ];
 
-/// A command that waits, one that feeds it, and one that takes the job away. `#` is a number.
+/// Triples of a blocking command, a write that gives it a job, and a write that removes the job again. `#` is
+/// replaced by the job number.
 const WAITS: [[&str; 3]; 6] = [
     ["BLPOP list 0", "RPUSH list job#", "DEL list"],
     ["BZPOPMIN sorted 0", "ZADD sorted 1 job#", "DEL sorted"],
@@ -68,7 +72,8 @@ impl Run {
         self.until("a pipeline", |run| Ok(run.clients.conversation(socket).last_reply().cloned()))
     }
 
-    /// The reply of a waiter, if that comes in time.
+    /// Waits at most `time` for the reply to the last call on `socket`. Returns `None` if no reply arrives in
+    /// time.
     fn reply_within(&mut self, socket: ClerkId, time: Micros) -> Checked<Option<Value>> {
         let end = self.cluster.now() + time;
         while self.cluster.now() < end && self.clients.conversation(socket).last_reply().is_none() {
@@ -77,7 +82,8 @@ impl Run {
         Ok(self.clients.conversation(socket).last_reply().cloned())
     }
 
-    /// Workers take turns at random in WATCH, a read and a transaction, on a queue that is mostly empty.
+    /// Checks that optimistic locking never hands out a job twice. Four workers randomly interleave WATCH, a
+    /// read and a transaction on a queue that is mostly empty.
     fn pop_by_watch(&mut self) -> Checked<()> {
         enum Next {
             Watch,
@@ -112,7 +118,8 @@ impl Run {
         Ok(())
     }
 
-    /// A job comes behind more writes than a step can apply, and goes with the next write. Its waiter gets it.
+    /// Checks that a blocked client gets a job that exists only briefly. The job is pushed after more writes
+    /// than one step can apply, and the very next write removes it.
     fn wait_beside_writers(&mut self, job: usize) -> Checked<()> {
         let [wait, feed, remove] = self.any(&WAITS).map(|line| line.replace('#', &format!("{job}")));
         let node = self.any(&self.members());
@@ -127,7 +134,8 @@ impl Run {
         }
     }
 
-    /// A waiter at a follower gets nothing once the leader has confirmed that its user has lost the key.
+    /// Checks that a client blocked at a follower gets `NOPERM` instead of a job, once the leader has confirmed
+    /// that the client's user has lost access to the key.
     fn lose_a_right(&mut self) -> Checked<()> {
         let (leader, others) = self.calm_down()?;
         let node = self.any(&others);
@@ -147,7 +155,8 @@ impl Run {
         }
     }
 
-    /// A command, a transaction or a script that gets the error of a limit has changed nothing.
+    /// Checks that a command, transaction or script that fails because of a command limit leaves the data
+    /// unchanged.
     fn meet_limits(&mut self) -> Checked<()> {
         for line in [
             "SETRANGE page 8388607 x",
@@ -164,7 +173,8 @@ impl Run {
             let script =
                 [words("EVAL toy 0"), lines.iter().map(|it| it.to_string().into()).collect()].concat();
             let sent = match self.rng.below(3) {
-                // By themselves, reads go in pieces, and a copy shares its memory.
+                // LRANGE, MGET and COPY hit a limit only within a script or a transaction. Sent alone, the
+                // reads are streamed in chunks, and the copy shares memory with its source.
                 _ if lines.len() == 1
                     && !["LRANGE", "MGET", "COPY"].iter().any(|it| beyond.starts_with(it)) =>
                 {
@@ -182,14 +192,15 @@ impl Run {
         self.insist_anywhere("DEL page backlog").map(drop)
     }
 
-    /// The digest of the data after all that was acknowledged.
+    /// Returns the digest of the leader's data once all acknowledged writes have been applied.
     fn digest(&mut self) -> Checked<Option<u128>> {
         self.check_service()?;
         let leader = self.until("a leader", |run| Ok(run.cluster.leader()))?;
         Ok(self.cluster.replica(leader).map(|it| it.state().digest()))
     }
 
-    /// A follower that cannot apply the log serves its other clients after a failover, and ends its waiter.
+    /// Tests a follower whose disk is full, so that it cannot apply the log. After a failover, the follower
+    /// must still serve its other clients, and must answer its blocked client.
     fn wait_at_a_full_follower(&mut self) -> Checked<()> {
         let (leader, others) = self.calm_down()?;
         let full = self.any(&others);

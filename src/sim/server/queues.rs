@@ -1,8 +1,9 @@
-//! Producers and workers that block, at all nodes and under all faults. Each job is delivered once, or is still
-//! there.
+//! An episode in which producers push jobs and workers wait for them with blocking commands, at all nodes and
+//! under all faults. Each job must be delivered exactly once, or still be in its queue.
 //!
-//! A worker's `BLMOVE` has a list of its own as the destination, so the data shows what each one has taken. The
-//! other pops leave no trace: only as many jobs may be missing as pops have an unknown outcome.
+//! Each `BLMOVE` moves its job to a separate list, so the data shows what that pop has taken. The other pops
+//! leave no trace in the data. For them, the number of missing jobs must not exceed the number of pops with an
+//! unknown outcome.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,12 +15,12 @@ use crate::raft::{EntryKind, NodeId};
 use crate::rng::Rng;
 use crate::sim::{Checked, ClerkId, Cluster, Crash};
 
-/// The ways to use a queue. `#` is the number of the job or of the pop, `%` the timeout in seconds,
-/// and `@` that in milliseconds.
+/// The command templates for one kind of queue. `#` is replaced by the number of the job or pop, `%` by the
+/// timeout in seconds, and `@` by the timeout in milliseconds.
 struct Queue {
     pushes: &'static [&'static str],
     pops: &'static [&'static str],
-    /// Lists what is still there.
+    /// The command that lists the jobs remaining in the queue.
     rest: &'static str,
 }
 
@@ -46,7 +47,7 @@ const QUEUES: [Queue; 4] = [
     },
 ];
 
-/// The next call of a producer or of a worker.
+/// Returns a random blocking pop for a worker, or a random push for a producer.
 pub(super) fn draw(rng: &mut Rng, is_worker: bool, number: usize) -> (Ask, String) {
     let queue = rng.below(QUEUES.len() as u64) as usize;
     let lines = if is_worker { QUEUES[queue].pops } else { QUEUES[queue].pushes };
@@ -58,7 +59,7 @@ pub(super) fn draw(rng: &mut Rng, is_worker: bool, number: usize) -> (Ask, Strin
     (if is_worker { Ask::Pop { queue, number } } else { Ask::Push { queue, number } }, line)
 }
 
-/// The numbers of the jobs anywhere in a reply.
+/// Returns the numbers of all jobs that occur in `reply`, including in nested arrays.
 pub(super) fn jobs_in(reply: &Value) -> Vec<usize> {
     match reply {
         Value::Array(values) => values.iter().flat_map(jobs_in).collect(),
@@ -71,12 +72,13 @@ pub(super) fn jobs_in(reply: &Value) -> Vec<usize> {
     }
 }
 
-/// What happens to the leader while workers wait.
+/// The fault that hits the leader while workers are blocked.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Upset {
     None,
     Failover,
-    /// It may delay a worker's way to the next leader, which cannot know for how long. So the order may change.
+    /// Any fault from `Run::strike`. Such a fault can delay a worker's request on its way to the next leader,
+    /// which cannot know the delay. The workers may therefore be served in a different order.
     Any,
 }
 
@@ -86,7 +88,8 @@ impl Run {
         self.insist_anywhere("CONFIG SET maxmemory 0")?;
         self.insist_anywhere("FLUSHALL")?;
         self.insist_anywhere("XGROUP CREATE stream all 0 MKSTREAM")?;
-        // A heavy push has a commit of its own, because no fork may run it.
+        // Turn off randomly heavy entries for these two checks. The leader's fork may not run a heavy push, so
+        // the push would be committed separately from the pop.
         let tasks = self.cluster.tasks;
         self.cluster.tasks.iter_mut().for_each(|it| it.per_mille = 0);
         self.share_a_commit("BLPOP idle 0", "RPUSH idle job0")?;
@@ -153,7 +156,7 @@ impl Run {
         Ok(())
     }
 
-    /// Waits until the cluster is quiet, and returns its leader and the other voters.
+    /// Waits until all members are connected and serving, and returns the leader and the other voters.
     pub(super) fn calm_down(&mut self) -> Checked<(NodeId, Vec<NodeId>)> {
         self.check_service()?;
         self.until("all links", |run| Ok(run.is_connected().then_some(())))?;
@@ -167,13 +170,14 @@ impl Run {
         self.pass(50 * MS).map(|()| socket)
     }
 
-    /// Waits and timeouts write nothing, and the entry of a pop is appended together with that of its push.
+    /// Checks that blocking and timing out append nothing to the log, and that the entry of a blocked `pop` is
+    /// appended together with the entry of the `push` that serves it.
     fn share_a_commit(&mut self, pop: &str, push: &str) -> Checked<()> {
         let (leader, _) = self.calm_down()?;
         let length =
             |cluster: &Cluster<KvStore>| cluster.replica(leader).map_or(0, |it| it.raft().last_id().index);
         let (before, node) = (length(&self.cluster), self.any(&self.members()));
-        // The leader may correct its clock meanwhile.
+        // Count only command entries, because the leader may also append an entry to correct its clock.
         let commands = |cluster: &Cluster<KvStore>| {
             let entries = cluster
                 .replica(leader)
@@ -183,7 +187,7 @@ impl Run {
         };
         let worker = self.begin_wait(node, pop)?;
         let timeout = self.insist_anywhere("BLPOP idle 0.01")?;
-        // XREADGROUP begins with one try, which shows its consumer alive.
+        // XREADGROUP appends one entry before it blocks, which records that its consumer is active.
         let tries = commands(&self.cluster).min(pop.starts_with("XREADGROUP").into());
         let producer = self.clients.ask_once(&mut self.cluster, leader, push);
         self.cluster.run_until(SECOND, |cluster| commands(cluster) > tries)?;
@@ -197,7 +201,8 @@ impl Run {
         }
     }
 
-    /// Workers wait at all nodes, the leader may fail, and then each gets its job in turn.
+    /// Checks that blocked workers are served in the order in which they blocked. Workers block at all nodes,
+    /// `upset` hits the leader, and then jobs are pushed one at a time.
     fn serve_in_order(&mut self, key: &str, upset: Upset) -> Checked<()> {
         let (leader, others) = self.calm_down()?;
         let mut workers = Vec::new();
@@ -238,7 +243,8 @@ impl Run {
         Ok(())
     }
 
-    /// A worker or its node goes away. It must not take a job that comes later.
+    /// Checks that a blocked worker takes no later job after it has disconnected, or after its node has crashed
+    /// or been cut off.
     fn leave(&mut self, key: &str) -> Checked<()> {
         let (leader, others) = self.calm_down()?;
         if others.len() < 2 {

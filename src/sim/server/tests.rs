@@ -1,19 +1,21 @@
-//! A few seeds, with and without mistakes in the code.
+//! Runs a few seeds of the server simulation, and checks that the simulation detects each planted bug.
 
 use super::*;
 use crate::sim::planted::{find, with};
 
 #[test]
-fn the_whole_server_keeps_its_promises() {
+fn server_simulation_finds_no_violation_and_covers_all_situations() {
     let mut tally = Tally::default();
     (0..14).for_each(|seed| tally.merge(&run(seed).unwrap()));
-    // In this one, workers leave and pushes are heavy.
+    // This seed covers blocked workers that disconnect, and pushes that are heavy entries.
     tally.merge(&play_large(11).unwrap());
     assert!(tally.of("writes: acknowledged") > 1_000 && tally.iter().count() == 50, "{tally:?}");
 }
 
-/// Each bug is found by its checker, in a run that passes without it. The search begins at the first seed
-/// that found it, which saves time until a change gives seeds another meaning.
+/// Asserts that `checker` detects the planted bug `name`, in a run that passes without the bug.
+///
+/// The search starts at `first`, a seed that is known to expose the bug. This saves time until a code change
+/// alters what the seeds generate.
 fn is_found<T>(run: fn(u64) -> Checked<T>, name: &str, checker: &str, first: u64) {
     let (found, _) = with(find(name).unwrap(), || (first..first + 500).find_map(|seed| run(seed).err()));
     let found = found.unwrap_or_else(|| panic!("{name} is not found"));
@@ -184,14 +186,16 @@ fn each_rule_of_replies_retries_and_silence_is_needed() {
     }
 }
 
-/// Counterexample: a batch was admitted as one record, and written as several.
+/// Regression test: the free space for a batch of writes was checked as if the batch were one log record, but
+/// the batch was written as several records.
 #[test]
-fn writes_that_are_stepped_singly_each_find_space() {
+fn free_space_is_checked_for_each_write_of_a_split_batch() {
     play_greed(4).unwrap();
 }
 
-/// Counterexample: the judge overlooked a timeout between MULTI and EXEC, which refuses the rest of its pipeline.
+/// Regression test: the judge missed a timeout between MULTI and EXEC, after which the server refuses the rest
+/// of the pipeline.
 #[test]
-fn a_refusal_within_a_transaction_is_judged() {
+fn judge_accepts_refusals_after_a_timeout_between_multi_and_exec() {
     play(240, false).unwrap();
 }

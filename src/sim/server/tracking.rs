@@ -1,5 +1,6 @@
-//! Clients cache counters by the rules of CLIENT TRACKING, through all nodes, while leaders fail and nodes are cut
-//! off. None may hold an outdated value for longer than an election timeout and a half.
+//! A run that checks client-side caching. Clients of all nodes cache counters by the rules of CLIENT TRACKING,
+//! while leaders fail and nodes are cut off. No client may hold a stale value for longer than 1.5 election
+//! timeouts.
 
 use std::collections::BTreeMap;
 
@@ -12,19 +13,21 @@ use crate::sim::Checked;
 use crate::time::Micros;
 
 const COUNTERS: u64 = 48;
-/// For the way of an invalidation to its client.
+/// The extra time allowed for an invalidation message to travel from a node to its client.
 const SLACK: Micros = 20 * MS;
 
-/// The values that one client has cached, each with the time at which it came.
+/// The client-side cache of one client: the value of each counter, and the time at which that value arrived.
 #[derive(Debug, Default)]
 pub(super) struct Cached {
     values: BTreeMap<i64, (i64, Micros)>,
-    /// A node that has not learned the cluster's version yet refuses to track.
+    /// Whether the server accepted `CLIENT TRACKING ON`. A node refuses it until the node has learned the
+    /// cluster version.
     is_tracked: bool,
 }
 
 impl Cached {
-    /// The next commands of a client.
+    /// Returns the client's next commands. A new connection enables tracking. Later calls increment counters,
+    /// and read counters that are not cached.
     pub(super) fn draw(&self, rng: &mut Rng, is_new: bool) -> Vec<(Ask, String)> {
         if is_new {
             let mode = ["", "NOLOOP", "BCAST", "OPTOUT"][rng.below(4) as usize];
@@ -43,7 +46,8 @@ impl Cached {
         match (ask, reply.text().and_then(|it| parse_integer(it))) {
             (Ask::Other, _) => self.is_tracked = !matches!(reply, Value::Error(_)),
             (Ask::Cache(key), Some(value)) if self.is_tracked => _ = self.values.insert(*key, (value, at)),
-            // With NOLOOP, that is the client's own duty.
+            // Drop the client's own cached value after its INCR, because with NOLOOP the server sends no
+            // invalidation for it.
             (Ask::Count(key), _) => _ = self.values.remove(key),
             _ => {}
         }
@@ -76,11 +80,11 @@ impl Run {
         Ok(())
     }
 
-    /// Compares all caches with the increments that were acknowledged.
+    /// Checks that no client has kept a cached value for too long after a later increment was acknowledged.
     pub(super) fn check_caches(&mut self) -> Checked<()> {
         for (node, cached) in self.clients.caches() {
             let (now, machine) = (self.cluster.now(), self.cluster.machine(node));
-            // A process that stands still sends nothing.
+            // A stalled node cannot send invalidations, so the time bound starts only when the stall ends.
             let (bound, awake) = (machine.config.raft.election_timeout * 3 / 2 + SLACK, machine.paused_until);
             for (&key, &(value, came)) in &cached.values {
                 let outdated =

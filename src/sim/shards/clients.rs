@@ -1,4 +1,5 @@
-//! Clients in cluster mode. All their keys lie in a few slots, which move all the time.
+//! Simulated clients in Redis Cluster mode. All their keys are in four hash slots, which the operators keep
+//! migrating between groups.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -12,24 +13,27 @@ use crate::codec::resp::Value;
 use crate::sim::Clock;
 use crate::sim::check::{HistoryOf, KvModel, KvOp, Verdict, linearizable};
 
-/// Those of the slots 8190 to 8193.
+/// The hash tags of all client keys. They hash to the slots 8190 to 8193.
 pub(super) const TAGS: [&str; 4] = ["27836", "42163", "8209", "3616"];
 
-/// So many fields take the store 30 entries to remove.
+/// The number of hash fields that are made to expire together. The store needs 30 log entries to remove that
+/// many.
 const CROWD: usize = 30_000;
 
-/// A restart of all nodes of a group may cost a lifetime 70 ms.
+/// The time by which a key may expire earlier than its TTL says. Each restart of all nodes of a group can
+/// shorten a TTL by 70 ms.
 const SLACK: u64 = 300 * MS;
 
 pub(super) fn queue(tag: usize) -> String {
     format!("{{{}}}queue", TAGS[tag])
 }
 
-/// What clients have seen of one slot.
+/// The record of what the clients of one hash slot have observed.
 #[derive(Default)]
 struct Page {
     history: HistoryOf<KvModel>,
-    /// The jobs that were acknowledged, that workers got, and that the two lists have at the end.
+    /// `pushed` holds the jobs whose push was acknowledged, `delivered` the jobs that workers received, and
+    /// `stored` the jobs found in the two lists at the end of the run.
     pushed: Vec<Bytes>,
     delivered: Vec<Bytes>,
     stored: Vec<Bytes>,
@@ -67,7 +71,7 @@ pub(super) fn start(world: &Shared) -> Book {
     book
 }
 
-/// Why a command has no reply.
+/// The outcome of a command that did not succeed: it was certainly not executed, or it may have been executed.
 #[derive(PartialEq)]
 enum Failure {
     NotDone,
@@ -116,7 +120,8 @@ impl Client {
         }
     }
 
-    /// Follows a redirect, and after another failure goes to any node of any group.
+    /// Turns a reply into a result, and picks the node for the next attempt after an error: the address in a
+    /// redirect, or otherwise a node of a random group.
     fn digest(&mut self, reply: Option<Value>) -> Result<Value, Failure> {
         let error = match reply {
             Some(Value::Error(text)) => String::from_utf8_lossy(&text).into_owned(),
@@ -133,7 +138,8 @@ impl Client {
     async fn run(&mut self, line: &str) -> Result<Value, Failure> {
         for _ in 0..4 {
             let (sent_at, reply) = (self.world.now(), self.world.connect(self.at).say(line).await);
-            // A move that is stuck lets nobody wait. A follower learns a little later that it goes on.
+            // `TRYAGAIN` is allowed while a migration is stuck, because commands do not wait for a stuck
+            // migration. Allow one more second, because a follower learns late that the migration has resumed.
             let was_stuck =
                 self.world.get().sites[self.at.0].stuck_at.is_some_and(|at| at + SECOND >= sent_at);
             if matches!(&reply, Some(Value::Error(it)) if it.starts_with(b"TRYAGAIN slot"))
@@ -150,7 +156,7 @@ impl Client {
         Err(Failure::NotDone)
     }
 
-    /// Repeats a write within a session until its outcome is known.
+    /// Sends a write with `ONCE` in a new session, and retries up to six times until the outcome is known.
     async fn once(&mut self, line: &str) -> Result<Value, Failure> {
         let reply = self.world.connect(self.at).say("SESSION OPEN").await;
         let Ok(Value::Integer(session)) = self.digest(reply) else { return Err(Failure::NotDone) };
@@ -172,7 +178,9 @@ impl Client {
         Err(Failure::Unknown)
     }
 
-    /// Keys change with time, so that none collects many unknown outcomes.
+    /// Sends a SET, DEL, INCR or GET for the register `number`, and records it for the linearizability check.
+    /// Callers switch to new registers over time, so that no key accumulates many operations with an unknown
+    /// outcome.
     async fn use_register(&mut self, number: u64, kind: u64) -> Option<()> {
         let (key, now) = (self.key(number), self.world.now());
         let line = match kind {
@@ -200,7 +208,8 @@ impl Client {
         Some(())
     }
 
-    /// Waits for a job without a timeout, for as long as its slot might be there.
+    /// Waits for a job with a BLMOVE that has no timeout. At the end of the run, the client gives up only if
+    /// its group serves the slot. At any other group, the server must redirect the client.
     async fn work(&mut self) -> Option<()> {
         let socket = self.world.connect(self.at);
         let mut reply =
@@ -220,9 +229,11 @@ impl Client {
         Some(())
     }
 
-    /// Writes a key or a field with a lifetime or a date, and reads it until it has long been dead.
+    /// Writes a key or a hash field with a TTL or an absolute expiry time, and reads it until a second after it
+    /// should expire. Checks that it neither expires early nor reappears.
     async fn expire(&mut self) -> Option<()> {
-        // This finds the holder, by whose clock a date is chosen.
+        // This write follows redirects to the group that holds the slot. The absolute expiry time is then
+        // chosen by that group's clock.
         self.run(&format!("HSET {} stays 1", self.key("hash"))).await.ok()?;
         let (is_date, is_field) = (self.world.below(2) == 0, self.world.below(2) == 0);
         let is_crowded =
@@ -241,7 +252,8 @@ impl Client {
             false => (format!("SET {key} {began:0200} {end}"), format!("GET {key}")),
         };
         self.run(&write).await.ok()?;
-        // The dead field waits for its removal behind a crowd, and its slot leaves just then.
+        // Make many other fields expire just before this field, so that its removal is delayed, and migrate the
+        // slot at that moment. The expired field must not reappear at the target.
         if is_crowded {
             let (name, crowd) =
                 (self.key("crowd"), String::from_iter((0..CROWD).map(|it| format!(" {it} 1"))));
@@ -257,7 +269,8 @@ impl Client {
             if is_dead && !is_date && lived + SLACK < lasts * MS && self.world.get().has_true_clocks {
                 self.fail(format!("lifetimes: dead {lived} us after {end} for {key}"));
             }
-            // A backup has the time of its last entry.
+            // A restore may bring an expired key back, because the restored group continues from the log time
+            // of the backup's last entry.
             if was_dead && !is_dead && restores == self.world.get().tally.of("groups: restored") {
                 self.fail(format!("lifetimes: alive again {lived} us after {end} for {key}"));
             }
@@ -269,7 +282,8 @@ impl Client {
         Some(())
     }
 
-    /// Watches a missing key, which then comes and goes wherever its slot is.
+    /// Checks WATCH across migrations. Watches a missing key, then creates and deletes the key at whichever
+    /// group holds its slot. The following EXEC must fail.
     async fn watch(&mut self) -> Option<()> {
         let (key, socket) = (self.key(self.world.below(u64::MAX)), self.world.connect(self.at));
         self.digest(socket.say(&format!("WATCH {key}")).await).ok()?;

@@ -1,16 +1,17 @@
-//! Up to four groups on one clock, each under the faults and the changes of members of a [`Plan`](super::Plan) of its own.
+//! Simulates a sharded cluster of up to four groups on one clock. Each group has its own [`Plan`](super::Plan)
+//! of faults and membership changes.
 //!
-//! Two operators move slots, and add, remove and repair groups. Some groups are restored, or lost. All parties speak
-//! RESP with the gateways, and their requests are lost, delayed and repeated.
+//! Two operators migrate slots, and add, remove and repair groups. Some groups are restored from a backup, or
+//! lost. All parties talk RESP to the gateways, and their requests are lost, delayed and duplicated.
 //!
 //! | file | job |
 //! | --- | --- |
-//! | `site` | one cluster, with its nemesis |
-//! | `world` | the clock, the connections and the tasks |
-//! | `post` | the couriers and the movers of all leaders |
-//! | `operators` | what `quorate shard` does, and the disasters |
-//! | `clients` | registers, jobs, lifetimes and watches, each with its judge |
-//! | `disasters` | a second, faster run for each seed: many disasters, and an operator who makes mistakes |
+//! | `site` | one group's cluster, with its fault injector |
+//! | `world` | the shared clock, the connections and the async tasks |
+//! | `post` | runs the gossip sender and the slot migration of each leader |
+//! | `operators` | does what `quorate shard` does, and restores or destroys groups |
+//! | `clients` | workloads for registers, jobs, TTLs and WATCH, each with its checks |
+//! | `disasters` | a second, faster run for each seed, with many disasters and an operator who makes mistakes |
 
 mod clients;
 mod disasters;
@@ -29,14 +30,15 @@ use crate::time::Micros;
 const MS: Micros = 1_000;
 const SECOND: Micros = 1_000 * MS;
 
-/// The faults end at this time.
+/// The simulated time at which fault injection ends.
 const STORM: Micros = 25 * SECOND;
 
-/// Runs one seed.
+/// Runs the simulation of a sharded cluster for one seed, and returns how often each kind of situation
+/// occurred.
 ///
 /// # Errors
 ///
-/// A promise was broken.
+/// Returns a violation if the cluster broke one of its guarantees.
 pub fn run(seed: u64) -> Checked<Tally> {
     let world = World::new(seed)?;
     let disasters =
@@ -100,7 +102,8 @@ fn bound_for_nowhere(world: &World) -> Option<String> {
     Some(format!("slots: {slots} are to move to group {to}, which was removed"))
 }
 
-/// WATCH would miss the write at that index.
+/// Returns a violation if a key's version is higher than its group's applied index. WATCH would then miss a
+/// later write that happens to get that index.
 fn version_ahead(world: &World) -> Option<String> {
     let key = clients::queue((world.now / world::TICK) as usize % clients::TAGS.len());
     let Ok(Call::Read(query)) = kv::versions(&[key.clone().into()]) else { return None };
@@ -113,7 +116,8 @@ fn version_ahead(world: &World) -> Option<String> {
     })
 }
 
-/// Whether no move is open, each slot is served, no key is left behind, and all groups know all of that.
+/// Returns whether the sharded cluster has converged: no migration is in progress, every slot is served, no
+/// migrated key remains at its source, and all groups have the same shard table.
 fn is_settled(world: &World) -> bool {
     let Some(first) = world.tables().next().filter(|_| world.now.is_multiple_of(100 * MS)) else {
         return false;
@@ -137,15 +141,16 @@ fn is_settled(world: &World) -> bool {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn slots_move_under_all_faults() {
+    fn slot_migrations_preserve_all_guarantees_under_random_faults() {
         let mut tally = super::Tally::default();
         (0..2).for_each(|seed| tally.merge(&super::run(seed).unwrap()));
         assert!(tally.of("moves") > 10 && tally.of("jobs: judged") > 50, "{tally:?}");
     }
 
-    /// Counterexample: a new leader sent lifetimes with the time from before an outage, so they grew by its length.
+    /// Regression test: a new leader migrated keys with the log time from before an outage, so their TTLs grew
+    /// by the length of the outage.
     #[test]
-    fn a_mover_runs_only_with_the_time_after_an_outage() {
+    fn migration_resumes_only_after_the_new_leader_applies_an_entry_of_its_term() {
         use crate::sim::{Cluster, Crash, Settings};
         use crate::{kv::KvStore, shard::Mover};
         let mut cluster = Cluster::<KvStore>::new(Settings::new(1, 3));
@@ -169,9 +174,10 @@ mod tests {
         );
     }
 
-    /// Counterexample: one operator added and removed a cluster within another's addition of it.
+    /// Regression test: while one operator was adding a cluster as a group, another operator added and removed
+    /// the same cluster.
     #[test]
-    fn repair_forgets_a_group_whose_cluster_has_become_another() {
+    fn repair_removes_a_group_whose_cluster_joined_under_another_group_id() {
         assert!(super::run(489).unwrap().of("repairs") > 0);
     }
 }

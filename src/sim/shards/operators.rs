@@ -1,4 +1,5 @@
-//! Two operators who do not know of each other, and whose commands are slow or killed. Also the disasters.
+//! Simulates two operators who run `quorate shard` commands without coordinating, and whose commands may be
+//! slow or killed. Also injects the disasters in which a whole group loses its disks.
 
 use std::collections::BTreeSet;
 
@@ -13,19 +14,20 @@ use crate::shard::{
 };
 use crate::time::Micros;
 
-/// What an operator sees.
+/// The state of the sharded cluster as an operator has read it from the groups.
 #[derive(Default)]
 struct View {
     survey: Survey,
-    /// The site of each group, and the clusters that are none.
+    /// `sites` lists the site of each group. `spares` lists the clusters that are not yet groups, each with its
+    /// site.
     sites: Vec<(GroupId, usize)>,
     spares: Vec<(usize, Group)>,
-    /// The groups that are gone for good, or were never set up.
+    /// The groups that are permanently lost, or whose setup never completed.
     lost: BTreeSet<GroupId>,
 }
 
 pub(super) fn start(world: &Shared) {
-    // With the one who tidies up.
+    // Count the two operators, plus the `tidy_up` task that starts when the faults end.
     world.get().operators = 3;
     (0..2).for_each(|_| world.spawn(operate(world.clone())));
     world.spawn(disaster(world.clone()));
@@ -51,7 +53,8 @@ async fn operate(world: Shared) {
     world.get().operators -= 1;
 }
 
-/// Ends what a killed command has begun, and repairs only after what needs that.
+/// Runs after the faults have ended, and finishes what killed commands left incomplete. Starts a repair only if
+/// the shard tables show that it is needed.
 pub(super) async fn tidy_up(world: Shared) {
     loop {
         world.sleep(100 * MS).await;
@@ -64,11 +67,13 @@ pub(super) async fn tidy_up(world: Shared) {
             Err(_) => repair(&world, view).await,
             Ok(_) if keeps_keys(&view) => drop_kept(&world, &view).await,
             Ok(_) if view.survey.tables().any(|it| it.retiring.is_some()) => remove(&world, view).await,
-            // Late copies of orders arrive until then.
+            // Keep watching for six seconds after the faults end, because delayed duplicates of admin commands
+            // can still arrive.
             Ok(_) if world.now() < STORM + 6 * SECOND => continue,
             Ok(_) if view.survey.tables().any(|it| it.moves.are_open()) => continue,
             Ok(_) => {
-                // No fault or repair wakes the waiters of these slots.
+                // Start one last migration. No fault or repair follows it, so only the migration itself can
+                // wake the clients that are blocked on these slots.
                 shuffle(&world, &view).await;
                 return world.get().operators = 0;
             }
@@ -81,7 +86,8 @@ async fn look(world: &Shared) -> Option<View> {
     for site in (0..count).filter(|it| !world.get().sites[*it].is_lost) {
         match ask_table(world, site).await {
             Some((row, None)) => view.spares.push((site, row)),
-            // A group whose setup has come after a repair that gave it up.
+            // Ignore a cluster that has stepped down as a group. That happens if its setup command arrives
+            // after a repair has given the group up.
             Some((_, Some(table))) if table.is_of(0) => {}
             Some((row, Some(table))) => {
                 view.sites.push((table.own, site));
@@ -101,7 +107,8 @@ async fn look(world: &Shared) -> Option<View> {
     Some(view)
 }
 
-/// An order for an unknown group is for the first spare cluster.
+/// Sends each admin command to its group, and stops at the first failure. A command for a group that does not
+/// exist yet goes to the first spare cluster.
 async fn send(world: &Shared, view: &View, orders: Vec<AdminCommand>) -> Option<()> {
     for order in orders {
         let site = view
@@ -135,7 +142,8 @@ async fn plan(
     Some(())
 }
 
-/// Moves the slots between two tags, or cancels all plans.
+/// Plans the migration of the slots between two random hash tags to a random group. One time in twelve, cancels
+/// all plans instead.
 async fn shuffle(world: &Shared, view: &View) -> Option<()> {
     let all = world.get().slots;
     let (one, other, (to, _)) = (world.any(&all)?, world.any(&all)?, world.any(&view.sites)?);
@@ -143,7 +151,7 @@ async fn shuffle(world: &Shared, view: &View) -> Option<()> {
     plan(world, view, view.sites.iter().map(|it| (it.0, moves.clone()))).await
 }
 
-/// Orders the move of one slot at this time.
+/// Waits until `time`, and then plans the migration of the slot of `tag` to a random group.
 pub(super) async fn move_at(world: Shared, tag: usize, time: Micros) -> Option<()> {
     let (view, slot) = (look(&world).await?, world.get().slots[tag]);
     world.sleep(time.saturating_sub(world.now())).await;
@@ -185,7 +193,8 @@ async fn drop_kept(world: &Shared, view: &View) -> Option<()> {
     send(world, view, view.survey.tables().map(Table::drop_kept).collect()).await
 }
 
-/// This operator names all groups, and accepts only the loss of what is gone. `disasters` has one who errs.
+/// Runs a repair as a careful operator would: names all groups, and accepts only the loss of groups that are
+/// really gone. The module `disasters` has an operator who makes mistakes.
 async fn repair(world: &Shared, view: View) -> Option<()> {
     let mut leads = Leads::default();
     for (_, site) in view.sites.iter().filter(|(id, _)| view.survey.tables().any(|it| it.own == *id)) {
@@ -226,7 +235,8 @@ async fn search(world: &Shared, leads: &Leads) -> Option<Repair> {
         Ok(plan) => return Some(plan),
         Err(refusal) => refusal,
     };
-    // A group that was removed after its backup. Its keys have moved to the others.
+    // This advice concerns a restored group that was removed after its backup was taken. Its keys have migrated
+    // to the other groups, so the site can simply be destroyed.
     if let Advice::Rescue(text) = refusal.advice {
         let (site, mut world) = (address(&text)?.0, world.get());
         world.broken = world.sites[site].destroy(None).err().or(world.broken.take());
@@ -257,7 +267,8 @@ async fn disaster(world: Shared) -> Option<()> {
     strike(&world, world.any(&serving)?, age).await
 }
 
-/// A group loses all disks, and is restored from a backup of this age, if it has one.
+/// Destroys all disks of the group at `site`. If `age` is given, a backup is taken that long before the loss,
+/// and the group is restored from it.
 async fn strike(world: &Shared, site: usize, age: Option<u64>) -> Option<()> {
     let backup = age.and_then(|_| world.get().sites[site].backup());
     let is_last = world.get().tables().count() <= 2;
@@ -285,7 +296,7 @@ async fn strike(world: &Shared, site: usize, age: Option<u64>) -> Option<()> {
     world.count(if backup.is_some() { "groups: restored" } else { "groups: lost" });
     let mut world = world.get();
     if world.sites[site].applied > applied {
-        // A slot that has left since is whole at its target.
+        // A slot that has migrated away since the backup has lost nothing, because its target has all its keys.
         held.retain(|tag| {
             (0..).zip(&world.sites).all(|(other, it)| {
                 other == site || !it.serving().is_some_and(|it| it.serves(world.slots[*tag]))

@@ -1,4 +1,5 @@
-//! Runs a courier and a mover for each node that believes that it leads, as the driver does.
+//! Runs a gossip sender (`Gossip`) and a migration state machine (`Mover`) for each node that considers itself
+//! leader, as the real driver does.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -12,13 +13,14 @@ use crate::raft::Term;
 use crate::replica::StateMachine;
 use crate::shard::{Gossip, GossipMessage, MigrationStep, Move, Mover};
 
-/// With the id of the cluster.
+/// The gossip sender and the migration state machine of one leader, and the id of its cluster.
 type Office = Rc<RefCell<(Gossip, Mover, u128)>>;
 
 #[derive(Default)]
 pub(super) struct Post {
     offices: BTreeMap<Address, (Term, Office)>,
-    /// Until when the couriers of a site stand still, so that each stage of a move meets repairs and late letters.
+    /// For each site, the time until which its gossip and migration are suspended. These random stalls expose
+    /// every stage of a migration to repairs and late messages.
     naps: BTreeMap<usize, crate::time::Micros>,
     outgoing: BTreeMap<usize, Move>,
 }
@@ -44,7 +46,8 @@ impl Post {
                 continue;
             }
             for at in nodes.into_iter().map(|node| (site, node)) {
-                // A new mover begins parcels anew, while pieces of the old one are under way.
+                // Occasionally drop a leader's mover. Its replacement starts the current batch of keys again
+                // while chunks from the old mover are still in flight.
                 if self.step_leader(world, at).is_none() || world.one_in(200) {
                     self.offices.remove(&at);
                 }
@@ -99,7 +102,8 @@ fn chunk_bytes(seed: u64) -> usize {
     if super::world::is_busy(seed) { 16 << 10 } else { 300 << (seed % 5) }
 }
 
-/// The mover of a deposed leader goes on beside the new one, with an old state and with other parcels.
+/// Simulates a deposed leader whose mover keeps sending alongside the new leader's. It uses an old copy of the
+/// state and a different chunk size, so its batches differ.
 async fn linger(world: Shared, store: KvStore) {
     let mover = Mover::new(chunk_bytes(world.get().seed) * 9 / 10);
     let office = Office::new(RefCell::new((Gossip::default(), mover, 0)));
@@ -112,7 +116,8 @@ async fn linger(world: Shared, store: KvStore) {
     }
 }
 
-/// A deposed leader forwards its call, which may arrive much later.
+/// Submits `call` to the node's own group. Half of the time during faults, also submits late duplicates, as a
+/// deposed leader does when it forwards its call.
 fn propose(world: &Shared, (site, node): Address, call: Call) {
     let (later, request) = (world.clone(), request_of(call));
     world.get().sites[site].cluster.request(node, request.clone());

@@ -1,4 +1,4 @@
-//! One cluster, which is a group or may become one.
+//! A *site*: one simulated Raft cluster that is a group of the sharded cluster, or can become a group.
 
 use std::sync::Arc;
 
@@ -19,12 +19,13 @@ pub(super) struct Site {
     number: usize,
     nemesis: Nemesis,
     operator: Operator,
-    /// The last entry that any node has applied, the id of the cluster, and the table then.
+    /// `applied` is the highest log index that any node has applied, and `table` is the shard table at that
+    /// index. `id` is the cluster id.
     pub(super) applied: LogIndex,
     id: u128,
     pub(super) table: Option<Arc<Table>>,
     pub(super) is_lost: bool,
-    /// The last time at which that table had a stuck move.
+    /// The last time at which the site's shard table showed a stuck migration.
     pub(super) stuck_at: Option<Micros>,
 }
 
@@ -35,7 +36,8 @@ impl Site {
         let is_of_clocks =
             |it: &Fault| matches!(it, Fault::WallJump { .. } | Fault::WildClock { .. } | Fault::Drift { .. });
         plan.faults.retain(|(_, it)| !(is_busy || has_true_clocks && is_of_clocks(it)));
-        // Slow commits leave time between an entry's stamp and its effect.
+        // Slow down the nodes of some sites, so that time passes between an entry's timestamp and the moment at
+        // which the entry is applied.
         if rng.chance(1, 4) {
             let slow = |node| (0, Fault::Slow { who: Who::Node(node), percent: 2_000, lasts: super::STORM });
             plan.faults.splice(..0, (0..3).map(slow));
@@ -63,7 +65,8 @@ impl Site {
         })
     }
 
-    /// The row that a node would report. Its addresses are `SITE:NODE`.
+    /// Returns the group description that `node` would report as leader. The addresses in it have the form
+    /// `SITE:NODE`.
     pub(super) fn row(&self, node: NodeId) -> Option<Group> {
         let replica = self.cluster.replica(node)?;
         let mut row = Group::led_by(&self.cluster.status(node)?, replica.catalog(), replica.state());
@@ -71,13 +74,15 @@ impl Site {
         Some(row)
     }
 
-    /// The running node that has applied the most.
+    /// Returns the running node with the highest applied index, ignoring nodes whose state is lent to a
+    /// background task.
     pub(super) fn newest(&self) -> Option<(NodeId, &Replica<KvStore>)> {
         let all = self.cluster.nodes().into_iter().filter_map(|id| Some((id, self.cluster.replica(id)?)));
         all.filter(|(_, it)| !it.is_state_lent()).max_by_key(|(_, it)| it.status().applied)
     }
 
-    /// Its table, unless it was lost, restored, replaced or removed.
+    /// Returns the site's shard table if the site is an active group. Returns `None` if it was lost, replaced
+    /// or removed, or was restored and not yet repaired.
     pub(super) fn serving(&self) -> Option<&Table> {
         self.table.as_deref().filter(|it| it.is_of(self.id) && !it.is_removed && !self.is_lost)
     }
@@ -125,12 +130,13 @@ impl Site {
         self.nemesis.excuse(&self.cluster).is_some()
     }
 
-    /// Whether its nemesis has cost it the disks of a majority.
+    /// Returns whether injected faults have destroyed the disks of a majority of the site's voters.
     pub(super) fn is_beyond_help(&self) -> bool {
         !self.cluster.configurations().all(|voters| self.nemesis.disks().leave_a_majority(voters))
     }
 
-    /// A backup with all that any node has applied, if such a node runs.
+    /// Takes a backup that contains every entry that any node has applied. Returns `None` if no running node
+    /// has applied all of them.
     pub(super) fn backup(&mut self) -> Option<Remnant<KvStore>> {
         let (node, _) = self.newest().filter(|(_, it)| it.status().applied == self.applied)?;
         let (mut view, mut bytes) = (self.cluster.machine(node).node()?.backup()?, Vec::new());
@@ -138,7 +144,8 @@ impl Site {
         Remnant::of_backup(&bytes).ok()
     }
 
-    /// All disks are lost. With a backup, one machine begins a new cluster.
+    /// Destroys the disks of all machines of the site. If `backup` is given, one machine founds a new cluster
+    /// from it.
     pub(super) fn destroy(&mut self, backup: Option<Remnant<KvStore>>) -> Checked<()> {
         self.mend()?;
         (self.nemesis, self.operator) = (Nemesis::new(0, &[], Weather::FAIR), Operator::new(0, &[]));

@@ -1,4 +1,5 @@
-//! Steps all sites on one clock, and between two ticks polls each task once.
+//! The shared environment of the shard simulation. It advances all sites (simulated clusters) on one clock, and
+//! polls each async task of the clients and operators once per tick.
 
 use std::cell::{RefCell, RefMut};
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,10 +22,11 @@ use crate::shard::{Table, slot_of};
 use crate::sim::{Answer, Checked, ClerkId, Tally, Violation};
 use crate::time::Micros;
 
-/// The sites meet after this time, which is the least delay between them.
+/// The length of a tick. Sites exchange messages only between ticks, so this is also the minimum delay between
+/// two sites.
 pub(super) const TICK: Micros = 5 * MS;
 
-/// A site and one of its nodes.
+/// The address of a node: the index of its site, and its node id.
 pub(super) type Address = (usize, NodeId);
 
 pub(super) fn address(text: &str) -> Option<Address> {
@@ -32,7 +34,8 @@ pub(super) fn address(text: &str) -> Option<Address> {
     Some((site.parse().ok()?, NodeId(node.parse().ok()?)))
 }
 
-/// In such a run only letters have faults, and operators only move slots. So moves follow each other closely.
+/// Returns whether `seed` selects a *busy* run. In a busy run the nodes have no faults, only messages do, and
+/// operators mostly migrate slots, so migrations follow each other closely.
 pub(super) fn is_busy(seed: u64) -> bool {
     seed % 8 == 6
 }
@@ -43,18 +46,20 @@ pub(super) struct World {
     pub(super) rng: Rng,
     pub(super) tally: Tally,
     pub(super) seed: u64,
-    /// Whether no clock jumps or races. The sites still differ by seconds.
+    /// Whether the run is free of clock jumps and drift. The wall clocks of different sites still differ by
+    /// seconds.
     pub(super) has_true_clocks: bool,
-    /// The slot of each tag.
+    /// The hash slot of each tag in `TAGS`.
     pub(super) slots: [u16; TAGS.len()],
-    /// The tags whose keys a disaster may have cost.
+    /// The indexes of the tags whose keys may have been lost in a disaster. Their histories are not checked.
     pub(super) spoilt: BTreeSet<usize>,
-    /// The tasks that have to end, and whether clients should.
+    /// `operators` and `clients` count the tasks of each kind that are still running. `is_ending` tells the
+    /// clients to finish.
     pub(super) operators: usize,
     pub(super) clients: usize,
     pub(super) is_ending: bool,
     pub(super) broken: Option<Violation>,
-    /// What each socket has received, and whether it has ended.
+    /// For each open socket, the received bytes that are not yet parsed, and whether the connection has closed.
     inboxes: BTreeMap<(usize, ClerkId), (BytesMut, bool)>,
     tasks: Vec<Pin<Box<dyn Future<Output = ()>>>>,
 }
@@ -100,7 +105,7 @@ impl World {
         }))))
     }
 
-    /// The newest table of each group that serves.
+    /// Returns the latest shard table of each active group.
     pub(super) fn tables(&self) -> impl Iterator<Item = &Table> {
         self.sites.iter().filter_map(Site::serving)
     }
@@ -143,7 +148,8 @@ impl Shared {
         all.get(self.below(all.len().max(1) as u64) as usize).cloned()
     }
 
-    /// Whether a fault with this chance happens.
+    /// Returns `true` with a probability of 1 in `count` while faults are being injected, and always `false`
+    /// afterwards.
     pub(super) fn one_in(&self, count: u64) -> bool {
         self.now() < STORM && self.below(count) == 0
     }
@@ -166,7 +172,7 @@ impl Shared {
         poll_fn(|_| if self.now() < end { Poll::Pending } else { Poll::Ready(()) }).await;
     }
 
-    /// Sleeps from a tick up to seconds.
+    /// Sleeps for a random time, which ranges from under a tick to about five seconds.
     pub(super) async fn linger(&self) {
         self.sleep(self.below((4 * TICK) << self.below(9))).await;
     }
@@ -190,7 +196,7 @@ impl Shared {
         self.get().broken.take().map_or(Ok(()), Err)
     }
 
-    /// Mostly its leader.
+    /// Picks a node of `site`: the leader three times out of four, and otherwise a random node.
     pub(super) fn node_of(&self, site: usize) -> Address {
         let (nodes, leader) = {
             let cluster = &self.get().sites[site].cluster;
@@ -205,7 +211,8 @@ impl Shared {
         Socket { world: self.clone(), site, id }
     }
 
-    /// Sends a command that may be repeated, through a network that loses, delays and repeats it.
+    /// Sends a command through a faulty network, which may lose it, lose its reply, or deliver a late
+    /// duplicate. The command must be safe to repeat.
     pub(super) async fn send(&self, to: Address, argv: &[&[u8]]) -> Option<Value> {
         if self.one_in(5) {
             let (world, argv): (_, Vec<_>) = (self.clone(), argv.iter().map(|it| it.to_vec()).collect());
@@ -226,7 +233,8 @@ pub(super) struct Socket {
 }
 
 impl Socket {
-    /// `None` if the connection ends, or the time.
+    /// Sends a command and waits for the reply. Returns `None` if the connection closes or the timeout
+    /// `patience` expires first.
     pub(super) async fn ask(&self, argv: &[impl AsRef<[u8]>], patience: Micros) -> Option<Value> {
         let mut bytes = Vec::new();
         write::request(&mut bytes, argv);

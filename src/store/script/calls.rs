@@ -1,4 +1,5 @@
-//! The commands that a script calls.
+//! Runs the commands that a script calls. Each call is checked against permissions, read-only mode and limits,
+//! and then runs on the fork, the copy of the store that the script works on.
 
 use alloc::vec::Vec;
 
@@ -16,25 +17,29 @@ use crate::rng::Rng;
 
 const READ_ONLY: &str = "ERR Write commands are not allowed from read-only scripts.";
 
+/// The state of one script request while it runs. It is the `Host` through which the script calls commands.
 pub(super) struct Calls<'a> {
     pub(super) draft: Draft<'a>,
     pub(super) audience: &'a Audience,
     pub(super) caller: &'a Caller,
     pub(super) report: Report,
-    /// Whether the request gets an entry of the log.
+    /// Whether the request is a write, and so gets a log entry.
     pub(super) is_logged: bool,
     place: &'a RunsOn,
-    /// The work of the writes of a long script.
+    /// The total cost of the writes so far, in nanoseconds. Counted only for a script on the long-script
+    /// thread.
     work: u64,
-    /// The most bytes of the effects and the reply.
+    /// The maximum total size in bytes of the script's effects and its reply.
     pub(super) most_bytes: usize,
     rng: Rng,
-    /// It starts as the caller's. A script's SELECT ends with the script.
+    /// The selected database, initially that of the calling client. A SELECT in a script lasts only until the
+    /// script ends.
     pub(super) database: Prefix,
     pub(super) may_write: bool,
-    /// Whether `maxmemory` is ignored. As in Redis, a script that has begun to write may finish.
+    /// Whether the script may add data despite `maxmemory`. As in Redis, a script that has begun to write may
+    /// finish.
     pub(super) may_grow: bool,
-    /// The error behind [`Abort::Limit`].
+    /// The error message of the limit that caused [`Abort::Limit`].
     pub(super) limit: Option<&'static str>,
 }
 
@@ -144,7 +149,9 @@ impl<'a> Calls<'a> {
         Ok(())
     }
 
-    /// Appends an error. A limit ends the script instead, which would otherwise stop halfway where Redis goes on.
+    /// Appends `error` as the reply to a call, or aborts the whole script if the error comes from a limit.
+    /// Redis has no such limits, so the script would not expect the error and would stop with half of its
+    /// writes done.
     fn fail(&mut self, error: &CommandError, out: &mut Vec<u8>) -> Result<(), Abort> {
         self.limit = error.limit().filter(|_| !planted!("script-goes-on-after-a-limit"));
         if self.limit.is_some() {
@@ -154,7 +161,8 @@ impl<'a> Calls<'a> {
         Ok(())
     }
 
-    /// Runs an encoded command if the script's place allows it. `keys` has the database and the pattern of KEYS.
+    /// Runs an encoded command, within the limits that apply where the script runs (in a step or on its own
+    /// thread). For a KEYS command, `keys` holds the database and the pattern.
     pub(super) fn perform(
         &mut self,
         call: Call,
@@ -164,7 +172,8 @@ impl<'a> Calls<'a> {
         let done = match (self.place, keys) {
             (RunsOn::OnlyStep, _) => self.draft.run(call, out),
             (RunsOn::Step, _) if self.draft.work(&call) > MOST_WORK_IN_STEP => return Err(Abort::Time),
-            // The thread of long scripts lists any number of keys, and takes longer replies.
+            // Report a read that hits a limit as a timeout, so that the script is retried on the long-script
+            // thread. There, KEYS may list any number of keys, and replies may be longer.
             (RunsOn::Step, _) if matches!(call, Call::Read(_)) => {
                 return self.draft.run(call, out).or(Err(Abort::Time));
             }
@@ -178,7 +187,8 @@ impl<'a> Calls<'a> {
                 self.draft.run(call, out)
             }
             (RunsOn::Apart(Apart { most_work, clock, .. }), None) => {
-                // The estimate is far too high where a search ends early, and the time where the thread was paused.
+                // Count the smaller of the estimate and the measured time. The estimate is far too high if a
+                // search ends early, and the measured time is too high if the thread was stalled.
                 let (estimate, begun) = (self.draft.work(&call), clock());
                 let done = self.draft.run(call, out);
                 self.work = self.work.saturating_add(estimate.min(clock().saturating_sub(begun)));
@@ -191,7 +201,7 @@ impl<'a> Calls<'a> {
         done.or_else(|error| self.fail(&error, out))
     }
 
-    /// PUBLISH, SPUBLISH or a subcommand of PUBSUB.
+    /// Runs PUBLISH, SPUBLISH or a PUBSUB subcommand for a script.
     fn message(&mut self, info: &CommandInfo, argv: &[Bytes], out: &mut Vec<u8>) -> Result<(), Abort> {
         self.caller
             .check_lengths(info, argv, self.draft.command_limits())
@@ -210,7 +220,8 @@ impl<'a> Calls<'a> {
         Ok(())
     }
 
-    /// Answers PUBSUB, or leaves a long list to the thread of long scripts.
+    /// Answers a PUBSUB subcommand. If listing the channels would take too long for a step, returns
+    /// `Abort::Time`, so that the request is retried on the long-script thread.
     pub(super) fn inspect(&self, subcommand: &[u8], rest: &[Bytes], out: &mut Vec<u8>) -> Result<(), Abort> {
         if matches!(self.place, RunsOn::Step) && messages::takes_long(subcommand, rest, self.audience) {
             return Err(Abort::Time);

@@ -1,4 +1,4 @@
-//! EVAL, EVALSHA, their forms that only read, and SCRIPT.
+//! Implements EVAL, EVALSHA, their read-only variants and SCRIPT, and dispatches the engine's other commands.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -14,14 +14,16 @@ use crate::kv::script_flags::{self as flags, unhex};
 use crate::kv::{Draft, Prefix, Sha, Shelf, level, sha_of};
 use crate::pubsub::MAX_NAME;
 
-/// The replica answers SCRIPT KILL itself while a long script runs.
+/// The reply to SCRIPT KILL when no script is running. While a long script runs, the replica answers SCRIPT
+/// KILL itself.
 pub(super) const NOT_BUSY: &str = "NOTBUSY No scripts in execution right now.";
 const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
 
-/// Why a command has no reply yet.
+/// The ways in which a scripting command can fail before it has written a reply.
 pub(super) enum Failure {
     Error(String),
-    /// An error that also ends the transaction around the command.
+    /// The error message of a limit. Unlike other errors, it also aborts the transaction that contains the
+    /// command.
     Limit(&'static str),
     Aborted(Abort),
 }
@@ -32,7 +34,8 @@ impl<T: ToString> From<T> for Failure {
     }
 }
 
-/// Runs a command that a client has sent in `database`, and appends its reply.
+/// Runs a scripting or pub/sub command that a client has sent with `database` selected, and appends its reply
+/// to `out`.
 pub(super) fn command(
     interpreter: &mut dyn Interpreter,
     calls: &mut Calls<'_>,
@@ -117,7 +120,8 @@ impl Eval<'_> {
     }
 }
 
-/// Sets what a script may do, or refuses it for what it has declared.
+/// Decides from a script's declared `flags` whether it may write and may exceed `maxmemory`. Refuses a script
+/// that is declared to write if writes are not possible, for example under `EVAL_RO`.
 pub(super) fn permit(calls: &mut Calls<'_>, flags: flags::Flags, only_reads: bool) -> Result<(), Failure> {
     if flags.are_declared && !flags.no_writes {
         if only_reads {
@@ -138,7 +142,8 @@ pub(super) fn is_flush_mode(mode: &Bytes) -> bool {
     mode.eq_ignore_ascii_case(b"sync") || mode.eq_ignore_ascii_case(b"async")
 }
 
-/// Whether a use of a text has to save it from eviction. Most uses need not, and write nothing about it.
+/// Returns whether a cached script is close enough to eviction that using it should renew it in the cache. Most
+/// uses need no renewal, and so add nothing about the cache to the log.
 fn is_fading(draft: &Draft<'_>, sha: &Sha) -> bool {
     draft.level() >= level::USED_SHELF && matches!(draft.sources().place(sha), Some((_, true)))
 }
@@ -186,8 +191,9 @@ fn script(
         (b"exists", [_, ..]) => {
             write::array(out, rest.len());
             for name in rest {
-                // Clients ask before a pipeline or a transaction, where NOSCRIPT would come too late. So they
-                // load a fading text again.
+                // Report a script in the `Used` tier as missing if it is close to eviction, so that the client
+                // loads it again. Clients send SCRIPT EXISTS before a pipeline or a transaction, where a
+                // NOSCRIPT error would come too late.
                 let place = unhex(name).and_then(|sha| draft.sources().place(&sha));
                 write::integer(out, place.is_some_and(|place| place != (Shelf::Used, true)).into());
             }

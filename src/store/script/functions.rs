@@ -1,7 +1,8 @@
-//! FUNCTION and FCALL.
+//! Implements FUNCTION and FCALL.
 //!
-//! The *facts* of a function in its [`Library`] are a byte of [`Function::FLAGS`], whose highest bit says that a
-//! description follows.
+//! A [`Library`] stores the metadata of each function as a byte string, called its *facts*. The first byte is a
+//! bit mask of [`Function::FLAGS`]. If its highest bit is set, the remaining bytes are the function's
+//! description.
 
 use alloc::collections::BTreeSet;
 use alloc::string::String;
@@ -23,7 +24,7 @@ use crate::pubsub::{MAX_NAME, matches};
 
 const HAS_DESCRIPTION: u8 = 0x80;
 
-/// FCALL, or with `only_reads` FCALL_RO.
+/// Runs FCALL, or FCALL_RO if `only_reads` is set.
 pub(super) fn call(
     interpreter: &mut dyn Interpreter,
     calls: &mut Calls<'_>,
@@ -45,7 +46,7 @@ pub(super) fn call(
     interpreter.call(script, name, keys, arguments, calls, out).map_err(Failure::Aborted)
 }
 
-/// FUNCTION.
+/// Runs a subcommand of FUNCTION, and appends its reply to `out`.
 pub(super) fn command(
     interpreter: &mut dyn Interpreter,
     draft: &mut Draft<'_>,
@@ -107,17 +108,17 @@ fn shown(arg: &[u8]) -> String {
     String::from_utf8_lossy(arg.get(..256).unwrap_or(arg)).into()
 }
 
-/// The first line of a library, and the rest.
+/// Splits the text of a library into its first line, without the `#!`, and its body.
 fn split(text: &[u8]) -> Result<(&[u8], &[u8]), Failure> {
     let text = text.strip_prefix(b"#!").ok_or("ERR Missing library metadata")?;
     Ok(text.split_at(text.iter().position(|byte| *byte == b'\n').ok_or("ERR Invalid library metadata")?))
 }
 
-/// The name in the first line of a library of functions, `#!lua name=NAME`.
+/// Returns the name that a function library declares in its first line, `#!lua name=NAME`.
 ///
 /// # Errors
 ///
-/// The line is wrong. The text is the error of Redis.
+/// Fails if the first line is malformed. The error message is the same as in Redis.
 pub fn library_name(text: &[u8]) -> Result<Bytes, String> {
     let (mut argv, mut name) = (Vec::new(), None);
     let line = text.split(|byte| *byte == b'\n').next().unwrap_or_default();
@@ -143,10 +144,11 @@ pub fn library_name(text: &[u8]) -> Result<Bytes, String> {
     Ok(name)
 }
 
-/// Finds out whether FUNCTION LOAD would take a text.
+/// Checks whether FUNCTION LOAD would accept the library `text`, without loading it.
 ///
 /// # Errors
-/// Why it would not.
+///
+/// Returns the reason why the library would be rejected.
 pub fn check_library(interpreter: &mut dyn Interpreter, text: &[u8]) -> Result<(), String> {
     interpreter.begin();
     compile(interpreter, text).map(drop).map_err(|failure| match failure {
@@ -156,7 +158,7 @@ pub fn check_library(interpreter: &mut dyn Interpreter, text: &[u8]) -> Result<(
     })
 }
 
-/// Lets the interpreter find the functions of a text.
+/// Runs the text of a library in the interpreter, and builds a `Library` from the functions that it registers.
 fn compile(interpreter: &mut dyn Interpreter, text: &[u8]) -> Result<Library, Failure> {
     const TOO_LONG: &str = "ERR a library has at most 1 MiB: divide it";
     let (_, body) = split(Some(text).filter(|text| text.len() <= MAX_TEXT).ok_or(TOO_LONG)?)?;
@@ -172,7 +174,8 @@ fn compile(interpreter: &mut dyn Interpreter, text: &[u8]) -> Result<Library, Fa
     Ok(Library::of([&name, text].into_iter().chain(parts.iter().map(Vec::as_slice))).ok_or(TOO_LONG)?)
 }
 
-/// What becomes of the libraries that are there.
+/// How FUNCTION LOAD and FUNCTION RESTORE treat existing libraries: fail on a name conflict, replace libraries
+/// of the same name, or delete all libraries first.
 #[derive(Clone, Copy, PartialEq)]
 enum Policy {
     Append,
@@ -201,12 +204,14 @@ fn restore(
     install(draft, texts.iter().map(|text| compile(interpreter, text)).collect::<Result<_, _>>()?, policy, "")
 }
 
-/// Adds all libraries or none. An error has the name of one in `quotes`.
+/// Installs the libraries in `new` atomically: either all of them or none. `quotes` is put around the library
+/// name in the "already exists" error.
 fn install(draft: &mut Draft<'_>, new: Vec<Library>, policy: Policy, quotes: &str) -> Result<(), Failure> {
     let mut trial =
         if policy == Policy::Flush { Libraries::default() } else { draft.sources().libraries.clone() };
     let effects: Vec<_> = new.iter().map(|it| (it.name.clone(), it.encoded.clone())).collect();
-    // A function may move from one of them to another, so all old ones go first.
+    // Remove all replaced libraries before adding any new library, because a function may move from one library
+    // to another.
     for (name, _) in &effects {
         if trial.remove(name) && policy == Policy::Append {
             return Err(format!("ERR Library {quotes}{}{quotes} already exists", shown(name)).into());

@@ -1,4 +1,4 @@
-//! PUBLISH, SPUBLISH and PUBSUB. Their numbers are sums over all nodes.
+//! Helpers for PUBLISH, SPUBLISH and PUBSUB. The subscriber counts in their replies are totals over all nodes.
 
 use alloc::vec::Vec;
 
@@ -11,7 +11,8 @@ use crate::pubsub::{Audience, MAX_NAME, Scope, Topic};
 
 pub(super) const NAME_TOO_LONG: &str = "ERR the name of a channel has at most 66560 bytes";
 
-/// Publishes a message, and appends the number of its receivers. Returns the work, or `None` for any other command.
+/// Runs PUBLISH or SPUBLISH, and appends the number of receivers to `out`. Returns the estimated work of
+/// finding the receivers, or `None` if `argv` is a different command.
 pub(super) fn publish(
     argv: &[Bytes],
     audience: &Audience,
@@ -35,7 +36,8 @@ pub(super) fn publish(
     Some(work)
 }
 
-/// Whether PUBSUB with these arguments looks at too many names for a step.
+/// Returns whether this PUBSUB subcommand would examine too many channel names to run within one step of the
+/// node.
 pub(super) fn takes_long(subcommand: &[u8], rest: &[Bytes], audience: &Audience) -> bool {
     let names = audience.topics(Scope::Channel) + audience.topics(Scope::Shard);
     let each = 64 + rest.first().map_or(0, Bytes::len);

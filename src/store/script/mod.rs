@@ -1,4 +1,5 @@
-//! Runs the scripts and messages of the key-value store: EVAL, SCRIPT, FCALL, FUNCTION, PUBLISH and PUBSUB.
+//! Runs the scripts and pub/sub commands of the key-value store: EVAL, SCRIPT, FCALL, FUNCTION, PUBLISH and
+//! PUBSUB.
 //!
 //! ```text
 //!  gateway ─► node ─► replica ─► Engine ─► Interpreter ─► Host ─► a fork of the store
@@ -6,9 +7,27 @@
 //!                        └─ effects ┴───────────────────────────────────┘
 //! ```
 //!
-//! Only the leader runs a script, and the log gets its effects: see [`Runner`]. So an interpreter that
-//! hangs or fails cannot do so on every node and at every restart, and its habits are no part of any format.
-//! PUBLISH goes the same way, because its reply is a number that no state machine knows.
+//! Only the leader runs a script that writes. It does so on a *fork*, a copy-on-write copy of the store, and
+//! the log receives only the script's *effects*: its writes, its messages and its reply. See [`Runner`]. An
+//! interpreter that hangs or crashes therefore cannot do so on every node and at every restart, and its exact
+//! behavior is not part of any stored format.
+//!
+//! PUBLISH takes the same path, because its reply is the number of subscribers, which is not in the replicated
+//! state.
+//!
+//! This file has the `Engine`, and the traits `Interpreter` and `Host` that connect it to a language.
+//!
+//! | file | job |
+//! | --- | --- |
+//! | `eval` | EVAL, EVALSHA and SCRIPT, and the dispatch to the other commands |
+//! | `functions` | FUNCTION and FCALL |
+//! | `calls` | runs the commands that a script calls, and enforces their limits |
+//! | `messages` | PUBLISH, SPUBLISH and PUBSUB |
+//! | `runs_on` | whether a script runs within a step of the node or on its own thread |
+//! | `tests` | tests of the engine with a stub interpreter |
+//!
+//! The flags in a script's `#!` line are parsed in `kv/script_flags.rs`. `docs/internals/script_execution.md`
+//! explains the mechanism with an example.
 
 mod calls;
 mod eval;
@@ -33,39 +52,39 @@ use calls::Calls;
 pub use functions::{check_library, library_name};
 use runs_on::{Apart, MOST_BYTES_IN_STEP, RunsOn};
 
-/// The most bytes of the writes, the messages and the reply of a script together. From level 2 on, a long
-/// script has twice `proto-max-bulk-len`.
+/// The maximum total size in bytes of a script's writes, messages and reply. From feature level 2 on, the limit
+/// for a script that runs on the long-script thread is twice `proto-max-bulk-len` instead.
 pub const MAX_EFFECTS: usize = 15 << 20;
 
-/// What any script takes besides its interpreter, in nanoseconds.
+/// The fixed cost of running a script in nanoseconds, which is added to the time spent in the interpreter.
 const LEAST_WORK: u64 = 1_000;
 
 const KILLED: &[u8] = b"-ERR Script killed by user with SCRIPT KILL, and nothing of it was done\r\n";
 
-/// A script.
+/// The source text of a script or a function library, as it is passed to an interpreter.
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub struct Script<'a> {
-    /// The SHA-1 of its text, by which an interpreter can keep what it has compiled.
+    /// The SHA-1 of the script's text. An interpreter can use it as the key of a cache of compiled scripts.
     pub sha: &'a [u8; 20],
-    /// Its text. A first line that begins with `#!` is empty here.
+    /// The source text. If the first line begins with `#!`, that line is replaced by an empty line.
     pub body: &'a [u8],
 }
 
 impl<'a> Script<'a> {
-    /// A script for a test that runs an [`Interpreter`] without a node.
+    /// Creates a script. This is meant for tests that run an [`Interpreter`] without a node.
     pub const fn new(sha: &'a [u8; 20], body: &'a [u8]) -> Self {
         Self { sha, body }
     }
 }
 
-/// The SHA-1 of `text` in hexadecimal digits, as SCRIPT LOAD returns it.
+/// Returns the SHA-1 of `text` in hexadecimal, as SCRIPT LOAD does.
 pub fn sha1hex(text: &[u8]) -> alloc::string::String {
     eval::hex(&kv::sha_of(text))
 }
 
 impl Script<'_> {
-    /// Its SHA-1 in hexadecimal digits.
+    /// Returns the script's SHA-1 in hexadecimal.
     pub fn name(&self) -> alloc::string::String {
         eval::hex(self.sha)
     }
@@ -75,67 +94,72 @@ impl Script<'_> {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Function {
-    /// The name for FCALL.
+    /// The name by which FCALL calls the function.
     pub name: Vec<u8>,
-    /// A text for FUNCTION LIST.
+    /// The optional description that FUNCTION LIST shows.
     pub description: Option<Vec<u8>>,
-    /// A bit for each of [`FLAGS`](Self::FLAGS), the lowest for the first.
+    /// The function's flags as a bit mask, in which bit `i` stands for element `i` of [`FLAGS`](Self::FLAGS).
     pub flags: u8,
 }
 
 impl Function {
-    /// What a function may declare. Only the first two have an effect.
+    /// The flags that a function may declare. Only the first two have an effect.
     pub const FLAGS: [&str; 5] = kv::script_flags::FUNCTION_FLAGS;
 }
 
 const NO_FUNCTIONS: &str = "ERR the interpreter of this server has no functions";
 
-/// Why a script was ended. Nothing of it is done then, and nothing of its transaction.
+/// The reason why a script was aborted. An aborted script has no effect, and neither does the transaction that
+/// contains it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Abort {
-    /// It ran for too long.
+    /// The script exceeded its time limit.
     Time,
-    /// It needed too much memory.
+    /// The script exceeded its memory limit.
     Memory,
-    /// It exceeded [`MAX_EFFECTS`].
+    /// The script's writes, messages and reply exceeded [`MAX_EFFECTS`].
     Size,
-    /// Its writes would take a node too long to apply: see [`Engine::for_long_script`].
+    /// The script's writes would take a node too long to apply. See [`Engine::for_long_script`].
     Work,
-    /// A command or a function of the interpreter has met a limit that Redis does not have.
+    /// A command that the script called, or a built-in function of the interpreter, hit a limit that Redis does
+    /// not have.
     Limit,
 }
 
-/// A language for scripts. It must bound time and memory: the node does nothing else meanwhile.
+/// An interpreter for a scripting language. It must limit the time and memory of scripts, because the node does
+/// nothing else while a script runs.
 pub trait Interpreter: Send {
-    /// A request begins. All its scripts share one limit of time.
+    /// Starts the timer for a new request. All scripts of the request share one time limit.
     fn begin(&mut self);
 
-    /// The nanoseconds since then.
+    /// Returns the nanoseconds that have passed since the last call of `begin`.
     fn spent(&self) -> u64;
 
-    /// Checks the time between the commands of a transaction.
+    /// Checks the request's time limit. The engine calls this between the commands of a transaction.
     ///
     /// # Errors
     ///
-    /// It is over.
+    /// Fails if the request has used up its time.
     fn check_time(&mut self) -> Result<(), Abort> {
         Ok(())
     }
 
-    /// Compiles a script. If its text is wrong, appends the error in RESP3 and returns `false`.
+    /// Compiles a script. If the script has a syntax error, appends the error to `out` in RESP3 and returns
+    /// `false`.
     ///
     /// # Errors
     ///
-    /// A limit was reached.
+    /// Fails if the interpreter reaches a limit, such as that of time or memory.
     fn compile(&mut self, script: Script<'_>, out: &mut Vec<u8>) -> Result<bool, Abort>;
 
-    /// Runs a script, which another node may have compiled, and appends one reply in RESP3. If that is an
-    /// error, what the script did before stays done.
+    /// Runs a script, and appends one reply to `out` in RESP3. The script may have been compiled only on
+    /// another node. If the reply is an error, the writes that the script made before the error remain in
+    /// effect.
     ///
     /// # Errors
     ///
-    /// A limit was reached.
+    /// Fails if the script reaches a limit, such as that of time or memory.
     fn run(
         &mut self,
         script: Script<'_>,
@@ -145,21 +169,23 @@ pub trait Interpreter: Send {
         out: &mut Vec<u8>,
     ) -> Result<(), Abort>;
 
-    /// Runs the text of a library, and returns the functions that it registers, or the text of its error.
+    /// Runs the source text of a function library. Returns the functions that the library registers, or its
+    /// error message.
     ///
     /// # Errors
     ///
-    /// A limit was reached.
+    /// Fails if the library reaches a limit, such as that of time or memory.
     fn load(&mut self, library: Script<'_>) -> Result<Result<Vec<Function>, alloc::string::String>, Abort> {
         let _ = library;
         Ok(Err(NO_FUNCTIONS.into()))
     }
 
-    /// Like [`run`](Self::run), for a function of a library that another node may have loaded.
+    /// Calls `function` of `library`, in the same way as [`run`](Self::run) runs a script. The library may have
+    /// been loaded only on another node.
     ///
     /// # Errors
     ///
-    /// A limit was reached.
+    /// Fails if the function reaches a limit, such as that of time or memory.
     fn call(
         &mut self,
         library: Script<'_>,
@@ -175,30 +201,33 @@ pub trait Interpreter: Send {
     }
 }
 
-/// What a running script can do.
+/// The interface through which a running script calls commands of the store.
 pub trait Host {
-    /// Runs a command with the rights of the script's user, and appends its reply in RESP3.
+    /// Runs a command with the permissions of the script's user, and appends its reply to `out` in RESP3.
     ///
     /// # Errors
     ///
-    /// The script must end.
+    /// Fails if the command hits a limit. The interpreter must then abort the script.
     fn call(&mut self, argv: &[Bytes], out: &mut Vec<u8>) -> Result<(), Abort>;
 
-    /// Like [`call`](Self::call), for a script that reads replies as RESP2. The reply is still RESP3, but has
-    /// the shape of RESP2 where no conversion could give it: pairs are flat, and a null array is `*-1`.
+    /// Like [`call`](Self::call), but for a script that reads replies as RESP2. The reply is still encoded in
+    /// RESP3. It has the RESP2 shape where a conversion could not produce that shape: pairs are flattened, and
+    /// a null array is `*-1`.
     ///
     /// # Errors
     ///
-    /// The script must end.
+    /// Fails if the command hits a limit. The interpreter must then abort the script.
     fn call_for_resp2(&mut self, argv: &[Bytes], out: &mut Vec<u8>) -> Result<(), Abort> {
         self.call(argv, out)
     }
 
-    /// Whether the user has the rights for a command. `None` if there is no such command.
+    /// Returns whether the script's user has permission to run the command in `argv`, or `None` if no such
+    /// command exists.
     fn may_call(&self, argv: &[Bytes]) -> Option<bool>;
 }
 
-/// The [`Runner`] of the key-value store, for [`Node::run_scripts`](crate::node::Node::run_scripts).
+/// The script engine of the key-value store. Pass this [`Runner`] to
+/// [`Node::run_scripts`](crate::node::Node::run_scripts).
 #[derive(Debug)]
 pub struct Engine<I> {
     interpreter: I,
@@ -209,7 +238,7 @@ pub struct Engine<I> {
 }
 
 impl<I: Interpreter> Engine<I> {
-    /// An engine whose scripts keep the limits that `settings` has for keys and values.
+    /// Creates an engine whose scripts are subject to the key and value size limits in `settings`.
     pub fn new(interpreter: I, settings: Settings) -> Self {
         let caller = Caller::new(&Commands::KEY_VALUE, settings);
         Self {
@@ -221,25 +250,28 @@ impl<I: Interpreter> Engine<I> {
         }
     }
 
-    /// For a driver that performs [`Action::RunScript`](crate::node::Action::RunScript). A script that meets the
-    /// interpreter's limit of time or memory, or calls a slow command, then [goes there](Runner::needs_more_time).
+    /// Configures the engine for a driver that performs [`Action::RunScript`](crate::node::Action::RunScript),
+    /// and so has a thread for long scripts. A script that hits the interpreter's time or memory limit, or
+    /// calls a slow command, then [goes there](Runner::needs_more_time) and runs again instead of failing.
     #[must_use]
     pub fn deferring(self) -> Self {
         Self { place: RunsOn::Step, ..self }
     }
 
-    /// Lets INFO in a script name the `redis-mode` of these options.
+    /// Makes INFO, when a script calls it, report the `redis-mode` that `options` configure.
     #[must_use]
     pub fn with_options(mut self, options: &crate::gateway::Options) -> Self {
         self.caller.is_standalone = options.is_standalone();
         self
     }
 
-    /// For [`LongScript::run`](crate::replica::LongScript::run). KEYS then reads any number of keys.
+    /// Configures the engine for running long scripts on their own thread, with
+    /// [`LongScript::run`](crate::replica::LongScript::run). In this mode, KEYS may scan any number of keys.
     ///
-    /// A node that applies the writes of a script in one step has `most_work` nanoseconds for that. Each counts
-    /// as the time that it took by `clock`, which shows nanoseconds, and at most as its estimated work. Pass `u64::MAX`
-    /// if all nodes [defer heavy work](crate::node::Node::defer_heavy_work).
+    /// `most_work` limits the script's writes, because a node may have to apply all of them in one step. The
+    /// limit is in nanoseconds. Each write counts as the time that it took according to `clock`, which returns
+    /// nanoseconds, but at most as its estimated work. Pass `u64::MAX` if all nodes [defer heavy
+    /// work](crate::node::Node::defer_heavy_work).
     #[must_use]
     pub fn for_long_script(self, stop: StopFlag, most_work: u64, clock: fn() -> u64) -> Self {
         Self { place: RunsOn::Apart(Apart { stop, most_work, clock }), ..self }
@@ -318,7 +350,8 @@ impl<I: Interpreter> Runner<KvStore> for Engine<I> {
         if script.len() > MAX_EFFECTS {
             return None;
         }
-        // A message belongs to no database, and its effect exists at every level.
+        // Ignore the database and the feature level: a published message belongs to no database, and every
+        // feature level supports it.
         let ((_, argv), mut reply) =
             (scripted::words(&scripted::unrestrict(script).1, u64::MAX)?, Vec::new());
         let matching = messages::publish(&argv, audience, &mut self.effects, &mut reply)?;
@@ -342,7 +375,7 @@ impl<I: Interpreter> Runner<KvStore> for Engine<I> {
     }
 }
 
-/// EXEC with scripts among its commands.
+/// Runs a MULTI/EXEC transaction that has scripts among its commands.
 fn transaction(
     interpreter: &mut dyn Interpreter,
     calls: &mut Calls<'_>,
@@ -363,7 +396,8 @@ fn transaction(
         if calls.draft.effects.len() + out.len() - start > calls.most_bytes {
             return Err(Abort::Size);
         }
-        // Scripts may have made values longer than the cost of the transaction has foreseen.
+        // Check the time after each command. Earlier scripts may have made values longer than the transaction's
+        // cost estimate assumed.
         interpreter.check_time()?;
     }
     Ok(())

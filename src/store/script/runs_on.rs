@@ -1,20 +1,24 @@
-//! Where an engine runs its scripts, which decides about their limits.
+//! Defines where an engine runs its scripts: within a step of the node, or on a separate thread. The choice
+//! determines the limits of a script.
 
 use crate::replica::StopFlag;
 
-/// A script that calls a command with more estimated work is a long one. Nanoseconds.
+/// The maximum estimated work, in nanoseconds, of a command that a script calls within a step. A script that
+/// calls a slower command is moved to the long-script thread.
 pub(super) const MOST_WORK_IN_STEP: u64 = 20_000_000;
 
-/// So is a request of more bytes.
+/// The maximum size in bytes of a script request that runs within a step. A larger request is moved to the
+/// long-script thread.
 pub(super) const MOST_BYTES_IN_STEP: usize = 2 << 20;
 
 #[derive(Debug)]
 pub(super) enum RunsOn {
-    /// In a step, and a long one is aborted.
+    /// Scripts run within a step of the node, and a script that takes too long is aborted.
     OnlyStep,
-    /// In a step, and a long one is left to another engine.
+    /// Scripts run within a step of the node, and a script that takes too long is retried by the engine on the
+    /// long-script thread.
     Step,
-    /// On a thread of its own.
+    /// Scripts run on a separate thread, which is meant for long scripts.
     Apart(Apart),
 }
 

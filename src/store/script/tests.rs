@@ -1,4 +1,5 @@
-//! The engine with an interpreter that only passes its arguments on as commands, separated by `/`.
+//! Tests the script engine with a stub interpreter. The stub ignores the script's text, and calls the script's
+//! arguments as commands, separated by `/`.
 
 use bytes::{Bytes, BytesMut};
 
@@ -37,7 +38,7 @@ impl Interpreter for CallsItsArguments {
 }
 
 #[test]
-fn a_script_cannot_call_a_command_above_the_level_of_its_cluster() {
+fn script_cannot_call_a_command_that_needs_a_higher_feature_level() {
     static NEWER: Commands = Commands::new(&[CommandInfo::write("newset", 1, |_, _| {
         kv::parse(&["SET", "k", "v"].map(Bytes::from))
     })
@@ -65,7 +66,7 @@ fn words(line: &str) -> Vec<Bytes> {
     line.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect()
 }
 
-/// A script of these commands, sent in a database.
+/// Builds an EVAL request, sent in `database`, whose script calls `commands`.
 fn script(database: u8, commands: &str) -> Call {
     let prefix = Prefix::select(&words(&format!("SELECT {database}"))).unwrap();
     let space = &mut BytesMut::new();
@@ -102,7 +103,7 @@ fn a_script_starts_in_the_database_of_its_caller_and_may_select_another() {
 }
 
 #[test]
-fn below_level_1_a_script_has_database_0_only() {
+fn script_can_use_only_database_0_below_feature_level_1() {
     let store = &mut store_at(0);
     assert!(run(store, script(0, "SELECT 1")).starts_with("-ERR a database other than 0 is new"));
     assert!(run(store, script(1, "SET a 1")).starts_with("-ERR malformed"));
@@ -114,7 +115,7 @@ fn ask(store: &mut KvStore, line: &str) -> String {
     run(store, scripted::pack(&words(line), true, &mut BytesMut::new()))
 }
 
-/// Sixteen of these fill a shelf.
+/// Returns a distinct script text of almost 1 MiB. Sixteen such scripts fill one tier of the script cache.
 fn large(number: usize) -> String {
     format!("{number:04}{}", "x".repeat(MAX_TEXT - 132))
 }
@@ -128,7 +129,7 @@ fn by_sha(store: &mut KvStore, text: &str) -> String {
 }
 
 #[test]
-fn loading_never_fails_and_keeps_the_first_texts_and_those_in_use() {
+fn script_load_into_a_full_cache_keeps_pinned_and_recently_used_scripts() {
     let store = &mut store_at(1);
     let first = large(0);
     (0..16).for_each(|number| load(store, &large(number)));
@@ -141,7 +142,7 @@ fn loading_never_fails_and_keeps_the_first_texts_and_those_in_use() {
     }
     assert!(by_sha(store, "idle").starts_with("-NOSCRIPT") && by_sha(store, &first) == "+PONG|");
 
-    // A node that starts from a snapshot evicts the same texts.
+    // A store that is restored from a snapshot must evict the same scripts as the original.
     (33..49).for_each(|number| _ = ask(store, &format!("EVAL {} 0 PING", large(number))));
     let (mut view, mut restorer, mut chunk) = (store.view(), KvStore::restorer(), Vec::new());
     while view.read(1 << 20, &mut chunk) {
@@ -153,7 +154,7 @@ fn loading_never_fails_and_keeps_the_first_texts_and_those_in_use() {
 }
 
 #[test]
-fn from_level_1_on_a_text_of_eval_stays_while_it_is_used() {
+fn eval_script_stays_cached_while_in_use_from_feature_level_1() {
     let survives = |level| {
         let store = &mut store_at(level);
         ask(store, "EVAL used 0 PING");
@@ -166,7 +167,7 @@ fn from_level_1_on_a_text_of_eval_stays_while_it_is_used() {
 }
 
 #[test]
-fn below_level_1_a_text_that_cannot_be_pinned_is_kept_like_one_of_eval() {
+fn script_load_into_a_full_cache_caches_like_eval_below_feature_level_1() {
     let (loaded, sent) = (&mut store_at(0), &mut store_at(0));
     for store in [&mut *loaded, sent] {
         (0..16).for_each(|number| load(store, &large(number)));
@@ -176,7 +177,8 @@ fn below_level_1_a_text_that_cannot_be_pinned_is_kept_like_one_of_eval() {
     assert_eq!((by_sha(loaded, "late"), loaded.digest()), ("+PONG|".into(), sent.digest()));
 }
 
-/// The reply of an engine, and whether it asks for more time. The store stays as it is.
+/// Runs `commands` as a script on a fork of `store`, without applying the effects. Returns the reply, and
+/// whether the engine asks for a retry on the long-script thread.
 fn tried(store: &KvStore, mut engine: Engine<CallsItsArguments>, commands: &str) -> (String, bool) {
     let (Call::Write(script) | Call::Read(script), mut reply) = (script(0, commands), Vec::new());
     engine.run(
@@ -194,7 +196,7 @@ fn engine() -> Engine<CallsItsArguments> {
 }
 
 #[test]
-fn only_a_long_script_lists_more_keys_than_a_step_does() {
+fn keys_command_exceeds_its_scan_limit_only_on_the_long_script_thread() {
     let store = &mut store_at(1);
     let pairs: String = (0..=kv::MAX_LISTED_KEYS / 4).map(|n| format!(" #{n} v")).collect();
     for part in ["a", "b", "c", "d"] {
@@ -210,7 +212,7 @@ fn only_a_long_script_lists_more_keys_than_a_step_does() {
 }
 
 #[test]
-fn the_writes_of_a_long_script_count_as_the_less_of_their_estimate_and_their_time() {
+fn long_script_write_cost_is_the_minimum_of_estimated_and_measured_time() {
     use core::sync::atomic::{AtomicU64, Ordering};
     static TIME: AtomicU64 = AtomicU64::new(0);
     let [quick, paused]: [fn() -> u64; 2] = [|| 0, || TIME.fetch_add(1 << 30, Ordering::Relaxed)];
@@ -222,9 +224,10 @@ fn the_writes_of_a_long_script_count_as_the_less_of_their_estimate_and_their_tim
     assert!(reply(50, paused).starts_with("-ERR the script writes more than a node can apply"));
 }
 
-/// Counterexample: the script ended at the error, and the job that it had popped was gone.
+/// Regression test: a script stopped at the error of a limit but kept its earlier writes, so a job that it had
+/// popped was lost.
 #[test]
-fn a_script_that_meets_a_limit_does_nothing() {
+fn script_that_hits_a_limit_is_aborted_without_any_effect() {
     let store = &mut store_at(1);
     assert_eq!(run(store, script(0, "SETRANGE long 8388607 x / RPUSH jobs job")), ":1|");
     let long_channel = format!("PUBLISH {} job", "c".repeat(70_000));
@@ -243,7 +246,7 @@ fn a_script_that_meets_a_limit_does_nothing() {
 }
 
 #[test]
-fn no_client_announces_a_master() {
+fn clients_and_scripts_cannot_publish_on_sentinel_channels() {
     let store = &mut store_at(1);
     store.keep_published(Some(b""));
     let line = "PUBLISH +switch-master elsewhere";
@@ -253,8 +256,9 @@ fn no_client_announces_a_master() {
 }
 
 #[test]
-fn a_consumer_in_a_script_gets_all_entries_or_the_script_is_aborted() {
-    // A reply may have 16 MiB here. Alone, XREADGROUP stops at half of that.
+fn xreadgroup_in_a_script_returns_all_entries_or_aborts_the_script() {
+    // The reply limit is 16 MiB here, and each entry has about 1 MiB. Outside a script, XREADGROUP stops at
+    // half of the limit. Below feature level 3, it also does so within a script.
     for (level, entries, delivered) in [(3, 12, 12), (3, 20, 0), (2, 12, 9)] {
         let (store, mut limit) = (&mut store_at(level), crate::replica::MemoryLimit::default());
         limit.command_limits[0] = 1 << 20;

@@ -1,4 +1,5 @@
-//! Plans that give all groups about the same number of bytes.
+//! Plans slot migrations that give all groups about the same number of bytes, or that empty one group. Also
+//! checks that a plan fits into the memory of its targets.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -7,23 +8,31 @@ use alloc::vec::Vec;
 
 use super::{Capacity, GroupId, Plan, Sizes, Slots, Survey};
 
-/// What a slot weighs besides its keys, so that empty ones are shared too.
+/// The weight in bytes that each slot has in addition to its keys, so that empty slots are spread over the
+/// groups too.
 const EMPTY: u64 = 64;
 
-/// Groups count as even while none differs from its share by more than this part of it.
+/// The groups count as balanced if no group's load differs from its target by more than `1 / TOLERANCE` of the
+/// fair share, which is 2 %.
 const TOLERANCE: u64 = 50;
 
 impl Survey {
-    /// The plan of each group that has too much. Slots above `largest` bytes stay.
+    /// Returns a migration plan for each group that holds more than its share of the bytes. Slots larger than
+    /// `largest` bytes are not migrated.
     pub fn balance(&self, sizes: &Sizes, largest: u64) -> BTreeMap<GroupId, Plan> {
         self.level(sizes, None, |_, bytes| bytes <= largest)
     }
 
-    /// The plan that gives all slots of one group to the others, the emptiest first.
+    /// Returns a plan that migrates all slots of `group` to the other groups, filling the emptiest group first.
     pub fn drain(&self, sizes: &Sizes, group: GroupId) -> BTreeMap<GroupId, Plan> {
         self.level(sizes, Some(group), |holder, _| holder == group)
     }
 
+    /// Plans migrations that even out the groups' loads, and empty the group `leaving` if there is such a
+    /// group. `may_move` gets the holder and the size of a slot, and says whether the slot may be migrated.
+    ///
+    /// The algorithm is greedy. It goes through the movable slots in reverse order, and gives each slot of an
+    /// overloaded group to the current target until that target has its share.
     fn level(
         &self,
         sizes: &Sizes,
@@ -52,7 +61,7 @@ impl Survey {
         }
         let (mut plans, mut taker) = (BTreeMap::<_, Plan>::new(), None);
         for &(from, slot, weight) in movable.iter().rev() {
-            // One group is filled after the other, so that ranges stay long.
+            // Fill one target completely before choosing the next, so that the slot ranges stay contiguous.
             let has_room = |id: &GroupId| loads[id] + weight / 2 < share;
             taker = taker.filter(has_room).or_else(|| fixed.keys().copied().min_by_key(|id| loads[id]));
             if let Some(to) =
@@ -69,7 +78,9 @@ impl Survey {
     }
 }
 
-/// The load of each group, apart from those that must keep more.
+/// Returns the target load of each group, given the `total` load and each group's immovable load in `fixed`. A
+/// group whose immovable load exceeds the share keeps that load, and the rest is divided among the other
+/// groups.
 fn share(mut total: u64, mut fixed: Vec<u64>) -> u64 {
     fixed.sort_unstable();
     loop {
@@ -82,12 +93,16 @@ fn share(mut total: u64, mut fixed: Vec<u64>) -> u64 {
 }
 
 impl Survey {
-    /// Checks that plans can end. A group that `capacities` lacks counts as unlimited. Returns the caches that
-    /// will evict keys to make room, each with about so many bytes.
+    /// Checks that the migration `plans` can complete. A group that is missing from `capacities` counts as
+    /// having unlimited memory.
+    ///
+    /// Returns the target groups that will have to evict keys, each with the approximate number of bytes to
+    /// evict.
     ///
     /// # Errors
     ///
-    /// A target would exceed 90 % of its `maxmemory`, or [keeps](super::Table::kept) keys of the slots.
+    /// Fails if a target would exceed 90 % of its `maxmemory` with keys that it cannot evict, or if it
+    /// [keeps](super::Table::kept) old keys of the arriving slots.
     pub fn check_plans(
         &self,
         plans: &BTreeMap<GroupId, Plan>,

@@ -1,7 +1,9 @@
-//! What a leader tells the other groups: its row, its slots, and the messages that were published here.
+//! Gossip between groups. Each leader sends the other groups its group's description (the `Group` record, or
+//! *row* of the shard table), its slots, and the pub/sub messages that were published in its group.
 //!
-//! It sends only what its group has committed, and a receiver drops what it has already. So each letter may be lost or
-//! repeated, and two couriers of one group do no harm. Each group has one letter under way, and delays no other.
+//! A leader sends only what its group has committed, and a receiver ignores what it already has. Gossip
+//! messages may therefore be lost or duplicated, and it is harmless if an old and a new leader both send. At
+//! most one message is in flight to each group, and a slow group does not delay the others.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -20,76 +22,93 @@ use crate::replica::Catalog;
 use crate::shard_table::news::{self, Kind, News, Position, REPLACED, Report};
 use crate::time::Micros;
 
-/// By default, one group in turn is asked after this time whether it is there, and knows the row.
+/// The default interval between two probes. Each probe goes to the next group in round-robin order, and checks
+/// that the group is reachable and has this group's current description.
 const ROUND: Micros = 1_000_000;
 
-/// While a group cannot be reached, another one is asked for its table at most so often.
+/// The minimum interval between two requests for another group's shard table. Such requests are sent while some
+/// group is unreachable, to learn its new addresses.
 const INQUIRY: Micros = 1_000_000;
 
-/// A report is repeated after this time at the earliest.
+/// The minimum interval between two reports that a leader writes to its own log.
 const REPORT: Micros = 250_000;
 
-/// A letter takes no further message once it has so many bytes.
+/// The size in bytes at which a gossip message is full, so that no further pub/sub message is added to it.
 const LETTER: usize = 256 << 10;
 
-/// The state machine that runs at the leader of a group. Make a new one for each term.
+/// The gossip sender: a state machine that runs at the leader of a group, and decides what to send to the other
+/// groups. Create a new instance for each term.
 #[derive(Debug, Default)]
 pub struct Gossip {
     routes: BTreeMap<GroupId, Route>,
-    /// The group that was last asked in turn, and when the next one is.
+    /// The group that received the last round-robin probe, and the time at which the next probe is due.
     turn: (GroupId, Micros),
     report_at: Micros,
-    /// The index of the row in the table, while the present one differs.
+    /// The log index of this group's description in the shard table, if that description is out of date. `None`
+    /// while it is current.
     outdated: Option<LogIndex>,
     is_replaced: bool,
-    /// Replaces [`ROUND`].
+    /// The interval between probes, if it differs from the default [`ROUND`].
     round: Option<Micros>,
     wake_at: Option<Micros>,
-    /// When another group may next be asked for its table, and the last answer.
+    /// `inquiry_at` is the earliest time for the next request for another group's shard table. `hearsay` is the
+    /// table that the last request returned.
     inquiry_at: Micros,
     hearsay: Option<Table>,
-    /// The groups that have missed messages, because these were published faster than they could be sent.
+    /// The groups that have missed pub/sub messages, because the messages were published faster than they could
+    /// be relayed.
     overrun: BTreeSet<GroupId>,
 }
 
+/// The state of the gossip to one other group.
 #[derive(Debug, Default)]
 struct Route {
-    /// The index of the row that the group has, and its last message.
+    /// What the other group is known to have: the log index of this group's description, and the position of
+    /// the last relayed pub/sub message.
     told: (LogIndex, Position),
-    /// The same after the letter that is under way, and whether that writes.
+    /// Set while a gossip message is in flight. Holds the value that `told` gets if the message succeeds, and
+    /// whether the message is a write rather than only a check.
     sent: Option<((LogIndex, Position), bool)>,
     is_due: bool,
     has_answered: bool,
-    /// Once they last, the group counts as unreached, and misses messages.
+    /// The failures since the last success. Once they persist, the group counts as unreachable, and pub/sub
+    /// messages for it are dropped.
     failures: Failures,
     paused_until: Micros,
     stopwatch: Stopwatch,
-    /// The number of the group's members.
+    /// The number of nodes in the other group.
     members: usize,
-    /// Whether the letter that is under way asks for the table.
+    /// Whether the request in flight asks for the other group's shard table.
     is_inquiring: bool,
 }
 
 impl Gossip {
-    /// Asks one group in turn after so many microseconds, instead of once a second. A group that has lost its data
-    /// learns only from such a request that it must not serve all slots: see [`Callers`](super::Callers).
+    /// Sets the interval between probes to `round` microseconds, instead of one second. Each probe goes to the
+    /// next group in turn.
+    ///
+    /// A group that has lost its data learns only from such a probe that it must not serve all slots. See
+    /// [`Callers`](super::Callers).
     #[must_use]
     pub fn asking_every(self, round: Micros) -> Self {
         Self { round: Some(round), ..self }
     }
 
-    /// When [`letters`](Self::letters) has to be called again, if nothing else happens.
+    /// Returns the time at which [`letters`](Self::letters) must be called again if nothing else happens
+    /// before.
     pub fn wake_at(&self) -> Option<Micros> {
         self.wake_at
     }
 
-    /// The groups that have missed messages since the last call, although they can be reached.
+    /// Returns the reachable groups that have missed pub/sub messages since the last call, and clears that set.
     pub fn take_overrun(&mut self) -> BTreeSet<GroupId> {
         core::mem::take(&mut self.overrun)
     }
 
-    /// A write that takes over the row of a group that cannot be reached from another group's table. Two groups that
-    /// get new addresses at the same time cannot tell each other, but a third one hears of both.
+    /// Returns a write that updates the description of an unreachable group, if a third group's shard table has
+    /// a newer description.
+    ///
+    /// Two groups that change their addresses at the same time cannot reach each other, but both can still
+    /// reach a third group.
     fn newer_row(&mut self, table: &Table) -> Option<Call> {
         let hearsay = self.hearsay.as_mut().filter(|it| (it.id, it.era) == (table.id, table.era))?;
         let is_newer = |id: &&GroupId| {
@@ -105,8 +124,11 @@ impl Gossip {
         Some(Kind::Learn.call(&news::encode(&news), true))
     }
 
-    /// A write for the own log, if its table differs from the present `row`, or from the
-    /// [stall](super::Mover::stall) of the mover. Call it about ten times a second.
+    /// Returns a write for this group's own log if the shard table is out of date. That is the case if the
+    /// table differs from the group's current description `row`, from the set of unreachable groups, or from
+    /// the mover's [stall](super::Mover::stall).
+    ///
+    /// Call this about ten times a second.
     pub fn report(
         &mut self,
         now: Micros,
@@ -144,7 +166,8 @@ impl Gossip {
         )
     }
 
-    /// The letters to send now. Call it whenever the store has changed, after each answer, and with each report.
+    /// Returns the gossip messages to send now. Call this whenever the store has changed, after each answer,
+    /// and after each call of `report`.
     pub fn letters(&mut self, now: Micros, store: &KvStore) -> Vec<GossipMessage> {
         self.wake_at = None;
         let Some(table) = store.shard_table().filter(|it| !it.is_removed) else { return Vec::new() };
@@ -180,7 +203,8 @@ impl Gossip {
                 continue;
             }
             if route.has_answered && route.told.1 < store.last_displaced_message() {
-                // A route that has sent no message yet may belong to a new leader, whose predecessor has sent them.
+                // Do not report an overrun if this route has never relayed a message. This node may be a new
+                // leader, whose predecessor has already sent the dropped messages.
                 self.overrun.extend((route.told.1 != Position::default()).then_some(to));
                 route.told.1 = store.last_displaced_message();
             }
@@ -194,7 +218,7 @@ impl Gossip {
             });
             let messages: Vec<_> = waiting.cloned().collect();
             let told = (row.index, messages.last().map_or(route.told.1, |it| it.0));
-            // A row that is about to be replaced is not worth an entry.
+            // Do not make the receiver write a log entry just for a description that is about to be replaced.
             let writes = told.1 != route.told.1 || (told != route.told && self.outdated != Some(row.index));
             if writes || route.is_due {
                 (route.sent, route.members) = (Some((told, writes)), group.members.len());
@@ -221,12 +245,14 @@ impl Gossip {
         letters
     }
 
-    /// Takes the reply of a group to its letter, or the text of the failure.
+    /// Handles the reply of the group `from` to the last gossip message, or the error text if the request
+    /// failed.
     pub fn answered(&mut self, now: Micros, from: GroupId, answer: Result<Value, String>) {
         let Some(route) = self.routes.get_mut(&from) else { return };
         route.stopwatch.stop(now, answer.is_ok());
         if core::mem::take(&mut route.is_inquiring) {
-            // The route is still due, so the next letter finds out what is wrong with it.
+            // Ignore a failure here. The route is still due, so a regular gossip message follows, and that
+            // message detects and records the failure.
             self.hearsay = answer.ok().and_then(|it| Table::decode(it.text()?));
             return;
         }
@@ -239,7 +265,8 @@ impl Gossip {
             Err(text) => {
                 self.is_replaced |= text.split(' ').next() == Some(REPLACED);
                 let next_try = route.failures.add(now, &text, self.round.unwrap_or(ROUND));
-                // All members are tried before a pause. Each node of an emptied group needs a call of its own.
+                // Try every member of the group before backing off. If the group has lost its data, each of its
+                // nodes must be contacted to learn that it belongs to a sharded cluster.
                 let has_tried_all = route.failures.count().is_multiple_of(route.members.max(1));
                 (route.paused_until, route.is_due) = (if has_tried_all { next_try } else { now }, true);
             }
@@ -248,7 +275,7 @@ impl Gossip {
 }
 
 impl Group {
-    /// The row of the group that `node` leads.
+    /// Builds the current description of the group that `node` leads.
     pub fn led_by(node: &Status, catalog: &Catalog, store: &KvStore) -> Self {
         let digest = |prefix: &[u8]| {
             let records = catalog.iter().filter(|(name, _)| name.starts_with(prefix));

@@ -1,4 +1,5 @@
-//! A request to another group, and what its sender keeps of failures.
+//! A request from one group to another, and the sender's state for timeouts and retries. Both gossip and slot
+//! migration use these types.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -9,10 +10,11 @@ use crate::shard_table::news::Kind;
 use crate::shard_table::table::MAX_TEXT;
 use crate::time::Micros;
 
-/// Failures count as lasting after this time. An election is far shorter.
+/// The time after which consecutive failures count as persistent. It is much longer than an election, so that a
+/// failover does not count.
 const PATIENCE: Micros = 3_000_000;
 
-/// The pause after a failure, unless failures last.
+/// The delay before a retry, as long as the failures are not yet persistent.
 const PAUSE: Micros = 50_000;
 
 /// The shortest timeout for an answer, not counting the time to send the request.
@@ -23,12 +25,13 @@ const MAX_TIMEOUT: Micros = 16_000_000;
 
 pub(super) const UNLIKE: &str = "it does not answer as Quorate does";
 
-/// A request to another group. Its sender needs one answer, after a timeout at the latest.
+/// A request to another group. The driver must report exactly one answer to the state machine that created the
+/// request: the reply, or a failure after the timeout at the latest.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GossipMessage {
-    /// The group.
+    /// The group to which the request is addressed.
     pub to: GroupId,
-    /// The client address of one of its nodes.
+    /// The client address of the node of that group to which the request should be sent.
     pub address: String,
     pub(super) kind: Kind,
     pub(super) body: Vec<u8>,
@@ -37,7 +40,7 @@ pub struct GossipMessage {
 }
 
 impl GossipMessage {
-    /// The command for that address.
+    /// Returns the name and arguments of the SHARD command to send to `address`.
     pub fn words(&self) -> Vec<&[u8]> {
         let name = match self.kind {
             Kind::Offer => "OFFER",
@@ -49,21 +52,21 @@ impl GossipMessage {
         [&b"SHARD"[..], name.as_bytes(), &self.body, b"CHECK"][..4 - usize::from(self.writes)].to_vec()
     }
 
-    /// How long to wait for the answer, in microseconds. It grows while the group is slow, from 1 s up to 16 s, and
-    /// includes a microsecond for each byte.
+    /// Returns how long to wait for the answer, in microseconds. The timeout grows from 1 s up to 16 s while
+    /// the receiving group is slow, and has an extra microsecond for each byte of the request.
     pub fn timeout(&self) -> Micros {
         self.timeout + self.body.len() as Micros
     }
 
-    /// The same as a command of the store.
+    /// Returns the request as an encoded command that the receiver's store can run directly.
     pub fn call(&self) -> Call {
         self.kind.call(&self.body, self.writes)
     }
 }
 
-/// Chooses the timeout of a request from the time that the last one took.
+/// An adaptive timeout: each request gets twice the time that the previous request took, within fixed bounds.
 ///
-/// A fixed timeout would never let a move end at a target that takes longer for each answer.
+/// With a fixed timeout, a migration could never finish if its target always took longer than that to answer.
 #[derive(Debug, Default, Clone, Copy)]
 pub(super) struct Stopwatch {
     sent_at: Micros,
@@ -71,30 +74,32 @@ pub(super) struct Stopwatch {
 }
 
 impl Stopwatch {
-    /// A request is sent. Returns its timeout.
+    /// Records that a request is sent at `now`, and returns the timeout for the request.
     pub(super) fn start(&mut self, now: Micros) -> Micros {
         self.sent_at = now;
         self.last_took.saturating_mul(2).clamp(MIN_TIMEOUT, MAX_TIMEOUT)
     }
 
-    /// The request has ended. A quick failure, as at a member that is down, says nothing about the group's speed.
+    /// Records that the request has ended. A failure never shortens the next timeout, because a quick failure,
+    /// such as at a node that is down, says nothing about the group's speed.
     pub(super) fn stop(&mut self, now: Micros, is_answered: bool) {
         let took = now.saturating_sub(self.sent_at);
         self.last_took = if is_answered { took } else { took.max(self.last_took) };
     }
 }
 
-/// The failures since the last success.
+/// Tracks the consecutive failures of requests to one group.
 #[derive(Debug, Default)]
 pub(super) struct Failures {
     count: usize,
     since: Micros,
-    /// Their cause, once they last. The text stays, because each change of it would be an entry.
+    /// The error text, set once the failures have become persistent. The text is rarely updated, because each
+    /// change costs a log entry.
     pub(super) lasting: Option<String>,
 }
 
 impl Failures {
-    /// Each failure tries another member.
+    /// Returns the address for the next attempt. Each failure moves on to the next member of `group`.
     pub(super) fn address_in(&self, group: &Group) -> String {
         group.addresses().nth(self.count % group.members.len()).unwrap_or_default().into()
     }
@@ -103,10 +108,12 @@ impl Failures {
         self.count
     }
 
-    /// Returns the time of the next try. Once the failures last, that is `long_pause` from now.
+    /// Records a failure with the error text `why`, and returns the time of the next attempt. Once the failures
+    /// are persistent, the delay is `long_pause`.
     pub(super) fn add(&mut self, now: Micros, why: &str, long_pause: Micros) -> Micros {
         (self.since, self.count) = (if self.count == 0 { now } else { self.since }, self.count + 1);
-        // What the group itself answers says more than the silence of one member.
+        // An `ERR` reply from the group replaces the recorded cause, because it says more than the silence of
+        // one member does.
         if now >= self.since + PATIENCE && (self.lasting.is_none() || why.starts_with("ERR ")) {
             let text = why.trim_start_matches("ERR ").chars().filter(|it| matches!(it, ' '..='~'));
             self.lasting = Some(text.take(MAX_TEXT).collect());

@@ -1,24 +1,34 @@
-//! Shards: several clusters, called *groups*, divide the 16,384 hash slots and look like one Redis Cluster.
+//! Sharding: several Raft clusters, called *groups*, divide the 16,384 hash slots among them and appear as one
+//! Redis Cluster.
 //!
 //! ```text
-//!  Survey ─ ORDER ─► log ─► Table ─► the store checks each key; the gateway shows the maps
+//!  Survey ─ ORDER ─► log ─► Table ─► the store checks each key; the gateway shows the slot map
 //!                     ▲       │
-//!              REPORT ├─ Courier ─ LEARN ────────► the logs of all other groups
+//!              REPORT ├─ Gossip ── LEARN ────────► the logs of all other groups
 //!               ORDER └─ Mover ─── OFFER, PIECE ─► the log of the target
 //! ```
 //!
-//! There is no controller. A group's own log says which slots it holds, and only the holder gives a slot away.
-//! What it knows of other groups is a hint: a wrong one costs a redirect, and never a write.
-//! `kv/shard/` has the store's part.
+//! There is no central controller. A group's own log decides which slots the group holds, and only the holder
+//! can give a slot away. What a group knows about other groups is only a hint: a wrong hint costs a client one
+//! more redirect, and never a write.
 //!
-//! | files | job |
+//! This module has the sans-IO state machines that run at each group's leader, and the logic of the
+//! `quorate shard` commands. The shard table and its log entries are in `shard_table/`, whose public types are
+//! re-exported here. `kv/shard/` applies those entries to the store. `docs/internals/slot_migration.md`
+//! explains the migration protocol.
+//!
+//! | file | job |
 //! | --- | --- |
-//! | `slots`, `table`, `order`, `news` | the table, its changes, and their form in the log |
-//! | `gossip`, `gossip_message`, `callers` | what groups tell each other, and what a node notes of that |
-//! | `moves`, `mover`, `balance`, `capacity` | moves of slots, and plans for them |
-//! | `survey` | adds and removes groups |
-//! | `search`, `selection`, `repair`, `refusal` | the three steps of a repair after a disaster, and its advice |
-//! | `kept` | keys that a repair has taken away from a group |
+//! | `gossip` | tells the other groups about this group's leader, slots and published messages |
+//! | `gossip_message` | a request to another group, with its timeout and retry state |
+//! | `mover` | carries out this group's planned slot migrations |
+//! | `survey` | collects the tables of all groups, and derives the commands that add, remove and repair groups |
+//! | `balance` | plans migrations that even out the data or empty a group |
+//! | `search` | step 1 of a repair after a disaster: finds the clusters |
+//! | `selection` | step 2 of a repair: chooses one cluster for each group |
+//! | `repair` | step 3 of a repair: shows the losses, checks consent, and builds the admin commands |
+//! | `refusal` | the reason why a repair stops, with advice for the operator |
+//! | `tests` | tests with one bare store for each group |
 
 mod balance;
 mod gossip;
@@ -55,7 +65,7 @@ pub use crate::shard_table::{
 };
 pub use crate::slot::of_key as slot_of;
 
-/// The keys among the words of a command of the store.
+/// Returns the arguments of a store command that are keys. `argv` holds the command's name and arguments.
 pub fn keys_of(argv: &[Bytes]) -> impl Iterator<Item = &Bytes> {
     crate::gateway::Commands::KEY_VALUE
         .info_of(argv)

@@ -1,7 +1,11 @@
-//! Drives the plan of a group, at its leader.
+//! The *mover*: the state machine at a group's leader that carries out the group's planned slot migrations.
 //!
-//! The table says what is to be done, so the next leader goes on. A mover reads only committed keys of released slots,
-//! which no client can change. So one that was deposed does no harm.
+//! For each migration, the mover measures some slots, offers them to the target, sends the cached scripts,
+//! releases the slots, sends their keys in batches, records the handover, and removes the keys.
+//!
+//! The next step always follows from the replicated shard table, so a new leader continues where the old leader
+//! stopped. A mover reads only committed keys of released slots, which no client can change. The mover of a
+//! deposed leader therefore does no harm.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -21,28 +25,29 @@ use crate::shard_table::order::Change;
 use crate::shard_table::slots::slot_at;
 use crate::time::Micros;
 
-/// An order that the table does not show is repeated after this time.
+/// The time after which the mover resubmits an admin command whose effect has not appeared in the shard table.
 const REPEAT: Micros = 250_000;
 
-/// The longest rest between two moves.
+/// The maximum delay between the end of one migration and the start of the next.
 const LONGEST_REST: Micros = 1_000_000;
 
-/// The pause between two tries once failures last.
+/// The delay between two retries once the failures have become persistent.
 const LONG_PAUSE: Micros = 1_000_000;
 
-/// After a gap of this length between two steps, the store's time may be that old. A read then advances it, and the
-/// mover waits for `CLOCK_READ`.
+/// If this much time has passed between two steps of the mover, the store's log time may be equally out of
+/// date, which would distort migrated TTLs. The mover then issues a read to advance the log time, and waits for
+/// `CLOCK_READ`.
 const STANDSTILL: Micros = 2_000_000;
 const CLOCK_READ: Micros = 100_000;
 
 const UNREADABLE: &str = "it cannot read the keys that it gets";
 
-/// What a [`Mover`] asks for.
+/// An action that a [`Mover`] asks its driver to perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MigrationStep {
-    /// A command for its own group. The reply does not matter.
+    /// Submit this command to the mover's own group. The reply can be ignored.
     Call(Call),
-    /// A request to the target.
+    /// Send this request to the target group of the migration.
     Letter(GossipMessage),
 }
 
@@ -50,14 +55,16 @@ pub enum MigrationStep {
 enum Stage {
     #[default]
     Idle,
-    /// Adds up the head of the plan: the bytes of the keys before a place.
+    /// The mover is adding up the key sizes of the first slots in the plan. `bytes` is the total so far, and
+    /// `place` is the key position at which to continue.
     Measuring {
         head: (Slots, GroupId),
         place: u64,
         bytes: u64,
     },
     Offering(Slots, GroupId),
-    /// The target has accepted the slots, and gets the scripts first. With the last one that was looked at.
+    /// The target has accepted the slots, and the mover sends the cached scripts before releasing them. The
+    /// `Sha` is that of the last script sent so far.
     Sharing(Slots, GroupId, Option<Sha>),
     Releasing(Slots, GroupId),
     Sending(Box<Sending>),
@@ -69,35 +76,41 @@ struct Sending {
     of: Move,
     cursor: Cursor,
     key_batch: KeyBatch,
-    /// The piece at the cursor, and the next one, which is empty behind the last.
+    /// The chunk at the cursor and the chunk after it. The second element is empty if the first is the last
+    /// chunk of the batch.
     chunks: [Vec<u8>; 2],
 }
 
-/// The state machine that moves the slots of a group. Make a new one for each term.
+/// The state machine that migrates a group's slots to other groups. It runs at the leader. Create a new
+/// instance for each term.
 #[derive(Debug)]
 pub struct Mover {
     chunk_bytes: usize,
     most_slots: u16,
     stage: Stage,
-    /// The era of the table when the stage was reached.
+    /// The shard table's era (the epoch of the last repair) when `stage` was reached. A repair resets the
+    /// stage.
     era: Epoch,
-    /// The scripts that each target has received, and those in the letter that is under way.
+    /// `shared` holds the scripts that each target group has received. `sharing` holds the scripts in the
+    /// request that is in flight.
     shared: BTreeMap<GroupId, BTreeSet<Sha>>,
     sharing: Vec<Sha>,
-    /// The table with which nothing was left to do.
+    /// The last shard table for which there was nothing to do. Steps are skipped until the table changes.
     settled: Option<Arc<Table>>,
     last_order: Option<(AdminCommand, Micros)>,
     awaits_answer: bool,
     paused_until: Micros,
     wake_at: Option<Micros>,
     failures: Failures,
-    /// The times that the target has asked for the present keys again, after it had received all of them.
+    /// Counts how often the target has asked for the current batch of keys again after it had received all
+    /// chunks of the batch.
     restarts: Failures,
     stopwatch: Stopwatch,
     stepped_at: Option<Micros>,
-    /// Whether a read has to advance the time of the store, by which lifetimes travel.
+    /// Whether the mover must first issue a read to advance the store's log time. Migrated TTLs are computed
+    /// relative to that time.
     lacks_time: bool,
-    /// When the present move began.
+    /// The time at which the current migration began.
     began: Option<Micros>,
     sent_bytes: u64,
 }
@@ -109,7 +122,8 @@ impl Default for Mover {
 }
 
 impl Mover {
-    /// A move has about `chunk_bytes`, or one larger slot, and so has each of its entries.
+    /// Creates a mover. `chunk_bytes` is the approximate size of one migration, and of each log entry that
+    /// carries its keys. A slot that is larger than this is migrated alone.
     pub fn new(chunk_bytes: usize) -> Self {
         let (stage, settled, last_order, wake_at, failures, began) = Default::default();
         Self {
@@ -134,32 +148,37 @@ impl Mover {
         }
     }
 
-    /// Limits the slots of one move, which pause together, to `count` and at least 1. The default mover takes 512,
-    /// so a target that fails within a move stops at most 3 % of all slots.
+    /// Limits one migration to `count` slots, but at least 1. The commands for all slots of a migration wait
+    /// until it ends.
+    ///
+    /// The default mover uses 512, so a target that fails during a migration makes at most 3 % of all slots
+    /// unavailable.
     #[must_use]
     pub fn with_most_slots(self, count: u16) -> Self {
         Self { most_slots: count.max(1), ..self }
     }
 
-    /// Whether a leader may [step](Self::step) its mover: it has applied an entry of its own term.
+    /// Returns whether a leader may [step](Self::step) its mover, which is the case once it has applied an
+    /// entry of its own term.
     ///
-    /// Until then the store has the time from before the election. After an outage of 20 s, keys that left with
-    /// that time would live 20 s too long.
+    /// Until then, the store's log time dates from before the election. For example, after an outage of 20 s,
+    /// keys that were migrated with that time would live 20 s too long.
     pub fn may_run<S: StateMachine>(replica: &Replica<S>) -> bool {
         replica.applied().term == replica.status().term
     }
 
-    /// When it needs a step, if nothing else happens.
+    /// Returns the time at which `step` must be called again if nothing else happens before.
     pub fn wake_at(&self) -> Option<Micros> {
         self.wake_at
     }
 
-    /// Why the target has taken nothing for seconds.
+    /// Returns the reason why the migration is stuck, if the target has accepted nothing for several seconds.
     pub fn stall(&self) -> Option<&str> {
         self.failures.lasting.as_deref().or(self.restarts.lasting.as_deref())
     }
 
-    /// Call it whenever the store has changed, after each answer, and at [`wake_at`](Self::wake_at).
+    /// Advances the migration, and returns the next action for the driver, if there is any. Call this whenever
+    /// the store has changed, after each answer, and at [`wake_at`](Self::wake_at).
     pub fn step(&mut self, now: Micros, store: &KvStore) -> Option<MigrationStep> {
         let has_stood_still = self.stepped_at.replace(now).is_some_and(|last| now >= last + STANDSTILL);
         if has_stood_still && store.shard_table().is_some_and(|it| it.moves.outgoing.is_some()) {
@@ -176,7 +195,8 @@ impl Mover {
             return None;
         }
         if core::mem::replace(&mut self.era, table.era) != table.era {
-            // The target may be another cluster after a repair, or keep keys of the slots that it has accepted.
+            // Start over after a repair. The target may be a different cluster now, or may keep old keys of the
+            // slots that it had accepted.
             (self.stage, self.shared, self.restarts) = Default::default();
         }
         self.sent_bytes = self.sent_bytes.max(table.moves.sent_bytes);
@@ -188,7 +208,8 @@ impl Mover {
             return self.order(now, table.order(Change::Sweep(place, self.sent_bytes)));
         }
         if let Some(began) = self.began.take() {
-            // Clients of other slots wait too, behind a paused reply on their connection.
+            // Rest for as long as the migration took, up to `LONGEST_REST`. A migration also delays commands
+            // for other slots, whose replies queue behind a waiting command on the same connection.
             (self.paused_until, self.stage) = (now + (now - began).min(LONGEST_REST), Stage::Idle);
             self.wake_at = Some(self.paused_until);
             (self.failures, self.restarts) = Default::default();
@@ -217,6 +238,8 @@ impl Mover {
         }
     }
 
+    /// Returns a step that submits `order` to the mover's own group, unless the same admin command was
+    /// submitted less than `REPEAT` ago.
     fn order(&mut self, now: Micros, order: AdminCommand) -> Option<MigrationStep> {
         self.last_order.take_if(|(last, due)| *last != order || *due <= now);
         let migration_step = self.last_order.is_none().then(|| MigrationStep::Call(order.call()));
@@ -244,10 +267,11 @@ impl Mover {
         }))
     }
 
-    /// Sends the next scripts that the target has not received, so that `EVALSHA` works there. `None` at the end.
+    /// Returns a request with the next cached scripts that the target lacks, so that `EVALSHA` works there.
+    /// Returns `None` when no scripts are left to send.
     ///
-    /// Each move passes over the scripts once, in the order of their hashes. Clients that make up ever new scripts
-    /// therefore cannot hold a move up.
+    /// Each migration makes one pass over the scripts, in the order of their hashes. Clients that keep creating
+    /// new scripts therefore cannot delay a migration forever.
     fn share_scripts(
         &mut self,
         now: Micros,
@@ -272,7 +296,8 @@ impl Mover {
         self.post(now, table, to, Kind::Scripts, news::encode(&scripts))
     }
 
-    /// Chooses the slots of the next move, a page of keys in each step, and offers them.
+    /// Chooses the slots of the next migration by measuring about `chunk_bytes` of keys in each step. Once the
+    /// slots are chosen, returns the offer for the target.
     fn measure(
         &mut self,
         now: Micros,
@@ -283,7 +308,8 @@ impl Mover {
     ) -> Option<MigrationStep> {
         let ((mut slots, to), most) = (head, self.chunk_bytes as u64);
         slots.1 = slots.1.min(slots.0.saturating_add(self.most_slots - 1));
-        // Only the first slot with keys takes several pages.
+        // Only the first non-empty slot can take several steps to measure. When continuing such a slot, end the
+        // migration's range with it.
         slots.1 = if bytes > 0 { slot_at(place) } else { slots.1 };
         let (sizes, mut next) = store.sizes(place..=*slots.places().end(), most);
         for (nth, (slot, size)) in sizes.into_iter().enumerate() {
@@ -312,6 +338,8 @@ impl Mover {
         self.post(now, table, to, Kind::Offer, news::encode(&offer))
     }
 
+    /// Continues the migration `of`, whose slots have been released. Returns the next chunk of keys for the
+    /// target, or the handover command once the target has all keys.
     fn send(&mut self, now: Micros, store: &KvStore, table: &Table, of: Move) -> Option<MigrationStep> {
         let mut sending = match core::mem::take(&mut self.stage) {
             Stage::Delivered(it) if it == of => {
@@ -342,12 +370,13 @@ impl Mover {
 
     fn pack(&self, store: &KvStore, of: Move, place: u64) -> Box<Sending> {
         let mut key_batch = store.pack(place..=*of.slots.places().end(), self.chunk_bytes as u64);
-        // The last key of a parcel exceeds the size, and is mostly not worth another round trip.
+        // Let the first chunk be 50 % larger. The last key of a batch takes it past `chunk_bytes`, and that
+        // small excess is rarely worth another round trip.
         let chunks = [key_batch.read(self.chunk_bytes + self.chunk_bytes / 2), Vec::new()];
         Box::new(Sending { of, cursor: Cursor::at(place), key_batch, chunks })
     }
 
-    /// Takes the reply to its letter, or the text of the failure.
+    /// Handles the target's reply to the mover's last request, or the error text if the request failed.
     pub fn answered(&mut self, now: Micros, answer: Result<Value, String>) {
         self.awaits_answer = false;
         self.stopwatch.stop(now, answer.is_ok());
@@ -380,7 +409,9 @@ impl Mover {
                         if cursor.place != it.cursor.place {
                             self.restarts.end();
                         } else if it.chunks[1].is_empty() {
-                            // Once, that is the work of a deposed leader. If it repeats, the operator must see it.
+                            // The target has received the whole batch and asks for it again. A deposed leader's
+                            // chunks can cause that once. If it keeps happening, it must be reported to the
+                            // operator as a stall.
                             self.paused_until = self.restarts.add(now, UNREADABLE, LONG_PAUSE);
                         }
                         it.cursor = Cursor::at(cursor.place);

@@ -1,4 +1,5 @@
-//! Why a repair does not go on, and what its operator should do.
+//! The errors of a repair. Each refusal says why the repair cannot continue, and what the operator should do
+//! next.
 
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -8,37 +9,42 @@ use core::fmt;
 
 use super::GroupId;
 
-/// The next step after a [`Refusal`]. None of these steps deletes a key, except [`AcceptLoss`](Self::AcceptLoss).
+/// What the operator should do after a [`Refusal`]. Following the advice never deletes a key, except for
+/// [`AcceptLoss`](Self::AcceptLoss).
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Advice {
-    /// The obstacle at this address may pass by itself, so a command tries again until its timeout.
+    /// The problem at this address may be temporary, so the repair command retries until its timeout.
     Wait(String),
-    /// Fix what keeps the command from reading this address, or stop what runs there.
+    /// Fix the error that keeps the repair from reading this address, such as a wrong password, or stop the
+    /// process that listens there.
     Open(String),
-    /// Do not name this address.
+    /// Repeat the repair without this address.
     LeaveOut(String),
-    /// Name the restored copy at this address too.
+    /// Repeat the repair, and also name the restored copy at this address.
     Name(String),
-    /// The group at this address still runs. Keep it and leave out its copy, or stop it for good.
+    /// The original group at this address is still running. Either keep it and leave its restored copy out of
+    /// the repair, or stop it permanently.
     Stop(String),
-    /// The cluster at this address is no group any more. Save its keys, stop it, and import them.
+    /// The cluster at this address is not part of the sharded cluster any more. Save a backup of its keys, stop
+    /// it, and import the backup.
     Rescue(String),
-    /// The clusters at these two addresses have been repaired apart. Rescue one of them.
+    /// The clusters at these two addresses were repaired separately, and cannot be merged. Choose one of them,
+    /// and import the keys of the other.
     Choose(String, String),
     /// Start or restore these groups, or agree to the loss of their keys.
     AcceptLoss(BTreeSet<GroupId>),
-    /// Something has changed during the repair. Repeat it.
+    /// The groups changed during the repair. Run the repair again.
     Repeat,
 }
 
-/// A repair that cannot go on. Its text, from `Display`, has the reason and the advice.
+/// The error of a repair that cannot continue. Its `Display` text contains both the reason and the advice.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Refusal {
-    /// What was found.
+    /// A description of the problem that the repair found.
     pub reason: String,
-    /// What to do.
+    /// What the operator should do next.
     pub advice: Advice,
 }
 
@@ -48,7 +54,7 @@ impl Advice {
     }
 }
 
-/// The commands that bring the keys of a cluster that is no group into the sharded cluster.
+/// Returns instructions for importing the keys of the former group at `address` into the sharded cluster.
 fn rescue(address: &str) -> String {
     format!(
         "save its keys by 'quorate snapshot save FILE --connect {address}', stop it, and bring them in by \

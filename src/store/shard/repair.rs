@@ -1,12 +1,14 @@
-//! The last step of a repair: show what it costs, get the operator's consent, and give the orders.
+//! The last step of a repair: shows which keys would be lost, checks the operator's consent, and builds the
+//! admin commands that install the new shard table.
 //!
 //! ```text
 //! search ─► plan ─► describe ─► check ─► freeze ─► search again ─► plan ─► finish
 //!                   (a dry run ends here)  no slot moves from here on       each group gets the new table
 //! ```
 //!
-//! Tables are read one after the other, so the first plan can be slightly wrong while slots move. The second one is
-//! exact, and [`Repair::finish`] checks it against the same consent. A command keeps no other state, and can be
+//! The groups' tables are read one after the other, so the first plan can be slightly wrong while slots are
+//! migrating. The second plan is made after the freeze has stopped all migrations, and is exact.
+//! [`Repair::finish`] checks it against the same consent. The repair command keeps no other state, and can be
 //! repeated after any failure.
 
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -23,32 +25,38 @@ use crate::shard_table::slots::{Claim, contains, listed, ranges_where};
 pub(super) struct Participant {
     pub(super) address: String,
     pub(super) cluster: u128,
-    /// The id in its table. The survey has the id that it is going to get.
+    /// The sharded cluster id in this cluster's current table. It can differ from the id in the survey, which
+    /// is the id after the repair.
     pub(super) table_id: u128,
     pub(super) level: u64,
 }
 
-/// The losses that an operator has agreed to.
+/// The data loss that an operator has agreed to with `--accept-loss`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Consent {
-    /// Those of these groups. An empty set agrees to none.
+    /// The listed groups may lose keys. An empty set allows no loss.
     Groups(BTreeSet<GroupId>),
-    /// Those of one group, if no other one loses keys. That is `--accept-loss` without a list.
+    /// Any single group may lose keys, provided that no other group does. This is `--accept-loss` without a
+    /// list.
     OneGroup,
 }
 
 /// What a repair does to the keys of one group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Effect {
-    /// The group is forgotten. Its slots are served without their keys, or with those of an older backup.
+    /// The group is dropped from the sharded cluster. Other groups serve its slots, either empty or with the
+    /// keys from an older backup.
     GivenUp,
-    /// The group got these slots after its backup was saved. They are served in the same way.
+    /// The group received these slots after its backup was saved, so the backup lacks their keys. The slots are
+    /// served empty, or with the keys from an older backup.
     Lacking,
-    /// The slots go to others, and the store is too old to keep their keys.
+    /// The slots go to other groups, and this group deletes their keys, because its feature level is too low to
+    /// keep them.
     Deleted,
-    /// The slots go to others, and the group keeps their keys.
+    /// The slots go to other groups. This group keeps their keys, but does not serve them.
     Kept,
-    /// The slots come back to a group that has kept their keys.
+    /// The slots return to a group that has kept their keys since an earlier repair, and it serves those keys
+    /// again.
     Revived,
 }
 
@@ -57,16 +65,19 @@ enum Effect {
 pub struct Repair {
     pub(super) survey: Survey,
     pub(super) participants: BTreeMap<GroupId, Participant>,
-    /// The groups whose addition never reached their cluster. They have no slots, and are forgotten.
+    /// The groups whose `shard add` was interrupted before their cluster was set up. They have no slots, and
+    /// the repair drops them.
     pub(super) unborn: BTreeSet<GroupId>,
-    /// The number of keys that each group has last reported to another one.
+    /// The number of keys that each group last reported in its gossip to another group.
     pub(super) last_keys: BTreeMap<GroupId, u64>,
-    /// Whether copies become a cluster of their own, beside their originals.
+    /// Whether the restored copies become a separate sharded cluster, because their originals may still be
+    /// running.
     pub(super) is_separate: bool,
 }
 
 impl Repair {
-    /// The groups that take part, each with an address of its cluster. The orders go there.
+    /// Returns each group that takes part in the repair, with the address to which its admin commands must be
+    /// sent.
     pub fn addresses(&self) -> impl Iterator<Item = (GroupId, &str)> {
         self.participants.iter().map(|(id, it)| (*id, &*it.address))
     }
@@ -75,14 +86,18 @@ impl Repair {
         !table.is_of(self.participants[&table.own].cluster)
     }
 
+    /// Computes what the repair does to each group's keys. Returns the affected slot ranges for each pair of a
+    /// group and an effect.
     fn effects(&self) -> BTreeMap<(GroupId, Effect), Vec<Slots>> {
         let given_up = &self.survey.missing() - &self.unborn;
         let mut all: BTreeMap<_, _> =
             given_up.iter().map(|id| ((*id, Effect::GivenUp), Vec::new())).collect();
-        // Between the reads of two tables, slots may have passed from one to the other.
+        // The tables were read one after the other. During a migration, a slot can pass between two groups in
+        // between the reads and so appear to be lost. That must not count as a loss.
         let is_moving =
             self.survey.tables().any(|it| it.moves.are_open() && !it.is_frozen() && !self.is_copy(it));
-        // A slot's last writes are gone if no group holds it, or if an older backup has it and not its last holder.
+        // A slot loses its latest writes if no group holds it, or if it goes to an older backup instead of to
+        // its last holder.
         let lost_by = |(slot, holder): (u16, Option<Claim>)| {
             let Claim(last, epoch) =
                 self.survey.tables().map(|it| it.claims.of(slot)).max_by_key(|it| it.1)?;
@@ -112,9 +127,10 @@ impl Repair {
         all
     }
 
-    /// The groups that lose keys.
+    /// Returns the groups that would lose keys in this repair.
     pub fn losses(&self) -> BTreeSet<GroupId> {
-        // Within one era, only a move takes slots from a group. Their keys are newer at the target then.
+        // Deleted keys count as a loss only if the group has missed an earlier repair, which its older era
+        // shows. Otherwise only a migration can have taken its slots, and the target then has newer keys.
         let era = self.survey.tables().map(|it| it.era).max();
         let is_behind = |id| self.survey.tables().any(|it| it.own == id && Some(it.era) < era);
         let is_loss = |&(id, effect): &(GroupId, Effect)| match effect {
@@ -132,7 +148,8 @@ impl Repair {
         }
     }
 
-    /// What the repair does, a sentence each. `count` returns how many keys a group that takes part has in some slots.
+    /// Describes the effects of the repair for the operator, with one sentence for each effect. `count` must
+    /// return the number of keys that a participating group has in the given slots.
     pub fn describe(&self, count: &mut dyn FnMut(GroupId, &[Slots]) -> u64) -> Vec<String> {
         let mut lines = Vec::new();
         if self.is_separate {
@@ -180,12 +197,12 @@ impl Repair {
         lines
     }
 
-    /// Checks the losses against the operator's consent. Returns the groups that may lose keys, for
-    /// [`finish`](Self::finish).
+    /// Checks that the operator's `consent` covers all losses of the repair. Returns the groups that are
+    /// allowed to lose keys, which must be passed to [`finish`](Self::finish).
     ///
     /// # Errors
     ///
-    /// A group would lose keys, and the consent does not cover it.
+    /// Fails if a group would lose keys, and the consent does not cover that group.
     pub fn check(&self, consent: &Consent) -> Result<BTreeSet<GroupId>, Refusal> {
         let losses = self.losses();
         let accepted = match consent {
@@ -202,19 +219,20 @@ impl Repair {
             .because(format_args!("{subject} {} would lose keys", names.join(" and "))))
     }
 
-    /// The era of this repair, and the orders that stop all moves. `random` tells two operators apart.
+    /// Begins the repair. Returns its era (the epoch that all slots will get), and the admin commands that stop
+    /// all migrations. `random` gives concurrent repairs by two operators different eras.
     pub fn freeze(&self, random: u32) -> (Epoch, Vec<AdminCommand>) {
         let (era, orders) = self.survey.freeze(random);
         (era, self.addressed(orders))
     }
 
-    /// The orders that end the repair. `exact` is the plan of a new search after the [freeze](Self::freeze), and
-    /// `accepted` comes from [`check`](Self::check).
+    /// Returns the admin commands that complete the repair. `exact` is the plan from a new search after the
+    /// [freeze](Self::freeze), and `accepted` is the result of [`check`](Self::check).
     ///
     /// # Errors
     ///
-    /// The groups or the losses have changed since this plan. The groups serve as before, but no slot moves until
-    /// a repair has ended.
+    /// Fails if the groups or the losses have changed since this plan was made. The groups then keep serving as
+    /// before, but no slot can migrate until a repair completes.
     pub fn finish(
         &self,
         era: Epoch,

@@ -1,8 +1,11 @@
-//! The first step of a repair: find every cluster that has a say in it.
+//! The first step of a repair: finds every cluster that the repair must take into account.
 //!
-//! An operator names a few addresses, and a restored backup knows only the groups of its day. The search therefore
-//! follows every lead: the rows of each table that it reads, and the [callers](super::Callers) of each cluster.
-//! It performs no I/O. Its driver answers each [`Question`], and [`Search::plan`] then judges the answers.
+//! An operator names only a few addresses, and a restored backup knows only the groups that existed when it was
+//! saved. The search therefore probes every address that it learns of: those in each shard table that it reads,
+//! and those of the [callers](super::Callers) of each cluster, which are the groups that have sent it gossip.
+//!
+//! The search performs no I/O. Its driver answers each [`Question`], and [`Search::plan`] then evaluates the
+//! answers.
 //!
 //! ```text
 //! while let Some(question) = search.question() {
@@ -22,46 +25,49 @@ use super::{Caller, Group, Table};
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Leads {
-    /// The clusters that must take part, each with one or more addresses. A restored copy takes the place of its
-    /// group only if it stands here.
+    /// The clusters that must take part in the repair, each with one or more addresses. A restored copy
+    /// replaces its group only if it is listed here.
     pub named: Vec<Vec<String>>,
-    /// Addresses at which further groups may be.
+    /// Additional addresses at which the search should look for groups.
     pub others: Vec<String>,
-    /// Whether the operator has typed `others` for this command. Copies then do not become a cluster of their own
-    /// while no group answers there.
+    /// Whether the operator passed `others` explicitly to this command. If so, restored copies do not become a
+    /// separate sharded cluster merely because no group answers at those addresses.
     pub needs_others: bool,
-    /// Addresses at which, by the operator's word, no group runs although something answers.
+    /// The addresses given with `--assume-stopped`. The operator asserts that no group runs there, even though
+    /// something answers.
     pub stopped: Vec<String>,
 }
 
-/// What a [`Search`] needs to know next.
+/// A request of a [`Search`] for information that its driver must fetch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Question {
-    /// Who is at each of these addresses?
+    /// Connect to each of these addresses, and report which cluster, if any, is there.
     Probe(Vec<String>),
-    /// What does this cluster say of itself? Its table must come from a linearizable read.
+    /// Read this cluster's shard table and other `Findings`. The table must come from a linearizable read.
     Read {
         /// The id of the cluster.
         cluster: u128,
-        /// The addresses at which its nodes have answered.
+        /// The addresses at which nodes of the cluster have answered.
         addresses: Vec<String>,
     },
 }
 
-/// What is at an address.
+/// The result of probing one address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Sighting {
-    /// No connection can be made, or the node there is empty and belongs to no cluster.
+    /// No connection can be made, or the node at the address is empty and belongs to no cluster.
     Nobody,
-    /// Something takes connections, and cannot say yet who it is. With the reason.
+    /// A process accepts connections, but cannot identify itself yet. The string is the reason.
     Busy(String),
-    /// Something answers with an error, such as `WRONGPASS` or a failed TLS handshake. With that error.
+    /// A process answers with an error, such as `WRONGPASS` or a failed TLS handshake. The string is that
+    /// error.
     Refusing(String),
-    /// A node of the cluster with this id.
+    /// The address belongs to a node of the cluster with this id.
     Node(u128),
 }
 
-/// What a cluster with a leader says of itself.
+/// The information that a repair reads from a cluster that has a leader: its description, shard table, feature
+/// level and gossip callers.
 #[derive(Debug, Clone)]
 pub struct Findings {
     pub(super) row: Group,
@@ -71,19 +77,20 @@ pub struct Findings {
 }
 
 impl Findings {
-    /// `row` has the true id and addresses of the cluster, `level` is that of its store, and `callers` come from
-    /// all of its nodes that answer.
+    /// Creates the findings for one cluster. `row` has the cluster's actual id and addresses, and `level` is
+    /// the feature level of its store. `callers` are collected from all of its nodes that answer.
     pub fn new(row: Group, table: Option<Table>, level: u64, callers: Vec<Caller>) -> Self {
         Self { row, table, level, callers }
     }
 }
 
-/// Looks for the groups of a sharded cluster, and for everything that stands at their addresses.
+/// A sans-IO search for the groups of a sharded cluster, and for anything else that runs at their addresses.
 #[derive(Debug, Clone)]
 pub struct Search {
     pub(super) leads: Leads,
     pub(super) sightings: BTreeMap<String, Sighting>,
-    /// Each cluster that was sighted, or why it cannot be read.
+    /// For each cluster id that a probe has found, the cluster's findings or the reason why it could not be
+    /// read.
     pub(super) clusters: BTreeMap<u128, Result<Findings, String>>,
 }
 
@@ -92,12 +99,13 @@ fn follows_all_leads() -> bool {
 }
 
 impl Search {
-    /// A search that has seen nothing yet.
+    /// Creates a search that starts from the addresses in `leads`.
     pub fn new(leads: Leads) -> Self {
         Self { leads, sightings: BTreeMap::new(), clusters: BTreeMap::new() }
     }
 
-    /// The next question, or `None` when every lead has been followed.
+    /// Returns the next question for the driver, or `None` when all known addresses have been probed and all
+    /// clusters found there have been read.
     pub fn question(&self) -> Option<Question> {
         let is_unread = |cluster: &u128| !self.clusters.contains_key(cluster);
         if let Some(cluster) = self.sightings.keys().filter_map(|it| self.cluster_at(it)).find(is_unread) {
@@ -118,12 +126,12 @@ impl Search {
         (!new.is_empty()).then(|| Question::Probe(new.into_iter().map(Into::into).collect()))
     }
 
-    /// Enters the answer for one address of a [`Question::Probe`].
+    /// Records the result for one address of a [`Question::Probe`].
     pub fn enter(&mut self, address: String, sighting: Sighting) {
         self.sightings.insert(address, sighting);
     }
 
-    /// Enters the answer to a [`Question::Read`], or the reason why there is none, such as a missing leader.
+    /// Records the answer to a [`Question::Read`], or the reason why the read failed, such as a missing leader.
     pub fn enter_cluster(&mut self, cluster: u128, findings: Result<Findings, String>) {
         let is_same = |it: Findings| match it.row.cluster == cluster {
             true => Ok(it),

@@ -1,16 +1,18 @@
-//! The second step of a repair: choose, from all that the search has found, one cluster for each group.
+//! The second step of a repair: chooses one cluster for each group, from the clusters that the search has
+//! found.
 //!
-//! A repair gives each slot to the claim with the highest epoch. That is the newest data only among clusters with
-//! one history, and only if no other holder runs. This file refuses whenever either is in doubt:
+//! A repair gives each slot to the group that claims it with the highest epoch. That group has the newest data
+//! only if all clusters share one history of repairs, and if no other holder of the slot is running. This
+//! module refuses the repair whenever either condition is in doubt:
 //!
 //! | rule | what it prevents |
 //! | --- | --- |
-//! | The newest repair must have known each serving group | an old backup, repaired alone, takes the slots of healthy groups |
-//! | A group that was given up or removed does not come back | its keys, perhaps the only copy, lose against their heirs |
-//! | A group is replaced or given up only if nothing answers at its addresses, and it has stopped calling | two clusters serve its slots |
+//! | The latest repair must have known every serving group | an old backup that was repaired alone takes the slots of healthy groups |
+//! | A group that was given up or removed cannot rejoin | its keys, perhaps the only copy, are discarded in favor of the groups that took over its slots |
+//! | A group is replaced or given up only if nothing answers at its addresses, and it has stopped sending gossip | two clusters serve its slots |
 //!
-//! Restored copies of *all* groups may run beside their originals. They get a new id, and so can never be joined
-//! with the originals or stop them.
+//! Restored copies of *all* groups may run beside their originals. The copies get a new sharded cluster id, so
+//! they can never be joined with the originals or make them stop.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -23,7 +25,7 @@ use super::{Advice, Group, GroupId, Refusal, Repair, Search, Survey, Table};
 use crate::checksum;
 use crate::shard_table::callers::LIVELY;
 
-/// A cluster with a table.
+/// A cluster that the search has found, and that has a shard table.
 #[derive(Clone, Copy)]
 struct Site<'a> {
     address: &'a String,
@@ -37,25 +39,29 @@ impl Site<'_> {
         self.findings.row.cluster
     }
 
-    /// Whether the cluster is the group by its own word. A restored copy is not, until a repair has entered it.
+    /// Returns whether the cluster is an active group according to its own shard table. This is false for a
+    /// restored copy until a repair has made it the group.
     fn serves(&self) -> bool {
         self.table.is_of(self.cluster()) && !self.table.is_removed
     }
 
-    /// Whether its table has `other` as the cluster of a group.
+    /// Returns whether this cluster's shard table lists `other` as the cluster of `other`'s group.
     fn knows(&self, other: &Self) -> bool {
         self.table.groups.get(&other.table.own).is_some_and(|row| row.cluster == other.cluster())
     }
 }
 
-/// The id that the named copies get as a cluster of their own. A repeated command derives the same one.
+/// Returns the new sharded cluster id for restored copies that become a separate cluster. The id is
+/// deterministic, so a repeated repair derives the same id.
 fn id_of_copies(original: u128, named: &[Site<'_>]) -> u128 {
     named.iter().fold(original, |id, it| id ^ checksum::wide(&it.cluster().to_le_bytes(), 0))
 }
 
-/// The id of the sharded cluster that all named clusters belong to.
+/// Returns the id of the sharded cluster to which all named clusters belong. Fails if they belong to different
+/// sharded clusters.
 fn common_id(named: &[Site<'_>]) -> Result<u128, Refusal> {
-    // A command that was killed may have given the new id to some of the copies. The repaired ones have the later era.
+    // An interrupted repair may already have given a new id to some of the restored copies. Those copies have
+    // the highest era, so take the id from there.
     let newest = named.iter().max_by_key(|it| it.table.era);
     let id = newest.ok_or_else(|| Advice::Repeat.because("no address is given"))?.table.id;
     match named.iter().find(|it| it.table.id != id && id_of_copies(it.table.id, named) != id) {
@@ -71,7 +77,8 @@ fn survey_of(sites: &[Site<'_>], id: u128) -> Survey {
     survey
 }
 
-/// Keeps the sites that share the history of the newest repair among them.
+/// Removes the sites that do not share the history of the latest repair among `sites`. Fails if such a site
+/// still serves slots, or is a non-serving cluster that the operator has named.
 fn keep_one_history(sites: &mut Vec<Site<'_>>) -> Result<(), Refusal> {
     let era = sites.iter().filter(|it| !it.table.is_removed).map(|it| it.table.era).max();
     let newest: Vec<_> = sites.iter().copied().filter(|it| Some(it.table.era) == era).collect();
@@ -84,7 +91,8 @@ fn keep_one_history(sites: &mut Vec<Site<'_>>) -> Result<(), Refusal> {
     };
     for site in sites.iter().filter(|it| is_outside(it) && !it.table.is_removed) {
         let (address, own) = (site.address.clone(), site.table.own);
-        // A serving cluster without slots is a group whose addition was overtaken. It has no keys to lose.
+        // Refuse only if the cluster holds slots. A serving cluster without slots is a group whose addition
+        // raced with a repair, and it has no keys to lose.
         if site.serves() && site.table.held().next().is_some() {
             let was_dropped =
                 model.serves() && own < model.table.next && site.table.groups.contains_key(&model.table.own);
@@ -108,7 +116,8 @@ fn keep_one_history(sites: &mut Vec<Site<'_>>) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Keeps one site for each group: the named copy, or else the cluster that the newest row names.
+/// Reduces `sites` to one site for each group: the cluster that the operator has named, or otherwise the
+/// cluster in the group's newest description.
 fn keep_one_of_each(sites: &mut Vec<Site<'_>>) {
     let all = sites.clone();
     sites.retain(|site| {
@@ -122,11 +131,13 @@ fn keep_one_of_each(sites: &mut Vec<Site<'_>>) {
 }
 
 impl Search {
-    /// Plans a repair from what was found. Call it when there is no [question](Self::question) left.
+    /// Plans a repair from the results of the search. Call this when there is no [question](Self::question)
+    /// left.
     ///
     /// # Errors
     ///
-    /// The repair could serve a slot twice, or replace newer keys by older ones. Nothing needs to be undone.
+    /// Fails if the repair could make two clusters serve the same slot, or replace newer keys with older keys.
+    /// Planning changes nothing, so nothing needs to be undone.
     pub fn plan(&self) -> Result<Repair, Refusal> {
         let named = self.named_sites()?;
         let id = common_id(&named)?;
@@ -137,7 +148,8 @@ impl Search {
         }
         let mut sites: Vec<_> = others.iter().copied().filter(|it| it.table.is_of(it.cluster())).collect();
         sites.extend(&named);
-        // A repair that was killed has entered these copies already, so they need not be named again.
+        // Include the restored copies that an interrupted repair has already recorded in another group's table,
+        // so that the operator need not name them again.
         let is_entered =
             |copy: &&Site<'_>| sites.iter().any(|it| it.knows(copy) && it.table.era >= copy.table.era);
         let entered: Vec<_> =
@@ -201,7 +213,7 @@ impl Search {
         Ok(Site { address, findings, table, is_named: true })
     }
 
-    /// The refusal for something at an address that cannot be identified.
+    /// Returns a refusal if something answers at `address` but could not be identified or read.
     fn obstacle_at(&self, address: &str) -> Option<Refusal> {
         let (advice, why): (fn(String) -> Advice, _) = match self.sightings.get(address)? {
             Sighting::Nobody => return None,
@@ -212,7 +224,7 @@ impl Search {
         Some(advice(address.into()).because(format_args!("{address} cannot be read ({why})")))
     }
 
-    /// Fails if the cluster of a row may still run.
+    /// Fails if the cluster described by `row` may still be running as the group `id`.
     fn check_stopped(&self, id: GroupId, row: &Group) -> Result<(), Refusal> {
         if let Some(address) = self.addresses_of(row.cluster).next() {
             return Err(match self.findings_at(address) {
@@ -235,14 +247,16 @@ impl Search {
         }
     }
 
-    /// Whether the named clusters are copies of all groups, and are meant to run beside the originals.
+    /// Returns whether the named clusters are restored copies of all groups, and should become a separate
+    /// sharded cluster beside the originals.
     fn are_copies_beside_originals(&self, named: &[Site<'_>], others: &[Site<'_>], id: u128) -> bool {
         let survey = survey_of(named, id);
         let is_copied = |group: &GroupId| named.iter().any(|it| it.table.own == *group);
         if named.iter().any(|it| it.table.is_of(it.cluster())) || !survey.rows().keys().all(is_copied) {
             return false;
         }
-        // The backups may be older than some groups. Copies that those groups call are meant to join them.
+        // The backups may predate some groups. If such a newer group sends gossip to the copies, or is found
+        // through `--connect`, the copies are meant to join it.
         let callers = || named.iter().flat_map(|it| &it.findings.callers).filter(|it| it.table == id);
         let serving = || others.iter().filter(|it| it.serves());
         let lacks_groups = serving().any(|it| !it.table.groups.keys().all(is_copied));
@@ -256,7 +270,8 @@ impl Search {
             || (survey.rows().iter().any(may_run) && serving().next().is_none() && !self.leads.needs_others)
     }
 
-    /// Checks that each group is among the sites, or has stopped. Returns those that were never set up.
+    /// Checks that each group is either among `sites` or has stopped. Returns the groups that were added to the
+    /// table but never set up.
     fn check_absent_groups(
         &self,
         sites: &[Site<'_>],
@@ -282,7 +297,8 @@ impl Search {
             if site.is_some_and(|it| it.cluster() == row.cluster) {
                 continue;
             }
-            // Its `shard add` was killed, and its cluster is no group or has become another one.
+            // Detect a group whose `shard add` was interrupted: it has no slots, and its cluster is readable
+            // but is either no group or a different group.
             let has_slots = survey.tables().any(|it| it.relies_on(group));
             if site.is_none() && !has_slots && self.clusters.get(&row.cluster).is_some_and(Result::is_ok) {
                 unborn.insert(group);
@@ -305,7 +321,8 @@ impl Search {
         Ok(unborn)
     }
 
-    /// Fails if there are signs of a group that the search could not read.
+    /// Fails if there is evidence of a running group that the search could not read, such as recent gossip from
+    /// it.
     fn check_unseen_groups(&self, sites: &[Site<'_>], id: u128) -> Result<(), Refusal> {
         let is_read = |cluster| self.clusters.get(&cluster).is_some_and(Result::is_ok);
         if let Some(it) =

@@ -1,7 +1,9 @@
-//! Adds, removes and repairs groups. Each function derives the next orders from the tables of all groups.
+//! The operator's logic for adding, removing and repairing groups. Each function derives the next admin
+//! commands from the shard tables of all groups.
 //!
-//! An operator sends them in their order, reads the tables again, and goes on until none is left. So a command keeps no
-//! state, and can be repeated after any failure. The lowest group comes first, so one of two operators loses there.
+//! The caller sends those commands in order, reads the tables again, and repeats until no command is left. A
+//! `quorate shard` command therefore keeps no state, and can be repeated after any failure. The commands go
+//! first to the group with the lowest id, so if two operators conflict, that group rejects one of them.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -12,28 +14,30 @@ use super::{AdminCommand, Epoch, Group, GroupId, Slots, Table};
 use crate::shard_table::order::Change;
 use crate::shard_table::slots::{Claim, Claims};
 
-/// The groups that an operator has reached. An error of its functions is a sentence for that operator.
+/// The shard tables of all groups that an operator has reached. The errors of its methods are messages meant
+/// for that operator.
 #[derive(Debug, Clone, Default)]
 pub struct Survey {
-    /// The table of each, by a linearizable read.
+    /// The shard table of each group, obtained by a linearizable read.
     tables: BTreeMap<GroupId, Table>,
-    /// Where each is in fact.
+    /// The actual cluster id and addresses of each group, which may differ from what the tables say.
     found: BTreeMap<GroupId, Group>,
 }
 
 impl Survey {
-    /// Enters the table of the cluster that `row` describes.
+    /// Adds the shard table that was read from the cluster that `row` describes.
     pub fn enter(&mut self, table: Table, row: Group) {
         self.found.insert(table.own, row);
         self.tables.insert(table.own, table);
     }
 
-    /// The tables, without those of removed groups.
+    /// Returns the shard tables of all reached groups, except groups that have been removed.
     pub fn tables(&self) -> impl DoubleEndedIterator<Item = &Table> + Clone {
         self.tables.values().filter(|it| !it.is_removed)
     }
 
-    /// The latest row of each group, without those that have been removed.
+    /// Returns the newest description of each group that any table lists, except groups that have been removed
+    /// or given up.
     pub fn rows(&self) -> BTreeMap<GroupId, &Group> {
         let mut rows = BTreeMap::<_, &Group>::new();
         for (id, row) in self.tables.values().flat_map(|it| &it.groups) {
@@ -45,12 +49,13 @@ impl Survey {
         rows
     }
 
-    /// The groups whose tables are missing.
+    /// Returns the groups that some table lists, but whose own tables are not in the survey.
     pub fn missing(&self) -> BTreeSet<GroupId> {
         self.rows().into_keys().filter(|id| !self.tables.contains_key(id)).collect()
     }
 
-    /// Fails unless all groups are there, and none needs a repair. Returns the table of the lowest.
+    /// Checks that all groups have been reached, and that no group needs a repair. Returns the table of the
+    /// group with the lowest id.
     pub fn check(&self) -> Result<&Table, String> {
         self.check_without(None)
     }
@@ -76,7 +81,8 @@ impl Survey {
         }
     }
 
-    /// The next orders that make an empty cluster a group without slots. The last one is for that cluster.
+    /// Returns the next admin commands for adding the empty cluster `row` as a group without slots. The
+    /// existing groups are told first, and the final command sets up the new cluster.
     pub fn add(&self, row: &Group) -> Result<Vec<AdminCommand>, String> {
         let begun = self.rows().into_iter().find(|(_, it)| it.cluster == row.cluster).map(|(id, _)| id);
         let first = self.check_without(begun)?;
@@ -86,7 +92,8 @@ impl Survey {
         Ok(if joins.is_empty() && !self.tables.contains_key(&id) { vec![first.setup(id)] } else { joins })
     }
 
-    /// The next orders that remove a group. `None` while it has slots or gets some, which then need a plan.
+    /// Returns the next admin commands for removing the group `id`, or an empty list once it is removed.
+    /// Returns `None` while the group still holds or receives slots, which must first be migrated away.
     pub fn remove(&self, id: GroupId) -> Result<Option<Vec<AdminCommand>>, String> {
         let next = self.check()?.next;
         if id >= next {
@@ -104,28 +111,33 @@ impl Survey {
         if knowing.clone().any(|it| it.relies_on(id)) {
             return Ok(None);
         }
-        // The group itself comes first. The lowest comes last, and keeps other operators out until then.
+        // Send the command to the removed group first, and to the group with the lowest id last. Until then,
+        // the lowest group rejects other operators' attempts to add or remove a group.
         let mut orders: Vec<_> = knowing.rev().map(|it| it.order(Change::Forget(id))).collect();
         orders.sort_by_key(|it| it.to() != id);
         Ok(Some(orders))
     }
 
-    /// The first half of a repair: its era, and the orders that stop all moves. `random` tells two operators apart.
+    /// The first half of a repair. Returns the repair's era (the epoch that all slots will get), and the admin
+    /// commands that stop all migrations. `random` gives concurrent repairs by two operators different eras.
     pub fn freeze(&self, random: u32) -> (Epoch, Vec<AdminCommand>) {
         let last = self.tables().map(|it| it.promised).max().unwrap_or(0);
-        // No slot moves four billion times within an era.
+        // The new era must exceed every slot's epoch. Adding 2^32 ensures that, because no slot migrates four
+        // billion times between two repairs.
         let era = last.saturating_add(1 << 32 | u64::from(random));
         (era, self.tables().map(|it| it.order(Change::Freeze(era))).collect())
     }
 
-    /// The slots that no group holds by its own word. It is exact only after a freeze.
+    /// Returns the slots that no group claims in its own table. The result is exact only after a freeze has
+    /// stopped all migrations.
     pub fn orphans(&self) -> Vec<Slots> {
         let holders = self.holders();
         crate::shard_table::slots::ranges_where(|slot| holders[usize::from(slot)].is_none())
     }
 
-    /// The claims that a group makes for itself. If a repair has been killed after its first orders, a group that
-    /// it has not reached also claims what that repair has given it.
+    /// Returns the slots that the group of `table` claims for itself, with their epochs. If an interrupted
+    /// repair has updated other groups but not this group, the slots which that repair assigned to it are
+    /// included.
     fn claims_of<'a>(&'a self, table: &'a Table) -> impl Iterator<Item = (Slots, Epoch)> {
         let cluster = self.found[&table.own].cluster;
         let repaired = self.tables().filter(move |it| {
@@ -140,7 +152,8 @@ impl Survey {
         table.held().chain(given)
     }
 
-    /// The holder of each slot after a repair. [Orphans](Self::orphans) are shared among all groups.
+    /// Returns the holder of each slot after a repair. [Orphans](Self::orphans), the slots that no group
+    /// claims, are divided evenly among all groups.
     pub(super) fn assignment(&self) -> Vec<GroupId> {
         let (holders, ids): (_, Vec<_>) = (self.holders(), self.tables().map(|it| it.own).collect());
         let share = holders.iter().filter(|it| it.is_none()).count().div_ceil(ids.len().max(1));
@@ -148,7 +161,8 @@ impl Survey {
         holders.iter().filter_map(|it| it.map(|it| it.0).or_else(|| heirs.next())).collect()
     }
 
-    /// For each slot, the newest claim that a group makes for itself. The source of an open move has all its keys.
+    /// Returns, for each slot, the claim with the highest epoch among the claims that groups make for
+    /// themselves. The source of an unfinished migration still counts as the holder, because it has all keys.
     pub(super) fn holders(&self) -> Vec<Option<Claim>> {
         let mut all = vec![None::<Claim>; Slots::ALL.iter().len()];
         let claims = self.tables().flat_map(|table| self.claims_of(table).map(move |it| (table, it)));
@@ -162,10 +176,14 @@ impl Survey {
         all
     }
 
-    /// The second half, from tables that were read after the freeze. The groups in `lost` may be missing, and are
-    /// forgotten. [Orphans](Self::orphans) are shared among all groups.
+    /// The second half of a repair. Returns the admin commands that give every group the new shard table. The
+    /// survey's tables must have been read after the freeze.
     ///
-    /// This trusts the caller's choice of tables. A [`Search`](super::Search) makes that choice safely.
+    /// The groups in `lost` may be missing from the survey, and are dropped from the table.
+    /// [Orphans](Self::orphans), the slots that no group claims, are divided evenly among all groups.
+    ///
+    /// This function trusts the caller's choice of tables. A [`Search`](super::Search) makes that choice
+    /// safely.
     pub fn repair(&self, era: Epoch, lost: &BTreeSet<GroupId>) -> Result<Vec<AdminCommand>, String> {
         let mut new = self.check_presence(lost)?.clone();
         if self.tables().any(|it| it.promised != era || !it.is_frozen()) {
@@ -174,7 +192,8 @@ impl Survey {
         new.groups = self.tables().map(|it| (it.own, it.groups[&it.own].clone())).collect();
         self.tables().for_each(|it| new.take_later_rows(it));
         for (id, row) in &mut new.groups {
-            // Groups that have all moved at once cannot tell each other.
+            // Use the actual description if the group is a different cluster or has only new addresses. Groups
+            // that all changed their addresses at once cannot tell each other by gossip.
             let found = &self.found[id];
             if found.cluster != row.cluster
                 || found.addresses().all(|new| row.addresses().all(|old| old != new))

@@ -1,4 +1,8 @@
-//! Groups without consensus: each is one store with its courier and its mover.
+//! Tests of sharding without Raft. Each group is a single store with its gossip sender and its migration state
+//! machine.
+//!
+//! This file has the test harness and the tests of gossip. `tests/moves.rs` tests slot migrations, and
+//! `tests/repairs.rs` tests repairs after disasters.
 
 mod moves;
 mod repairs;
@@ -92,7 +96,7 @@ fn site(group: usize) -> Site {
 struct World {
     sites: Vec<Site>,
     now: Micros,
-    /// Of a hundred letters, so many are lost, and so many of the answers.
+    /// The percentage of requests between groups that are lost. The same percentage of the answers is lost too.
     loss: u64,
     rng: Rng,
 }
@@ -105,7 +109,8 @@ impl World {
         Self { sites, now: 0, loss: 0, rng: Rng::new(1) }
     }
 
-    /// Returns the number of new entries in all groups. A letter and its answer take one step.
+    /// Runs gossip and migrations for the duration `time`, and returns the number of log entries that all
+    /// groups wrote. A request and its answer take one step.
     fn run_for(&mut self, time: Micros) -> u64 {
         let before: u64 = self.sites.iter().map(|it| it.entries).sum();
         for _ in 0..time / STEP {
@@ -168,7 +173,7 @@ impl World {
         orders.iter().for_each(|it| assert_eq!(self.sites[usize::from(it.to())].run(it.call()), ":1"));
     }
 
-    /// Gives up the groups that are down.
+    /// Runs a repair that gives up the groups that are down.
     fn repair(&mut self) {
         let (era, orders) = self.survey().freeze(0);
         self.send(orders);
@@ -181,7 +186,7 @@ impl World {
 }
 
 #[test]
-fn a_new_leader_is_known_to_100_groups_after_two_steps_and_one_entry_in_each() {
+fn gossip_announces_a_new_leader_to_100_groups_with_one_log_entry_each() {
     let mut world = World::new(100);
     assert_eq!((world.run_for(2 * STEP), world.agrees(), world.run_for(1_500_000)), (100 * 100, true, 0));
     (world.sites[42].row, world.sites[42].gossip) = (row(42, 2), Gossip::default());
@@ -190,7 +195,7 @@ fn a_new_leader_is_known_to_100_groups_after_two_steps_and_one_entry_in_each() {
 }
 
 #[test]
-fn messages_arrive_once_and_in_order_through_losses_failovers_and_snapshots() {
+fn relayed_pubsub_messages_arrive_once_and_in_order_despite_loss_and_failover() {
     let (mut world, mut received) = (World::new(3), Vec::new());
     (world.loss, world.sites[2].is_down) = (20, true);
     for n in 0..=199 {
@@ -214,7 +219,7 @@ fn messages_arrive_once_and_in_order_through_losses_failovers_and_snapshots() {
 }
 
 #[test]
-fn a_group_that_was_replaced_gives_up_its_slots() {
+fn group_replaced_by_a_restored_copy_stops_serving_its_slots() {
     let mut world = World::new(2);
     let original = world.sites[1].store.fork_state().unwrap();
     world.sites[1].row.cluster = 99;
@@ -225,7 +230,7 @@ fn a_group_that_was_replaced_gives_up_its_slots() {
 }
 
 #[test]
-fn two_groups_that_get_new_addresses_together_find_each_other_through_a_third() {
+fn two_groups_that_change_addresses_together_learn_them_from_a_third_group() {
     let mut world = World::new(3);
     world.run_for(2 * STEP);
     for site in &mut world.sites[1..] {
@@ -238,7 +243,7 @@ fn two_groups_that_get_new_addresses_together_find_each_other_through_a_third() 
 }
 
 #[test]
-fn messages_that_are_published_faster_than_they_are_sent_are_reported() {
+fn gossip_reports_an_overrun_when_publishing_outpaces_relaying() {
     let mut world = World::new(2);
     let mut publish = |count: usize| {
         for _ in 0..count {
@@ -253,7 +258,7 @@ fn messages_that_are_published_faster_than_they_are_sent_are_reported() {
 }
 
 #[test]
-fn a_wrong_setup_changes_nothing() {
+fn invalid_shard_setup_is_rejected_and_leaves_the_store_unchanged() {
     let mut it = site(0);
     it.say("set a 1");
     let digest = it.store.digest();
@@ -272,7 +277,7 @@ fn a_wrong_setup_changes_nothing() {
 }
 
 #[test]
-fn no_changed_byte_of_a_table_or_a_letter_panics() {
+fn bit_flips_in_shard_setup_or_gossip_never_panic_or_invalidate_the_table() {
     let mut world = World::new(2);
     world.run_for(STEP);
     let gossip_message = Gossip::default().letters(0, &world.sites[1].store).remove(0);

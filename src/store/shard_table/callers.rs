@@ -1,14 +1,15 @@
-//! The groups that have called a node.
+//! Records the *callers* of a node: the groups that have sent it gossip.
 //!
-//! A cluster knows from its table that it is a group. If it loses its disks, or is restored from an early backup,
-//! that knowledge is gone or incomplete. The other groups still call it at its old addresses, so each node notes
-//! who calls. The notes serve three purposes:
+//! A cluster knows from its shard table that it is a group. If it loses its disks, or is restored from an early
+//! backup, that knowledge is gone or incomplete. The other groups still send gossip to its old addresses, so
+//! each node records the senders. The records serve three purposes:
 //!
 //! * A cluster without a table learns that it must not serve all slots.
-//! * A repair finds the groups that a backup does not know, and does not give up a group that is still calling.
+//! * A repair finds the groups that a backup does not know, and does not give up a group that still sends
+//!   gossip.
 //! * A repair can say how many keys a lost group had.
 //!
-//! The notes are in memory only, and are no part of the replicated state.
+//! The records are kept in memory only, and are not part of the replicated state.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -19,46 +20,47 @@ use super::news::{self, Sender};
 use super::{Group, GroupId, MAX_GROUPS, Table};
 use crate::time::Micros;
 
-/// A group that has called within this time counts as running.
+/// A group that has sent gossip within this time counts as running.
 pub(crate) const LIVELY: Micros = 3_000_000;
 
-/// A call that is older than this says nothing about today's groups.
+/// Gossip that is older than this is not taken as evidence that its sender is still a group.
 const RECENT: Micros = 60_000_000;
 
-/// The last call of one group.
+/// What a node remembers about the last gossip message from one group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Caller {
-    /// The [id](Table::id) of its sharded cluster.
+    /// The [id](Table::id) of the sharded cluster to which the sender belongs.
     pub table: u128,
-    /// Its number there.
+    /// The sender's group id within its sharded cluster.
     pub group: GroupId,
-    /// Its cluster and its addresses.
+    /// The sender's description, with its cluster id and its addresses.
     pub row: Group,
-    /// How many keys it had, unless its build is too old to say.
+    /// The number of keys that the sender had. `None` if its build is too old to report that.
     pub keys: Option<u64>,
-    /// The microseconds since the call.
+    /// The time since the message arrived, in microseconds.
     pub age: Micros,
 }
 
 impl Caller {
-    /// Whether the call is less than a minute old.
+    /// Returns whether the gossip message is less than a minute old.
     pub fn is_recent(&self) -> bool {
         self.age < RECENT
     }
 
-    /// Reads the reply to `SHARD CALLERS`. `None` if it is malformed.
+    /// Decodes the reply to `SHARD CALLERS`. Returns `None` if the reply is malformed.
     pub fn decode_all(bytes: &[u8]) -> Option<Vec<Self>> {
         news::decode::<Vec<Self>>(bytes).filter(|all| all.iter().all(|it| it.row.is_valid()))
     }
 }
 
-/// The last call of each of up to [`MAX_GROUPS`] groups, with its time.
+/// The sender and the arrival time of the last gossip message from each group, for up to [`MAX_GROUPS`] groups.
 #[derive(Debug, Clone, Default)]
 pub struct Callers(BTreeMap<(u128, GroupId), (Caller, Micros)>);
 
 impl Callers {
-    /// Notes the sender of `news`, the argument of `SHARD LEARN`. Malformed news are ignored.
+    /// Records the sender of the gossip message `news`, which is the argument of `SHARD LEARN`. A malformed
+    /// message is ignored.
     pub fn note(&mut self, now: Micros, news: &[u8]) {
         let Some(Sender { from, to, row, keys }) = news::decode(news) else { return };
         if row.is_valid() {
@@ -70,18 +72,21 @@ impl Callers {
         }
     }
 
-    /// Whether no group has ever called.
+    /// Returns whether this node has never received gossip from any group.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// All callers, with the ages that their calls have `now`.
+    /// Returns all groups that have sent gossip, each with the age of its last message at the time `now`.
     pub fn list(&self, now: Micros) -> Vec<Caller> {
         self.0.values().map(|(it, at)| Caller { age: now.saturating_sub(*at), ..it.clone() }).collect()
     }
 
-    /// The running groups of the same sharded cluster that `table` has never heard of. A repair has then missed
-    /// them, and both sides serve their slots. A stopped group leaves this list before a repair would go on.
+    /// Returns the running groups of the same sharded cluster that `table` has never listed. Such a group shows
+    /// that a repair has missed it, so that two groups serve its slots.
+    ///
+    /// The time window is shorter than `LIVELY`, so a stopped group disappears from this list before a repair
+    /// treats it as stopped.
     pub(crate) fn strangers<'a>(&'a self, now: Micros, table: &'a Table) -> impl Iterator<Item = &'a Caller> {
         let recent = self.0.values().filter(move |(_, at)| now < at + LIVELY * 2 / 3).map(|(it, _)| it);
         recent.filter(|it| it.table == table.id && it.group >= table.next)

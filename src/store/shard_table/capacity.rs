@@ -1,13 +1,14 @@
-//! Whether slots fit into their target. The target checks each move, and a command checks its whole plan first.
+//! Decides whether migrating slots fit into the memory of their target group. The target checks each migration,
+//! and the operator's command checks its whole plan in advance.
 
 use alloc::collections::BTreeMap;
 
 use crate::replica::MemoryLimit;
 
-/// The bytes of the keys of each slot that has any, as `maxmemory` counts them.
+/// The total size in bytes of the keys in each non-empty slot, as `maxmemory` counts it.
 pub type Sizes = BTreeMap<u16, u64>;
 
-/// The memory of one group.
+/// The memory limit and the memory usage of one group.
 #[derive(Debug, Clone, Copy)]
 pub struct Capacity {
     pub(crate) limit: MemoryLimit,
@@ -16,13 +17,15 @@ pub struct Capacity {
 }
 
 impl Capacity {
-    /// A group with this `maxmemory` and policy. Its keys count `bytes`, and those without an expiry time `lasting`.
+    /// Describes a group with the `maxmemory` and eviction policy in `limit`. `bytes` is the size of all its
+    /// keys, and `lasting` is the size of the keys without an expiry time.
     pub fn new(limit: MemoryLimit, bytes: u64, lasting: u64) -> Self {
         Self { limit, bytes, lasting: lasting.min(bytes) }
     }
 
-    /// The part of `bytes` from the group `source` that this group's policy cannot evict. All slots of the source
-    /// are assumed to have the same share of keys with an expiry time.
+    /// Estimates how many of `bytes`, taken from the group `source`, this group's eviction policy could not
+    /// evict. The estimate assumes that all slots of the source have the same share of keys with an expiry
+    /// time.
     pub(crate) fn lasting(&self, bytes: u64, source: &Self) -> u64 {
         match self.limit.choice {
             Some(choice) if !choice.is_volatile => 0,
@@ -31,7 +34,8 @@ impl Capacity {
         }
     }
 
-    /// Whether the group stays within 90 % of its limit if so many bytes leave, and so many lasting ones arrive.
+    /// Returns whether the group's non-evictable data stays within 90 % of `maxmemory` if `leaving` bytes
+    /// migrate away and `arriving` non-evictable bytes arrive.
     pub(crate) fn takes(&self, leaving: u64, arriving: u64) -> bool {
         let own = self.lasting(self.bytes.saturating_sub(leaving), self);
         self.limit.bytes == 0 || own.saturating_add(arriving) <= self.limit.bytes / 10 * 9

@@ -1,10 +1,13 @@
-//! Keys that a repair has taken away from a group. The group keeps them until an operator drops them.
+//! *Kept keys*: the keys of slots that a repair has taken away from a group. The group stores them until an
+//! operator drops them.
 //!
-//! After a move the source removes its keys, because the target has confirmed all of them. A repair gives no such
-//! confirmation. For example, a restored backup may have the only copy of slots that an earlier repair has given
-//! up. The group therefore stops serving those keys, but they stay in its store and in its backups.
+//! After a migration the source removes its keys, because the target has confirmed that it has all of them. A
+//! repair gives no such confirmation. For example, a restored backup may have the only copy of slots that an
+//! earlier repair has given up. The group therefore stops serving those keys, but they stay in its store and in
+//! its backups.
 //!
-//! The store decides this when it applies the repair, so the rule also holds for an older `quorate shard`.
+//! The store makes this decision itself when it applies the repair, so keys are also kept if an older build of
+//! `quorate shard` runs the repair.
 
 use alloc::format;
 use alloc::string::String;
@@ -15,21 +18,24 @@ use super::slots::{self, Slots};
 use super::{AdminCommand, GroupId, Table};
 
 impl Table {
-    /// The slots of other groups of which this group keeps keys, in ascending order. No slot of these can move to
-    /// this group, and the group cannot be removed, until the keys are [dropped](Self::drop_kept).
+    /// Returns, in ascending order, the slots that belong to other groups but whose old keys this group still
+    /// keeps after a repair. Until the keys are [dropped](Self::drop_kept), these slots cannot migrate to this
+    /// group, and the group cannot be removed.
     pub fn kept(&self) -> &[Slots] {
         &self.kept
     }
 
-    /// The order that deletes the [kept](Self::kept) keys. It has no effect after a later repair.
+    /// Returns the admin command that deletes the [kept](Self::kept) keys. The command has no effect if another
+    /// repair happens before it is applied.
     pub fn drop_kept(&self) -> AdminCommand {
         self.order(Change::DropKept)
     }
 
-    /// The slots whose keys the group must keep when a repair replaces this table by `new`.
+    /// Returns the slots whose keys the group must keep when a repair replaces this table with `new`.
     pub(crate) fn slots_to_keep(&self, new: &Self) -> Vec<Slots> {
-        // A move that the repair ends or takes back leaves a second copy at one of its two groups. That copy is
-        // not needed if neither group has been restored, and the other one holds the slots.
+        // A migration that the repair completes or reverts leaves a duplicate of its keys at the source or the
+        // target. The duplicate need not be kept if neither group was restored, and the other group holds the
+        // slots after the repair.
         let is_same = |id: GroupId| {
             self.groups.get(&id).zip(new.groups.get(&id)).is_some_and(|(old, new)| old.cluster == new.cluster)
         };
@@ -45,7 +51,7 @@ impl Table {
         })
     }
 
-    /// Stops keeping the slots that belong to the group again.
+    /// Removes from `kept` the slots that this group holds again.
     pub(crate) fn trim_kept(&mut self) {
         if !self.kept.is_empty() {
             self.kept = slots::without(&self.kept, &self.held().map(|it| it.0).collect::<Vec<_>>());

@@ -1,8 +1,20 @@
-//! The shard table: which group holds each hash slot, and the log entries that change it.
+//! The shard table, which records the group that holds each hash slot, and the log entries that change the
+//! table.
 //!
-//! The store keeps the table in its state, and the gateway redirects clients by it, so this module is below both.
-//! The workers that move slots and repair groups are above both, in [`shard`](crate::shard), which also has the
-//! public names of the types here.
+//! The store keeps the table in its replicated state, and the gateway uses it to redirect clients, so both
+//! depend on this module. The state machines that migrate slots and repair groups depend on the store and the
+//! gateway in turn. They are in [`shard`](crate::shard), which also re-exports the public types of this module.
+//!
+//! | file | job |
+//! | --- | --- |
+//! | `table` | the table itself, and the description of each group |
+//! | `slots` | slot ranges, and the holder and epoch of each slot |
+//! | `moves` | planned and running migrations, and the source's state transitions |
+//! | `order` | the admin commands that change a table |
+//! | `news` | the formats of the log entries and of the messages between groups |
+//! | `capacity` | whether migrating slots fit into the target's memory |
+//! | `kept` | the keys that a group keeps after a repair has taken their slots |
+//! | `callers` | a node's in-memory record of the groups that have sent it gossip |
 
 pub(crate) mod callers;
 mod capacity;

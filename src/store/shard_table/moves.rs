@@ -1,16 +1,17 @@
-//! What a table says about moves, and the source's transitions.
+//! The migration state in a shard table, and the state transitions of the source group.
 //!
 //! ```text
 //! source                                   target
 //! PLAN
-//!                          ─── OFFER ───►  has room, and can commit
-//! RELEASE   slots pause    ─── PIECE ───►  takes keys at its cursor
-//!                          ─── PIECE ───►  the last one brings the new epoch: it serves
+//!                          ─── OFFER ───►  checks that it has free memory, and can commit
+//! RELEASE   commands wait  ─── PIECE ───►  stores a chunk of keys at its cursor
+//!                          ─── PIECE ───►  stores the last chunk, and serves at the new epoch
 //! HANDOVER  clients get MOVED    ◄───
 //! SWEEP     removes the keys
 //! ```
 //!
-//! A move only goes forward, and no timeout decides it. Each step may be repeated, or arrive late.
+//! A migration only goes forward, and no timeout ends it. Every step may be repeated or arrive late without
+//! harm.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -22,29 +23,29 @@ use super::slots::{Claim, Epoch, Slots};
 use super::{GroupId, Table};
 use crate::time::Millis;
 
-/// Slots in ascending order, each with its target.
+/// A migration plan: slot ranges in ascending order, each with the group to which it should migrate.
 pub type Plan = Vec<(Slots, GroupId)>;
 
-/// Slots that pause while their keys are copied.
+/// A migration in progress. Commands for its slots wait while the keys are copied to the target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Move {
-    /// The slots.
+    /// The slots that are being migrated.
     pub slots: Slots,
-    /// The target.
+    /// The group that receives the slots.
     pub to: GroupId,
-    /// The epoch at which that will serve them.
+    /// The epoch at which the target will hold the slots.
     pub epoch: Epoch,
-    /// The source's log time at the release.
+    /// The source's log time when it stopped serving the slots.
     since: Millis,
 }
 
-/// How far a move has come at its target.
+/// The progress of an incoming migration at its target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Cursor {
-    /// All keys before it have arrived.
+    /// A position in the order of the keys. All keys before this position have arrived.
     pub(crate) place: u64,
-    /// The pieces of the next parcel that have.
+    /// The number of chunks that have arrived of the next batch of keys.
     #[serde(rename = "pieces")]
     pub(crate) chunks: u32,
 }
@@ -55,60 +56,64 @@ impl Cursor {
     }
 }
 
-/// The moves of one group.
+/// The planned, outgoing and incoming slot migrations of one group.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Moves {
-    /// The slots that it serves, and is going to give away.
+    /// The slots that the group still serves but is going to migrate, each with its target.
     pub plan: Plan,
-    /// Those that it is giving away.
+    /// The migration that the group is sending, if there is any.
     pub outgoing: Option<Move>,
-    /// By their sources.
+    /// The migrations that the group is receiving, keyed by source group, each with its progress.
     pub(crate) incoming: BTreeMap<GroupId, (Move, Cursor)>,
-    /// Why the target has taken nothing for seconds.
+    /// The reason why the outgoing or planned migration is stuck, if its target has accepted nothing for
+    /// several seconds.
     pub(crate) stall: Option<String>,
-    /// The bytes of all its moves that have ended.
+    /// The total bytes that the group has sent in completed migrations.
     pub sent_bytes: u64,
-    /// How long the slots of the last one have paused.
+    /// The time in milliseconds for which the slots of the last outgoing migration were unavailable.
     pub pause_ms: Millis,
 }
 
 impl Moves {
-    /// The slots that have yet to leave.
+    /// Returns the slots that still have to leave this group, each with its target: first the running
+    /// migration, then the plan.
     pub fn remaining(&self) -> impl Iterator<Item = (Slots, GroupId)> {
         self.outgoing.map(|it| (it.slots, it.to)).into_iter().chain(self.plan.iter().copied())
     }
 
-    /// Whether slots are planned, leaving or arriving.
+    /// Returns whether any migration is planned, outgoing or incoming.
     pub fn are_open(&self) -> bool {
         self.remaining().next().is_some() || !self.incoming.is_empty()
     }
 
-    /// Whether the target has taken nothing for seconds.
+    /// Returns whether a migration is stuck, because its target has accepted nothing for several seconds.
     pub fn is_stalled(&self) -> bool {
         self.stall.is_some()
     }
 
-    /// Whether there is a plan, but its target has refused it for seconds. All keys are where the table says then.
+    /// Returns whether a migration is planned but has not started, because its target has been refusing it for
+    /// several seconds. No keys are in transit then, so all keys are where the table says.
     pub fn only_wait(&self) -> bool {
         !self.plan.is_empty() && self.stall.is_some() && self.outgoing.is_none() && self.incoming.is_empty()
     }
 }
 
 impl Table {
-    /// The move for which a slot pauses.
+    /// Returns the outgoing migration that includes `slot`, if there is any.
     #[inline]
     pub fn leaving(&self, slot: u16) -> Option<&Move> {
         self.moves.outgoing.as_ref().filter(|it| it.slots.iter().contains(&slot))
     }
 
-    /// Whether this group runs the commands of a slot.
+    /// Returns whether this group runs commands for `slot`: it holds the slot, and the slot is not being
+    /// migrated.
     #[inline]
     pub fn serves(&self, slot: u16) -> bool {
         self.holder(slot) == self.own && self.leaving(slot).is_none()
     }
 
-    /// Replaces the plan, as far as it concerns slots that are served here.
+    /// Replaces the group's migration plan with `plan`, leaving out the slots that this group does not serve.
     pub(crate) fn plan(&mut self, plan: &Plan) -> Result<(), &'static str> {
         if !is_ordered(plan) {
             return Err(super::MALFORMED);
@@ -123,7 +128,8 @@ impl Table {
         Ok(())
     }
 
-    /// Stops slots at the head of the plan.
+    /// Starts the migration of `slots` to the group `to`, after which this group stops serving them. Does
+    /// nothing unless the slots are at the start of the plan and no other migration is outgoing.
     pub(crate) fn release(&mut self, slots: Slots, to: GroupId, now: Millis) {
         let Moves { plan, outgoing, .. } = &mut self.moves;
         if let Some((head, target)) = plan.first_mut()
@@ -137,7 +143,8 @@ impl Table {
         }
     }
 
-    /// Enters a claim. A slot of the outgoing move with its epoch, or a later one, shows that this has ended.
+    /// Records `claim` for those of `slots` whose epoch is lower. If a slot of the outgoing migration thereby
+    /// reaches the migration's epoch or a later epoch, the target has taken over, and the migration ends.
     pub(crate) fn learn(&mut self, slots: Slots, claim: Claim, now: Millis) {
         self.claims.learn(slots, claim);
         if let Some(ended) = self.moves.outgoing.take_if(|it| self.claims.newest(it.slots) >= it.epoch) {
@@ -146,7 +153,8 @@ impl Table {
         }
     }
 
-    /// The slots of which the group should have no keys: all but its own, the arriving and the kept ones.
+    /// Returns the slots whose keys this group should remove: all slots except those that it holds, is
+    /// receiving, or keeps after a repair.
     pub(crate) fn foreign(&self) -> Vec<Slots> {
         let mut claims = self.claims.clone();
         for (it, _) in self.moves.incoming.values() {
@@ -161,7 +169,8 @@ impl Table {
         super::slots::without(&others, &self.kept)
     }
 
-    /// Why slots do not move on, with the cure.
+    /// Returns a message that says why migrations are stuck and how to fix that, or `None` if they are not
+    /// stuck.
     pub fn stuck(&self) -> Option<String> {
         if self.is_frozen() {
             return Some(

@@ -1,4 +1,7 @@
-//! What enters a group's log for its shards: `opcode · kind u8 · CBOR`. As a query, a change is only checked.
+//! The formats of the log entries for sharding, which are also the messages between groups.
+//!
+//! An entry is encoded as `opcode · kind u8 · CBOR`. If a change is sent with the read opcode, the store only
+//! checks it and does not apply it.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -14,26 +17,28 @@ use crate::time::Millis;
 pub(crate) const WRITE: u8 = 0x48;
 pub(crate) const READ: u8 = 0xca;
 
-/// The word of SHARD SIZES that asks for the bytes of all keys without an expiry time.
+/// The argument of SHARD SIZES that asks for the total size of all keys without an expiry time.
 pub(crate) const LASTING: &str = "lasting";
 
-/// The code of the error for a group that was restored elsewhere.
+/// The error code that tells the sender of gossip that its group was restored elsewhere or given up.
 pub(crate) const REPLACED: &str = "REPLACED";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// An order, a [`Report`], [`News`], an [`Offer`], and a [`Piece`] with its bytes behind it.
+    /// The first five kinds are writes. Their bodies are, in order: an admin command, a [`Report`], [`News`],
+    /// an [`Offer`], and a [`Piece`] followed by the bytes of its chunk.
     Order,
     Report,
     Learn,
     Offer,
     Piece,
-    /// Queries: for the table; for a slot and `None` its number of keys, and otherwise so many of them.
+    /// `Table` is a query for the shard table. `Keys` is a query with a slot and an optional limit: it lists up
+    /// to that many keys of the slot, or counts them if the limit is `None`.
     Table,
     Keys,
-    /// A query for the bytes of slots, from a place on.
+    /// A query for the size in bytes of each slot, starting at a given key position.
     Sizes,
-    /// [`Scripts`], from level 3 of the store on.
+    /// A write whose body is [`Scripts`]. It exists from feature level 3 on.
     Scripts,
 }
 
@@ -63,7 +68,8 @@ impl Kind {
     }
 }
 
-/// The receiver, and the era of the sender.
+/// The header of a message to a group: the receiver's sharded cluster id and group id, and the sender's era
+/// (the epoch of its last repair).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Address {
     pub(crate) id: u128,
@@ -71,20 +77,22 @@ pub(crate) struct Address {
     pub(crate) era: Epoch,
 }
 
-/// Asks the target before slots pause.
+/// Asks the target of a migration whether it can take the slots, before the source stops serving them.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Offer {
     pub(crate) to: Address,
     pub(crate) bytes: u64,
-    /// The source's level of the store, and the digests of its row.
+    /// `level` is the source's feature level. `digests` are the checksums of its users, functions and settings.
     pub(crate) level: u64,
     pub(crate) digests: [u64; 3],
-    /// From level 3 on: the slots, and the source's bytes of all keys and of those without an expiry time.
+    /// The offered slots, and the source's total bytes of all keys and of keys without an expiry time. Sent
+    /// from feature level 3 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) details: Option<(Slots, [u64; 2])>,
 }
 
-/// Texts of scripts for the target of a move, each with the number of its shelf.
+/// Cached scripts that the source of a migration sends to the target. Each script comes with the number of its
+/// cache tier (`Shelf`).
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Scripts {
     pub(crate) to: Address,
@@ -94,20 +102,22 @@ pub(crate) struct Scripts {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Text(pub(crate) u8, #[serde(with = "serde_bytes")] pub(crate) Vec<u8>);
 
-/// A part of a parcel of keys.
+/// The header of one chunk of a batch of migrating keys. The bytes of the chunk follow the header.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Piece {
     pub(crate) to: Address,
     pub(crate) from: GroupId,
     pub(crate) of: Move,
     pub(crate) cursor: Cursor,
-    /// In the last piece: the last place that the parcel covers.
+    /// The last key position that the batch covers. Set only in the last chunk of the batch.
     pub(crate) last: Option<u64>,
-    /// The source's log time, and its offset of Unix time.
+    /// The source's log time, and the offset of Unix time from that log time, both in milliseconds. The target
+    /// needs them to convert expiry times.
     pub(crate) time: (Millis, i64),
 }
 
-/// From a leader to its own group.
+/// A status update that a leader writes to its own group's log: the group's description, the unreachable
+/// groups, and whether its migration is stuck.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Report {
     pub(crate) row: Group,
@@ -116,7 +126,8 @@ pub(crate) struct Report {
     pub(crate) is_replaced: bool,
 }
 
-/// From a leader to another group.
+/// A gossip message from a leader to another group: the sender's slots, its description, and relayed pub/sub
+/// messages.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct News {
     pub(crate) from: GroupId,
@@ -124,13 +135,13 @@ pub(crate) struct News {
     pub(crate) slots: Vec<(Slots, Epoch)>,
     pub(crate) row: Group,
     pub(crate) messages: Vec<Relayed>,
-    /// For [`Sender`].
+    /// The sender's number of keys. Only [`Sender`] decodes this field, and the store ignores it.
     #[serde(skip_deserializing)]
     pub(crate) keys: Option<u64>,
 }
 
-/// What a node notes of [`News`] before the store sees them. Only the node reads the number of keys, so that field
-/// is no part of the format of the log.
+/// The fields of [`News`] that the receiving node records before it passes the message to the store. Only the
+/// node reads the number of keys, so that field is not part of the log format.
 #[derive(Deserialize)]
 pub(crate) struct Sender {
     pub(crate) from: GroupId,
@@ -140,10 +151,11 @@ pub(crate) struct Sender {
     pub(crate) keys: Option<u64>,
 }
 
-/// The entry that has published a message, and its number within that.
+/// The position of a pub/sub message: the index of the log entry that published it, and its sequence number
+/// within that entry.
 pub(crate) type Position = (LogIndex, u64);
 
-/// A message of PUBLISH: its position, its channel and its payload.
+/// A pub/sub message that is relayed to other groups: its position, its channel and its payload.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Relayed(
     pub(crate) Position,
@@ -152,7 +164,7 @@ pub(crate) struct Relayed(
 );
 
 impl Relayed {
-    /// About the bytes that it takes.
+    /// Returns the approximate size of the message in bytes, including overhead.
     pub(crate) fn size(&self) -> usize {
         self.1.len() + self.2.len() + 96
     }

@@ -1,4 +1,5 @@
-//! The changes that operators and its own mover ask of a group's table.
+//! The admin commands that change a group's shard table, and how the table applies them. They come from
+//! operators, and from the group's own migration state machine.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -14,48 +15,52 @@ use crate::time::Millis;
 const OVERTAKEN: &str =
     "ERR another group is being added or removed: let that command end, or repeat it, first";
 
-/// A write for one group. It may be repeated, and a late one does no harm.
+/// A command that changes the shard table of one group. Duplicates and late deliveries are harmless.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdminCommand(Address, pub(crate) Change);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Change {
-    /// Makes a cluster a group, or ends a repair.
+    /// Installs this shard table. This turns a cluster into a group, or completes a repair.
     Setup(Box<Table>),
-    /// Begins a repair: no slot changes hands until the setup of this era.
+    /// Begins a repair with this era. No slot changes its holder until the `Setup` with the same era arrives.
     Freeze(Epoch),
     Join(GroupId, Group),
-    /// No more slots are released to this group. With the next free number, which a join changes.
+    /// Begins the removal of a group, so that no more slots migrate to it. The fields are that group's id and
+    /// the expected next free group id. The latter detects a group that was added concurrently.
     Retire(GroupId, GroupId),
     Forget(GroupId),
     Plan(Plan),
     Release(Slots, GroupId),
-    /// The target has all keys.
+    /// Completes the outgoing migration, because the target has confirmed that it has all keys.
     Handover(Move),
-    /// Removes some keys of other groups, the first of which was at this place. With the bytes sent so far.
+    /// Removes a bounded number of keys whose slots belong to other groups. The fields are the position of the
+    /// first such key, and the total bytes that migrations have sent so far.
     Sweep(u64, u64),
-    /// Lets sweeps remove the keys that the last repairs have taken away. From level 3 of the store on.
+    /// Stops keeping the keys whose slots a repair has taken away, so that `Sweep` removes them. It exists from
+    /// feature level 3 on.
     DropKept,
 }
 
 impl AdminCommand {
-    /// The group that it is for.
+    /// Returns the group to which the command is addressed.
     pub fn to(&self) -> GroupId {
         self.0.group
     }
 
-    /// The same order for a group whose table still has another id.
+    /// Readdresses the command to the sharded cluster `id`. A repair needs this for a group whose table still
+    /// has the id from before the repair.
     pub(crate) fn for_table(mut self, id: u128) -> Self {
         self.0.id = id;
         self
     }
 
-    /// The argument of `SHARD ORDER`.
+    /// Encodes the command as the argument of `SHARD ORDER`.
     pub fn encode(&self) -> Vec<u8> {
         news::encode(self)
     }
 
-    /// The same as a command of the store.
+    /// Returns the admin command as an encoded write that the store can apply directly.
     pub fn call(&self) -> Call {
         Kind::Order.call(&self.encode(), true)
     }
@@ -66,19 +71,20 @@ impl Table {
         AdminCommand(self.address_of(self.own), change)
     }
 
-    /// The order that makes this the table of a group.
+    /// Returns the admin command that installs this table at the group `own`.
     pub fn setup(&self, own: GroupId) -> AdminCommand {
         let (moves, unreached, kept): (Moves, _, _) = Default::default();
         let table = Self { own, moves, unreached, kept, ..self.clone() };
         AdminCommand(self.address_of(own), Change::Setup(table.into()))
     }
 
-    /// The order that replaces the plan of this group. Slots that have been released go on.
+    /// Returns the admin command that replaces this group's migration plan. A migration that has already
+    /// started continues.
     pub fn replan(&self, plan: Plan) -> AdminCommand {
         self.order(Change::Plan(plan))
     }
 
-    /// Applies an order at the log time `now`.
+    /// Applies an admin command to the table at the log time `now`.
     pub(crate) fn obey(
         &mut self,
         AdminCommand(address, change): &AdminCommand,
@@ -160,7 +166,8 @@ impl Table {
         Ok(())
     }
 
-    /// Whether a group has slots as far as this one knows, or is getting some from here.
+    /// Returns whether, according to this table, the group `id` holds slots or is the target of this group's
+    /// outgoing migration.
     pub(crate) fn relies_on(&self, id: GroupId) -> bool {
         self.ranges().chain(self.moves.outgoing.map(|it| (it.slots, it.to))).any(|it| it.1 == id)
     }

@@ -1,4 +1,4 @@
-//! Which group holds each slot, and since which epoch.
+//! Ranges of hash slots, and the map that records which group holds each slot and since which epoch.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -10,36 +10,38 @@ use serde::{Deserialize, Serialize};
 use super::GroupId;
 use crate::slot::SLOTS;
 
-/// Grows whenever a slot gets a new holder. Only that holder, or a repair, brings a new one into being.
+/// The version of a slot's assignment, which grows whenever the slot gets a new holder. Of two claims for a
+/// slot, the claim with the higher epoch is newer. Only the new holder or a repair creates a new epoch.
 pub type Epoch = u64;
 
-/// The slot of a key stands above so many bits of its place.
+/// The number of low bits below the slot in a key's 64-bit position. The slot is in the top 14 bits, so the
+/// store orders keys by slot.
 const SHIFT: u32 = 50;
 
-/// Neighbouring slots: the first and the last one.
+/// An inclusive range of hash slots, given by its first and its last slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Slots(pub u16, pub u16);
 
 impl Slots {
-    /// All 16,384.
+    /// The range of all 16,384 slots.
     pub const ALL: Self = Self(0, SLOTS - 1);
 
-    /// Whether they exist, and are at least one.
+    /// Returns whether the range is non-empty and contains only slots below 16,384.
     pub fn is_valid(self) -> bool {
         self.0 <= self.1 && self.1 < SLOTS
     }
 
-    /// Each of them.
+    /// Iterates over the slots in the range.
     pub fn iter(self) -> RangeInclusive<u16> {
         self.0..=self.1
     }
 
-    /// Those that are also among `other`.
+    /// Returns the intersection of this range with `other`, or `None` if they do not overlap.
     pub fn within(self, other: Self) -> Option<Self> {
         Some(Self(self.0.max(other.0), self.1.min(other.1))).filter(|it| it.is_valid())
     }
 
-    /// The places of their keys.
+    /// Returns the range of positions that the keys of these slots have in the store.
     pub(crate) fn places(self) -> RangeInclusive<u64> {
         u64::from(self.0) << SHIFT..=(u64::from(self.1) << SHIFT | ((1 << SHIFT) - 1))
     }
@@ -55,7 +57,7 @@ pub(crate) fn slot_at(place: u64) -> u16 {
     (place >> SHIFT) as u16
 }
 
-/// Joins neighbours with the same value. They must be in order.
+/// Merges adjacent slot ranges that have equal values. The ranges must be in ascending order.
 pub(crate) fn joined<T: PartialEq>(all: impl Iterator<Item = (Slots, T)>) -> Vec<(Slots, T)> {
     let mut runs: Vec<(Slots, T)> = Vec::new();
     for (slots, value) in all {
@@ -67,18 +69,18 @@ pub(crate) fn joined<T: PartialEq>(all: impl Iterator<Item = (Slots, T)>) -> Vec
     runs
 }
 
-/// The slots that pass a test, as ranges in ascending order.
+/// Returns the slots for which `test` is true, as ranges in ascending order.
 pub(crate) fn ranges_where(test: impl Fn(u16) -> bool) -> Vec<Slots> {
     let each = Slots::ALL.iter().filter(|slot| test(*slot)).map(|slot| (Slots(slot, slot), ()));
     joined(each).into_iter().map(|it| it.0).collect()
 }
 
-/// Whether a slot lies in one of these ranges, which are in ascending order.
+/// Returns whether `slot` lies in one of `ranges`, which must be in ascending order.
 pub(crate) fn contains(ranges: &[Slots], slot: u16) -> bool {
     ranges.get(ranges.partition_point(|it| it.1 < slot)).is_some_and(|it| it.0 <= slot)
 }
 
-/// The slots of `ranges` that are not in `excluded`. Both are in ascending order.
+/// Returns the slots of `ranges` that are not in `excluded`. Both lists must be in ascending order.
 pub(crate) fn without(ranges: &[Slots], excluded: &[Slots]) -> Vec<Slots> {
     let mut left = Vec::new();
     for &Slots(mut first, last) in ranges {
@@ -94,7 +96,7 @@ pub(crate) fn without(ranges: &[Slots], excluded: &[Slots]) -> Vec<Slots> {
     left
 }
 
-/// Ranges for a message, such as `0-99 200-299`. A long list is shortened.
+/// Formats slot ranges for a message, such as `0-99 200-299`. Only the first eight ranges are shown.
 pub(crate) fn listed(ranges: &[Slots]) -> String {
     const MOST: usize = 8;
     let shown: Vec<_> = ranges.iter().take(MOST).map(Slots::to_string).collect();
@@ -104,10 +106,12 @@ pub(crate) fn listed(ranges: &[Slots]) -> String {
     }
 }
 
+/// The statement that a group holds a slot since an epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Claim(pub(crate) GroupId, pub(crate) Epoch);
 
-/// The first slot of each range, with its claim.
+/// The holder and epoch of every slot, run-length encoded. Each element has the first slot of a range, and the
+/// claim for all slots up to the next element.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Claims(pub(crate) Vec<(u16, Claim)>);
 
@@ -139,7 +143,7 @@ impl Claims {
         self.within(slots).map(|(_, it)| it.1).max().unwrap_or(0)
     }
 
-    /// Enters a claim wherever it is newer.
+    /// Records the claim `new` for each of `slots` whose current claim has a lower epoch.
     pub(crate) fn learn(&mut self, slots: Slots, new: Claim) {
         let is_older = |old: Claim| old.1 < new.1 || planted!("hint-overrules-a-newer-epoch");
         if !self.within(slots).any(|(_, old)| is_older(old)) {

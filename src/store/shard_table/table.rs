@@ -1,4 +1,4 @@
-//! Which group holds each slot, and where the groups are.
+//! The shard table: the group that holds each slot, and the members and addresses of each group.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -14,66 +14,72 @@ use crate::address::{is_separator, split_address};
 use crate::raft::{LogIndex, NodeId, Term};
 use crate::slot::SLOTS;
 
-/// The number of a group, from 0. None is given twice.
+/// The id of a group. Ids count up from 0, and are never reused.
 pub type GroupId = u16;
 
-/// The most groups. Each leader talks to all others.
+/// The maximum number of groups in a sharded cluster. Each leader sends gossip to every other group.
 pub const MAX_GROUPS: usize = 1000;
 
-/// The most members of a row, and the most bytes of an address or an error.
+/// `MAX_MEMBERS` limits the members in a group's description. `MAX_TEXT` limits the bytes of an address or an
+/// error message in the table.
 const MAX_MEMBERS: usize = 32;
 pub(crate) const MAX_TEXT: usize = 300;
 
-/// A sharded cluster as one group knows it. It is a part of that group's state.
+/// The shard table: one group's knowledge of the sharded cluster. It is part of that group's replicated state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Table {
-    /// Names the sharded cluster.
+    /// The random id of the sharded cluster.
     pub id: u128,
-    /// The secret of the hashes of all groups.
+    /// The secret seed for hashing keys, which all groups share.
     pub(crate) seed: u128,
-    /// The group whose table this is.
+    /// The id of the group that stores this table.
     pub own: GroupId,
     pub(crate) claims: Claims,
-    /// The slots that leave this group, or arrive.
+    /// The slot migrations from and to this group.
     pub moves: Moves,
-    /// The epoch that the last repair has given to all slots, and that of the last one that has begun.
+    /// `era` is the epoch that the last completed repair gave to all slots. `promised` is the era of the last
+    /// repair that has begun, and is higher than `era` while that repair is unfinished.
     pub(crate) era: Epoch,
     pub(crate) promised: Epoch,
-    /// The number of the next new group.
+    /// The id that the next added group will get.
     pub(crate) next: GroupId,
-    /// The group that is being removed.
+    /// The group that is being removed from the sharded cluster, if there is any.
     pub retiring: Option<GroupId>,
-    /// Whether this group has been removed. It only redirects clients then.
+    /// Whether this group has been removed from the sharded cluster. A removed group only redirects clients.
     pub is_removed: bool,
-    /// A row for each group.
+    /// The description of each group, including this group.
     pub groups: BTreeMap<GroupId, Group>,
-    /// The groups that its leader cannot reach, each with the last error.
+    /// The groups that this group's leader cannot reach, each with the error message.
     pub unreached: BTreeMap<GroupId, String>,
-    /// See [`kept`](Self::kept). Always empty below level 3 of the store, so older builds can read the table.
+    /// The slots of other groups whose keys this group keeps after a repair. See [`kept`](Self::kept). Always
+    /// empty below feature level 3, so that older builds can read the table.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) kept: Vec<Slots>,
 }
 
-/// What a group has said of itself.
+/// The description of a group, as the group has reported it: its cluster id, leader and members. The code also
+/// calls this the group's *row* in the shard table.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Group {
-    /// The id of its cluster. A restore makes another one, which serves nothing until it stands here.
+    /// The id of the group's Raft cluster. A cluster restored from a backup has a new id, and serves no keys
+    /// until a repair records that id here.
     pub cluster: u128,
-    /// Grows whenever that id is replaced.
+    /// A counter that grows whenever a repair replaces the group's cluster id or all of its addresses.
     pub generation: u64,
-    /// The entry of its own log that has written the row or has brought it slots, or 0 for an operator.
+    /// The index of the entry in the group's own log that last changed this description or brought the group
+    /// slots. It is 0 if an operator wrote the description.
     pub index: LogIndex,
-    /// Its leader, which is among the members.
+    /// The group's leader, which is one of `members`.
     pub leader: NodeId,
-    /// The term of that leader.
+    /// The Raft term of the group's leader.
     pub term: Term,
-    /// Its nodes.
+    /// The nodes of the group.
     pub members: BTreeMap<NodeId, Member>,
-    /// Of its users, its functions and its settings.
+    /// Checksums of the group's users, functions and settings, which reveal differences between groups.
     pub(crate) digests: [u64; 3],
-    /// Whether the group has slots that are planned to leave. Always `false` below level 3 of the store.
+    /// Whether the group has slots that are planned to migrate away. Always `false` below feature level 3.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub(crate) has_plan: bool,
 }
@@ -82,27 +88,29 @@ pub struct Group {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Member {
-    /// Its `host:port` for clients.
+    /// The `host:port` at which the node accepts clients.
     pub address: String,
-    /// Whether its leader would send clients there.
+    /// Whether the group's leader considers the node fit to serve clients.
     pub is_up: bool,
 }
 
 impl Group {
-    /// The row of a cluster with these client addresses, until its leader writes its own.
+    /// Creates the description of a cluster with the given client addresses. This initial description is used
+    /// until the cluster's leader reports its own.
     pub fn new(cluster: u128, leader: NodeId, addresses: impl IntoIterator<Item = (NodeId, String)>) -> Self {
         let members =
             addresses.into_iter().map(|(id, address)| (id, Member { address, is_up: true })).collect();
         Self { cluster, generation: 0, index: 0, leader, term: 0, members, digests: [0; 3], has_plan: false }
     }
 
-    /// The addresses of its members, that of the leader first.
+    /// Returns the client addresses of the group's members, starting with the leader.
     pub fn addresses(&self) -> impl Iterator<Item = &str> + Clone {
         let others = self.members.iter().filter(|(id, _)| **id != self.leader).map(|(_, it)| it);
         self.members.get(&self.leader).into_iter().chain(others).map(|it| &*it.address)
     }
 
-    /// A later row has a higher one.
+    /// Returns the version of this description. Of two descriptions of the same group, the newer has the higher
+    /// version.
     pub fn version(&self) -> (u64, LogIndex) {
         (self.generation, self.index)
     }
@@ -115,13 +123,14 @@ impl Group {
 }
 
 impl Table {
-    /// The most bytes of an encoded table.
+    /// The maximum size of an encoded table in bytes.
     pub(crate) const MAX_ENCODED: usize = MAX_GROUPS * (MAX_MEMBERS + 2) * 2 * MAX_TEXT;
 
-    /// The table of group 0, if these groups have equal shares. `id` and `seed` are random numbers.
+    /// Creates group 0's table for a new sharded cluster, in which `groups` hold equal shares of the slots.
+    /// `id` and `seed` must be random numbers.
     pub fn new(id: u128, seed: u128, groups: Vec<Group>) -> Self {
         let (count, groups): (_, BTreeMap<_, _>) = (groups.len(), (0..GroupId::MAX).zip(groups).collect());
-        // Rounded as by `redis-cli --cluster create`.
+        // Round the range boundaries in the same way as `redis-cli --cluster create`.
         let first = |group: &GroupId| {
             (((usize::from(*group) * usize::from(SLOTS) + count / 2) / count) as u16, Claim(*group, 0))
         };
@@ -146,7 +155,7 @@ impl Table {
         news::encode(self)
     }
 
-    /// Reads the reply to `SHARD TABLE`. `None` if it is no valid table.
+    /// Decodes the reply to `SHARD TABLE`. Returns `None` if the reply is not a valid table.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         news::decode(bytes).filter(Self::is_valid)
     }
@@ -169,20 +178,23 @@ impl Table {
                 .all(|it| it.len() <= MAX_TEXT && !it.contains(char::is_control))
     }
 
-    /// All slots in ranges, each with its holder.
+    /// Returns all slots as contiguous ranges, each with the group that holds it.
     pub fn ranges(&self) -> impl Iterator<Item = (Slots, GroupId)> {
         super::slots::joined(self.claims.within(Slots::ALL).map(|(slots, it)| (slots, it.0))).into_iter()
     }
 
-    /// The slots of this group, also those that are leaving.
+    /// Returns the slot ranges that this group holds, each with its epoch. Slots that are migrating away are
+    /// included.
     pub fn held(&self) -> impl Iterator<Item = (Slots, Epoch)> {
         self.claims.within(Slots::ALL).filter(|(_, it)| it.0 == self.own).map(|(slots, it)| (slots, it.1))
     }
 
-    /// A number that grows whenever this table learns of a move or a repair, and never falls.
+    /// Returns a counter that grows whenever this table learns of a migration or a repair, and never decreases.
     ///
-    /// A move raises the epochs of its slots. A repair sets all epochs to its era, whose upper half counts repairs. So
-    /// a repair has to outweigh the moves before it, and does for up to 16,384 moves of every slot.
+    /// Each migration adds one for each of its slots, because it raises their epochs. A repair resets all
+    /// epochs to its era, which erases that sum, so the repair itself must add more. The upper 32 bits of the
+    /// era count the repairs, and each repair adds 2^28. That is enough for up to 16,384 migrations of every
+    /// slot between two repairs.
     pub(crate) fn changes(&self) -> u64 {
         let moves = |(slots, claim): (Slots, Claim)| {
             claim.1.saturating_sub(self.era).saturating_mul(slots.iter().len() as u64)
@@ -190,19 +202,20 @@ impl Table {
         self.claims.within(Slots::ALL).map(moves).fold(self.era >> 32 << 28, u64::saturating_add)
     }
 
-    /// The ranges of one group, such as `0-99 200-299`.
+    /// Formats the slot ranges that `group` holds, such as `0-99 200-299`.
     pub fn slots_of(&self, group: GroupId) -> String {
         let own = self.ranges().filter(|it| it.1 == group);
         own.map(|(slots, _)| format!("{slots}")).collect::<Vec<_>>().join(" ")
     }
 
-    /// The group that holds a slot.
+    /// Returns the group that holds `slot`, according to this table.
     #[inline]
     pub fn holder(&self, slot: u16) -> GroupId {
         self.claims.of(slot).0
     }
 
-    /// The error that sends a client to another group. `None` if this one holds the slot.
+    /// Returns the `MOVED` error that redirects a client to the holder of `slot`, or `None` if this group holds
+    /// the slot.
     #[inline]
     pub(crate) fn redirect(&self, slot: u16) -> Option<String> {
         Some(self.holder(slot)).filter(|it| *it != self.own).map(|holder| self.moved(slot, holder))
@@ -213,29 +226,31 @@ impl Table {
         format!("MOVED {slot} {host}:{port}")
     }
 
-    /// The epoch that the last repair has given to all slots, or 0 before the first one. Groups with the same era
-    /// have seen the same repairs.
+    /// Returns the table's *era*: the epoch that the last repair gave to all slots, or 0 before the first
+    /// repair. Groups with the same era have seen the same repairs.
     pub fn era(&self) -> Epoch {
         self.era
     }
 
-    /// Whether a repair has begun, and has not ended.
+    /// Returns whether a repair has begun and not yet completed. No slot can migrate during that time.
     pub fn is_frozen(&self) -> bool {
         self.promised > self.era
     }
 
-    /// Whether this cluster is no group any more: it was removed, given up, or replaced by a restored copy.
+    /// Returns whether this cluster has left the sharded cluster, because it was removed, given up, or replaced
+    /// by a restored copy.
     pub fn has_left(&self) -> bool {
         self.is_removed || self.is_of(0)
     }
 
-    /// Whether slots move, or are planned to, in any group that this one can reach.
+    /// Returns whether a migration is running or planned in this group, or in any group that this group can
+    /// reach.
     pub fn knows_of_moves(&self) -> bool {
         self.moves.are_open()
             || self.groups.iter().any(|(id, it)| it.has_plan && !self.unreached.contains_key(id))
     }
 
-    /// Whether a group was removed, or given up.
+    /// Returns whether the group `id` was removed, or was given up by a repair.
     pub(crate) fn has_forgotten(&self, id: GroupId) -> bool {
         if id == self.own { self.is_removed } else { id < self.next && !self.groups.contains_key(&id) }
     }
@@ -255,7 +270,8 @@ impl Table {
         ((to.id, to.group) == (self.id, self.own)).then_some(()).ok_or(other)
     }
 
-    /// Slots change hands only between groups that have seen the same repairs.
+    /// Checks that a message is addressed to this group, that its sender has seen the same repairs, and that no
+    /// repair is in progress. Slots may change their holder only under these conditions.
     pub(crate) fn check_era(&self, to: &Address) -> Result<(), &'static str> {
         self.check_receiver(to)?;
         let is_frozen = self.is_frozen() && !planted!("slots-move-during-a-repair");
@@ -264,12 +280,13 @@ impl Table {
             .ok_or("ERR a repair has not ended: repeat 'quorate shard repair'")
     }
 
-    /// Whether the cluster with this id is the group, and not a restored copy of it.
+    /// Returns whether `cluster` is the cluster id that the table records for its own group. This is false for
+    /// a restored copy that has not been repaired.
     pub fn is_of(&self, cluster: u128) -> bool {
         self.groups.get(&self.own).is_some_and(|it| it.cluster == cluster)
     }
 
-    /// What is wrong with moves and with the other groups, a sentence each.
+    /// Returns a warning for each problem with migrations or with other groups, as sentences for an operator.
     pub fn warnings(&self) -> Vec<String> {
         if self.is_removed {
             return alloc::vec!["this group has been removed: stop its nodes".into()];

@@ -1,5 +1,8 @@
-//! Consumers that take batches of jobs in all usual ways, and read them slowly. Each has a queue of its own, so
-//! the length of that queue shows how many of its writes have run.
+//! Simulated consumers that take batches of jobs from a list with the usual command patterns, and read the
+//! replies slowly.
+//!
+//! Each consumer has its own queue, so the length of the queue shows how many of the consumer's writes have
+//! run.
 
 use super::super::Run;
 use super::SMALL_BUDGET;
@@ -7,17 +10,19 @@ use crate::codec::resp::Value;
 use crate::raft::NodeId;
 use crate::sim::{Checked, ClerkId};
 
-/// A batch has 60 jobs of 1,000 bytes, so that `LRANGE` answers in pieces.
+/// The number of jobs in a batch. Each job has 1,000 bytes, which makes the `LRANGE` reply long enough to be
+/// streamed in chunks.
 const BATCH: i64 = 60;
 const JOBS: i64 = 30 * BATCH;
 
-/// A consumer asks for so many batches during each trouble.
+/// The number of batches that each consumer requests during one disruption (`Trouble`), which is called a
+/// *shift*.
 const SHIFT: usize = 5;
 
-/// The ways to take a batch. `#` is the queue.
+/// The command sequences with which consumers take a batch. `#` is replaced by the key of the queue.
 const TAKES: [&[&str]; 6] = [
     &["LRANGE # 0 59", "LTRIM # 60 -1"],
-    // The pop waits behind a reply in pieces.
+    // Here the LPOP has to wait behind the chunked reply of the LRANGE.
     &["LRANGE # 0 59", "LPOP # 60"],
     &["LRANGE # 0 59", "LTRIM # 60 -1"],
     &["LPOP # 60"],
@@ -25,7 +30,7 @@ const TAKES: [&[&str]; 6] = [
     &["MULTI", "LRANGE # 0 59", "LTRIM # 60 -1", "EXEC"],
 ];
 
-/// The bytes that a client reads in 10 ms.
+/// The read rates of consumers, in bytes per 10 ms. `None` means unlimited.
 const PACES: [Option<usize>; 4] = [None, Some(20_000), Some(2_000), Some(1_000)];
 
 pub(super) struct Consumer {
@@ -33,7 +38,8 @@ pub(super) struct Consumer {
     jobs: i64,
     take: &'static [&'static str],
     sockets: Vec<ClerkId>,
-    /// The connection of this shift, and the batches that are left of it.
+    /// `current` is the connection in use, and `left` is the number of batches still to request during this
+    /// disruption.
     current: Option<ClerkId>,
     left: usize,
 }
@@ -60,7 +66,7 @@ impl Consumer {
         self.left == 0 && self.current.is_none()
     }
 
-    /// Asks for one or more batches, whether or not the earlier ones have arrived.
+    /// Requests one or more batches, without waiting for the replies to earlier requests.
     pub(super) fn act(&mut self, run: &mut Run, target: NodeId) {
         let is_over = |it: &mut ClerkId| {
             !run.clients.conversation(*it).is_open || (self.left == 0 && run.is_settled_with(*it))
@@ -81,7 +87,8 @@ impl Consumer {
         }
     }
 
-    /// A batch may be missing only if its client was told that the outcome is unknown.
+    /// Checks that every batch removed from the queue reached the consumer. A batch may be missing only if the
+    /// consumer got `UNDETERMINED` for it.
     pub(super) fn judge(self, run: &mut Run) -> Checked<()> {
         let (mut received, mut unknown) = (0, 0);
         for call in self.sockets.iter().flat_map(|socket| &run.clients.conversation(*socket).calls) {
@@ -102,9 +109,10 @@ impl Consumer {
     }
 }
 
-/// Writes enough to make the views of long replies old.
+/// Overwrites several megabytes, so that the views (frozen copies of the state) behind streamed replies become
+/// outdated.
 pub(super) fn replace_much_data(run: &mut Run, target: NodeId) -> Checked<()> {
-    // The target refuses commands that add data.
+    // Write through another node, because the target is short of memory and refuses commands that add data.
     let others: Vec<_> = run.members().into_iter().filter(|node| *node != target).collect();
     let node = run.any(&others);
     run.insist(node, "SETRANGE {b}scratch 6000000 x")?;
@@ -112,7 +120,8 @@ pub(super) fn replace_much_data(run: &mut Run, target: NodeId) -> Checked<()> {
     run.insist(node, "DEL {b}scratch").map(drop)
 }
 
-/// Many new consumers ask for a batch at once. Their replies must stay near the budget, and all must be answered.
+/// Connects 16 new consumers that all request a batch at once. Checks that their pending replies stay within
+/// the memory budget, and that every consumer gets its batch.
 pub(super) fn crowd(run: &mut Run, node: NodeId) -> Checked<()> {
     let others: Vec<_> = run.members().into_iter().filter(|other| *other != node).collect();
     run.insist(others[0], "COPY {b}backlog {b}crowd REPLACE")?;

@@ -1,4 +1,5 @@
-//! Clients that only learn from the server: subscribers, blocked readers, and readers after `READONLY`.
+//! Simulated clients that check what the server tells them: subscribers, blocked stream readers, and clients
+//! that read after `READONLY`.
 
 use std::collections::BTreeMap;
 
@@ -9,14 +10,14 @@ use crate::raft::NodeId;
 use crate::sim::{Checked, ClerkId};
 use crate::time::Micros;
 
-/// A subscriber at each node, and their publisher.
+/// A subscriber at each node, and a publisher that sends them numbered messages.
 #[derive(Default)]
 pub(super) struct Subscribers {
     sockets: BTreeMap<NodeId, ClerkId>,
-    /// The connection of the message under way, and when that was sent.
+    /// The connection on which a PUBLISH is in flight, and the time at which the PUBLISH was sent.
     publishing: Option<(ClerkId, Micros)>,
     last_number: usize,
-    /// The number of each acknowledged message, with the times of its sending and of its reply.
+    /// Each acknowledged message, as its number, the time at which it was sent, and the time of the reply.
     published: Vec<(usize, Micros, Micros)>,
 }
 
@@ -49,7 +50,8 @@ impl Subscribers {
         Ok(())
     }
 
-    /// A subscriber has each message that was sent after its confirmation, unless that is still recent.
+    /// Checks that a subscriber has received the messages published after its subscription was confirmed.
+    /// Messages younger than `LONGEST_SILENCE` may still be missing.
     fn check(&self, run: &Run, socket: ClerkId) -> Checked<()> {
         let conversation = run.clients.conversation(socket);
         let Some((_, confirmed)) = &conversation.calls[0].answer else { return Ok(()) };
@@ -67,7 +69,8 @@ impl Subscribers {
         }
     }
 
-    /// The subscribers of a removed group are closed, and its nodes take no new ones and no messages.
+    /// Checks that the nodes of a removed group have disconnected their subscribers, and refuse SUBSCRIBE and
+    /// PUBLISH.
     pub(super) fn expect_closed(&mut self, run: &mut Run) -> Checked<()> {
         run.pass(SECOND)?;
         for node in run.members() {
@@ -88,7 +91,8 @@ fn is_listening(run: &Run, socket: ClerkId) -> bool {
     conversation.is_open && conversation.last_reply().is_none_or(|reply| reply.error_code().is_none())
 }
 
-/// A blocked `XREAD` at each node is woken by more entries than a frame between two nodes can hold.
+/// Checks that a blocked `XREAD` at each node is answered, even if the reply is larger than a frame between two
+/// nodes can hold.
 pub(super) fn wake_with_a_long_reply(run: &mut Run) -> Checked<()> {
     let line = format!("XADD {{b}}archive * text {}", "x".repeat(60_000));
     (0..22).try_for_each(|_| run.insist_anywhere(&line).map(drop))?;
@@ -109,14 +113,16 @@ pub(super) fn wake_with_a_long_reply(run: &mut Run) -> Checked<()> {
     Ok(())
 }
 
-/// A cluster client that sends `READONLY` on every connection, and takes its node for the master. It counts up,
-/// and reads the counter back.
+/// A Redis Cluster client that sends `READONLY` on every connection and treats its node as the master. It
+/// increments a counter and reads it back, to detect stale reads.
 pub(super) struct Reader {
     key: &'static str,
-    /// Whether it connects to any node and writes there. Otherwise it only reads, on a connection to the leader.
+    /// If `true`, the client connects to any node, and both writes and reads on that connection. If `false`, it
+    /// reads on a connection to the leader and writes on separate connections.
     writes: bool,
     reading: Option<ClerkId>,
-    /// The connection of the increment under way, and the value that the next read must have at least.
+    /// `counting` is the connection on which an INCR is in flight. `least` is the lowest value that the next
+    /// read may return.
     counting: Option<ClerkId>,
     least: Option<i64>,
 }
@@ -167,7 +173,8 @@ impl Reader {
         Ok(())
     }
 
-    /// Whether a client that never writes has reached a follower, as the `ROLE` behind its `READONLY` shows.
+    /// Returns whether a read-only connection has reached a follower instead of the leader, according to the
+    /// reply to the `ROLE` that follows `READONLY`.
     fn has_left_the_leader(&self, run: &Run, socket: ClerkId) -> bool {
         let role = run.clients.conversation(socket).calls[0].answer.as_ref().map(|(reply, _)| reply);
         !self.writes

@@ -1,14 +1,14 @@
-//! A run that checks what the server promises between the log and its clients:
+//! A run that checks the server's guarantees for the path between the log and the clients:
 //!
 //! | checker | rule | clients |
 //! | --- | --- | --- |
-//! | `replies` | the reply to a write that has run reaches a client that reads | `consumers` |
-//! | `retries` | a `ONCE` reaches its session, or gets an error that means "ask again" | `payers` |
-//! | `silence` | a client that cannot be served is told so, or disconnected | `listeners` |
-//! | `stale read` | a client that uses a node as its master reads no old value | `listeners` |
+//! | `replies` | if a write has run and its client keeps reading, the client gets the reply | `consumers` |
+//! | `retries` | a retried `ONCE` reaches its session, or gets an error that means "retry" | `payers` |
+//! | `silence` | a client that cannot be served gets an error or is disconnected | `listeners` |
+//! | `stale read` | a client that uses a node as its master never reads a stale value | `listeners` |
 //!
-//! The cluster is one group of a sharded cluster, and `other_group` is the second. All clients work while the
-//! [`Trouble`]s strike in a random order. At the end, the group is removed.
+//! The cluster is one group of a sharded cluster, and `other_group` simulates the second group. All clients
+//! keep working while each [`Trouble`] occurs once, in random order. At the end, the first group is removed.
 
 mod consumers;
 mod listeners;
@@ -28,29 +28,31 @@ use crate::replica::{Request, StateMachine};
 use crate::sim::{Checked, ClerkId, Settings, Tally};
 use crate::time::Micros;
 
-/// The bytes for all clients of a node that is short of memory: about four replies of a consumer.
+/// The memory budget in bytes for all clients of a node that is short of memory. It holds about four replies to
+/// a consumer.
 const SMALL_BUDGET: usize = 256 << 10;
 
-/// A client hears of a message, an entry or an error within this time: a timeout, and some checks of a node.
+/// The longest time that a client may wait for a message, a stream entry or an error. It covers a request
+/// timeout and a few of the node's periodic checks.
 const LONGEST_SILENCE: Micros = 9 * SECOND;
 
-/// What happens to a node.
+/// A disruption that the run applies to one node.
 #[derive(Debug, Clone, Copy)]
 enum Trouble {
-    /// It comes to its limit of memory, and a crowd of consumers arrives.
+    /// The node reaches its memory limit, and then many consumers connect at once.
     ShortMemory,
-    /// An operator sets options that refuse writes and limit output.
+    /// An operator sets an option that refuses writes or limits the clients' output buffers.
     StrictOptions,
     PlannedStop,
     HangingDisk,
     Transfer,
-    /// The slot of a payer moves to the other group.
+    /// The hash slot of a payer's account migrates to the other group.
     Move,
 }
 
 struct Scene {
     run: Run,
-    /// The node that the current trouble strikes. Most clients use it.
+    /// The node affected by the current disruption. Most clients connect to this node.
     target: NodeId,
     consumers: Vec<Consumer>,
     payers: Vec<Payer>,
@@ -64,7 +66,7 @@ pub(super) fn play(seed: u64) -> Checked<Tally> {
         let mut settings = Settings::new(seed, 3);
         let node = &mut settings.node;
         (node.snapshot_log_bytes, node.segment_bytes, node.raft.trailing_bytes) = (None, 1 << 20, 8 << 20);
-        // Small frames, so that a reply can be too long for one.
+        // Use small limits for messages between nodes, so that a reply can be too long for one frame.
         (node.raft.max_entry_bytes, node.raft.max_append_bytes) = (64 << 10, 64 << 10);
         settings
     })?;
@@ -84,7 +86,7 @@ pub(super) fn play(seed: u64) -> Checked<Tally> {
 }
 
 impl Scene {
-    /// Lets all clients work for some time.
+    /// Runs all clients and the slot migration for the duration `lasts`.
     fn pass(&mut self, lasts: Micros) -> Checked<()> {
         let (end, run) = (self.run.cluster.now() + lasts, &mut self.run);
         while run.cluster.now() < end {
@@ -158,7 +160,8 @@ impl Scene {
         self.pass_until("the end of the shift", |it| it.consumers.iter().all(Consumer::is_done))
     }
 
-    /// Judges what is left of the data, and removes the group under its subscribers.
+    /// Checks the final data of consumers and payers. Then removes the group while subscribers are connected,
+    /// and checks that they are disconnected.
     fn end(&mut self) -> Checked<()> {
         self.payers.iter_mut().for_each(Payer::retire);
         self.pass_until("the last payment", |it| it.payers.iter().all(Payer::is_done))?;
@@ -174,12 +177,13 @@ impl Scene {
 }
 
 impl Run {
-    /// Opens a connection whose client reads at most `pace` bytes in 10 ms.
+    /// Opens a connection whose client reads at most `pace` bytes per 10 ms, or without a limit if `pace` is
+    /// `None`.
     fn dial(&mut self, node: NodeId, pace: Option<usize>) -> ClerkId {
         self.clients.adopt(self.cluster.open_paced_socket(node, pace), node)
     }
 
-    /// Sends commands as one call, whose reply is that of the last.
+    /// Sends `lines` as a single call. The reply to the last command is recorded as the reply to the call.
     fn say(&mut self, socket: ClerkId, lines: &[impl AsRef<str>]) {
         self.clients.ask_more(&mut self.cluster, socket, super::pressure::requests(lines));
     }
@@ -188,13 +192,13 @@ impl Run {
         self.clients.close(&mut self.cluster, socket);
     }
 
-    /// Whether a connection has all its replies, or has ended.
+    /// Returns whether the connection has received all its replies or has been closed.
     fn is_settled_with(&self, socket: ClerkId) -> bool {
         let conversation = self.clients.conversation(socket);
         conversation.is_answered() || !conversation.is_open
     }
 
-    /// The number with which a command answers.
+    /// Runs a command at a random member until it succeeds, and returns its integer reply.
     fn count(&mut self, line: &str) -> Checked<i64> {
         match self.insist_anywhere(line)? {
             Value::Integer(number) => Ok(number),

@@ -1,5 +1,7 @@
-//! The second group of the sharded cluster, to which slots move. It is a bare store: `sim::shards` has whole
-//! clusters on both sides, and this run is about the clients of the source.
+//! The second group of the sharded cluster, which is the target of slot migrations.
+//!
+//! The group is only a store, without Raft or nodes, because this run tests the clients of the source group.
+//! `sim::shards` simulates whole clusters on both sides.
 
 use bytes::Bytes;
 
@@ -15,14 +17,15 @@ use crate::sim::Checked;
 pub(super) struct OtherGroup {
     store: KvStore,
     applied: u64,
-    /// The rows of the two groups.
+    /// The descriptions of groups 0 and 1, as they appear in a shard table.
     rows: [Group; 2],
-    /// The mover of the first group's leader, and its term.
+    /// The migration state machine of group 0's leader, and the term for which it was created.
     mover: (Term, Mover),
 }
 
 impl OtherGroup {
-    /// Makes the cluster group 0, which has the lower half of the slots.
+    /// Sets up sharding with two groups. The simulated cluster becomes group 0 and holds the lower half of the
+    /// slots.
     pub(super) fn join(run: &mut Run) -> Checked<Self> {
         let own = run.until("a leader", |run| {
             let leader =
@@ -65,7 +68,8 @@ impl OtherGroup {
         }
     }
 
-    /// Gives an order to one of the two groups.
+    /// Sends an admin command to the group that it addresses. Group 1 applies it directly, and group 0 receives
+    /// it through its leader.
     fn give(&mut self, run: &mut Run, order: &Order) -> Checked<()> {
         let argv = [&b"SHARD"[..], b"ORDER", &order.encode()];
         if order.to() == 1 {
@@ -90,14 +94,14 @@ impl OtherGroup {
         })
     }
 
-    /// Orders the move of the slots from `first` to `last`.
+    /// Tells group 0 to migrate the slots from `first` to `last` to group 1.
     pub(super) fn plan(&mut self, run: &mut Run, first: u16, last: u16) -> Checked<()> {
         let table = Self::table_of_leader(run)?;
         let held = table.held().map(|(slots, _)| Slots(slots.0.max(first), slots.1.min(last)));
         self.give(run, &table.replan(held.filter(|it| it.0 <= it.1).map(|slots| (slots, 1)).collect()))
     }
 
-    /// Steps the mover of the leader, as its driver does.
+    /// Advances the slot migration at group 0's leader by one step, as the real driver does.
     pub(super) fn move_slots(&mut self, run: &mut Run) {
         let now = run.cluster.now();
         let Some((leader, replica)) =
@@ -121,7 +125,7 @@ impl OtherGroup {
         }
     }
 
-    /// Takes all slots, and removes the first group as `quorate shard remove` does.
+    /// Migrates all slots to group 1, and removes group 0 in the same way as `quorate shard remove`.
     pub(super) fn take_over(&mut self, run: &mut Run) -> Checked<()> {
         run.insist_anywhere("FLUSHALL")?;
         self.plan(run, Slots::ALL.0, Slots::ALL.1)?;

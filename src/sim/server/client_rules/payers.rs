@@ -1,4 +1,5 @@
-//! Payers that follow the manual's rules for `ONCE`, and lose many replies.
+//! Simulated clients that make payments with `ONCE`, following the manual's retry rules. They discard many
+//! replies and retry, to check that each payment runs exactly once.
 
 use super::super::Run;
 use super::other_group::OtherGroup;
@@ -6,17 +7,18 @@ use crate::codec::resp::Value;
 use crate::raft::NodeId;
 use crate::sim::{Checked, ClerkId};
 
-/// The errors after which the manual says to send the same number again.
+/// The error codes after which the manual tells a client to retry with the same sequence number.
 const ASK_AGAIN: [&[u8]; 6] =
     [b"UNDETERMINED", b"TRYAGAIN", b"CLUSTERDOWN", b"LOADING", b"MOVED", b"MISCONF"];
 
-/// The id of a session of the other group, which this group answers with `MOVED`.
+/// A session id that belongs to the other group. The simulated cluster answers it with `MOVED`.
 const FOREIGN_SESSION: i64 = 1 << 45 | 1;
 
 pub(super) struct Payer {
     account: &'static str,
     session: i64,
-    /// The number of the last payment, and how many have succeeded.
+    /// `number` is the sequence number of the latest payment. `paid` is the number of payments that have
+    /// succeeded.
     number: u64,
     paid: i64,
     open: Option<Payment>,
@@ -26,11 +28,12 @@ pub(super) struct Payer {
 
 struct Payment {
     is_transaction: bool,
-    /// A final reply that the payer pretends to have lost.
+    /// A final reply that the payer received but treats as lost. The retry must get the same reply.
     lost: Option<Value>,
 }
 
-/// The first two payers share the slot that moves.
+/// Opens a session for each of three payers. The accounts of the first two are in the hash slot that is
+/// migrated.
 pub(super) fn start(run: &mut Run) -> Checked<Vec<Payer>> {
     let payer = |account| {
         let session = run.count("SESSION OPEN")?;
@@ -72,7 +75,8 @@ impl Payer {
             true => run.say(socket, &["MULTI", "ECHO paid", &pay, &format!("{once} EXEC")]),
             false => run.say(socket, &[format!("{once} {pay}")]),
         }
-        // A pool gives the connection to its next user.
+        // Send an unrelated command, as the next user of a pooled connection would. It must not end up queued
+        // in the transaction.
         run.say(socket, &["ECHO next"]);
         self.attempt = Some(socket);
         Ok(())
@@ -86,7 +90,8 @@ impl Payer {
         let is_final = |reply: &Value| reply.error_code().is_none_or(|code| !ASK_AGAIN.contains(&code));
         let reply = conversation.calls[0].answer.as_ref().map(|(reply, _)| reply.clone()).filter(is_final);
         let Some((reply, payment)) = reply.zip(self.open.as_mut()) else { return Ok(()) };
-        // Errors may differ in an address.
+        // Compare errors by their code only, because two `MOVED` errors, for example, may name different
+        // addresses.
         let is_same =
             |it: &Value| *it == reply || it.error_code().is_some_and(|it| Some(it) == reply.error_code());
         if let Some(first) = payment.lost.as_ref().filter(|first| !is_same(first)) {
@@ -102,7 +107,7 @@ impl Payer {
         Ok(())
     }
 
-    /// The account has exactly the payments that the payer knows of.
+    /// Checks that the account's balance equals the number of payments that the payer saw succeed.
     pub(super) fn judge(self, run: &mut Run, other_group: &OtherGroup) -> Checked<()> {
         let line = format!("GET {}", self.account);
         let balance = if other_group.serves(self.slot()) {

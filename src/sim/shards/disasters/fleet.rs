@@ -1,4 +1,5 @@
-//! All clusters that have ever existed in a run, each as one store with its courier and its mover.
+//! The *fleet*: all clusters that have existed during a disaster run, and the network between them. Each
+//! cluster is modeled as a single store with its gossip sender and its migration state machine.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,31 +16,31 @@ use crate::time::Micros;
 
 const TICK: Micros = 100_000;
 
-/// Clients write to so many keys.
+/// The number of distinct keys that clients write.
 const KEYS: u64 = 48;
 
-/// Keys, each with the number of its last write.
+/// Maps each key to the sequence number of its last write, which is also the key's value.
 pub(super) type Versions = BTreeMap<Vec<u8>, u64>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum State {
     Running,
-    /// Its disks are intact.
+    /// The cluster is not running, but its disks are intact.
     Stopped,
-    /// Its store is gone. It stays here, so that the judge knows what it had.
+    /// The cluster has lost its data. The site stays in the fleet so that the judge knows which keys it had.
     Destroyed,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Trouble {
     None,
-    /// It answers the operator with an error, such as `WRONGPASS`.
+    /// The cluster answers the operator with an error, such as `WRONGPASS`.
     RefusesOperator,
-    /// A node answers, and no command runs.
+    /// The cluster has no leader: a node accepts connections, but no command runs.
     Leaderless,
-    /// Only the operator cannot reach it.
+    /// The operator cannot reach the cluster, but other groups can.
     HiddenFromOperator,
-    /// Only its own clients reach it.
+    /// Neither the operator nor other groups can reach the cluster, but its own clients can.
     CutOff,
 }
 
@@ -50,7 +51,7 @@ pub(super) struct Site {
     pub(super) state: State,
     pub(super) trouble: Trouble,
     pub(super) callers: Callers,
-    /// When each other site has last called it.
+    /// The time of the last gossip message from each other site, keyed by the index of the sender.
     pub(super) called_at: BTreeMap<usize, Micros>,
     gossip: Gossip,
     mover: Mover,
@@ -62,7 +63,7 @@ impl Site {
         self.store.shard_table().map(|it| &**it)
     }
 
-    /// Its table, if it is a group by its own word.
+    /// Returns the site's shard table if, according to that table, the site is an active group.
     pub(super) fn serving(&self) -> Option<&Table> {
         self.table().filter(|it| it.is_of(self.cluster) && !it.is_removed)
     }
@@ -79,13 +80,14 @@ impl Site {
         self.state == State::Running && self.trouble == Trouble::None
     }
 
-    /// The keys of its slots.
+    /// Returns the keys in the site's own slots, each with the sequence number of its last write.
     pub(super) fn versions(&self) -> Versions {
         let version = |value: &[u8]| str::from_utf8(value).ok()?.parse().ok();
         self.store.items().filter_map(|it| Some((it.key.to_vec(), version(it.value)?))).collect()
     }
 
-    /// The keys that it must not remove: all that it holds or keeps, unless their slot is on its way elsewhere.
+    /// Returns the keys that the site must not delete: the keys of its own slots, and the keys that it keeps
+    /// after a repair. Keys of slots that are migrating away are included only with `also_leaving`.
     fn entrusted(&self, also_leaving: bool) -> BTreeSet<Vec<u8>> {
         let stays =
             |key: &[u8]| also_leaving || self.table().is_none_or(|it| it.leaving(slot_of(key)).is_none());
@@ -106,7 +108,8 @@ impl Site {
         }
     }
 
-    /// Applies an order. The outer error is a broken promise, and the inner one is the store's refusal.
+    /// Applies an admin command. The outer error reports that the store deleted a key that it had to keep. The
+    /// inner error is the store's refusal of the command.
     pub(super) fn obey(&mut self, order: &AdminCommand) -> Result<Result<Value, String>, String> {
         self.guarded(|site| site.run(order.call()))
     }
@@ -133,7 +136,7 @@ pub(super) struct Fleet {
 }
 
 impl Fleet {
-    /// One to three groups, with all keys.
+    /// Creates a sharded cluster of one to three groups, and writes every key once.
     pub(super) fn new(seed: u64) -> Self {
         let (sites, tally, rng) = (Vec::new(), Tally::default(), Rng::stream(seed, 321));
         let mut fleet = Self { sites, now: 0, rng, tally, addresses: 0, writes: 0 };
@@ -149,12 +152,13 @@ impl Fleet {
         all.get(self.rng.below(all.len().max(1) as u64) as usize).copied()
     }
 
-    /// The site that runs at an address.
+    /// Returns the index of the site that is running at `address`.
     pub(super) fn at(&self, address: &str) -> Option<usize> {
         self.sites.iter().position(|it| it.state == State::Running && it.address == address)
     }
 
-    /// Starts a new cluster, empty or from a backup. It gets another address if this one is taken.
+    /// Starts a new cluster, either empty or restored from `backup`, and returns the index of its site. The
+    /// cluster gets a new address if `address` is `None` or in use.
     pub(super) fn found(&mut self, address: Option<String>, backup: Option<KvStore>) -> usize {
         let at = self.sites.len();
         self.sites.push(Site {
@@ -167,7 +171,8 @@ impl Fleet {
             called_at: BTreeMap::new(),
             gossip: Gossip::default(),
             mover: Mover::default(),
-            // The log of a restored cluster goes on after its backup.
+            // Start after the highest index of any site, because the log of a restored cluster continues after
+            // its backup.
             entries: self.sites.iter().map(|it| it.entries).max().unwrap_or(0),
         });
         self.start(at);
@@ -185,7 +190,7 @@ impl Fleet {
         (site.gossip, site.mover) = (Gossip::default().asking_every(3 * TICK), Mover::new(512));
     }
 
-    /// Writes a key at any cluster that serves it.
+    /// Writes the key numbered `key` at a random cluster that serves its slot.
     fn write(&mut self, key: u64) {
         self.writes += 1;
         let argv: [bytes::Bytes; 3] =
@@ -207,7 +212,7 @@ impl Fleet {
         Ok(())
     }
 
-    /// Does what the driver does for a leader.
+    /// Runs one round of gossip and slot migration for the site `from`, as the real driver does at a leader.
     fn step(&mut self, from: usize) -> Result<(), String> {
         let (site, now) = (&mut self.sites[from], self.now);
         let Some(table) =
@@ -235,7 +240,8 @@ impl Fleet {
         Ok(())
     }
 
-    /// Does what the network and the gateway of the receiver do.
+    /// Delivers a message from the site `from` to another group, modeling the network and the receiver's
+    /// gateway. The outer error is a violation, and the inner result is the answer that the sender gets.
     fn carry(
         &mut self,
         from: usize,

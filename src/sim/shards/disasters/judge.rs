@@ -1,4 +1,5 @@
-//! Judges a repair by what is true in the fleet, and not by what its search has found.
+//! Checks the outcome of a repair against the true state of all simulated clusters, not against what the
+//! repair's own search found.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,12 +7,12 @@ use super::fleet::{Fleet, State, Trouble, Versions};
 use crate::shard::{GroupId, Leads, Table, slot_of};
 use crate::time::Micros;
 
-/// A group that has called so recently must be known to a repair.
+/// A repair must know about any group that has sent gossip to a participating group within this time.
 const JUST_NOW: Micros = 2_000_000;
 
-/// The fleet just before the last orders of a repair.
+/// A record of all sites, taken just before a repair sends its final admin commands.
 pub(super) struct Before {
-    /// The table of each site, whether it served by that, and its keys.
+    /// For each site: its shard table, whether it was an active group according to that table, and its keys.
     sites: Vec<(Option<Table>, bool, Versions)>,
 }
 
@@ -26,7 +27,11 @@ impl Before {
         }
     }
 
-    /// `members` are the sites that the repair has made the groups, and `accepted` is what its operator has named.
+    /// Checks that a finished repair left no reachable cluster serving slots beside the repaired groups, and
+    /// lost no write without consent.
+    ///
+    /// `members` are the sites that form the repaired cluster. `accepted` are the groups whose loss the
+    /// operator has accepted.
     pub(super) fn judge(
         &self,
         fleet: &Fleet,

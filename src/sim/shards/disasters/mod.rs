@@ -1,17 +1,17 @@
-//! Disasters that strike whole groups, and an operator who makes mistakes.
+//! Tests `quorate shard repair` with disasters that hit whole groups, and with an operator who makes mistakes.
 //!
-//! Groups are stopped, wiped, cut off and restored from backups of any age, and given-up groups come back. The
-//! operator knows only a few addresses, runs the real decisions of `quorate shard repair`, and follows the advice of
-//! each refusal. Some commands are killed between two orders.
+//! Groups are stopped, wiped, cut off and restored from backups of any age, and groups that were given up come
+//! back. The operator knows only a few addresses, runs the real decision logic of `quorate shard repair`, and
+//! follows the advice in each refusal. Some runs of the tool are killed between two admin commands.
 //!
-//! A group is a bare store here, without consensus, so a run has time for dozens of repairs. The parent module has
-//! whole clusters.
+//! Each group is only a store here, without Raft, so a run has time for dozens of repairs. The parent module
+//! simulates whole clusters.
 //!
 //! | file | job |
 //! | --- | --- |
-//! | `fleet` | the stores, their addresses and the network. Checks that no store removes a key without a move or a drop |
-//! | `operator` | the commands, and the response to each advice |
-//! | `judge` | checks each repair: no key is lost without consent, and no slot is served twice within its reach |
+//! | `fleet` | the stores, their addresses and the network. Checks that a store removes keys only for a migration or `shard drop` |
+//! | `operator` | runs the operator's commands, and reacts to each kind of advice |
+//! | `judge` | checks each repair: no key is lost without consent, and no reachable cluster is left serving the same slots |
 
 mod fleet;
 mod judge;
@@ -21,10 +21,10 @@ use self::fleet::{Fleet, State, Trouble};
 use self::operator::Operator;
 use crate::sim::Tally;
 
-/// How many things happen in a run.
+/// The number of random events in a run, such as disasters, backups, resharding and repairs.
 const EVENTS: usize = 40;
 
-/// Runs one seed. The error describes the broken promise.
+/// Runs the disaster simulation for one seed. An error describes the guarantee that was violated.
 pub(super) fn run(seed: u64) -> Result<Tally, String> {
     let (mut fleet, mut operator) = (Fleet::new(seed), Operator::default());
     operator.save_backups(&mut fleet);
@@ -63,7 +63,8 @@ fn strike(fleet: &mut Fleet) {
     }
 }
 
-/// Machines come back by themselves, also those that the operator has given up or stopped.
+/// Restarts a random stopped site, even if the operator has stopped it or given it up. If no site is stopped,
+/// ends the fault of a random site.
 fn bring_back(fleet: &mut Fleet) {
     if let Some(at) = fleet.any(|site| site.state == State::Stopped) {
         fleet.tally.add("disasters: groups that return");
@@ -78,7 +79,7 @@ mod tests {
     use crate::sim::planted;
 
     #[test]
-    fn a_fallible_operator_loses_only_what_was_agreed() {
+    fn repair_loses_only_accepted_keys_despite_operator_mistakes() {
         let mut tally = super::Tally::default();
         (0..12)
             .for_each(|seed| tally.merge(&super::run(seed).unwrap_or_else(|it| panic!("seed {seed}: {it}"))));
@@ -88,8 +89,9 @@ mod tests {
     }
 
     #[test]
-    fn each_rule_of_a_repair_is_needed() {
-        // Each bug was last found at that seed. A change of the simulation may move it to a later one.
+    fn disaster_simulation_detects_each_planted_repair_bug() {
+        // The search for each bug starts at the seed that last exposed it. After a change to the simulation, a
+        // later seed may be needed.
         for (name, checker, first) in [
             ("repair-looks-only-at-the-backup", "slots", 1),
             ("repair-joins-two-histories", "repairs", 40),

@@ -1,4 +1,5 @@
-//! An operator who forgets addresses, picks any backup, and does what each refusal says.
+//! A simulated operator who makes mistakes. The operator forgets addresses and restores arbitrary backups, but
+//! follows the advice in each refusal of a repair.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,20 +12,21 @@ use crate::shard::{
     Sizes, Slots, Survey,
 };
 
-/// The sites that are the groups of one cluster.
+/// Maps each group of one sharded cluster to the index of its site.
 type Members = BTreeMap<GroupId, usize>;
 
 #[derive(Default)]
 pub(super) struct Operator {
-    /// Each with the number and the address of its group.
+    /// The saved backups, each with the id and the address of the group from which it was taken.
     backups: Vec<(GroupId, String, KvStore)>,
-    /// The command line of the next repair.
+    /// The addresses that the operator will pass to the next repair. `accepted` holds the groups for
+    /// `--accept-loss`.
     leads: Leads,
     accepted: BTreeSet<GroupId>,
 }
 
 impl Operator {
-    /// Saves a backup of most groups that answer.
+    /// Saves a backup of each reachable group, skipping about one group in five.
     pub(super) fn save_backups(&mut self, fleet: &mut Fleet) {
         for site in fleet.sites.iter().filter(|it| it.obeys_operator()) {
             let backup = site.serving().zip(site.store.fork_state());
@@ -35,12 +37,13 @@ impl Operator {
         }
     }
 
-    /// Restores any backup, whether or not its group needs that.
+    /// Restores a random backup, even if its group is healthy.
     pub(super) fn restore_any(&mut self, fleet: &mut Fleet) {
         self.restore(fleet, |_| true);
     }
 
-    /// Restores a backup of any age, mostly at its old address. The next repair usually names the copy.
+    /// Restores a random backup of a group that satisfies `is_wanted`, usually at the group's old address.
+    /// Usually also adds the copy's address to the next repair. Returns `false` if there is no such backup.
     fn restore(&mut self, fleet: &mut Fleet, is_wanted: impl Fn(GroupId) -> bool) -> bool {
         let all: Vec<_> = self.backups.iter().filter(|it| is_wanted(it.0)).collect();
         let Some((_, address, store)) = all.get(fleet.rng.below(all.len().max(1) as u64) as usize) else {
@@ -55,7 +58,8 @@ impl Operator {
         true
     }
 
-    /// Adds or removes a group, moves slots or drops kept keys, if all groups of some cluster answer.
+    /// Performs one random administrative action: adds or removes a group, migrates slots, or drops kept keys.
+    /// Does nothing unless all groups of the chosen sharded cluster are reachable.
     pub(super) fn reshard(&mut self, fleet: &mut Fleet) -> Result<(), String> {
         let Some(mut members) = any_cluster(fleet) else { return Ok(()) };
         let (survey, ids): (_, Vec<_>) = (survey_of(fleet, &members), members.keys().copied().collect());
@@ -87,7 +91,8 @@ impl Operator {
         Ok(())
     }
 
-    /// Runs `shard repair` until it succeeds, at most so many times.
+    /// Runs `shard repair` up to `attempts` times, and follows the advice after each refusal. Returns the
+    /// groups of the repaired cluster, or `None` if no attempt succeeded.
     pub(super) fn recover(&mut self, fleet: &mut Fleet, attempts: usize) -> Result<Option<Members>, String> {
         self.accepted.clear();
         for attempt in 0..attempts {
@@ -116,7 +121,8 @@ impl Operator {
                 None => self.restore_any(fleet),
             }
         }
-        // Mostly the address is of a cluster that runs.
+        // Three times out of four, the operator recalls the address of a running cluster. Otherwise the address
+        // may be that of a dead cluster.
         let is_lucky = fleet.rng.chance(3, 4);
         let is_known = |site: &Site| site.table().is_some() && (site.state == State::Running || !is_lucky);
         let address = fleet.any(is_known).map(|at| fleet.sites[at].address.clone());
@@ -129,7 +135,8 @@ impl Operator {
         }
     }
 
-    /// What `quorate shard repair` does. The outer error is a broken promise.
+    /// Runs one repair with the same steps as `quorate shard repair`. The outer error is a violated guarantee,
+    /// and the inner error is the advice of a refusal.
     fn repair(&self, fleet: &mut Fleet) -> Result<Result<Members, Advice>, String> {
         let is_bare = self.accepted.len() == 1 && fleet.rng.chance(1, 4);
         let consent = if is_bare { Consent::OneGroup } else { Consent::Groups(self.accepted.clone()) };
@@ -217,12 +224,14 @@ impl Operator {
         }
     }
 
-    /// The advice must lead to a cluster that serves each slot once, and in which slots move again.
+    /// Checks liveness at the end of a run. Following the advice must lead to a sharded cluster that serves
+    /// each slot once, and that can migrate slots again.
     pub(super) fn finish(&mut self, fleet: &mut Fleet) -> Result<(), String> {
         for _ in 0..10 {
             let Some(members) = self.recover(fleet, 20)? else { continue };
             fleet.pass(40)?;
-            // A group that the command could not reach may have replaced one of these in the meantime.
+            // Repair again if the result is not healthy. A group that the repair could not reach may have
+            // replaced one of the repaired groups in the meantime.
             if survey_of(fleet, &members).check().is_err() {
                 continue;
             }
@@ -256,7 +265,7 @@ fn name_of(advice: &Advice) -> &'static str {
     }
 }
 
-/// Answers the questions of a search as the network would.
+/// Runs a repair's search against the simulated sites, and returns the resulting plan.
 fn search(fleet: &Fleet, leads: &Leads) -> Result<Repair, Refusal> {
     let site_at = |address: &str| fleet.at(address).map(|at| &fleet.sites[at]);
     let sighting = |site: &Site| match site.trouble {
@@ -282,7 +291,7 @@ fn search(fleet: &Fleet, leads: &Leads) -> Result<Repair, Refusal> {
     search.plan()
 }
 
-/// Any group that answers, with the others that its table names and that answer too.
+/// Picks a random reachable group, and returns the sites of all reachable groups in its shard table.
 fn any_cluster(fleet: &mut Fleet) -> Option<Members> {
     let first = fleet.any(|it| it.obeys_operator() && it.serving().is_some())?;
     let table = fleet.sites[first].table()?;
@@ -298,7 +307,8 @@ fn survey_of(fleet: &Fleet, members: &Members) -> Survey {
     survey
 }
 
-/// Returns whether all orders were obeyed. A command that `may_die` is sometimes killed between two of them.
+/// Sends admin commands in order, and returns whether all of them succeeded. With `may_die`, the operator's
+/// tool is sometimes killed between two commands.
 fn send(
     fleet: &mut Fleet,
     members: &Members,
@@ -331,7 +341,8 @@ fn replan(
     send(fleet, members, &orders, false).map(drop)
 }
 
-/// The only way in which kept keys may go, so the site does not check it.
+/// Tells each group to delete the keys that it keeps from a repair. This is the only legitimate way to delete
+/// them, so it bypasses the site's check for lost keys.
 fn drop_kept(fleet: &mut Fleet, members: &Members) {
     for at in members.values() {
         if let Some(order) =
@@ -343,7 +354,8 @@ fn drop_kept(fleet: &mut Fleet, members: &Members) {
     }
 }
 
-/// Returns whether the group was removed within so many rounds.
+/// Removes the group `id` as `quorate shard remove` does. Returns whether that succeeded within `rounds`
+/// rounds.
 fn remove(fleet: &mut Fleet, members: &Members, id: GroupId, rounds: usize) -> Result<bool, String> {
     for _ in 0..rounds {
         let survey = survey_of(fleet, members);

@@ -1,9 +1,11 @@
-//! What the simulation of shards lacks: all types, limits, eviction, plans by bytes, and damaged letters.
+//! Tests of slot migration for cases that the shard simulation does not cover: all data types, memory limits,
+//! eviction, planning by size, and corrupted messages.
 
 use super::*;
 use crate::replica::MemoryLimit;
 
-/// Two groups, the first of which has keys with the tag `b`, and plans to give all its slots away.
+/// Creates two groups. Group 0 has keys of all types with the hash tag `b`, and a plan to migrate all its slots
+/// to group 1.
 fn planned(keys: usize) -> World {
     let mut world = World::new(2);
     for n in 0..keys {
@@ -28,7 +30,7 @@ fn limit(site: &mut Site, bytes: u64, policy: &str) {
 }
 
 #[test]
-fn all_types_arrive_whole_with_their_lifetimes_although_snapshots_fall_within_them() {
+fn migration_preserves_all_data_types_and_ttls_across_restarts_of_the_target() {
     let mut world = planned(1500);
     world.sites[0].say("xgroup create {b}x g 0");
     world.sites[0].say("xreadgroup group g c count 9 streams {b}x >");
@@ -62,7 +64,7 @@ fn all_types_arrive_whole_with_their_lifetimes_although_snapshots_fall_within_th
 }
 
 #[test]
-fn slots_wait_and_are_served_while_the_target_lacks_room_but_a_cache_takes_them() {
+fn migration_waits_while_the_target_is_full_and_proceeds_once_it_can_evict() {
     let mut world = planned(500);
     limit(&mut world.sites[1], 9_000, "noeviction");
     world.run_for(5_000_000);
@@ -78,7 +80,7 @@ fn slots_wait_and_are_served_while_the_target_lacks_room_but_a_cache_takes_them(
 }
 
 #[test]
-fn a_repair_serves_the_slots_whose_target_is_lost() {
+fn repair_returns_slots_to_the_source_when_the_migration_target_is_lost() {
     let mut world = planned(100);
     while world.sites[1].store.is_empty() {
         world.run_for(STEP);
@@ -91,7 +93,8 @@ fn a_repair_serves_the_slots_whose_target_is_lost() {
     assert_eq!([world.sites[0].say("llen {b}l"), world.sites[0].table().slots_of(0)], [":100", "0-16383"]);
 }
 
-/// The first letter with keys that the mover of the first group sends.
+/// Runs the groups until group 0 has released slots, and returns its mover's first request with a chunk of
+/// keys.
 fn first_chunk(world: &mut World) -> GossipMessage {
     while world.sites[0].table().moves.outgoing.is_none() {
         world.run_for(STEP);
@@ -103,8 +106,8 @@ fn first_chunk(world: &mut World) -> GossipMessage {
     gossip_message
 }
 
-/// Lets the first group's mover send letters until all slots have left. `deliver` returns the answer to each, and
-/// how long that took. Returns whether the plan has ended within a minute.
+/// Runs group 0's mover until all planned slots have migrated. `deliver` handles each request, and returns the
+/// answer and the time that it took. Returns whether the plan completed within a minute.
 fn move_through(
     world: &mut World,
     deliver: impl Fn(&mut World, &GossipMessage) -> (Result<Value, String>, Micros),
@@ -127,7 +130,7 @@ fn move_through(
 }
 
 #[test]
-fn a_move_ends_at_a_target_that_takes_seconds_for_each_answer() {
+fn migration_completes_when_the_target_is_slower_than_the_initial_timeout() {
     let slowly = |world: &mut World, gossip_message: &GossipMessage| match (
         world.carry(gossip_message),
         gossip_message.timeout(),
@@ -139,7 +142,7 @@ fn a_move_ends_at_a_target_that_takes_seconds_for_each_answer() {
 }
 
 #[test]
-fn keys_that_the_target_cannot_read_show_as_a_stuck_move() {
+fn migration_is_reported_as_stuck_when_the_target_cannot_decode_the_keys() {
     let mut world = planned(1);
     let damaged = |world: &mut World, gossip_message: &GossipMessage| {
         let body = gossip_message.body[..gossip_message.body.len() - 1].to_vec();
@@ -150,7 +153,7 @@ fn keys_that_the_target_cannot_read_show_as_a_stuck_move() {
 }
 
 #[test]
-fn a_mover_that_has_stood_still_reads_the_time_before_it_sends_lifetimes() {
+fn migration_refreshes_the_log_time_after_a_stall_before_sending_more_keys() {
     let mut world = planned(20);
     let gossip_message = first_chunk(&mut world);
     let answer = world.carry(&gossip_message);
@@ -163,7 +166,7 @@ fn a_mover_that_has_stood_still_reads_the_time_before_it_sends_lifetimes() {
 }
 
 #[test]
-fn one_move_pauses_few_slots() {
+fn one_migration_covers_at_most_512_slots_by_default() {
     let mut world = planned(1);
     world.sites[0].mover = Mover::default();
     first_chunk(&mut world);
@@ -171,7 +174,7 @@ fn one_move_pauses_few_slots() {
 }
 
 #[test]
-fn all_groups_refuse_a_flush_during_a_plan_unless_its_source_is_down() {
+fn flushall_is_refused_while_a_migration_is_planned_unless_the_source_is_down() {
     let mut world = planned(1);
     limit(&mut world.sites[1], 1, "noeviction");
     world.run_for(4_000_000);
@@ -187,8 +190,9 @@ fn all_groups_refuse_a_flush_during_a_plan_unless_its_source_is_down() {
 }
 
 #[test]
-fn a_full_cache_of_keys_with_expiry_times_takes_slots() {
-    // Most keys expire in both cases, but not most bytes.
+fn full_volatile_lru_target_accepts_slots_only_if_most_bytes_are_evictable() {
+    // In both cases most keys have a TTL. In the second case, most of the bytes are in one key without a TTL,
+    // which cannot be evicted.
     for (lasting, takes_them) in [(1, true), (500_000, false)] {
         let mut world = World::new(2);
         for (site, tag) in world.sites.iter_mut().zip(["b", "a"]) {
@@ -214,7 +218,7 @@ fn a_full_cache_of_keys_with_expiry_times_takes_slots() {
 }
 
 #[test]
-fn a_large_key_travels_without_its_neighbours() {
+fn large_key_is_migrated_in_a_batch_of_its_own() {
     let mut source = World::new(2).sites.remove(0);
     (0..20).for_each(|n| _ = source.say(&format!("set {{b}}{n} 1")));
     source.say("setrange {b}large 50000 x");
@@ -228,7 +232,7 @@ fn a_large_key_travels_without_its_neighbours() {
 }
 
 #[test]
-fn scripts_arrive_before_the_slots_and_evict_none_of_the_target() {
+fn migration_copies_scripts_first_without_evicting_scripts_of_the_target() {
     use crate::kv::{Shelf, sha_of};
     let mut world = planned(1);
     let text = |n: usize| format!("return {n} --{}", " ".repeat(100)).into_bytes();
@@ -243,7 +247,7 @@ fn scripts_arrive_before_the_slots_and_evict_none_of_the_target() {
 }
 
 #[test]
-fn plans_go_by_bytes_and_leave_large_slots() {
+fn balance_evens_out_bytes_and_does_not_migrate_oversized_slots() {
     let survey = World::new(3).survey();
     let mut sizes: Sizes = (0..3000).map(|slot| (slot, 1 << 20)).collect();
     let megabytes = |plan: &Plan, to| {
@@ -262,7 +266,7 @@ fn plans_go_by_bytes_and_leave_large_slots() {
 }
 
 #[test]
-fn no_changed_bit_of_an_order_or_a_piece_panics_or_spoils_the_table() {
+fn bit_flips_in_migration_messages_never_panic_or_invalidate_the_shard_table() {
     let mut world = planned(1);
     while !world.sites[0].store.is_empty() {
         let source = &world.sites[0];

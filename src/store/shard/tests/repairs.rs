@@ -1,13 +1,15 @@
-//! Each disaster of the manual, and what a repair says to it. `sim::shards` mixes them at random.
+//! Tests how a repair handles each disaster that the manual describes. `sim::shards` combines the disasters at
+//! random.
 
 use alloc::collections::BTreeSet;
 
 use super::*;
 
-/// A key of each of three groups.
+/// Three keys that hash to groups 0, 1 and 2 of a sharded cluster with three groups.
 const KEYS: [&str; 3] = ["b", "c", "a"];
 
-/// Groups with one key each, which have heard of each other.
+/// Creates `groups` groups, writes each of `KEYS` at the group that holds it, and lets the groups exchange
+/// gossip.
 fn filled(groups: usize) -> World {
     let mut world = World::new(groups);
     world.sites.iter_mut().for_each(|site| KEYS.iter().for_each(|key| _ = site.say(&format!("set {key} 1"))));
@@ -15,7 +17,8 @@ fn filled(groups: usize) -> World {
     world
 }
 
-/// A restored backup of a site: another cluster, at the addresses `gNUMBER:…`.
+/// Returns a restored backup of `original`. The copy has a different cluster id, and its addresses are
+/// `g<number>:<node>`.
 fn copy_of(original: &Site, number: usize) -> Site {
     let mut copy =
         Site { store: original.store.fork_state().unwrap(), entries: original.entries, ..site(number) };
@@ -23,8 +26,10 @@ fn copy_of(original: &Site, number: usize) -> Site {
     copy
 }
 
-/// Group 1 is added after a backup of the only group, and gets the slot of the key `a`. Then group 0 is lost.
-/// Returns the copy that was restored from that backup.
+/// Builds a scenario in which a backup predates a group. The only group is backed up, group 1 is added and
+/// receives the slot of the key `a`, and then group 0 is lost.
+///
+/// Returns the groups, and the copy of group 0 that was restored from the backup.
 fn grown_and_struck() -> (World, Site) {
     let mut world = filled(1);
     let copy = copy_of(&world.sites[0], 5);
@@ -38,12 +43,12 @@ fn grown_and_struck() -> (World, Site) {
     (world, copy)
 }
 
-/// The command line of a repair, with the numbers of addresses.
+/// The command line of a repair. Addresses are given as site numbers, where `n` stands for `g<n>:1`.
 #[derive(Default)]
 struct Line<'a> {
     named: &'a [usize],
     connect: Option<usize>,
-    /// A group that answers with an error.
+    /// The site that answers the repair's probes with `WRONGPASS`.
     refusing: Option<usize>,
     stopped: Vec<String>,
 }
@@ -55,7 +60,7 @@ impl World {
         survey
     }
 
-    /// Stops a group, long enough for its last call to be old.
+    /// Stops a group, and waits until its last gossip message is too old for the group to count as running.
     fn lose(&mut self, group: usize) {
         self.sites[group].is_down = true;
         self.run_for(4_000_000);
@@ -96,7 +101,8 @@ impl World {
         search.plan()
     }
 
-    /// Runs a repair, which is killed after so many of its last orders.
+    /// Runs a repair, but sends only the first `orders` of its final admin commands, as if the tool were then
+    /// killed.
     fn repair_until(&mut self, line: &Line<'_>, accepted: &[GroupId], orders: usize) -> Result<(), Advice> {
         let plan = self.plan(line).map_err(|it| it.advice)?;
         let accepted =
@@ -122,7 +128,7 @@ fn loss_of(groups: &[GroupId]) -> Result<(), Advice> {
 }
 
 #[test]
-fn an_early_backup_joins_the_groups_that_connect_names() {
+fn repair_joins_an_old_backup_with_newer_groups_found_through_connect() {
     let (mut world, copy) = grown_and_struck();
     world.sites[0] = copy;
     let line = Line { named: &[5], connect: Some(1), ..Line::default() };
@@ -133,7 +139,7 @@ fn an_early_backup_joins_the_groups_that_connect_names() {
 }
 
 #[test]
-fn an_early_backup_joins_the_groups_that_call_it() {
+fn repair_joins_an_old_backup_with_newer_groups_found_through_gossip() {
     let (mut world, copy) = grown_and_struck();
     world.sites[0] = Site { row: Group { cluster: 99, ..row(0, 1) }, ..copy };
     world.run_for(2_000_000);
@@ -142,7 +148,7 @@ fn an_early_backup_joins_the_groups_that_call_it() {
 }
 
 #[test]
-fn a_backup_that_was_repaired_alone_never_takes_the_slots_of_healthy_groups() {
+fn repair_refuses_to_merge_a_separately_repaired_backup_with_healthy_groups() {
     let (mut world, copy) = grown_and_struck();
     world.sites[0] = copy;
     assert_eq!(world.repair_with(&[5], &[]), Ok(()));
@@ -151,7 +157,7 @@ fn a_backup_that_was_repaired_alone_never_takes_the_slots_of_healthy_groups() {
 }
 
 #[test]
-fn keys_that_a_repair_takes_away_stay_until_they_are_dropped() {
+fn keys_of_slots_reassigned_by_a_repair_are_kept_until_shard_drop() {
     let (mut world, copy) = grown_and_struck();
     world.sites[0] = copy;
     world.repair_with(&[5, 1], &[]).unwrap();
@@ -172,7 +178,7 @@ fn keys_that_a_repair_takes_away_stay_until_they_are_dropped() {
 }
 
 #[test]
-fn a_store_of_the_last_release_keeps_its_table_and_needs_consent_to_delete() {
+fn repair_at_feature_level_2_deletes_stale_keys_only_with_accept_loss() {
     let mut world = World::new(2);
     world.sites.iter_mut().for_each(|it| it.store.raised(2));
     world.sites[1].say("set a 1");
@@ -190,7 +196,7 @@ fn a_store_of_the_last_release_keeps_its_table_and_needs_consent_to_delete() {
 }
 
 #[test]
-fn a_group_that_was_given_up_is_not_taken_back() {
+fn repair_refuses_to_readmit_a_group_that_was_given_up() {
     let mut world = filled(2);
     world.lose(1);
     let shown = world.plan(&Line { named: &[0], ..Line::default() }).unwrap().describe(&mut |_, _| 0);
@@ -208,7 +214,7 @@ fn a_group_that_was_given_up_is_not_taken_back() {
 }
 
 #[test]
-fn a_group_that_answers_or_calls_is_not_given_up() {
+fn repair_does_not_give_up_a_group_that_still_answers_or_sends_gossip() {
     let mut world = filled(3);
     world.lose(2);
     let mut line = Line { named: &[0], refusing: Some(1), ..Line::default() };
@@ -222,7 +228,7 @@ fn a_group_that_answers_or_calls_is_not_given_up() {
 }
 
 #[test]
-fn a_killed_repair_needs_no_second_consent() {
+fn repeating_an_interrupted_repair_does_not_need_accept_loss_again() {
     let mut world = filled(3);
     world.lose(2);
     let line = Line { named: &[1], ..Line::default() };
@@ -232,7 +238,7 @@ fn a_killed_repair_needs_no_second_consent() {
 }
 
 #[test]
-fn copies_beside_their_originals_get_another_id_also_if_the_command_is_killed() {
+fn restored_copies_of_running_groups_get_a_new_id_even_if_repair_is_interrupted() {
     let mut world = filled(2);
     let copies = [copy_of(&world.sites[0], 5), copy_of(&world.sites[1], 6)];
     world.sites.extend(copies);
@@ -244,7 +250,7 @@ fn copies_beside_their_originals_get_another_id_also_if_the_command_is_killed() 
 }
 
 #[test]
-fn slots_that_came_after_a_backup_or_a_snapshot_of_the_volumes_are_a_loss() {
+fn repair_reports_slots_received_after_a_backup_or_disk_snapshot_as_lost() {
     for cluster in [2, 99] {
         let mut world = filled(2);
         let store = world.sites[1].store.fork_state().unwrap();
@@ -257,7 +263,7 @@ fn slots_that_came_after_a_backup_or_a_snapshot_of_the_volumes_are_a_loss() {
 }
 
 #[test]
-fn a_group_whose_addition_was_killed_is_forgotten_without_consent() {
+fn repair_drops_a_half_added_group_without_accept_loss() {
     let mut world = filled(1);
     world.send(world.survey().add(&row(1, 1)).unwrap());
     world.sites.push(site(1));
@@ -266,7 +272,7 @@ fn a_group_whose_addition_was_killed_is_forgotten_without_consent() {
 }
 
 #[test]
-fn slots_that_an_older_backup_serves_again_are_a_loss_of_their_last_holder() {
+fn repair_reports_a_loss_when_a_migrated_slot_reverts_to_an_older_backup() {
     let mut world = filled(3);
     let copy = copy_of(&world.sites[0], 5);
     world.send(vec![world.sites[0].table().replan(vec![(Slots(3300, 3300), 2)])]);
@@ -283,7 +289,7 @@ fn slots_that_an_older_backup_serves_again_are_a_loss_of_their_last_holder() {
 }
 
 #[test]
-fn a_group_that_was_given_up_by_the_side_that_is_stopped_can_come_back() {
+fn given_up_group_can_rejoin_once_the_groups_that_gave_it_up_are_stopped() {
     let mut world = filled(3);
     (world.sites[1].is_down, world.sites[2].is_down) = (true, true);
     world.run_for(4_000_000);
@@ -297,7 +303,7 @@ fn a_group_that_was_given_up_by_the_side_that_is_stopped_can_come_back() {
 }
 
 #[test]
-fn an_original_that_was_replaced_is_not_told_to_stop_its_replacement() {
+fn repair_of_a_replaced_group_advises_importing_its_keys() {
     let mut world = filled(2);
     world.lose(1);
     world.sites.push(copy_of(&world.sites[1], 5));
