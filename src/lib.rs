@@ -3,7 +3,7 @@
 #![cfg_attr(not(feature = "sim"), no_std)]
 #![forbid(unsafe_code)]
 
-/// The crate of the byte strings in this library's interface.
+/// Re-export of the `bytes` crate, whose byte strings appear in this library's API.
 pub use bytes;
 #[doc(inline)]
 pub use quorate_core::{

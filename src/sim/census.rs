@@ -1,8 +1,9 @@
-//! What a series of random runs must have met before its success means anything: every fault, every
-//! row of the table of storage faults that a run can reach, and the cluster's reactions to them.
+//! The coverage that a series of random runs must reach before its success means anything. The series must
+//! encounter every fault, every reachable row of the table of storage faults, and the cluster's reactions to
+//! them.
 //!
-//! A single run may miss any of them. A thousand runs of ten minutes meet each at least [`ENOUGH`]
-//! times.
+//! A single run may miss any of these events. A thousand runs of ten minutes encounter each event at least
+//! [`ENOUGH`] times.
 
 use std::collections::BTreeSet;
 
@@ -10,16 +11,16 @@ use super::disk::Counts;
 use super::faults::{self, Profile, Quirk};
 use super::network::Shape;
 
-/// How often a long series must meet each of them.
+/// The minimum number of times that each expected event must occur in a long series of runs.
 pub const ENOUGH: u64 = 20;
 
-/// Names of the events that a [`Tally`](super::Tally) counts. Rows are those of [the table of
-/// storage faults](crate::docs::storage_rows).
+/// The names of the events that a [`Tally`](super::Tally) counts. A name that begins with "row N" refers to
+/// that row of [the table of storage faults](crate::docs::storage_rows).
 pub mod met {
     macro_rules! names {
         ($($name:ident = $words:literal,)+) => {
             $(#[allow(missing_docs, reason = "the words say it")] pub const $name: &str = $words;)+
-            /// All of them.
+            /// All event names that this module defines.
             pub const ALL: &[&str] = &[$($name),+];
         };
     }
@@ -111,10 +112,11 @@ pub mod met {
     }
 }
 
-/// What the guards leave over: it is counted, but a series may well miss it.
+/// Rare cases in which a copied or rolled-back disk is not refused. These events are counted, but a series of
+/// runs is not required to encounter them.
 const LEFT_OVER: [&str; 2] = [met::COPY_REPLACED, met::UNNOTICED];
 
-/// Everything that a long series must meet.
+/// Returns the names of all events that a long series of runs must encounter.
 pub fn expected() -> BTreeSet<&'static str> {
     let disks = Counts::default();
     let disks = disks.each().map(|(what, _)| what);
@@ -132,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_fault_shape_quirk_and_row_is_expected_under_one_name() {
+    fn expected_events_cover_all_faults_partitions_quirks_and_storage_rows() {
         let expected = expected();
         let has = |prefix: &str| expected.iter().filter(|name| name.starts_with(prefix)).count();
         assert_eq!((has("partition: "), has("quirk: "), has("runs: ")), (7, Quirk::ALL.len(), 5));

@@ -1,10 +1,10 @@
-//! The deterministic simulator: a cluster of real nodes with a simulated network and simulated
-//! disks, which fail.
+//! The deterministic simulator: a cluster of real nodes that runs on a simulated network and simulated disks,
+//! with injected faults.
 //!
-//! One seed determines everything that happens, so a single number reproduces a failure. The nodes
-//! run the same code as in production: [`Node`](crate::node::Node) with its recovery, log and
-//! replica, gateways and clerks. Only the driver's part is simulated: [`disk`], [`network`],
-//! [`clock`] and the clients.
+//! One seed determines everything that happens, so a single number reproduces a failure. The nodes run the same
+//! code as in production: [`Node`](crate::node::Node) with its recovery, log and replica, the gateways that
+//! serve RESP, and the clerks (the client library). Only the work of the I/O driver is simulated: [`disk`],
+//! [`network`], [`clock`] and the clients.
 //!
 //! ```text
 //!  seed ─► Plan (faults, workload) ─► run ─► Report ─► shrink ─► timeline, NDJSON, page
@@ -17,15 +17,40 @@
 //!                           └─► safety, promises (after every step), ledger of all log entries
 //! ```
 //!
+//! In the diagram, the *nemesis* is the fault injector, and *actors* are the simulated clients.
+//!
 //! # How to use it
 //!
-//! * **To test this project:** `quorate sim --runs 1000`. See [the page on
-//!   testing](crate::docs::testing).
+//! * **To test this project:** `quorate sim --runs 1000`. See [the page on testing](crate::docs::testing).
 //! * **To test the whole server**, with users, scripts and restores: `quorate sim --server`. See [`server`].
-//! * **To test a state machine of your own:** [`check_machine`] for its rules, and [`hunt`] for whole
-//!   clusters of it. See [`conformance`].
+//! * **To test your own state machine:** [`check_machine`] checks that it follows the rules for state machines,
+//!   and [`hunt`] runs it in whole clusters. See [`conformance`].
 //! * **To test a driver's disk:** [`check_disk`].
 //! * **To watch a run:** `quorate sim --seed 7 --html run.html`.
+//!
+//! # Modules
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | `cluster` | the simulated nodes and clients, and the invariants that are checked after every step |
+//! | `clock`, `disk`, `network` | the simulated hardware and its faults |
+//! | `queue` | the queue of future events |
+//! | `faults` | the fault plan of a run, and the nemesis that injects the faults |
+//! | `workload` | the operations that clients send |
+//! | `run` | one random run, from its plan to its report |
+//! | `check` | the checkers that decide whether the replies to clients are correct |
+//! | `shrink` | reduces a failing plan to a smaller plan that still fails |
+//! | `trace` | records what happened in a run |
+//! | `tally`, `census` | event counters, and the events that a series of runs must cover |
+//! | `conformance` | ready-made tests for a user's state machine or disk |
+//! | `exhaustive` | explores all interleavings of a small Raft cluster |
+//! | `fuzz` | the fuzz targets |
+//! | `lab` | the tests of the MIT distributed systems lab |
+//! | `lifetimes` | tests of key expiry with wrong clocks |
+//! | `planted` | deliberate bugs that the checkers must find (feature `planted-bugs`) |
+//! | `server` | runs of the whole server, driven over RESP |
+//! | `scripts` | another path to `server::run` |
+//! | `shards` | runs of several Raft groups with slot migration |
 
 pub mod census;
 pub mod check;
@@ -64,7 +89,8 @@ pub use tally::Tally;
 pub use trace::{Trace, TraceEvent};
 pub use workload::{KvWorkload, Requests, Workload};
 
-/// Whether what the code notices itself is a violation: not with a planted bug, which a checker from outside has to find.
+/// Returns whether a failed self-check inside a node counts as a violation. Self-checks are ignored while a
+/// planted bug is active, because the simulator's own checkers must find that bug without help from the node.
 fn own_alarms_count() -> bool {
     #[cfg(any(test, feature = "planted-bugs"))]
     return !quorate_core::planted::is_any_active();

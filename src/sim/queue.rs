@@ -1,4 +1,4 @@
-//! Future events, ordered by time. Events of the same time keep the order in which they were added.
+//! The simulator's queue of future events, ordered by time. Events with equal times keep their insertion order.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -7,11 +7,12 @@ use slab::Slab;
 
 use crate::time::Micros;
 
-/// A queue of events. Events of the same time leave it in the order in which they were added, so a
-/// run depends only on its seed.
+/// A priority queue of timed events. Events with equal times are popped in insertion order, so a run depends
+/// only on its seed.
 #[derive(Debug)]
 pub struct Queue<T> {
-    /// Time, sequence and place of each event, the next one first: the events themselves are large, and stay where they are.
+    /// A min-heap with the time, sequence number and slab index of each event. The events are large, so they
+    /// stay in `events` and are not moved when the heap is reordered.
     order: BinaryHeap<Reverse<(Micros, u64, usize)>>,
     events: Slab<T>,
     sequence: u64,
@@ -24,29 +25,29 @@ impl<T> Default for Queue<T> {
 }
 
 impl<T> Queue<T> {
-    /// Adds `event` for the time `at`.
+    /// Schedules `event` for the time `at`.
     pub fn push(&mut self, at: Micros, event: T) {
         self.order.push(Reverse((at, self.sequence, self.events.insert(event))));
         self.sequence += 1;
     }
 
-    /// The next event and its time.
+    /// Removes the earliest event, and returns it with its time.
     pub fn pop(&mut self) -> Option<(Micros, T)> {
         let Reverse((at, _, place)) = self.order.pop()?;
         Some((at, self.events.try_remove(place)?))
     }
 
-    /// The time of the next event.
+    /// Returns the time of the earliest event.
     pub fn next_at(&self) -> Option<Micros> {
         self.order.peek().map(|Reverse((at, ..))| *at)
     }
 
-    /// The number of events.
+    /// Returns the number of queued events.
     pub fn len(&self) -> usize {
         self.order.len()
     }
 
-    /// Whether there are no events.
+    /// Returns whether the queue is empty.
     pub fn is_empty(&self) -> bool {
         self.order.is_empty()
     }
@@ -57,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn earliest_first_and_equal_times_in_order() {
+    fn queue_pops_earliest_event_first_and_breaks_ties_by_insertion_order() {
         let mut queue = Queue::default();
         for (at, event) in [(5, 'c'), (1, 'a'), (5, 'd'), (2, 'b')] {
             queue.push(at, event);

@@ -1,25 +1,25 @@
-//! Reduces a run that fails to a smaller one that fails in the same way, with fewer nodes, faults,
-//! clients and choices, and less time.
+//! Shrinks a failing run, so that it is easier to debug. The result fails in the same checker, but has fewer
+//! nodes, faults, clients and special settings, and is shorter.
 
 use super::cluster::Violation;
 use super::faults::Plan;
 use super::run::{Report, run};
 use super::workload::Workload;
 
-/// A smaller run and its result.
+/// The result of shrinking: the smallest failing plan that was found, and its report.
 #[derive(Debug)]
 pub struct Shrunk {
-    /// The plan that is left.
+    /// The smallest plan that still fails.
     pub plan: Plan,
-    /// Its report.
+    /// The report of the run of `plan`.
     pub report: Report,
-    /// Runs that were tried.
+    /// The number of runs that were tried, including the original run.
     pub tried: u64,
 }
 
-/// Reduces the plan of a failed run as long as the same checker reports something, until nothing
-/// more can be removed or `goes_on` returns false. `goes_on` is called before each run. Returns
-/// `None` if the plan does not fail.
+/// Shrinks the plan of a failed run. A smaller plan is kept if the same checker still reports a violation.
+/// Stops when nothing more can be removed, or when `goes_on`, which is called before each attempt, returns
+/// false. Returns `None` if the original plan does not fail.
 pub fn shrink<W: Workload>(
     plan: &Plan,
     workload: impl Fn() -> W,
@@ -55,7 +55,8 @@ pub fn shrink<W: Workload>(
     }
 }
 
-/// The name of the checker that fired: what stands before the colon.
+/// Returns the name of the checker that reported `violation`, which is the text before the colon in its
+/// message.
 fn checker_of(violation: &Violation) -> String {
     violation.checker().into()
 }
@@ -67,7 +68,8 @@ fn size(plan: &Plan) -> (u64, usize, usize, usize, usize, u64) {
 
 type Try<'a> = dyn FnMut(&mut Shrunk, Plan) -> bool + 'a;
 
-/// Nothing that comes after the violation has led to it.
+/// Tries to shorten the run. First drops everything after the violation, which cannot have caused it. Then
+/// tries to cut the duration by a half, a quarter and an eighth.
 fn end_early(best: &mut Shrunk, try_one: &mut Try<'_>) {
     let Some(at) = best.report.violation.as_ref().map(|violation| violation.at) else { return };
     if at < best.plan.faults_end {
@@ -100,7 +102,8 @@ fn use_fewer_nodes(best: &mut Shrunk, try_one: &mut Try<'_>) {
     }
 }
 
-/// Leaves out halves, then quarters, and so on down to single items.
+/// Tries to remove items from the list that `of` selects in the plan: first halves, then quarters, and so on
+/// down to single items. Keeps each removal after which the run still fails.
 fn leave_out<T: Clone>(best: &mut Shrunk, try_one: &mut Try<'_>, of: impl Fn(&mut Plan) -> &mut Vec<T>) {
     let mut chunk = of(&mut best.plan).len().div_ceil(2);
     while chunk > 0 {
@@ -128,7 +131,7 @@ mod tests {
     use crate::sim::check::{HistoryOf, KvModel, KvOp, Replayed};
     use crate::sim::workload::{Heard, Travel};
 
-    /// Finds fault with whatever client 2 asks.
+    /// A workload whose check fails whenever client 2 has sent any request.
     struct Picky(KvWorkload);
 
     impl Workload for Picky {
@@ -157,7 +160,8 @@ mod tests {
         }
     }
 
-    /// A plan with a client 2 and much else.
+    /// Returns a plan that contains client 2, and also several other clients, faults and operator actions for
+    /// the shrinker to remove.
     fn plan() -> Plan {
         let plans = (0..).map(|seed| Plan::draw(seed, None, Some(5), 4));
         plans
@@ -167,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_matter_is_left_out() {
+    fn shrink_removes_nodes_faults_and_clients_unrelated_to_the_failure() {
         let plan = plan();
         let shrunk = shrink(&plan, || Picky(KvWorkload::draw(1)), || true).expect("it fails");
         let left: Vec<u64> = shrunk.plan.clients.iter().map(|client| client.number).collect();
@@ -182,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_that_does_not_fail_is_not_made_smaller_and_patience_ends_it() {
+    fn shrink_skips_passing_runs_and_stops_when_its_callback_returns_false() {
         assert!(shrink(&plan(), || KvWorkload::draw(1), || true).is_none());
         let shrunk = shrink(&plan(), || Picky(KvWorkload::draw(1)), || false).expect("it fails");
         assert_eq!((shrunk.tried, shrunk.plan.nodes), (1, 5));

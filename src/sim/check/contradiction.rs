@@ -1,40 +1,41 @@
-//! How a check reports that the replies and the log cannot both be true.
+//! The error that a check reports when the clients' replies contradict the committed log.
 
 use std::fmt::{self, Debug};
 
 use super::history::{End, History, OpId};
 use crate::raft::LogIndex;
 
-/// What was promised.
+/// The correctness rules that are checked against the log. Each variant states the rule that must hold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Rule {
-    /// A write that was answered is in the log.
+    /// Every acknowledged write is in the log.
     Kept,
-    /// The reply to a write is the specification's at the write's place in the log.
+    /// The reply to a write equals the reply that the specification gives at the write's position in the log.
     Reply,
-    /// A write takes effect at most as often as it was asked.
+    /// A write takes effect at most as many times as clients requested it.
     Once,
-    /// Whatever takes effect was requested by a client.
+    /// Every write that takes effect was requested by a client.
     Asked,
     /// An operation that was reported as not done is not in the log.
     NotDone,
     /// If one operation returned before another was requested, it comes first in the log.
     Order,
-    /// The reply to a read matches a state between its request and its reply.
+    /// The reply to a read matches a state that existed at some point between its request and its reply.
     Read,
     /// A write is applied after it was requested and before it is answered.
     Applied,
-    /// An iteration of SCAN returns each key that existed from its first call to its last.
+    /// A full SCAN iteration returns every key that existed from its first call to its last.
     Scan,
     /// The log passed to the check has no gap.
     Log,
-    /// What a read has seen dead stays dead: whatever is asked later is judged by a later time.
+    /// Time never goes backwards: once a read has seen a key as expired, later operations must not be evaluated
+    /// at an earlier time.
     Time,
 }
 
 impl Rule {
-    /// Which rule was broken, in two or three words.
+    /// Returns a short description of a violation of this rule, such as "lost write".
     pub const fn broken(self) -> &'static str {
         match self {
             Self::Kept => "lost write",
@@ -52,16 +53,16 @@ impl Rule {
     }
 }
 
-/// A broken rule, and the operations that prove it.
+/// A violated rule, together with the operations that prove the violation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Contradiction {
-    /// Which.
+    /// The rule that was violated.
     pub rule: Rule,
-    /// The operations that prove it. The first is the one without an explanation.
+    /// The operations that prove the violation. The first is the operation that cannot be explained.
     pub operations: Vec<OpId>,
-    /// Where in the log it shows.
+    /// The log index at which the violation was detected.
     pub index: LogIndex,
-    /// It, in words.
+    /// A human-readable description of the violation.
     pub text: String,
 }
 
@@ -73,10 +74,10 @@ impl fmt::Display for Contradiction {
 
 impl core::error::Error for Contradiction {}
 
-/// Most characters of an operation or a reply that are shown.
+/// The maximum number of characters of an operation or a reply that an error message shows.
 const SHOWN: usize = 160;
 
-/// A thing in words, cut where it gets long.
+/// Formats `thing` with `Debug`, and truncates the text to `SHOWN` characters.
 pub(super) fn brief(thing: &impl Debug) -> String {
     let mut text = format!("{thing:?}");
     if let Some((at, _)) = text.char_indices().nth(SHOWN) {
@@ -86,7 +87,7 @@ pub(super) fn brief(thing: &impl Debug) -> String {
     text
 }
 
-/// An operation in words.
+/// Describes the operation `id` for an error message: its request, client, time and outcome.
 pub(super) fn describe<O: Debug, R: Debug>(history: &History<O, R>, id: OpId) -> String {
     let Some(operation) = history.operations().get(id) else { return format!("#{id}") };
     let end = match &operation.end {

@@ -1,74 +1,74 @@
-//! What clients requested, when, and what the outcome was.
+//! The history of a run: what clients requested, when, and what the outcome was.
 //!
-//! A history is recorded while a run takes place: [`ask`](History::ask) just before a request
-//! leaves a client, and [`replied`](History::replied) just after its reply arrives. The order of
-//! these calls is the real-time order that the checks use: an operation comes before another if its
-//! reply was recorded before the other was requested. Timestamps are for people and for the
-//! comparison with the log. Two events in the same microsecond still have an order, so a client
-//! that sends its next request at once is held to its own order.
+//! A history is recorded during a run. Call [`ask`](History::ask) just before a client sends a request, and
+//! [`replied`](History::replied) just after the reply arrives. The order of these calls is the real-time order
+//! that the checks use: one operation precedes another if its reply was recorded before the other's request.
+//! Timestamps serve only for error messages and for the comparison with the log. Two events in the same
+//! microsecond still have an order, so a request that a client sends immediately after a reply is ordered after
+//! that reply.
 //!
-//! An operation without a recorded reply has an unknown outcome: it may take effect once, at any
-//! time after its request, or never. A lost reply, a broken connection and `UNDETERMINED` all mean
-//! that, so they need no call.
+//! An operation without a recorded reply has an unknown outcome: it may take effect once, at any time after its
+//! request, or never. A lost reply, a broken connection and `UNDETERMINED` all mean exactly that, so nothing
+//! needs to be recorded for them.
 
 use super::model::Model;
 use crate::replica::SessionId;
 use crate::time::Micros;
 
-/// Identifies an operation of one history: its position in the order of requests.
+/// Identifies an operation within a history. Operations are numbered from 0 in the order of their requests.
 pub type OpId = usize;
 
-/// The operations and replies of a model.
+/// A `History` with the operation and reply types of the model `M`.
 pub type HistoryOf<M> = History<<M as Model>::Op, <M as Model>::Reply>;
 
-/// A moment of a history.
+/// The point in a history at which a request was sent or a reply arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Moment {
-    /// Its time.
+    /// The timestamp of the event, in microseconds.
     pub at: Micros,
-    /// Its position among all moments of the history.
+    /// The sequence number of the event among all requests and replies. It orders events with equal timestamps.
     pub order: u64,
 }
 
-/// How an operation ended.
+/// The outcome of an operation, as its client knows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum End<R> {
-    /// Unknown: it may take effect once, at any time after the request, or never.
+    /// The outcome is unknown: the operation may take effect once, at any time after the request, or never.
     Unknown,
-    /// Not done, and it never will be.
+    /// The operation did not take effect, and never will.
     NotDone,
-    /// Done.
+    /// The operation was executed, and the client received its reply.
     Replied {
         /// When the reply reached the client.
         when: Moment,
-        /// What it said.
+        /// The reply that the client received.
         reply: R,
     },
 }
 
-/// One operation of a client.
+/// A client's operation, with its request time and its outcome.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Operation<O, R> {
-    /// The client. Several operations of one client may be in flight.
+    /// The id of the client that sent the operation. A client may have several operations in flight.
     pub client: u64,
-    /// When it was asked.
+    /// When the client sent the request.
     pub asked: Moment,
-    /// What was asked.
+    /// The operation that the client requested.
     pub op: O,
-    /// How it ended.
+    /// The outcome of the operation.
     pub end: End<R>,
-    /// The session and number that identify it in the log, if known.
+    /// The session id and sequence number that identify the operation in the log, if known.
     pub name: Option<(SessionId, u64)>,
-    /// An answered operation that this one certainly followed, although it was requested before
-    /// that reply arrived.
+    /// An answered operation that must have executed before this operation, even though the two overlap in
+    /// time. An example is an earlier request that was pipelined on the same connection.
     pub behind: Option<OpId>,
-    /// A write that was done after this one on the same connection. If this one was not done by
-    /// then, it never will be.
+    /// A later write on the same connection that was acknowledged. This operation must take effect before that
+    /// write, or not at all.
     pub settled_by: Option<OpId>,
 }
 
 impl<O, R> Operation<O, R> {
-    /// When the reply arrived, and the reply.
+    /// Returns the reply and the moment at which it arrived, or `None` if the operation has no reply.
     pub fn reply(&self) -> Option<(Moment, &R)> {
         match &self.end {
             End::Replied { when, reply } => Some((*when, reply)),
@@ -91,12 +91,12 @@ impl<O, R> Default for History<O, R> {
 }
 
 impl<O, R> History<O, R> {
-    /// A history of nothing yet.
+    /// Creates an empty history.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Records a request of `client` at the time `at`.
+    /// Records that `client` sends `op` at the time `at`, and returns the id of the new operation.
     pub fn ask(&mut self, client: u64, at: Micros, op: O) -> OpId {
         let asked = self.moment(at);
         self.operations.push(Operation {
@@ -111,21 +111,22 @@ impl<O, R> History<O, R> {
         self.operations.len() - 1
     }
 
-    /// Records that the operation is sent as number `seq` of a session.
+    /// Records that the operation `id` is sent in `session` with the sequence number `seq`.
     pub fn name(&mut self, id: OpId, session: SessionId, seq: u64) {
         self.operations[id].name = Some((session, seq));
     }
 
-    /// Records that an operation followed `before` on one connection. Replies arrive in order
-    /// there, and reads and writes wait for each other. `before` was answered earlier. Real time
-    /// alone would allow the operation to see the state before it.
+    /// Records that the operation `id` was pipelined after the operation `before` on the same connection, and
+    /// that `before` was answered first.
+    ///
+    /// A connection executes its reads and writes in order, so `id` must see the effect of `before`. The
+    /// real-time order alone does not require that, because the two operations overlap.
     pub fn behind(&mut self, id: OpId, before: OpId) {
         self.operations[id].behind = Some(before);
     }
 
-    /// Records that the outcome of an operation was unknown when `write`, which follows it on the
-    /// same connection, was done. If the operation is not done by then, it never will be, and a
-    /// client may rely on that.
+    /// Records that the outcome of the operation `id` was still unknown when `write`, a later write on the same
+    /// connection, was acknowledged. Clients may rely on `id` taking effect either before `write` or never.
     pub fn settled(&mut self, id: OpId, write: OpId) {
         self.operations[id].settled_by = Some(write);
     }
@@ -136,25 +137,26 @@ impl<O, R> History<O, R> {
         self.operations[id].end = End::Replied { when, reply };
     }
 
-    /// Records that the client was told that the operation was not done.
+    /// Records that the client was told that the operation `id` was not executed.
     pub fn not_done(&mut self, id: OpId) {
         self.operations[id].end = End::NotDone;
     }
 
-    /// Replaces the request by a more precise one than the client could see.
+    /// Replaces the recorded request with a version that has details the client could not see, such as the key
+    /// versions that an EXEC compared.
     pub fn learn_op(&mut self, id: OpId, op: O) {
         self.operations[id].op = op;
     }
 
-    /// Replaces the reply by a more precise one than the client could see. Its time stays, and an
-    /// operation without a reply stays without one.
+    /// Replaces the recorded reply with a version that has details the client could not see, such as the key
+    /// versions that a WATCH read. Keeps the time of the reply. Does nothing if the operation has no reply.
     pub fn learn_reply(&mut self, id: OpId, reply: R) {
         if let End::Replied { reply: known, .. } = &mut self.operations[id].end {
             *known = reply;
         }
     }
 
-    /// All operations. The position of each is its id.
+    /// Returns all operations, indexed by their `OpId`.
     pub fn operations(&self) -> &[Operation<O, R>] {
         &self.operations
     }

@@ -1,5 +1,5 @@
-//! A sequential specification: the replies of a correct system, written independently of the state
-//! machine that it checks.
+//! The `Model` trait: a sequential specification that computes the replies of a correct system. A model is
+//! written independently of the state machine that it checks.
 
 use std::fmt::{self, Debug};
 
@@ -8,11 +8,11 @@ use bytes::Bytes;
 use crate::replica::{Context, Request, StateMachine};
 use crate::time::Millis;
 
-/// A sequential specification: one copy of the state, one operation at a time.
+/// A sequential specification: a single copy of the state that executes one operation at a time.
 ///
-/// Three members are required. The defaults of the others suit a small state whose replies are
-/// either equal or wrong. This is the whole model of a lock service, whose operations are its
-/// clients' requests:
+/// Implement the two associated types, `step` and `request`. The defaults of the other members suit a small
+/// state for which each operation has exactly one correct reply. For example, this is the complete model of a
+/// lock service, whose operations are its clients' requests:
 ///
 /// ```
 /// use bytes::Bytes;
@@ -45,111 +45,123 @@ use crate::time::Millis;
 ///
 /// To use the state machine itself as the specification, see [`Itself`].
 pub trait Model {
-    /// What a client asks.
+    /// An operation that a client requests.
     type Op: Clone + PartialEq + Debug;
-    /// What it is answered.
+    /// The reply to an operation.
     type Reply: Clone + PartialEq + Debug;
 
-    /// Does `op` and answers it. An operation that [is a read](Self::is_read) leaves the state as it is.
+    /// Executes `op` and returns its reply. An operation that [is a read](Self::is_read) must not change the
+    /// state.
     fn step(&mut self, at: Context, op: &Self::Op) -> Self::Reply;
 
-    /// Whether the specification counts in log time, like a machine with
-    /// [`StateMachine::LOG_TIME`].
+    /// Whether the specification measures time in log time (the cluster's own clock of elapsed time), like a
+    /// state machine with [`StateMachine::LOG_TIME`].
     const LOG_TIME: bool = false;
 
-    /// Unix time is log time plus `offset` from the entry at `at` on. Called only if the specification
-    /// [counts in log time](Self::LOG_TIME).
+    /// Tells the model that Unix time is log time plus `offset` milliseconds, starting with the log entry at
+    /// `at`. Called only if the specification [uses log time](Self::LOG_TIME).
     fn correct_unix_time(&mut self, at: Context, offset: i64) {
         let _ = (at, offset);
     }
 
-    /// There is an entry at `at`, with a command or without. What is due by then is done before the command,
-    /// in at most `most` pieces, as by [`StateMachine::expire`]. A specification that judges by times needs
-    /// none of this.
+    /// Processes at most `most` items that are due at the time in `at`, as [`StateMachine::expire`] does.
+    /// Called for every log entry, before its command (if any) is executed.
+    ///
+    /// A specification that compares expiry times on each access, instead of removing expired items, can keep
+    /// the default, which does nothing.
     fn pass(&mut self, at: Context, most: usize) {
         let _ = (at, most);
     }
 
-    /// The times after `at`, ascending and no later than `until`, at which the state changes without
-    /// a command. A read may be judged by any of them.
+    /// Returns the times after `at` and up to `until` at which the state changes without a command, for example
+    /// because a key expires. The times are in ascending order. The checker accepts a read that is correct at
+    /// any of these times.
     fn turns(&mut self, at: Context, until: Millis) -> Vec<Millis> {
         let _ = (at, until);
         Vec::new()
     }
 
-    /// What is asked of the cluster for `op`: a write's bytes are what the log holds of it. `None` when the client's node
-    /// answers it without asking anybody, as it does a command with wrong arguments.
+    /// Returns the request that is sent to the cluster for `op`. For a write, the request has the same bytes as
+    /// the log entry. Returns `None` if the client's node answers `op` locally, as it does for a command with
+    /// invalid arguments.
     fn request(op: &Self::Op) -> Option<Request>;
 
-    /// Whether `op` leaves every state as it is.
+    /// Returns whether `op` is read-only, whatever the state is.
     fn is_read(op: &Self::Op) -> bool {
         !matches!(Self::request(op), Some(Request::Write(_) | Request::Once { .. }))
     }
 
-    /// Whether `seen` is a right answer to `op` where [`step`](Self::step) answers `expected`. For operations whose answer
-    /// the specification leaves open.
+    /// Returns whether `seen` is an acceptable reply to `op`, given that [`step`](Self::step) returned
+    /// `expected`. Override this for operations that have more than one correct reply.
     fn admits(op: &Self::Op, expected: &Self::Reply, seen: &Self::Reply) -> bool {
         let _ = op;
         expected == seen
     }
 
-    /// What `op`, answered by `reply`, is to each independent part of the state. Only the search for a linearization asks:
-    /// it looks at parts of different keys by themselves. By default the state is one part.
+    /// Splits `op` and its `reply` into sub-operations on independent parts of the state, such as single keys.
+    /// Only the linearizability search calls this, so that it can check each key separately. By default the
+    /// whole state is a single part.
     ///
-    /// A part must say no more than the whole: if the whole has an order, its parts must have it too.
+    /// The sub-operations must not be stricter than the whole operation: if a history is linearizable, the
+    /// history of each part must be linearizable too.
     fn parts(op: &Self::Op, reply: Option<&Self::Reply>) -> Vec<Part<Self::Op, Self::Reply>> {
         let (keys, op, reply) = (vec![Bytes::new()], op.clone(), reply.cloned());
         vec![Part { keys, op, reply, needs_log: false }]
     }
 
-    /// Whether `op` leaves the same state behind and gets the same answer whatever the state was, on the keys of its
-    /// [part](Self::parts). A hint to the search, which `false` only makes slower.
+    /// Returns whether `op` is a blind write: its reply, and the resulting state of the keys of its
+    /// [part](Self::parts), do not depend on the previous state. This is a hint that speeds up the search, so
+    /// returning `false` is always correct.
     fn overwrites(op: &Self::Op) -> bool {
         let _ = op;
         false
     }
 
-    /// The commands of which an entry's command is made, in order. A client's node may have joined several.
+    /// Splits the command of a log entry into the client commands that it contains, in order. A client's node
+    /// may have batched several commands into one entry.
     fn commands(command: &Bytes) -> Vec<Bytes> {
         vec![command.clone()]
     }
 
-    /// Whether one of these commands is a read, which a client's node has put beside a write.
+    /// Returns whether `command`, an element of the result of `commands`, is a read that the client's node
+    /// batched into a log entry together with a write.
     fn is_logged_read(command: &[u8]) -> bool {
         let _ = command;
         false
     }
 
-    /// Bytes that `reply` takes in a session's memory. Only a run that fills that memory needs it.
+    /// Returns the number of bytes that `reply` takes in a session's reply cache. Only needed for runs that
+    /// fill this cache.
     fn kept_bytes(reply: &Self::Reply) -> u64 {
         let _ = reply;
         0
     }
 }
 
-/// The part of an operation that concerns one independent part of the state.
+/// The sub-operation that an operation performs on one independent part of the state, such as one key of an
+/// MSET.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Part<O, R> {
-    /// The keys it touches. Keys that occur together in any part are checked together, since the
-    /// value of one may have become the other's. An empty list means every key, each by itself.
+    /// The keys that the sub-operation touches. Keys that occur together in any part are checked together,
+    /// because a value may have moved from one key to the other. An empty list means that the sub-operation
+    /// applies to every key separately.
     pub keys: Vec<Bytes>,
-    /// What is done there.
+    /// The sub-operation on these keys.
     pub op: O,
-    /// The known part of the reply.
+    /// The reply to the sub-operation, if it can be derived from the reply to the whole operation.
     pub reply: Option<R>,
-    /// Whether only the log tells what happens to its keys, for example because a key gets a
-    /// deadline. These keys and all keys connected to them are not checked.
+    /// Whether the effect on `keys` can be known only from the log, for example because a key gets an expiry
+    /// time. The search then skips these keys, and all keys that are checked together with them.
     pub needs_log: bool,
 }
 
-/// A state machine as its own specification. This does not test the state machine, but the
-/// replication: whether each command ran once, in one order, and whether each query saw the right
-/// state.
+/// Uses a state machine as its own specification. This tests the replication rather than the state machine:
+/// each command must run exactly once, in a single order, and each query must see the right state.
 #[derive(Clone, Hash)]
 pub struct Itself<S>(pub S);
 
 impl<S: StateMachine> Itself<S> {
-    /// The empty state. `seed` matters only if replies depend on it.
+    /// Creates the model with an empty state. `seed` matters only if replies depend on it.
     pub fn new(seed: u128) -> Self {
         Self(S::empty(seed))
     }

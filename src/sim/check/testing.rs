@@ -1,4 +1,4 @@
-//! Short notations for histories and logs of the key-value store, for the tests of the checks.
+//! Test helpers that parse short text notations into histories and logs of the key-value store.
 
 use bytes::{Bytes, BytesMut};
 
@@ -14,19 +14,24 @@ use crate::replica::Request;
 pub(super) const LIMITS: SessionLimits =
     SessionLimits { max_sessions: 2, window: 4, reply_bytes: 20, ttl_ms: 1000 };
 
-/// A command's words; `''` is the empty one.
+/// Splits a command line at whitespace into the command's name and arguments. `''` stands for an empty
+/// argument.
 pub(super) fn words(line: &str) -> Vec<Bytes> {
     let word = |word: &str| Bytes::from(if word == "''" { "" } else { word }.as_bytes().to_vec());
     line.split_whitespace().map(word).collect()
 }
 
-/// A reply as RESP writes it, with `|` for the end of a line.
+/// Parses a RESP reply in which `|` stands for CRLF, such as `+OK|`.
 pub(super) fn value(reply: &str) -> Value {
     KvModel::reply(reply.replace('|', "\r\n").as_bytes())
 }
 
-/// A history of one line for each moment, 10 us apart: `1 > set x 1` asks (`1 > 5.2 set x 1` as number 2 of session 5),
-/// `1 < +OK|` answers what client 1 asked last, and `1 not done` refuses it.
+/// Parses a script into a history. Each line is one event, and the events are 10 µs apart:
+///
+/// * `1 > set x 1`: client 1 sends a command.
+/// * `1 > 5.2 set x 1`: client 1 sends a command in session 5 with sequence number 2.
+/// * `1 < +OK|`: client 1 receives the reply to its latest command.
+/// * `1 not done`: the latest command of client 1 is refused.
 pub(super) fn history(script: &str) -> HistoryOf<KvModel> {
     let (mut history, mut last) = (HistoryOf::<KvModel>::new(), std::collections::BTreeMap::new());
     for (number, line) in script.lines().map(str::trim).filter(|line| !line.is_empty()).enumerate() {
@@ -47,7 +52,8 @@ pub(super) fn history(script: &str) -> HistoryOf<KvModel> {
     history
 }
 
-/// `5.2 rest` as a name and the rest.
+/// Splits an optional `session.seq` prefix from a line. For example, `5.2 set x 1` gives `Some((5, 2))` and
+/// `set x 1`.
 fn named(line: &str) -> (Option<(u64, u64)>, &str) {
     let name = line.split_once(' ').and_then(|(word, rest)| {
         let (session, seq) = word.split_once('.')?;
@@ -56,9 +62,16 @@ fn named(line: &str) -> (Option<(u64, u64)>, &str) {
     name.map_or((None, line), |(name, rest)| (Some(name), rest))
 }
 
-/// A log from index 1 on of one line for each entry: `set x 1`, `5.2 set x 1` of a session, `/2 5.3 set x 1` with an
-/// acknowledgement of the numbers below 2, `set x 1 & set y 1` as one, `open nonce`, `close 5`, or `noop`; each may begin with `@70`, when it was
-/// applied, and `+500`, by how much the log's clock went on.
+/// Parses a script into a committed log that starts at index 1. Each line is one entry:
+///
+/// * `set x 1`: a write without a session.
+/// * `5.2 set x 1`: a write in session 5 with sequence number 2.
+/// * `/2 5.3 set x 1`: a session write that also acknowledges the sequence numbers below 2.
+/// * `set x 1 & set y 1`: two writes batched into one entry.
+/// * `open nonce`, `close 5`: opens or closes a session.
+/// * `noop`: an entry without a request.
+///
+/// A line may begin with `@70` (the entry was applied at 70 µs) and with `+500` (log time advances by 500 ms).
 pub(super) fn log(script: &str) -> Vec<Committed> {
     let mut cluster_ms = 0;
     let entry = |(number, line): (usize, &str)| {
@@ -110,12 +123,13 @@ fn request(line: &str, ack: u64) -> Option<Request> {
     }
 }
 
-/// Replays a log against a history.
+/// Parses the history `script` and the log `entries`, and runs the replay check on them.
 pub(super) fn replayed(script: &str, entries: &str) -> Result<Replayed, Contradiction> {
     replay(KvModel::default(), LIMITS, &log(entries), &history(script))
 }
 
-/// What the replay finds broken, in words.
+/// Runs the replay check, and returns the description of the violated rule. If the check passes, returns
+/// "nothing" and the log positions of the operations.
 pub(super) fn broken(script: &str, entries: &str) -> String {
     match replayed(script, entries) {
         Ok(replayed) => format!("nothing: {:?}", replayed.placed),

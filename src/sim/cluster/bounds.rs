@@ -1,20 +1,21 @@
-//! The bounds of what a node keeps in memory, and checks of them.
+//! Checks that a node stays within its limits on memory, work per step, sessions and uncommitted log entries.
 
 use super::Cluster;
 use crate::raft::{EntryKind, NodeId, Role, Status};
 use crate::replica::StateMachine;
 
-/// What may come while a snapshot is saved, in bytes.
+/// The number of log bytes that may be appended while a snapshot is being saved.
 const WHILE_SAVING: u64 = 64 << 10;
 
 impl<S: StateMachine> Cluster<S> {
-    /// Nodes that are started from now on
-    /// [measure their logs by the restart](crate::node::Node::measure_log_by_restart).
+    /// Makes nodes that start after this call [limit their logs by the time that a restart
+    /// takes](crate::node::Node::measure_log_by_restart).
     pub fn measure_logs_by_restart(&mut self, entry_cost: u64) {
         self.entry_cost = Some(entry_cost);
     }
 
-    /// Gives a new node what a server sets beside its configuration.
+    /// Applies to a new node the options that a real server sets through methods rather than through the node's
+    /// configuration.
     pub(super) fn set_up(&self, node: &mut crate::node::Node<S>) {
         node.set_thrifty(true);
         if let Some(equip) = self.equip {
@@ -25,7 +26,8 @@ impl<S: StateMachine> Cluster<S> {
         }
     }
 
-    /// After a step: its work and all counted memory are within their budgets.
+    /// Checks after a step that the node's work in that step, and all its accounted memory, are within their
+    /// budgets.
     fn check_budgets(&self, node: NodeId) -> Result<(), String> {
         let Some(process) = self.machines.get(&node).and_then(|it| it.process.as_ref()) else {
             return Ok(());
@@ -36,7 +38,8 @@ impl<S: StateMachine> Cluster<S> {
                 return Err(format!("bounds: a step went on with {what} after {done} ns of {most}"));
             }
         }
-        // A scenario may lower the budget below one reply, which then has to be delivered all the same.
+        // A scenario may lower the client memory limit below the size of one reply, which must still be
+        // delivered. The lowered limit therefore applies only to connections that owe no reply.
         let clients = self.equip.into_iter().flat_map(|_| {
             let [all, evictable] = self.client_bytes(node);
             let limit = process.client_memory.limit();
@@ -51,7 +54,8 @@ impl<S: StateMachine> Cluster<S> {
         }
     }
 
-    /// The same for the number of sessions, and for a leader's own entries that wait to be committed.
+    /// Checks a node's limits after a step: its work and memory budgets, the number of sessions, and the size
+    /// of a leader's own uncommitted entries.
     pub(super) fn check_bounds(&self, node: NodeId, status: &Status) -> Result<(), String> {
         let Some(machine) = self.machines.get(&node) else { return Ok(()) };
         let Some(replica) = machine.node().and_then(|node| node.replica()) else { return Ok(()) };
@@ -68,17 +72,19 @@ impl<S: StateMachine> Cluster<S> {
         let (bytes, count) =
             own.fold((0, 0), |(bytes, count), entry| (bytes + entry.packed_len(), count + 1));
         let most = machine.config.raft.max_uncommitted_bytes;
-        // A single one may be longer.
+        // A single entry is allowed to exceed the limit.
         if bytes > most && count > 1 {
             return Err(format!("bounds: {bytes} bytes of {most} wait to be committed"));
         }
         Ok(())
     }
 
-    /// The maximum size of the log that a healthy node keeps in memory for long, in bytes: the size
-    /// that triggers a snapshot, a quarter of it in case a snapshot failed, the entries kept before
-    /// a snapshot, and those that arrive while one is saved. `None` for a node that takes no
-    /// snapshots.
+    /// Returns the maximum size in bytes of the log that a healthy node keeps in memory for long, or `None` if
+    /// the node takes no snapshots.
+    ///
+    /// The bound is the sum of the size that triggers a snapshot, another quarter of that size in case a
+    /// snapshot fails, the trailing entries kept from before a snapshot, and the entries that arrive while a
+    /// snapshot is saved.
     pub fn log_bound(&self, node: NodeId) -> Option<u64> {
         let machine = self.machines.get(&node)?;
         let snapshot = machine.disk.survey()?.snapshot.map_or(0, |snapshot| snapshot.len);
@@ -100,7 +106,7 @@ mod tests {
         let mut cluster: Cluster<KvStore> = Cluster::new(Settings::new(1, 1));
         cluster.start_all()?;
         cluster.settle(5_000_000)?;
-        // The checker is told less than the node.
+        // Lower the limit only for the checker. The running node keeps the limit with which it started.
         cluster.machine(NodeId(1)).config.max_sessions = most;
         for nonce in ["a", "b"] {
             let request = cluster.request(NodeId(1), Request::OpenSession { nonce: nonce.into() });
@@ -110,13 +116,13 @@ mod tests {
     }
 
     #[test]
-    fn more_sessions_than_there_may_be_are_caught() {
+    fn bounds_check_detects_more_sessions_than_max_sessions() {
         assert_eq!(opens_sessions(2), Ok(()));
         assert_eq!(opens_sessions(1).expect_err("one too many").checker(), "bounds");
     }
 
     #[test]
-    fn a_log_has_a_bound_where_snapshots_are_taken() {
+    fn log_size_is_bounded_only_if_snapshots_are_enabled() {
         let mut settings = Settings::new(1, 1);
         settings.node.snapshot_log_bytes = Some(1 << 20);
         settings.node.raft.trailing_bytes = 5;

@@ -1,5 +1,6 @@
-//! Clients of a cluster as in production: clerks that speak RESP with the gateways of the nodes.
-//! Connections split the bytes arbitrarily and break when the node's process ends.
+//! The simulated clients of a cluster. As in production, they are clerks (the client library) that speak RESP
+//! with the nodes' gateways. Connections split the byte stream at arbitrary points, and break when the node's
+//! process ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,73 +18,74 @@ use crate::replica::{SessionId, StateMachine};
 use crate::sim::census::met;
 use crate::time::Micros;
 
-/// The usual slow client reads so many bytes at a time.
+/// The number of bytes that a slow client reads at a time, by default.
 const SLOW_BYTES: usize = 100;
 
-/// Names a clerk of a cluster.
+/// Identifies a simulated client of a cluster.
 pub type ClerkId = usize;
 
-/// What happens between a clerk and a gateway.
+/// A scheduled event on a connection between a client (clerk) and a node's gateway.
 #[derive(Debug)]
 pub(super) enum Wire {
-    /// A clerk's connection is established.
+    /// A client's connection attempt reaches the node at `endpoint`.
     Connects { clerk: ClerkId, link: client::LinkId, endpoint: String },
-    /// Bytes of a clerk arrive at the gateway.
+    /// Bytes from a client arrive at the gateway.
     Asks { connection: u64 },
-    /// A slow client reads again.
+    /// A slow client reads its next chunk of output.
     Reads { connection: u64 },
-    /// A clerk has closed its end.
+    /// The gateway learns that the client has closed the connection.
     Ends { connection: u64 },
-    /// Something reaches a clerk.
+    /// An event is delivered to a client.
     Clerk { clerk: ClerkId, event: client::Event },
-    /// A gateway may have to wake up.
+    /// A gateway's wake-up timer may be due.
     GatewayWakes { connection: u64 },
 }
 
-/// One clerk, its connections and what its calls came to.
+/// A simulated client, with its connections and the results of its calls.
 #[derive(Debug)]
 pub(super) struct Client {
     caller: Caller,
     pub(super) links: BTreeMap<client::LinkId, u64>,
-    /// Connections that broke: what is still on its way to the clerk is lost.
+    /// The connections that broke. Replies that are still in transit on them are dropped.
     broken: BTreeSet<client::LinkId>,
-    /// The only nodes that it reaches; `None` for all.
+    /// The nodes that the client can connect to, or `None` for all nodes.
     pub(super) reach: Option<BTreeSet<NodeId>>,
-    /// For a slow client: how many bytes it reads at a time.
+    /// The number of bytes that a slow client reads at a time. `None` if the client is not slow.
     pub(super) pace: Option<usize>,
-    /// Whether a server that was running has decided to close its connection.
+    /// Whether a running server deliberately closed a connection of this client, as opposed to crashing.
     pub(super) was_closed: bool,
-    /// Calls that have not ended, with their names in the log once they have one.
+    /// The unfinished calls, each with its session and sequence number once these are assigned.
     open: BTreeMap<CallId, Option<(SessionId, u64)>>,
     done: BTreeMap<CallId, Result<Value, ClerkError>>,
 }
 
-/// Who carries a client's calls.
+/// The kind of client that sends the calls.
 #[derive(Debug)]
 enum Caller {
     Clerk(Box<Clerk>),
     Pipeline(Box<Pipeline>),
-    /// A scenario reads and writes the bytes of its one connection.
+    /// A raw socket: the test scenario itself reads and writes the bytes of a single connection.
     Socket,
 }
 
-/// A call that has ended.
+/// A completed client call, with its result and what is known about its order.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Finished {
-    /// Whose.
+    /// The client that made the call.
     pub clerk: ClerkId,
-    /// Which one.
+    /// The id of the call.
     pub call: CallId,
-    /// The session and number that identify it in the log, if it is there.
+    /// The session and sequence number that identify the call in the log, if it has them.
     pub name: Option<(SessionId, u64)>,
-    /// How it ended.
+    /// The reply or error with which the call ended.
     pub result: Result<Value, ClerkError>,
-    /// The call of the same connection that this one certainly followed, if the client knows it.
+    /// The earlier call on the same connection that must have executed before this call, if the client knows of
+    /// any.
     pub behind: Option<CallId>,
-    /// Calls of the same connection whose outcome was unknown. If they are not done yet, they never
-    /// will be.
+    /// Earlier calls on the same connection whose outcome is unknown. They either took effect before this call,
+    /// or never will.
     pub settles: Vec<CallId>,
-    /// A server error that the client noticed.
+    /// A description of a violation by the server that the client detected, if any.
     pub broken: Option<&'static str>,
 }
 
@@ -101,7 +103,8 @@ impl Client {
         }
     }
 
-    /// A call gets its name when it is sent, and another one if it is sent in another session.
+    /// Updates the session and sequence number of each unfinished call. A call gets them when it is sent, and
+    /// gets new values if it is resent in another session.
     fn learn_names(&mut self) {
         if let Caller::Clerk(clerk) = &self.caller {
             for (call, name) in &mut self.open {
@@ -112,20 +115,20 @@ impl Client {
 }
 
 impl<S: StateMachine> Cluster<S> {
-    /// Adds a clerk that knows all nodes.
+    /// Adds a clerk (a client that retries with sessions) that knows the addresses of all nodes.
     pub fn clerk(&mut self) -> ClerkId {
         let config = self.clerk_config();
         self.clerk_with(config)
     }
 
-    /// Adds a clerk with these settings.
+    /// Adds a clerk (a client that retries with sessions) with the settings in `config`.
     pub fn clerk_with(&mut self, config: client::Config) -> ClerkId {
         self.clients.push(Client::new(Caller::Clerk(Box::new(Clerk::new(config)))));
         self.clients.len() - 1
     }
 
-    /// Adds a client without a clerk. It sends batches of commands on one connection, and never
-    /// again, as most Redis libraries do.
+    /// Adds a plain pipelining client. Like most Redis libraries, it sends batches of commands on one
+    /// connection, and never retries a command.
     pub fn pipeline(&mut self) -> ClerkId {
         let config = self.clerk_config();
         let pipeline = Pipeline::new(config.endpoints, config.seed as u64);
@@ -133,13 +136,15 @@ impl<S: StateMachine> Cluster<S> {
         self.clients.len() - 1
     }
 
-    /// Opens a connection to `node`, whose bytes the caller writes and reads.
+    /// Opens a raw connection to `node`. The caller writes and reads its bytes with `write_socket` and
+    /// `read_sockets`.
     #[doc(hidden)]
     pub fn open_socket(&mut self, node: NodeId, is_slow: bool) -> ClerkId {
         self.open_paced_socket(node, is_slow.then_some(SLOW_BYTES))
     }
 
-    /// The same for a client that reads at most `pace` bytes in 10 ms.
+    /// Opens a raw connection to `node`. If `pace` is set, the client reads at most that many bytes every 10
+    /// ms.
     pub(in crate::sim) fn open_paced_socket(&mut self, node: NodeId, pace: Option<usize>) -> ClerkId {
         self.clients.push(Client { pace, ..Client::new(Caller::Socket) });
         let socket = self.clients.len() - 1;
@@ -147,7 +152,8 @@ impl<S: StateMachine> Cluster<S> {
         socket
     }
 
-    /// Whether the server has closed a socket's connection by its own decision, and not by a crash.
+    /// Returns whether the server deliberately closed the connection of `socket`. A crash of the server does
+    /// not count.
     pub(in crate::sim) fn has_server_closed(&self, socket: ClerkId) -> bool {
         self.clients[socket].was_closed
     }
@@ -162,13 +168,14 @@ impl<S: StateMachine> Cluster<S> {
         self.perform_for_clerk(socket, vec![client::Action::Close { link: 0 }]);
     }
 
-    /// What has arrived at sockets since the last call. `None` is the end of a connection.
+    /// Returns the data that has arrived at raw sockets since the last call. `None` marks the end of a
+    /// connection.
     #[doc(hidden)]
     pub fn read_sockets(&mut self) -> Vec<(ClerkId, Option<Bytes>)> {
         core::mem::take(&mut self.received)
     }
 
-    /// The settings of a clerk that knows all nodes.
+    /// Returns clerk settings with the addresses of all nodes and a new random seed.
     pub fn clerk_config(&mut self) -> client::Config {
         let endpoints = self.machines().into_iter().map(|id| addresses(id).client).collect();
         client::Config::new(endpoints, self.rng.next_u64().into())
@@ -184,8 +191,8 @@ impl<S: StateMachine> Cluster<S> {
         true
     }
 
-    /// Restricts a clerk to these nodes, or lifts the restriction. Its connections to other nodes
-    /// break.
+    /// Restricts `clerk` to connecting to `nodes`, and breaks its connections to other nodes. `None` lifts the
+    /// restriction.
     pub fn confine(&mut self, clerk: ClerkId, nodes: Option<BTreeSet<NodeId>>) {
         let outside = |gateway: &Gateway| nodes.as_ref().is_some_and(|nodes| !nodes.contains(&gateway.node));
         let lost = self.gateways.iter().filter(|(_, gateway)| gateway.clerk == clerk && outside(gateway));
@@ -209,24 +216,24 @@ impl<S: StateMachine> Cluster<S> {
         core::mem::take(&mut self.finished)
     }
 
-    /// Whether there are any.
+    /// Returns whether `take_finished` would return any calls.
     pub fn has_finished(&self) -> bool {
         !self.finished.is_empty()
     }
 
-    /// The session and number of a call in the log, once it was sent.
+    /// Returns the session and sequence number of an unfinished call, or `None` if the call has none yet.
     pub fn name_of(&self, clerk: ClerkId, call: CallId) -> Option<(SessionId, u64)> {
         self.clients[clerk].open.get(&call).copied().flatten()
     }
 
-    /// Starts a call of a command by a clerk.
+    /// Makes `clerk` send the command in `arguments`, and returns the id of the call.
     pub fn call(&mut self, clerk: ClerkId, kind: CallKind, arguments: &[&[u8]]) -> CallId {
         let argv = arguments.iter().map(|word| Bytes::copy_from_slice(word)).collect();
         self.call_all(clerk, &[Ask::Command(kind, argv)])[0]
     }
 
-    /// Starts a call of each command, in order. A pipeline sends them in one piece. A clerk does
-    /// not support MULTI, because other callers share its connection.
+    /// Makes `clerk` send `asks` in order, and returns the ids of the calls. A pipelining client sends them in
+    /// a single write. A clerk does not support MULTI, because other callers share its connection.
     pub fn call_all(&mut self, clerk: ClerkId, asks: &[Ask]) -> Vec<CallId> {
         let mut out = Vec::new();
         let now = self.now;
@@ -250,7 +257,7 @@ impl<S: StateMachine> Cluster<S> {
         calls
     }
 
-    /// The result of a call, once it has ended.
+    /// Removes and returns the result of `call`, or returns `None` if the call has not finished.
     pub fn take_result(&mut self, clerk: ClerkId, call: CallId) -> Option<Result<Value, ClerkError>> {
         self.clients[clerk].done.remove(&call)
     }
@@ -291,7 +298,8 @@ impl<S: StateMachine> Cluster<S> {
         }
     }
 
-    /// Sends bytes to the clerk, in one piece or two.
+    /// Sends reply bytes to the client of `connection`, sometimes split into several chunks. The network may
+    /// instead lose the bytes and break the connection.
     pub(super) fn answer_clerk(&mut self, connection: u64, mut bytes: Bytes) {
         if bytes.is_empty() {
             return;
@@ -316,7 +324,8 @@ impl<S: StateMachine> Cluster<S> {
         }
     }
 
-    /// What was on its way is lost, and the connection with it: the clerk hears of that when it would have arrived.
+    /// Breaks `connection` because data in transit was lost. The client learns of the break at `at`, when the
+    /// data would have arrived.
     fn lose_with_connection(&mut self, connection: u64, at: Micros) {
         if let Some(gateway) = self.gateways.get_mut(&connection) {
             gateway.answered = gateway.answered.max(at);

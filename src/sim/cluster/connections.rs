@@ -1,4 +1,4 @@
-//! Connections between nodes: how they are opened, and how the first frame on one can be delayed.
+//! Connections between nodes: opening them, breaking them, and delaying their handshake.
 
 use super::{Cluster, Happening, Machine};
 use crate::node::{Event, LinkId};
@@ -8,13 +8,15 @@ use crate::sim::network::Opened;
 use crate::time::Micros;
 
 impl<S: StateMachine> Cluster<S> {
-    /// The connections between two nodes break, and the first word on the next one is held for so long.
+    /// Breaks the connections between two nodes, and delays the hello (the first frame) of their next
+    /// connection by `lasts` microseconds.
     pub(crate) fn hold_hello(&mut self, one: NodeId, other: NodeId, lasts: Micros) {
         self.network.hold_hello(one, other, lasts);
         self.break_links(one, other);
     }
 
-    /// The connections between two nodes break. `other` learns that after all that `one` has sent.
+    /// Breaks the connections between two nodes. `one` notices immediately, and `other` only after the frames
+    /// that `one` has already sent.
     pub(crate) fn break_links(&mut self, one: NodeId, other: NodeId) {
         let between = |link: &LinkId| self.network.ends_of(*link).is_some_and(|(_, peer)| peer == other);
         let links: Vec<LinkId> = self.network.links_of(one).filter(between).collect();
@@ -27,7 +29,8 @@ impl<S: StateMachine> Cluster<S> {
         }
     }
 
-    /// A node dials another one: whoever has that id at its address.
+    /// Opens a connection from the node `from` to the process that runs at the address of `to`. Reports
+    /// `DialFailed` to `from` if that machine is down or unreachable.
     pub(super) fn dial(&mut self, from: NodeId, to: NodeId) {
         let life = self.machine(from).lives;
         let up = self.machines.get(&to).is_some_and(Machine::is_up);

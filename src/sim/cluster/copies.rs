@@ -1,9 +1,9 @@
-//! Copies of a node's directory that run as separate processes, at another address and with the
-//! same id.
+//! Simulates an operator who copies a node's data directory and starts a second process on it, with the same
+//! node id at another address.
 //!
-//! A copy has its own machine. Connections to the id reach the original, while the copy connects to
-//! the others itself. It is not among the [nodes](Cluster::nodes) of the cluster, but it is checked
-//! like them once it takes part.
+//! A copy has its own machine. Connections to the id reach the original, while the copy dials the other nodes
+//! itself. A copy is not among the [nodes](Cluster::nodes) of the cluster, but the same checks apply to it once
+//! it participates.
 
 use super::machine::Machine;
 use super::{Checked, Cluster};
@@ -11,16 +11,16 @@ use crate::raft::NodeId;
 use crate::replica::StateMachine;
 use crate::sim::disk::Disk;
 
-/// The machines of the first copies of all nodes have these numbers and more, those of the second ones twice that.
+/// The spacing of the machine ids of copies: the n-th copy of node `id` has the id `id + n * COPIES`.
 const COPIES: u64 = 1000;
 
 impl<S: StateMachine> Cluster<S> {
-    /// Starts a copy of a node's directory with the contents of `disk`. Returns the name of its
-    /// machine.
+    /// Starts a second process for `node` on a new machine whose disk has the contents of `disk`. Returns the
+    /// id of that machine.
     pub fn start_copy(&mut self, node: NodeId, disk: Disk) -> Checked<NodeId> {
         let mut names = (1..).map(|copy| NodeId(node.0 + copy * COPIES));
         let name = names.find(|name| !self.machines.contains_key(name)).unwrap_or(node);
-        // Two processes never draw the same numbers.
+        // Give the copy its own seed, because two real processes never generate the same random numbers.
         let seed = self.rng.next_u64();
         let weather = self.settings.usual_disk();
         let original = self.machine(node);
@@ -35,7 +35,7 @@ impl<S: StateMachine> Cluster<S> {
         Ok(name)
     }
 
-    /// Ends the process of a copy and empties its directory.
+    /// Kills the process of the copy `name`, and erases its disk.
     pub fn end_copy(&mut self, name: NodeId) {
         if self.is_copy(name) {
             self.crash(name, super::Crash::Process);
@@ -43,12 +43,12 @@ impl<S: StateMachine> Cluster<S> {
         }
     }
 
-    /// Whether a machine has a copy of another one's directory.
+    /// Returns whether the machine `name` runs on a copy of another node's data directory.
     pub fn is_copy(&self, name: NodeId) -> bool {
         self.id_of(name) != name
     }
 
-    /// The id under which a machine's process speaks: that of the original, if it is a copy.
+    /// Returns the node id that the process on the machine `name` uses. A copy uses the id of its original.
     pub(super) fn id_of(&self, name: NodeId) -> NodeId {
         self.machines.get(&name).map_or(name, |machine| machine.config.raft.id)
     }

@@ -1,5 +1,5 @@
-//! Counts what happens to a cluster and how it reacts, as far as that is visible from outside. See
-//! [`met`].
+//! Counts the faults that hit a cluster and the cluster's reactions, as far as they are visible from outside
+//! the nodes. The event names are in [`met`].
 
 use super::{Cluster, Machine, Moment};
 use crate::node::Fault;
@@ -11,10 +11,11 @@ use crate::sim::tally::Tally;
 use crate::storage::{DiskOp, DiskResult, FileName};
 use crate::time::Micros;
 
-/// From then on a sync is a slow one.
+/// The duration in microseconds above which an fsync is counted as slow.
 const SLOW_SYNC: Micros = 10_000;
 
-/// What the core of a process has shown in its last step.
+/// The parts of a node's Raft status after its last step. Comparing them with the next step reveals events such
+/// as elections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Shown {
     role: Role,
@@ -30,7 +31,7 @@ impl Shown {
 }
 
 impl<S: StateMachine> Cluster<S> {
-    /// A process is about to start on what the disk of its machine holds.
+    /// Counts a restart of `node`, and any unusual state in which the new process finds its disk.
     pub(super) fn count_start(&mut self, node: NodeId) {
         let nodes = self.machines.len();
         let Some(machine) = self.machines.get(&node).filter(|machine| machine.lives > 0) else { return };
@@ -55,7 +56,10 @@ impl<S: StateMachine> Cluster<S> {
         }
     }
 
-    /// A core was stepped; `is_cut` when it has dropped entries that a leader contradicts. What seldom happens, if it did.
+    /// Counts what changed in a step of `node`, such as its role or snapshot. `is_cut` says that the step
+    /// truncated entries that conflict with the leader's log.
+    ///
+    /// Returns the rare event that the step contained, if any, so that the caller can time a crash to it.
     pub(super) fn count_step(&mut self, node: NodeId, status: &Status, is_cut: bool) -> Option<Moment> {
         let nodes = self.machines.len();
         let now = Shown::of(status);
@@ -97,14 +101,15 @@ impl<S: StateMachine> Cluster<S> {
         moment
     }
 
-    /// An operation of a disk is going to take so long.
+    /// Counts a disk operation as a slow fsync if it is an fsync and its duration `takes` exceeds `SLOW_SYNC`.
     pub(super) fn count_duration(&mut self, is_sync: bool, takes: Micros) {
         if is_sync && takes > SLOW_SYNC {
             self.tally.add(met::SLOW_SYNC);
         }
     }
 
-    /// A node halts. Whether the disk is at fault, if that is what it says.
+    /// Counts the reason for which `node` halted. Returns `false` if the node reports a disk fault although no
+    /// disk operation has failed since it started.
     pub(super) fn count_halt(&mut self, node: NodeId, fault: &Fault) -> bool {
         let Some(machine) = self.machines.get(&node) else { return true };
         let is_removed = || machine.node()?.replica().map(|replica| replica.raft().is_removed());
@@ -125,7 +130,8 @@ impl<S: StateMachine> Cluster<S> {
         now != before
     }
 
-    /// A node answers.
+    /// Counts a node's answer to a request, if the answer is one of the failures that the coverage report
+    /// tracks.
     pub(super) fn count_outcome(&mut self, outcome: &Outcome) {
         self.tally.add(match outcome {
             Outcome::Undetermined => met::UNDETERMINED,
@@ -138,7 +144,7 @@ impl<S: StateMachine> Cluster<S> {
     }
 }
 
-/// An operation of a disk has ended.
+/// Counts a completed disk operation if it sets aside a torn log tail or recycles a segment.
 pub(super) fn operation(op: &DiskOp, result: &DiskResult, tally: &mut Tally) {
     match op {
         _ if result.is_err() => {}
@@ -148,7 +154,7 @@ pub(super) fn operation(op: &DiskOp, result: &DiskResult, tally: &mut Tally) {
     }
 }
 
-/// How often operations of a disk have failed.
+/// The numbers of failed operations of a disk, by kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Failures {
     reads: u64,
@@ -164,7 +170,8 @@ impl Failures {
 }
 
 impl<S: StateMachine> Machine<S> {
-    /// A process starts: what failed before is no reason for it to halt.
+    /// Prepares the machine for a new process. Records the disk's failure counts, so that earlier failures
+    /// cannot justify a halt of the new process.
     pub(super) fn begin_life(&mut self) {
         self.lives += 1;
         self.fault = None;
@@ -184,7 +191,7 @@ mod tests {
     use crate::kv::KvStore;
 
     #[test]
-    fn what_a_single_node_does_is_counted() {
+    fn elections_restarts_and_power_failures_of_a_single_node_are_counted() {
         let mut cluster: Cluster<KvStore> = Cluster::new(Settings::new(3, 1));
         for _ in 0..2 {
             cluster.start_all().expect("starts");
@@ -199,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_halt_over_a_disk_that_did_not_fail_is_not_believed() {
+    fn halt_with_a_disk_fault_is_rejected_unless_a_disk_operation_failed() {
         let mut cluster: Cluster<KvStore> = Cluster::new(Settings::new(3, 1));
         cluster.start_all().expect("starts");
         let fault = Fault::Disk(crate::storage::DiskError::NotFound(FileName::Vote));

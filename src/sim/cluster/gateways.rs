@@ -1,5 +1,5 @@
-//! The node's end of each client connection: the driver's part between a socket and its
-//! [`Connection`].
+//! The server side of each simulated client connection. This module does the driver's work between a socket and
+//! its [`Connection`]: it feeds in input, writes output, and performs the connection's actions.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -17,43 +17,47 @@ use crate::raft::NodeId;
 use crate::replica::{Outcome, SessionError, StateMachine, View};
 use crate::time::Micros;
 
-/// The bytes of two or three short commands.
+/// A small limit in bytes for batching pipelined commands into one log entry. It fits two or three short
+/// commands.
 const SHORT_JOINED: usize = 64;
 
-/// A slow client reads some bytes at a time, with such pauses. Its gateway takes no commands while
-/// that much output waits.
+/// The delay in microseconds between two reads of a slow client. The client reads a fixed number of bytes each
+/// time, and its gateway accepts no commands while that many bytes of output are waiting.
 const SLOW_STALL: Micros = 10_000;
 
-/// The budget for all connections of a whole server.
+/// The memory budget in bytes for all client connections of one server.
 pub(super) const CLIENT_BYTES: usize = 8 << 20;
 
-/// The node's end of a connection.
+/// The server side of a client connection.
 #[derive(Debug)]
 pub(super) struct Gateway {
     pub(super) node: NodeId,
     pub(super) connection: Connection,
     pub(super) clerk: ClerkId,
     pub(super) link: client::LinkId,
-    /// What the clerk has written and the gateway has not read, in order: a stopped process reads it later.
+    /// The chunks that the client has sent and the gateway has not read yet, in order. They wait here while the
+    /// process is suspended.
     pub(super) pipe: VecDeque<Bytes>,
-    /// How many of these have arrived while the connection wanted no input.
+    /// The number of chunks in `pipe` that arrived while the connection was not accepting input.
     unread: usize,
-    /// When the last bytes arrive, in each direction: later ones come later.
+    /// The arrival time of the latest bytes from the client. `answered` is the same for the bytes to the
+    /// client. Later bytes never arrive earlier, so each direction stays in order.
     pub(super) asked: Micros,
     pub(super) answered: Micros,
-    /// When it was last planned to wake.
+    /// The time of the most recently scheduled wake-up.
     wakes_at: Micros,
-    /// When it last woke, and how often at that very time.
+    /// The time of the last wake-up, and the number of repeated wake-ups at that same time. Used to detect busy
+    /// loops.
     woke: (Micros, u32),
-    /// For a slow client: when it reads again.
+    /// The time of a slow client's next read. `None` if the client is not slow.
     reads_at: Option<Micros>,
-    /// Whether it ends once its output is written.
+    /// Whether the connection is closed as soon as its remaining output is written.
     is_closing: bool,
 }
 
 impl<S: StateMachine> Cluster<S> {
-    /// Makes whole servers of the nodes that are started from now on: their connections know users, take
-    /// orders and get messages. `equip` is done to each node before its first step.
+    /// Makes nodes that start after this call complete servers: their connections support users, driver
+    /// requests and pub/sub messages. `equip` is called on each node before its first step.
     #[doc(hidden)]
     pub fn serve_all(&mut self, equip: fn(&mut Node<S>)) {
         self.equip = Some(equip);
@@ -73,9 +77,10 @@ impl<S: StateMachine> Cluster<S> {
         self.last_request += 1;
         let (id, now, defaults) = (self.last_request, self.now, gateway::Settings::default());
         let settings = gateway::Settings {
-            // As in the command: a node that does not forward redirects.
+            // As in the real server, a node that does not forward requests redirects clients instead.
             redirect: !machine.config.forward,
-            // What is one entry on one connection is several on the next, and many on the third.
+            // Vary the batching limit by connection, so that a pipeline becomes one log entry, a few entries,
+            // or one entry per command.
             max_joined: [defaults.max_joined, SHORT_JOINED, 0][(id % 3) as usize],
             output_soft_limit: client.pace.unwrap_or(defaults.output_soft_limit),
             ..defaults
@@ -104,7 +109,8 @@ impl<S: StateMachine> Cluster<S> {
         self.tell_clerk(now, clerk, client::Event::Connected { link });
     }
 
-    /// The next bytes of a client have arrived.
+    /// Feeds the next chunk from the client to the connection, or leaves it queued if the connection is not
+    /// accepting input.
     pub(super) fn read_gateway(&mut self, connection: u64) {
         let Some(gateway) = self.gateways.get_mut(&connection) else { return };
         if !gateway.connection.wants_input() {
@@ -116,7 +122,8 @@ impl<S: StateMachine> Cluster<S> {
         }
     }
 
-    /// Fails if a connection asks for step after step while no time passes. A real driver would spin.
+    /// Reports a violation if a connection keeps requesting wake-ups while no time passes. A real driver would
+    /// busy-loop.
     pub(super) fn check_wake_ups(&self, connection: u64) -> crate::sim::Checked<()> {
         match self.gateways.get(&connection).filter(|it| it.woke.1 > 10_000) {
             Some(it) => Err(self.violation(it.node, "silence: a connection wakes without end".into())),
@@ -132,16 +139,19 @@ impl<S: StateMachine> Cluster<S> {
             gateway.woke = (self.now, if gateway.woke.0 == self.now { gateway.woke.1 + 1 } else { 0 });
             self.step_gateway(connection, gateway::Event::Wake);
         } else if gateway.wakes_at == self.now {
-            // Its clock has become slower since then.
+            // The machine's clock has slowed down since this wake-up was scheduled, so it came too early.
+            // Schedule it again.
             self.write_gateway(connection);
         }
     }
 
-    /// The node's answer to a request of a gateway's; `false` when it is not a gateway's.
+    /// Delivers a node's answer to the client connection that sent `request`. Returns `false` if the request
+    /// did not come from a client connection.
     ///
     /// # Errors
     ///
-    /// When the clerk at the other end still waits for what this answer says that it has acknowledged.
+    /// Fails if the node answers that the reply was already acknowledged (`SessionError::Stale`) while the
+    /// client is still waiting for it.
     pub(super) fn answer_gateway(&mut self, request: RequestId, outcome: &Outcome) -> Result<bool, String> {
         let known = self.gateways.contains_key(&request.connection);
         if let (Some(gateway), Outcome::Session(SessionError::Stale)) =
@@ -157,7 +167,8 @@ impl<S: StateMachine> Cluster<S> {
         Ok(known || self.ended_gateways.contains(&request.connection))
     }
 
-    /// Lets the connections of a whole server see its last step, before its actions are performed.
+    /// Updates the state that a complete server's connections share from the node's last step, and wakes the
+    /// connections if the change affects them. Called before the step's actions are performed.
     pub(super) fn follow_node(&mut self, node: NodeId) {
         let is_whole = self.equip.is_some();
         let Some(process) = self.machine(node).process.as_mut().filter(|_| is_whole) else { return };
@@ -239,7 +250,8 @@ impl<S: StateMachine> Cluster<S> {
         }
     }
 
-    /// A backup is the reply to SNAPSHOT OPEN itself: its pieces are the driver's business.
+    /// Executes a driver request, of which the simulator supports only SNAPSHOT OPEN. The reply contains the
+    /// whole backup, because sending it in chunks is the job of the real driver.
     fn perform_order(&self, node: NodeId, order: &Order) -> Vec<u8> {
         let (mut reply, mut bytes) = (Vec::new(), Vec::new());
         let running = self.machines[&node].node().filter(|_| *order == Order::OpenBackup);
@@ -253,7 +265,8 @@ impl<S: StateMachine> Cluster<S> {
         reply
     }
 
-    /// Writes as much output as the client takes now, and plans what follows from that.
+    /// Sends as much of a connection's output as the client can read now. Then closes the connection or resumes
+    /// its input if that is due, and enforces the client memory budget.
     pub(super) fn write_gateway(&mut self, connection: u64) {
         let Some(gateway) = self.gateways.get_mut(&connection) else { return };
         let written = match gateway.reads_at {
@@ -283,7 +296,7 @@ impl<S: StateMachine> Cluster<S> {
         self.keep_client_budget(node);
     }
 
-    /// Counts the memory of a connection, and plans its next wake-up.
+    /// Updates the memory accounting of a connection, and schedules its next wake-up.
     fn count_gateway(&mut self, connection: u64) {
         let Some(gateway) = self.gateways.get_mut(&connection) else { return };
         let Some(machine) = self.machines.get_mut(&gateway.node) else { return };
@@ -296,7 +309,8 @@ impl<S: StateMachine> Cluster<S> {
         }
     }
 
-    /// Does what the budget of a node's connections asks of a driver.
+    /// Enforces the client memory budget of `node` as a real driver does: evicts connections if the budget is
+    /// exceeded, and closes stalled connections.
     pub(super) fn keep_client_budget(&mut self, node: NodeId) {
         let Some(machine) = self.machines.get_mut(&node) else { return };
         let now = machine.clock.read(self.now);
@@ -324,7 +338,8 @@ impl<S: StateMachine> Cluster<S> {
         }
     }
 
-    /// What the connections of a node hold beyond 16 KiB each, counted again: all, and those that owe no reply.
+    /// Recomputes the memory of the connections of `node`, ignoring the first 16 KiB of each. Returns the total
+    /// in bytes for all connections, and for the connections that owe their client no reply.
     pub(super) fn client_bytes(&self, node: NodeId) -> [usize; 2] {
         let all = self.gateways.values().filter(|it| it.node == node).map(|it| &it.connection);
         let bytes = |it: &Connection| it.memory().saturating_sub(16 << 10);
@@ -335,7 +350,7 @@ impl<S: StateMachine> Cluster<S> {
         self.gateways.iter().filter(|(_, gateway)| gateway.node == node).map(|(&id, _)| id).collect()
     }
 
-    /// The server ends a connection by its own decision.
+    /// Closes a connection on the server's initiative, and records that for the client.
     pub(super) fn close_gateway(&mut self, connection: u64) {
         if let Some(gateway) = self.gateways.get(&connection) {
             self.clients[gateway.clerk].was_closed = true;
@@ -343,12 +358,12 @@ impl<S: StateMachine> Cluster<S> {
         self.end_gateway(connection);
     }
 
-    /// The process of `node` ended, and its connections with it.
+    /// Ends all client connections of `node`, because its process has ended.
     pub(super) fn gateways_lost(&mut self, node: NodeId) {
         self.gateways_of(node).into_iter().for_each(|connection| self.end_gateway(connection));
     }
 
-    /// The gateway's end is gone; its node, if it still runs, and the clerk hear of it.
+    /// Removes the server side of a connection. Notifies the client, and the node if it is still running.
     pub(super) fn end_gateway(&mut self, connection: u64) {
         let Some(mut gateway) = self.gateways.remove(&connection) else { return };
         if let Some(process) = &mut self.machine(gateway.node).process {

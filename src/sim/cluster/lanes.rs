@@ -1,5 +1,5 @@
-//! The two queues of a driver's disk work. Operations run one at a time, so a crash may happen
-//! between any two of them and during each.
+//! The two queues (*lanes*) of a driver's disk work: one for log writes and one for jobs such as snapshots.
+//! Each queue runs one operation at a time, so a crash can happen during any operation or between any two.
 
 use std::collections::VecDeque;
 
@@ -8,14 +8,15 @@ use crate::replica::StateMachine;
 use crate::rng::Rng;
 use crate::storage::{BatchId, DiskBatch, DiskError, DiskJob, DiskOp, DiskResult};
 
-/// The log lane: batches in order, several of them joined by chance, as a driver may do it.
+/// The queue of log writes. Batches run in order, and several waiting batches are sometimes merged to share an
+/// fsync, as a real driver may do.
 #[derive(Debug, Default)]
 pub(super) struct LogLane {
     waiting: VecDeque<DiskBatch>,
     ops: VecDeque<DiskOp>,
-    /// Done when `ops` are.
+    /// The ids of the batches in progress, which complete when all of `ops` have completed.
     group: Vec<BatchId>,
-    /// After an error nothing more is performed.
+    /// Whether an operation has failed. After a failure, the queue performs no further operations.
     failed: bool,
 }
 
@@ -26,12 +27,13 @@ impl LogLane {
         }
     }
 
-    /// The operation under way.
+    /// Returns the disk operation in progress, if any.
     pub(super) fn op(&self) -> Option<&DiskOp> {
         self.ops.front()
     }
 
-    /// Starts on what waits, if nothing is under way; `true` when there is an operation to perform.
+    /// Starts one or all of the waiting batches, unless batches are already in progress. Returns whether there
+    /// is an operation to perform.
     pub(super) fn start(&mut self, rng: &mut Rng) -> bool {
         if self.group.is_empty() {
             let join = if rng.chance(1, 2) { self.waiting.len() } else { self.waiting.len().min(1) };
@@ -44,7 +46,7 @@ impl LogLane {
                 let mut ops = batch.ops.into_iter();
                 self.ops.extend(ops.by_ref().take(first));
                 for sync in ops {
-                    // Equal syncs at the end of joined batches are one.
+                    // Merged batches share their trailing fsyncs, so each file is synced once.
                     if !syncs.contains(&sync) {
                         syncs.push(sync);
                     }
@@ -55,7 +57,8 @@ impl LogLane {
         !self.group.is_empty()
     }
 
-    /// The operation under way ended like this: what to report, in order.
+    /// Completes the current operation with `result`. Returns the batch results that must be reported to the
+    /// node, in order.
     pub(super) fn ended(&mut self, result: DiskResult) -> Vec<(BatchId, Result<(), DiskError>)> {
         self.ops.pop_front();
         match result {
@@ -71,7 +74,7 @@ impl LogLane {
     }
 }
 
-/// The job lane: one job after the other.
+/// The queue of background disk jobs, which run one after the other.
 #[derive(Debug)]
 pub(super) struct JobLane<S: StateMachine> {
     waiting: VecDeque<Job<S>>,
@@ -90,13 +93,13 @@ impl<S: StateMachine> JobLane<S> {
         self.waiting.push_back(job);
     }
 
-    /// The operation under way.
+    /// Returns the disk operation in progress, if any.
     pub(super) fn op(&self) -> Option<&DiskOp> {
         self.op.as_ref()
     }
 
-    /// Goes on after `last` until there is an operation to perform (`true`) or no job is left; the jobs that ended on the
-    /// way go to `done`.
+    /// Passes `last`, the result of the previous operation, to the current job, and advances to the next disk
+    /// operation. Appends jobs that finish to `done`. Returns `false` if no job is left.
     pub(super) fn advance(&mut self, mut last: Option<DiskResult>, done: &mut Vec<Job<S>>) -> bool {
         self.op = None;
         loop {
@@ -124,7 +127,8 @@ mod tests {
         DiskBatch { id, ops: vec![DiskOp::Create { file: FileName::Segment(id) }, SYNC] }
     }
 
-    /// Performs everything; the operations in order and the reports, with the number of operations before each.
+    /// Runs three batches through a log queue. Returns the operations in order, and each completed batch with
+    /// the number of operations performed when it was reported.
     fn run(seed: u64) -> (Vec<DiskOp>, Vec<(usize, BatchId)>) {
         let mut lane = LogLane::default();
         (1..=3).for_each(|id| lane.push(batch(id)));
@@ -142,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn joined_batches_sync_once_and_are_reported_after_it() {
+    fn merged_log_batches_share_one_fsync_and_complete_after_it() {
         let runs: Vec<_> = (0..20).map(run).collect();
         assert!(runs.iter().any(|(ops, _)| ops.len() == 6), "one by one");
         let joined = runs.iter().find(|(ops, _)| ops.len() == 4).expect("joined");
@@ -152,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_error_ends_the_lane() {
+    fn log_queue_performs_nothing_after_the_first_disk_error() {
         let mut lane = LogLane::default();
         lane.push(batch(1));
         lane.push(batch(2));

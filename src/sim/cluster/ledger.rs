@@ -1,5 +1,5 @@
-//! Every log entry that any node ever had, and which of them are committed. The checkers compare
-//! logs with it.
+//! The ledger: a global record of every log entry that any node has ever held, and of which entries are
+//! committed. The checkers compare each node's log with it to verify Raft's log invariants.
 
 use std::collections::BTreeMap;
 
@@ -13,48 +13,52 @@ use crate::raft::{
 use crate::sim::census::met;
 use crate::time::Micros;
 
-/// A hash of an entry and of all before it: equal chains are equal logs.
+/// A cumulative hash of a log entry and all entries before it. Two logs with the same hash at an index are
+/// identical up to that index.
 type Chain = u64;
 
-/// A committed entry, as the checkers of histories read it.
+/// A committed log entry, in the form that the history checkers read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Committed {
-    /// Its position.
+    /// The entry's term and index.
     pub id: LogId,
-    /// The log's clocks at it.
+    /// The entry's timestamps.
     pub stamp: Stamp,
-    /// The data of a command; `None` for entries of the core's own.
+    /// The data of a command entry. `None` for Raft's internal entries, such as no-ops and configurations.
     pub command: Option<bytes::Bytes>,
-    /// When a node first reported it as committed.
+    /// The simulated time at which a node first reported the entry as committed.
     pub at: Micros,
-    /// The version to which it raises the cluster.
+    /// The new cluster version, if this is an upgrade entry.
     pub(in crate::sim) raises_to: Option<Version>,
     chain: Chain,
 }
 
-/// What is known about logs, over all nodes and all their lives.
+/// Everything that the checker has seen of the logs of all nodes, across restarts.
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
-    /// By index from 1: the terms in which an entry was seen there, each with its chain.
+    /// For each log index, starting at 1: the term and cumulative hash of every entry that was seen at that
+    /// index.
     seen: Vec<SmallVec<[(Term, Chain); 1]>>,
     committed: Vec<Committed>,
-    /// The entries that were seen beyond the committed ones.
+    /// The entries that were seen but are not committed yet, keyed by index and term.
     uncommitted: BTreeMap<(LogIndex, Term), Entry>,
     configurations: BTreeMap<LogId, Configuration>,
-    /// Committed entries that set by how much Unix time is ahead of log time.
+    /// The index and value of each committed entry that sets the offset of Unix time from log time.
     pub(super) offsets: Vec<(LogIndex, i64)>,
-    /// The last index that was committed by leaders of each term, ascending.
+    /// The highest index that the leader of each term has committed, in ascending order of term.
     by_term: Vec<(Term, LogIndex)>,
 }
 
-/// What one node's log was at the last look.
+/// The checker's view of one node's log, as of the last inspection.
 #[derive(Debug, Default)]
 pub(super) struct Log {
-    /// The last position; [`LogId::ZERO`] before the first look of a life.
+    /// The term and index of the last entry. [`LogId::ZERO`] until the log is first inspected after a restart.
     pub(super) last: LogId,
-    /// Terms by index from 1; below the log's base those of what a snapshot replaced, or 0.
+    /// The term of each entry, starting at index 1. For a compacted entry, this is the term that was seen
+    /// before the compaction, or 0.
     terms: Vec<Term>,
-    /// The first index whose entry changed at the last look, if it was known before: the log was cut there.
+    /// The index from which the node truncated its log, if the last inspection found that known entries were
+    /// replaced.
     pub(super) cut: Option<LogIndex>,
 }
 
@@ -74,13 +78,13 @@ fn link(before: Chain, entry: &Entry) -> Chain {
 }
 
 impl Log {
-    /// The chain at `index`, as far as the log was looked at.
+    /// Returns the log's cumulative hash at `index`, or `None` if no inspection has seen that entry.
     pub(super) fn chain(&self, ledger: &Ledger, index: LogIndex) -> Option<Chain> {
         let term = *self.terms.get(place(index)?)?;
         ledger.chain(LogId::new(term, index))
     }
 
-    /// The position at `index`.
+    /// Returns the term and index of the entry at `index`, or `LogId::ZERO` if the index is outside the log.
     pub(super) fn position(&self, index: LogIndex) -> LogId {
         let term = place(index).and_then(|place| self.terms.get(place)).copied();
         term.map_or(LogId::ZERO, |term| LogId::new(term, index))
@@ -88,12 +92,12 @@ impl Log {
 }
 
 impl Ledger {
-    /// All committed entries, from index 1.
+    /// Returns all committed entries, starting at index 1.
     pub(super) fn committed(&self) -> &[Committed] {
         &self.committed
     }
 
-    /// The last committed index.
+    /// Returns the index of the last committed entry.
     pub(super) fn last_committed(&self) -> LogIndex {
         self.committed.len() as LogIndex
     }
@@ -106,13 +110,14 @@ impl Ledger {
         self.committed.get(place(index)?)
     }
 
-    /// Whether another entry is committed in the place of this one. What a log no longer holds has no term in it.
+    /// Returns whether a different entry is committed at the index of `held`. Term 0 stands for a compacted
+    /// entry of unknown term, and never conflicts.
     fn contradicts(&self, held: LogId) -> bool {
         held.term != 0 && self.committed_at(held.index).is_some_and(|committed| committed.id != held)
     }
 
-    /// Looks at what is new in a node's log. Log Matching (§5.3): an entry of one index and term is the same everywhere, and
-    /// so is everything before it.
+    /// Records the entries that are new in a node's log, and checks Log Matching (§5.3): entries with the same
+    /// index and term are identical on all nodes, and so are all entries before them.
     pub(super) fn look(
         &mut self,
         log: &mut Log,
@@ -131,7 +136,7 @@ impl Ledger {
             return Err(format!("log matching: what follows {last:?} is gone, and nothing contradicts it"));
         }
         let before = from - 1;
-        // A snapshot of the leader may contradict what it covers.
+        // A snapshot from the leader may replace entries that conflict with it, which counts as a truncation.
         let covered = if before < first { before.min(log.last.index) } else { 0 };
         let contradicted =
             (1..=covered).rev().take_while(|&index| self.contradicts(log.position(index))).count();
@@ -142,7 +147,8 @@ impl Ledger {
         let mut chain = if before >= first {
             log.chain(self, before)
         } else {
-            // What a log no longer holds is committed.
+            // The preceding entry is compacted and therefore committed, so its hash comes from the committed
+            // log.
             self.committed_at(before).map(|committed| committed.chain)
         };
         if before == 0 {
@@ -187,8 +193,8 @@ impl Ledger {
         Ok(())
     }
 
-    /// A node's configuration is a function of its log (dissertation §4.1): the last one in it, committed or not. Which one that
-    /// is.
+    /// Checks that a node uses the last configuration in its log, whether it is committed or not (dissertation
+    /// §4.1). Returns the id of that configuration's entry.
     pub(super) fn configured(
         &self,
         log: &Log,
@@ -209,12 +215,13 @@ impl Ledger {
         }
     }
 
-    /// The configuration of this entry.
+    /// Returns the configuration that the entry `id` contains.
     pub(super) fn configuration(&self, id: LogId) -> Option<&Configuration> {
         self.configurations.get(&id)
     }
 
-    /// Another configuration is in force at a node: what seldom comes with that.
+    /// Returns the names of the rare events to count when a node switches from the configuration entry `before`
+    /// to `now`: a rolled-back change, or a leader that enters or leaves a joint configuration.
     pub(super) fn switched(
         &self,
         before: Option<LogId>,
@@ -240,7 +247,8 @@ impl Ledger {
         seldom
     }
 
-    /// A node's core begins with this configuration in its log.
+    /// Returns the names of the rare events to count when `node` starts with the configuration entry `now`: a
+    /// start in a joint configuration, or as a learner.
     pub(super) fn begun_in(&self, now: Option<LogId>, node: NodeId) -> Vec<&'static str> {
         let Some(configuration) = now.and_then(|now| self.configuration(now)) else { return Vec::new() };
         let mut seldom = Vec::new();
@@ -253,7 +261,7 @@ impl Ledger {
         seldom
     }
 
-    /// Configurations of entries past `index`, wherever they were seen.
+    /// Returns the configurations of all entries after `index` that were seen in any node's log.
     pub(super) fn configurations_after(&self, index: LogIndex) -> impl Iterator<Item = &Configuration> {
         self.configurations
             .iter()
@@ -261,8 +269,9 @@ impl Ledger {
             .map(|(_, configuration)| configuration)
     }
 
-    /// Takes the entries that a node has committed, applied and dropped from memory in one step from its log as it was
-    /// before. They must still be in the log on its disk.
+    /// Records as committed the entries that a node committed, applied and dropped from memory within a single
+    /// step. The node's in-memory log lacks them, so they are taken from the previous inspection. They must
+    /// still be in the log on the node's disk.
     pub(super) fn commit_dropped(&mut self, log: &Log, status: &Status, now: Micros) {
         let dropped = status.first_index.saturating_sub(1).min(status.applied).min(status.persisted);
         for index in self.last_committed() + 1..=dropped.min(status.commit) {
@@ -273,8 +282,8 @@ impl Ledger {
         }
     }
 
-    /// Holds a node's commit index against what is committed. State Machine Safety (§5.4.3): what is committed at an index is
-    /// one entry for ever.
+    /// Records the entries that a node has newly committed, and checks State Machine Safety (§5.4.3): no two
+    /// nodes ever commit different entries at the same index.
     pub(super) fn commit(
         &mut self,
         log: &Log,
@@ -319,7 +328,8 @@ impl Ledger {
         });
     }
 
-    /// Forgets all behind index `kept`, and commits `entries` there. The log then has one configuration.
+    /// Resets the ledger for a restored cluster: discards everything after the index `kept`, and appends
+    /// `entries` as committed. `members` becomes the only known configuration.
     pub(super) fn refound(
         &mut self,
         kept: LogIndex,
@@ -338,7 +348,7 @@ impl Ledger {
         self.by_term.clear();
     }
 
-    /// A leader of `term` has shown `commit`.
+    /// Records that the leader of `term` has reported the commit index `commit`.
     pub(super) fn committed_by(&mut self, term: Term, commit: LogIndex) {
         match self.by_term.last_mut() {
             Some((last, index)) if *last >= term => *index = commit.max(*index),
@@ -346,7 +356,8 @@ impl Ledger {
         }
     }
 
-    /// Leader Completeness (§5.4): what earlier terms have committed is in the log of a new leader.
+    /// Checks Leader Completeness (§5.4): the log of the new leader of `term` contains every entry that was
+    /// committed in earlier terms.
     pub(super) fn complete(&self, log: &Log, term: Term, first: LogIndex) -> Result<(), String> {
         let before = self.by_term.iter().rev().find(|(earlier, _)| *earlier < term);
         let Some(&(earlier, index)) = before else { return Ok(()) };
@@ -360,23 +371,25 @@ impl Ledger {
         ))
     }
 
-    /// The first index from which on a log, which is held from `first` on, lacks what is committed.
+    /// Returns the first index at which `log` lacks the committed entry. `first` is the first index that the
+    /// log still holds.
     pub(super) fn lacks(&self, log: &Log, first: LogIndex) -> LogIndex {
         let has = |index: &LogIndex| self.has_committed(log, *index);
         (first..=self.last_committed()).take_while(has).count() as u64 + first
     }
 
-    /// Whether a log has what is committed at `index`.
+    /// Returns whether `log` contains the committed entry at `index`.
     pub(super) fn has_committed(&self, log: &Log, index: LogIndex) -> bool {
         self.committed_at(index).is_some_and(|committed| log.chain(self, index) == Some(committed.chain))
     }
 
-    /// Whether a disk has what is committed at `index`.
+    /// Returns whether the state recovered from a disk contains the committed entry at `index`.
     pub(super) fn keeps_committed(&self, disk: &Recovered, index: LogIndex) -> bool {
         self.committed_at(index).is_some_and(|committed| self.holds(disk, index, committed.chain))
     }
 
-    /// Whether a disk holds what this chain says at `index`.
+    /// Returns whether the state recovered from a disk has the entry with the cumulative hash `chain` at
+    /// `index`, or a snapshot that covers `index`.
     pub(super) fn holds(&self, disk: &Recovered, index: LogIndex, chain: Chain) -> bool {
         if disk.snapshot.as_ref().is_some_and(|snapshot| index <= snapshot.id.last.index) {
             return true;

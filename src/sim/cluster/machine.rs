@@ -1,4 +1,4 @@
-//! One machine of a cluster. Its disk and clocks survive a crash, its process does not.
+//! A simulated host of a cluster. Its disk and clocks survive a crash, but its process does not.
 
 use std::collections::BTreeSet;
 
@@ -13,29 +13,29 @@ use crate::sim::clock::Clock;
 use crate::sim::disk::Disk;
 use crate::time::{Micros, Now};
 
-/// Notes of a machine that are kept.
+/// The number of recent log messages that are kept for each machine.
 const NOTES: usize = 200;
 
-/// How a process is ended.
+/// The ways in which a process can crash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Crash {
-    /// The process is killed. Everything it wrote stays, synced or not.
+    /// The process is killed. Everything that it wrote survives, whether it was fsynced or not.
     Process,
-    /// The power fails. Data that was not synced may be lost.
+    /// The power fails. Data that was not fsynced may be lost.
     Power,
 }
 
-/// Rare moments of a node. Random crashes seldom hit them.
+/// Rare events in a node after which a crash can be scheduled. Randomly timed crashes would seldom hit them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Moment {
-    /// It removes entries of its log that contradict the leader's.
+    /// The node truncates log entries that conflict with the leader's log.
     Cut,
-    /// It switches to a snapshot from its leader.
+    /// The node installs a snapshot from its leader.
     Install,
 }
 
 impl Moment {
-    /// The name under which a crash soon after it is counted.
+    /// Returns the name of the counter for crashes that are scheduled right after this event.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Cut => "fault: crash as entries are cut off",
@@ -44,75 +44,78 @@ impl Moment {
     }
 }
 
-/// One machine.
+/// A simulated host: a disk, clocks, and at most one running node process.
 #[derive(Debug)]
 pub struct Machine<S: StateMachine> {
-    /// The disk. Set its faults here.
+    /// The machine's disk. Use it to inject disk faults.
     pub disk: Disk,
-    /// The clocks. A change takes effect with the next step. While a process runs, its monotonic
+    /// The machine's clocks. A change takes effect at the node's next step. While a process runs, its monotonic
     /// clock must not go backwards.
     pub clock: Clock,
-    /// The settings of the next process.
+    /// The node configuration with which the next process starts.
     pub config: node::Config,
-    /// Whether it belongs to the cluster's nodes: a spare one does not.
+    /// Whether the machine is one of the cluster's nodes, as opposed to a spare machine or a copy.
     pub(super) is_enrolled: bool,
-    /// Whether the checkers look at it.
+    /// Whether the safety checkers inspect this machine.
     pub(super) is_watched: bool,
-    /// The process is paused until then. Events for it wait.
+    /// The simulated time until which the process is suspended. Its events are delayed until then.
     pub paused_until: Micros,
-    /// No disk operation that begins ends before this time.
+    /// The simulated time until which the disk hangs: no newly started operation completes earlier.
     pub(in crate::sim) disk_hangs_until: Micros,
-    /// When the last disk operation that has begun will end.
+    /// The simulated time by which all started disk operations will have completed.
     pub(in crate::sim) disk_busy_until: Micros,
-    /// What waits until it goes on, in order.
+    /// The events that are delayed until the suspended process resumes, in order.
     pub(super) postponed: Vec<Happening<S>>,
-    /// How long everything takes on this machine, in percent of the usual time.
+    /// The duration of steps and disk operations on this machine, in percent of the normal duration.
     pub slowness: u64,
-    /// Ends the process during one of its next disk operations: the number of operations before it,
-    /// and how.
+    /// Schedules a crash in the middle of a future disk operation. Holds the number of operations to skip
+    /// first, and the kind of crash.
     pub crash_within: Option<(u64, Crash)>,
-    /// The same, counted from the next such moment.
+    /// Schedules a crash like `crash_within`, but starts counting disk operations only when the given `Moment`
+    /// next occurs.
     pub crash_at: Option<(Moment, u64, Crash)>,
-    /// Exit codes that are expected from this node. Any other halt is a violation.
+    /// The exit codes with which this node is expected to halt, because of injected faults. Any other halt is a
+    /// violation.
     pub provoked: BTreeSet<u8>,
-    /// Why its last process halted, if it did.
+    /// The fault with which the last process halted, if it halted.
     pub fault: Option<Fault>,
-    /// The last lines it logged.
+    /// The most recent messages that the node logged.
     pub notes: Vec<String>,
-    /// What of the disk had failed before this life.
+    /// The disk's failure counts at the start of the current process.
     pub(super) failures_before: Failures,
     pub(super) process: Option<Process<S>>,
-    /// Processes started.
+    /// The number of processes started on this machine, which also identifies the current process (its `life`).
     pub(in crate::sim) lives: u64,
     pub(super) rng: Rng,
 }
 
-/// A running node with what its driver keeps for it.
+/// A running node, together with the state that its driver keeps for it.
 #[derive(Debug)]
 pub(super) struct Process<S: StateMachine> {
     pub(super) node: Node<S>,
-    /// What its connections share.
+    /// The state that all client connections of the process share.
     pub(super) shared: gateway::Process,
-    /// The generation of the users that all of them have seen.
+    /// The generation of the ACL users for which the connections were last woken.
     pub(super) users_seen: u64,
     pub(super) client_memory: gateway::ClientMemory,
-    /// A planned stop, and whether the node has reported its end.
+    /// The graceful shutdown in progress, if any, and whether the node has reported that it has stopped.
     pub(super) stop: Option<(gateway::Stop, bool)>,
-    /// The node's work before its last step.
+    /// The node's work counters before its last step, from which the work of that step is computed.
     pub(super) work_before: [crate::budget::Work; 3],
     pub(super) inbox: Vec<Event<S>>,
     pub(super) log: LogLane,
     pub(super) log_busy: bool,
     pub(super) jobs: JobLane<S>,
     pub(super) jobs_busy: bool,
-    /// By its own clock.
+    /// The time at which the node asked to be woken, on its own monotonic clock.
     pub(super) wake: Option<Micros>,
-    /// The earliest planned look at `wake`, by the simulation's.
+    /// The simulated time of the earliest scheduled event that checks whether `wake` is due.
     pub(super) wake_planned: Option<Micros>,
     pub(super) turn_planned: bool,
-    /// What its core has shown last.
+    /// The node's role, commit index and snapshot after its last step, for counting events.
     pub(super) shown: Option<Shown>,
-    /// What the node says of itself, once a gateway has looked since the last step.
+    /// The cached status of the node. Each step clears it, and the next connection that needs it fills it
+    /// again.
     status: Option<Status>,
 }
 
@@ -138,14 +141,15 @@ impl<S: StateMachine> Process<S> {
         }
     }
 
-    /// The node takes all these events in one step.
+    /// Steps the node once with all of `events`.
     pub(super) fn step(&mut self, now: Now, events: Vec<Event<S>>, actions: &mut Actions<S>) {
         self.status = None;
         self.work_before = self.node.work().map(|(_, work, _)| work);
         self.node.step_into(now, events, actions);
     }
 
-    /// What a connection can read. The node's status changes in a step, and at no other time.
+    /// Returns the node status and the shared state that a connection may read. The status is cached, because
+    /// it changes only in a step.
     pub(super) fn context(&mut self) -> (&Status, &gateway::Process) {
         (self.status.get_or_insert_with(|| self.node.status()), &self.shared)
     }
@@ -178,27 +182,28 @@ impl<S: StateMachine> Machine<S> {
         }
     }
 
-    /// Whether its process runs.
+    /// Returns whether the machine's process is running.
     pub fn is_up(&self) -> bool {
         self.process.is_some()
     }
 
-    /// The running node.
+    /// Returns the node, or `None` if the process is not running.
     pub fn node(&self) -> Option<&Node<S>> {
         self.process.as_ref().map(|process| &process.node)
     }
 
-    /// Whether a disk operation is under way.
+    /// Returns whether a disk operation is in progress.
     pub(super) fn is_busy(&self) -> bool {
         self.process.as_ref().is_some_and(|process| process.log.op().is_some() || process.jobs.op().is_some())
     }
 
-    /// Stopped now: when it goes on.
+    /// Returns the time at which the process resumes, or `None` if it is not suspended at `now`.
     pub(super) fn resumes_at(&self, now: Micros) -> Option<Micros> {
         (self.paused_until > now).then_some(self.paused_until)
     }
 
-    /// Something seldom happens now. Whether the process is to end by it.
+    /// Handles the rare event `now`: if `crash_at` is waiting for that event, arms the crash and returns
+    /// `true`.
     pub(super) fn meets(&mut self, now: Moment) -> bool {
         let Some((_, operations, crash)) = self.crash_at.take_if(|(moment, ..)| *moment == now) else {
             return false;
@@ -207,7 +212,8 @@ impl<S: StateMachine> Machine<S> {
         true
     }
 
-    /// Counts a disk operation that begins; how the process ends within it, if it is to.
+    /// Counts the start of a disk operation against `crash_within`. Returns the kind of crash if the process
+    /// must crash during this operation.
     pub(super) fn begins_op(&mut self) -> Option<Crash> {
         match &mut self.crash_within {
             Some((0, crash)) => {
@@ -223,12 +229,14 @@ impl<S: StateMachine> Machine<S> {
         }
     }
 
-    /// Whether the process of this life still runs.
+    /// Returns the running process if it is still the process numbered `life`, and `None` if that process has
+    /// ended.
     pub(super) fn alive(&mut self, life: u64) -> Option<&mut Process<S>> {
         if self.lives == life { self.process.as_mut() } else { None }
     }
 
-    /// Ends the process. The operations under way have happened in part.
+    /// Ends the process. Disk operations in progress take partial effect, and a power failure may also lose
+    /// data that was not fsynced.
     pub(super) fn crash(&mut self, crash: Crash) {
         let Some(process) = self.process.take() else { return };
         self.disk_busy_until = 0;

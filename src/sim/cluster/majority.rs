@@ -1,9 +1,13 @@
-//! Computes majorities independently of the core's `raft/quorum.rs`, to test it.
+//! Computes majorities for the checkers. This code is independent of the core's `raft/quorum.rs`, so that it
+//! can detect bugs there.
 
 use crate::raft::{Configuration, NodeId};
 
-/// The half of a configuration of whose voters no more than half are `counted`: how many are, and of how many. `None` when
-/// those counted are a majority in each half.
+/// Checks whether the nodes for which `counted` is true form a quorum of `configuration`. A joint configuration
+/// needs a majority of both its new and its outgoing voters.
+///
+/// Returns `None` if there is a quorum. Otherwise returns the number of counted voters and the total number of
+/// voters in the first set that lacks a majority.
 pub(crate) fn short_half(
     configuration: &Configuration,
     counted: impl Fn(NodeId) -> bool,
@@ -13,7 +17,8 @@ pub(crate) fn short_half(
     halves.into_iter().map(count).find(|&(some, all)| all > 0 && 2 * some <= all)
 }
 
-/// The first of these configurations that is short, if all of them are, by what `short` says of each.
+/// Returns `None` if `short` finds a quorum in any of `configurations`. Otherwise returns the result of `short`
+/// for the first configuration.
 pub(super) fn short_of_all<'a>(
     mut configurations: impl Iterator<Item = &'a Configuration>,
     short: impl Fn(&'a Configuration) -> Option<(usize, usize)>,
@@ -27,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_half_needs_more_than_half() {
+    fn joint_quorum_needs_a_majority_of_both_voter_sets() {
         let ids = |ids: &[u64]| ids.iter().map(|&id| NodeId(id)).collect::<Vec<_>>();
         let simple = Configuration { voters: ids(&[1, 2, 3, 4]), ..Configuration::default() };
         assert_eq!(short_half(&simple, |id| id.0 <= 2), Some((2, 4)));

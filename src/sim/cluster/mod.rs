@@ -1,10 +1,37 @@
-//! A cluster of real nodes. One queue contains every event, disk operation, frame and timer, and
+//! A simulated cluster of real nodes. A single queue holds every event, disk operation, frame and timer, and
 //! one seed determines everything.
 //!
-//! The cluster does for each node what a driver does: it passes it batches of events, performs its
-//! actions, and wakes it at the time that it asked for. It makes no decision for a node, but all
-//! decisions for the environment: how long an operation takes, which frames arrive, what remains on
+//! The cluster acts as the I/O driver of each node: it passes batches of events to the node, performs the
+//! node's actions, and wakes the node at the time that it requested. The cluster makes no decisions for a node,
+//! but all decisions for the environment: how long an operation takes, which frames arrive, and what remains on
 //! a disk after a power failure.
+//!
+//! A *machine* is a host with a disk and clocks. Each start of a process on a machine is a new *life* of that
+//! machine. Lives are numbered, so that events for a process that has crashed can be dropped.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | `settings.rs` | the settings of a cluster |
+//! | `machine.rs` | one host, with its disk, clocks and process |
+//! | `processes.rs` | starts and crashes processes, and replaces disks |
+//! | `perform.rs` | steps nodes and performs their actions |
+//! | `lanes.rs` | the two queues of a node's disk operations |
+//! | `tasks.rs` | background tasks for heavy commands |
+//! | `connections.rs` | connections between nodes |
+//! | `clients.rs` | simulated clients and their connections |
+//! | `gateways.rs` | the server side of client connections |
+//! | `pipeline.rs` | a client that pipelines commands and never retries |
+//! | `copies.rs` | processes that run on a copy of a node's data directory |
+//! | `refounding.rs` | restores a new cluster from a backup or a data directory |
+//! | `server_faults.rs` | memory pressure and graceful shutdown |
+//! | `watch.rs` | calls the checkers after each step and for each frame |
+//! | `safety.rs` | checks Raft's safety invariants |
+//! | `ledger.rs` | records every log entry that any node has held |
+//! | `promises.rs` | checks that votes and acknowledgements are durable |
+//! | `majority.rs` | computes quorums for the checkers |
+//! | `bounds.rs` | checks the limits on memory and work |
+//! | `counting.rs` | counts events for the coverage report |
+//! | `observe.rs` | reports events to the trace |
 
 mod bounds;
 mod clients;
@@ -60,62 +87,64 @@ use crate::rng::Rng;
 use crate::sim::check::Times;
 use crate::time::Micros;
 
-/// Longest frame that nodes exchange; they never make longer ones themselves.
+/// The maximum size in bytes of a frame between nodes. Nodes never produce longer frames.
 const MAX_FRAME: usize = 64 << 20;
 
-/// Something that is going to happen.
+/// A scheduled event of the simulation. `life` identifies a process of the node, and the event is dropped if
+/// that process has ended.
 #[derive(Debug)]
 enum Happening<S: StateMachine> {
-    /// The next stage of a planned stop may begin.
+    /// A node's graceful shutdown checks whether its next stage can begin.
     Stops { node: NodeId, life: u64 },
-    /// A node looks at its inbox.
+    /// A node processes the events in its inbox.
     Turn { node: NodeId, life: u64 },
-    /// A node may have to wake up.
+    /// A node's wake-up timer may be due.
     Wake { node: NodeId, life: u64 },
-    /// A paused process continues, unless it was paused again.
+    /// A suspended process resumes, unless its suspension was extended.
     Resumes { node: NodeId },
-    /// The current operation in the log queue ends.
+    /// The current disk operation of the node's log queue completes.
     LogOp { node: NodeId, life: u64 },
-    /// The current operation in the job queue ends.
+    /// The current disk operation of the node's job queue completes.
     JobOp { node: NodeId, life: u64 },
-    /// A connection is established at this end.
+    /// The connection end `link` becomes established.
     Opened { link: LinkId, dialled: Option<NodeId> },
-    /// A frame's payload arrives at this end.
+    /// The payload of a frame arrives at the connection end `link`.
     Frame { link: LinkId, payload: Bytes, message: MessageId },
-    /// This end learns that its connection is closed.
+    /// The connection end `link` learns that its connection is closed.
     Closed { link: LinkId },
-    /// A process ends during the current disk operation.
+    /// A process crashes in the middle of its current disk operation.
     CrashWithin { node: NodeId, life: u64, crash: Crash },
-    /// An event between a clerk and a gateway.
+    /// An event on a connection between a client and a node.
     Wire(Wire),
-    /// An event for a node that does not come from another node.
+    /// An event for a node that does not come from a peer, such as a client request.
     Outside { node: NodeId, life: u64, event: Event<S> },
 }
 
 /// The result of a request, as its client sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
-    /// The node answered.
+    /// The node answered with this outcome.
     Outcome(Outcome),
-    /// The node ended, so the client does not know the outcome.
+    /// The node's process was down or ended, so the client does not know the outcome.
     ConnectionLost,
 }
 
-/// A promise that was broken.
+/// A violation of a guarantee or an invariant, found by one of the simulator's checkers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// The run.
+    /// The seed that reproduces the run.
     pub seed: u64,
-    /// When it happened, in microseconds of simulated time.
+    /// The time of the violation, in microseconds of simulated time.
     pub at: Micros,
-    /// By which node.
+    /// The node at which the violation was detected.
     pub node: NodeId,
-    /// The broken promise and what happened instead.
+    /// A description of what was violated and what happened instead. It usually begins with the checker's name
+    /// and a colon.
     pub what: String,
 }
 
 impl Violation {
-    /// The name of the checker that reported it: the text before the first colon.
+    /// Returns the name of the checker that reported the violation: the text of `what` before the first colon.
     pub fn checker(&self) -> &str {
         self.what.split(':').next().unwrap_or_default()
     }
@@ -129,33 +158,36 @@ impl core::fmt::Display for Violation {
 
 impl core::error::Error for Violation {}
 
-/// The result of a step of the simulation.
+/// The result of a simulation call, which fails if a checker finds a violation.
 pub type Checked<T> = Result<T, Violation>;
 
-/// Nodes, their machines, and the network between them.
+/// A simulated cluster: the nodes, their machines, and the network between them.
 #[derive(Debug)]
 pub struct Cluster<S: StateMachine> {
     settings: Settings,
     now: Micros,
     queue: Queue<Happening<S>>,
-    /// The network. Set its weather and partitions here.
+    /// The simulated network. Use it to set fault rates and partitions.
     pub network: Network,
     machines: BTreeMap<NodeId, Machine<S>>,
     tally: Tally,
     safety: Safety,
     promises: Promises,
-    /// The log time of leaders.
+    /// Samples of the leaders' log time, for the replay check.
     times: Times,
-    /// For nodes that are started from now on.
+    /// The argument of `Node::measure_log_by_restart` for newly started nodes, or `None` to not call that
+    /// method.
     entry_cost: Option<u64>,
     pub(super) tasks: Option<Tasks>,
-    /// What makes a node a [whole server](Self::serve_all).
+    /// The setup function that turns each new node into a [complete server](Self::serve_all), if any.
     equip: Option<fn(&mut Node<S>)>,
-    /// What has arrived at [sockets](Self::open_socket).
+    /// The data that has arrived at [raw client sockets](Self::open_socket) and has not been read yet. `None`
+    /// marks the end of a connection.
     received: Vec<(ClerkId, Option<Bytes>)>,
-    /// Everything that happened.
+    /// The record of everything that has happened in the run.
     pub trace: Trace,
-    /// Takes every frame that is sent. One for all of them: each has space of its own to fill.
+    /// Decodes every frame that a node sends. All connections share this decoder, because each decoder
+    /// allocates its own buffer.
     frames: Decoder,
     pending: BTreeMap<RequestId, NodeId>,
     answers: BTreeMap<RequestId, Answer>,
@@ -164,14 +196,16 @@ pub struct Cluster<S: StateMachine> {
     finished: Vec<Finished>,
     gateways: BTreeMap<u64, Gateway>,
 
-    /// Connections that may still be answered by a node that has not heard of their end.
+    /// The ids of closed client connections. A node that has not yet seen the close may still send replies to
+    /// them.
     ended_gateways: BTreeSet<u64>,
-    /// For what the world decides; nodes and disks have their own.
+    /// The random number generator for the environment's decisions. Nodes and disks have their own generators.
     rng: Rng,
 }
 
 impl<S: StateMachine> Cluster<S> {
-    /// A cluster of empty machines. Call [`start`](Self::start) for each.
+    /// Creates a cluster of machines with empty disks. No process runs until [`start`](Self::start) is called
+    /// for its machine.
     pub fn new(settings: Settings) -> Self {
         let seed = settings.seed;
         let mut rng = Rng::stream(seed, 1);
@@ -210,51 +244,52 @@ impl<S: StateMachine> Cluster<S> {
         }
     }
 
-    /// Simulated time since the start, in microseconds.
+    /// Returns the simulated time since the start, in microseconds.
     pub fn now(&self) -> Micros {
         self.now
     }
 
-    /// All nodes in ascending order: the machines that belong to the cluster, or did and are still
-    /// running.
+    /// Returns the ids of the cluster's nodes in ascending order. This includes removed members that are still
+    /// running, but no spare machines.
     pub fn nodes(&self) -> Vec<NodeId> {
         self.machines.iter().filter(|(_, machine)| machine.is_enrolled).map(|(&id, _)| id).collect()
     }
 
-    /// All machines, including spare ones.
+    /// Returns the ids of all machines, including spare machines but excluding copies of nodes.
     pub fn machines(&self) -> Vec<NodeId> {
         self.machines.keys().copied().filter(|&id| !self.is_copy(id)).collect()
     }
 
-    /// The number of nodes that founded the cluster.
+    /// Returns the number of nodes that founded the cluster.
     pub fn founders(&self) -> u64 {
         self.settings.nodes
     }
 
-    /// One machine, to set faults of its disk and clocks.
+    /// Returns the machine of `node`, for example to inject disk or clock faults.
     ///
     /// # Panics
-    /// If the machine does not exist.
+    ///
+    /// Panics if the machine does not exist.
     pub fn machine(&mut self, node: NodeId) -> &mut Machine<S> {
         self.machines.get_mut(&node).expect("a machine of this cluster")
     }
 
-    /// The status that a running node reports.
+    /// Returns the status of `node`, or `None` if its process is not running.
     pub fn status(&self, node: NodeId) -> Option<Status> {
         Some(self.machines.get(&node)?.node()?.status())
     }
 
-    /// Whether a node's process runs.
+    /// Returns whether the process of `node` is running.
     pub fn is_up(&self, node: NodeId) -> bool {
         self.machines.get(&node).is_some_and(Machine::is_up)
     }
 
-    /// The replica of a running node, if it is a member.
+    /// Returns the replica of `node`, if the node is running and is a member.
     pub fn replica(&self, node: NodeId) -> Option<&Replica<S>> {
         self.machines.get(&node)?.node()?.replica()
     }
 
-    /// The running leader with the highest term.
+    /// Returns the running leader with the highest term, if there is any leader.
     pub fn leader(&self) -> Option<NodeId> {
         let nodes = self.machines.keys().filter(|&&node| !self.is_copy(node));
         let terms = nodes.filter_map(|&node| {
@@ -264,23 +299,23 @@ impl<S: StateMachine> Cluster<S> {
         terms.max().map(|(_, node)| node)
     }
 
-    /// The latest configuration known to be committed. `None` before there is one.
+    /// Returns the latest configuration that is known to be committed, or `None` before the first commit.
     pub fn committed_configuration(&self) -> Option<&Configuration> {
         self.safety.configuration()
     }
 
-    /// The configurations that may form majorities: the committed one, and later ones that some
-    /// node has had.
+    /// Returns the configurations in which a quorum may currently form: the committed configuration, and any
+    /// later configuration that was in some node's log.
     pub fn configurations(&self) -> impl Iterator<Item = &Configuration> {
         self.safety.configurations()
     }
 
-    /// Why a node's last process halted, if it did.
+    /// Returns the fault with which the last process of `node` halted, if it halted.
     pub fn fault(&self, node: NodeId) -> Option<&Fault> {
         self.machines.get(&node)?.fault.as_ref()
     }
 
-    /// The nodes listed in the settings of a machine.
+    /// Returns the ids of the founding nodes that are listed in the settings of `node`.
     pub fn told(&self, node: NodeId) -> impl Iterator<Item = NodeId> {
         let machine = self.machines.get(&node);
         machine.into_iter().flat_map(|machine| machine.config.founders.keys().copied())
@@ -292,14 +327,15 @@ impl<S: StateMachine> Cluster<S> {
         self.request_on(node, connection, 0, request)
     }
 
-    /// Sends a request on this connection. All requests of a connection must go to the same
-    /// process.
+    /// Sends a request to `node` on the client connection `connection`, with the pipeline epoch `epoch`. All
+    /// requests of a connection must go to the same process.
     pub fn request_on(&mut self, node: NodeId, connection: u64, epoch: u32, request: Request) -> RequestId {
         let delay = 20 + self.rng.below(100);
         self.ask(node, connection, epoch, delay, None, request)
     }
 
-    /// Passes a request to a node immediately, with a deadline in microseconds.
+    /// Passes a request to `node` without network delay. The request's deadline is `within` microseconds from
+    /// now.
     pub fn request_within(&mut self, node: NodeId, within: Micros, request: Request) -> RequestId {
         let clock = self.machine(node).clock;
         let deadline = clock.read(self.now).mono + within;
@@ -338,35 +374,36 @@ impl<S: StateMachine> Cluster<S> {
         self.queue.push(self.now, Happening::Outside { node, life, event });
     }
 
-    /// The answer to a request, once it has arrived.
+    /// Removes and returns the answer to `request`, or returns `None` if it has not arrived yet.
     pub fn take_answer(&mut self, request: RequestId) -> Option<Answer> {
         self.answers.remove(&request)
     }
 
-    /// When the next event happens, if there is one.
+    /// Returns the time of the next scheduled event, if there is one.
     pub fn next_at(&self) -> Option<Micros> {
         self.queue.next_at()
     }
 
-    /// Advances time. Nothing may happen before `at`.
+    /// Advances simulated time to `at`. Panics if an event is scheduled before `at`.
     pub fn pass_to(&mut self, at: Micros) {
         assert!(self.queue.next_at().is_none_or(|next| next >= at));
         self.now = self.now.max(at);
     }
 
-    /// Counts an action of the test.
+    /// Increments the event counter named `what`, so that a test can count its own actions.
     pub fn count(&mut self, what: &'static str) {
         self.tally.add(what);
     }
 
-    /// Counts a fault of a machine that may leave no other trace.
+    /// Records the injected fault `what` of `node` in the event counters and in the trace. Use this for faults
+    /// that might otherwise leave no record.
     pub fn befell(&mut self, node: NodeId, what: &'static str) {
         self.tally.add(what);
         let text = what.strip_prefix("fault: ").unwrap_or(what);
         self.trace.event(self.now, node, || What::Fault { text: text.into() });
     }
 
-    /// Gives a machine's disk free space again, and ends its faults.
+    /// Removes the capacity limit of the disk of `node`, and stops injecting faults into that disk.
     pub fn relieve_disk(&mut self, node: NodeId) {
         let usual = self.settings.usual_disk();
         let disk = &mut self.machine(node).disk;
@@ -374,24 +411,24 @@ impl<S: StateMachine> Cluster<S> {
         disk.set_weather(usual);
     }
 
-    /// The counts of all disks together.
+    /// Returns the sum of the counters of all disks.
     pub fn disk_counts(&self) -> Counts {
         let mut sum = Counts::default();
         self.machines.values().for_each(|machine| sum.add(machine.disk.counts()));
         sum
     }
 
-    /// Whether answers wait to be taken.
+    /// Returns whether any answers have arrived that have not been taken yet.
     pub(super) fn has_answers(&self) -> bool {
         !self.answers.is_empty()
     }
 
-    /// How often each event happened, by name.
+    /// Returns the event counters of the run.
     pub fn tally(&self) -> &Tally {
         &self.tally
     }
 
-    /// Processes the next event. Returns `false` if there is none.
+    /// Processes the next scheduled event. Returns `false` if no event is scheduled.
     pub fn step(&mut self) -> Checked<bool> {
         self.observe_world();
         let Some((at, happening)) = self.queue.pop() else { return Ok(false) };
@@ -400,7 +437,8 @@ impl<S: StateMachine> Cluster<S> {
         Ok(true)
     }
 
-    /// Runs until `predicate` holds (`true`) or `bound` microseconds have passed (`false`).
+    /// Runs the simulation until `predicate` holds, for at most `bound` microseconds. Returns whether the
+    /// predicate holds.
     pub fn run_until(
         &mut self,
         bound: Micros,
@@ -419,12 +457,13 @@ impl<S: StateMachine> Cluster<S> {
         }
     }
 
-    /// Runs for this many microseconds.
+    /// Runs the simulation for `micros` microseconds.
     pub fn run_for(&mut self, micros: Micros) -> Checked<()> {
         self.run_until(micros, |_| false).map(|_| ())
     }
 
-    /// Runs until the request is answered. It is a violation if that takes more than a minute.
+    /// Runs the simulation until `request` is answered. Reports a violation if that takes more than a simulated
+    /// minute.
     pub fn answer(&mut self, request: RequestId) -> Checked<Answer> {
         let node = self.pending.get(&request).copied();
         if !self.run_until(60_000_000, |cluster| cluster.answers.contains_key(&request))? {
@@ -434,7 +473,8 @@ impl<S: StateMachine> Cluster<S> {
         Ok(self.take_answer(request).unwrap_or(Answer::ConnectionLost))
     }
 
-    /// Runs until a node leads and all running nodes follow it.
+    /// Runs the simulation until all running nodes follow the same leader, and returns that leader. Returns
+    /// `None` if that does not happen within `bound` microseconds.
     pub fn settle(&mut self, bound: Micros) -> Checked<Option<NodeId>> {
         let agreed = |cluster: &Self| {
             let leader = cluster.leader()?;
@@ -446,7 +486,7 @@ impl<S: StateMachine> Cluster<S> {
             };
             cluster.machines.values().all(follows).then_some(leader)
         };
-        // Asking every node after every event would cost more than the events.
+        // Poll every 5 ms. Checking every node after every event would cost more than processing the events.
         let end = self.now + bound;
         while self.now < end {
             if let Some(leader) = agreed(self) {

@@ -1,5 +1,5 @@
-//! Reports events of a cluster to the trace. Without a reader of the trace, this only checks a
-//! flag.
+//! Reports the events of a cluster to the trace. If no detailed trace is being recorded, each function only
+//! checks a flag.
 
 use bytes::Bytes;
 
@@ -14,7 +14,7 @@ use crate::sim::trace::{ClientName, Condition, Ending, Fate, MessageId, Said, Wh
 use crate::storage::{DiskBatch, DiskOp};
 
 impl<S: StateMachine> Cluster<S> {
-    /// Looks at what a scenario may have changed between two happenings.
+    /// Traces the changes that a scenario may have made to the network or to the machines since the last event.
     pub(super) fn observe_world(&mut self) {
         let Some(recorder) = self.trace.recorder() else { return };
         recorder.look_at_network(self.now, &self.network);
@@ -24,7 +24,7 @@ impl<S: StateMachine> Cluster<S> {
         }
     }
 
-    /// A node was stepped, and its actions are about to be performed.
+    /// Traces the state of `node` after a step, before the step's actions are performed.
     pub(super) fn observe_step(&mut self, node: NodeId) {
         let Some(recorder) = self.trace.recorder() else { return };
         let running = self.machines.get(&node).and_then(Machine::node);
@@ -33,19 +33,19 @@ impl<S: StateMachine> Cluster<S> {
         recorder.stepped(self.now, node, core);
     }
 
-    /// A node's process ended.
+    /// Traces the end of the process of `node`.
     pub(super) fn observe_end(&mut self, node: NodeId) {
         if let Some(recorder) = self.trace.recorder() {
             recorder.process_ended(node);
         }
     }
 
-    /// A batch goes to the log lane.
+    /// Traces a batch of log writes that `node` submits to its disk.
     pub(super) fn observe_batch(&mut self, node: NodeId, batch: &DiskBatch) {
         self.trace.event(self.now, node, || What::Persist { batch: batch.id, bytes: written_bytes(batch) });
     }
 
-    /// The network has decided about a frame.
+    /// Traces a frame that `node` sent, and whether the network delivers or drops it.
     pub(super) fn observe_send(
         &mut self,
         node: NodeId,
@@ -56,7 +56,7 @@ impl<S: StateMachine> Cluster<S> {
     ) {
         self.trace.event(self.now, node, || What::Send {
             message,
-            // A link that is gone does not say any more where it led.
+            // The peer of a link that has been removed is unknown, so record node 0.
             to: to.unwrap_or(NodeId(0)),
             fate: match delivery {
                 Delivery::Arrives { at, .. } if at.is_empty() => Fate::Lost,
@@ -68,7 +68,7 @@ impl<S: StateMachine> Cluster<S> {
         });
     }
 
-    /// A frame has come to the end of its way.
+    /// Traces the arrival of a frame at the connection end `link`.
     pub(super) fn observe_arrival(&mut self, link: LinkId, message: MessageId, payload: &Bytes) {
         let Some(recorder) = self.trace.recorder() else { return };
         if let Some((node, from)) = self.network.ends_of(link) {
@@ -76,7 +76,7 @@ impl<S: StateMachine> Cluster<S> {
         }
     }
 
-    /// A request is handed to a node.
+    /// Traces a request that is passed directly to a node.
     pub(super) fn observe_request(&mut self, node: NodeId, id: RequestId, request: &Request) {
         self.trace.event(self.now, node, || What::Invoke {
             client: ClientName::Connection(id.connection),
@@ -85,7 +85,7 @@ impl<S: StateMachine> Cluster<S> {
         });
     }
 
-    /// A request that was handed to a node is answered.
+    /// Traces the answer to a request that was passed directly to a node.
     pub(super) fn observe_answer(&mut self, id: RequestId, answer: &Answer) {
         self.trace.event(self.now, None, || {
             let (ending, reply) = answer_in_words(answer);
@@ -93,7 +93,7 @@ impl<S: StateMachine> Cluster<S> {
         });
     }
 
-    /// A clerk begins a call.
+    /// Traces the start of a client's call.
     pub(super) fn observe_call(&mut self, clerk: ClerkId, call: CallId, ask: &Ask) {
         self.trace.event(self.now, None, || What::Invoke {
             client: ClientName::Clerk(clerk),
@@ -102,7 +102,7 @@ impl<S: StateMachine> Cluster<S> {
         });
     }
 
-    /// A clerk's call has ended.
+    /// Traces the result of a client's call.
     pub(super) fn observe_result(
         &mut self,
         clerk: ClerkId,
@@ -128,7 +128,7 @@ pub(super) fn written_bytes(batch: &DiskBatch) -> usize {
     written.sum()
 }
 
-/// The kind of a request and the state machine's bytes.
+/// Describes a request for the trace, as the name of its kind followed by its payload.
 #[deny(clippy::wildcard_enum_match_arm)]
 fn request_in_words(request: &Request) -> Vec<Bytes> {
     let argv;

@@ -1,5 +1,5 @@
-//! The driver's part: passes batches of events to a node, and starts the disk operations and frames
-//! that it asks for.
+//! The simulated driver: passes batches of events to a node, and performs the actions that the node requests,
+//! such as disk operations and sending frames.
 
 use super::clients::Wire;
 use super::{Answer, Checked, Cluster, Happening, counting};
@@ -46,13 +46,15 @@ impl<S: StateMachine> Cluster<S> {
         Ok(())
     }
 
-    /// What a stopped process would have to do waits until it goes on.
+    /// Returns `happening` if it can run now. If it is work for a suspended process, postpones it until the
+    /// process resumes, and returns `None`.
     fn unless_stopped(&mut self, happening: Happening<S>) -> Option<Happening<S>> {
         let node = match &happening {
             Happening::Turn { node, .. } | Happening::LogOp { node, .. } | Happening::JobOp { node, .. } => {
                 *node
             }
-            // It first reads what came before the end: a command that its client has asked elsewhere since.
+            // Postpone the close together with the input, so that the resumed process first reads what arrived
+            // before the close. That may be a command which its client has since retried on another node.
             Happening::Wire(Wire::Asks { connection } | Wire::Ends { connection }) => {
                 self.gateways.get(connection)?.node
             }
@@ -68,7 +70,8 @@ impl<S: StateMachine> Cluster<S> {
         None
     }
 
-    /// The time of a stopped process to go on has come; later, if it was stopped for longer meanwhile.
+    /// Resumes a suspended process by rescheduling its postponed events. If the suspension was extended in the
+    /// meantime, schedules another resume instead.
     fn go_on(&mut self, node: NodeId) {
         let now = self.now;
         let machine = self.machine(node);
@@ -80,7 +83,8 @@ impl<S: StateMachine> Cluster<S> {
         }
     }
 
-    /// A node takes all that waits, its wake last, and what it asks for is done.
+    /// Steps a node with all events in its inbox, followed by a wake-up if its timer is due. Then runs the
+    /// checkers, and performs the node's actions.
     fn turn(&mut self, node: NodeId, life: u64) -> Checked<()> {
         let (now, threshold) = (self.now, self.draw_threshold());
         let machine = self.machine(node);
@@ -155,7 +159,7 @@ impl<S: StateMachine> Cluster<S> {
                 self.machine(node).note(note.0);
             }
             Action::Deliver { to, delivery } => self.deliver_message(node, &to, *delivery),
-            // No runner of the simulator asks for more time.
+            // The simulator's script runners never ask for more time, so this action does not occur.
             Action::RunScript(_) => {}
             Action::RunTask(task) => self.run_task(node, *task),
             Action::Dismiss { connection } => self.step_gateway(connection, crate::gateway::Event::Kill),
@@ -173,7 +177,8 @@ impl<S: StateMachine> Cluster<S> {
                 self.trace.event(self.now, node, || What::Halt { fault: format!("{fault}") });
                 let is_so = self.count_halt(node, &fault);
                 self.crash(node, super::Crash::Process);
-                // Whatever else has befallen it: who was removed is to end.
+                // A node that was removed from the cluster is expected to halt as fenced, whatever faults were
+                // injected.
                 let is_removed = fault.exit_code() == Fault::FENCED
                     && self
                         .committed_configuration()
@@ -221,7 +226,7 @@ impl<S: StateMachine> Cluster<S> {
         Ok(())
     }
 
-    /// An event for the process at this end of a connection, if the end is still there.
+    /// Delivers `event` to the process that owns the connection end `link`, if that end still exists.
     fn deliver_on(&mut self, link: LinkId, event: Event<S>) {
         if let Some((node, _)) = self.network.ends_of(link) {
             let life = self.machine(node).lives;
@@ -236,7 +241,8 @@ impl<S: StateMachine> Cluster<S> {
         }
     }
 
-    /// The process looks at its inbox soon; what arrives until then is in the same batch.
+    /// Schedules a step of the node after a short random delay, unless a step is already scheduled. Events that
+    /// arrive in the meantime join the same batch.
     fn plan_turn(&mut self, node: NodeId) {
         let (now, takes) = (self.now, 1 + self.rng.below(30));
         let machine = self.machine(node);
@@ -275,7 +281,7 @@ impl<S: StateMachine> Cluster<S> {
         }
     }
 
-    /// Lets idle lanes begin on what waits for them.
+    /// Starts the waiting work of the node's log queue and job queue, if they are idle.
     fn start_lanes(&mut self, node: NodeId) {
         let machine = self.machine(node);
         let life = machine.lives;
@@ -344,7 +350,8 @@ impl<S: StateMachine> Cluster<S> {
         }
     }
 
-    /// How long the operation takes that a lane of the node performs next; whether the process ends within it.
+    /// Returns a random duration for the disk operation that `op` selects. If a crash is due during that
+    /// operation, also schedules the crash.
     fn duration(
         &mut self,
         node: NodeId,

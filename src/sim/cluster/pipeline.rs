@@ -1,13 +1,13 @@
-//! A client like most Redis libraries: it sends batches of commands on one connection, each once,
-//! and the replies arrive in order.
+//! A simulated client that behaves like most Redis libraries: it pipelines batches of commands on one
+//! connection, and receives the replies in order.
 //!
-//! It never retries. Each reply tells what happened, and the order of its connection is a promise:
-//! a reply reflects everything that was answered before it.
+//! The client never retries, so each reply says what happened to its command. The client relies on the order of
+//! its connection: each reply must reflect every command that was answered before it.
 //!
-//! It ends some of its transactions with DISCARD, and puts an invalid command into others, so that
-//! EXEC must do nothing. Neither may take effect, however they end. It may wait until all commands
-//! of a transaction are queued before it sends EXEC. If the connection breaks before that, nothing
-//! may take effect either.
+//! The client ends some transactions with DISCARD, and puts an invalid command into others, so that EXEC must
+//! abort. Neither kind may take effect, even if the connection breaks. Sometimes the client waits until all
+//! commands of a transaction are queued before it sends EXEC. If the connection breaks before that, the
+//! transaction must not take effect either.
 
 use std::collections::VecDeque;
 
@@ -21,29 +21,31 @@ use crate::rng::Rng;
 use crate::sim::census::met;
 use crate::time::Micros;
 
-/// How long it waits for a reply: longer than the servers do.
+/// How long the client waits for a reply before it disconnects, in microseconds. This is longer than the
+/// servers' own timeouts.
 const PATIENCE: Micros = 8_000_000;
 
-/// After so many refusals in a row it asks somewhere else.
+/// The number of consecutive refusals after which the client disconnects, so that it can try another node.
 const REFUSALS: u32 = 12;
 
 const MAX_REPLY: usize = 16 << 20;
 const CHUNK: usize = 4 << 10;
 
-/// Of so many transactions one is given up, and of so many one is spoilt.
+/// The odds (one in this number) that the client discards a transaction. With the same odds, it adds an invalid
+/// command to a transaction.
 const GIVEN_UP_ONE_IN: u64 = 6;
 
-/// What a client sends in one call.
+/// The request that a simulated client sends in one call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Ask {
-    /// A command.
+    /// A single command, with its name and arguments.
     Command(CallKind, Vec<Bytes>),
-    /// MULTI, these commands, and EXEC. The result of the call is the reply to EXEC.
+    /// A transaction: MULTI, the given commands, and EXEC. The result of the call is the reply to EXEC.
     Transaction(CallKind, Vec<Vec<Bytes>>),
 }
 
 impl Ask {
-    /// Its words, for people.
+    /// Returns the request as a flat list of arguments, for display in traces.
     pub(super) fn words(&self) -> Vec<Bytes> {
         match self {
             Self::Command(_, argv) => argv.clone(),
@@ -54,22 +56,23 @@ impl Ask {
     }
 }
 
-/// What a reply is to its call.
+/// The role of a sent command within its call, which determines how its reply is interpreted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Role {
-    /// It is the whole result. An invalid command gets its error, whatever came before it.
+    /// A plain command, whose reply is the result of the call. `unfit` marks an invalid command, which gets its
+    /// own error even if an earlier command was refused.
     Command { unfit: bool },
-    /// The reply to WATCH. The following EXEC depends on it.
+    /// A WATCH command, on which the following EXEC depends.
     Watch,
-    /// No part of the result: the reply to MULTI or to a queued command.
+    /// MULTI or a queued command. Its reply is not part of the call's result.
     Queued,
-    /// The reply to EXEC. If a command was invalid, nothing is executed.
+    /// An EXEC command. `spoilt` means that the transaction contains an invalid command, so EXEC must abort.
     Exec { spoilt: bool },
-    /// DISCARD's: nothing is done.
+    /// A DISCARD command, which ends the transaction without executing anything.
     Discard,
 }
 
-/// A command that was sent and not answered.
+/// A command that was sent and is waiting for its reply.
 #[derive(Debug)]
 struct Sent {
     call: CallId,
@@ -77,21 +80,21 @@ struct Sent {
     kind: CallKind,
     at: Micros,
     batch: u64,
-    /// Whether nothing was under way when its call was sent.
+    /// Whether no other call was in flight when this command was sent.
     alone: bool,
 }
 
-/// A transaction that was begun and not ended.
+/// A transaction for which MULTI was sent, but neither EXEC nor DISCARD yet.
 #[derive(Debug)]
 struct Begun {
     call: CallId,
     kind: CallKind,
     batch: u64,
-    /// Whether one of its commands cannot be queued.
+    /// Whether the transaction contains an invalid command that cannot be queued.
     spoilt: bool,
 }
 
-/// The client.
+/// A client that pipelines commands on a single connection, and checks the order of the replies.
 #[derive(Debug)]
 pub(super) struct Pipeline {
     endpoints: Vec<String>,
@@ -103,43 +106,47 @@ pub(super) struct Pipeline {
     last_link: LinkId,
     last_call: CallId,
     last_batch: u64,
-    /// Batches that wait for the connection.
+    /// The encoded commands that have not been written yet, for example because the connection is still being
+    /// opened.
     waiting: Vec<u8>,
     sent: VecDeque<Sent>,
-    /// What is ended when everything that was sent is answered.
+    /// The open transaction, whose EXEC or DISCARD is sent once all earlier commands are answered.
     begun: Option<Begun>,
-    /// The last command that was done on this connection.
+    /// The last call that was executed on this connection.
     done: Option<CallId>,
-    /// Writes of this connection of which nobody could tell whether they were done.
+    /// The writes on this connection that were answered with `UNDETERMINED`, so that their outcome is unknown.
     doubtful: Vec<CallId>,
-    /// Whether the last reply was that a write is refused. It ends with that, and what is asked then begins anew.
+    /// Whether the last reply refused a write or a WATCH. Once the client has seen the refusal, the server must
+    /// not refuse a new pipeline because of it.
     is_told: bool,
-    /// Whether a command behind MULTI could not be queued, and whether that was a refusal.
+    /// `Some` if a command after MULTI could not be queued. The value is true if the cause was a MOVED
+    /// redirect.
     unqueued: Option<bool>,
-    /// The batch of which a write, or a WATCH, was refused.
+    /// The batch in which a write or a WATCH was refused. No later command of that batch may execute.
     refused_batch: Option<u64>,
     refusals: u32,
-    /// Where the next connection leads.
+    /// The address for the next connection, taken from a MOVED reply.
     preferred: Option<String>,
 }
 
-/// How a command ended.
+/// The result of a finished call, with what the client knows about its order.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Ended {
     pub(super) call: CallId,
     pub(super) result: Result<Value, ClerkError>,
-    /// The last command before it on its connection that was done.
+    /// The last call that was executed on the same connection before this call.
     pub(super) behind: Option<CallId>,
-    /// Writes before it on its connection that may have been done or not: from now on they are not.
+    /// Earlier writes on the same connection whose outcome is unknown. They must not take effect after this
+    /// call.
     pub(super) settles: Vec<CallId>,
-    /// What the server must not have done.
+    /// A description of the rule that the server violated with this reply, if any.
     pub(super) broken: Option<&'static str>,
-    /// What is to be counted.
+    /// The name of an event counter to increment, if any.
     pub(super) met: Option<&'static str>,
 }
 
 impl Ended {
-    /// Nothing is known of its place among others.
+    /// Creates the result of a call about whose order relative to other calls nothing is known.
     pub(super) const fn alone(call: CallId, result: Result<Value, ClerkError>) -> Self {
         Self { call, result, behind: None, settles: Vec::new(), broken: None, met: None }
     }
@@ -170,10 +177,10 @@ impl Pipeline {
         }
     }
 
-    /// Sends all of it in one piece.
+    /// Sends `asks` as one pipelined batch in a single write, and returns the ids of the calls.
     pub(super) fn send(&mut self, now: Micros, asks: &[Ask], out: &mut Vec<Action>) -> Vec<CallId> {
         self.last_batch += 1;
-        // Whoever has something else to do by now gives up what it has begun.
+        // If a transaction is still open when new commands are requested, discard it first.
         if let Some(begun) = self.begun.take() {
             self.end(&begun, true, now);
         }
@@ -214,7 +221,7 @@ impl Pipeline {
         self.sent.push_back(Sent { call, role, kind, at, batch, alone });
     }
 
-    /// MULTI, and what is to be queued.
+    /// Appends MULTI and `commands` to the output. Sometimes adds an invalid command, so that EXEC must abort.
     fn begin(&mut self, commands: &[Vec<Bytes>], kind: CallKind, at: Micros) -> Begun {
         let (call, spoilt) = (self.last_call, self.rng.chance(1, GIVEN_UP_ONE_IN));
         let (multi, wrong) = ([Bytes::from_static(b"MULTI")], [Bytes::from_static(b"GET")]);
@@ -225,14 +232,15 @@ impl Pipeline {
         Begun { call, kind, batch: self.last_batch, spoilt }
     }
 
-    /// EXEC, or DISCARD.
+    /// Appends DISCARD to the output if `gives_up` is set, and otherwise EXEC.
     fn end(&mut self, begun: &Begun, gives_up: bool, at: Micros) {
         let (word, role) =
             if gives_up { ("DISCARD", Role::Discard) } else { ("EXEC", Role::Exec { spoilt: begun.spoilt }) };
         self.say(begun.call, &[Bytes::from_static(word.as_bytes())], role, begun.kind, at);
     }
 
-    /// Ends what it has begun, if all of that is answered. What relies on a WATCH, or a write, that was refused is given up.
+    /// Ends the open transaction once all its queued commands are answered. Sends DISCARD if a WATCH or write
+    /// of the same batch was refused, and sometimes at random. Otherwise sends EXEC.
     fn end_begun(&mut self, now: Micros, out: &mut Vec<Action>) {
         let Some(link) = self.link.filter(|_| self.sent.is_empty()) else { return };
         let Some(begun) = self.begun.take() else { return };
@@ -242,7 +250,7 @@ impl Pipeline {
         self.flush(link, out);
     }
 
-    /// Something happened.
+    /// Handles a connection event or a timer event, and returns the calls that it finished.
     pub(super) fn step(&mut self, now: Micros, event: Event, out: &mut Vec<Action>) -> Vec<Ended> {
         let mut ended = Vec::new();
         match event {
@@ -293,7 +301,8 @@ impl Pipeline {
             _ => {}
         }
         let is_covered = self.refused_batch == Some(sent.batch);
-        // Who could not be told in time that it was refused is not told that it may be done either: it is not.
+        // A command that follows a refused write in its batch is never executed. If the server answers it with
+        // UNDETERMINED, because the refusal did not arrive in time, it still counts as refused.
         let is_refused = matches!(code, b"MOVED" | b"CLUSTERDOWN" | b"TRYAGAIN" | b"MISCONF")
             || is_covered && code == b"UNDETERMINED";
         let broken = if sent.alone && self.is_told && text.starts_with(b"TRYAGAIN an earlier command") {
@@ -338,9 +347,10 @@ impl Pipeline {
         Some(Ended { call: sent.call, result, behind, settles, broken, met })
     }
 
-    /// It was told that this is not done now.
+    /// Counts a refusal toward leaving this node, and remembers the target of a MOVED redirect.
     fn refused(&mut self, code: &[u8], text: &Bytes) {
-        // Who knows no leader may never know one again, and who says where it is does not want to be asked again.
+        // Leave the node after one such reply. A node without a leader may never find one again, and a node
+        // that redirects would only redirect again.
         let is_final = matches!(code, b"CLUSTERDOWN" | b"MOVED");
         self.refusals += if is_final { REFUSALS } else { 1 };
         if code == b"MOVED" {
@@ -349,7 +359,7 @@ impl Pipeline {
         }
     }
 
-    /// The reply to MULTI, or to a command behind it.
+    /// Handles the reply to MULTI or to a queued command, and remembers if it is an error.
     fn queued(&mut self, code: &[u8], text: &Bytes) {
         if code.is_empty() {
             return;
@@ -361,12 +371,13 @@ impl Pipeline {
         self.unqueued = Some(is_refused || self.unqueued == Some(true));
     }
 
-    /// Whether what MULTI began is certainly not done when it ends like this.
+    /// Returns whether the open transaction must have no effect, given that it ends with the command `end`.
     const fn is_undone(&self, end: Role) -> bool {
         self.unqueued.is_some() || matches!(end, Role::Discard | Role::Exec { spoilt: true })
     }
 
-    /// The reply to the end of a transaction of which nothing is done.
+    /// Handles the final reply of a transaction that must have no effect. DISCARD must succeed, and EXEC must
+    /// fail with EXECABORT.
     fn undone(&mut self, sent: &Sent, code: &[u8]) -> Ended {
         let was_refused = self.unqueued.take() == Some(true);
         if was_refused && sent.kind == CallKind::Write && sent.role != Role::Discard {
@@ -407,7 +418,9 @@ impl Pipeline {
         self.lost(ended);
     }
 
-    /// The connection is gone: of what was sent on it nobody can tell, and what waited for it was not sent.
+    /// Ends all open calls because the connection was lost, and resets the connection state. A command that was
+    /// sent has an unknown outcome. A command that was never sent, or a transaction that could not have
+    /// executed, ends as not done (`TimedOut`).
     fn lost(&mut self, ended: &mut Vec<Ended>) {
         let error = if self.is_open { ClerkError::Undetermined } else { ClerkError::TimedOut };
         ended.extend(self.begun.take().map(|begun| Ended::alone(begun.call, Err(ClerkError::TimedOut))));
@@ -469,7 +482,8 @@ mod tests {
             self.0.step(2, Event::Received { link: 1, bytes }, &mut self.1)
         }
 
-        /// The calls that ended by this, and what each was behind.
+        /// Feeds the replies in `text` to the client, and asserts that they succeed. Returns each finished call
+        /// with the call that preceded it.
         fn done(&mut self, text: &'static str) -> Vec<(CallId, Option<CallId>)> {
             let ended = self.hears(text);
             assert!(ended.iter().all(|ended| ended.result.is_ok() && ended.broken.is_none()), "{ended:?}");
@@ -485,7 +499,7 @@ mod tests {
     const BEHIND: &str = "-TRYAGAIN an earlier command of this pipeline was refused\r\n";
 
     #[test]
-    fn a_batch_is_one_piece_and_each_reply_is_behind_the_one_before() {
+    fn pipeline_sends_a_batch_in_one_write_and_orders_each_call_after_the_previous() {
         let mut scene = Scene::connected(&[get("a"), del("a")]);
         let sent = scene.1.iter().filter(|action| matches!(action, Action::Send { .. })).count();
         assert_eq!(sent, 1);
@@ -495,16 +509,17 @@ mod tests {
     }
 
     #[test]
-    fn what_is_done_behind_a_refused_write_of_its_batch_is_against_the_rule() {
+    fn executing_a_command_after_a_refused_write_in_its_batch_is_a_violation() {
         let mut scene = Scene::connected(&[del("a"), del("b"), del("c")]);
         assert_eq!(scene.broken(REFUSED), [None]);
         assert_eq!(scene.broken(BEHIND), [None]);
         assert!(scene.broken(":1\r\n")[0].is_some());
     }
 
-    /// Found by seed 7 of the ground of leaders that return: the refusal was on its way when the leader was lost.
+    /// Regression test: the refusal of a write was still in transit when the leader was lost. Found by seed 7
+    /// of the planted-bug scenario in which leaders are re-elected.
     #[test]
-    fn what_is_unknown_behind_a_refused_write_of_its_batch_is_not_done() {
+    fn undetermined_reply_after_a_refused_write_in_its_batch_counts_as_refused() {
         let mut scene = Scene::connected(&[del("a"), del("b"), del("c")]);
         let ended = scene.hears("-TRYAGAIN x\r\n-UNDETERMINED x\r\n");
         assert!(
@@ -514,7 +529,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_that_was_told_does_not_cover_what_is_asked_alone_after_it() {
+    fn refusing_a_new_batch_because_of_an_already_reported_refusal_is_a_violation() {
         let mut scene = Scene::connected(&[del("a")]);
         assert_eq!(scene.broken(REFUSED), [None]);
         scene.0.send(3, &[del("b"), del("c")], &mut scene.1);
@@ -523,14 +538,15 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_is_done_settles_what_was_doubtful_before_it() {
+    fn acknowledged_write_finalizes_earlier_undetermined_writes_of_its_connection() {
         let mut scene = Scene::connected(&[del("a"), get("a"), del("b")]);
         let ended = scene.hears("-UNDETERMINED x\r\n$-1\r\n:1\r\n");
         let settles: Vec<_> = ended.iter().map(|ended| &ended.settles[..]).collect();
         assert_eq!(settles, [&[][..], &[], &[1]]);
     }
 
-    /// A client that is about to send transactions, and what it sent of one of them: that ends like this.
+    /// Returns a client that has sent a transaction and one more write, and the bytes that it sent. Tries seeds
+    /// until the transaction ends with exactly the commands in `end`.
     fn transaction(end: &[&str]) -> (Scene, String) {
         let ask = [Ask::Transaction(CallKind::Write, vec![words("DEL a"), words("DEL b")]), del("c")];
         (0..64)
@@ -551,7 +567,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_is_one_call_whose_reply_is_that_of_exec() {
+    fn transaction_is_one_call_whose_result_is_the_exec_reply() {
         let (mut scene, _) = transaction(&["EXEC"]);
         assert!(scene.hears("+OK\r\n+QUEUED\r\n+QUEUED\r\n").is_empty());
         let ended = scene.hears("*2\r\n:1\r\n:0\r\n:1\r\n");
@@ -560,7 +576,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_that_is_given_up_or_spoilt_is_not_done_however_it_ends() {
+    fn discarded_or_invalid_transaction_counts_as_not_executed_even_after_disconnect() {
         for end in [&["DISCARD"][..], &["GET", "EXEC"]] {
             let (mut scene, _) = transaction(end);
             let ended = scene.0.step(2, Event::Disconnected { link: 1 }, &mut scene.1);
@@ -574,7 +590,7 @@ mod tests {
     }
 
     #[test]
-    fn exec_behind_a_command_that_was_not_queued_must_be_aborted() {
+    fn exec_after_a_queueing_error_must_reply_execabort() {
         let queued = "+OK\r\n+QUEUED\r\n+QUEUED\r\n-ERR wrong\r\n";
         let (mut scene, _) = transaction(&["GET", "EXEC"]);
         scene.hears(queued);
@@ -585,7 +601,8 @@ mod tests {
         assert!(scene.broken("*2\r\n:1\r\n:0\r\n")[0].is_some());
     }
 
-    /// What is sent by a client that says MULTI and waits, once this is answered.
+    /// Runs many seeds in which the client holds back the end of its transaction. Returns what each client
+    /// sends after it receives `answers`.
     fn end_of(batch: &[Ask], answers: &'static str) -> Vec<String> {
         let begun = |seed| {
             let mut scene = Scene(Pipeline::new(vec!["n1:1".into()], seed), Vec::new());
@@ -607,7 +624,7 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_for_its_end_is_executed_when_all_is_queued_unless_something_was_refused() {
+    fn client_sends_exec_after_queued_replies_but_discard_if_watch_was_refused() {
         let watch = Ask::Command(CallKind::Read, words("WATCH a"));
         let batch = [watch, Ask::Transaction(CallKind::Write, vec![words("DEL a")])];
         let ends = end_of(&batch, "+OK\r\n+OK\r\n+QUEUED\r\n");
@@ -618,7 +635,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_begun_and_not_ended_is_not_done_when_the_connection_breaks_or_something_else_is_asked() {
+    fn open_transaction_is_abandoned_on_disconnect_or_when_a_new_command_is_sent() {
         let mut begun = (0..64).map(|seed| {
             let mut scene = Scene(Pipeline::new(vec!["n1:1".into()], seed), Vec::new());
             let ask = Ask::Transaction(CallKind::Write, vec![words("DEL a")]);
@@ -641,7 +658,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_that_is_sent_elsewhere_when_it_is_queued_is_refused_with_what_is_behind_it() {
+    fn executing_a_command_pipelined_after_a_redirected_transaction_is_a_violation() {
         let (mut scene, _) = transaction(&["EXEC"]);
         scene.hears("+OK\r\n-MOVED 1 n2:1\r\n-MOVED 1 n2:1\r\n");
         assert_eq!(scene.broken("-EXECABORT x\r\n"), [None]);
@@ -649,7 +666,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_done_behind_a_watch_that_was_refused_is_against_the_rule() {
+    fn executing_a_command_pipelined_after_a_refused_watch_is_a_violation() {
         let watch = Ask::Command(CallKind::Read, words("WATCH a"));
         for refusal in [REFUSED, "-UNDETERMINED x\r\n"] {
             let mut scene = Scene::connected(&[watch.clone(), del("a"), del("b")]);
@@ -662,7 +679,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_connection_leaves_what_was_sent_unknown_and_what_was_not_undone() {
+    fn disconnect_makes_sent_writes_undetermined_and_unsent_writes_time_out() {
         let mut scene = Scene::connected(&[del("a")]);
         let ended = scene.0.step(3, Event::Disconnected { link: 1 }, &mut scene.1);
         assert_eq!(ended[0].result, Err(ClerkError::Undetermined));

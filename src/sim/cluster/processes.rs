@@ -1,4 +1,4 @@
-//! Starts and ends the processes of machines, and replaces their disks.
+//! Starts and ends the processes of simulated machines, and replaces their disks.
 
 use super::{Answer, Checked, Cluster, Crash, Happening, machine, settings};
 use crate::node::{Fault, LinkId, Node, RequestId};
@@ -8,13 +8,16 @@ use crate::sim::census::met;
 use crate::sim::trace::What;
 
 impl<S: StateMachine> Cluster<S> {
-    /// Whether a node serves: it has started, and neither stops nor has halted.
+    /// Returns whether `node` is serving: it has finished starting, is not shutting down, and has not halted.
     pub(crate) fn is_running(&self, node: NodeId) -> bool {
         self.machines.get(&node).and_then(|machine| machine.node()).is_some_and(crate::node::Node::is_running)
     }
 
-    /// Starts a machine that is no member, so that it can join the cluster, with an empty disk or
-    /// the one that it has. Returns how it is to be added.
+    /// Starts a machine that is not a member, so that it can be added to the cluster. Returns the `Member` with
+    /// which to add it.
+    ///
+    /// The machine's disk is wiped unless `keeps_its_disk` is set. It is also wiped if the last process halted
+    /// for any reason other than being fenced.
     pub fn enrol(&mut self, node: NodeId, members: &Configuration, keeps_its_disk: bool) -> Checked<Member> {
         let was_member = self.machine(node).lives > 0;
         let keeps = keeps_its_disk
@@ -34,7 +37,7 @@ impl<S: StateMachine> Cluster<S> {
         Ok(self.member(node))
     }
 
-    /// Removes a machine from the cluster after its process has ended.
+    /// Stops treating the machine `node` as part of the cluster. Call this after its process has ended.
     pub fn dismiss(&mut self, node: NodeId) {
         let machine = self.machine(node);
         machine.is_enrolled = false;
@@ -43,8 +46,8 @@ impl<S: StateMachine> Cluster<S> {
         machine.paused_until = 0;
     }
 
-    /// Starts the process of a machine that is down, with the contents of its disk. Does nothing
-    /// for a machine that was removed.
+    /// Starts the process of `node`, which recovers from the machine's disk. Does nothing if the process is
+    /// running, or if the machine is not part of the cluster.
     pub fn start(&mut self, node: NodeId) -> Checked<()> {
         if self.is_up(node) || !self.machine(node).is_enrolled {
             return Ok(());
@@ -68,19 +71,19 @@ impl<S: StateMachine> Cluster<S> {
         self.perform(node, &mut actions)
     }
 
-    /// Starts every machine that is down.
+    /// Starts every node of the cluster that is down.
     pub fn start_all(&mut self) -> Checked<()> {
         self.nodes().into_iter().try_for_each(|node| self.start(node))
     }
 
-    /// Continues a paused process.
+    /// Resumes the suspended process of `node`.
     pub fn resume(&mut self, node: NodeId) {
         self.machine(node).paused_until = 0;
         self.queue.push(self.now, Happening::Resumes { node });
     }
 
-    /// Ends a process immediately, whatever its operations are doing. Its connections to nodes and
-    /// clients break.
+    /// Crashes the process of `node` immediately, even in the middle of a disk operation. Its connections to
+    /// peers and clients break.
     pub fn crash(&mut self, node: NodeId, crash: Crash) {
         if !self.machine(node).is_up() {
             return;
@@ -92,7 +95,8 @@ impl<S: StateMachine> Cluster<S> {
         self.end(node, crash);
     }
 
-    /// A process is no more, whatever ended it.
+    /// Ends the process of `node` and cleans up after it. Used for crashes and halts as well as for graceful
+    /// shutdowns.
     pub(in crate::sim) fn end(&mut self, node: NodeId, crash: Crash) {
         self.trace.record(self.now, node, "crash", &[], || format!("{crash:?}"));
         self.trace.event(self.now, node, || What::Crash(crash));
@@ -106,7 +110,8 @@ impl<S: StateMachine> Cluster<S> {
         self.process_ended(node);
     }
 
-    /// Whatever led to the process of `node` breaks.
+    /// Breaks all peer and client connections of `node` after its process has ended, and fails its pending
+    /// requests.
     fn process_ended(&mut self, node: NodeId) {
         self.safety.process_ended(node);
         self.observe_end(node);
@@ -126,7 +131,8 @@ impl<S: StateMachine> Cluster<S> {
         self.gateways_lost(node);
     }
 
-    /// Replaces the disk of a machine by an empty one. If its process runs, it is killed first.
+    /// Replaces the disk of `node` with an empty disk that has a new id. Kills the process first if it is
+    /// running.
     pub fn wipe(&mut self, node: NodeId) {
         self.crash(node, Crash::Process);
         let name =
@@ -138,8 +144,7 @@ impl<S: StateMachine> Cluster<S> {
         self.disk_changed(node);
     }
 
-    /// Replaces the disk of a machine by an older image of it. If its process runs, it is killed
-    /// first.
+    /// Rolls the disk of `node` back to the older `image`. Kills the process first if it is running.
     pub fn roll_back(&mut self, node: NodeId, image: crate::sim::disk::Disk) {
         self.crash(node, Crash::Process);
         self.machine(node).disk.restore(image);
@@ -147,7 +152,7 @@ impl<S: StateMachine> Cluster<S> {
         self.disk_changed(node);
     }
 
-    /// Swaps the disks of two machines. If their processes run, they are killed first.
+    /// Swaps the disks of two machines. Kills their processes first if they are running.
     pub fn swap_disks(&mut self, one: NodeId, other: NodeId) {
         self.crash(one, Crash::Process);
         self.crash(other, Crash::Process);

@@ -1,14 +1,14 @@
-//! Compares what nodes promise each other with their disks: a vote, acknowledgement or answer must
-//! not be sent before the data behind it is durable.
+//! Checks that nodes persist state before they acknowledge it: a vote, an acknowledgement of entries or a
+//! heartbeat reply must not be sent before the data behind it is durable.
 //!
-//! A promise is recognized by the frame that contains it. It is checked three times, each time from
+//! Each such frame implies a *claim* about the sender's disk. Claims are checked three times, always from
 //! outside the node:
 //!
-//! * when it is sent: a node never grants two votes in a term, and never acknowledges entries that
-//!   its log does not have;
-//! * for a sample of frames when they are sent, on an image of the disk without any unsynced data:
-//!   recovery must find what was promised;
-//! * when the node restarts: it must recover everything that it ever promised.
+//! * When the frame is sent: a node never grants two votes in a term, and never acknowledges entries that its
+//!   log does not have.
+//! * For a random sample of frames, also when they are sent: recovery runs on an image of the disk without any
+//!   data that was not fsynced, and must find the claimed state.
+//! * When the node restarts: it must recover everything that it ever acknowledged.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,8 @@ use crate::codec::peer::PeerMessage;
 use crate::raft::{DiskId, HardState, LogIndex, Message, NodeId, Recovered, SnapshotProgress, Status, Term};
 use crate::sim::network::{Kind, Kinds};
 
-/// Kinds of frames that may promise something; [`Promises::leaves`] tells which of them do.
+/// The kinds of frames that may imply durable state on the sender. [`Promises::leaves`] decides whether a
+/// particular frame does.
 pub(super) const PROMISING: Kinds = Kinds::of(&[
     Kind::Vote,
     Kind::VoteReply,
@@ -26,25 +27,30 @@ pub(super) const PROMISING: Kinds = Kinds::of(&[
     Kind::SnapshotReply,
 ]);
 
-/// What a node's disk must hold by the time that a frame leaves.
+/// The state that must be durable on a node's disk by the time that it sends a certain frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Claim {
-    /// At least this term; and if it is exactly this one, then this vote, if there is one.
+    /// The minimum term on disk. If the disk has exactly this term, it must also have this vote, if a vote is
+    /// given.
     vote: HardState,
-    /// The log up to this index, with the chain there; none for what is behind a snapshot.
+    /// The index up to which the log must be durable, and the log's cumulative hash at that index. The hash is
+    /// `None` if a snapshot covers the entry.
     log: Option<(LogIndex, Option<u64>)>,
 }
 
-/// What nodes have promised.
+/// The votes and log positions that each node has acknowledged to its peers.
 #[derive(Debug, Default)]
 pub(super) struct Promises {
-    /// By the disk that gave it: another disk is another voter.
+    /// The candidate that got the vote of each disk in each term. Votes are keyed by disk, because a node with
+    /// a new disk is a different voter.
     votes: BTreeMap<(Option<DiskId>, Term), NodeId>,
     made: BTreeMap<NodeId, Claim>,
 }
 
 impl Promises {
-    /// A frame leaves: what its sender's disk must hold, if it promises anything.
+    /// Records a message that the node `from` sends, and returns the state that must then be durable on its
+    /// disk, if any. Fails on a second vote in one term, or on an acknowledgement of entries that the log
+    /// lacks.
     pub(super) fn leaves(
         &mut self,
         (from, disk): (NodeId, Option<DiskId>),
@@ -58,7 +64,8 @@ impl Promises {
         let claim = match message {
             Message::Vote { .. } => of_term(Some(from)),
             Message::VoteReply { granted: true, .. } | Message::VoteGranted { .. } => of_term(Some(to)),
-            // Round 0 answers a leader whose term is over: it promises nothing, and may leave before the disk has answered.
+            // A reply with round 0 only tells a stale leader that its term is over. It acknowledges nothing, so
+            // it may be sent before the term is durable.
             Message::HeartbeatReply { round: 1.., .. } => of_term(None),
             Message::AppendAccepted { matched, .. } => {
                 Claim { log: Some((*matched, acknowledged(*matched, log, ledger)?)), ..of_term(None) }
@@ -88,7 +95,8 @@ impl Promises {
         Ok(Some(claim))
     }
 
-    /// The log of a node was cut at `from`, as a later leader's contradicts it: older promises hold up to there.
+    /// Records that `node` truncated its log at the index `from`, because of a conflict with a later leader.
+    /// Its earlier acknowledgements then apply only to the entries before `from`.
     pub(super) fn cut(&mut self, node: NodeId, from: LogIndex, log: &Log, ledger: &Ledger) {
         let Some(claim) = self.made.get_mut(&node) else { return };
         if claim.log.is_some_and(|(index, _)| index >= from) {
@@ -97,13 +105,15 @@ impl Promises {
         }
     }
 
-    /// The node's disk is another one: what was promised on the old one is known to be lost.
+    /// Forgets what `node` has acknowledged, because its disk was replaced or rolled back and that state is
+    /// known to be lost.
     pub(super) fn disk_changed(&mut self, node: NodeId, disk: Option<DiskId>) {
         self.made.remove(&node);
         self.votes.retain(|(voter, _), _| *voter != disk);
     }
 
-    /// The core of a new life has shown itself.
+    /// Checks that a restarted node has recovered the term, vote and log entries that it acknowledged before
+    /// the restart.
     pub(super) fn started(
         &self,
         node: NodeId,
@@ -126,7 +136,7 @@ impl Promises {
     }
 }
 
-/// The chain up to which a log is acknowledged.
+/// Returns the cumulative hash of `log` at the acknowledged `index`. Fails if the log ends before `index`.
 fn acknowledged(index: LogIndex, log: &Log, ledger: &Ledger) -> Result<Option<u64>, String> {
     if index > log.last.index {
         return Err(format!("promise: {index} is acknowledged, and the log ends with {:?}", log.last));
@@ -134,7 +144,8 @@ fn acknowledged(index: LogIndex, log: &Log, ledger: &Ledger) -> Result<Option<u6
     Ok(log.chain(ledger, index))
 }
 
-/// Checks that the vote on a disk keeps a promise.
+/// Checks that the term and vote `found` on a disk preserve the acknowledged state `promised`: the term is
+/// later, or it is equal and any acknowledged vote is kept.
 fn check_vote(promised: HardState, found: HardState) -> Result<(), String> {
     let is_kept = found.term > promised.term
         || (found.term == promised.term && (promised.vote.is_none() || promised.vote == found.vote));
@@ -146,7 +157,8 @@ fn check_vote(promised: HardState, found: HardState) -> Result<(), String> {
 }
 
 impl Claim {
-    /// Whether the promise survives the loss of everything unsynced.
+    /// Checks that the claimed term, vote and log entries are in `disk`, the state that recovery finds if all
+    /// data that was not fsynced is lost.
     pub(super) fn is_held_by(&self, disk: &Recovered, ledger: &Ledger) -> Result<(), String> {
         check_vote(self.vote, disk.vote)?;
         let Some((index, Some(chain))) = self.log else { return Ok(()) };
@@ -175,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_vote_in_a_term_is_caught() {
+    fn checker_detects_a_second_vote_in_the_same_term() {
         let (mut promises, log, ledger) = (Promises::default(), Log::default(), Ledger::default());
         let mut leaves = |to, term| promises.leaves((A, Some(DiskId(1))), to, &grants(term), &log, &ledger);
         assert!(leaves(B, 1).is_ok() && leaves(B, 1).is_ok() && leaves(C, 2).is_ok());
@@ -183,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_answer_to_a_round_of_its_term_promises_the_term() {
+    fn heartbeat_reply_requires_a_durable_term_unless_its_round_is_zero() {
         let (mut promises, log, ledger) = (Promises::default(), Log::default(), Ledger::default());
         let mut leaves = |round| {
             let message = PeerMessage::Raft(Message::HeartbeatReply { term: 3, round, wall: 0 });
@@ -195,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn every_frame_that_promises_is_of_a_kind_that_is_looked_at() {
+    fn frame_filter_selects_exactly_the_messages_that_require_durable_state() {
         let (mut promises, log, ledger) = (Promises::default(), Log::default(), Ledger::default());
         let (term, last, entries) = (1, LogId::ZERO, Entries::empty());
         let snapshot = SnapshotId { last, checksum: 0 };
@@ -223,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_in_the_log_cannot_be_acknowledged() {
+    fn checker_detects_an_acknowledgement_of_entries_missing_from_the_log() {
         let (mut promises, log, ledger) = (Promises::default(), Log::default(), Ledger::default());
         let message = PeerMessage::Raft(Message::AppendAccepted { term: 1, matched: 1 });
         let error =
@@ -232,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_vote_is_kept_by_itself_and_by_any_later_term() {
+    fn vote_check_accepts_only_the_same_vote_or_a_later_term() {
         let promised = HardState { term: 3, vote: Some(B) };
         let kept = |term, vote| check_vote(promised, HardState { term, vote }).is_ok();
         assert!(kept(3, Some(B)) && kept(4, None));

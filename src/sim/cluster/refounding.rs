@@ -1,5 +1,6 @@
-//! A cluster's second life: what `quorate snapshot restore` and `quorate recover` do, and what the checkers
-//! keep of the first one.
+//! Founds a new cluster from the remains of a lost cluster, as `quorate snapshot restore` and `quorate recover`
+//! do. The checkers keep the old cluster's committed log and state digests, so that they can verify the
+//! restored state.
 
 use super::settings::addresses;
 use super::{Checked, Cluster};
@@ -12,12 +13,12 @@ use crate::storage::{
     BackupReader, FileName, LoadSnapshot, Opened, RaiseIdentity, Recovery, Refounding, Remains,
 };
 
-/// What is left of a cluster.
+/// The state that was salvaged from a lost cluster, out of a backup or a node's data directory.
 #[derive(Debug)]
 pub(in crate::sim) struct Remnant<S: StateMachine> {
     replay: Replay<S>,
     term: Term,
-    /// The last entries in it, which the old cluster may not have committed.
+    /// The last entries that were applied to the salvaged state, which the old cluster may not have committed.
     uncommitted: Vec<Entry>,
 }
 
@@ -57,30 +58,31 @@ impl<S: StateMachine> Remnant<S> {
 }
 
 impl<S: StateMachine> Cluster<S> {
-    /// Reads the directory of a node that is down.
+    /// Salvages the state in the data directory of `node`, which must be down.
     pub(in crate::sim) fn remnant_of(&mut self, node: NodeId) -> Checked<Remnant<S>> {
         let remnant = Remnant::of_directory(&mut self.machine(node).disk.clone());
         remnant.map_err(|what| self.violation(node, format!("recover: {what}")))
     }
 
-    /// Empties the disk of a machine, and lists `founders` in its settings.
+    /// Wipes the disk of `node`, and lists `founders` as the founding nodes in its settings.
     pub(in crate::sim) fn reinstall(&mut self, node: NodeId, founders: &[NodeId]) {
         self.wipe(node);
         self.machine(node).config.founders = founders.iter().map(|&id| (id, addresses(id))).collect();
     }
 
-    /// How a machine is added, with the disk that it has.
+    /// Returns the `Member` with which `node` is added to a cluster: its current disk id and its addresses.
     pub(in crate::sim) fn member(&mut self, node: NodeId) -> Member {
         let Addresses { peer: peer_address, client: client_address } = addresses(node);
         Member { disk: self.machine(node).config.fresh_disk, peer_address, client_address }
     }
 
-    /// Whether `image` is of the disk that the machine has.
+    /// Returns whether `image` has the same disk id as the current disk of `node`.
     pub(in crate::sim) fn has_same_disk(&self, node: NodeId, image: &Disk) -> bool {
         self.found_on(node, image).map(|found| found.disk) == self.disk_of(node)
     }
 
-    /// Founds a cluster of one on the empty disk of `node`. No node of the old cluster may run any more.
+    /// Founds a single-node cluster from `remnant` on the empty disk of `node`. All nodes of the old cluster
+    /// must be down.
     pub(in crate::sim) fn refound(&mut self, node: NodeId, remnant: Remnant<S>) -> Checked<()> {
         let Remnant { replay, term, uncommitted } = remnant;
         let (member, cluster, last) = (self.member(node), self.rng.next_u64().into(), replay.applied());
@@ -97,7 +99,8 @@ impl<S: StateMachine> Cluster<S> {
         Ok(())
     }
 
-    /// Exempts a node from the checkers: it is going to write a log of its own, which is lost.
+    /// Exempts `node` from the safety checkers. Use this for a node that is going to write a divergent log,
+    /// which is later discarded.
     pub(in crate::sim) fn leave_unwatched(&mut self, node: NodeId) {
         self.machine(node).is_watched = false;
     }

@@ -1,4 +1,5 @@
-//! Invariants that hold after every step of every node.
+//! Checks Raft's safety invariants after every step of every node: at most one leader per term, Log Matching,
+//! Leader Completeness, durability of committed entries, and equal state at equal applied indexes.
 
 use std::collections::BTreeMap;
 
@@ -7,13 +8,13 @@ use super::majority::{short_half, short_of_all};
 use crate::raft::{Configuration, DiskId, Entry, LogId, LogIndex, NodeId, Raft, Role, Status, Term};
 use crate::time::Micros;
 
-/// Digests are compared at this many of the latest applied indexes.
+/// The number of most recent applied indexes for which state digests are kept for comparison.
 const DIGESTS: usize = 1 << 16;
 
-/// The index of the founding entry.
+/// The index of the first log entry, which holds the cluster's initial configuration.
 const FOUNDING: LogIndex = 1;
 
-/// How what was promised to clients can be lost: every such loss begins with one of these.
+/// The root causes of a loss of acknowledged data. Every such loss begins with one of these safety violations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Breach {
     /// Two nodes were leaders in this term.
@@ -22,83 +23,89 @@ pub(crate) enum Breach {
     Lacks(LogIndex),
 }
 
-/// What earlier steps have shown, to hold later ones against.
+/// The state of the safety checker: what it has seen in earlier steps, against which it checks later steps.
 #[derive(Debug, Default)]
 pub(super) struct Safety {
-    /// The first breach.
+    /// The first root cause of data loss that was detected, if any.
     pub(super) breach: Option<Breach>,
     pub(super) ledger: Ledger,
-    /// Who led each term, in which of its lives.
+    /// The leader of each term, as its node id and the number of its process (which changes with each restart).
     leaders: BTreeMap<Term, (NodeId, u64)>,
     digests: BTreeMap<LogIndex, (u128, NodeId)>,
     known: BTreeMap<NodeId, Known>,
     disks: BTreeMap<DiskId, Held>,
-    /// What happened that seldom does, since this was last emptied.
+    /// The names of rare events that were observed and have not been added to the cluster's counters yet.
     pub(super) seldom: Vec<&'static str>,
-    /// How often two nodes were seen at one index, and their states compared.
+    /// The number of times that the state digests of two nodes were compared at the same applied index.
     pub(super) compared: u64,
-    /// The greatest commit index that any node has shown.
+    /// The highest commit index that any node has reported.
     committed: LogIndex,
-    /// The configuration as of it.
+    /// The configuration that is in effect at the index `committed`.
     configuration: Option<Configuration>,
 }
 
-/// What one node has shown.
+/// The last observed state of one node.
 #[derive(Debug, Default)]
 pub(super) struct Known {
-    /// In this life.
+    /// The last term that the node's current process reported.
     term: Term,
     commit: LogIndex,
     applied: LogIndex,
     digest: u128,
     pub(super) log: Log,
-    /// The entry of the configuration in force.
+    /// The id of the log entry with the node's current configuration.
     configuration: Option<LogId>,
-    /// Its disk, in this life or the last one that has shown it.
+    /// The id of the node's disk, as last reported by this process or an earlier process.
     disk: Option<DiskId>,
-    /// Whether this life's core has shown itself.
+    /// Whether the node's current process has been checked at least once.
     pub(super) seen: bool,
-    /// Lives before this one.
+    /// The number of the node's processes that have ended.
     lives: u64,
 }
 
-/// What a disk has been seen to hold.
+/// What the checker knows about the log on one disk.
 #[derive(Debug, Default)]
 struct Held {
-    /// The log up to here, whichever life put it there.
+    /// The index up to which the log was reported as durable on this disk, by any process.
     persisted: LogIndex,
-    /// It may have been set back since: `persisted` is the most that it ever held. What was acknowledged counts in
-    /// majorities, perhaps for a leader that is slower to say so than the disk is to forget.
+    /// Whether the disk may have been rolled back. If so, `persisted` is the highest index that the disk ever
+    /// held.
+    ///
+    /// The old value is kept because earlier acknowledgements still count toward a majority: a leader may
+    /// report the commit only after the rollback.
     set_back: bool,
 }
 
-/// One step's end, as it is checked.
+/// The state of a node at the end of a step, as input to the safety checks.
 #[derive(Debug)]
 pub(super) struct Step<'a> {
     pub(super) node: NodeId,
     pub(super) raft: &'a Raft,
     pub(super) status: &'a Status,
-    /// The state machine's.
+    /// The digest of the node's state machine.
     pub(super) digest: u128,
     pub(super) now: Micros,
 }
 
 impl Safety {
-    /// The node's process ended: what it had only in memory may be less in its next life.
+    /// Resets what is known about `node` when its process ends. State that was only in memory, such as the
+    /// commit index, may be lower after the restart.
     pub(super) fn process_ended(&mut self, node: NodeId) {
         let known = self.known.entry(node).or_default();
         *known = Known { disk: known.disk, lives: known.lives + 1, ..Known::default() };
     }
 
-    /// The node's disk is another one, or what it was before: nothing is promised about what it holds.
+    /// Records that the disk of `node` was replaced or rolled back, so that the disk is not expected to hold
+    /// its earlier entries.
     pub(super) fn disk_changed(&mut self, node: NodeId) {
         if let Some(disk) = self.known.get(&node).and_then(|known| known.disk) {
             self.disks.entry(disk).or_default().set_back = true;
         }
     }
 
-    /// A new cluster goes on from the state at `last`. It keeps what was committed before `uncommitted`,
-    /// the digests too: the restored state must be the one that the old nodes had.
+    /// Resets the checker for a new cluster that was restored from the state at `last`. Keeps the committed
+    /// entries and the digests from before the entries in `uncommitted`, because the restored state must equal
+    /// the state of the old nodes.
     pub(super) fn refound(
         &mut self,
         last: LogId,
@@ -114,22 +121,23 @@ impl Safety {
             Self { ledger, digests, committed: last.index, configuration: Some(members), ..Self::default() };
     }
 
-    /// Whether this life of the node has not shown its core yet.
+    /// Returns whether the current process of `node` has not been checked yet.
     pub(super) fn is_new(&self, node: NodeId) -> bool {
         self.known.get(&node).is_none_or(|known| !known.seen)
     }
 
-    /// What is committed, in order.
+    /// Returns all committed entries in log order.
     pub(super) fn committed(&self) -> &[Committed] {
         self.ledger.committed()
     }
 
-    /// What this life of a node has shown of its log.
+    /// Returns the checker's view of the log of the current process of `node`.
     pub(super) fn log(&self, node: NodeId) -> Option<&Log> {
         self.known.get(&node).map(|known| &known.log)
     }
 
-    /// Holds a node's state against all that was seen.
+    /// Checks a node's state after a step against everything that was seen before, and records it for later
+    /// checks.
     pub(super) fn check(&mut self, step: &Step<'_>) -> Result<(), String> {
         let Step { node, raft, status, digest, now } = *step;
         let known = self.known.entry(node).or_default();
@@ -177,8 +185,10 @@ impl Safety {
         if is_compared { Ok(()) } else { self.check_digest(node, status.applied, digest, has_applied) }
     }
 
-    /// What no node has shown as committed before is so for ever. The founding entry is agreed on before there is a core that
-    /// could show it.
+    /// Checks a commit index that is higher than any reported before. The entry must be on a majority of disks,
+    /// and no node that lacks it may be electable.
+    ///
+    /// The founding entry is skipped, because the nodes agree on it before their Raft cores exist.
     fn check_committed(&mut self, commit: LogIndex, raft: &Raft) -> Result<(), String> {
         if commit <= self.committed.max(FOUNDING) {
             return Ok(());
@@ -187,7 +197,8 @@ impl Safety {
         if let Some(configuration) = raft.configurations(commit).next() {
             self.configuration = Some(configuration.clone());
         }
-        // Of several configurations in a log each may have been in force when this was decided.
+        // The log may contain several configurations, and any of them may have been in effect when the entry
+        // was committed. A majority in one of them is enough.
         let short = |configuration: &Configuration| {
             short_half(configuration, |id| self.says_it_has(configuration.members[&id].disk, commit))
         };
@@ -199,10 +210,14 @@ impl Safety {
         self.check_candidates(commit)
     }
 
-    /// Leader Completeness (§5.4), before anybody campaigns: whose log lacks what is committed could not win an election
-    /// now, and so never will. A commitment by counting alone, of an entry of an earlier term, breaks this at once (figure
-    /// 8), long before the election that would lose the entry. Each campaigns by the configuration of its own log. Who is
-    /// down, or has a disk that was set back, is taken to vote for nobody.
+    /// Checks Leader Completeness (§5.4) without waiting for an election: no node that lacks the committed
+    /// entry `commit` may be able to win a vote now. A node that cannot win now never will.
+    ///
+    /// A leader that commits an entry of an earlier term just by counting replicas (figure 8 of the Raft paper)
+    /// fails this check immediately, long before the election that would lose the entry.
+    ///
+    /// Each candidate uses the configuration in its own log. A node that is down, or whose disk was rolled
+    /// back, is assumed to grant no vote.
     fn check_candidates(&self, commit: LogIndex) -> Result<(), String> {
         let is_sound = |disk: &DiskId| self.disks.get(disk).is_some_and(|held| !held.set_back);
         for (id, known) in &self.known {
@@ -229,42 +244,45 @@ impl Safety {
         Ok(())
     }
 
-    /// The disk of a node, once its core has shown it.
+    /// Returns the id of the disk of `node`, once the node has reported it.
     pub(super) fn disk(&self, node: NodeId) -> Option<DiskId> {
         self.known.get(&node)?.disk
     }
 
-    /// A copy of a disk has taken its place: what the two hold is not one.
+    /// Records that a copy of `disk` participates in the cluster. The copy and the original may hold different
+    /// entries, so the disk is treated as rolled back.
     pub(super) fn is_copied(&mut self, disk: DiskId) {
         self.disks.entry(disk).or_default().set_back = true;
     }
 
-    /// Whether a node has said that this disk of its has the log up to `index`.
+    /// Returns whether a node has reported that the log on `disk` is durable up to `index`.
     pub(super) fn says_it_has(&self, disk: DiskId, index: LogIndex) -> bool {
         self.disks.get(&disk).is_some_and(|held| held.persisted >= index)
     }
 
-    /// Whether a disk may have been set back, so that what was said of it may no longer hold.
+    /// Returns whether `disk` may have been rolled back, so that it may lack entries that were reported as
+    /// durable.
     pub(super) fn was_set_back(&self, disk: DiskId) -> bool {
         self.disks.get(&disk).is_some_and(|held| held.set_back)
     }
 
-    /// The configuration as of what is committed; `None` before the first commit.
+    /// Returns the latest committed configuration, or `None` before the first commit.
     pub(super) fn configuration(&self) -> Option<&Configuration> {
         self.configuration.as_ref()
     }
 
-    /// All configurations that count: the committed one, and later ones that some node has held.
+    /// Returns the committed configuration, and all later configurations that were in some node's log.
     pub(super) fn configurations(&self) -> impl Iterator<Item = &Configuration> {
         self.configuration.iter().chain(self.ledger.configurations_after(self.committed))
     }
 
-    /// The greatest commit index that any node has shown.
+    /// Returns the highest commit index that any node has reported.
     pub(super) fn last_committed(&self) -> LogIndex {
         self.committed
     }
 
-    /// State machine safety: two nodes that applied the same index have the same state (`storage_rows` 21).
+    /// Checks State Machine Safety: two nodes that have applied the same index have the same state digest (row
+    /// 21 of the table of storage faults, `storage_rows`).
     fn check_digest(
         &mut self,
         node: NodeId,
@@ -285,7 +303,8 @@ impl Safety {
 }
 
 impl Known {
-    /// What a life has shown does not go back.
+    /// Checks that the term, the commit index and the applied index never decrease within one process, and that
+    /// applied ≤ committed ≤ last index.
     fn goes_on(&self, status: &Status) -> Result<(), String> {
         for (what, before, now) in [
             ("term", self.term, status.term),
@@ -315,7 +334,8 @@ impl Known {
 }
 
 impl Held {
-    /// The disk has the log up to `persisted`. What it held is there in the next life.
+    /// Records that the log on the disk is durable up to `persisted`. At the first check after a restart
+    /// (`is_seen` is false), fails if the log is shorter than before, unless the disk was rolled back.
     fn goes_on(&mut self, persisted: LogIndex, is_seen: bool) -> Result<(), String> {
         if !is_seen && !self.set_back && persisted < self.persisted {
             return Err(format!(
@@ -334,7 +354,8 @@ mod tests {
     use crate::raft::{Config, Entry, EntryKind, Member, Recovered, Stamp};
     use crate::time::Now;
 
-    /// A core whose log holds, after the founding entry, entries of these terms with this data.
+    /// Creates a Raft core whose log holds the founding entry, followed by `entries`, each given as its term
+    /// and data.
     fn core(id: u64, entries: &[(Term, &'static str)]) -> Raft {
         let member = |id: u64| {
             let member =
@@ -356,7 +377,7 @@ mod tests {
         Raft::new(Config::new(NodeId(id), 1), recovered, Now::default()).expect("a sound core")
     }
 
-    /// One step of such a core, as edited.
+    /// A fake step for the checker: a Raft core, a status that the test may have edited, and a state digest.
     struct Shown(Raft, Status, u128);
 
     fn shown(id: u64, entries: &[(Term, &'static str)], edit: impl FnOnce(&mut Status)) -> Shown {
@@ -372,7 +393,8 @@ mod tests {
         safety.check(&Step { node: status.id, raft, status, digest: *digest, now: 0 })
     }
 
-    /// Checks them in order; the last one must break the invariant that is named so.
+    /// Checks `steps` in order, and asserts that only the last step fails, with an error that starts with
+    /// `invariant`.
     fn broken(invariant: &str, steps: impl IntoIterator<Item = Shown>) {
         let mut safety = Safety::default();
         let results: Vec<_> = steps.into_iter().map(|step| check(&mut safety, &step)).collect();
@@ -382,7 +404,7 @@ mod tests {
         assert!(error.starts_with(invariant), "{error}");
     }
 
-    /// Node 1 has committed entry 2, and dropped it from memory.
+    /// Returns a step in which node 1 has committed entry 2 and dropped it from memory.
     fn shortened(entries: &[(Term, &'static str)]) -> Shown {
         let mut raft = core(1, entries);
         raft.shorten_log(2, 0);
@@ -391,9 +413,10 @@ mod tests {
         Shown(raft, status, 2)
     }
 
-    /// Seed 758 of ten minutes: the entry was longer than all that memory keeps of the log.
+    /// Regression test for an entry that is larger than the limit of the in-memory log, and so is dropped as
+    /// soon as it commits. Found by seed 758 of the ten-minute runs.
     #[test]
-    fn an_entry_that_leaves_memory_in_the_step_of_its_commit_is_checked_like_any_other() {
+    fn entry_committed_and_dropped_from_memory_in_one_step_is_still_checked() {
         let has_it = |id| shown(id, &[(1, "a")], |_| ());
         for entries in [&[(1, "a")][..], &[(1, "a"), (1, "b")]] {
             let another = shown(3, &[(2, "c")], committed(2));
@@ -414,18 +437,18 @@ mod tests {
     const LOG: [(Term, &str); 3] = [(1, "a"), (1, "b"), (2, "c")];
 
     #[test]
-    fn two_leaders_of_one_term_are_caught() {
+    fn checker_detects_two_leaders_in_one_term() {
         broken("election safety", [shown(1, &LOG, leads(9)), shown(2, &LOG, leads(9))]);
     }
 
     #[test]
-    fn logs_that_differ_in_or_before_one_position_are_caught() {
+    fn checker_detects_logs_that_violate_log_matching() {
         broken("log matching", [shown(1, &LOG, |_| ()), shown(2, &[(1, "a"), (1, "B")], |_| ())]);
         broken("log matching", [shown(1, &LOG, |_| ()), shown(2, &[(1, "a"), (1, "B"), (2, "c")], |_| ())]);
     }
 
     #[test]
-    fn a_commit_index_that_falls_is_caught() {
+    fn checker_detects_a_decreasing_commit_index() {
         broken(
             "monotony",
             [shown(1, &LOG, |_| ()), shown(2, &LOG, committed(3)), shown(2, &LOG, committed(2))],
@@ -433,7 +456,7 @@ mod tests {
     }
 
     #[test]
-    fn another_entry_committed_at_an_index_is_caught() {
+    fn checker_detects_different_entries_committed_at_the_same_index() {
         let other = [(1, "a"), (3, "x"), (3, "y")];
         let steps = [
             shown(1, &LOG, |_| ()),
@@ -445,7 +468,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_without_what_was_committed_is_caught() {
+    fn checker_detects_a_leader_that_lacks_a_committed_entry() {
         let by_2 = |status: &mut Status| {
             leads(2)(status);
             status.commit = 4;
@@ -454,9 +477,10 @@ mod tests {
         broken("leader completeness", steps);
     }
 
-    /// Figure 8: an entry of term 2 is on a majority, and the third node's later term would win an election without it.
+    /// Figure 8 of the Raft paper: an entry of term 2 is on a majority, but the third node has a later last
+    /// term and could be elected without that entry.
     #[test]
-    fn a_commitment_that_an_election_could_undo_is_caught() {
+    fn checker_detects_a_commit_that_a_later_election_could_overwrite() {
         let steps = |third| {
             let first = [(1, "a"), (2, "b")];
             let commits = shown(1, &first, committed(3));
@@ -468,7 +492,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_shrinks_for_nothing_is_caught() {
+    fn checker_detects_log_truncation_without_a_conflicting_entry() {
         broken("log matching", [shown(1, &LOG, |_| ()), shown(1, &LOG[..2], |_| ())]);
         let mut safety = Safety::default();
         let contradicted = [shown(1, &LOG, |_| ()), shown(1, &[(1, "a"), (3, "x")], |_| ())];
@@ -479,19 +503,19 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_on_a_minority_of_disks_is_caught() {
+    fn checker_detects_a_commit_that_is_on_a_minority_of_disks() {
         broken("majority", [shown(2, &LOG[..1], |_| ()), shown(1, &LOG, committed(4))]);
     }
 
     #[test]
-    fn states_that_differ_at_one_index_are_caught() {
+    fn checker_detects_different_state_digests_at_the_same_index() {
         let mut odd = shown(2, &LOG, |_| ());
         odd.2 += 1;
         broken("state digest", [shown(1, &LOG, |_| ()), odd]);
     }
 
     #[test]
-    fn a_disk_that_forgot_is_caught_unless_it_is_another_one() {
+    fn checker_detects_entries_lost_in_a_restart_unless_the_disk_was_replaced() {
         let mut safety = Safety::default();
         let mut check = |entries, before: fn(&mut Safety, NodeId)| {
             before(&mut safety, NodeId(1));
@@ -507,9 +531,10 @@ mod tests {
         assert!(check(&LOG[..2], replace).is_ok());
     }
 
-    /// Found by seed 284 of the ground of entries that are dropped: entries below a leader's snapshot counted as kept.
+    /// Regression test: conflicting entries that a leader's snapshot replaced were treated as still present.
+    /// Found by seed 284 of the planted-bug scenario in which nodes truncate their logs.
     #[test]
-    fn a_snapshot_cuts_off_what_it_contradicts_below_its_end() {
+    fn snapshot_that_replaces_conflicting_entries_counts_as_log_truncation() {
         let mut safety = Safety::default();
         let from_snapshot = |status: &mut Status| {
             (status.first_index, status.last) = (5, LogId::new(2, 4));

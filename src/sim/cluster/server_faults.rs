@@ -1,4 +1,5 @@
-//! What befalls a whole server besides the faults of all nodes: a shortage of memory, and a planned stop.
+//! Faults that apply only to complete servers, in addition to the faults of all nodes: memory pressure and
+//! graceful shutdown.
 
 use super::gateways::CLIENT_BYTES;
 use super::{Cluster, Crash, Happening};
@@ -9,14 +10,17 @@ use crate::raft::NodeId;
 use crate::replica::StateMachine;
 use crate::time::Micros;
 
-/// The memory limit of a server that is short of memory. Its budgets then have their least sizes.
+/// The memory limit in bytes of a server under memory pressure. At this limit, all its memory budgets have
+/// their minimum sizes.
 const SMALL_LIMIT: u64 = 128 << 20;
 
-/// How often a stopping server checks its stage. A driver does so in each turn of its loop.
+/// The interval in microseconds at which a server that is shutting down checks whether its next stage can
+/// begin. A real driver checks in each iteration of its event loop.
 const STOP_INTERVAL: Micros = 5_000;
 
 impl<S: StateMachine> Cluster<S> {
-    /// Brings a server to its limit of memory, with `budget` bytes for its clients. `None` gives it ample memory.
+    /// Simulates that the server `node` has reached its memory limit, and leaves `budget` bytes for its client
+    /// connections. `None` ends the memory pressure.
     pub(in crate::sim) fn limit_memory(&mut self, node: NodeId, budget: Option<usize>) {
         let Some(process) = &mut self.machine(node).process else { return };
         let mut memory_budget = MemoryBudget::default();
@@ -28,7 +32,8 @@ impl<S: StateMachine> Cluster<S> {
         self.keep_client_budget(node);
     }
 
-    /// The bytes of replies to writes that wait for the clients of a server.
+    /// Returns the size in bytes of the replies to writes that the server `node` has not yet delivered to its
+    /// clients.
     pub(in crate::sim) fn owed_bytes(&self, node: NodeId) -> usize {
         self.machines[&node].process.as_ref().map_or(0, |it| it.client_memory.owed())
     }
@@ -40,7 +45,8 @@ impl<S: StateMachine> Cluster<S> {
         self.step_gateways(node, || gateway::Event::Wake);
     }
 
-    /// Begins a planned stop, as SIGTERM does. `drain` is the setting `drain-ms`, in microseconds.
+    /// Starts a graceful shutdown of `node`, as SIGTERM does. `drain` is the value of the `drain-ms` setting,
+    /// in microseconds.
     pub(in crate::sim) fn drain_and_stop(&mut self, node: NodeId, drain: Micros) {
         let now = self.now;
         let machine = self.machine(node);
@@ -51,7 +57,8 @@ impl<S: StateMachine> Cluster<S> {
         self.queue.push(now + STOP_INTERVAL, Happening::Stops { node, life });
     }
 
-    /// Does what the next stage of a planned stop begins with, if that is due.
+    /// Advances the graceful shutdown of `node`: if its next stage is due, performs the action that starts that
+    /// stage.
     pub(super) fn advance_stop(&mut self, node: NodeId, life: u64) {
         let Some(machine) = self.machines.get_mut(&node) else { return };
         let now = machine.clock.read(self.now);

@@ -1,4 +1,4 @@
-//! What a cluster is made of.
+//! The settings of a simulated cluster: its size, node configuration, disks, clocks and checks.
 
 use std::collections::BTreeMap;
 
@@ -9,42 +9,43 @@ use crate::sim::clock::Clock;
 use crate::sim::disk::{DiskWeather, Pace};
 use crate::sim::network::{Care, Kind};
 
-/// Settings of a cluster. The same settings lead to the same run.
+/// The settings of a simulated cluster. The same settings always produce the same run.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// Decides everything.
+    /// The seed from which every random decision of the run is derived.
     pub seed: u64,
     /// The number of nodes. Their ids start at 1.
     pub nodes: u64,
     /// The number of additional machines that may join the cluster.
     pub spares: u64,
-    /// The settings of all nodes. Identity, seed and founders are set for each node.
+    /// The configuration template for all nodes. The id, disk id, seed and founders are filled in for each
+    /// node.
     pub node: node::Config,
-    /// How many of a thousand disk operations stall, for up to 30 milliseconds.
+    /// The number of disk operations per thousand that stall, each for up to 30 milliseconds.
     pub stalls: u64,
     /// Whether the clocks differ in rate, by up to 200 ppm, and in Unix time, by up to 2 seconds.
     pub clocks_differ: bool,
-    /// For how many of a thousand frames with a promise the disk is checked as after a power
-    /// failure.
+    /// The sampling rate of the durability check, per thousand votes, acknowledgements and commits. For each
+    /// sample, the disk is checked as if the power had just failed.
     pub probed: u64,
-    /// Whether every step is checked. Off only for tests that set back a whole cluster, of which
-    /// nobody could remember anything.
+    /// Whether the safety checkers run after every step. Turn this off only in tests that roll back the whole
+    /// cluster, where no node could remember the lost state.
     pub watched: bool,
-    /// Which frames between nodes may be lost, duplicated and reordered: [messages between
-    /// cores](Kind::care).
+    /// Decides from a frame's payload whether the network may lose, duplicate and reorder the frame. By
+    /// default, it may do so with [Raft messages](Kind::care).
     pub care: fn(payload: &[u8]) -> Care,
-    /// Which halts are expected. Any other halt is a violation.
+    /// Returns whether a halt with the given fault is expected. Any other halt is a violation.
     pub tolerated: fn(&Fault) -> bool,
 }
 
-/// Where a node is reached.
+/// Returns the peer address and the client address of the node `id`.
 pub(super) fn addresses(id: NodeId) -> Addresses {
     Addresses { peer: format!("n{id}:7200"), client: format!("n{id}:7100") }
 }
 
 impl Settings {
-    /// Settings that soon lead a small cluster to rare situations: segments of 64 KiB, and a
-    /// snapshot after every 32 KiB of log.
+    /// Returns settings under which a small cluster quickly reaches rare situations: log segments of 64 KiB,
+    /// and a snapshot after every 32 KiB of log.
     pub fn new(seed: u64, nodes: u64) -> Self {
         let raft = raft::Config { trailing_bytes: 4 << 10, ..raft::Config::new(NodeId(1), 0) };
         let node = node::Config {
@@ -68,7 +69,7 @@ impl Settings {
         }
     }
 
-    /// The configuration of each node.
+    /// Returns the node configuration of each machine, including the spare machines.
     pub(super) fn configs(&self) -> impl Iterator<Item = node::Config> + '_ {
         let founders: BTreeMap<_, _> =
             (1..=self.nodes).map(|id| (NodeId(id), addresses(NodeId(id)))).collect();
@@ -80,7 +81,7 @@ impl Settings {
         })
     }
 
-    /// How disks are where nothing befalls them.
+    /// Returns the behaviour of a disk without injected faults: it is fast, apart from occasional stalls.
     pub(super) fn usual_disk(&self) -> DiskWeather {
         let stalls = self.stalls.try_into().unwrap_or(u32::MAX);
         DiskWeather { pace: Pace { stalls, ..Pace::BRISK }, ..DiskWeather::CALM }

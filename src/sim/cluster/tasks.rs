@@ -1,4 +1,5 @@
-//! Makes random entries and queries heavy, and lets their tasks take any time.
+//! Simulates heavy commands, which a node hands to a background task. Random entries and queries are treated as
+//! heavy, and their tasks take a random time.
 
 use super::{Cluster, Happening};
 use crate::node::Event;
@@ -6,22 +7,24 @@ use crate::raft::NodeId;
 use crate::replica::{StateMachine, Task};
 use crate::time::Micros;
 
-/// The threshold of a server, in nanoseconds.
+/// The estimated work in nanoseconds from which a real server treats a command as heavy.
 const HEAVY: u64 = 6_000_000;
 
-/// How nodes [defer heavy work](crate::node::Node::defer_heavy_work).
+/// The settings for how simulated nodes [defer heavy work](crate::node::Node::defer_heavy_work) to background
+/// tasks.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::sim) struct Tasks {
-    /// In so many of a thousand steps, everything is heavy.
+    /// The number of steps per thousand in which every entry and query is treated as heavy.
     pub(in crate::sim) per_mille: u64,
-    /// The longest time of a task. Most take far less.
+    /// The maximum duration of a task, in microseconds. Most tasks take far less.
     pub(in crate::sim) longest: Micros,
-    /// The tasks of this node take this time instead.
+    /// A node whose tasks all take the given fixed time instead of a random time.
     pub(in crate::sim) slow: Option<(NodeId, Micros)>,
 }
 
 impl<S: StateMachine> Cluster<S> {
-    /// The threshold for a node's next step.
+    /// Returns a random heavy-work threshold for a node's next step: either 0, which makes every command heavy,
+    /// or `HEAVY`. Returns `None` if background tasks are disabled.
     pub(super) fn draw_threshold(&mut self) -> Option<u64> {
         Some(if self.rng.chance(self.tasks?.per_mille, 1000) { 0 } else { HEAVY })
     }

@@ -1,4 +1,5 @@
-//! Calls the checkers after each step of a node and for each frame that leaves it.
+//! Calls the safety, durability and resource checkers after each step of a node, and for each frame that a node
+//! sends.
 
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -19,27 +20,31 @@ use crate::sim::network::{Care, Packet};
 use crate::sim::own_alarms_count;
 use crate::storage::{DiskBatch, DiskOp, FileName, Opened, Recovery};
 
-/// Whether a halt for this reason is a violation where it is not expected.
+/// Returns whether an unexpected halt with `fault` counts as a violation. While a planted bug is active, halts
+/// from a node's own consistency checks do not count, because the simulator's checkers must find the bug.
 pub(super) fn counts(fault: &Fault) -> bool {
     own_alarms_count() || !matches!(fault, Fault::Raft(_) | Fault::Diverged { .. })
 }
 
-/// The core goes through its whole log to check itself. Where that is longer than this ...
+/// The number of entries above which a log counts as long. Raft's self-check scans the whole log, so it is not
+/// run after every step for a long log.
 const LONG_LOG: u64 = 256;
 
-/// ... it does so after about one in so many steps: a run may not cost the square of what it writes.
+/// With a long log, Raft's self-check runs about once in this many steps. Running it after every step would
+/// make the cost of a run quadratic in the number of writes.
 const LONG_LOG_STEPS: u64 = 64;
 
-/// More bytes than the core's own entries and a snapshot switch take in one record.
+/// An upper bound on the bytes that Raft's internal entries and a switch to a snapshot take in one log record.
 const OWN_BYTES: usize = 4 << 10;
 
 impl<S: StateMachine> Cluster<S> {
-    /// All committed entries, in order from index 1.
+    /// Returns all committed entries in log order, starting at index 1.
     pub fn committed(&self) -> &[Committed] {
         self.safety.committed()
     }
 
-    /// What is known of time, for the check of a history.
+    /// Returns the timing information that `replay_timed` needs to check a history: samples of log time, Unix
+    /// time offsets and tick entries.
     pub fn times(&self) -> Times {
         let mut times = self.times.clone();
         self.safety.ledger.offsets.iter().for_each(|&(index, offset)| times.correct(index, offset));
@@ -50,32 +55,37 @@ impl<S: StateMachine> Cluster<S> {
         times
     }
 
-    /// How often the states of two nodes were compared at the same index (`storage_rows` 21).
+    /// Returns the number of times that the states of two nodes were compared at the same applied index (row 21
+    /// of the table of storage faults, `storage_rows`).
     pub fn states_compared(&self) -> u64 {
         self.safety.compared
     }
 
-    /// How safety was first broken, if it was.
+    /// Returns the first root cause of data loss that the safety checker detected, if any.
     pub(crate) fn breach(&self) -> Option<Breach> {
         self.safety.breach
     }
 
-    /// The disk that a node has, or gets at its next start.
+    /// Returns the id of the disk that `node` has, or that it gets at its next start.
     pub(crate) fn disk_of(&self, node: NodeId) -> Option<DiskId> {
         self.machines.get(&node).map(|machine| machine.config.fresh_disk)
     }
 
-    /// Whether a node's disk was set back, or a copy has taken part in its place.
+    /// Returns whether the disk of `node` was rolled back, or a copy of that disk has participated in the
+    /// cluster.
     pub(crate) fn may_have_forgotten(&self, node: NodeId) -> bool {
         self.safety.disk(node).is_some_and(|disk| self.safety.was_set_back(disk))
     }
 
-    /// Which process of its machine a node is: they are counted.
+    /// Returns the number of processes that have been started on the machine of `node`. The number identifies
+    /// the current process.
     pub(crate) fn life(&self, node: NodeId) -> u64 {
         self.machines.get(&node).map_or(0, |machine| machine.lives)
     }
 
-    /// Whether a node is up, and nothing but the network can keep it from what it does once a second.
+    /// Returns whether `node` is running without local faults: it is not suspended or slowed down, its clock
+    /// rate is within 20 %, and its disk is healthy and has no capacity limit. Only the network can then delay
+    /// its once-a-second periodic work.
     pub(crate) fn is_undisturbed(&self, node: NodeId) -> bool {
         self.machines.get(&node).is_some_and(|machine| {
             machine.is_up()
@@ -87,7 +97,8 @@ impl<S: StateMachine> Cluster<S> {
         })
     }
 
-    /// What a node would find on this disk; `None` unless it is a member's.
+    /// Runs the recovery of `node` on a copy of `disk`, and returns the recovered state. Returns `None` if
+    /// recovery fails, or if the disk does not belong to a cluster member.
     pub(crate) fn found_on(&self, node: NodeId, disk: &Disk) -> Option<Recovered> {
         let mut recovery = Recovery::new(self.machines.get(&node)?.config.storage());
         disk.clone().run(&mut recovery, &mut Rng::new(0));
@@ -97,13 +108,14 @@ impl<S: StateMachine> Cluster<S> {
         }
     }
 
-    /// Everything that is promised about the old disk of this machine is void.
+    /// Tells the checkers that the disk of `node` was replaced or rolled back, so that they stop expecting its
+    /// acknowledged state.
     pub(super) fn disk_changed(&mut self, node: NodeId) {
         self.safety.disk_changed(node);
         self.promises.disk_changed(node, self.safety.disk(node));
     }
 
-    /// A node has taken a batch.
+    /// Runs the checkers on `node` after a step, and counts the events of that step.
     pub(super) fn watch_step(&mut self, node: NodeId) -> Checked<()> {
         if !self.settings.watched || !self.machines[&node].is_watched {
             return Ok(());
@@ -118,7 +130,8 @@ impl<S: StateMachine> Cluster<S> {
         }
         let status = replica.status();
         if self.is_copy(node) {
-            // As long as nobody leads it, it takes no part. From then on it stands for its original.
+            // A copy does not participate until it knows a leader. From then on, it is checked as if it were
+            // the original.
             if status.leader.is_none() {
                 return Ok(());
             }
@@ -161,8 +174,12 @@ impl<S: StateMachine> Cluster<S> {
         checked.map_err(|what| self.violation(node, what))
     }
 
-    /// What was just committed is on a majority of disks, whatever nodes say of theirs. Disks that recovery
-    /// refuses were struck since, and those that are gone or were set back tell nothing; for these their nodes' word must do.
+    /// Checks that the newly committed `index` would survive a power failure on a majority of disks, by running
+    /// recovery on the disks instead of trusting the nodes.
+    ///
+    /// Some disks prove nothing: a disk that recovery refuses has since been corrupted by an injected fault,
+    /// and a disk may also have been replaced or rolled back. For such disks, the check uses what their nodes
+    /// reported.
     fn watch_disks(&mut self, index: LogIndex, deciding: &[Configuration]) -> Result<(), String> {
         let voters = deciding.iter().flat_map(|c| c.voters.iter().chain(&c.outgoing));
         let found: BTreeMap<NodeId, _> = voters.map(|&id| (id, self.worst_case(id))).collect();
@@ -183,8 +200,9 @@ impl<S: StateMachine> Cluster<S> {
         }
     }
 
-    /// A leader admits no write for which its log has no allocated space (`storage_rows` 7). Only its own
-    /// short entries may begin a segment that was not made ahead.
+    /// Checks that a leader accepts no write for which its log has no preallocated space (row 7 of the table of
+    /// storage faults, `storage_rows`). Only Raft's short internal entries may start a segment that was not
+    /// preallocated.
     pub(super) fn watch_batch(&self, node: NodeId, batch: &DiskBatch) -> Checked<()> {
         let is_unallocated =
             batch.ops.iter().any(|op| matches!(op, DiskOp::Create { file: FileName::Segment(_) }));
@@ -195,7 +213,7 @@ impl<S: StateMachine> Cluster<S> {
         Ok(())
     }
 
-    /// A frame leaves a node.
+    /// Checks a frame that `node` sends: a vote or an acknowledgement must be backed by durable state.
     pub(super) fn watch_frame(
         &mut self,
         node: NodeId,
@@ -203,7 +221,7 @@ impl<S: StateMachine> Cluster<S> {
         packet: Packet,
         payload: &Bytes,
     ) -> Checked<()> {
-        // Most frames promise nothing, and need not be read for it.
+        // Fast path: most frames acknowledge no state, so skip them without decoding.
         let is_watched = self.settings.watched && self.machines[&node].is_watched && !self.is_copy(node);
         if !is_watched || packet.care == Care::Ordered || !PROMISING.contains(packet.kind) {
             return Ok(());
@@ -224,7 +242,8 @@ impl<S: StateMachine> Cluster<S> {
         held.map_err(|what| self.violation(node, what))
     }
 
-    /// What recovery would find on the disk of `node` if the power failed now and everything unsynced were lost.
+    /// Returns what recovery would find on the disk of `node` if the power failed now and all data that was not
+    /// fsynced were lost.
     fn worst_case(&mut self, node: NodeId) -> Result<Recovered, String> {
         let machine = self.machine(node);
         let mut recovery = Recovery::new(machine.config.storage());

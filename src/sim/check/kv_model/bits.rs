@@ -1,4 +1,5 @@
-//! Strings as sequences of bits. The highest bit of each byte comes first.
+//! The model of BITCOUNT, BITPOS, GETBIT and SETBIT. Bit 0 is the most significant bit of a string's first
+//! byte.
 
 use bytes::Bytes;
 
@@ -42,7 +43,7 @@ pub(super) fn parse<'a>(name: &[u8], arguments: &'a [Bytes]) -> Parsed<'a> {
     }))
 }
 
-/// A bit of a value that is not too long.
+/// Parses a bit offset, which must lie within a value of `longest` bytes.
 fn offset_of(arg: &Bytes, longest: usize) -> Result<u64, Refusal> {
     let offset = number(arg).and_then(|offset| u64::try_from(offset).ok());
     offset.filter(|&offset| offset / 8 < longest as u64).ok_or_else(|| NO_OFFSET.into())
@@ -62,14 +63,17 @@ fn is_bits(unit: &Bytes) -> Result<bool, Refusal> {
     }
 }
 
-/// The bits from `start` to `end`, in bytes or in bits.
+/// Returns the bit offsets of `value` that the inclusive range from `start` to `end` covers. The bounds are in
+/// bits if `is_bits` is set, and otherwise in bytes.
 fn bits(value: &[u8], start: i64, end: i64, is_bits: bool) -> core::ops::Range<u64> {
     let (len, unit) = if is_bits { (8 * value.len(), 1) } else { (value.len(), 8) };
     range(len, start, end).map_or(0..0, |range| unit * range.start as u64..unit * range.end as u64)
 }
 
-/// The words are looked at when the command is parsed, too: unlike Redis 7.0 the store refuses those that make no range whether
-/// the key is there or not.
+/// Implements BITCOUNT: counts the set bits of `value` in the range that `argv` specifies.
+///
+/// The parser also calls this function, with an empty value, to validate the arguments. Unlike Redis 7.0, the
+/// store rejects an invalid range even if the key does not exist.
 fn counted(value: &[u8], argv: &[Bytes]) -> Result<usize, Refusal> {
     let bits = match argv {
         [] => bits(value, 0, -1, false),
@@ -84,7 +88,8 @@ fn counted(value: &[u8], argv: &[Bytes]) -> Result<usize, Refusal> {
     Ok(bits.filter(|&at| bit(value, at)).count())
 }
 
-/// The place of the first such bit. Without an end there are zeros behind the value.
+/// Implements BITPOS: returns the offset of the first bit that equals `wanted`, or -1. If `argv` gives no end
+/// of the range, the value is treated as if zeros followed it.
 fn found(value: &[u8], wanted: bool, argv: &[Bytes]) -> Result<i64, Refusal> {
     let (bits, is_open) = match argv {
         [] => (bits(value, 0, -1, false), true),
@@ -116,7 +121,8 @@ impl Keys<'_> {
         count(self.get(key).is_some_and(|value| bit(value, offset)).into())
     }
 
-    /// A bit that is as it was leaves the key's version, by which WATCH judges, unless the value got longer.
+    /// Executes SETBIT. If the bit already has the requested value and the string does not grow, the key keeps
+    /// its version, so a WATCH on the key is not triggered.
     pub(super) fn setbit(&mut self, key: &Bytes, offset: u64, bit_now: bool) -> Value {
         let before = self.get(key).cloned().unwrap_or_default();
         let (old, at) = (bit(&before, offset), (offset / 8) as usize);

@@ -1,4 +1,4 @@
-//! Parsing of commands, by Redis's documentation.
+//! The model's command parser, written from Redis's documentation.
 
 use bytes::Bytes;
 
@@ -9,7 +9,7 @@ use super::lcs::Lcs;
 use super::strings::{Condition, MSetEx, Set};
 use super::{bits, expiry, keyspace, lcs, strings};
 
-/// A command of the store.
+/// A parsed command of the key-value store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Command<'a> {
     Append {
@@ -31,7 +31,7 @@ pub(super) enum Command<'a> {
         replace: bool,
     },
     DbSize,
-    /// DEL and UNLINK.
+    /// DEL or its alias UNLINK.
     Del {
         keys: &'a [Bytes],
     },
@@ -39,7 +39,7 @@ pub(super) enum Command<'a> {
         key: &'a Bytes,
         condition: Option<Condition<'a>>,
     },
-    /// EXISTS and TOUCH.
+    /// EXISTS or TOUCH, which have the same reply.
     Exists {
         keys: &'a [Bytes],
     },
@@ -79,7 +79,7 @@ pub(super) enum Command<'a> {
     MSet {
         pairs: &'a [Bytes],
     },
-    /// MSETNX and SETNX too.
+    /// MSETEX, MSETNX and SETNX.
     MSetEx(MSetEx<'a>),
     Persist {
         key: &'a Bytes,
@@ -114,10 +114,12 @@ pub(super) enum Command<'a> {
     },
 }
 
-/// What a command's words are: `None` if they are not one of the commands that were looked for.
+/// The result of the parser for one family of commands. `Ok(None)` means that the command is not in that
+/// family.
 pub(super) type Parsed<'a> = Result<Option<Command<'a>>, Refusal>;
 
-/// All names, and how many words each command has, its name among them; so many or more, if negative.
+/// The name and arity of each command that the model knows. As in Redis, the arity includes the command's name,
+/// and a negative arity `-n` means "at least `n`".
 pub(super) const KNOWN: [(&str, i32); 51] = [
     ("append", 3),
     ("bitcount", -2),
@@ -173,7 +175,7 @@ pub(super) const KNOWN: [(&str, i32); 51] = [
 ];
 
 impl<'a> Command<'a> {
-    /// The command that `argv` are, or the error that they are answered.
+    /// Parses `argv` into a command, or returns the error reply for invalid arguments.
     pub(super) fn of(argv: &'a [Bytes]) -> Result<Self, Refusal> {
         let (name, arguments) = argv.split_first().ok_or("ERR empty command")?;
         let name = &name.to_ascii_lowercase()[..];
@@ -184,11 +186,11 @@ impl<'a> Command<'a> {
                 return Ok(command);
             }
         }
-        // The pairs of MSET that are not whole.
+        // No parser accepts an MSET or MSETNX whose last key has no value.
         Err(wrong_number(name))
     }
 
-    /// Whether it leaves the store as it is.
+    /// Returns whether the command is read-only.
     pub(super) fn is_read(&self) -> bool {
         match self {
             Self::GetEx(GetEx { ttl_change, .. }) => matches!(ttl_change, TtlChange::Kept),
@@ -226,7 +228,7 @@ impl<'a> Command<'a> {
         }
     }
 
-    /// Whether it may give a key a deadline.
+    /// Returns whether the command may give a key an expiry time.
     pub(super) fn sets_deadline(&self) -> bool {
         let is_until = |ttl_change: &TtlChange| matches!(ttl_change, TtlChange::Until(_));
         match self {
@@ -239,7 +241,7 @@ impl<'a> Command<'a> {
         }
     }
 
-    /// Its keys and values, in their order.
+    /// Returns the command's keys and values in argument order, so that their lengths can be checked.
     pub(super) fn words(&self) -> Vec<Word<'a>> {
         use Word::{Key, Value};
         let pairs = |pairs: &'a [Bytes]| {
@@ -286,14 +288,15 @@ impl<'a> Command<'a> {
         }
     }
 
-    /// Its keys, in their order.
+    /// Returns the command's keys in argument order.
     pub(super) fn keys(&self) -> Vec<&'a Bytes> {
         let key = |arg| if let Word::Key(key) = arg { Some(key) } else { None };
         self.words().into_iter().filter_map(key).collect()
     }
 }
 
-/// What a command is answered that cannot even be queued: its name is unknown, or not for so many words.
+/// Returns the error for an unknown command name or a wrong number of arguments, or `None` if both are valid.
+/// Inside MULTI, these errors prevent the command from being queued.
 pub(super) fn unfit(argv: &[Bytes]) -> Option<Refusal> {
     let name = argv.first().map(|name| name.to_ascii_lowercase()).unwrap_or_default();
     let Some((_, arity)) = KNOWN.iter().find(|(known, _)| known.as_bytes() == name) else {

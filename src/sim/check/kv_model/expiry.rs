@@ -1,4 +1,5 @@
-//! Lifetimes, which end at a log time, and dates.
+//! The model of key expiry: EXPIRE, TTL, PERSIST, GETEX and their variants, and options such as EX. A relative
+//! TTL ends at a log time, while an absolute expiry time is a Unix time.
 
 use bytes::Bytes;
 
@@ -8,37 +9,38 @@ use super::keys::Keys;
 use super::replies::{bulk, count};
 use crate::codec::resp::Value;
 
-/// A deadline that a command names.
+/// The TTL or absolute expiry time that a command's arguments specify.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Until {
-    /// Milliseconds from the beginning of Unix time, or from the command on.
+    /// The time in milliseconds: counted from the command if `is_relative` is set, and otherwise from the Unix
+    /// epoch.
     ms: i64,
     is_relative: bool,
-    /// The command, in the words of the error.
+    /// The command's name, for the "invalid expire time" error.
     command: &'static str,
 }
 
-/// When a key dies.
+/// The expiry time of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Deadline {
-    /// At this log time.
+    /// The key expires at this log time, in milliseconds.
     TtlChange(i64),
-    /// At this Unix time, which is log time plus an offset.
+    /// The key expires at this Unix time, in milliseconds. Unix time is log time plus an offset.
     Date(i64),
 }
 
-/// How long a key lives that a command writes.
+/// The effect of a command on the TTL of the key that it writes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum TtlChange {
-    /// Until somebody deletes it.
+    /// The key gets no TTL, and loses any TTL that it had.
     Endless,
-    /// The key keeps its deadline.
+    /// The key keeps its current expiry time, if any.
     Kept,
-    /// Until a deadline.
+    /// The key gets a new expiry time.
     Until(Until),
 }
 
-/// EXPIRE, PEXPIRE, EXPIREAT and PEXPIREAT.
+/// The arguments of EXPIRE, PEXPIRE, EXPIREAT and PEXPIREAT.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Expire<'a> {
     pub(super) key: &'a Bytes,
@@ -46,35 +48,36 @@ pub(super) struct Expire<'a> {
     only: Only,
 }
 
-/// What must be true of a key's deadline before EXPIRE changes it.
+/// The NX, XX, GT and LT options of EXPIRE, which are conditions on the key's current expiry time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 struct Only {
-    /// NX: it has none.
+    /// NX: the key must have no expiry time.
     if_none: bool,
-    /// XX: it has one.
+    /// XX: the key must have an expiry time.
     if_some: bool,
-    /// GT: it is earlier; none is later than all.
+    /// GT: the new expiry time must be later than the current expiry time. A key without a TTL counts as
+    /// expiring infinitely late.
     if_later: bool,
-    /// LT: it is later.
+    /// LT: the new expiry time must be earlier than the current expiry time.
     if_earlier: bool,
 }
 
-/// GETEX.
+/// The arguments of GETEX.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct GetEx<'a> {
     pub(super) key: &'a Bytes,
     pub(super) ttl_change: TtlChange,
 }
 
-/// What is asked of a deadline by TTL and its like.
+/// Selects the form of the reply of TTL, PTTL, EXPIRETIME or PEXPIRETIME.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Ttl {
-    /// The time itself instead of what is left.
+    /// Whether to return the absolute expiry time instead of the remaining time.
     pub(super) is_absolute: bool,
     in_seconds: bool,
 }
 
-/// EX, PX, EXAT or PXAT and its number, not looked at yet.
+/// An EX, PX, EXAT or PXAT option with its numeric argument, which is not validated yet.
 #[derive(Debug, Clone)]
 pub(super) struct DeadlineOption<'a> {
     name: &'static str,
@@ -130,7 +133,8 @@ fn only_if(options: &[Bytes]) -> Result<Only, Refusal> {
     Ok(only)
 }
 
-/// Unlike Redis 7.0 the store looks at the number whether the key is there or not.
+/// Parses the options of GETEX. Unlike Redis 7.0, the store validates the expiry argument even if the key does
+/// not exist.
 fn getex(options: &[Bytes]) -> Result<TtlChange, Refusal> {
     let (mut rest, mut deadline, mut persists) = (options, None, false);
     while let Some(option) = rest.split_off_first() {
@@ -149,7 +153,9 @@ fn getex(options: &[Bytes]) -> Result<TtlChange, Refusal> {
     })
 }
 
-/// EX, PX, EXAT or PXAT, whose number is taken off the `rest`. One may follow itself, but no other.
+/// Parses `option` as EX, PX, EXAT or PXAT, and consumes its numeric argument from `rest`. The same option may
+/// be repeated, but different options cannot be combined. Returns `None` for any other option, a missing
+/// argument, or a conflict with the earlier option `before`.
 pub(super) fn deadline_option<'a>(
     option: &Bytes,
     rest: &mut &'a [Bytes],
@@ -177,7 +183,8 @@ impl Until {
         Ok(until)
     }
 
-    /// So many units from the command on, which must be more than none.
+    /// Creates a relative TTL of `number` times `unit` milliseconds. Returns an error if the TTL is not
+    /// positive or overflows.
     pub(super) fn after(command: &'static str, unit: i64, number: i64) -> Result<Self, Refusal> {
         let until = Self::new(command, unit, true, number)?;
         if until.ms > 0 { Ok(until) } else { Err(until.error()) }
@@ -197,7 +204,7 @@ impl Until {
 }
 
 impl Keys<'_> {
-    /// The deadline of a key that is written.
+    /// Returns the expiry time that `key` has after a write with `ttl_change`, or `None` if it has no TTL then.
     pub(super) fn ttl_change(
         &self,
         key: &Bytes,
@@ -210,7 +217,7 @@ impl Keys<'_> {
         }
     }
 
-    /// Gives a live key a deadline; one that has passed takes it away.
+    /// Sets the expiry time of `key`, if the key exists. Deletes the key if that time has already passed.
     fn end(&mut self, key: &Bytes, deadline: Deadline) {
         let Some(entry) = self.take(key) else { return };
         if self.ends_at(deadline) > self.now() {
@@ -265,7 +272,8 @@ impl Keys<'_> {
         }
     }
 
-    /// What is left at most, since the clock may have gone on; or the deadline itself.
+    /// Executes TTL, PTTL, EXPIRETIME or PEXPIRETIME. A remaining time is an upper bound, because the answering
+    /// node's clock may be ahead of log time.
     pub(super) fn ttl(&self, key: &Bytes, ttl: Ttl) -> Value {
         let Some(entry) = self.entry(key) else { return Value::Integer(-2) };
         let Some(deadline) = entry.deadline else { return Value::Integer(-1) };

@@ -1,10 +1,10 @@
-//! INCRBYFLOAT, which Redis computes with the 80-bit numbers of the x87: a mantissa of 64 bits,
-//! rounded to the nearest even.
+//! The model of INCRBYFLOAT. Redis computes it with 80-bit x87 floats, which have a 64-bit mantissa and round
+//! to nearest, ties to even.
 //!
-//! Supported are infinities and decimal numbers of up to 33 significant digits, with or without an
-//! exponent, if the last digit stands for at least 10⁻²⁷ and the first for at most 10³². This
-//! includes whatever INCRBYFLOAT itself wrote in this range. Anything else, such as hexadecimal
-//! digits, is treated as invalid here, while Redis accepts more.
+//! The model supports infinities and decimal numbers of up to 33 significant digits, with or without an
+//! exponent. The place value of the last digit must be at least 10⁻²⁷, and that of the first digit at most
+//! 10³². This includes every result of INCRBYFLOAT in that range. Anything else, such as a hexadecimal number,
+//! is treated as invalid here, although Redis accepts more.
 
 use super::arguments::number;
 
@@ -12,10 +12,10 @@ const NOT_A_FLOAT: &str = "ERR value is not a valid float";
 
 const NOT_FINITE: &str = "ERR increment would produce NaN or Infinity";
 
-/// Decimals that Redis prints, before it takes the zeros at the end away.
+/// The number of decimal places that Redis prints before it strips trailing zeros.
 const DECIMALS: usize = 17;
 
-/// The sum of two numbers, as Redis prints it.
+/// Adds two decimal numbers, and formats the sum as Redis does.
 pub(super) fn sum(a: &[u8], b: &[u8]) -> Result<String, &'static str> {
     let (a, b) = (read(a).ok_or(NOT_A_FLOAT)?, read(b).ok_or(NOT_A_FLOAT)?);
     match (a, b) {
@@ -29,7 +29,8 @@ enum Read {
     Infinite,
 }
 
-/// A number that is `mantissa` × 2^`exponent`; the mantissa's highest bit is set unless it is 0.
+/// An 80-bit float with the value `mantissa` × 2^`exponent`. The highest bit of a non-zero mantissa is always
+/// set.
 #[derive(Debug, Clone, Copy)]
 struct Extended {
     is_negative: bool,
@@ -37,7 +38,8 @@ struct Extended {
     exponent: i32,
 }
 
-/// A decimal number as C's `strtold` reads it.
+/// Parses a decimal number as C's `strtold` does. Returns `None` if the text is invalid or outside the
+/// supported range.
 fn read(text: &[u8]) -> Option<Read> {
     let text = core::str::from_utf8(text).ok()?;
     let (is_negative, digits) = match text.strip_prefix('-') {
@@ -68,7 +70,7 @@ fn read(text: &[u8]) -> Option<Read> {
     Some(Read::Finite(Extended { is_negative, ..number }))
 }
 
-/// `number` / `divisor`, rounded.
+/// Returns `number` / `divisor`, rounded to a 64-bit mantissa.
 fn divided(number: u128, divisor: u128) -> Extended {
     let (mut quotient, mut rest, mut exponent) = (number / divisor, number % divisor, 0);
     while quotient.leading_zeros() > 128 - 66 {
@@ -80,7 +82,8 @@ fn divided(number: u128, divisor: u128) -> Extended {
     rounded(quotient, exponent, rest > 0)
 }
 
-/// `number` × 2^`exponent`, which is not 0, and a little more if there `is_more`, rounded to 64 bits.
+/// Rounds `number` × 2^`exponent` to a 64-bit mantissa, with ties to even. `number` must not be 0. `is_more` is
+/// the sticky bit: it says that the exact value is slightly larger, because non-zero low bits were dropped.
 fn rounded(number: u128, exponent: i32, is_more: bool) -> Extended {
     let excess = 64 - number.leading_zeros() as i32;
     if excess <= 0 {
@@ -104,7 +107,7 @@ impl Extended {
             && (other.mantissa == 0 || (self.exponent, self.mantissa) >= (other.exponent, other.mantissa));
         let (large, small) = if is_larger { (self, other) } else { (other, self) };
         if small.mantissa == 0 {
-            // Of two zeros one is negative only if both are.
+            // The sum of two zeros is negative only if both zeros are negative.
             let is_negative = large.is_negative && (large.mantissa > 0 || small.is_negative);
             return Self { is_negative, ..large };
         }
@@ -124,7 +127,7 @@ impl Extended {
         Self { is_negative: large.is_negative, ..sum }
     }
 
-    /// With 17 decimals, without the zeros at their end.
+    /// Formats the number with 17 decimal places, and strips trailing zeros.
     fn print(self) -> String {
         let (whole, digits) = self.digits();
         let text: String = digits.iter().map(|digit| char::from(b'0' + digit)).collect();
@@ -134,10 +137,11 @@ impl Extended {
         format!("{sign}{whole}{point}{decimals}")
     }
 
-    /// What stands before the point, and the decimals.
+    /// Returns the integer part and the decimal digits, rounded to 17 places.
     fn digits(self) -> (u128, Vec<u8>) {
         let mantissa = u128::from(self.mantissa);
-        // What is smaller than half of the last decimal by far is none.
+        // A positive exponent means an integer. With an exponent below -124, the number is less than half a
+        // unit of the last decimal place, and rounds to 0.
         let Ok(below @ 0..=124) = u32::try_from(-self.exponent) else {
             return if self.exponent > 0 { (mantissa << self.exponent, Vec::new()) } else { (0, Vec::new()) };
         };

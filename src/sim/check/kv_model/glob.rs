@@ -1,20 +1,21 @@
-//! Redis's glob patterns, matched by following all possibilities at the same time.
+//! Matches Redis's glob patterns. The matcher tracks all possible positions in the pattern at once, like an
+//! NFA, so it never backtracks.
 
-/// One element of a pattern.
+/// An element of a glob pattern.
 #[derive(Debug)]
 enum Element {
-    /// `*`.
+    /// `*`, which matches any sequence of bytes.
     Any,
-    /// A literal, `?` or a class: the byte must, or must not, be in one of the ranges. Ranges
-    /// include both ends.
+    /// A literal, `?` or a character class. Matches one byte that is in one of the inclusive `ranges`, or in
+    /// none of them if `is_negated` is set.
     One { ranges: Vec<(u8, u8)>, is_negated: bool },
 }
 
-/// A pattern.
+/// A parsed glob pattern.
 #[derive(Debug)]
 pub(super) struct Glob {
     elements: Vec<Element>,
-    /// What Redis says of the empty text: that only no pattern, and a star that stands alone, fit it.
+    /// Whether the pattern matches the empty string. In Redis, only the empty pattern and a single `*` do.
     fits_nothing: bool,
 }
 
@@ -43,12 +44,12 @@ impl Glob {
         Self { elements, fits_nothing }
     }
 
-    /// Whether all of `text` fits.
+    /// Returns whether the pattern matches the whole of `text`.
     pub(super) fn matches(&self, text: &[u8]) -> bool {
         if text.is_empty() {
             return self.fits_nothing;
         }
-        // `reached[n]`: what was read fits the first n elements.
+        // `reached[n]` is true if the bytes read so far match the first n elements of the pattern.
         let mut reached = vec![false; self.elements.len() + 1];
         reached[0] = true;
         self.skip_stars(&mut reached);
@@ -69,7 +70,7 @@ impl Glob {
         reached[self.elements.len()]
     }
 
-    /// A star fits nothing, too.
+    /// Marks the position after each reached `*` as reached too, because `*` can match zero bytes.
     fn skip_stars(&self, reached: &mut [bool]) {
         for (at, element) in self.elements.iter().enumerate() {
             if reached[at] && matches!(element, Element::Any) {
@@ -79,7 +80,8 @@ impl Glob {
     }
 }
 
-/// The ranges of a class, up to its bracket or, where there is none, the end of the pattern.
+/// Parses a character class into byte ranges. Consumes `pattern` through the closing `]`, or to its end if the
+/// class is not closed.
 fn class(pattern: &mut &[u8]) -> Vec<(u8, u8)> {
     let mut ranges = Vec::new();
     while let Some((&byte, rest)) = pattern.split_first() {

@@ -1,4 +1,4 @@
-//! The keys and values at one position of the log.
+//! The state of the key-value model: the keys and their values at one position of the log.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Debug};
@@ -9,13 +9,13 @@ use super::expiry::Deadline;
 use crate::raft::LogIndex;
 use crate::replica::Context;
 
-/// What a key holds.
+/// The value of a key, with its expiry time and version.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(super) struct Entry {
     pub(super) value: Bytes,
-    /// From then on the key is dead, whether anybody has removed it or not.
+    /// The key's expiry time. From this time on the key counts as missing, even if it has not been removed yet.
     pub(super) deadline: Option<Deadline>,
-    /// The index of the entry that changed it last.
+    /// The index of the log entry that last modified the key.
     pub(super) version: LogIndex,
 }
 
@@ -26,26 +26,26 @@ impl Debug for Entry {
     }
 }
 
-/// All entries by their keys, dead ones until they are written over.
+/// The entries of all keys. An expired entry stays in the map until it is overwritten.
 pub(super) type Entries = BTreeMap<Bytes, Entry>;
 
-/// The entries, seen at one moment: the dead ones are not there.
+/// A view of the entries at one log index and time, which hides expired keys.
 pub(super) struct Keys<'a> {
     pub(super) entries: &'a mut Entries,
-    /// The index of the last write to each key, even if it is gone.
+    /// The log index of the last write to each key, including keys that have since been deleted.
     pub(super) written: &'a mut BTreeMap<Bytes, LogIndex>,
     pub(super) at: Context,
-    /// By how many milliseconds Unix time is ahead of log time, from cluster version 3 on.
+    /// Unix time minus log time, in milliseconds. `None` before cluster version 3.
     pub(super) offset: Option<i64>,
 }
 
 impl Keys<'_> {
-    /// The log's clock.
+    /// Returns the current log time in milliseconds.
     pub(super) const fn now(&self) -> i64 {
         self.at.unix_ms as i64
     }
 
-    /// The log time of a deadline.
+    /// Converts an expiry time to log time.
     pub(super) fn ends_at(&self, deadline: Deadline) -> i64 {
         match deadline {
             Deadline::TtlChange(ms) => ms,
@@ -57,7 +57,7 @@ impl Keys<'_> {
         entry.deadline.is_none_or(|deadline| self.ends_at(deadline) > self.now())
     }
 
-    /// All live keys, in their order.
+    /// Returns all keys that have not expired, in sorted order.
     pub(super) fn live(&self) -> impl Iterator<Item = (&Bytes, &Entry)> {
         self.entries.iter().filter(|(_, entry)| self.lives(entry))
     }
@@ -78,12 +78,12 @@ impl Keys<'_> {
         self.entry(key).and_then(|entry| entry.deadline)
     }
 
-    /// The version of a key; 0 if there is none.
+    /// Returns the version of `key`, or 0 if the key does not exist.
     pub(super) fn version(&self, key: &Bytes) -> LogIndex {
         self.entry(key).map_or(0, |entry| entry.version)
     }
 
-    /// Gives a key a value and a deadline, or none.
+    /// Sets the value and the expiry time of `key`. With `None`, the key has no TTL.
     pub(super) fn put(&mut self, key: &Bytes, value: Bytes, deadline: Option<Deadline>) {
         if self.at.index > 0 {
             self.written.insert(key.clone(), self.at.index);
@@ -91,12 +91,12 @@ impl Keys<'_> {
         self.entries.insert(key.clone(), Entry { value, deadline, version: self.at.index });
     }
 
-    /// Gives a key another value, which lives as long as the old one would have.
+    /// Replaces the value of `key`, and keeps its expiry time.
     pub(super) fn rewrite(&mut self, key: &Bytes, value: Bytes) {
         self.put(key, value, self.deadline(key));
     }
 
-    /// Takes a live key away.
+    /// Removes `key` and returns its entry, unless the key is missing or expired.
     pub(super) fn take(&mut self, key: &Bytes) -> Option<Entry> {
         if self.has(key) { self.entries.remove(key) } else { None }
     }

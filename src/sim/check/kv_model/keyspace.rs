@@ -1,4 +1,4 @@
-//! Commands for keys of any value: existence, renaming, copying.
+//! The model of the generic key commands, such as DEL, EXISTS, RENAME, COPY, KEYS and SCAN.
 
 use bytes::Bytes;
 
@@ -11,17 +11,17 @@ use super::strings::{Condition, delex_condition};
 use crate::codec::resp::Value;
 use crate::kv::MAX_REPLY;
 
-/// SCAN without its COUNT, which promises nothing.
+/// The arguments of SCAN. COUNT is omitted, because it is only a hint and guarantees nothing about the reply.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Scan<'a> {
-    /// The cursor's words; 0 begins.
+    /// The cursor argument. 0 starts a new iteration.
     pub(super) cursor: u64,
     pub(super) pattern: Option<&'a Bytes>,
     pub(super) only_type: Option<&'a Bytes>,
 }
 
 impl Scan<'_> {
-    /// Those of `keys` that the call is about.
+    /// Filters `keys` by the call's MATCH and TYPE options.
     pub(super) fn select<'k>(
         &self,
         keys: impl Iterator<Item = &'k Bytes>,
@@ -66,7 +66,7 @@ fn scan<'a>(arg: &Bytes, options: &'a [Bytes]) -> Result<Scan<'a>, Refusal> {
     Ok(Scan { cursor, pattern, only_type })
 }
 
-/// There is one database, number 0.
+/// Parses the options of COPY. The model has a single database, so the DB option must be 0.
 fn copy<'a>(from: &'a Bytes, to: &'a Bytes, mut options: &[Bytes]) -> Result<Command<'a>, Refusal> {
     let mut replace = false;
     while let Some(option) = options.split_off_first() {
@@ -139,13 +139,14 @@ impl Keys<'_> {
         ok()
     }
 
-    /// How many keys there are; where some are dead, also how many there are with these, which may be removed or not.
+    /// Returns the expected reply to DBSIZE. The store may or may not have removed expired keys yet. If there
+    /// are any, the result is therefore an array of two bounds: the counts without and with the expired keys.
     pub(super) fn dbsize(&self) -> Value {
         let (live, all) = (count(self.live().count()), count(self.entries.len()));
         if live == all { live } else { Value::Array(vec![live, all]) }
     }
 
-    /// All keys of the pattern, in their order.
+    /// Executes KEYS, and returns the matching keys in sorted order.
     pub(super) fn keys(&self, pattern: &Bytes) -> Value {
         let glob = Glob::new(pattern);
         let keys = self.live().map(|(key, _)| key).filter(|key| glob.matches(key));
@@ -153,13 +154,14 @@ impl Keys<'_> {
         if encoded_len(&keys) > MAX_REPLY { error(REPLY_TOO_LONG) } else { keys }
     }
 
-    /// All keys that a call of SCAN may answer.
+    /// Returns a SCAN reply with every key that the call may return. `admits_scan` compares the actual reply
+    /// with it.
     pub(super) fn scan(&self, scan: &Scan<'_>) -> Value {
         let keys = scan.select(self.live().map(|(key, _)| key)).cloned().map(Value::Bulk).collect();
         Value::Array(vec![Value::Bulk(Bytes::from_static(b"0")), Value::Array(keys)])
     }
 
-    /// All keys, of which one is to be answered.
+    /// Returns all keys that RANDOMKEY may choose from, or null if there are no keys.
     pub(super) fn random(&self) -> Value {
         let keys: Vec<_> = self.live().map(|(key, _)| Value::Bulk(key.clone())).collect();
         if keys.is_empty() { Value::Null } else { Value::Array(keys) }

@@ -1,4 +1,4 @@
-//! The longest common subsequence of two values.
+//! The model of the LCS command, which finds the longest common subsequence of two values.
 
 use bytes::Bytes;
 
@@ -9,16 +9,16 @@ use super::replies::{count, error};
 use crate::codec::resp::Value;
 use crate::kv::MAX_VALUE;
 
-/// LCS.
+/// The arguments of LCS.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Lcs<'a> {
     pub(super) a: &'a Bytes,
     pub(super) b: &'a Bytes,
-    /// LEN: how long it is.
+    /// LEN: reply with the length of the subsequence.
     len: bool,
-    /// IDX: where it is.
+    /// IDX: reply with the positions of the matches.
     idx: bool,
-    /// The shortest match that is shown.
+    /// MINMATCHLEN: the minimum length of the matches that the reply lists.
     min_match: i64,
     with_match_len: bool,
 }
@@ -53,11 +53,13 @@ fn lcs<'a>(a: &'a Bytes, b: &'a Bytes, mut options: &[Bytes]) -> Result<Lcs<'a>,
 
 const TOO_LARGE: &str = "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len";
 
-/// The places of the bytes of the longest common subsequence, the last first. Of several Redis has the one that a walk
-/// back from both ends finds which goes back in `b` unless `a` is the better one to go back in.
+/// Returns the positions in `a` and `b` of each byte of their longest common subsequence, last byte first.
+///
+/// If there are several longest subsequences, the result is the same as in Redis: the walk back through the
+/// table steps back in `b`, unless stepping back in `a` keeps a strictly longer subsequence.
 fn common(a: &[u8], b: &[u8]) -> Vec<(usize, usize)> {
     let width = b.len() + 1;
-    // `lengths[i * width + j]`: of what the first i and the first j bytes have in common.
+    // `lengths[i * width + j]` is the length of the longest common subsequence of `a[..i]` and `b[..j]`.
     let mut lengths = vec![0_u32; (a.len() + 1) * width];
     for (i, x) in a.iter().enumerate() {
         for (j, y) in b.iter().enumerate() {
@@ -82,7 +84,8 @@ fn common(a: &[u8], b: &[u8]) -> Vec<(usize, usize)> {
     places
 }
 
-/// Runs of places that follow each other in both strings, the last first: where each begins, and how long it is.
+/// Groups the matched positions into runs that are contiguous in both strings, last run first. Returns each run
+/// as (start in `a`, start in `b`, length).
 fn runs(places: &[(usize, usize)]) -> Vec<(usize, usize, usize)> {
     let mut runs: Vec<(usize, usize, usize)> = Vec::new();
     for &(i, j) in places {
@@ -108,7 +111,8 @@ impl Keys<'_> {
             (false, true) => count(places.len()),
             (false, false) => Value::Bulk(places.iter().rev().map(|&(i, _)| a[i]).collect()),
         };
-        // A history does not show when the store reached level 2, so these are the replies before and after.
+        // A table of this size is refused before feature level 2 and allowed from then on. A history does not
+        // show when the store was upgraded, so return both acceptable replies.
         if table > MAX_VALUE as u128 { Value::Array(vec![error(TOO_LARGE), reply]) } else { reply }
     }
 }

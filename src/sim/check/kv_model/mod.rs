@@ -1,25 +1,37 @@
-//! The key-value store as Redis documents it: a specification of all commands of [`kv`](crate::kv),
-//! written independently of them.
+//! A specification of the key-value store, written from Redis's documentation and independently of the
+//! implementation in [`kv`](crate::kv). It covers the commands on strings and keys that `command.rs` lists.
 //!
-//! An operation is a command's words, as a client sends them, or a transaction of several
-//! ([`KvOp`]). A reply is the value that the client reads, in either version of the protocol. A
-//! command with wrong arguments counts as a read that touches no key: its reply is an error,
-//! whatever the state.
+//! An operation ([`KvOp`]) is a command's name and arguments as a client sends them, or a transaction of
+//! several commands. A reply is the value that the client reads, in RESP2 or RESP3. A command with invalid
+//! arguments counts as a read that touches no key, because its reply is an error whatever the state is.
 //!
-//! Time is log time ([`Context::unix_ms`]). A key is expired from its deadline on, and a command
-//! depends on nothing but the entries before it and the time by which it is judged. Where this leaves a reply open, the model accepts
-//! a range:
+//! Time is log time ([`Context::unix_ms`]). A key is expired from its expiry time on. The result of a command
+//! depends only on the earlier log entries and on the time at which it is evaluated. Where that allows more
+//! than one reply, the model accepts them all:
 //!
 //! | reply | accepted |
 //! | --- | --- |
-//! | TTL, PTTL of a read | the rest by log time, or less: the clock of the node that answers is ahead of it |
-//! | SCAN | any of the keys, each once; all of them from a call that begins and ends an iteration |
-//! | KEYS | all of the keys, in any order |
+//! | TTL, PTTL in a read | the remaining time by log time, or less, because the answering node's clock may be ahead |
+//! | SCAN | any subset of the keys, without duplicates; all keys if one call is the whole iteration |
+//! | KEYS | all matching keys, in any order |
 //! | RANDOMKEY | any of the keys |
-//! | DBSIZE | the number of live keys, plus at most the expired ones that are not removed yet |
-//! | LCS with IDX | a map or, in the older version of the protocol, a flat array |
+//! | DBSIZE | the number of live keys, plus at most the expired keys that are not removed yet |
+//! | LCS with IDX | a map or, in RESP2, a flat array |
 //!
-//! INCRBYFLOAT is supported for a part of its numbers: see `float.rs`.
+//! INCRBYFLOAT is supported only for a limited range of numbers: see `float.rs`.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | `keys.rs` | the model's state: values, expiry times and versions |
+//! | `command.rs`, `arguments.rs` | parsing of commands and arguments |
+//! | `strings.rs`, `bits.rs`, `float.rs`, `lcs.rs` | string commands, bit commands, INCRBYFLOAT and LCS |
+//! | `keyspace.rs`, `glob.rs` | generic key commands such as DEL and SCAN, and their patterns |
+//! | `expiry.rs` | commands and options that set or read TTLs |
+//! | `transaction.rs` | the operation type, WATCH and EXEC |
+//! | `replies.rs` | helpers that build, compare and measure replies |
+//! | `parts.rs` | splits operations by key for the linearizability search |
+//! | `scans.rs` | checks full SCAN iterations |
+//! | `tests/` | compares the model with Redis and with the store |
 
 mod arguments;
 mod bits;
@@ -57,10 +69,11 @@ pub use scans::check_scans;
 use strings::Set;
 pub use transaction::{KvOp, UNSEEN};
 
-/// Strings by their keys.
+/// The reference model of the key-value store: a map from keys to string values.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct KvModel {
-    /// See [`Model::correct_unix_time`]. `None` before cluster version 3: dates are log times then.
+    /// Unix time minus log time, in milliseconds (see [`Model::correct_unix_time`]). `None` before cluster
+    /// version 3, when absolute expiry times are interpreted as log times.
     offset: Option<i64>,
     entries: Entries,
     written: BTreeMap<Bytes, LogIndex>,
@@ -82,7 +95,7 @@ impl Model for KvModel {
 
     const LOG_TIME: bool = true;
 
-    /// What is dead stays so.
+    /// Removes the expired keys before changing the offset, so that the new offset cannot revive them.
     fn correct_unix_time(&mut self, at: Context, offset: i64) {
         let keys = self.at(at);
         let dead = keys.entries.iter().filter(|(_, entry)| !keys.lives(entry));
@@ -91,7 +104,8 @@ impl Model for KvModel {
         self.offset = Some(offset);
     }
 
-    /// Each deadline is a turn.
+    /// Returns the expiry times of keys after `at` and up to `until`, since the state changes whenever a key
+    /// expires.
     fn turns(&mut self, at: Context, until: Millis) -> Vec<Millis> {
         let keys = self.at(at);
         let ends = keys.entries.values().filter_map(|entry| Some(keys.ends_at(entry.deadline?) as Millis));
@@ -155,8 +169,8 @@ impl KvModel {
         Keys { entries: &mut self.entries, written: &mut self.written, at, offset: self.offset }
     }
 
-    /// Parses a reply of the store. Invalid bytes become an error, which is never the reply to an
-    /// operation.
+    /// Parses a RESP reply of the store. Invalid or incomplete bytes become the error "no reply", which the
+    /// model never expects, so they fail the check.
     pub fn reply(bytes: &[u8]) -> Value {
         let mut input = Input::new(bytes.len());
         input.space(bytes.len(), bytes.len())[..bytes.len()].copy_from_slice(bytes);
@@ -168,7 +182,11 @@ impl KvModel {
     }
 }
 
-/// Whether a command may be answered so. A query is answered by a node whose clock may be ahead of the log's.
+/// Returns whether `seen` is an acceptable reply to the command `argv`, for which the model computed
+/// `expected`.
+///
+/// If `is_query` is set, the command ran as a read outside the log. The answering node's clock may then be
+/// ahead of log time, so TTL and PTTL may report less than expected.
 fn admits(argv: &[Bytes], is_query: bool, expected: &Value, seen: &Value) -> bool {
     let Ok(command) = Command::of(argv) else { return expected == seen };
     match (command, expected, seen) {

@@ -1,9 +1,10 @@
-//! Splits an operation into its effects on single keys.
+//! Splits an operation into its effects on single keys, so that the linearizability search can check each key
+//! separately.
 //!
-//! Key by key, a command on several keys shows less: the check does not see that MSET sets all of
-//! them at once, and DEL's reply tells which of its keys existed only if all or none did. If one
-//! key decides about another, as in RENAME, MSETNX or a transaction, these keys are checked
-//! together. If log time or log indexes decide, the operation is left out.
+//! Splitting a multi-key command loses information. The check does not see that MSET sets all keys atomically,
+//! and DEL's reply tells which keys existed only if all or none did. If one key affects another, as in RENAME,
+//! MSETNX or a transaction, these keys are checked together. An operation whose result depends on log time or
+//! log indexes is left out.
 
 use bytes::Bytes;
 
@@ -16,11 +17,11 @@ use crate::codec::resp::Value;
 
 type KvPart = Part<KvOp, Value>;
 
-/// The parts of an operation.
+/// Splits `op` and its `reply` into sub-operations that can be checked independently.
 pub(super) fn of(op: &KvOp, reply: Option<&Value>) -> Vec<KvPart> {
     match op {
         KvOp::Command(argv) => of_command(argv, reply),
-        // A version is an index of the log.
+        // Key versions are log indexes, which cannot be checked without the log.
         KvOp::Versions(_) | KvOp::Watch(_) => Vec::new(),
         KvOp::Transaction { watched, commands } => {
             let is_refused =
@@ -34,7 +35,7 @@ fn of_command(argv: &[Bytes], reply: Option<&Value>) -> Vec<KvPart> {
     let Ok(command) = Command::of(argv) else { return Vec::new() };
     let present = |key: &Bytes| part(b"EXISTS", key, &[], Some(Value::Integer(1)));
     match command {
-        // DEL counts a key that is named twice once, EXISTS twice.
+        // If a key is listed twice, DEL counts it once, but EXISTS counts it twice.
         Command::Del { keys } => counted(&argv[0], keys, distinct(keys).len(), reply),
         Command::Exists { keys } => counted(&argv[0], keys, keys.len(), reply),
         Command::MGet { keys } => {
@@ -58,7 +59,7 @@ fn of_command(argv: &[Bytes], reply: Option<&Value>) -> Vec<KvPart> {
             Some(Value::Bulk(key)) => vec![present(key)],
             _ => vec![whole(argv, Vec::new(), reply, false)],
         },
-        // A number says nothing about any one key.
+        // The total number of keys says nothing about any particular key.
         Command::DbSize => Vec::new(),
         ref single => {
             let keys = distinct(single.keys()).into_iter().cloned().collect();
@@ -67,7 +68,10 @@ fn of_command(argv: &[Bytes], reply: Option<&Value>) -> Vec<KvPart> {
     }
 }
 
-/// The commands that have keys, behind each other. Whether they run at all depended on versions: it did, if there is a reply.
+/// Turns a transaction into a single part with those of its commands that have keys, in order.
+///
+/// The watched versions are dropped, because they cannot be checked without the log. If the transaction has a
+/// reply here, it is known to have run.
 fn of_transaction(commands: &[Vec<Bytes>], reply: Option<&Value>) -> Vec<KvPart> {
     let all: Vec<Option<Command<'_>>> = commands.iter().map(|argv| Command::of(argv).ok()).collect();
     let keys: Vec<Vec<&Bytes>> =
@@ -92,18 +96,21 @@ fn of_transaction(commands: &[Vec<Bytes>], reply: Option<&Value>) -> Vec<KvPart>
     let commands = commands.iter().zip(&has_keys).filter(|&(_, &has_keys)| has_keys);
     let commands = commands.map(|(argv, _)| argv.clone()).collect();
     let sets_deadline = all.iter().flatten().any(Command::sets_deadline);
-    // What empties the store between commands cannot be said key by key.
+    // A flush in the middle of a transaction cannot be expressed per key. An empty key list with `needs_log`
+    // makes the search skip all keys.
     let keys = if flushes { Vec::new() } else { keys };
     let op = KvOp::Transaction { watched: Vec::new(), commands };
     vec![Part { keys, op, reply, needs_log: flushes || sets_deadline }]
 }
 
-/// A command whose reply counts keys: `all`, if all are there.
+/// Splits DEL or EXISTS into one command per key. `all` is the reply that means that every key existed. The
+/// per-key replies are known only if the reply is 0 or `all`.
 fn counted(name: &Bytes, keys: &[Bytes], all: usize, reply: Option<&Value>) -> Vec<KvPart> {
     let each = match reply {
         Some(Value::Integer(0)) => Some(Value::Integer(0)),
         Some(&Value::Integer(found)) if found == all as i64 => Some(Value::Integer(1)),
-        // What no command answers is for the whole to refuse; several keys have no such part.
+        // Pass an impossible reply through, so that the model rejects it. With several keys, the reply cannot
+        // be attributed to any one key.
         Some(other) if keys.len() == 1 => Some(other.clone()),
         _ => None,
     };
@@ -115,7 +122,7 @@ fn part(name: &[u8], key: &Bytes, rest: &[Bytes], reply: Option<Value>) -> KvPar
     Part { keys: vec![key.clone()], op: KvOp::Command(argv.collect()), reply, needs_log: false }
 }
 
-/// All of a command.
+/// Returns a part that contains the whole command, unsplit.
 fn whole(argv: &[Bytes], keys: Vec<Bytes>, reply: Option<&Value>, needs_log: bool) -> KvPart {
     Part { keys, op: KvOp::Command(argv.to_vec()), reply: reply.cloned(), needs_log }
 }

@@ -1,4 +1,4 @@
-//! Encoding and parsing of replies, and their length.
+//! Helpers that build, inspect and compare RESP replies, and compute their encoded length.
 
 use bytes::Bytes;
 
@@ -22,12 +22,12 @@ pub(super) fn count(number: usize) -> Value {
     Value::Integer(number as i64)
 }
 
-/// A value, if there is one.
+/// Returns `value` as a bulk string, or null for `None`.
 pub(super) fn bulk(value: Option<&Bytes>) -> Value {
     value.cloned().map_or(Value::Null, Value::Bulk)
 }
 
-/// The strings of an array.
+/// Returns the elements of an array of bulk strings, or `None` for any other reply.
 pub(super) fn strings(reply: &Value) -> Option<Vec<&Bytes>> {
     let Value::Array(values) = reply else { return None };
     values.iter().map(string).collect()
@@ -37,14 +37,15 @@ fn string(value: &Value) -> Option<&Bytes> {
     if let Value::Bulk(text) = value { Some(text) } else { None }
 }
 
-/// The cursor and the keys of a reply to SCAN.
+/// Splits a SCAN reply into its cursor and its keys.
 pub(super) fn scanned(reply: &Value) -> Option<(&Bytes, Vec<&Bytes>)> {
     let Value::Array(parts) = reply else { return None };
     let [Value::Bulk(cursor), keys] = &parts[..] else { return None };
     Some((cursor, strings(keys)?))
 }
 
-/// Whether a reply is `expected`, in either version of the protocol: the older one has no maps.
+/// Returns whether `seen` equals `expected` in RESP3 or RESP2. RESP2 has no maps, and sends them as flat
+/// arrays.
 pub(super) fn is_same(expected: &Value, seen: &Value) -> bool {
     match (expected, seen) {
         (Value::Map(pairs), Value::Array(values)) => {
@@ -55,12 +56,12 @@ pub(super) fn is_same(expected: &Value, seen: &Value) -> bool {
     }
 }
 
-/// Bytes before the values of an array, or of a map of so many pairs.
+/// Returns the length in bytes of the RESP header of an array of `count` values, or of a map of `count` pairs.
 pub(super) fn array_head_len(count: usize) -> usize {
     1 + count.to_string().len() + 2
 }
 
-/// Bytes of a reply in RESP3.
+/// Returns the length in bytes of `reply` when it is encoded in RESP3.
 pub(super) fn encoded_len(reply: &Value) -> usize {
     let blob = |len: usize| 1 + len.to_string().len() + 2 + len + 2;
     match reply {
@@ -73,7 +74,7 @@ pub(super) fn encoded_len(reply: &Value) -> usize {
             let pair = |(name, value): &(Value, Value)| encoded_len(name) + encoded_len(value);
             array_head_len(pairs.len()) + pairs.iter().map(pair).sum::<usize>()
         }
-        // No command of the store answers anything else.
+        // No modelled command replies with any other type.
         _ => 0,
     }
 }

@@ -1,9 +1,10 @@
-//! Whole iterations of SCAN: a key that exists from the first call to the last must be returned.
+//! Checks full SCAN iterations: a key that exists from the first call to the last must be returned.
 //!
-//! This promise covers several replies together, so no single call can break it. The first call is
-//! placed no earlier than the replay has placed it, and the last one before the first write that
-//! was requested after it returned. A key that exists in all states between them existed during the
-//! whole iteration, wherever between them the calls saw the state.
+//! This guarantee covers several replies together, so it cannot be checked one call at a time. The check bounds
+//! the log positions at which the calls may have run. The first call ran no earlier than the position that the
+//! replay found for it. The last call ran before the first write that was requested after the call returned. A
+//! key that exists in all states between these bounds existed during the whole iteration, wherever exactly the
+//! calls ran.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +21,7 @@ use super::replies::scanned;
 use crate::raft::LogIndex;
 use crate::replica::Context;
 
-/// An iteration, from a call with cursor 0 to a reply with cursor 0.
+/// A SCAN iteration, which starts with a call with cursor 0 and ends with a reply with cursor 0.
 #[derive(Debug)]
 struct Iteration {
     calls: Vec<OpId>,
@@ -28,11 +29,11 @@ struct Iteration {
     cursor: u64,
 }
 
-/// Checks the iterations of SCAN in a history against the states that the replay found.
+/// Checks the SCAN iterations in a history against the states that the replay found.
 ///
 /// # Errors
 ///
-/// A key that an iteration missed.
+/// Returns a contradiction if an iteration missed a key that existed from its first call to its last.
 pub fn check_scans(history: &HistoryOf<KvModel>, replayed: &Replayed) -> Result<(), Contradiction> {
     let iterations = ended(history);
     let mut spans = spans(&iterations, history, replayed);
@@ -51,7 +52,8 @@ pub fn check_scans(history: &HistoryOf<KvModel>, replayed: &Replayed) -> Result<
         }
         let Some(&(at, id)) = replayed.executed.get(done) else { break };
         model.step(at, &history.operations()[id].op);
-        // Time takes a key that has a deadline, at any entry: nobody is told which of them SCAN must return.
+        // Track only keys without a TTL. A key with a TTL may expire at any log entry, so SCAN is not required
+        // to return it.
         let endless = model.entries.iter().filter(|(_, entry)| entry.deadline.is_none());
         let endless: BTreeSet<&Bytes> = endless.map(|(key, _)| key).collect();
         since.retain(|key, _| endless.contains(key));
@@ -62,7 +64,8 @@ pub fn check_scans(history: &HistoryOf<KvModel>, replayed: &Replayed) -> Result<
     Ok(())
 }
 
-/// The states that an iteration may have seen, counted by the writes that made them.
+/// The range of states that a SCAN iteration may have seen. A state is identified by the number of writes
+/// executed before it.
 struct Span<'a> {
     iteration: &'a Iteration,
     from: usize,
@@ -70,7 +73,8 @@ struct Span<'a> {
 }
 
 impl Span<'_> {
-    /// A key that was not returned, and is there `since` a state no later than the first.
+    /// Returns a matching key that existed throughout the span but that the iteration did not return. `since`
+    /// maps each key to the state since which it has existed without interruption.
     fn missed(&self, history: &HistoryOf<KvModel>, since: &BTreeMap<Bytes, usize>) -> Option<Bytes> {
         let first = &history.operations()[self.iteration.calls[0]].op;
         let Ok(Command::Scan(scan)) = Command::of(first.words()?) else { return None };
@@ -112,7 +116,7 @@ fn spans<'a>(
     iterations.iter().filter_map(span).collect()
 }
 
-/// All iterations that came to their end.
+/// Returns all SCAN iterations in `history` that ran to completion.
 fn ended(history: &HistoryOf<KvModel>) -> Vec<Iteration> {
     let (mut open, mut ended) = (BTreeMap::new(), Vec::new());
     for (id, operation) in history.operations().iter().enumerate() {

@@ -1,4 +1,4 @@
-//! Commands that read, set and extend strings.
+//! The model of the string commands, such as GET, SET, APPEND and INCRBY.
 
 use bytes::Bytes;
 
@@ -11,12 +11,12 @@ use super::replies::{REPLY_TOO_LONG, bulk, count, encoded_len, error, ok};
 use crate::codec::resp::Value;
 use crate::kv::{MAX_REPLY, MAX_VALUE};
 
-/// What must be true of a key before a command changes it.
+/// A condition that a key must satisfy for a command to modify it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Condition<'a> {
-    /// NX.
+    /// NX: the key does not exist.
     Absent,
-    /// XX.
+    /// XX: the key exists.
     Present,
     /// IFEQ: the key exists and has this value.
     Equal(&'a Bytes),
@@ -42,22 +42,22 @@ impl<'a> Condition<'a> {
     }
 }
 
-/// SET, SETEX, PSETEX and GETSET.
+/// The arguments of SET, SETEX, PSETEX and GETSET.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Set<'a> {
     pub(super) key: &'a Bytes,
     pub(super) value: &'a Bytes,
     pub(super) condition: Option<Condition<'a>>,
-    /// Answer the old value.
+    /// Whether to reply with the old value, as GETSET and the GET option do.
     pub(super) get: bool,
     pub(super) ttl_change: TtlChange,
 }
 
-/// MSETEX, MSETNX and SETNX.
+/// The arguments of MSETEX, MSETNX and SETNX.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct MSetEx<'a> {
     pub(super) pairs: &'a [Bytes],
-    /// Of all keys.
+    /// The condition that every key must satisfy. Otherwise no key is set.
     pub(super) condition: Option<Condition<'a>>,
     pub(super) ttl_change: TtlChange,
 }
@@ -108,7 +108,7 @@ pub(super) fn parse<'a>(name: &[u8], arguments: &'a [Bytes]) -> Parsed<'a> {
     }))
 }
 
-/// What may follow SET's value.
+/// The options of SET, which follow its value. MSETEX accepts a subset of them.
 #[derive(Default)]
 struct Options<'a> {
     condition: Option<Condition<'a>>,
@@ -158,7 +158,7 @@ fn msetex<'a>(number_of_keys: &Bytes, rest: &'a [Bytes]) -> Result<MSetEx<'a>, R
     Ok(MSetEx { pairs, condition: options.condition, ttl_change: options.ttl_change("msetex")? })
 }
 
-/// NX, XX, IFEQ or IFNE; what it is compared with is taken off the `rest`.
+/// Parses `option` as NX, XX, IFEQ or IFNE. For IFEQ and IFNE, consumes the comparison value from `rest`.
 fn condition_option<'a>(option: &Bytes, rest: &mut &'a [Bytes]) -> Option<Condition<'a>> {
     match &option.to_ascii_lowercase()[..] {
         b"nx" => Some(Condition::Absent),
@@ -169,13 +169,14 @@ fn condition_option<'a>(option: &Bytes, rest: &mut &'a [Bytes]) -> Option<Condit
     }
 }
 
-/// NX and XX may be said twice; otherwise there is one condition.
+/// Checks that `condition` may follow the earlier condition `before`. NX or XX may be repeated, but any other
+/// pair of conditions is a syntax error.
 fn allowed<'a>(before: Option<Condition<'a>>, condition: Condition<'a>) -> Result<Condition<'a>, Refusal> {
     let is_fine = before.is_none_or(|before| before == condition && condition.operand().is_none());
     if is_fine { Ok(condition) } else { Err(SYNTAX.into()) }
 }
 
-/// What follows DELEX's key.
+/// Parses the optional IFEQ or IFNE condition that follows the key of DELEX.
 pub(super) fn delex_condition(options: &[Bytes]) -> Result<Option<Condition<'_>>, Refusal> {
     match options {
         [] => Ok(None),
@@ -233,7 +234,8 @@ impl Keys<'_> {
         if patch.is_empty() { count(value.len()) } else { self.grown(key, offset, &value, patch) }
     }
 
-    /// Writes `patch` over `value` from `offset` on, with zeros where there was nothing.
+    /// Writes `patch` into `value` at `offset`, padding any gap with zero bytes, and stores the result under
+    /// `key`. Replies with the new length.
     fn grown(&mut self, key: &Bytes, offset: u64, value: &[u8], patch: &[u8]) -> Value {
         let end = u128::from(offset) + patch.len() as u128;
         if end > MAX_VALUE as u128 {

@@ -1,6 +1,7 @@
-//! What clients request: commands, and how MULTI, EXEC and WATCH become entries of the log.
+//! The operations of the key-value model, which are single commands, WATCH and transactions, and their
+//! translation into requests to the cluster.
 //!
-//! Only [`request`] knows how a transaction reaches the log.
+//! Only [`request`] knows how a transaction is encoded in the log.
 
 use std::fmt::{self, Debug};
 
@@ -16,26 +17,28 @@ use crate::replica::Request;
 
 const DONE_AND_TOO_LONG: &str = "ERR the command ran, and its reply exceeds maximum allowed size";
 
-/// The version of a watched key that the client did not read. No entry has this index.
+/// A placeholder for the version of a watched key when the client has not seen the real version. No log entry
+/// has this index.
 pub const UNSEEN: LogIndex = LogIndex::MAX;
 
 /// An operation of the key-value store.
 #[derive(Clone, PartialEq, Eq)]
 pub enum KvOp {
-    /// A command's words.
+    /// A single command: its name and arguments.
     Command(Vec<Bytes>),
-    /// Reads the versions of keys, which WATCH keeps until EXEC. A version is the index of the
-    /// entry that changed the key last, or 0 if the key does not exist.
+    /// Reads the versions of keys, which WATCH keeps until EXEC. A version is the index of the log entry that
+    /// last modified the key, or 0 if the key does not exist.
     Versions(Vec<Bytes>),
-    /// WATCH on a connection, which keeps the versions itself and answers OK. The versions are
-    /// known from the entry of the following EXEC. Until then, and for ever if there is none,
-    /// nothing is checked.
+    /// WATCH sent over a connection. The connection stores the key versions and replies only OK. The checker
+    /// learns the versions from the log entry of the following EXEC, and cannot check them if there is no such
+    /// entry.
     Watch(Vec<Bytes>),
-    /// EXEC: all of its commands take effect at the same position of the log, or none does.
+    /// EXEC: either all queued commands take effect at the same log position, or none does.
     Transaction {
-        /// Keys and the versions that they must still have: [`UNSEEN`] while only the connection knows which.
+        /// The watched keys, and the versions that they must still have. A version is [`UNSEEN`] while only the
+        /// server side of the connection knows it.
         watched: Vec<(Bytes, LogIndex)>,
-        /// The words of each command that was queued.
+        /// The name and arguments of each queued command.
         commands: Vec<Vec<Bytes>>,
     },
 }
@@ -58,12 +61,13 @@ impl From<Vec<Bytes>> for KvOp {
 }
 
 impl KvOp {
-    /// The words, if this is a single command.
+    /// Returns the command's name and arguments, or `None` if the operation is not a single command.
     pub fn words(&self) -> Option<&[Bytes]> {
         if let Self::Command(argv) = self { Some(argv) } else { None }
     }
 
-    /// Whether it leaves every state as it is. Words that mean nothing do.
+    /// Returns whether the operation is read-only. An invalid command counts as read-only, since it changes
+    /// nothing.
     pub(super) fn is_read(&self) -> bool {
         match self {
             Self::Command(argv) => is_read(argv),
@@ -79,7 +83,7 @@ fn is_read(argv: &[Bytes]) -> bool {
     Command::of(argv).map_or(true, |command| command.is_read())
 }
 
-/// What is asked of the cluster.
+/// Returns the request that is sent to the cluster for `op`, or `None` if `op` is rejected without a request.
 pub(super) fn request(op: &KvOp) -> Option<Request> {
     let call = match op {
         KvOp::Command(argv) => parse(argv),
@@ -97,13 +101,14 @@ pub(super) fn request(op: &KvOp) -> Option<Request> {
     }
 }
 
-/// EXEC's error where a command could not be queued: its name or the number of its arguments is wrong.
+/// Returns the EXECABORT error if any of `commands` could not be queued, because of an unknown name or a wrong
+/// number of arguments.
 pub(super) fn refusal(commands: &[Vec<Bytes>]) -> Option<Value> {
     let is_unfit = commands.iter().any(|argv| unfit(argv).is_some());
     is_unfit.then(|| error("EXECABORT Transaction discarded because of previous errors."))
 }
 
-/// The same versions with 0 for each missing key.
+/// Converts key versions to their form before feature level 2, in which every missing key has version 0.
 pub(super) fn before_level_2(versions: &Value) -> Value {
     match versions {
         Value::Array(all) => Value::Array(all.iter().map(before_level_2).collect()),
@@ -118,8 +123,12 @@ impl Keys<'_> {
         Value::Array(keys.iter().map(version).collect())
     }
 
-    /// One after the other; a command that fails has its error among the replies, as has one whose reply is too long with
-    /// those before it. That of SCAN and of RANDOMKEY counts with all keys that it may have: simulated ones are few.
+    /// Executes a transaction: replies null if a watched key has changed, and otherwise runs the commands in
+    /// order.
+    ///
+    /// A failing command contributes its error to the array of replies. So does a command whose reply would
+    /// make the array exceed `MAX_REPLY`. For that limit, SCAN and RANDOMKEY count with all keys that they
+    /// might return, which is harmless because simulations have few keys.
     pub(super) fn exec(&mut self, watched: &[(Bytes, LogIndex)], commands: &[Vec<Bytes>]) -> Value {
         if let Some(refusal) = refusal(commands) {
             return refusal;
@@ -142,7 +151,7 @@ impl Keys<'_> {
         Value::Array(commands.iter().map(reply).collect())
     }
 
-    /// Does a command and answers it, or says what is wrong with its words.
+    /// Parses and executes one command. Returns its reply, or the error for invalid arguments.
     pub(super) fn say(&mut self, argv: &[Bytes]) -> Value {
         match Command::of(argv) {
             Ok(command) => self.run(&command),

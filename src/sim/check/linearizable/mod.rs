@@ -1,36 +1,45 @@
-//! Linearizability of each independent part of the state: does *any* order explain the replies?
+//! The linearizability checker: searches for *any* order of the operations that explains their replies.
 //!
-//! A history is linearizable if its operations can be put into an order in which each one gets its
-//! actual reply, and which puts an operation that returned before another was requested before it
-//! (Herlihy and Wing, 1990). A history is linearizable exactly if its part for each object is. This
-//! makes the check feasible: the search is exponential only in the number of operations that are in
-//! flight at the same time on one object.
+//! A history is linearizable if its operations can be put into a sequence in which each operation gets its
+//! actual reply, and which respects real time: an operation that returned before another was requested comes
+//! first (Herlihy and Wing, 1990). The state is divided into independent *objects*, usually single keys. A
+//! history is linearizable if and only if the history of each object is. This makes the check feasible: the
+//! search is exponential only in the number of operations that are in flight at the same time on one object.
 //!
-//! The search is that of Wing and Gong (1993), with Lowe's memory of visited states and his
-//! just-in-time linearization (2017), as in Porcupine and Knossos. It proceeds from return to
-//! return. Before an operation may return, it must be placed. The search tries to place it alone,
-//! then after one other operation in flight, then after two, and so on. If none of these leads on,
-//! it goes back to the previous return. It remembers where it was as fingerprints of 128 bits of
-//! the placed operations and the resulting state. A collision, which could hide an order, is less
-//! likely than a hardware fault. Three rules prune the search without losing an order:
+//! The search is that of Wing and Gong (1993), with Lowe's memoization of visited states and his just-in-time
+//! linearization (2017), as in Porcupine and Knossos. It visits the returns of the operations in real-time
+//! order. Before an operation may return, it must be *placed*, that is, appended to the order. The search first
+//! tries to place it alone, then after one other operation in flight, then after two, and so on. If all of
+//! these fail, it backtracks to the previous return. Visited states are stored as 128-bit fingerprints of the
+//! placed operations and the resulting state. A collision could hide an order, but is less likely than a
+//! hardware fault. Three rules prune the search without losing an order:
 //!
-//! * A **read** is placed as soon as its reply fits. In any order in which it comes later, it can
-//!   be moved here, since it changes nothing for other operations.
-//! * An operation of **unknown outcome** may come anywhere after its request, or nowhere. The
-//!   search ends when all answered operations are placed, so "nowhere" costs nothing. Such an
-//!   operation is placed only if the operation after it would otherwise have another reply or lead
-//!   to another state: an order with as few of them as possible contains no unnecessary one. Reads
-//!   of unknown outcome are ignored.
-//! * Among **equal** operations of unknown outcome the one requested first comes first, since it
-//!   can take the place of any later one.
+//! * A **read** is placed as soon as its reply matches the state. Placing it later cannot help, because a read
+//!   does not affect other operations.
+//! * An operation of **unknown outcome** may come anywhere after its request, or nowhere. The search ends when
+//!   all answered operations are placed, so "nowhere" needs no extra work. Such an operation is placed only if
+//!   the operation after it would otherwise get another reply or lead to another state. That is safe, because
+//!   removing an operation without such an effect from a valid order leaves a valid order. Reads of unknown
+//!   outcome are ignored.
+//! * Among **identical** operations of unknown outcome, the earliest is placed first, since it can substitute
+//!   for any later duplicate.
 //!
-//! **If there is no order**, the report contains the return that no order reaches, the end of the
-//! longest order up to there, and the other operations in flight. No order explains the operations
-//! requested up to that return, whatever came later.
+//! **If there is no order**, the report contains the first return that no order reaches, the end of the longest
+//! order up to that point, and the other operations in flight. The operations requested before that return
+//! already have no valid order, whatever came later.
 //!
-//! There is no log here. If replies of a model depend on log time or log indexes ([`Context`]), the
-//! model is asked with time 0 and index 0. Keys whose fate only the log tells
-//! ([`Part::needs_log`](super::Part::needs_log)) are left out, with all keys connected to them.
+//! This check does not use the log. A model whose replies depend on log time or log indexes ([`Context`]) is
+//! called with time 0 and index 0. Keys whose state can be known only from the log
+//! ([`Part::needs_log`](super::Part::needs_log)) are skipped, together with all keys of the same object.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | `objects.rs` | splits a history into objects |
+//! | `search.rs` | the backtracking search over the returns of one object |
+//! | `window.rs` | enumerates the operations to place before one return |
+//! | `timeline.rs` | the calls and returns that are not placed yet |
+//! | `rules.rs` | runs operations on the model, and tracks the budget |
+//! | `tests.rs` | compares the search with brute force, and tests known anomalies |
 
 mod objects;
 mod rules;
@@ -52,38 +61,39 @@ use crate::replica::Context;
 use objects::{Object, objects};
 use search::{Found, search};
 
-/// What a search has come to.
+/// The result of a linearizability check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
-    /// Each object has an order that explains its replies.
+    /// The history is linearizable: each object (an independent group of keys) has an order that explains its
+    /// replies.
     Ok {
-        /// How many objects there are.
+        /// The number of independent objects that were checked.
         objects: usize,
-        /// How many placings were tried.
+        /// The total number of placements that the search tried.
         steps: u64,
     },
-    /// There is none.
+    /// The history is not linearizable.
     Illegal(Box<Illegal>),
-    /// No object without an order was found, but the budget did not suffice for at least one
-    /// object. These are the keys of the first such object.
+    /// No violation was found, but the search ran out of budget for at least one object.
     Undecided {
-        /// Its keys.
+        /// The keys of the first object for which the budget ran out.
         keys: Vec<Bytes>,
     },
 }
 
-/// A history without an order.
+/// The evidence that a history is not linearizable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Illegal {
-    /// The keys of the object.
+    /// The keys of the object whose operations have no valid order.
     pub keys: Vec<Bytes>,
-    /// The operation whose return no order reaches.
+    /// The first operation whose reply cannot be explained by any order.
     pub unexplained: OpId,
-    /// The end of the longest order up to there.
+    /// The last operations of the longest valid order that the search found before `unexplained`.
     pub order: Vec<OpId>,
-    /// The other operations in flight.
+    /// The other answered operations that were in flight when `unexplained` returned, and are not in that
+    /// order.
     pub concurrent: Vec<OpId>,
-    /// All of it, in words.
+    /// A human-readable description of the violation.
     pub text: String,
 }
 
@@ -95,12 +105,14 @@ impl fmt::Display for Illegal {
 
 impl core::error::Error for Illegal {}
 
-/// Where the model is asked: there is no log.
+/// The context in which the model is called. This check has no log, so the index and the time are 0.
 const NOWHERE: Context = Context::at(0, 0);
 
-/// Looks for an order for each object of a history. `initial` is the state before the history.
-/// `budget` is the maximum number of placements tried for one object. A correct history needs about
-/// one for each operation.
+/// Checks whether `history` is linearizable, by searching for a valid order for each independent object (group
+/// of keys).
+///
+/// `initial` is the state before the history. `budget` is the maximum number of placements that are tried for
+/// one object. A correct history needs about one placement per operation.
 pub fn linearizable<M: Model + Clone + Hash + Debug>(
     initial: &M,
     history: &HistoryOf<M>,

@@ -1,4 +1,5 @@
-//! The independent objects of a history.
+//! Splits a history into *objects*: groups of keys that can be checked for linearizability independently of
+//! each other.
 
 use std::collections::BTreeMap;
 
@@ -7,24 +8,25 @@ use bytes::Bytes;
 use super::super::history::{End, HistoryOf, OpId};
 use super::super::model::{Model, Part};
 
-/// A part of the state, and what was done to it.
+/// An independent group of keys, and the operations on these keys.
 pub(super) struct Object<M: Model> {
     pub(super) keys: Vec<Bytes>,
-    /// In the order in which they were asked.
+    /// The operations on `keys`, in request order.
     pub(super) calls: Vec<Call<M>>,
 }
 
-/// An operation, as far as it concerns the object.
+/// The part of an operation that concerns one object.
 pub(super) struct Call<M: Model> {
     pub(super) id: OpId,
     pub(super) op: M::Op,
     pub(super) is_read: bool,
-    /// Whether nothing of the object's state shows through it.
+    /// Whether the operation is a blind write, whose reply and effect do not depend on the object's previous
+    /// state.
     pub(super) overwrites: bool,
-    /// What it was answered, if it says anything.
+    /// The reply for this object, or `None` if it is not known.
     pub(super) reply: Option<M::Reply>,
     pub(super) asked: u64,
-    /// `None` for an unknown outcome.
+    /// The position of the reply in the history's event order, or `None` if the outcome is unknown.
     pub(super) returned: Option<u64>,
 }
 
@@ -34,7 +36,8 @@ impl<M: Model> Clone for Call<M> {
     }
 }
 
-/// Keys, in sets of those that some operation touches together: each key points to another of its set, the last to itself.
+/// A union-find structure that groups the keys that some operation touches together. Each key points to a
+/// parent in its set, and the root points to itself.
 #[derive(Default)]
 struct Sets {
     numbers: BTreeMap<Bytes, usize>,
@@ -42,7 +45,7 @@ struct Sets {
 }
 
 impl Sets {
-    /// The number of a key.
+    /// Returns the id of `key`. A new key gets the next id, and a set of its own.
     fn number(&mut self, key: &Bytes) -> usize {
         let next = self.parents.len();
         let number = *self.numbers.entry(key.clone()).or_insert(next);
@@ -52,7 +55,7 @@ impl Sets {
         number
     }
 
-    /// The number that stands for the set of this one.
+    /// Returns the root of the set that contains the key id `number`, and shortens the path to it.
     fn root(&mut self, mut number: usize) -> usize {
         while self.parents[number] != number {
             self.parents[number] = self.parents[self.parents[number]];
@@ -67,7 +70,8 @@ impl Sets {
     }
 }
 
-/// Divides a history into the objects that its keys form, without those that only the log can tell about.
+/// Splits a history into independent objects. Omits objects that cannot be checked without the log
+/// (`Part::needs_log`).
 pub(super) fn objects<M: Model>(history: &HistoryOf<M>) -> Vec<Object<M>> {
     let (mut sets, mut calls, mut left_out) = (Sets::default(), Vec::new(), Vec::new());
     for (id, operation) in history.operations().iter().enumerate() {
@@ -118,7 +122,8 @@ pub(super) fn objects<M: Model>(history: &HistoryOf<M>) -> Vec<Object<M>> {
 
 impl<M: Model> Object<M> {
     fn add(&mut self, mut call: Call<M>) {
-        // Of an object of several keys it leaves the others as they were.
+        // In an object with several keys, a blind write leaves the other keys unchanged, so it does not
+        // overwrite the whole state.
         call.overwrites &= self.keys.len() == 1;
         self.calls.push(call);
     }

@@ -1,4 +1,5 @@
-//! Asks the model about an operation in a state, and counts these questions.
+//! Runs single operations on the model for the linearizability search, and counts each run against the search's
+//! budget.
 
 use std::hash::Hash;
 
@@ -8,10 +9,11 @@ use super::super::model::Model;
 use super::NOWHERE;
 use super::objects::Call;
 
-/// The operations of an object, and how often the model was asked.
+/// The operations of one object, and the count of model steps that the search has spent on them.
 pub(super) struct Rules<'a, M: Model> {
     calls: &'a [Call<M>],
-    /// For each operation of unknown outcome an equal one that was asked before it.
+    /// For each operation of unknown outcome, the index of the latest earlier identical operation whose outcome
+    /// is unknown too.
     twins: Vec<Option<usize>>,
     steps: u64,
     budget: u64,
@@ -41,12 +43,12 @@ impl<'a, M: Model + Clone + Hash> Rules<'a, M> {
         self.steps
     }
 
-    /// Whether the budget is used up.
+    /// Returns whether the search has used up its budget of steps.
     pub(super) const fn is_tired(&self) -> bool {
         self.steps >= self.budget
     }
 
-    /// Whether the operation is a read that is answered in `state` as it was answered.
+    /// Returns whether `call` is a read whose recorded reply is correct in `state`.
     pub(super) fn read_fits(&mut self, state: &mut M, call: usize) -> bool {
         let Call { op, is_read: true, reply, .. } = &self.calls[call] else { return false };
         self.steps += 1;
@@ -54,7 +56,8 @@ impl<'a, M: Model + Clone + Hash> Rules<'a, M> {
         reply.as_ref().is_none_or(|reply| M::admits(op, &expected, reply))
     }
 
-    /// The state after a write, and its fingerprint, if it is answered as it was answered.
+    /// Applies the write `call` to a copy of `state`, and returns the new state with its fingerprint. Returns
+    /// `None` if `call` is a read, or if its recorded reply is not correct in `state`.
     pub(super) fn write(&mut self, state: &M, call: usize) -> Option<(M, u128)> {
         let Call { op, is_read: false, reply, .. } = &self.calls[call] else { return None };
         self.steps += 1;
@@ -67,13 +70,14 @@ impl<'a, M: Model + Clone + Hash> Rules<'a, M> {
         })
     }
 
-    /// A number that stands for an operation in the fingerprint of what is placed.
+    /// Returns the hash of an operation's index. The fingerprint of a set of placed operations is the XOR of
+    /// these hashes.
     pub(super) fn print_of(call: usize) -> u128 {
         xxh3_128(&(call as u64).to_le_bytes())
     }
 }
 
-/// A number that stands for a state.
+/// Returns a 128-bit hash of `state`, by which the search recognizes states that it has visited.
 pub(super) fn fingerprint(state: &impl Hash) -> u128 {
     let mut hasher = Xxh3::new();
     state.hash(&mut hasher);

@@ -1,4 +1,5 @@
-//! The search for an order of one object's operations.
+//! The backtracking search for a linearization of the operations on one object. Each level of its stack handles
+//! the return of one operation.
 
 use std::collections::BTreeSet;
 use std::hash::Hash;
@@ -10,60 +11,62 @@ use super::rules::{Rules, fingerprint};
 use super::timeline::{Mark, Timeline};
 use super::window::{Path, Window};
 
-/// How many operations of the longest order are shown.
+/// The number of operations from the end of the longest valid order that a report shows.
 const SHOWN: usize = 12;
 
-/// What a search ends in.
+/// The result of the search for one object.
 pub(super) enum Found<M> {
     Order {
         steps: u64,
     },
     None(DeadEnd<M>),
-    /// The budget is used up.
+    /// The budget ran out before the search reached a result.
     Nothing,
 }
 
-/// The furthest that any order comes.
+/// The furthest point that a failed search reached, for the error report.
 pub(super) struct DeadEnd<M> {
-    /// The operation whose return is not reached.
+    /// The operation whose reply no order explains.
     pub(super) unexplained: OpId,
     pub(super) order: Vec<OpId>,
     pub(super) concurrent: Vec<OpId>,
     pub(super) state: M,
 }
 
-/// A return that was to be reached, and how it was.
+/// A frame of the backtracking stack: an operation that must be placed before it returns, and the current
+/// attempt to place it.
 struct Level<M> {
-    /// The operation that returns.
+    /// The index of the operation that returns at this level.
     closing: usize,
-    /// The state before.
+    /// The model's state before this level placed any operation.
     before: M,
     before_print: u128,
-    /// What is placed to reach it, and the reads behind it that fit.
+    /// The operations that the current attempt placed, including the matching reads that were placed after
+    /// them.
     placed: Vec<usize>,
-    /// Whether the operation itself was tried, alone.
+    /// Whether the search has already tried to place `closing` alone, with no other operation before it.
     is_tried: bool,
-    /// What else may be placed before it.
+    /// The remaining attempts, which place other concurrent operations before `closing`. Created on demand.
     window: Option<Window<M>>,
 }
 
 struct Search<'a, M: Model> {
     rules: Rules<'a, M>,
     timeline: Timeline,
-    /// Operations of unknown outcome, and which operations are placed.
+    /// The indexes of the operations whose outcome is unknown.
     unknown: Vec<usize>,
     is_placed: Vec<bool>,
     state: M,
     state_print: u128,
     placed_print: u128,
     levels: Vec<Level<M>>,
-    /// What was reached already.
+    /// The fingerprints of the visited combinations of model state and placed operations.
     seen: BTreeSet<u128>,
-    /// The moment of the furthest return that was not reached, and what is known about it.
+    /// The furthest failure so far: the position of its return in the history, and the details for the report.
     dead_end: Option<(u64, DeadEnd<M>)>,
 }
 
-/// Looks for an order of `calls`, which are in the order in which they were asked.
+/// Searches for a linearization of `calls`, which must be sorted by request order.
 pub(super) fn search<M: Model + Clone + Hash>(initial: &M, calls: &[Call<M>], budget: u64) -> Found<M> {
     let mut search = Search::new(initial, calls, budget);
     search.absorb();
@@ -107,7 +110,7 @@ impl<'a, M: Model + Clone + Hash> Search<'a, M> {
         }
     }
 
-    /// The operation that returns first of those that are not placed.
+    /// Returns the unplaced operation that returned earliest.
     fn first_return(&self) -> Option<usize> {
         let mut place = self.timeline.first();
         loop {
@@ -118,7 +121,8 @@ impl<'a, M: Model + Clone + Hash> Search<'a, M> {
         }
     }
 
-    /// Reaches the return of the last level in the next way that leads to something new; `false` if there is none.
+    /// Undoes the current attempt of the top level, and applies its next attempt that leads to an unvisited
+    /// state. Returns `false` if no attempt is left.
     fn advance(&mut self) -> bool {
         self.undo();
         while let Some(path) = self.next_path() {
@@ -131,7 +135,8 @@ impl<'a, M: Model + Clone + Hash> Search<'a, M> {
         false
     }
 
-    /// The next way to reach the return of the last level, the shortest first.
+    /// Returns the next sequence of operations that places the top level's `closing` operation. Shorter
+    /// sequences come first.
     fn next_path(&mut self) -> Option<Path<M>> {
         let level = self.levels.last_mut()?;
         let closing = level.closing;
@@ -149,7 +154,8 @@ impl<'a, M: Model + Clone + Hash> Search<'a, M> {
         window.next(&mut self.rules, &self.is_placed)
     }
 
-    /// What may be placed before the return of `closing`: what is not placed and was called before it.
+    /// Returns the operations that may be placed before `closing` returns: all unplaced operations that were
+    /// requested before that return.
     fn candidates(&self, closing: usize) -> Vec<usize> {
         let mut candidates = self.under_way();
         let returned = self.rules.call(closing).returned.unwrap_or_default();
@@ -158,7 +164,7 @@ impl<'a, M: Model + Clone + Hash> Search<'a, M> {
         candidates
     }
 
-    /// What was called before the first return left, and is answered and not placed.
+    /// Returns the answered but unplaced operations that are in flight at the earliest remaining return.
     fn under_way(&self) -> Vec<usize> {
         let (mut under_way, mut place) = (Vec::new(), self.timeline.first());
         while let Some(Mark::Call(call)) = self.timeline.mark(place) {
@@ -180,7 +186,7 @@ impl<'a, M: Model + Clone + Hash> Search<'a, M> {
         }
     }
 
-    /// Puts back what the last level has placed.
+    /// Undoes the placements of the top level, and restores the model's state from before them.
     fn undo(&mut self) {
         let Some(level) = self.levels.last_mut() else { return };
         let placed = core::mem::take(&mut level.placed);
@@ -191,13 +197,15 @@ impl<'a, M: Model + Clone + Hash> Search<'a, M> {
         placed.into_iter().rev().for_each(|call| self.toggle(call, false));
     }
 
-    /// Places all reads that may be placed and fit: none can have a better place.
+    /// Places every in-flight read whose reply matches the current state, and returns these reads. Reads do not
+    /// change the state, so placing them later could never be better.
     fn absorb(&mut self) -> Vec<usize> {
         let (mut absorbed, mut place) = (Vec::new(), self.timeline.first());
         while let Some(Mark::Call(call)) = self.timeline.mark(place) {
             place = self.timeline.after(place);
             if self.rules.read_fits(&mut self.state, call) {
-                // Its return may be the very next mark.
+                // `toggle` unlinks the read's return from the timeline. If the cursor points at that return,
+                // move past it first.
                 let is_next = self.timeline.mark(place) == Some(Mark::Return(call));
                 place = if is_next { self.timeline.after(place) } else { place };
                 self.toggle(call, true);
@@ -220,7 +228,8 @@ impl<'a, M: Model + Clone + Hash> Search<'a, M> {
         }
     }
 
-    /// Remembers the last level, whose return cannot be reached, if it is the furthest.
+    /// Records the failure of the top level for the error report, if its return is later than that of every
+    /// earlier failure.
     fn remember(&mut self) {
         let Some(level) = self.levels.last() else { return };
         let Call { id: unexplained, returned: Some(returned), .. } = *self.rules.call(level.closing) else {

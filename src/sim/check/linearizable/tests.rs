@@ -1,4 +1,5 @@
-//! The search against trying all orders, and each kind of lie that it does not accept.
+//! Tests of the linearizability checker. They compare it with a brute-force search, and check that it rejects
+//! each kind of anomaly.
 
 use super::super::history::{End, History};
 use super::super::kv_model::{KvModel, KvOp};
@@ -8,7 +9,7 @@ use super::*;
 use crate::replica::Request;
 use crate::rng::Rng;
 
-/// Whether the search finds an order.
+/// Returns whether the history that `script` describes is linearizable.
 fn has_order(script: &str) -> bool {
     match linearizable(&KvModel::default(), &history(script), 1_000_000) {
         Verdict::Ok { .. } => true,
@@ -18,7 +19,7 @@ fn has_order(script: &str) -> bool {
 }
 
 #[test]
-fn a_stale_read_is_found() {
+fn checker_rejects_a_stale_read() {
     let stale = "
         1 > set x 1
         1 < +OK|
@@ -32,7 +33,7 @@ fn a_stale_read_is_found() {
 }
 
 #[test]
-fn a_lost_acknowledged_write_is_found() {
+fn checker_rejects_a_lost_acknowledged_write() {
     let lost = "
         1 > append x a
         1 < :1|
@@ -44,7 +45,7 @@ fn a_lost_acknowledged_write_is_found() {
 }
 
 #[test]
-fn a_doubled_write_is_found() {
+fn write_applied_twice_is_not_linearizable() {
     let doubled = "
         1 > incr n
         2 > get n
@@ -56,7 +57,7 @@ fn a_doubled_write_is_found() {
 }
 
 #[test]
-fn a_write_that_shows_before_it_was_asked_is_found() {
+fn checker_rejects_a_write_that_is_visible_before_its_request() {
     let early = "
         2 > get x
         2 < $1|1|
@@ -67,7 +68,7 @@ fn a_write_that_shows_before_it_was_asked_is_found() {
 }
 
 #[test]
-fn reads_do_not_go_back() {
+fn checker_rejects_a_read_of_an_older_value_than_an_earlier_read() {
     let back = "
         1 > set x 1
         2 > get x
@@ -79,7 +80,7 @@ fn reads_do_not_go_back() {
 }
 
 #[test]
-fn the_reply_of_another_operation_is_found() {
+fn checker_rejects_a_reply_that_belongs_to_another_operation() {
     let swapped = "
         1 > append x ab
         2 > append x c
@@ -90,8 +91,9 @@ fn the_reply_of_another_operation_is_found() {
 }
 
 #[test]
-fn keys_are_looked_at_by_themselves() {
-    // Each key of a torn MSET has an order: only the replay sees that they have none together.
+fn linearizability_is_checked_per_key_and_misses_a_torn_mset() {
+    // The MGET sees only half of the MSET. Each key on its own is linearizable, so only the replay check can
+    // detect this.
     let torn = "
         1 > mset a 1 b 1
         2 > mget a b
@@ -111,7 +113,7 @@ fn keys_are_looked_at_by_themselves() {
 }
 
 #[test]
-fn keys_of_which_only_the_log_tells_are_left_out() {
+fn linearizability_check_skips_keys_that_get_a_ttl() {
     let with_deadline =
         "1 > set x 1 px 5\n1 < +OK|\n1 > get x\n1 < _|\n1 > set y 1\n1 < +OK|\n1 > get y\n1 < ";
     assert!(has_order(&format!("{with_deadline}$1|1|")));
@@ -120,13 +122,13 @@ fn keys_of_which_only_the_log_tells_are_left_out() {
         has_order(&format!("2 > copy y x\n2 < :0|\n{with_deadline}_|")),
         "it stands together with the other"
     );
-    // A deadline of unknown outcome is one; one that was refused is none.
+    // An EXPIRE of unknown outcome excludes the key from the check, but a refused EXPIRE does not.
     assert!(has_order("1 > set x 1\n1 < +OK|\n2 > expire x 1\n1 > get x\n1 < _|"));
     assert!(!has_order("1 > set x 1\n1 < +OK|\n2 > expire x 1\n2 not done\n1 > get x\n1 < _|"));
 }
 
 #[test]
-fn what_touches_every_key_is_seen_at_each() {
+fn flushall_and_randomkey_are_checked_against_every_key() {
     let flushed = "1 > mset a 1 b 2\n1 < +OK|\n1 > flushall\n1 < +OK|\n1 > get b\n1 < ";
     assert!(has_order(&format!("{flushed}_|")));
     assert!(!has_order(&format!("{flushed}$1|2|")));
@@ -135,7 +137,7 @@ fn what_touches_every_key_is_seen_at_each() {
 }
 
 #[test]
-fn a_torn_rename_is_found_and_a_torn_transaction() {
+fn partially_applied_rename_or_transaction_is_not_linearizable() {
     let renamed = "1 > set a 1\n1 < +OK|\n1 > rename a b\n1 < +OK|\n1 > get a\n1 < ";
     assert!(has_order(&format!("{renamed}_|\n1 > get b\n1 < $1|1|")));
     assert!(!has_order(&format!("{renamed}_|\n1 > get b\n1 < _|")));
@@ -155,7 +157,7 @@ fn a_torn_rename_is_found_and_a_torn_transaction() {
 }
 
 #[test]
-fn what_is_reported_is_the_first_return_that_no_order_reaches() {
+fn violation_report_names_the_first_reply_that_no_order_explains() {
     let script = "
         1 > set x 1
         1 < +OK|
@@ -179,12 +181,12 @@ fn what_is_reported_is_the_first_return_that_no_order_reaches() {
 }
 
 #[test]
-fn many_unknown_outcomes_cost_little_while_there_is_an_order() {
+fn linearizable_history_with_many_unknown_outcomes_needs_few_search_steps() {
     let mut history = HistoryOf::<KvModel>::new();
     let mut number = 0;
     for at in 0..2_000 {
         let words = |op: &str| KvOp::from(super::super::testing::words(op));
-        // A hundred increments are lost, every fifth of which was done.
+        // A hundred increments get no reply, and every fifth of them took effect.
         if at % 20 == 0 {
             history.ask(at, at, words("incr n"));
             number += i64::from(at % 100 == 0);
@@ -198,7 +200,7 @@ fn many_unknown_outcomes_cost_little_while_there_is_an_order() {
 }
 
 #[test]
-fn equal_operations_of_unknown_outcome_are_not_tried_in_all_their_orders() {
+fn search_does_not_permute_identical_operations_of_unknown_outcome() {
     let lost = "1 > incr n\n".repeat(12);
     let Verdict::Illegal(illegal) =
         linearizable(&KvModel::default(), &history(&format!("{lost} 2 > get n\n2 < $2|13|")), 200)
@@ -210,7 +212,7 @@ fn equal_operations_of_unknown_outcome_are_not_tried_in_all_their_orders() {
 }
 
 #[test]
-fn what_overwrites_one_key_of_an_object_does_not_overwrite_the_others() {
+fn blind_write_to_one_key_does_not_hide_earlier_writes_to_related_keys() {
     let mut history = HistoryOf::<Registers>::new();
     let mut done = |op: Op, reply: Option<u8>| {
         let id = history.ask(1, 0, op);
@@ -226,7 +228,7 @@ fn what_overwrites_one_key_of_an_object_does_not_overwrite_the_others() {
 }
 
 #[test]
-fn a_budget_that_is_used_up_decides_nothing() {
+fn verdict_is_undecided_when_the_search_budget_runs_out() {
     let mut history = HistoryOf::<KvModel>::new();
     let words = |op: String| KvOp::from(super::super::testing::words(&op));
     for n in 0..20 {
@@ -247,7 +249,8 @@ fn a_budget_that_is_used_up_decides_nothing() {
     );
 }
 
-/// Two registers, and what moves one into the other.
+/// A small model with two registers. `Op::Move` moves the first register into the second, which makes them one
+/// object.
 #[derive(Debug, Clone, Hash, Default)]
 struct Registers([u8; 2]);
 
@@ -255,7 +258,7 @@ struct Registers([u8; 2]);
 enum Op {
     Get(usize),
     Set(usize, u8),
-    /// Answers nothing.
+    /// Sets a register and always replies 0, so it is a blind write.
     Put(usize, u8),
     Add(usize),
     Move,
@@ -316,7 +319,7 @@ fn random_op(rng: &mut Rng) -> Op {
     }
 }
 
-/// Whether any order of a history's operations explains its replies, by trying all.
+/// Returns whether `history` is linearizable, by trying every order of its operations.
 fn brute_force(state: &Registers, history: &HistoryOf<Registers>, placed: &mut Vec<bool>) -> bool {
     let operations = history.operations();
     let left = |id: &usize| !placed[*id] && operations[*id].end != End::NotDone;
@@ -336,7 +339,8 @@ fn brute_force(state: &Registers, history: &HistoryOf<Registers>, placed: &mut V
     })
 }
 
-/// A small history whose replies are drawn, or, if `honest`, those of one copy at some moment of each operation.
+/// Generates a small random history. If `honest` is set, each operation really executes at some point after its
+/// request, so the history is linearizable. Otherwise the replies are random.
 fn small_history(rng: &mut Rng, honest: bool) -> HistoryOf<Registers> {
     let (mut history, mut open): (HistoryOf<Registers>, Vec<(OpId, Option<u8>)>) =
         (History::new(), Vec::new());
@@ -370,7 +374,7 @@ fn small_history(rng: &mut Rng, honest: bool) -> HistoryOf<Registers> {
 }
 
 #[test]
-fn the_search_agrees_with_trying_all_orders() {
+fn linearizability_search_agrees_with_brute_force_on_random_histories() {
     let mut rng = Rng::new(5);
     let (mut legal, mut illegal) = (0, 0);
     for round in 0..6_000 {
@@ -391,7 +395,7 @@ fn the_search_agrees_with_trying_all_orders() {
     assert!(legal > 1_800 && illegal > 3_000, "{legal} {illegal}");
 }
 
-/// Whether what was asked before the return of operation `last` has an order.
+/// Returns whether the operations that were requested before the operation `last` returned are linearizable.
 fn has_order_up_to(history: &HistoryOf<Registers>, last: OpId) -> bool {
     let end = history.operations()[last].reply().unwrap().0.order;
     let asked = history.operations().iter().filter(|operation| operation.asked.order < end);

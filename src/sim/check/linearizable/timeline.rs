@@ -1,25 +1,27 @@
-//! The requests and returns of answered operations in real-time order. Operations can be taken out
-//! and put back.
+//! The calls and returns of answered operations, in real-time order. The search unlinks an operation when it
+//! places it, and links it again when it backtracks.
 
-/// Something that happened; the number is an operation's.
+/// An event on the timeline: the call or the return of the operation with this index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mark {
     Call(usize),
     Return(usize),
 }
 
-/// A doubly linked list over all marks. Place 0 is before the first and behind the last.
+/// A circular doubly linked list of all calls and returns. Position 0 is a sentinel between the last event and
+/// the first.
 #[derive(Debug)]
 pub(super) struct Timeline {
     marks: Vec<Mark>,
     next: Vec<usize>,
     previous: Vec<usize>,
-    /// Where the call and the return of each operation stand.
+    /// The list positions of the call and the return of each operation.
     places: Vec<(usize, usize)>,
 }
 
 impl Timeline {
-    /// The timeline of operations that were called and returned at these moments. `None` is an operation without marks.
+    /// Builds the timeline from the moments of each operation's call and return. An operation of unknown
+    /// outcome is given as `None`, and gets no events.
     pub(super) fn new(spans: impl Iterator<Item = Option<(u64, u64)>>) -> Self {
         let (mut moments, mut count) = (Vec::new(), 0);
         for (number, span) in spans.enumerate() {
@@ -45,22 +47,22 @@ impl Timeline {
         }
     }
 
-    /// The place of the first mark left; 0 if there is none.
+    /// Returns the position of the first remaining event, or 0 if the list is empty.
     pub(super) fn first(&self) -> usize {
         self.next[0]
     }
 
-    /// The place behind this one.
+    /// Returns the position that follows `place`.
     pub(super) fn after(&self, place: usize) -> usize {
         self.next[place]
     }
 
-    /// What stands at a place.
+    /// Returns the event at the position `place`, or `None` for the sentinel.
     pub(super) fn mark(&self, place: usize) -> Option<Mark> {
         self.marks.get(place.checked_sub(1)?).copied()
     }
 
-    /// Takes an operation out.
+    /// Unlinks the call and the return of the operation `number`.
     pub(super) fn lift(&mut self, number: usize) {
         let (call, back) = self.places[number];
         for place in [call, back] {
@@ -70,7 +72,8 @@ impl Timeline {
         }
     }
 
-    /// Puts the operation back that was taken out last.
+    /// Links the operation `number` into the list again. Operations must be put back in the reverse order of
+    /// their removal.
     pub(super) fn put_back(&mut self, number: usize) {
         let (call, back) = self.places[number];
         for place in [back, call] {

@@ -1,5 +1,5 @@
-//! The ways to reach one return: which operations in flight are placed before it, and in which
-//! order.
+//! Enumerates the ways to get past one return in the linearizability search: which concurrent operations are
+//! placed before the returning operation, and in which order. The enumeration is breadth-first.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::hash::Hash;
@@ -7,12 +7,13 @@ use std::hash::Hash;
 use super::super::model::Model;
 use super::rules::Rules;
 
-/// Operations placed one behind the other, and where they lead.
+/// A sequence of placed operations, and the model state that results from it.
 pub(super) struct Path<M> {
     pub(super) placed: Vec<usize>,
     pub(super) state: M,
     pub(super) print: u128,
-    /// If the last one is of unknown outcome, the state before it.
+    /// The state before the last placed operation, if that operation's outcome is unknown. Used to test whether
+    /// the operation was needed.
     before_unknown: Option<M>,
     is_closed: bool,
 }
@@ -23,25 +24,27 @@ impl<M> Path<M> {
     }
 }
 
-/// The paths to one return that are left, the shortest first.
+/// A breadth-first enumeration of the sequences of operations that place the returning operation, `closing`.
 pub(super) struct Window<M> {
     closing: usize,
     candidates: Vec<usize>,
     open: VecDeque<Path<M>>,
-    /// Paths that reached the return on the way.
+    /// Paths that already contain `closing`, because it is a read that matched along the way.
     reached: VecDeque<Path<M>>,
     seen: BTreeSet<u128>,
 }
 
 impl<M: Model + Clone + Hash> Window<M> {
-    /// All ways to place some of `candidates` and then `closing`, beginning at `root`, where `closing` alone was tried.
+    /// Starts enumerating the ways to place some of `candidates` and then `closing`, from the state in `root`.
+    /// The caller has already tried to place `closing` alone.
     pub(super) fn new(closing: usize, candidates: Vec<usize>, mut root: Path<M>) -> Self {
         root.is_closed = true;
         let seen = BTreeSet::from([root.print]);
         Self { closing, candidates, open: VecDeque::from([root]), reached: VecDeque::new(), seen }
     }
 
-    /// The next path that ends with `closing`. `is_placed` says what stands before the window.
+    /// Returns the next path that places `closing`, or `None` if no path or no budget is left. `is_placed`
+    /// marks the operations that the search placed before this window.
     pub(super) fn next(&mut self, rules: &mut Rules<'_, M>, is_placed: &[bool]) -> Option<Path<M>> {
         loop {
             if let Some(path) = self.reached.pop_front() {
@@ -63,12 +66,13 @@ impl<M: Model + Clone + Hash> Window<M> {
         }
     }
 
-    /// Places one more operation behind `path`, each in turn.
+    /// Extends `path` by each eligible candidate in turn, and queues the resulting paths that were not seen
+    /// before.
     fn branch(&mut self, path: &Path<M>, rules: &mut Rules<'_, M>, is_placed: &[bool]) {
         for at in 0..self.candidates.len() {
             let call = self.candidates[at];
             let stands = |call: usize| is_placed[call] || path.placed.contains(&call);
-            // Of equal operations of unknown outcome the first asked goes first.
+            // Identical operations of unknown outcome are interchangeable, so try them only in request order.
             let waits = rules.twin(call).is_some_and(|twin| !stands(twin));
             if call == self.closing || stands(call) || waits {
                 continue;
@@ -87,7 +91,8 @@ impl<M: Model + Clone + Hash> Window<M> {
         }
     }
 
-    /// Places all reads that fit: none can have a better place.
+    /// Appends to `path` every candidate read whose reply matches its state. Reads do not change the state, so
+    /// placing them later could never be better.
     fn absorb(&self, path: &mut Path<M>, rules: &mut Rules<'_, M>) {
         for &call in &self.candidates {
             if !path.placed.contains(&call) && rules.read_fits(&mut path.state, call) {
@@ -98,8 +103,11 @@ impl<M: Model + Clone + Hash> Window<M> {
     }
 }
 
-/// `path` and one write behind it, if it is answered as it was answered, and if it needs what is before it: an operation
-/// of unknown outcome is placed only for the sake of the one behind it.
+/// Returns `path` extended by the write `call`, or `None` if the write's recorded reply is not correct there.
+///
+/// Also returns `None` if the result would contain a useless operation of unknown outcome. That is the case if
+/// `call` has an unknown outcome and changes nothing, or if `path` ends with such an operation and `call` would
+/// give the same result without it.
 fn extend<M: Model + Clone + Hash>(path: &Path<M>, call: usize, rules: &mut Rules<'_, M>) -> Option<Path<M>> {
     if path.before_unknown.is_some() && rules.call(call).overwrites {
         return None;

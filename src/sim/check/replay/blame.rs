@@ -1,4 +1,5 @@
-//! The error message for an operation without a place.
+//! Builds the replay's error reports. When an operation cannot be placed, this module works out which rule was
+//! violated and describes the violation.
 
 use super::super::contradiction::{Contradiction, Rule, brief, describe};
 use super::super::history::OpId;
@@ -23,7 +24,8 @@ impl<M: Model> Sweep<'_, M> {
         self.contradiction(Rule::Asked, None, &format!("no client asked for the command {command}"))
     }
 
-    /// The entry is operation `id`, which may not be placed yet.
+    /// Reports that `entry` holds the operation `id`, which may not be placed yet. Either an operation that
+    /// returned before its request is still unplaced, or the entry was applied before the request was sent.
     pub(super) fn comes_too_early(&mut self, entry: &Committed, id: OpId) -> Contradiction {
         let asked = self.history.operations()[id].asked;
         match self.oldest() {
@@ -41,7 +43,8 @@ impl<M: Model> Sweep<'_, M> {
         }
     }
 
-    /// Operation `id` returned, and its place is not where it must be.
+    /// Reports that the operation `id` should have been placed by now, but was not. The cause is an impossible
+    /// read, a lost write, or a write that comes too late in the log.
     pub(super) fn has_no_place(&self, id: OpId) -> Contradiction {
         if self.parts[id] == Part::Read {
             return self.fits_nowhere(id);
@@ -55,9 +58,10 @@ impl<M: Model> Sweep<'_, M> {
         self.contradiction(rule, Some(id), &format!("its place in the log is {}", entry.index))
     }
 
-    /// The read `id` returned, and no state that it may have seen explains its reply.
+    /// Reports that the reply to the read `id` matches none of the states that the read could have seen.
     fn fits_nowhere(&self, id: OpId) -> Contradiction {
-        // What returned first of all that have no place was held back by nothing, so it has been tried.
+        // This read returned earliest among the unplaced operations. No other operation can have delayed it, so
+        // it has been tried and is in `waiting`.
         let tried = self.waiting.iter().find(|waiting| waiting.id == id);
         let right = tried.map(|Waiting { from, until, expected, .. }| {
             format!(
@@ -68,7 +72,8 @@ impl<M: Model> Sweep<'_, M> {
         self.contradiction(Rule::Read, Some(id), &right.unwrap_or_default())
     }
 
-    /// The first entry ahead that has the name, or else the bytes, of a write.
+    /// Returns the first log entry after the current index that holds the write `id`. A write is matched by its
+    /// session and sequence number if it has them, and otherwise by its bytes.
     fn entry_ahead(&self, id: OpId) -> Option<&Committed> {
         let (name, asked) = identity::<M>(&self.history.operations()[id])?;
         let is_it = |entry: &&Committed| match &entry.request {

@@ -1,8 +1,8 @@
-//! The rules of exactly-once sessions, implemented again from their description, to decide which
-//! entries took effect.
+//! An independent reimplementation of exactly-once sessions, which the replay uses to decide which log entries
+//! took effect.
 //!
-//! A session stores which numbers ran, without their replies: the reply to a retry is compared with
-//! the reply to the one execution.
+//! A modelled session stores which sequence numbers ran, but not their replies. The replay compares the reply
+//! to a retry with the reply of the single execution.
 
 use std::collections::BTreeMap;
 
@@ -12,19 +12,19 @@ use crate::raft::LogIndex;
 use crate::replica::{self, SessionId};
 use crate::time::Millis;
 
-/// Most sessions that one entry ends.
+/// The maximum number of sessions that expire at one log entry.
 const EXPIRED_PER_ENTRY: usize = 64;
 
 /// The limits that the leaders of a run give to new sessions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SessionLimits {
-    /// Most sessions at once.
+    /// The maximum number of sessions that may be open at the same time.
     pub max_sessions: usize,
-    /// How many numbers may be used, counted from the lowest open one.
+    /// The number of sequence numbers that a session may use, counted from its lowest unacknowledged number.
     pub window: u64,
-    /// Maximum bytes of replies kept for one session.
+    /// The maximum total size of the replies cached for one session, in bytes.
     pub reply_bytes: u64,
-    /// Idle time after which a session expires, in milliseconds of log time.
+    /// The idle time after which a session expires, in milliseconds on the clock of `Stamp::cluster_ms`.
     pub ttl_ms: Millis,
 }
 
@@ -44,7 +44,8 @@ struct Session {
     nonce: Bytes,
     used: Millis,
     floor: u64,
-    /// The numbers that ran and were not acknowledged, with the bytes of their replies.
+    /// The sequence numbers that ran and are not acknowledged yet, each with the size of its cached reply in
+    /// bytes.
     ran: BTreeMap<u64, u64>,
 }
 
@@ -57,12 +58,13 @@ impl Session {
     }
 }
 
-/// All sessions after some entry.
+/// The open sessions at one position of the log.
 #[derive(Debug)]
 pub(super) struct Sessions {
     limits: SessionLimits,
     open: BTreeMap<SessionId, Session>,
-    /// No session expires before this time. A new one or a new use puts nothing earlier.
+    /// A lower bound on the time at which the next session expires, so that most entries can skip the scan.
+    /// Opening or using a session never makes that time earlier.
     none_before: Millis,
 }
 
@@ -71,7 +73,7 @@ impl Sessions {
         Self { limits, open: BTreeMap::new(), none_before: 0 }
     }
 
-    /// Ends sessions at an entry of any kind.
+    /// Removes up to `EXPIRED_PER_ENTRY` sessions that have expired by `now`. Called for every log entry.
     pub(super) fn pass(&mut self, now: Millis) {
         if now <= self.none_before {
             return;
@@ -91,7 +93,8 @@ impl Sessions {
         }
     }
 
-    /// The entry at `index` opens a session.
+    /// Applies an `OpenSession` entry, whose `index` becomes the session id. Opens no new session if a live
+    /// session has the same nonce, or if the session limit is reached.
     pub(super) fn open(&mut self, index: LogIndex, nonce: &Bytes, now: Millis) {
         let same = self.open.iter().find(|(_, session)| !nonce.is_empty() && session.nonce == nonce);
         if let Some(id) = same.map(|(&id, _)| id)
@@ -105,12 +108,14 @@ impl Sessions {
         }
     }
 
-    /// An entry closes a session.
+    /// Applies a `CloseSession` entry.
     pub(super) fn close(&mut self, id: SessionId) {
         self.open.remove(&id);
     }
 
-    /// Whether an entry with number `seq` of a session runs.
+    /// Returns whether the entry with the sequence number `seq` of the session `id` is executed. An entry is
+    /// skipped if the session is gone, if `seq` is a duplicate or outside the window, or if the session's reply
+    /// cache is full.
     pub(super) fn admits(&mut self, id: SessionId, seq: u64, ack: u64, now: Millis) -> bool {
         let SessionLimits { window, reply_bytes, .. } = self.limits;
         let Some(session) = self.touch(id, now) else { return false };
@@ -125,7 +130,7 @@ impl Sessions {
         seq - session.floor < window && session.ran.values().sum::<u64>() < reply_bytes
     }
 
-    /// The entry with number `seq` ran, and its reply is kept.
+    /// Records that the sequence number `seq` was executed, and that its cached reply takes `kept_bytes` bytes.
     pub(super) fn ran(&mut self, id: SessionId, seq: u64, ack: u64, kept_bytes: u64) {
         if let Some(session) = self.open.get_mut(&id) {
             session.ran.insert(seq, kept_bytes);

@@ -1,4 +1,5 @@
-//! The one pass over the log.
+//! The replay's single pass over the log. It executes each write on the model, and places each read at the
+//! first position at which its reply is correct.
 
 use super::super::contradiction::{Contradiction, Rule, brief};
 use super::super::history::{End, HistoryOf, Moment, OpId};
@@ -10,48 +11,49 @@ use crate::raft::LogIndex;
 use crate::replica::{Context, Request, SessionId, UnixTime};
 use crate::time::Millis;
 
-/// How an operation takes part.
+/// The role of an operation in the replay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Part {
     Write,
-    /// A read that was answered.
+    /// A read that received a reply, which the replay must place.
     Read,
-    /// Nothing to judge.
+    /// An operation that is not checked: an unanswered read or a local read.
     None,
 }
 
-/// A read that may be placed and whose reply did not fit so far.
+/// A read that is eligible for placement, but whose reply has not matched any state so far.
 #[derive(Debug)]
 pub(super) struct Waiting<R> {
     pub(super) id: OpId,
-    /// The first index behind which it might have stood, and what would have been right there.
+    /// The first log index after which the read was tried. `expected` is the correct reply at that index.
     pub(super) from: LogIndex,
     pub(super) expected: R,
-    /// The last index behind which it was tried.
+    /// The last log index after which the read was tried.
     pub(super) until: LogIndex,
 }
 
-/// A pass under way.
+/// The state of the replay during its pass over the log.
 pub(super) struct Sweep<'a, M: Model> {
     model: M,
     pub(super) history: &'a HistoryOf<M>,
     pub(super) log: &'a [Committed],
     times: &'a Times,
-    /// Reads that only a later time than the last entry's explains, and that time.
+    /// Reads whose reply is correct only at a later time than the last entry's timestamp, each with that time.
+    /// For example, such a read saw a key as expired before the log reached its expiry time.
     late: Vec<(OpId, Millis)>,
     unix: UnixTime,
     sessions: Sessions,
     pub(super) writes: Writes,
     pub(super) parts: Vec<Part>,
-    /// The last entry that was met.
+    /// The index and time of the last entry that was processed.
     pub(super) at: Context,
-    /// What was answered and is to be placed, by when it returned.
+    /// The answered operations that must be placed, sorted by when they returned.
     returned: Vec<OpId>,
-    /// How many of these, from the first on, have been placed.
+    /// The length of the prefix of `returned` that is known to be placed.
     settled: usize,
     placed: Vec<Option<LogIndex>>,
     executed: Vec<(Context, OpId)>,
-    /// No read from here on has been tried.
+    /// The id at which the scan for the next untried read resumes.
     next_read: OpId,
     pub(super) waiting: Vec<Waiting<M::Reply>>,
 }
@@ -117,7 +119,8 @@ impl<'a, M: Model> Sweep<'a, M> {
         }
     }
 
-    /// What returned before the entry was applied anywhere has its place before the entry.
+    /// Checks that `entry` directly follows the previous entry, and that every operation that returned before
+    /// any node applied `entry` is already placed.
     fn check_time(&mut self, entry: &Committed) -> Result<(), Contradiction> {
         if entry.index != self.at.index + 1 {
             return Err(self.has_a_gap(entry));
@@ -130,7 +133,7 @@ impl<'a, M: Model> Sweep<'a, M> {
         }
     }
 
-    /// Does what an entry asks for.
+    /// Applies one log entry to the model and to the sessions.
     #[deny(clippy::wildcard_enum_match_arm)]
     fn take(&mut self, entry: &Committed) -> Result<(), Contradiction> {
         let now = entry.stamp.cluster_ms;
@@ -184,7 +187,9 @@ impl<'a, M: Model> Sweep<'a, M> {
         Ok(())
     }
 
-    /// Executes the entry's command, as the operation that it is. Yields the bytes that its reply takes.
+    /// Executes one write command of `entry` on the model, finds the client operation that it belongs to, and
+    /// checks that operation's reply and ordering. Returns the size of the reply in a session's cache, in
+    /// bytes.
     fn execute(
         &mut self,
         entry: &Committed,
@@ -218,7 +223,9 @@ impl<'a, M: Model> Sweep<'a, M> {
         Ok(M::kept_bytes(&expected))
     }
 
-    /// The entry has the name of operation `id`.
+    /// Checks an entry whose session and sequence number identify it as the operation `id`. The command and the
+    /// reply must match, the operation must be eligible for placement, and it must not have been reported as
+    /// not done.
     fn judge_named(
         &mut self,
         entry: &Committed,
@@ -246,11 +253,13 @@ impl<'a, M: Model> Sweep<'a, M> {
         }
     }
 
-    /// What must have been placed before operation `id` and was not.
+    /// Returns the operation that preceded `id` on its connection, if that operation should be placed first but
+    /// is not placed yet.
     fn must_follow(&self, id: OpId) -> Option<OpId> {
         let operations = self.history.operations();
         let mut behind = operations[id].behind;
-        // What was answered without asking anybody saw no state, and may stand between two commands of one entry.
+        // Skip operations that the gateway answered locally, such as invalid commands. They saw no state, and
+        // may lie between two commands that were batched into one entry.
         while let Some(before) = behind.filter(|&before| M::request(&operations[before].op).is_none()) {
             behind = operations[before].behind;
         }
@@ -258,14 +267,16 @@ impl<'a, M: Model> Sweep<'a, M> {
         (self.is_sure(id) && self.is_sure(before)).then_some(before)
     }
 
-    /// The write that was done already, and that says that `id` is not done any more.
+    /// Returns the later write on the same connection by which `id` had to take effect, if that write is
+    /// already placed. Executing `id` now would then be out of order.
     fn comes_after(&self, id: OpId) -> Option<OpId> {
         let settled_by = self.history.operations()[id].settled_by;
         let write = settled_by.filter(|&write| self.placed[write].is_some())?;
         (self.is_sure(id) && self.is_sure(write)).then_some(write)
     }
 
-    /// Whether it is known which entry the operation is. Of several writes that were asked alike another one may be meant.
+    /// Returns whether the operation `id` can be matched to the log unambiguously. That is not possible for a
+    /// write without a session if the history has other writes with the same bytes.
     fn is_sure(&self, id: OpId) -> bool {
         match identity::<M>(&self.history.operations()[id]) {
             Some((None, print)) => self.writes.is_only(print),
@@ -273,7 +284,11 @@ impl<'a, M: Model> Sweep<'a, M> {
         }
     }
 
-    /// Chooses which of the unnamed operations with these bytes the entry is.
+    /// Matches a logged command that has no known session and sequence number to one of the history's writes
+    /// with the same bytes.
+    ///
+    /// Prefers the earliest-returned write whose reply fits `expected`, and falls back to a write of unknown
+    /// outcome. Reports the violated rule if there is neither.
     fn choose(
         &mut self,
         entry: &Committed,
@@ -310,7 +325,8 @@ impl<'a, M: Model> Sweep<'a, M> {
         })
     }
 
-    /// Places each read that may be placed and fits the state.
+    /// Places every eligible read whose reply matches the current state. The other eligible reads wait for the
+    /// next entry.
     fn place_reads(&mut self) {
         self.review_late_reads();
         let mut waiting = core::mem::take(&mut self.waiting);
@@ -326,7 +342,8 @@ impl<'a, M: Model> Sweep<'a, M> {
         }
     }
 
-    /// The next read asked, if it may be placed.
+    /// Returns the next untried read in request order, if everything that returned before its request is
+    /// placed.
     fn next_read(&mut self) -> Option<OpId> {
         while *self.parts.get(self.next_read)? != Part::Read {
             self.next_read += 1;
@@ -339,7 +356,8 @@ impl<'a, M: Model> Sweep<'a, M> {
         Some(id)
     }
 
-    /// Places a read behind the last entry, or says what would be right there.
+    /// Places the read `id` after the last processed entry. If the read cannot be placed there, returns the
+    /// expected reply as the error.
     fn place_read(&mut self, id: OpId) -> Result<(), M::Reply> {
         let time = self.explain_read(id)?;
         if time > self.at.unix_ms {
@@ -349,11 +367,13 @@ impl<'a, M: Model> Sweep<'a, M> {
         Ok(())
     }
 
-    /// The first time at which a read behind the last entry has its reply. Otherwise what would be right.
+    /// Returns the earliest time at which the reply to the read `id` is correct in the current state. If there
+    /// is no such time, returns the expected reply as the error.
     fn explain_read(&mut self, id: OpId) -> Result<Millis, M::Reply> {
         let operation = &self.history.operations()[id];
-        // Not from the floor: an entry under way that may prolong a life holds reads back, and an earlier
-        // read may have been explained by time where a later entry was the reason.
+        // Start at the entry's time, not at the later time that `floor` derives from earlier reads. That bound
+        // is not safe for reads: a pending entry that may extend a TTL holds reads back, and an earlier read
+        // that was explained by expiry may really have seen a later entry.
         let first = self.at;
         let expected = self.model.step(first, &operation.op);
         let Some((when, reply)) = operation.reply().filter(|_| self.must_follow(id).is_none()) else {
@@ -371,8 +391,8 @@ impl<'a, M: Model> Sweep<'a, M> {
         time.ok_or(expected)
     }
 
-    /// Forgets late reads whose time the log has reached, and those that the last entry explains as well:
-    /// it may be the true reason.
+    /// Checks the reads in `late` against the current state. Drops a read once the log has reached its time, or
+    /// if the last entry explains its reply without expiry, since that entry may be the real cause.
     fn review_late_reads(&mut self) {
         let mut late = core::mem::take(&mut self.late);
         late.retain_mut(|(id, time)| {
@@ -382,14 +402,15 @@ impl<'a, M: Model> Sweep<'a, M> {
         self.late = late;
     }
 
-    /// The earliest time of a write that was asked at this moment.
+    /// Returns the minimum timestamp for a write that was requested at the history position `asked`. The write
+    /// must not run at an earlier time than any read that returned before its request.
     fn floor(&self, asked: u64) -> Millis {
         let returned = |id: OpId| self.history.operations()[id].reply().map(|(when, _)| when.order);
         let before = self.late.iter().filter(|(id, _)| returned(*id) < Some(asked));
         before.map(|(_, time)| *time).max().unwrap_or(0)
     }
 
-    /// The operation that returned first of those that are not placed, and when it did.
+    /// Returns the unplaced operation that returned earliest, with the moment of its return.
     pub(super) fn oldest(&mut self) -> Option<(OpId, Moment)> {
         loop {
             let &id = self.returned.get(self.settled)?;
@@ -400,7 +421,8 @@ impl<'a, M: Model> Sweep<'a, M> {
         }
     }
 
-    /// What was asked before this moment may be placed.
+    /// Returns the history position of the earliest return of an unplaced operation. Only operations that were
+    /// requested before that position may be placed.
     fn barrier(&mut self) -> u64 {
         self.oldest().map_or(u64::MAX, |(_, when)| when.order)
     }

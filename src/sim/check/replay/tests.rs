@@ -1,4 +1,4 @@
-//! What the replay accepts, and each kind of lie that it does not.
+//! Tests of the replay check: the histories that it accepts, and each kind of anomaly that it must reject.
 
 use super::super::contradiction::Rule;
 use super::super::history::{End, History};
@@ -10,6 +10,7 @@ use super::*;
 use crate::replica::testing::Tape;
 use crate::rng::Rng;
 
+/// Runs the replay check, and returns the log index of each operation. Panics if the check fails.
 fn places(script: &str, entries: &str) -> Vec<Option<LogIndex>> {
     replayed(script, entries).map_or_else(|broken| panic!("{broken}"), |replayed| replayed.placed)
 }
@@ -21,15 +22,15 @@ const SET_AND_GET: &str = "
     1 < $1|1|";
 
 #[test]
-fn what_happened_in_order_is_right() {
+fn replay_accepts_a_write_followed_by_a_read_of_its_value() {
     assert_eq!(places(SET_AND_GET, "noop\nset x 1"), [Some(2), Some(2)]);
 }
 
 #[test]
-fn a_lost_acknowledged_write_is_found() {
+fn checker_rejects_a_lost_acknowledged_write() {
     assert_eq!(broken("1 > set x 1\n1 < +OK|", "noop"), "lost write");
     assert_eq!(broken("1 > 1.1 set x 1\n1 < +OK|", "open n\n1.2 set x 2"), "asked by nobody");
-    // As soon as something that was asked later is in the log.
+    // The lost write is detected as soon as a write that was requested later appears in the log.
     let two = "
         1 > set x 1
         1 < +OK|
@@ -38,7 +39,7 @@ fn a_lost_acknowledged_write_is_found() {
 }
 
 #[test]
-fn a_stale_read_is_found() {
+fn checker_rejects_a_stale_read() {
     let stale = "
         1 > set x 1
         1 < +OK|
@@ -52,7 +53,7 @@ fn a_stale_read_is_found() {
 }
 
 #[test]
-fn a_read_that_overtakes_a_write_of_its_connection_is_found() {
+fn replay_detects_a_read_that_overtakes_a_write_on_the_same_connection() {
     let is_right = |reply: &str| {
         let script = format!("1 > set x 1\n2 > get x\n1 < +OK|\n2 < {reply}");
         let mut history = history(&script);
@@ -63,7 +64,7 @@ fn a_read_that_overtakes_a_write_of_its_connection_is_found() {
 }
 
 #[test]
-fn a_write_that_overtakes_a_read_of_its_connection_is_found() {
+fn replay_detects_a_write_that_overtakes_a_read_on_the_same_connection() {
     let is_right = |reply: &str| {
         let script = format!("1 > get x\n2 > set x 1\n1 < {reply}\n2 < +OK|");
         let mut history = history(&script);
@@ -74,7 +75,7 @@ fn a_write_that_overtakes_a_read_of_its_connection_is_found() {
 }
 
 #[test]
-fn an_unknown_write_that_is_done_after_a_later_one_of_its_connection_is_found() {
+fn replay_detects_unanswered_write_applied_after_a_later_write_of_its_connection() {
     let is_right = |log_text: &str| {
         let mut history = history("1 > set x 1\n2 > set x 2\n2 < +OK|");
         history.settled(0, 1);
@@ -85,7 +86,7 @@ fn an_unknown_write_that_is_done_after_a_later_one_of_its_connection_is_found() 
 }
 
 #[test]
-fn what_is_refused_without_asking_anybody_may_stand_between_the_commands_of_one_entry() {
+fn replay_keeps_pipeline_order_across_a_locally_rejected_command() {
     let wrong = "-ERR value is not an integer or out of range|";
     let script = format!("1 > set x 1\n2 > incrby n x\n3 > set y 1\n1 < +OK|\n2 < {wrong}\n3 < +OK|");
     let judged = |joined: &str| {
@@ -99,8 +100,9 @@ fn what_is_refused_without_asking_anybody_may_stand_between_the_commands_of_one_
 }
 
 #[test]
-fn of_writes_that_were_asked_alike_no_order_is_demanded() {
-    // Of the two that set x the first entry may be that of client 2, whom the read is behind.
+fn replay_does_not_enforce_connection_order_for_identical_writes() {
+    // Clients 1 and 2 send identical writes. The first log entry may therefore belong to client 2, whose write
+    // the read must follow.
     let script = "1 > set x 1\n2 > set x 1\n3 > exists y\n4 > set y 5\n1 < +OK|\n3 < :0|\n2 < +OK|\n4 < +OK|";
     let judged = |asked: &str| {
         let mut history = history(&script.replace("2 > set x 1", asked));
@@ -113,7 +115,7 @@ fn of_writes_that_were_asked_alike_no_order_is_demanded() {
 }
 
 #[test]
-fn what_a_read_has_seen_dead_stays_dead_unless_an_entry_explains_it() {
+fn replay_detects_time_going_back_after_a_read_saw_a_key_expired() {
     let script = "
         1 > set x 1 px 100
         1 < +OK|
@@ -134,7 +136,7 @@ fn what_a_read_has_seen_dead_stays_dead_unless_an_entry_explains_it() {
 }
 
 #[test]
-fn reads_do_not_go_back() {
+fn checker_rejects_a_read_of_an_older_value_than_an_earlier_read() {
     let back = "
         1 > set x 1
         2 > get x
@@ -143,7 +145,7 @@ fn reads_do_not_go_back() {
         3 < _|
         1 < +OK|";
     assert_eq!(broken(back, "set x 1"), "impossible read");
-    // While the two overlap, either may be first.
+    // If the two reads overlap in time, either may come first.
     let overlapping = "
         1 > set x 1
         2 > get x
@@ -155,7 +157,7 @@ fn reads_do_not_go_back() {
 }
 
 #[test]
-fn a_write_that_is_done_twice_is_found() {
+fn replay_detects_a_write_that_is_applied_twice() {
     let incr = "
         1 > incr n
         1 < :1|";
@@ -173,14 +175,14 @@ fn a_write_that_is_done_twice_is_found() {
 }
 
 #[test]
-fn a_write_that_shows_before_it_was_asked_is_found() {
+fn checker_rejects_a_write_that_is_visible_before_its_request() {
     let early = "
         2 > get x
         2 < $1|1|
         1 > set x 1
         1 < +OK|";
     assert_eq!(broken(early, "set x 1"), "impossible read");
-    // With the times at which entries were applied it shows even if nobody reads.
+    // If the times at which entries were applied are known, the anomaly is detected even without a read.
     let unread = "
         1 > set x 1
         1 < +OK|";
@@ -197,7 +199,7 @@ fn a_write_that_shows_before_it_was_asked_is_found() {
 }
 
 #[test]
-fn writes_in_another_order_than_they_were_answered_in_are_found() {
+fn replay_detects_a_log_order_that_contradicts_real_time_order() {
     let two = "
         1 > set x 1
         1 < +OK|
@@ -214,7 +216,7 @@ fn writes_in_another_order_than_they_were_answered_in_are_found() {
 }
 
 #[test]
-fn the_order_of_one_microsecond_counts() {
+fn replay_respects_the_order_of_events_within_one_microsecond() {
     let mut history = HistoryOf::<KvModel>::new();
     let set = history.ask(1, 7, super::super::testing::words("set x 1").into());
     history.replied(set, 7, super::super::testing::value("+OK|"));
@@ -226,7 +228,7 @@ fn the_order_of_one_microsecond_counts() {
 }
 
 #[test]
-fn a_torn_mset_is_found() {
+fn replay_detects_a_read_of_a_partially_applied_mset() {
     let torn = "
         1 > mset a 1 b 1
         2 > mget a b
@@ -244,7 +246,7 @@ fn a_torn_mset_is_found() {
 }
 
 #[test]
-fn the_reply_of_another_operation_is_found() {
+fn checker_rejects_a_reply_that_belongs_to_another_operation() {
     let swapped = "
         1 > incr a
         2 > append b xy
@@ -260,7 +262,7 @@ fn the_reply_of_another_operation_is_found() {
 }
 
 #[test]
-fn what_was_refused_is_not_in_the_log() {
+fn replay_detects_a_refused_write_in_the_log() {
     let refused = "
         1 > set x 1
         1 not done";
@@ -270,13 +272,13 @@ fn what_was_refused_is_not_in_the_log() {
 }
 
 #[test]
-fn what_nobody_asked_is_not_in_the_log() {
+fn replay_detects_a_logged_write_that_no_client_requested() {
     assert_eq!(broken(SET_AND_GET, "set x 1\nset y 1"), "asked by nobody");
     assert_eq!(broken("1 > 1.1 set x 1", "open n\n1.1 set x 2"), "asked by nobody");
 }
 
 #[test]
-fn a_command_that_never_gets_to_the_log_is_held_to_its_error() {
+fn replay_checks_the_error_reply_of_an_invalid_command() {
     let wrong = "
         1 > incrby n x
         1 < -ERR value is not an integer or out of range|";
@@ -288,7 +290,7 @@ fn a_command_that_never_gets_to_the_log_is_held_to_its_error() {
 }
 
 #[test]
-fn unknown_outcomes_may_be_done_or_not_and_at_any_later_time() {
+fn replay_allows_an_unanswered_write_to_take_effect_later_or_never() {
     let unknown = "
         1 > set x 1
         2 > get x
@@ -302,7 +304,7 @@ fn unknown_outcomes_may_be_done_or_not_and_at_any_later_time() {
 }
 
 #[test]
-fn commands_that_were_joined_are_each_asked_by_somebody_and_in_their_order() {
+fn replay_checks_each_command_of_a_batched_entry_in_order() {
     let two = "
         1 > set x 1
         1 > incr x
@@ -319,21 +321,21 @@ fn commands_that_were_joined_are_each_asked_by_somebody_and_in_their_order() {
 }
 
 #[test]
-fn a_retry_of_a_session_runs_once() {
+fn replay_executes_a_retried_session_write_only_once() {
     let once = "
         1 > 1.1 incr n
         1 < :1|
         2 > get n
         2 < $1|1|";
     assert_eq!(places(once, "open n\n1.1 incr n\n1.1 incr n"), [Some(2), Some(2)]);
-    // Nothing says the name: the bytes do.
+    // If the history has no session and sequence number, the write is matched by its bytes.
     assert_eq!(places(&once.replace("1.1 ", ""), "open n\n1.1 incr n\n1.1 incr n"), [Some(2), Some(2)]);
     assert_eq!(broken(once, "open n\n1.1 incr n\nopen m\n3.1 incr n"), "asked by nobody");
     assert_eq!(broken(&once.replace("1.1 ", ""), "open n\n1.1 incr n\nopen m\n3.1 incr n"), "done twice");
 }
 
 #[test]
-fn sessions_end_and_are_limited() {
+fn replay_models_session_close_expiry_and_the_session_limit() {
     let asked = |name: &str| format!("1 > {name} set x 1\n1 < +OK|");
     assert_eq!(places(&asked("2.1"), "noop\nopen n\n2.1 set x 1"), [Some(3)]);
     assert_eq!(broken(&asked("2.1"), "noop\nopen n\nclose 2\n2.1 set x 1"), "lost write");
@@ -341,23 +343,24 @@ fn sessions_end_and_are_limited() {
     assert_eq!(broken(&asked("2.1"), "noop\nopen n\n+1001 noop\n2.1 set x 1"), "lost write");
     assert_eq!(places(&asked("2.1"), "noop\nopen n\n+1000 2.1 set x 1"), [Some(3)]);
     assert_eq!(broken(&asked("5.1"), "noop\nopen n\n5.1 set x 1"), "lost write");
-    // The same nonce finds the session, and its use puts off its end.
+    // Opening with the same nonce returns the existing session, and resets its idle timeout.
     assert_eq!(places(&asked("2.1"), "noop\nopen n\n+600 open n\n+600 2.1 set x 1"), [Some(4)]);
     assert_eq!(broken(&asked("3.1"), "noop\nopen n\nopen n\n3.1 set x 1"), "lost write");
-    // There is room for two.
+    // The test's limit is two open sessions.
     assert_eq!(broken(&asked("3.1"), "open a\nopen b\nopen c\n3.1 set x 1"), "lost write");
     assert_eq!(places(&asked("4.1"), "open a\nopen b\nclose 1\nopen c\n4.1 set x 1"), [Some(5)]);
 }
 
 #[test]
-fn numbers_of_a_session_run_within_its_window_and_above_its_floor() {
+fn replay_skips_sequence_numbers_beyond_the_window_or_already_acknowledged() {
     let asked = |name: &str| format!("1 > {name} set x 1\n1 < +OK|");
-    // The window is of four.
+    // The session window is four sequence numbers.
     assert_eq!(places(&asked("1.3"), "open a\n1.3 set x 1"), [Some(2)]);
     assert_eq!(broken(&asked("1.4"), "open a\n1.4 set x 1"), "lost write");
     assert_eq!(places(&asked("1.4"), "open a\n/1 1.4 set x 1"), [Some(2)]);
     assert_eq!(places(&asked("1.7"), "open a\n/7 1.7 set x 1"), [Some(2)]);
-    // An acknowledgement ends what it covers, its own number and those that never came included.
+    // An acknowledgement retires all sequence numbers below it, even the number of its own entry and numbers
+    // that never reached the log.
     let once = "1 > 1.1 incr n\n1 < :1|\n1 > 1.2 set y 1\n1 < +OK|";
     assert_eq!(places(once, "open a\n1.1 incr n\n/2 1.2 set y 1\n1.1 incr n"), [Some(2), Some(3)]);
     let early = format!("1 > 1.1 incr n\n1 < :1|\n{}", asked("1.2"));
@@ -366,14 +369,15 @@ fn numbers_of_a_session_run_within_its_window_and_above_its_floor() {
         places(&early.replace("1.2", "1.9"), "open a\n/9 1.1 incr n\n1.9 set x 1"),
         [Some(2), Some(3)]
     );
-    // So does that of a retry.
+    // The acknowledgement in a retried entry retires sequence numbers too.
     let retried = "open a\n1.1 incr n\n/9 1.1 incr n\n1.2 set x 1";
     assert_eq!(broken(&early, retried), "lost write");
 }
 
 #[test]
-fn a_session_whose_replies_fill_its_memory_runs_nothing_until_some_are_acknowledged() {
-    // Twenty bytes are full: three of the first reply, and seven more than the value's length of the second.
+fn session_with_full_reply_cache_skips_writes_until_replies_are_acknowledged() {
+    // The reply cache is full at 20 bytes. The first reply (null) takes 3 bytes. The second reply takes 17
+    // bytes with the 10-byte value, and 15 with the 9-byte value.
     let script =
         |value: &str| format!("1 > 1.1 getset y {value}\n1 > 1.2 getset y 2\n1 > 1.3 set x 1\n1 < +OK|");
     let log =
@@ -384,7 +388,7 @@ fn a_session_whose_replies_fill_its_memory_runs_nothing_until_some_are_acknowled
 }
 
 #[test]
-fn a_gap_in_the_log_is_the_callers_error_and_said() {
+fn replay_reports_a_gap_in_the_log() {
     let mut log = super::super::testing::log("noop\nset x 1\nnoop");
     log.remove(1);
     let broken = replay(KvModel::default(), super::super::testing::LIMITS, &log, &History::new());
@@ -392,7 +396,7 @@ fn a_gap_in_the_log_is_the_callers_error_and_said() {
 }
 
 #[test]
-fn equal_writes_are_told_apart_by_their_replies_and_times() {
+fn replay_matches_identical_writes_to_entries_by_reply_and_return_order() {
     let three = "
         1 > set x 1
         2 > set x 1
@@ -402,7 +406,7 @@ fn equal_writes_are_told_apart_by_their_replies_and_times() {
         2 < +OK|
         4 > get x
         4 < $1|1|";
-    // The first of the equal writes in the log must be the one that returned first.
+    // The first of the identical log entries must be matched to the write that returned first.
     assert_eq!(places(three, "set x 1\nset x 2\nset x 1"), [Some(1), Some(3), Some(2), Some(3)]);
     let incr = "
         1 > incr n
@@ -415,7 +419,7 @@ fn equal_writes_are_told_apart_by_their_replies_and_times() {
 }
 
 #[test]
-fn a_contradiction_says_who_and_what_would_be_right() {
+fn replay_error_names_the_operations_and_the_expected_reply() {
     let stale = "
         1 > set x 1
         1 < +OK|
@@ -430,7 +434,7 @@ fn a_contradiction_says_who_and_what_would_be_right() {
 }
 
 #[test]
-fn a_state_machine_judges_itself() {
+fn replay_can_use_the_state_machine_as_its_own_model() {
     let mut history = HistoryOf::<Itself<Tape>>::new();
     let write = history.ask(1, 1, Request::Write("a".into()));
     history.replied(write, 2, "1".into());
@@ -462,8 +466,8 @@ fn a_state_machine_judges_itself() {
     assert_eq!(broken.unwrap_err().rule, super::super::Rule::Kept);
 }
 
-/// A run of some clients against one copy of the model, each of whose operations takes effect at some moment between the asking
-/// and the reply; and its log.
+/// The history and the log of a correct random run. Several clients use a single copy of the model, and each
+/// operation takes effect at some moment between its request and its reply.
 struct Run {
     history: HistoryOf<KvModel>,
     log: Vec<Committed>,
@@ -474,7 +478,7 @@ fn run(rng: &mut Rng, operations: usize, clients: u64) -> Run {
     use super::super::testing::words;
     let mut history = HistoryOf::<KvModel>::new();
     let (mut log, mut model) = (Vec::new(), KvModel::default());
-    // For each client the operation under way, and its reply once it took effect.
+    // The in-flight operation of each client, with its reply once the operation has taken effect.
     let mut open: Vec<Option<(OpId, Option<crate::codec::resp::Value>)>> = vec![None; clients as usize];
     let mut now = 0;
     while history.operations().len() < operations || open.iter().any(Option::is_some) {
@@ -499,7 +503,8 @@ fn run(rng: &mut Rng, operations: usize, clients: u64) -> Run {
             Some((id, None)) => {
                 let op = &history.operations()[id].op;
                 let context = Context::at(log.len() as u64, 0);
-                // Some are lost, before or after they took effect.
+                // Some operations get no reply. They are dropped either here, before they take effect, or
+                // below, afterwards.
                 if rng.chance(1, 20) {
                     continue;
                 }
@@ -518,7 +523,7 @@ fn run(rng: &mut Rng, operations: usize, clients: u64) -> Run {
 }
 
 #[test]
-fn whatever_really_happened_is_right_and_a_changed_reply_is_not() {
+fn replay_accepts_correct_random_histories_and_rejects_a_corrupted_reply() {
     let mut rng = Rng::new(3);
     let mut found = 0;
     for _ in 0..300 {
@@ -528,7 +533,7 @@ fn whatever_really_happened_is_right_and_a_changed_reply_is_not() {
         replayed.unwrap_or_else(|broken| panic!("{broken}"));
         let verdict = linearizable(&KvModel::default(), &history, 100_000);
         assert!(matches!(verdict, Verdict::Ok { .. }), "{verdict:?}");
-        // A number that nothing writes.
+        // Corrupt one reply: replace it with 77, which no operation of this run can return.
         let ids = 0..history.operations().len();
         let answered: Vec<_> =
             ids.filter(|&id| matches!(history.operations()[id].end, End::Replied { .. })).collect();
@@ -539,7 +544,8 @@ fn whatever_really_happened_is_right_and_a_changed_reply_is_not() {
     assert_eq!(found, 300);
 }
 
-/// All placements of the reads, by trying: whether one is right. The log's writes are in the history in its order.
+/// Returns whether the reads of `history` have a correct placement, by trying all placements. `writes` lists
+/// the history's writes in log order.
 fn has_placement(history: &HistoryOf<KvModel>, writes: &[OpId]) -> bool {
     use super::super::model::Model;
     let operations = history.operations();
@@ -591,14 +597,14 @@ fn has_placement(history: &HistoryOf<KvModel>, writes: &[OpId]) -> bool {
 }
 
 #[test]
-fn the_sweep_agrees_with_trying_all_placements() {
+fn replay_agrees_with_brute_force_placement_on_random_histories() {
     use super::super::testing::{value, words};
     let mut rng = Rng::new(17);
     let (mut right, mut wrong) = (0, 0);
     for _ in 0..2_000 {
         let mut history = HistoryOf::<KvModel>::new();
         let (mut open, mut writes, mut log) = (Vec::new(), Vec::new(), Vec::new());
-        // Distinct writes, so that the log says which is which.
+        // Each write sets a different value, so every log entry matches exactly one operation.
         while history.operations().len() < 7 || !open.is_empty() {
             if history.operations().len() < 7 && (open.is_empty() || rng.chance(1, 2)) {
                 let number = history.operations().len();
@@ -611,7 +617,8 @@ fn the_sweep_agrees_with_trying_all_placements() {
                 let reply = seen.map_or_else(|| "_|".into(), |seen| format!("$1|{seen}|"));
                 let reply = if is_read { value(&reply) } else { value("+OK|") };
                 if !is_read {
-                    // In the order of the replies, mostly.
+                    // Writes usually enter the log in the order of their replies. One in four goes before the
+                    // previous write.
                     let at = writes.len() - usize::from(rng.chance(1, 4) && !writes.is_empty());
                     writes.insert(at, id);
                 }

@@ -1,13 +1,16 @@
-//! Finds the operation of the history that belongs to an entry of the log.
+//! Matches each write in the log to the operation of the history that requested it.
 //!
-//! A named operation belongs to the entry with its session and number. Others are found by their
-//! bytes. If several requests are equal, the entry belongs to the one that must be placed first:
-//! among those that may be placed and whose reply matches, the one that returned first, and only if
-//! there is none, one of unknown outcome. No other choice is better. Suppose that in some correct
-//! placement this entry is B, while A, which returned before B and may be placed here too, comes
-//! later. Exchange them. A may be placed here. What was requested after A returned came after A's
-//! old place, so it comes after this one as well. What was requested after B returned was requested
-//! after A returned too, so it comes after A's old place, where B is now.
+//! A *named* operation has a session and a sequence number, and belongs to the entry with the same session and
+//! number. Unnamed operations are matched by their bytes. If several requests are identical, the entry is
+//! matched to the request that must be placed first. Among the requests that may be placed and whose reply
+//! matches, that is the request that returned first. A request of unknown outcome is chosen only if no answered
+//! request qualifies.
+//!
+//! This greedy choice is never worse than another. Suppose that some correct placement matches this entry to B,
+//! while A, which returned before B and may be placed here too, comes later. Exchange A and B. A may be placed
+//! here. Whatever was requested after A returned came after A's old position, so it also comes after this
+//! earlier position. Whatever was requested after B returned was also requested after A returned, so it comes
+//! after A's old position, which B takes.
 
 use std::collections::BTreeMap;
 
@@ -18,37 +21,42 @@ use super::super::model::Model;
 use crate::raft::LogIndex;
 use crate::replica::{Request, SessionId};
 
-/// The bytes of a write in the log, as a number.
+/// A 128-bit hash of a write's bytes in the log.
 pub(super) type Print = u128;
 
-/// The writes of a history, by name and by bytes.
+/// An index of a history's writes: by session and sequence number if they are known, and otherwise by the hash
+/// of the bytes.
 #[derive(Debug, Default)]
 pub(super) struct Writes {
     named: Vec<((SessionId, u64), OpId)>,
-    /// In each group of equal bytes in the order in which they were asked.
+    /// The writes without a session and sequence number, sorted by hash and then by request order.
     unnamed: Vec<(Print, OpId)>,
-    /// Of the groups that the log has come to, those that are not used up.
+    /// The groups of identical writes that the replay has encountered in the log and that still have unmatched
+    /// members, keyed by hash.
     groups: BTreeMap<Print, Group>,
 }
 
-/// Unnamed writes of equal bytes that were not placed yet.
+/// A group of identical writes without a session, which have not been matched to log entries yet.
 #[derive(Debug)]
 pub(super) struct Group {
-    /// Places in `unnamed` of those that may not be placed yet.
+    /// The start of the range `next..end` of `Writes::unnamed` that holds the group's writes that are not yet
+    /// eligible for placement.
     next: usize,
     end: usize,
-    /// Those that may be placed: answered, of unknown outcome, and reported as not done.
+    /// The answered writes that are eligible for placement. `unknown` and `not_done` hold the eligible writes
+    /// with those outcomes.
     pub(super) answered: Vec<OpId>,
     pub(super) unknown: Vec<OpId>,
     pub(super) not_done: Vec<OpId>,
 }
 
-/// The bytes of a request in the log, as a number.
+/// Returns the hash of a command's bytes in the log.
 pub(super) fn print(command: &[u8]) -> Print {
     xxh3_128(command)
 }
 
-/// The name of an operation in the log, and its bytes there.
+/// Returns what identifies a write in the log: its session and sequence number, if any, and the hash of its
+/// bytes. Returns `None` if the operation is not a write.
 pub(super) fn identity<M: Model>(
     operation: &Operation<M::Op, M::Reply>,
 ) -> Option<(Option<(SessionId, u64)>, Print)> {
@@ -62,7 +70,7 @@ pub(super) fn identity<M: Model>(
 }
 
 impl Writes {
-    /// Takes in a write.
+    /// Adds the write `operation` to the index.
     pub(super) fn add<M: Model>(&mut self, id: OpId, operation: &Operation<M::Op, M::Reply>) {
         match identity::<M>(operation) {
             Some((Some(name), _)) => self.named.push((name, id)),
@@ -71,31 +79,33 @@ impl Writes {
         }
     }
 
-    /// All writes are in.
+    /// Sorts the index. Call this after the last `add` and before any lookup.
     pub(super) fn seal(&mut self) {
         self.named.sort_unstable();
         self.unnamed.sort_unstable();
     }
 
-    /// The first operation asked of a name.
+    /// Returns the first operation that was sent with the session and sequence number in `name`.
     pub(super) fn named(&self, name: (SessionId, u64)) -> Option<OpId> {
         let at = self.named.partition_point(|&(other, _)| other < name);
         self.named.get(at).filter(|&&(other, _)| other == name).map(|&(_, id)| id)
     }
 
-    /// The first operation asked of those with these bytes: all of them mean the same.
+    /// Returns the first unnamed write whose bytes have the hash `print`. All such writes are the same command,
+    /// so any of them can be run on the model.
     pub(super) fn like(&self, print: Print) -> Option<OpId> {
         let at = self.unnamed.partition_point(|&(other, _)| other < print);
         self.unnamed.get(at).filter(|&&(other, _)| other == print).map(|&(_, id)| id)
     }
 
-    /// Whether only one operation was asked with these bytes.
+    /// Returns whether at most one unnamed write has the hash `print`.
     pub(super) fn is_only(&self, print: Print) -> bool {
         let at = self.unnamed.partition_point(|&(other, _)| other < print);
         self.unnamed.get(at + 1).is_none_or(|&(other, _)| other != print)
     }
 
-    /// The operations with these bytes that are not placed, those that `may_be_placed` by now sorted by their ends.
+    /// Returns the group of unmatched writes with the hash `print`. First moves the writes for which
+    /// `may_be_placed` has become true into the group's lists, according to their outcomes.
     pub(super) fn group<M: Model>(
         &mut self,
         print: Print,
@@ -123,13 +133,14 @@ impl Writes {
         group
     }
 
-    /// The group's next operation, which may not be placed yet.
+    /// Returns the next write with the hash `print` that is not yet eligible for placement.
     pub(super) fn next_of(&self, print: Print) -> Option<OpId> {
         let group = self.groups.get(&print)?;
         (group.next < group.end).then(|| self.unnamed[group.next].1)
     }
 
-    /// Forgets a group that is used up: most are of one operation.
+    /// Drops the group with the hash `print` if all its writes are matched. Most groups have a single write, so
+    /// this keeps the map small.
     pub(super) fn tidy(&mut self, print: Print) {
         if self.groups.get(&print).is_some_and(Group::is_used_up) {
             self.groups.remove(&print);

@@ -1,4 +1,4 @@
-//! Random commands, most of them right.
+//! Generates random commands for the model's tests. Most of the commands are valid.
 
 use bytes::Bytes;
 
@@ -7,7 +7,8 @@ use crate::kv::parse;
 use crate::raft::LogIndex;
 use crate::rng::Rng;
 
-/// A command and what may follow it. A capital letter is a word to be drawn.
+/// A template for a random command: a command line, and the options that may be appended to it. Each capital
+/// letter is a placeholder for a random argument, such as `K` for a key.
 pub(super) struct Template {
     pub(super) line: &'static str,
     pub(super) options: &'static [&'static str],
@@ -82,12 +83,14 @@ pub(super) const TEMPLATES: [Template; 53] = [
     of("nonsense K"),
 ];
 
-/// A command; now and then WATCH, or EXEC of what was `watched`.
+/// Returns a random operation. Usually this is a single command, and sometimes a read of key versions (as for
+/// WATCH) or a transaction that depends on `watched`.
 pub(super) fn op(rng: &mut Rng, now: i64, watched: &mut Vec<(Bytes, LogIndex)>) -> KvOp {
     match rng.below(10) {
         0 => KvOp::Versions((0..1 + rng.below(2)).map(|_| word("K", rng, now)).collect()),
         1 => {
-            // Arguments that are wrong are answered by the gateway, which queues them.
+            // Use only commands that parse. Argument errors inside MULTI are handled by the gateway, which this
+            // test does not run.
             let mut fit = || loop {
                 let command = command(rng, now);
                 if parse(&command).is_ok() {
@@ -101,10 +104,10 @@ pub(super) fn op(rng: &mut Rng, now: i64, watched: &mut Vec<(Bytes, LogIndex)>) 
     }
 }
 
-/// A command, as of the time `now`.
+/// Returns a random command. Absolute expiry times are chosen near `now`, in milliseconds.
 fn command(rng: &mut Rng, now: i64) -> Vec<Bytes> {
     let template = &TEMPLATES[rng.below(TEMPLATES.len() as u64) as usize];
-    // What empties the store leaves little to see.
+    // Make FLUSHALL and FLUSHDB rare, because commands on an empty store test little.
     if template.line.starts_with("flush") && !rng.chance(1, 30) {
         return command(rng, now);
     }
@@ -129,7 +132,7 @@ fn command(rng: &mut Rng, now: i64) -> Vec<Bytes> {
 }
 
 fn word(letter: &str, rng: &mut Rng, now: i64) -> Bytes {
-    // Now and then a word of another kind.
+    // Occasionally substitute an argument of the wrong kind, to test error handling.
     let letters = ["K", "N", "V", "I", "O", "B", "S", "T", "M", "A", "D", "P", "F", "G", "Q"];
     let is_odd = letters.contains(&letter) && rng.chance(1, 40);
     let letter = if is_odd { letters[rng.below(letters.len() as u64) as usize] } else { letter };
@@ -199,7 +202,8 @@ fn value(rng: &mut Rng) -> Bytes {
     text.into()
 }
 
-/// A number that INCRBYFLOAT's specification covers, or none.
+/// Returns a random argument for INCRBYFLOAT: either a number in the range that the model supports, or an
+/// invalid or infinite value.
 fn float(rng: &mut Rng) -> String {
     let sign = ["", "-", "", "-", "", "-", "+"][rng.below(7) as usize];
     match rng.below(12) {

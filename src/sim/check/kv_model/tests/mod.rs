@@ -1,4 +1,5 @@
-//! The model against Redis's own replies, and against the store that it judges.
+//! Tests the key-value model against replies recorded from Redis, and against the real store. `draw.rs`
+//! generates random commands, and `time.rs` tests expiry and transactions.
 
 mod draw;
 mod time;
@@ -11,12 +12,12 @@ use crate::sim::check::testing::{value, words};
 
 const NOWHERE: Context = Context::at(0, 0);
 
-/// Where the table of replies begins: its clock is at 1,000,000.
+/// The context in which each scenario of `commands.txt` starts: the clock is at 1,000,000 ms.
 const START: Context = Context::at(0, 1_000_000);
 
 fn ask(store: &mut KvStore, at: Context, op: &KvOp) -> Value {
     let mut out = Vec::new();
-    // As a replica does it at each entry.
+    // Remove expired keys first, as a replica does before it applies each entry.
     store.expire(at, 8);
     match (KvModel::request(op), op) {
         (Some(Request::Write(command)), _) => store.apply(at, &command, &mut out),
@@ -28,7 +29,7 @@ fn ask(store: &mut KvStore, at: Context, op: &KvOp) -> Value {
 }
 
 #[test]
-fn the_model_answers_what_redis_answers() {
+fn model_accepts_the_replies_recorded_from_redis() {
     let (mut model, mut at) = (KvModel::default(), START);
     let mut checked = 0;
     for line in include_str!("../../../../store/kv/tests/commands.txt").lines() {
@@ -41,7 +42,7 @@ fn the_model_answers_what_redis_answers() {
             (model, at) = (KvModel::default(), START);
             continue;
         };
-        // Hexadecimal digits are no number to the model.
+        // The model does not support hexadecimal floats.
         if command.contains("0x") {
             continue;
         }
@@ -55,7 +56,7 @@ fn the_model_answers_what_redis_answers() {
 }
 
 #[test]
-fn the_model_knows_every_command_of_level_0_and_whether_it_writes() {
+fn model_knows_arity_and_readonly_flag_of_every_feature_level_0_command() {
     for template in &draw::TEMPLATES[..draw::TEMPLATES.len() - 1] {
         let line = template.line.replace("K K", "a b").replace(char::is_uppercase, "1");
         let argv = words(&line);
@@ -67,13 +68,14 @@ fn the_model_knows_every_command_of_level_0_and_whether_it_writes() {
             assert!(KvModel::is_read(&argv[..argv.len() - 1].to_vec().into()), "{name}: nothing happens");
         }
         let info = COMMANDS.iter().find(|info| info.name == name).expect("a command of the store");
-        // Without an option GETEX changes nothing.
+        // GETEX is flagged as a write, but is read-only when it has no options.
         let may_write = name == "getex";
         assert!(may_write || command.is_read() == info.flags.contains(&"readonly"), "{name}");
         assert_eq!(KvModel::is_read(&op), matches!(KvModel::request(&op), Some(Request::Read(_))), "{name}");
     }
     let arity = |name| command::KNOWN.iter().find(|known| known.0 == name).map(|known| known.1);
-    // Commands of later levels are compared with Redis instead, unless the model knows them.
+    // The model must know every command of feature level 0. Later commands are optional, because other tests
+    // compare them with Redis.
     let mut modelled = COMMANDS.iter().filter(|info| info.level() == 0 || arity(info.name).is_some());
     assert!(modelled.all(|info| arity(info.name) == Some(info.arity)));
     let has_template = |name: &str| draw::TEMPLATES.iter().any(|t| t.line.split(' ').next() == Some(name));
@@ -81,7 +83,7 @@ fn the_model_knows_every_command_of_level_0_and_whether_it_writes() {
 }
 
 #[test]
-fn the_store_answers_what_the_model_admits() {
+fn store_and_model_agree_on_random_commands() {
     let mut rng = Rng::new(7);
     let (mut model, mut store) = (KvModel::default(), KvStore::empty(1));
     let (mut errors, mut at) = (0, Context::at(0, 1_700_000_000_000));
@@ -111,7 +113,7 @@ fn the_store_answers_what_the_model_admits() {
 }
 
 #[test]
-fn limits_are_the_stores() {
+fn model_and_store_enforce_the_same_key_value_and_reply_size_limits() {
     let of = |len: usize| Bytes::from(vec![b'x'; len]);
     let (mut model, mut store) = (KvModel::default(), KvStore::empty(1));
     let word = |name: &'static str| Bytes::from_static(name.as_bytes());
@@ -137,7 +139,7 @@ fn limits_are_the_stores() {
 }
 
 #[test]
-fn scan_may_answer_some_of_the_keys_and_no_other() {
+fn model_accepts_scan_reply_only_if_it_is_a_subset_of_the_matching_keys() {
     let mut model = KvModel::default();
     model.step(NOWHERE, &words("mset a 1 b 2 c 3").into());
     let admits = |call: &str, reply: &str| {
@@ -159,7 +161,7 @@ fn scan_may_answer_some_of_the_keys_and_no_other() {
 }
 
 #[test]
-fn a_command_of_several_keys_says_to_each_what_it_surely_means() {
+fn multi_key_commands_are_split_into_per_key_operations() {
     let parts = |call: &str, reply: &str| {
         let of = |part: Part<KvOp, Value>| {
             let argv: Vec<_> = part
@@ -191,7 +193,7 @@ fn a_command_of_several_keys_says_to_each_what_it_surely_means() {
 }
 
 #[test]
-fn keys_that_decide_about_each_other_are_looked_at_together() {
+fn keys_of_rename_msetnx_and_exec_are_checked_together() {
     let parts = |op: KvOp, reply: Option<&str>| {
         let said = |part: Part<KvOp, Value>| {
             let keys: Vec<_> =
@@ -226,7 +228,7 @@ fn keys_that_decide_about_each_other_are_looked_at_together() {
 }
 
 #[test]
-fn an_iteration_of_scan_that_misses_a_key_is_found() {
+fn scan_check_detects_an_iteration_that_misses_a_key() {
     use crate::sim::check::testing::{history, replayed};
     let missed = |script: &str, log: &str| {
         let replayed = replayed(script, log).unwrap_or_else(|broken| panic!("{broken}"));
@@ -257,7 +259,8 @@ fn an_iteration_of_scan_that_misses_a_key_is_found() {
     };
     assert_eq!(missed(&matched("[a-z]"), log), Some(super::super::Rule::Scan));
     assert_eq!(missed(&matched("a*"), log), None);
-    // As long as DEL may come before the last call, whose key it takes may be missed; and one that comes in between.
+    // The iteration may miss `c` if the DEL overlaps the last SCAN call, but not if the DEL is sent after that
+    // call returned. It may also miss a key that is created during the iteration.
     let late = script.replace("1 > del c\n        1 < :1|\n", "").replace("> scan 5", "> scan 5\n 1 > del c");
     assert_eq!(missed(&late, log), None);
     let later = format!("{}\n 1 > del c", script.replace("1 > del c\n        1 < :1|\n", ""));

@@ -1,9 +1,12 @@
-//! Deadlines, versions and transactions, each at its place in a log.
+//! Tests of expiry, key versions and transactions in the model. Each command runs at its own log index and
+//! time.
 
 use super::*;
 
-/// Says lines to an empty model, each at an index of its own: `+500` lets the clock go on, `set x 1 => +OK|` is answered so
-/// (by Redis 7.0, or by its documentation where it is newer).
+/// Runs a script against an empty model, with one log index for each command. The line `+500` advances the
+/// clock by 500 ms. The line `set x 1 => +OK|` runs a command and asserts that the model accepts the reply.
+///
+/// The expected replies come from Redis 7.0, or from Redis's documentation for newer features.
 fn check(script: &str) {
     let (mut model, mut at) = (KvModel::default(), Context::at(0, 1_000_000));
     for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
@@ -20,7 +23,7 @@ fn check(script: &str) {
 }
 
 #[test]
-fn a_key_is_dead_from_its_deadline_on() {
+fn key_is_missing_from_its_expiry_time_on() {
     check(
         "set k v px 100 => +OK|
          +99
@@ -55,7 +58,7 @@ fn a_key_is_dead_from_its_deadline_on() {
 }
 
 #[test]
-fn a_deadline_that_has_passed_takes_the_key_away() {
+fn expiry_time_in_the_past_deletes_the_key() {
     check(
         "set k v pxat 1 => +OK|
          get k => _|
@@ -72,7 +75,7 @@ fn a_deadline_that_has_passed_takes_the_key_away() {
 }
 
 #[test]
-fn what_is_newer_than_the_reference_does_what_is_documented() {
+fn set_ifeq_delex_and_msetex_follow_the_redis_documentation() {
     check(
         "set k v ifeq v => _|
          exists k => :0|
@@ -100,7 +103,7 @@ fn what_is_newer_than_the_reference_does_what_is_documented() {
 }
 
 #[test]
-fn what_is_left_of_a_life_may_be_less_by_another_clock_but_not_in_an_entry() {
+fn ttl_reply_may_be_lower_in_a_read_but_must_be_exact_in_a_write_transaction() {
     let (mut model, at) = (KvModel::default(), Context::at(1, 1000));
     model.step(at, &words("set k v px 1600").into());
     let admitted = |op: &KvOp, seen: &str| {
@@ -128,7 +131,7 @@ fn what_is_left_of_a_life_may_be_less_by_another_clock_but_not_in_an_entry() {
 }
 
 #[test]
-fn a_transaction_is_done_if_what_it_watches_is_unchanged() {
+fn exec_runs_only_if_watched_keys_are_unchanged() {
     let mut model = KvModel::default();
     let mut at = Context::at(0, 1000);
     let mut say = |ms: u64, op: KvOp| {
@@ -140,13 +143,13 @@ fn a_transaction_is_done_if_what_it_watches_is_unchanged() {
         watched: vec![(Bytes::from_static(key.as_bytes()), version)],
         commands: vec![words("get k"), words("incr k"), words("append k x")],
     };
-    say(0, words("set k v").into()); // Index 1.
+    say(0, words("set k v").into()); // This write has log index 1.
     assert_eq!(say(0, versions("k none")), value("*2|:1|:0|"));
     assert_eq!(say(0, exec("k", 1)), value("*3|$1|v|-ERR value is not an integer or out of range|:2|"));
     assert_eq!(say(0, exec("k", 1)), Value::Null, "changed by the one before");
     assert_eq!(say(0, exec("none", 0)), value("*3|$2|vx|-ERR value is not an integer or out of range|:3|"));
     assert_eq!(say(0, versions("k")), value("*1|:5|"));
-    // What changes no key leaves its version; what gives it a deadline does not.
+    // Commands that do not modify the key keep its version. Setting a TTL changes the version.
     for line in [
         "set k v nx",
         "persist k",
@@ -170,7 +173,7 @@ fn a_transaction_is_done_if_what_it_watches_is_unchanged() {
 }
 
 #[test]
-fn lcs_of_either_protocol_is_the_same() {
+fn lcs_idx_reply_is_accepted_as_resp3_map_or_resp2_array() {
     let mut model = KvModel::default();
     model.step(NOWHERE, &words("mset a ohmytext b mynewtext").into());
     let op = words("lcs a b idx withmatchlen").into();
@@ -181,9 +184,9 @@ fn lcs_of_either_protocol_is_the_same() {
     assert!(!KvModel::admits(&op, &expected, &value(&format!("*4|$7|matches|{matches}$3|len|:5|"))));
 }
 
-/// Sums that Redis 7.0 prints.
+/// The expected sums are the replies of Redis 7.0.
 #[test]
-fn floats_are_those_of_eighty_bits() {
+fn incrbyfloat_uses_80_bit_precision_like_redis() {
     check(
         "incrbyfloat f 0.1 => $3|0.1|
          incrbyfloat f 0.2 => $3|0.3|
