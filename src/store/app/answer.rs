@@ -1,14 +1,14 @@
-//! What a command answers.
+//! The return type of an app's command handler: a value for the client, or an error.
 
 use alloc::string::String;
 use core::fmt;
 
 use crate::codec::resp::Value;
 
-/// A value, or the reason why there is none.
+/// The result of a command handler: the value to send to the client, or an error.
 pub type Answer = Result<Value, Refusal>;
 
-/// Why a command did not do what it was asked for. Clients get it as an error of Redis's protocol.
+/// An error returned by a command handler. The client receives it as a RESP error reply.
 ///
 /// ```
 /// use quorate_store::app::Refusal;
@@ -20,14 +20,15 @@ pub type Answer = Result<Value, Refusal>;
 pub struct Refusal(String);
 
 impl Refusal {
-    /// The code and the text.
+    /// Returns the error message, including its leading error code such as `ERR`.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 }
 
 impl From<String> for Refusal {
-    /// A first word in capitals is the code of the error. Other texts get the code `ERR`.
+    /// Converts a message into an error. If the first word is in upper case, it is used as the error code.
+    /// Otherwise the code `ERR` is prepended.
     fn from(text: String) -> Self {
         let code = text.split(' ').next().unwrap_or_default();
         let has_code = code.len() > 1 && code.bytes().all(|byte| byte.is_ascii_uppercase() || byte == b'_');

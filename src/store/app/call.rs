@@ -1,4 +1,4 @@
-//! The arguments of a command, by type.
+//! Gives a command handler access to its arguments, parsed as bytes, text, integers or serialized values.
 
 use core::fmt::Display;
 
@@ -9,72 +9,73 @@ use crate::codec::resp::parse_integer;
 use crate::replica::Context;
 use crate::time::Millis;
 
-/// How deep a value may nest.
+/// The maximum nesting depth of a CBOR value that `Call::unpack` accepts.
 const MAX_DEPTH: usize = 64;
 
-/// One call of a command. Its name is argument 0.
+/// A single invocation of a command, as its handler receives it. Argument 0 is the command's name.
 #[derive(Debug)]
 pub struct Call<'a> {
-    /// Where the command stands in the log. The index grows with every write: it is a number that no
-    /// later lock or job can have, such as a fencing token.
+    /// The log index and the time at which the command runs. The index increases with every write, so it can
+    /// serve as a unique id for a lock or a job, or as a fencing token.
     pub at: Context,
     argv: Words<'a>,
 }
 
 impl<'a> Call<'a> {
-    /// A call with these words.
+    /// Creates a call that runs at `at`, with the command name and arguments in `argv`.
     pub fn new(at: Context, argv: Words<'a>) -> Self {
         Self { at, argv }
     }
 
-    /// The time: milliseconds of Unix time, as the clocks of most nodes show it. It never goes back. Every
-    /// node sees the same time at the same command.
+    /// Returns the command's timestamp in milliseconds since the Unix epoch, which follows the clocks of most
+    /// nodes. The timestamp never decreases, and every node sees the same value for the same command.
     pub fn now(&self) -> Millis {
         self.at.unix_ms
     }
 
-    /// The number of arguments, which includes the name.
+    /// Returns the number of arguments, including the command's name.
     pub fn len(&self) -> usize {
         self.argv.len()
     }
 
-    /// Whether there are no arguments. A call has at least its name.
+    /// Returns whether the argument list is empty. A call always contains at least the command's name.
     pub fn is_empty(&self) -> bool {
         self.argv.is_empty()
     }
 
-    /// An argument as bytes.
+    /// Returns the argument at position `at` as bytes.
     ///
     /// # Errors
     ///
-    /// There is no such argument.
+    /// Returns an error if there is no such argument.
     pub fn bytes(&self, at: usize) -> Result<&'a [u8], Refusal> {
         self.argv.get(at).ok_or_else(|| refused(at, "is missing"))
     }
 
-    /// An argument as text.
+    /// Returns the argument at position `at` as a string.
     ///
     /// # Errors
     ///
-    /// There is no such argument, or it is not UTF-8.
+    /// Returns an error if there is no such argument, or if it is not valid UTF-8.
     pub fn text(&self, at: usize) -> Result<&'a str, Refusal> {
         core::str::from_utf8(self.bytes(at)?).map_err(|_| refused(at, "is not UTF-8"))
     }
 
-    /// An argument as a whole number.
+    /// Parses the argument at position `at` as an integer.
     ///
     /// # Errors
     ///
-    /// There is no such argument, or it is not a 64-bit integer in decimal.
+    /// Returns an error if there is no such argument, or if it is not a decimal 64-bit integer.
     pub fn int(&self, at: usize) -> Result<i64, Refusal> {
         parse_integer(self.bytes(at)?).ok_or_else(|| refused(at, "is not an integer or out of range"))
     }
 
-    /// An argument as a value of your own, which the client has [`packed`](super::packed).
+    /// Deserializes the argument at position `at`, which the client has serialized with
+    /// [`packed`](super::packed).
     ///
     /// # Errors
     ///
-    /// There is no such argument, or it is not such a value.
+    /// Returns an error if there is no such argument, or if it is not a serialized `T`.
     pub fn unpack<T: DeserializeOwned>(&self, at: usize) -> Result<T, Refusal> {
         let bytes = self.bytes(at)?;
         ciborium::de::from_reader_with_recursion_limit(bytes, MAX_DEPTH)

@@ -1,4 +1,5 @@
-//! An app as a state machine.
+//! Implements `StateMachine` for any `App`. Commands are dispatched to the app's handlers by name, and a
+//! snapshot is a serialized clone of the app.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -13,25 +14,26 @@ use crate::codec::resp::write;
 use crate::replica::{Context, RestoreError, Restorer, StateMachine, View};
 use crate::time::Millis;
 
-/// The version of the form of a snapshot.
+/// The version number of the snapshot format.
 const VERSION: u32 = 1;
 
 /// The replicated state of an [`App`].
 ///
-/// Its digest is a running hash of all writes and their replies, not of the state. It costs little,
-/// and finds a node whose state differs with the first reply that differs.
+/// The digest, which nodes compare to detect divergence, is a running hash of all writes and their replies
+/// rather than a hash of the state. This is cheap, and detects a diverged node as soon as one of its replies
+/// differs.
 pub struct AppState<A> {
     app: A,
     digest: u128,
 }
 
 impl<A: App> AppState<A> {
-    /// The app.
+    /// Returns a reference to the app's state.
     pub fn app(&self) -> &A {
         &self.app
     }
 
-    /// Adds to the digest.
+    /// Mixes the log index and `parts`, such as a command and its reply, into the running digest.
     fn digest_also(&mut self, at: Context, parts: [&[u8]; 2]) {
         let mut hash = Xxh3Default::new();
         hash.update(&self.digest.to_le_bytes());
@@ -44,7 +46,7 @@ impl<A: App> AppState<A> {
     }
 }
 
-/// The command that the words name.
+/// Looks up the command whose name is the first argument, ignoring case.
 fn find<A: App>(argv: &Words<'_>) -> Option<&'static Command<A>> {
     let name = argv.get(0)?;
     A::COMMANDS.iter().find(|command| command.info.name.as_bytes().eq_ignore_ascii_case(name))
@@ -57,7 +59,8 @@ fn reply(answer: Answer, out: &mut Vec<u8>) {
     }
 }
 
-/// Only a newer build, or one that is not this app, can have sent such bytes.
+/// Writes the error reply for a command that this app does not have. Only a newer build or a different app can
+/// have sent such a command.
 fn unknown(out: &mut Vec<u8>) {
     write::error(out, "ERR this build does not have the command");
 }
@@ -148,7 +151,7 @@ impl<A> fmt::Debug for AppState<A> {
     }
 }
 
-/// The contents of a snapshot.
+/// The data stored in a snapshot: the format version, the digest and the app's state.
 #[derive(Serialize, Deserialize)]
 struct Snapshot<A> {
     version: u32,
@@ -156,7 +159,7 @@ struct Snapshot<A> {
     app: A,
 }
 
-/// A clone of an [`AppState`], which becomes bytes on the thread that writes the snapshot.
+/// A clone of an [`AppState`] for a snapshot. The clone is serialized on the thread that writes the snapshot.
 pub struct AppView<A>(snapshot::Writer<Snapshot<A>>);
 
 impl<A: App> View for AppView<A> {
@@ -171,7 +174,7 @@ impl<A> fmt::Debug for AppView<A> {
     }
 }
 
-/// Restores an [`AppState`] from the bytes of a view.
+/// Collects the chunks of a snapshot, and deserializes them into an [`AppState`].
 pub struct AppRestorer<A> {
     bytes: Vec<u8>,
     app: core::marker::PhantomData<fn() -> A>,

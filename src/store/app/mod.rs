@@ -1,5 +1,5 @@
-//! A replicated service in a few lines: a state, and a table of commands that every Redis client can
-//! send.
+//! Builds a replicated service from a few lines of code: a state type, and a table of commands that any Redis
+//! client can send.
 //!
 //! ```
 //! use quorate_store::app::{Answer, App, Call, Command};
@@ -27,28 +27,38 @@
 //! }
 //! ```
 //!
-//! The crate `quorate-driver` serves it: `quorate_driver::main::<Jobs>()` is a whole program. Snapshots,
-//! digests, RESP and the errors for wrong arguments come by themselves.
+//! The crate `quorate-driver` runs the service: `quorate_driver::main::<Jobs>()` is a complete program. This
+//! module provides snapshots, digests (checksums that detect diverged nodes), RESP encoding and the errors for
+//! wrong arguments.
 //!
 //! # Rules
 //!
-//! Every node runs the same writes in the same order, and must come to the same state. So a handler
-//! reads no clock, draws no random numbers, and does not depend on the order of a `HashMap`. The time is
-//! in [`Call::at`]. A handler that fails has undone nothing: check first, then change. Mark a slow
-//! one as [`heavy`](Command::heavy).
+//! Every node runs the same writes in the same order, and must reach the same state. A handler must therefore
+//! be deterministic: it must not read a clock, generate random numbers, or depend on the iteration order of a
+//! `HashMap`. The time is in [`Call::at`]. The changes of a handler that returns an error are not rolled back,
+//! so validate first and change the state afterwards. Mark a slow handler as [`heavy`](Command::heavy).
 //!
-//! An app is cloned for each snapshot, which stops the node for as long. With more than some 100,000
-//! entries, write a [`StateMachine`](crate::replica::StateMachine) instead, and a
-//! [`Service`] for it.
+//! The app is cloned for each snapshot, and the node stalls while it is cloned. For a state with more than
+//! about 100,000 entries, implement [`StateMachine`](crate::replica::StateMachine) and [`Service`] instead.
 //!
 //! # New versions
 //!
-//! Nodes are upgraded one by one, and older ones stay in the cluster meanwhile.
+//! Nodes are upgraded one at a time, so old and new builds run in the same cluster for a while.
 //!
-//! * A new command is marked [`from_level`](Command::from_level) with a number that no command had. It is
-//!   refused until all nodes run the new build and the operator has sent `UPGRADE`.
-//! * A command must go on doing what it did: it is in old logs. A changed one gets another name.
-//! * New fields of the state need `#[serde(default)]`, because older snapshots do not have them.
+//! * Mark a new command with [`from_level`](Command::from_level) and a feature level that no command has used
+//!   before. The command is refused until all nodes run the new build and the operator has sent `UPGRADE`.
+//! * Never change what an existing command does, because old logs contain it and are replayed. Give the changed
+//!   command a new name.
+//! * New fields of the state need `#[serde(default)]`, because older snapshots do not contain them.
+//!
+//! # The files
+//!
+//! | file | purpose |
+//! | --- | --- |
+//! | `answer.rs` | the return type of a handler: a value or an error |
+//! | `call.rs` | gives a handler typed access to its arguments |
+//! | `machine.rs` | implements `StateMachine` for an app, including snapshots |
+//! | `words.rs` | encodes a command's name and arguments for the Raft log |
 
 mod answer;
 mod call;
@@ -68,16 +78,18 @@ use crate::command::{CommandInfo, KeyPositions};
 use crate::gateway::{Commands, Service, is_reserved};
 use crate::time::Millis;
 
-/// A state with commands. See [the module](self).
+/// The state of a replicated service, together with the commands that read and change it. See [the
+/// module](self) for an example.
 pub trait App: Default + Clone + Serialize + DeserializeOwned + Send + 'static {
-    /// What clients may send.
+    /// The commands that clients may send to this service.
     const COMMANDS: &'static [Command<Self>];
 
-    /// For a state that has something to do at a certain time without a command.
+    /// An optional timer, for a state that must change at a certain time without a client command, for example
+    /// to expire a lock.
     const TIMER: Option<Timer<Self>> = None;
 }
 
-/// A command of an app.
+/// A command of an app: its name, its number of arguments and its handler function.
 #[derive(Debug)]
 pub struct Command<A> {
     info: CommandInfo,
@@ -92,42 +104,45 @@ enum Run<A> {
 }
 
 impl<A> Command<A> {
-    /// A command that may change the state. It runs on every node.
+    /// Creates a command that may change the state. The command goes through the Raft log, and `run` is called
+    /// on every node.
     ///
-    /// `arity` is the number of its arguments, which includes its name; if negative, the minimum.
+    /// `arity` is the number of arguments, including the command's name. A negative value `-n` means at least
+    /// `n` arguments.
     pub const fn write(name: &'static str, arity: i32, run: fn(&mut A, &Call<'_>) -> Answer) -> Self {
         Self { info: CommandInfo::write(name, arity, pack_write), run: Run::Write(run), is_heavy: false }
     }
 
-    /// A command that changes nothing. The node that the client is connected to answers it, after
-    /// everything that was acknowledged before.
+    /// Creates a read-only command. `run` is called only on the node that the client is connected to, and sees
+    /// every write that was acknowledged earlier.
     pub const fn read(name: &'static str, arity: i32, run: fn(&A, &Call<'_>) -> Answer) -> Self {
         Self { info: CommandInfo::read(name, arity, pack_read), run: Run::Read(run), is_heavy: false }
     }
 
-    /// Describes the command in one line, for COMMAND DOCS.
+    /// Sets the one-line description that COMMAND DOCS shows for this command.
     pub const fn with_summary(self, summary: &'static str) -> Self {
         Self { info: self.info.with_summary(summary), ..self }
     }
 
-    /// Says which arguments are keys, for clients of a Redis Cluster.
+    /// Declares which arguments are keys. Redis Cluster clients use this to route the command.
     pub const fn with_keys(self, keys: KeyPositions) -> Self {
         Self { info: self.info.with_keys(keys), ..self }
     }
 
-    /// Marks a command that may take more than a few milliseconds. It runs on a thread of its own, so that its node
-    /// keeps the leadership. Other commands wait, and do not time out.
+    /// Marks a command that may take more than a few milliseconds. Such a command runs on a separate thread, so
+    /// that the node does not lose its leadership meanwhile. Other commands wait for it, and do not time out.
     pub const fn heavy(self) -> Self {
         Self { is_heavy: true, ..self }
     }
 
-    /// Marks a command that earlier builds do not know: see [the module](self).
+    /// Sets the feature level that the cluster needs for this command. Use it for a command that earlier builds
+    /// do not know: see [the module](self).
     pub const fn from_level(self, level: u64) -> Self {
         Self { info: self.info.from_level(level), ..self }
     }
 }
 
-/// What a state does by itself when its time has come.
+/// A pair of callbacks that let an app change its state at a scheduled time, without a client command.
 #[derive(Debug)]
 pub struct Timer<A> {
     next: fn(&A) -> Option<Millis>,
@@ -135,14 +150,15 @@ pub struct Timer<A> {
 }
 
 impl<A> Timer<A> {
-    /// `next` says when there is something to do, on the clock of [`Call::now`]. `expire` does all that is
-    /// due at the given time. Afterwards `next` must be later.
+    /// Creates a timer. `next` returns the earliest time at which there is work to do, on the clock of
+    /// [`Call::now`]. `expire` must do all work that is due at the time it is given, so that `next` afterwards
+    /// returns a later time or `None`.
     pub const fn new(next: fn(&A) -> Option<Millis>, expire: fn(&mut A, Millis)) -> Self {
         Self { next, expire }
     }
 }
 
-/// The table of an app, checked by the compiler.
+/// The command table of the app `A`. Duplicate or reserved command names are compile-time errors.
 struct Table<A>(core::marker::PhantomData<A>);
 
 impl<A: App> Table<A> {
@@ -161,7 +177,7 @@ impl<A: App> Table<A> {
         Commands::each(A::COMMANDS.len(), |at| A::COMMANDS.get(at).map(|command| &command.info))
     };
 
-    /// The highest level of a command.
+    /// The highest feature level that any command of the app requires.
     const LEVEL: u64 = {
         let (mut at, mut level) = (0, 0);
         while at < A::COMMANDS.len() {

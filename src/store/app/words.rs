@@ -1,10 +1,12 @@
-//! The encoding of commands that have none of their own: their words as the client sent them.
+//! The default encoding of commands in the Raft log: the name and the arguments as the client sent them, each
+//! prefixed with its length.
 //!
 //! ```text
-//! command = (length of a word, a varint · the word)*
+//! command = (length of an argument as a varint · the argument)*
 //! ```
 //!
-//! The first word is the name, so a log keeps its meaning however the table of commands changes.
+//! The command is identified by its name, which is the first argument. Old log entries therefore keep their
+//! meaning when the command table is reordered or extended.
 
 use alloc::vec::Vec;
 
@@ -14,15 +16,16 @@ use smallvec::SmallVec;
 
 use crate::command::{Call, CommandError};
 
-/// Most words that need no allocation.
+/// The number of arguments that `Words` stores inline, without a heap allocation.
 const FEW: usize = 6;
 
-/// The name of a command, and its arguments.
+/// The name and the arguments of a decoded command, borrowed from its encoded bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Words<'a>(SmallVec<[&'a [u8]; FEW]>);
 
 impl<'a> Words<'a> {
-    /// The words of an encoded command. `None` if it is none.
+    /// Splits an encoded command into its name and arguments. Returns `None` if the input is empty or
+    /// malformed.
     pub fn unpack(mut packed: &'a [u8]) -> Option<Self> {
         let mut argv = SmallVec::new();
         while !packed.is_empty() {
@@ -34,28 +37,29 @@ impl<'a> Words<'a> {
         (!argv.is_empty()).then_some(Self(argv))
     }
 
-    /// The word at a position. The name is at 0.
+    /// Returns the argument at position `at`. Position 0 is the command's name.
     pub fn get(&self, at: usize) -> Option<&'a [u8]> {
         self.0.get(at).copied()
     }
 
-    /// How many there are.
+    /// Returns the number of arguments, including the command's name.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there are none.
+    /// Returns whether the argument list is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// All words.
+    /// Returns an iterator over the command's name and arguments.
     pub fn iter(&self) -> impl Iterator<Item = &'a [u8]> + '_ {
         self.0.iter().copied()
     }
 }
 
-/// Takes a length from the front. No word is longer than 2⁶³ bytes.
+/// Reads a varint length from the front of `from`, and advances the slice. Returns `None` if the varint is
+/// truncated or needs more than 63 bits, which no argument length does.
 fn take_varint(from: &mut &[u8]) -> Option<u64> {
     let mut value = 0;
     for shift in (0..63).step_by(7) {
@@ -70,7 +74,7 @@ fn take_varint(from: &mut &[u8]) -> Option<u64> {
 }
 
 fn pack(arguments: &[Bytes], space: &mut BytesMut) -> Bytes {
-    // What was begun and not finished.
+    // Discard any bytes that an unfinished earlier encoding has left in the shared buffer.
     space.clear();
     space.reserve(arguments.iter().map(|arg| arg.len() + 10).sum());
     for arg in arguments {
@@ -85,29 +89,30 @@ fn pack(arguments: &[Bytes], space: &mut BytesMut) -> Bytes {
     space.split().freeze()
 }
 
-/// Encodes a command that may change data. Its arguments are not checked.
+/// Encodes a command that may change data, as its length-prefixed arguments. The arguments are not validated.
 ///
 /// # Errors
 ///
-/// None. The signature is that of [`Pack`](crate::kv::Pack).
+/// Never fails. The function returns a `Result` only to match the signature of [`Pack`](crate::kv::Pack).
 pub fn pack_write(arguments: &[Bytes], space: &mut BytesMut) -> Result<Call, CommandError> {
     Ok(Call::Write(pack(arguments, space)))
 }
 
-/// Encodes a command that changes no data, as [`pack_write`] does.
+/// Encodes a read-only command, in the same format as [`pack_write`].
 ///
 /// # Errors
 ///
-/// None. The signature is that of [`Pack`](crate::kv::Pack).
+/// Never fails. The function returns a `Result` only to match the signature of [`Pack`](crate::kv::Pack).
 pub fn pack_read(arguments: &[Bytes], space: &mut BytesMut) -> Result<Call, CommandError> {
     Ok(Call::Read(pack(arguments, space)))
 }
 
-/// A value of your own as an argument, in CBOR. The command takes it with
-/// [`Call::unpack`](super::Call::unpack).
+/// Serializes `value` as CBOR, so that a client can send it as a command argument. The handler deserializes it
+/// with [`Call::unpack`](super::Call::unpack).
 pub fn packed(value: &impl Serialize) -> Vec<u8> {
     let mut bytes = Vec::new();
-    // Memory takes everything. A value that refuses to be written is left out, and unpacking it fails.
+    // Writing to a `Vec` cannot fail. If the value's own `Serialize` implementation fails, the output is
+    // incomplete, and the handler gets an error when it unpacks the argument.
     let _ = ciborium::into_writer(value, &mut bytes);
     bytes
 }
@@ -118,7 +123,7 @@ mod tests {
     use crate::rng::Rng;
 
     #[test]
-    fn words_come_back_and_nothing_else_is_taken_for_words() {
+    fn packed_arguments_round_trip_and_malformed_input_is_rejected() {
         let mut space = BytesMut::new();
         for argv in [&["PUSH", "", "x"][..], &["A"], &["one", &"long ".repeat(60), "after"]] {
             let arguments: Vec<_> = argv.iter().map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
@@ -126,7 +131,8 @@ mod tests {
             let read: Vec<_> = Words::unpack(&packed).expect("whole").iter().map(<[u8]>::to_vec).collect();
             assert_eq!(read, arguments);
             assert!((1..packed.len()).all(|cut| {
-                // A cut between two words leaves fewer words.
+                // Truncated input may still decode if it ends between two arguments, but then has fewer
+                // arguments.
                 Words::unpack(&packed[..cut]).is_none_or(|fewer| fewer.len() < argv.len())
             }));
         }

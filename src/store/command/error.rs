@@ -1,4 +1,4 @@
-//! Errors that are found before a command is sent to the log.
+//! The errors with which a command is rejected during validation, before it is appended to the Raft log.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -8,14 +8,15 @@ use bytes::Bytes;
 use super::{MAX_KEY, MAX_KEYS};
 use crate::codec::resp::write;
 
-/// Why a command is refused. `Display` gives the text of Redis, including `ERR`.
+/// The reason why a command is rejected. `Display` produces the same error message as Redis, including the
+/// `ERR` prefix.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CommandError {
-    /// The command does not exist. Contains its name and its first arguments, formatted as Redis
-    /// does.
+    /// The command does not exist. Contains the error message, which quotes the command's name and first
+    /// arguments as Redis does.
     Unknown(Vec<u8>),
-    /// The command with this name does not accept this number of arguments.
+    /// The command has the wrong number of arguments. Contains the command's name.
     Arity(&'static str),
     /// An option is unknown, has no value, or contradicts another option.
     Syntax,
@@ -25,7 +26,7 @@ pub enum CommandError {
     DecrementOverflow,
     /// The offset of SETRANGE is negative.
     Offset,
-    /// The offset of a bit is not an integer, is negative, or exceeds the longest value.
+    /// A bit offset is not an integer, is negative, or lies beyond the maximum length of a value.
     BitOffset,
     /// The bit for SETBIT is neither 0 nor 1.
     Bit,
@@ -33,11 +34,11 @@ pub enum CommandError {
     BitSought,
     /// An argument is not a floating-point number.
     NotFloat,
-    /// LCS has both LEN and IDX.
+    /// LCS was called with both of the options LEN and IDX, which are mutually exclusive.
     LcsForms,
     /// An argument is not a 32-bit integer.
     NotInt32,
-    /// The database does not exist.
+    /// The database index is out of range.
     Database,
     /// The source and the destination of COPY are the same key.
     SameKey,
@@ -45,42 +46,47 @@ pub enum CommandError {
     Cursor,
     /// A key is longer than [`MAX_KEY`].
     KeyTooLong,
-    /// The command has more than [`MAX_KEYS`] keys. No command of the store has this limit.
+    /// The command has more than [`MAX_KEYS`] keys. The commands of the key-value store never return this
+    /// error.
     TooManyKeys,
     /// A value is longer than `proto-max-bulk-len`.
     ValueTooLong,
-    /// The time for the command with this name is invalid or out of range.
+    /// An expiry time or TTL is invalid or out of range. Contains the command's name.
     ExpireTime(&'static str),
-    /// EXPIRE does not have this option.
+    /// EXPIRE was called with an unknown option. Contains the option.
     UnsupportedOption(Vec<u8>),
-    /// A command for the lifetimes of fields does not have this option.
+    /// A command that handles the TTLs of hash fields was called with an unknown option. Contains the option.
     UnknownArgument(Vec<u8>),
-    /// Another error, with the text of Redis.
+    /// Any other error with a fixed message. Contains the message, as Redis words it.
     Text(&'static str),
-    /// The command has no name.
+    /// The argument list is empty, so there is no command name.
     Empty,
-    /// The cluster was not raised to the [level](super::CommandInfo::level) of the command with this name.
+    /// The cluster has not been upgraded to the feature [level](super::CommandInfo::level) that the command
+    /// requires. Contains the command's name.
     TooNew(&'static str),
-    /// Another error, with a text of Redis that repeats arguments of the command.
+    /// Any other error whose message quotes arguments of the command. Contains the message, as Redis words it.
     Quoting(Vec<u8>),
-    /// Another limit that Redis does not have, with its error. A transaction or a script that meets one does nothing.
+    /// The command exceeds some other limit that Redis does not have. Contains the error message. A transaction
+    /// or script that hits such a limit has no effect at all.
     Limit(&'static str),
 }
 
-/// Redis shows at most so many bytes of an unknown command's name, and about as many of its arguments.
+/// The maximum number of bytes of the command name in an "unknown command" error, as in Redis. About the same
+/// limit applies to the quoted arguments together.
 const SHOWN: usize = 128;
 
 impl CommandError {
-    /// [`TooNew`](Self::TooNew) for a command that exists, but names or uses another database than 0.
+    /// The equivalent of [`TooNew`](Self::TooNew) for a command that uses a database other than 0 before the
+    /// cluster has been upgraded to support that.
     pub(crate) const NEW_DATABASE: Self = Self::Text(
         "ERR a database other than 0 is new, and other nodes may not know it: start this build on all nodes, then \
          send UPGRADE",
     );
 
-    /// The error for a command that is not in the table.
+    /// Builds Redis's "unknown command" error, which quotes the command's name and first arguments.
     pub fn unknown(args: &[Bytes]) -> Self {
         let Some((name, rest)) = args.split_first() else { return Self::Empty };
-        // Redis formats them as C strings, which end at a NUL.
+        // Truncate each argument at its first NUL byte, because Redis formats the arguments as C strings.
         let cut = |bytes: &Bytes, most: usize| {
             bytes.iter().copied().take(most).take_while(|&byte| byte != 0).collect::<Vec<u8>>()
         };
@@ -101,8 +107,10 @@ impl CommandError {
         Self::Unknown(one_line(text))
     }
 
-    /// The text of the error, if its cause is a limit that Redis does not have. Programs do not expect those, so
-    /// the commands beside this one in a transaction or a script must not run either.
+    /// Returns the error message if the error is caused by a limit that Redis does not have.
+    ///
+    /// Applications written for Redis do not expect such errors. The other commands of the same transaction or
+    /// script must therefore not run either.
     pub(crate) const fn limit(&self) -> Option<&'static str> {
         const _: () = assert!(MAX_KEY == 65536 && MAX_KEYS == 16384, "the texts name these limits");
         match self {
@@ -114,12 +122,13 @@ impl CommandError {
         }
     }
 
-    /// Appends the error as a RESP reply. The bytes are those of Redis, and may not be UTF-8.
+    /// Appends the error to `out` as a RESP reply. The bytes are the same as Redis would send, and need not be
+    /// valid UTF-8.
     pub fn reply(&self, out: &mut Vec<u8>) {
         match self {
             Self::Unknown(text) | Self::Quoting(text) => write::error_bytes(out, &[text]),
             Self::UnsupportedOption(name) => {
-                // Redis shows it as C does, where a NUL is the end.
+                // Truncate the option at its first NUL byte, because Redis formats it as a C string.
                 let shown = name.split(|&byte| byte == 0).next().unwrap_or_default();
                 write::error_bytes(out, &[b"ERR Unsupported option ", shown]);
             }
@@ -129,7 +138,7 @@ impl CommandError {
     }
 }
 
-/// An error is one line: Redis writes a space for whatever would end it.
+/// Replaces CR and LF with spaces, as Redis does, because a RESP error must be a single line.
 fn one_line(mut text: Vec<u8>) -> Vec<u8> {
     for byte in &mut text {
         if matches!(byte, b'\r' | b'\n') {

@@ -2,12 +2,13 @@
 
 use super::name::is_same;
 
-/// The flags that decide something here. A row lists its flags by name, as `COMMAND` shows them.
+/// The Redis command flags that affect how this server treats a command. A command spec lists its flags as
+/// strings, the way `COMMAND` shows them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Flag {
     Write,
     Readonly,
-    /// `maxmemory` refuses the command.
+    /// The command is refused when the data has reached `maxmemory`.
     DenyOom,
     Admin,
     Pubsub,
@@ -54,7 +55,7 @@ pub enum Group {
     Server,
     /// Commands for strings.
     String,
-    /// Commands of other state machines than Redis's.
+    /// Commands of a custom service, which are not part of Redis.
     Module,
     /// Commands about a Redis Cluster.
     Cluster,
@@ -78,12 +79,12 @@ pub enum Group {
     Stream,
     /// Commands for HyperLogLogs.
     HyperLogLog,
-    /// Commands for places on the earth.
+    /// Commands for geospatial indexes.
     Geo,
 }
 
 impl Group {
-    /// The name of the group in Redis.
+    /// Returns the name that Redis uses for this group.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Bitmap => "bitmap",
@@ -106,7 +107,7 @@ impl Group {
         }
     }
 
-    /// The ACL category of the group's commands that read or write keys.
+    /// Returns the ACL category for the commands of this group that read or write keys.
     pub(super) const fn category(self) -> Categories {
         match self {
             Self::String => const { Categories::of("string") },
@@ -134,7 +135,8 @@ impl Group {
 pub(crate) struct Categories(u32);
 
 impl Categories {
-    /// All of Redis's, in its order, so that rules written for Redis are valid here.
+    /// The names of all Redis ACL categories, in Redis's order. The list is complete so that any ACL rule
+    /// written for Redis is also valid here.
     #[rustfmt::skip]
     pub(crate) const NAMES: [&str; 21] = [
         "keyspace", "read", "write", "set", "sortedset", "list", "hash", "string", "bitmap", "hyperloglog", "geo",
@@ -153,7 +155,8 @@ impl Categories {
     pub(super) const READ: Self = Self::of("read");
     pub(super) const WRITE: Self = Self::of("write");
 
-    /// For constants, where an unknown name does not compile.
+    /// Returns the category called `name`. Intended for constants, where an unknown name causes a compile-time
+    /// error.
     pub(crate) const fn of(name: &str) -> Self {
         let mut at = 0;
         while !is_same(Self::NAMES[at], name) {

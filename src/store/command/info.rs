@@ -1,4 +1,5 @@
-//! The row of a command.
+//! Defines `CommandInfo`, the spec of a command, with its builder methods and the function that validates and
+//! encodes a command.
 
 use alloc::vec::Vec;
 
@@ -10,16 +11,17 @@ use super::keys::{KeyAccess, KeyPositions, KeySpec};
 use super::syntax::{self, Argument};
 use crate::pubsub::Scope;
 
-/// A valid, encoded command.
+/// A command that has been validated and encoded for the state machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Call {
-    /// A command that may change data, for the log.
+    /// A command that may change data, and is appended to the Raft log.
     Write(Bytes),
-    /// A command that changes no data, for a query.
+    /// A read-only command, which runs as a query without a log entry.
     Read(Bytes),
 }
 
-/// For a [clerk](quorate_core::clerk), such as those of the [test cluster](quorate_core::node::testing).
+/// Converts a call for use with a [clerk](quorate_core::clerk) (the library's client), for example in the [test
+/// cluster](quorate_core::node::testing).
 impl From<Call> for quorate_core::clerk::Call {
     fn from(call: Call) -> Self {
         match call {
@@ -29,65 +31,71 @@ impl From<Call> for quorate_core::clerk::Call {
     }
 }
 
-/// A command, as COMMAND and COMMAND DOCS describe it.
+/// The spec of a command: the metadata that COMMAND and COMMAND DOCS report, and the function that encodes the
+/// command.
 #[derive(Debug, Clone, Copy)]
 pub struct CommandInfo {
-    /// The name in lower case. That of a subcommand has the form `client|list`.
+    /// The command's name in lower case. A subcommand is named like `client|list`.
     pub name: &'static str,
-    /// The number of arguments, which includes the name. If negative, the minimum.
+    /// The number of arguments, including the command's name. A negative value `-n` means at least `n`
+    /// arguments.
     pub arity: i32,
-    /// Redis's flags: `write` or `readonly`, `denyoom`, `fast`.
+    /// The command's Redis flags, such as `write`, `readonly`, `denyoom` and `fast`.
     pub flags: &'static [&'static str],
-    /// Which arguments are keys, as far as positions can say it.
+    /// The positions of the key arguments, as far as fixed positions can describe them.
     pub keys: KeyPositions,
-    /// The group in Redis's documentation.
+    /// The group under which Redis's documentation lists the command.
     pub group: Group,
-    /// A description in one line.
+    /// A one-line description of the command.
     pub summary: &'static str,
     /// The first version of Redis that has the command.
     pub since: &'static str,
-    /// The time complexity.
+    /// The command's time complexity, as COMMAND DOCS shows it.
     pub complexity: &'static str,
     pub(crate) pack: Pack,
-    /// It replaces `pack` while the cluster has level 0.
+    /// The encoder that is used instead of `pack` while the cluster is at feature level 0.
     pub(crate) old_pack: Option<Pack>,
-    /// How it uses `keys`. By default it reveals their values, and a write changes them.
+    /// How the command accesses the keys in `keys`. `None` means that the command returns their values, and
+    /// also updates them if it is a write.
     access: Option<KeyAccess>,
-    /// If there are any, they replace `keys` and `access`.
+    /// Detailed key specifications. If this list is not empty, it overrides `keys` and `access`.
     key_specs: &'static [KeySpec],
-    /// The scope of its channels, and how many of its first arguments are channels.
+    /// For a pub/sub command, the kind of its channels (plain, pattern or shard), and the number of leading
+    /// arguments that are channels.
     pub(crate) channels: Option<(Scope, usize)>,
-    /// Those that its flags and its group do not imply.
+    /// Additional ACL categories, besides those that follow from the command's flags and group.
     categories: Categories,
     pub(crate) subcommands: &'static [CommandInfo],
-    /// Its arguments, in the notation of [`with_arguments`](Self::with_arguments).
+    /// The syntax of the command's arguments, in the notation of [`with_arguments`](Self::with_arguments).
     syntax: &'static str,
     pub(crate) needs: Needs,
-    /// Whether the shape of its reply depends on the client's protocol, so that the store must be told that.
+    /// Whether the structure of the reply differs between RESP2 and RESP3. The encoded command must then tell
+    /// the store which protocol the client uses.
     pub(crate) is_by_protocol: bool,
     pub(crate) pause: Pause,
     pub(crate) level: u64,
 }
 
-/// Checks the arguments of a command, whose first is its name, and encodes it into the given space,
-/// which many small commands share.
+/// A function that validates and encodes a command. It receives the command's name and arguments, and a buffer
+/// to encode into. Many small commands share that buffer to save allocations.
 pub type Pack = fn(&[Bytes], &mut BytesMut) -> Result<Call, CommandError>;
 
-/// What a command needs of the gateway.
+/// The special handling that a command needs from the gateway.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Needs {
     Nothing,
-    /// It chooses at random, and a state machine has no random numbers.
+    /// The command makes a random choice, as SPOP does. The gateway supplies the random number, because a state
+    /// machine must be deterministic.
     RandomNumber,
-    /// Its reply may have to come in pieces.
+    /// The command's reply may be so long that it must be fetched in chunks.
     Pieces,
-    /// It is HELP, which the gateway answers from the rows.
+    /// The command is a HELP subcommand, which the gateway answers from the command specs.
     Help,
-    /// It is SELECT, which changes the database of its connection, transaction or script.
+    /// The command is SELECT, which changes the database of its connection, transaction or script.
     Selection,
-    /// It is EVAL_RO, whose text may have to be kept.
+    /// The command is EVAL_RO, whose script text may have to be stored so that a later EVALSHA finds it.
     KeptText,
-    /// It may block.
+    /// The command may block, as BLPOP does. Contains the position of its timeout argument.
     Waiting(TimeoutAt),
 }
 
@@ -96,21 +104,21 @@ pub(crate) enum Needs {
 pub(crate) enum Pause {
     ByFlags,
     AsWrite,
-    /// As a write if a queued command is one.
+    /// The command (EXEC) is treated as a write if any queued command of the transaction is a write.
     AsTransaction,
     Never,
 }
 
-/// Where a blocking command has its timeout.
+/// The position of the timeout among the arguments of a blocking command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TimeoutAt {
     First,
     Last,
-    /// In the option BLOCK, which may be missing.
+    /// The timeout follows the optional keyword BLOCK, as in XREAD.
     Block,
 }
 
-/// The row of a command of the store. [`docs`](CommandInfo::docs) adds its description.
+/// Creates the spec of a command of the key-value store. Add its description with [`docs`](CommandInfo::docs).
 pub(crate) const fn command(
     name: &'static str,
     arity: i32,
@@ -121,7 +129,7 @@ pub(crate) const fn command(
     CommandInfo { keys, pack, ..describe(name, arity, flags, "", "") }
 }
 
-/// The row of a command that has no encoding and no keys, unless they are added.
+/// Creates a command spec without keys and without an encoder. Builder methods can add both.
 pub(crate) const fn describe(
     name: &'static str,
     arity: i32,
@@ -138,7 +146,7 @@ pub(crate) const fn describe(
         summary,
         since: "",
         complexity: "O(1)",
-        // The error would repeat further arguments, which may be passwords.
+        // Pass only the command's name. The error would quote the other arguments, which may be passwords.
         pack: |args, _| Err(CommandError::unknown(args.get(..1).unwrap_or_default())),
         old_pack: None,
         access: None,
@@ -154,53 +162,58 @@ pub(crate) const fn describe(
     }
 }
 
-/// The row of a container's HELP.
+/// Creates the spec of a HELP subcommand, such as `client|help`.
 pub(crate) const fn help(name: &'static str) -> CommandInfo {
     describe(name, 2, &["loading", "stale"], "", "Prints this help.").needing(Needs::Help)
 }
 
-/// Builds a row.
+/// Constructors and builder methods for a command spec.
 impl CommandInfo {
-    /// A command of your own that may change data. `arity` is the number of its arguments, which
-    /// includes its name; if negative, the minimum. `pack` checks and encodes them: use
-    /// [`app::pack_write`](crate::app::pack_write) unless you have a shorter form.
+    /// Creates the spec of a custom command that may change data.
+    ///
+    /// `arity` is the number of arguments, including the command's name. A negative value `-n` means at least
+    /// `n` arguments. `pack` validates and encodes the arguments: use
+    /// [`app::pack_write`](crate::app::pack_write) unless you have a more compact encoding.
     pub const fn write(name: &'static str, arity: i32, pack: Pack) -> Self {
         Self { group: Group::Module, ..command(name, arity, WRITE, KeyPositions::NONE, pack) }
     }
 
-    /// A command of your own that changes no data, as [`write`](Self::write).
+    /// Creates the spec of a custom read-only command. The parameters are the same as for
+    /// [`write`](Self::write).
     pub const fn read(name: &'static str, arity: i32, pack: Pack) -> Self {
         Self::write(name, arity, pack).with_flags(READ)
     }
 
-    /// Says which arguments are keys, for clients of a Redis Cluster and for users' key patterns.
+    /// Declares which arguments are keys. Redis Cluster clients route by these keys, and ACL key patterns are
+    /// checked against them.
     pub const fn with_keys(self, keys: KeyPositions) -> Self {
         Self { keys, ..self }
     }
 
-    /// Says how each key is found and used, where [`with_keys`](Self::with_keys) is not exact enough. Users'
-    /// key patterns and COMMAND GETKEYS then follow these.
+    /// Declares how each key is located and accessed, for commands where [`with_keys`](Self::with_keys) is not
+    /// precise enough. ACL key patterns and COMMAND GETKEYS then use these specifications.
     pub const fn with_key_specs(self, key_specs: &'static [KeySpec]) -> Self {
         Self { key_specs, ..self }
     }
 
-    /// Describes the command in one line, for COMMAND DOCS.
+    /// Sets the one-line description that COMMAND DOCS shows for this command.
     pub const fn with_summary(self, summary: &'static str) -> Self {
         Self { summary, ..self }
     }
 
-    /// Describes the arguments after the name, for COMMAND DOCS and so for the hints of redis-cli. It checks
-    /// no call.
+    /// Sets the syntax of the arguments after the command's name. COMMAND DOCS reports it, and redis-cli shows
+    /// it as a hint. The syntax is only documentation, and is not used to validate calls.
     ///
-    /// A word in capitals stands for itself. Any other is a string, or has its type after a colon: `key`,
-    /// `int`, `float`, `time` or `pattern`. The word `key` is a key. `[…]` is optional, `(…)` groups, `|`
-    /// separates alternatives, and `...` repeats: `key [NX|XX] [EX seconds:int] (field value)...`.
+    /// An upper-case word is a literal keyword. Any other word is a string argument, unless a type follows
+    /// after a colon: `key`, `int`, `float`, `time` or `pattern`. The word `key` alone is a key. `[…]` is
+    /// optional, `(…)` groups, `|` separates alternatives, and `...` repeats. For example:
+    /// `key [NX|XX] [EX seconds:int] (field value)...`.
     pub const fn with_arguments(self, syntax: &'static str) -> Self {
         Self { syntax, ..self }
     }
 
-    /// Refuses the command until the cluster was raised to this
-    /// [level](crate::replica::StateMachine::LEVEL): earlier builds do not know it.
+    /// Sets the feature [level](crate::replica::StateMachine::LEVEL) that the command requires. The command is
+    /// refused until the cluster has been upgraded to that level, because earlier builds do not know it.
     pub const fn from_level(self, level: u64) -> Self {
         Self { level, ..self }
     }
@@ -225,7 +238,7 @@ impl CommandInfo {
         Self { pack, ..self }
     }
 
-    /// For a command of level 0 that level 1 encodes in another way.
+    /// Sets the encoder to use at feature level 0, for a command whose encoding differs from level 1 on.
     pub(crate) const fn at_level_0(self, pack: Pack) -> Self {
         Self { old_pack: Some(pack), ..self }
     }
@@ -254,7 +267,7 @@ impl CommandInfo {
         Self { pause, ..self }
     }
 
-    /// For a command that may block.
+    /// Marks the command as blocking. `at` is the position of its timeout argument.
     pub(crate) const fn blocking(self, at: TimeoutAt) -> Self {
         self.needing(Needs::Waiting(at)).also_in(Categories::of("blocking"))
     }
@@ -264,11 +277,13 @@ impl CommandInfo {
     }
 }
 
-/// Reads a row.
+/// Methods that query a command spec and encode commands with it.
 impl CommandInfo {
-    /// Checks the arguments, whose first is the name, and encodes the command for a cluster at `level`. Every
-    /// command passes here, whoever sends it. `space` is kept between calls, so that many small commands
-    /// share an allocation.
+    /// Validates `args`, which start with the command's name, and encodes the command for a cluster at the
+    /// feature level `level`.
+    ///
+    /// Every command is encoded by this function, regardless of its sender. The buffer `space` is reused
+    /// between calls, so that many small commands share one allocation.
     pub(crate) fn encode(
         &self,
         args: &[Bytes],
@@ -280,7 +295,8 @@ impl CommandInfo {
         if self.takes(args.len()) { pack(args, space) } else { Err(CommandError::Arity(self.name)) }
     }
 
-    /// Encodes a command for a cluster of unknown level, in the oldest form that it has.
+    /// Encodes a command when the cluster's feature level is unknown, using the oldest encoding that can
+    /// represent it.
     pub(crate) fn encode_oldest(&self, args: &[Bytes]) -> Result<Call, CommandError> {
         match self.encode(args, self.level, &mut BytesMut::new()) {
             Err(error) if error == CommandError::NEW_DATABASE => {
@@ -290,7 +306,7 @@ impl CommandInfo {
         }
     }
 
-    /// The level to which a cluster must be raised before the command may be used.
+    /// Returns the feature level to which a cluster must be upgraded before the command may be used.
     pub const fn level(&self) -> u64 {
         self.level
     }
@@ -299,15 +315,17 @@ impl CommandInfo {
         if self.level > level { Err(CommandError::TooNew(self.name)) } else { Ok(()) }
     }
 
-    /// Whether the command accepts `args` arguments, which include its name.
+    /// Returns whether the command accepts `args` arguments, counting its name.
     pub fn takes(&self, args: usize) -> bool {
         let count = self.arity.unsigned_abs() as usize;
         if self.arity < 0 { args >= count } else { args == count }
     }
 
-    /// The name of the command, and that of the subcommand if the row is one.
+    /// Splits the name into command and subcommand. For example, `client|list` gives
+    /// `("client", Some("list"))`.
     pub(crate) fn names(&self) -> (&'static str, Option<&'static str>) {
-        // A service may have any name for its command, and has no subcommands.
+        // Do not split the name of a custom service's command. Such a name may contain `|`, and services have
+        // no subcommands.
         let split = self.name.split_once('|').filter(|_| self.group != Group::Module);
         split.map_or((self.name, None), |(container, own)| (container, Some(own)))
     }
@@ -316,11 +334,12 @@ impl CommandInfo {
         self.flags.contains(&flag.name())
     }
 
-    /// Its ACL categories. Most follow from its flags, as in Redis.
+    /// Returns the command's ACL categories. Most of them are derived from its flags, as in Redis.
     pub(crate) fn categories(&self) -> Categories {
         let mut all =
             self.categories.and(if self.has(Flag::Fast) { Categories::FAST } else { Categories::SLOW });
-        // EVAL and ONCE only carry other commands, which are checked by themselves.
+        // Commands such as EVAL and ONCE get neither `@read` nor `@write`. They only wrap other commands, whose
+        // permissions are checked separately.
         let is_carrier = all.contain(Categories::SCRIPTING) || all.contain(Categories::CONNECTION);
         if self.has(Flag::Write) && !is_carrier {
             all = all.and(Categories::WRITE).and(self.group.category());
@@ -341,12 +360,12 @@ impl CommandInfo {
         only.into_iter().chain(self.key_specs.iter().copied())
     }
 
-    /// Whether no call has two keys, or a channel.
+    /// Returns whether the command always has exactly one key, as its first argument, and no pub/sub channels.
     pub(crate) fn has_one_key(&self) -> bool {
         self.keys == KeyPositions::ONE && self.key_specs.len() < 2 && self.channels.is_none()
     }
 
-    /// The keys among `args`, each with its use.
+    /// Returns the keys in `args`, each with the way in which the command accesses it.
     pub(crate) fn keys_in<'a>(
         &self,
         args: &'a [Bytes],

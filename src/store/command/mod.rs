@@ -1,15 +1,18 @@
-//! What a command is: one row that says how it is called, which keys it uses and who may run it.
+//! Describes each command in one place, its *command spec*: how the command is called, which keys it uses and
+//! who may run it.
 //!
-//! The key-value store, the gateway and [your own service](crate::gateway::Service) describe their commands
-//! by the same [`CommandInfo`]. The parser, `COMMAND`, `HELP`, users' rules, transactions and scripts all read
-//! that row. This module knows none of them.
+//! The key-value store, the gateway and [your own service](crate::gateway::Service) all describe their commands
+//! with [`CommandInfo`]. The parser, `COMMAND`, `HELP`, ACL rules, transactions and scripts all read the same
+//! spec, so they cannot disagree. This module depends on none of them.
 //!
-//! ```text
-//!  info    the row, and the one function that encodes a command
-//!  flags   Redis's flags, groups and ACL categories      keys    where the keys are, and how they are used
-//!  syntax  the arguments, for hints and HELP             error   why a command is refused
-//!  name    compares and finds names
-//! ```
+//! | file | purpose |
+//! | --- | --- |
+//! | `info.rs` | the command spec, and the function that validates and encodes a command |
+//! | `flags.rs` | Redis's command flags, documentation groups and ACL categories |
+//! | `keys.rs` | which arguments are keys, and how the command accesses them |
+//! | `syntax.rs` | the syntax of the arguments, for HELP and the hints of redis-cli |
+//! | `error.rs` | the errors with which a command is rejected |
+//! | `name.rs` | compares and looks up command names, ignoring case |
 
 mod error;
 mod flags;
@@ -28,13 +31,15 @@ pub(crate) use keys::{Permissions, Search};
 pub(crate) use name::{is_same, position_by_name};
 pub(crate) use syntax::{Argument, ArgumentKind};
 
-/// Longest key, in bytes.
+/// The maximum length of a key, in bytes.
 pub const MAX_KEY: usize = 64 << 10;
 
-/// Most channels of a command. Its keys have no such limit.
+/// The maximum number of pub/sub channels in one command. Despite the name, the number of keys has no such
+/// limit.
 pub const MAX_KEYS: usize = 16 << 10;
 
-/// Longest value in bytes, before level 2 of the store. Then it is `proto-max-bulk-len`.
+/// The maximum length of a value in bytes, while the store is below feature level 2. From level 2 on, the
+/// setting `proto-max-bulk-len` is the limit.
 pub const MAX_VALUE: usize = 8 << 20;
 
 pub(crate) const NO_MEMORY: &str =

@@ -1,9 +1,9 @@
-//! Compares and finds the names of commands, which ignore case.
+//! Case-insensitive comparison and lookup of command names.
 
-/// No name in a sorted table is longer.
+/// An upper bound on the length of a name in a sorted command table, in bytes.
 const LONGEST: usize = 24;
 
-/// The position of `name` in a table that is sorted by names in lower case.
+/// Returns the index of `name` in `table`, ignoring case. The table must be sorted by its lower-case names.
 pub(crate) fn position_by_name<T>(table: &[T], name: &[u8], name_of: impl Fn(&T) -> &str) -> Option<usize> {
     let mut space = [0; LONGEST];
     let lower = space.get_mut(..name.len())?;
@@ -12,7 +12,7 @@ pub(crate) fn position_by_name<T>(table: &[T], name: &[u8], name_of: impl Fn(&T)
     table.binary_search_by(|spec| name_of(spec).as_bytes().cmp(lower)).ok()
 }
 
-/// Whether two names differ in case at most. For constants.
+/// Returns whether two names are equal, ignoring ASCII case. Can be used in constant expressions.
 pub(crate) const fn is_same(one: &str, other: &str) -> bool {
     let (one, other, mut at) = (one.as_bytes(), other.as_bytes(), 0);
     while at < one.len() && at < other.len() && one[at].eq_ignore_ascii_case(&other[at]) {

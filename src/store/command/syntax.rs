@@ -1,5 +1,5 @@
-//! The arguments of a command as a tree, read from the notation of
-//! [`with_arguments`](super::CommandInfo::with_arguments).
+//! Parses the syntax of a command's arguments into a tree, for COMMAND DOCS and HELP. The notation is described
+//! at [`with_arguments`](super::CommandInfo::with_arguments).
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -7,20 +7,20 @@ use core::fmt;
 /// An argument, as COMMAND DOCS describes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Argument {
-    /// The word that precedes it.
+    /// The keyword that precedes the argument, such as `EX` in `EX seconds`.
     pub(crate) token: Option<&'static str>,
     pub(crate) kind: ArgumentKind,
     pub(crate) is_optional: bool,
     pub(crate) is_multiple: bool,
-    /// Whether each repetition has the token.
+    /// Whether the keyword is repeated with each value, as in `GET a GET b`.
     pub(crate) repeats_token: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ArgumentKind {
-    /// The token alone.
+    /// A keyword without a value, such as `NX`.
     Token,
-    /// A value, with Redis's name of its type.
+    /// An argument that the client supplies, with its name and Redis's name for its type.
     Value {
         name: &'static str,
         of_type: &'static str,
@@ -29,7 +29,8 @@ pub(crate) enum ArgumentKind {
     OneOf(Vec<Argument>),
 }
 
-/// Reads any text: an unknown type is part of a name, and a stray bracket ends the list.
+/// Parses a syntax description into a list of arguments. Never fails: an unknown type is treated as part of the
+/// name, and an unmatched closing bracket ends the list.
 pub(super) fn parse(mut syntax: &'static str) -> Vec<Argument> {
     sequence(&mut syntax)
 }
@@ -37,7 +38,7 @@ pub(super) fn parse(mut syntax: &'static str) -> Vec<Argument> {
 fn sequence(rest: &mut &'static str) -> Vec<Argument> {
     let mut all: Vec<Argument> = Vec::new();
     while let Some(next) = item(rest) {
-        // A token belongs to the value or the group after it.
+        // Merge a keyword with the value or group that follows it, so that `EX seconds` becomes one argument.
         match all.last_mut() {
             Some(last) if last.is_bare_token() && next.token.is_none() && !next.is_optional => {
                 *last = Argument { token: last.token, ..next };
@@ -99,7 +100,8 @@ impl Argument {
         Some(Self::of(ArgumentKind::Value { name, of_type }))
     }
 
-    /// Several arguments as one. A single argument stays as it is.
+    /// Combines several arguments into a block or a choice, as `join` determines. A single argument is returned
+    /// unchanged.
     fn of_all(all: Vec<Self>, join: fn(Vec<Self>) -> ArgumentKind) -> Self {
         <[Self; 1]>::try_from(all).map_or_else(|all| Self::of(join(all)), |[only]| only)
     }
@@ -109,7 +111,7 @@ impl Argument {
     }
 }
 
-/// The form of HELP: `[EX <seconds>|KEEPTTL]`.
+/// Formats the argument as HELP shows it, for example `[EX <seconds>|KEEPTTL]`.
 impl fmt::Display for Argument {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let join =
@@ -133,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_notation_becomes_a_tree() {
+    fn argument_syntax_is_parsed_into_a_tree() {
         let all =
             parse("key [NX|XX] [EX seconds:int] [GET pattern]... [ID id...] (field value)... TYPE (A|B)");
         let shown: Vec<_> = all.iter().map(ToString::to_string).collect();
@@ -146,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_notation_is_read_as_far_as_it_goes() {
+    fn malformed_argument_syntax_is_parsed_up_to_the_first_error() {
         for (syntax, arguments) in [("", 0), ("a ] b", 1), ("[a (b", 1), ("a . b", 1), ("[|]", 1), ("é:é", 1)]
         {
             assert_eq!(parse(syntax).len(), arguments, "{syntax}");

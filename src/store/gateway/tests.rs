@@ -1,4 +1,31 @@
-//! A connection between a scripted client and a node that is a bare key-value store.
+//! The test harness of the gateway. A `Harness` runs one `Connection` without I/O: the test plays the client,
+//! and a plain key-value store stands in for the Raft node. A test can also answer each request by hand, to
+//! simulate refusals and timeouts.
+//!
+//! | file in `tests/` | tests |
+//! | --- | --- |
+//! | `acl.rs` | logins, permissions and changes of users |
+//! | `audit.rs` | redaction of passwords in the audit log |
+//! | `blocking.rs` | blocking commands such as BLPOP |
+//! | `budgets.rs` | memory limits of connections |
+//! | `chunks.rs` | long replies that are streamed in chunks |
+//! | `clerk.rs` | exactly-once writes of the library's client over unreliable connections |
+//! | `control.rs` | the replies of server commands such as HELLO, CLUSTER and INFO |
+//! | `course.rs` | reply order, refusals, limits and closing of a connection |
+//! | `databases.rs` | SELECT and multiple databases |
+//! | `drain.rs` | connections of a node that shuts down, starts or is cut off |
+//! | `fuzz.rs` | random input, input splits and timing |
+//! | `generic.rs` | permissions for SORT, OBJECT and MEMORY |
+//! | `membership.rs` | MEMBER and TRANSFER |
+//! | `mixed.rs` | pipelines that mix reads and writes |
+//! | `once.rs` | refusals of `ONCE` commands |
+//! | `owed_replies.rs` | memory reservations for the replies to writes |
+//! | `pipelines.rs` | batching of pipelined commands into one request |
+//! | `readonly.rs` | stale reads after READONLY |
+//! | `shards.rs` | nodes of a sharded cluster |
+//! | `subscribers.rs` | pub/sub subscribers and Sentinel announcements |
+//! | `table.rs` | consistency of the command specs, and feature levels |
+//! | `transactions.rs` | MULTI, EXEC, DISCARD and WATCH |
 
 mod acl;
 mod audit;
@@ -34,7 +61,7 @@ use crate::raft::{self, LogId, NodeId, Role};
 use crate::replica::{self, Outcome, Request, StateMachine};
 use crate::time::Now;
 
-/// Three members; node 1 leads.
+/// Returns the status of node 1, the leader of a cluster with three members.
 pub(super) fn status() -> Status {
     let addresses =
         |n: u64| Addresses { peer: format!("10.0.0.{n}:720{n}"), client: format!("10.0.0.{n}:710{n}") };
@@ -72,17 +99,18 @@ pub(super) fn status() -> Status {
     }
 }
 
-/// Both sides of one connection.
+/// A connection under test, together with the simulated client, node and driver around it.
 pub(super) struct Harness {
     pub(super) connection: Connection,
     pub(super) status: Status,
     pub(super) process: Process,
     pub(super) now: Now,
     pub(super) store: KvStore,
-    /// Requests that wait for their outcome, in the order in which they came.
+    /// The requests that the connection has sent to the node and that are still unanswered, oldest first. Each
+    /// is stored with its number and its pipeline epoch.
     pub(super) requests: VecDeque<(u64, u32, Request)>,
     pub(super) lists: usize,
-    /// How many subscriptions each step has changed, if any.
+    /// The number of subscription changes in each step. Steps without such a change are omitted.
     pub(super) listens: Vec<usize>,
     pub(super) snapshots: usize,
     pub(super) unblocks: usize,
@@ -144,14 +172,15 @@ impl Harness {
         self.listens.extend((listens > 0).then_some(listens));
     }
 
-    /// Puts bytes in without looking at whether they are wanted.
+    /// Passes `bytes` to the connection as client input, even if the connection does not currently want input.
     pub(super) fn feed(&mut self, bytes: &[u8]) {
         self.connection.space(bytes.len())[..bytes.len()].copy_from_slice(bytes);
         self.connection.advance(bytes.len());
         self.step(Event::Input);
     }
 
-    /// What the store says to the next request; sessions count from 100.
+    /// Runs `request` against the local store, and returns the outcome that a node would report. Every opened
+    /// session gets the id 100.
     #[deny(clippy::wildcard_enum_match_arm)]
     pub(super) fn outcome(&mut self, request: &Request) -> Outcome {
         let mut out = Vec::new();
@@ -193,20 +222,21 @@ impl Harness {
         Outcome::Reply(out.into())
     }
 
-    /// Another client's command, whose words are these.
+    /// Applies a write directly to the store, as if another client had sent it. `line` is the command with its
+    /// arguments, separated by spaces.
     pub(super) fn store_runs(&mut self, line: &str) {
         let argv: Vec<Bytes> = line.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
         let Ok(crate::kv::Call::Write(command)) = crate::kv::parse(&argv) else { panic!("it is a write") };
         self.outcome(&Request::Write(command));
     }
 
-    /// Answers the first request that waits by `outcome`.
+    /// Answers the oldest pending request with `outcome`.
     pub(super) fn answer(&mut self, outcome: Outcome) {
         let (number, ..) = self.requests.pop_front().expect("a request waits");
         self.step(Event::Reply { number, outcome });
     }
 
-    /// Answers everything by the store until nothing waits.
+    /// Answers pending requests from the local store until none is left.
     pub(super) fn settle(&mut self) {
         loop {
             if let Some((number, _, request)) = self.requests.pop_front() {
@@ -224,26 +254,29 @@ impl Harness {
         }
     }
 
-    /// Takes what is to be written.
+    /// Returns the connection's pending output, and marks it as written.
     pub(super) fn output(&mut self) -> Bytes {
         let output = Bytes::copy_from_slice(self.connection.output());
         self.connection.written(output.len());
         output
     }
 
-    /// Takes what is to be written, as text.
+    /// Returns the connection's pending output as a string, and marks it as written.
     pub(super) fn text(&mut self) -> String {
         String::from_utf8_lossy(&self.output()).into_owned()
     }
 
-    /// Feeds, settles, and takes the output as text.
+    /// Sends `bytes` as client input, answers all resulting requests, and returns the connection's output as a
+    /// string.
     pub(super) fn say(&mut self, bytes: impl AsRef<[u8]>) -> String {
         self.feed(bytes.as_ref());
         self.settle();
         self.text()
     }
 
-    /// The names of the requests that wait: W, R, L (local read), O (once), S (session), A (administration).
+    /// Returns one letter for each pending request: W (write), R (linearizable read), L (local read), O
+    /// (`ONCE`), S (open or close a session), P (reply chunk), B (blocking command) or A (any other, such as an
+    /// admin request or a barrier).
     pub(super) fn waiting(&self) -> String {
         let letter = |(_, _, request): &(u64, u32, Request)| match request {
             Request::Write(_) => 'W',

@@ -1,6 +1,17 @@
-//! The commands that the gateway adds to those of a state machine. Each has a row in the file of its family,
-//! and the row names its handler. A handler is called after the command was admitted, so the number of its
-//! arguments is right.
+//! The *server commands*: the commands that the gateway offers in addition to those of the state machine, such
+//! as HELLO, CLIENT and CLUSTER.
+//!
+//! Each command has a spec (`ServerCommand`) that names its handler function, and this file lists all specs. A
+//! handler is called only after the admission checks have passed, so it can rely on the number of arguments.
+//!
+//! | file | purpose |
+//! | --- | --- |
+//! | `admin/` | commands for operators: users, settings, members, shards and snapshots |
+//! | `clients/` | commands about connections: logins, CLIENT, sessions and transactions |
+//! | `diagnostics/` | commands that describe the server: COMMAND, INFO, MEMORY and SLOWLOG |
+//! | `discovery/` | commands with which clients find the leader: CLUSTER, SENTINEL and ROLE |
+//! | `messages/` | publish and subscribe |
+//! | `scripts.rs` | EVAL, SCRIPT, FCALL and FUNCTION |
 
 mod admin;
 mod clients;
@@ -85,7 +96,7 @@ pub(super) const SERVER_COMMANDS: &[ServerCommand] = &[
     clients::transaction::WATCH,
 ];
 
-/// The commands that are encoded for the runner of scripts, sorted by name.
+/// The commands that the gateway only encodes and the script runner executes, sorted by name.
 pub(super) const RUNNER_COMMANDS: &[CommandInfo] = &[
     scripts::EVAL,
     scripts::EVAL_RO,
@@ -100,26 +111,34 @@ pub(super) const RUNNER_COMMANDS: &[CommandInfo] = &[
     messages::pubsub::SPUBLISH,
 ];
 
-/// The row of a server command, or of a subcommand.
+/// The spec of a server command or subcommand: its metadata, its handler, and the contexts in which it may be
+/// used.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ServerCommand {
     pub(super) info: CommandInfo,
     pub(super) handler: Handler,
     pub(super) subcommands: &'static [ServerCommand],
     pub(super) in_multi: InMulti,
-    /// The reply to a script. Without one, scripts cannot call the command.
+    /// The function that produces the reply when a script calls the command. If it is `None`, scripts cannot
+    /// call the command, except for SELECT, which the script runner handles itself.
     pub(super) in_script: Option<InScript>,
-    /// Whether a subscriber may send it in RESP2.
+    /// Whether a RESP2 client may send the command while it is subscribed to channels.
     pub(super) is_for_subscribers: bool,
     pub(super) requires: Requires,
-    /// Whether no service may have a command of this name. Only names of release 0.1.0 are reserved: a later
-    /// one would stop programs from compiling. Otherwise the service's own command counts.
+    /// Whether a custom service is forbidden to define a command with this name.
+    ///
+    /// Only the names of release 0.1.0 are reserved, because reserving a later name would stop existing
+    /// services from compiling. If the name is not reserved, a service's command takes precedence over the
+    /// server command.
     pub(super) is_reserved: bool,
-    /// The position of another command among its arguments.
+    /// For a command that wraps another command, as ONCE does, the argument position at which the inner command
+    /// starts.
     pub(super) carries_at: Option<usize>,
-    /// Whether a call with these arguments changes nothing, so that its audit line is routine.
+    /// Returns whether a call with the given arguments changes nothing. The audit log marks such calls as
+    /// routine.
     pub(super) is_routine: fn(&[Bytes]) -> bool,
-    /// Its arguments for the audit line, if any of them may be a password.
+    /// The function that formats the arguments for the audit log, for a command whose arguments may contain a
+    /// password.
     pub(super) redact: Option<Redact>,
 }
 
@@ -128,22 +147,23 @@ type InScript = fn(&[Bytes], &super::Caller, &crate::kv::Draft<'_>) -> Reply;
 
 type Redact = fn(&Connection, &[Bytes], &Step<'_>) -> Vec<String>;
 
-/// The result of a handler. An error is a reply too.
+/// The result of a command handler. The `Err` variant holds an error reply for the client.
 type Answer = Result<Response, Reply>;
 
-/// What becomes of a command after MULTI.
+/// How a server command is handled between MULTI and EXEC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum InMulti {
     Queued,
-    /// It fails the transaction: it would wait for the driver or the node, or change how later bytes are read.
+    /// The command is refused, and the transaction fails. This applies to commands that would wait for the
+    /// driver or the node, or would change how later input is parsed.
     Refused,
-    /// It runs at once.
+    /// The command runs immediately instead of being queued, as DISCARD does.
     Runs,
-    /// It runs at once, and ends the transaction even if it is refused.
+    /// The command is EXEC: it runs immediately, and ends the transaction even if it is refused.
     Executes,
 }
 
-/// What a command needs of the state machine.
+/// The feature that the state machine must support for a server command to be available.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Requires {
     Nothing,
@@ -151,14 +171,14 @@ pub(super) enum Requires {
     Scripts,
 }
 
-/// Redis's usual combinations of flags.
+/// Common combinations of Redis command flags.
 const ANY_TIME: &[&str] = &["loading", "stale"];
 const ANY_TIME_FAST: &[&str] = &["loading", "stale", "fast"];
 const NO_SCRIPT: &[&str] = &["noscript", "loading", "stale"];
 const ADMIN: &[&str] = &["admin", "noscript", "loading", "stale"];
 
 impl CommandInfo {
-    /// Makes a server command of a description.
+    /// Turns this command spec into a server command that is executed by `handler`.
     const fn runs(self, handler: Handler) -> ServerCommand {
         ServerCommand {
             info: self,
@@ -175,13 +195,13 @@ impl CommandInfo {
         }
     }
 
-    /// Puts a command into the group and the category of connections.
+    /// Assigns the command to the documentation group `connection` and the ACL category `@connection`.
     const fn of_connection(self, since: &'static str) -> Self {
         self.since(Group::Connection, since).also_in(Categories::CONNECTION)
     }
 }
 
-/// The row of a command that has only subcommands.
+/// Creates the spec of a container command such as CONFIG, which can only be called with a subcommand.
 const fn container(
     name: &'static str,
     group: Group,
@@ -192,7 +212,8 @@ const fn container(
     describe(name, -2, &[], "", summary).since(group, since).runs(only_subcommands).containing(subcommands)
 }
 
-/// The handler of a container whose arity demands a subcommand. No call reaches it.
+/// The placeholder handler of a container command. It is never called, because the container's arity requires a
+/// subcommand, and each subcommand has its own handler.
 fn only_subcommands(_: &mut Connection, _: &[Bytes], _: &mut Step<'_>) -> Answer {
     Err(CommandError::Syntax.into())
 }
@@ -247,12 +268,13 @@ fn ok() -> Answer {
     answer(Reply::ok())
 }
 
-/// The argument at a position that the arity guarantees.
+/// Returns the argument at position `at`, or an empty slice if there is none. Callers rely on the arity check
+/// for its presence.
 fn argument(arguments: &[Bytes], at: usize) -> &[u8] {
     arguments.get(at).map_or(&[], |argument| argument)
 }
 
-/// The arguments from a position on.
+/// Returns the arguments from position `from` to the end.
 fn rest(arguments: &[Bytes], from: usize) -> &[Bytes] {
     arguments.get(from..).unwrap_or_default()
 }
@@ -271,8 +293,8 @@ fn timeout(argument: &[u8]) -> Result<Millis, Reply> {
     }
 }
 
-/// Keeps the items whose name, in lower case, matches one of the patterns in any case. A pattern of more than
-/// 1,024 bytes matches nothing: no name needs one.
+/// Keeps only the items whose lower-case name matches at least one of the glob `patterns`, ignoring case. A
+/// pattern longer than 1,024 bytes matches nothing, because no name needs so long a pattern.
 fn retain_matching<T>(
     items: &mut Vec<T>,
     patterns: &[Bytes],
@@ -280,7 +302,7 @@ fn retain_matching<T>(
 ) -> Result<(), Reply> {
     let patterns: Vec<_> =
         patterns.iter().filter(|it| it.len() <= 1024).map(|it| it.to_ascii_lowercase()).collect();
-    // Some milliseconds.
+    // Limit the total work of glob matching to a few milliseconds.
     let mut steps = 4_000_000;
     for item in core::mem::take(items) {
         let name = name(&item);
@@ -294,7 +316,7 @@ fn retain_matching<T>(
     Ok(())
 }
 
-/// Redis's error for more arguments than a subcommand of variable arity takes.
+/// Returns Redis's error for a subcommand with variable arity that was given too many arguments.
 fn too_many_arguments(arguments: &[Bytes]) -> Reply {
     let end = alloc::format!("'. Try {} HELP.", argument(arguments, 0).to_ascii_uppercase().escape_ascii());
     Reply::quoting("ERR unknown subcommand or wrong number of arguments for '", argument(arguments, 1), &end)

@@ -1,5 +1,5 @@
-//! EVAL, SCRIPT, FCALL and FUNCTION. The gateway only encodes their words: the runner in [`script`](crate::script)
-//! answers them.
+//! The specs of EVAL, SCRIPT, FCALL and FUNCTION. The gateway only encodes their arguments, and the script
+//! runner in [`script`](crate::script) executes them.
 
 use alloc::vec::Vec;
 
@@ -100,17 +100,19 @@ const fn eval_ro(name: &'static str, syntax: &'static str, summary: &'static str
         .packed_by(reads)
 }
 
-/// Encodes a command for the runner that needs an entry of the log.
+/// Encodes a command for the script runner as a write, which needs an entry in the Raft log.
 pub(super) fn writes(argv: &[Bytes], space: &mut BytesMut) -> Result<Call, CommandError> {
     Ok(scripted::pack(argv, true, space))
 }
 
-/// Encodes a command for the runner that changes nothing.
+/// Encodes a command for the script runner as a read, which needs no log entry.
 pub(super) fn reads(argv: &[Bytes], space: &mut BytesMut) -> Result<Call, CommandError> {
     Ok(scripted::pack(argv, false, space))
 }
 
-/// FUNCTION STATS while this node runs a long function, of which the runner within steps knows nothing.
+/// Returns the reply to FUNCTION STATS if this node is running a long function, and `None` otherwise. The
+/// gateway has to answer in that case, because the script runner that normally answers does not know about
+/// long-running functions.
 pub(in crate::gateway) fn running_function(step: &Step<'_>) -> Option<Reply> {
     let scripts = &step.context.process.scripts;
     let (running, libraries) = (scripts.running()?, &scripts.sources.as_ref()?.libraries);
@@ -118,7 +120,8 @@ pub(in crate::gateway) fn running_function(step: &Step<'_>) -> Option<Reply> {
     Some(Reply::of(|out| function_stats(libraries, Some(running), out)))
 }
 
-/// `running` has the words of an FCALL, and its milliseconds so far.
+/// Appends the reply to FUNCTION STATS to `out`. If a function is running, `running` holds the arguments of its
+/// FCALL and its elapsed time in milliseconds.
 pub(crate) fn function_stats(all: &Libraries, running: Option<(&[Bytes], u64)>, out: &mut Vec<u8>) {
     write::map(out, 2);
     write::bulk(out, b"running_script");

@@ -1,4 +1,5 @@
-//! Logins, rights, and changes of users. `driver/tests/compare` holds the rules against redis-server.
+//! Tests of logins, ACL permissions and changes of users. The tests in `driver/tests/compare` compare the ACL
+//! rules with those of a real redis-server.
 
 use super::Harness;
 use crate::gateway::{Commands, Connection, Event, Push, Settings, UserFile};
@@ -21,7 +22,8 @@ impl Harness {
         self.process.access.set_file(UserFile::parse(file, &Commands::KEY_VALUE).unwrap());
     }
 
-    /// Sends commands in one piece. `;` separates them, and `|` the lines of the replies.
+    /// Sends `commands`, which are separated by `;`, as one pipeline. Returns the replies with each line ending
+    /// replaced by `|`.
     fn run(&mut self, commands: &str) -> String {
         self.say(commands.replace(';', "\r\n") + "\r\n").replace("\r\n", "|")
     }
@@ -33,7 +35,7 @@ impl Harness {
 }
 
 #[test]
-fn without_a_login_no_command_reaches_the_node_or_the_driver() {
+fn unauthenticated_commands_reach_neither_the_node_nor_the_driver() {
     let mut h = Harness::raised("user default on >p ~* +@all");
     let names = Commands::KEY_VALUE.offered_with_subcommands().map(|spec| spec.name.replace('|', " "));
     for name in names.filter(|name| name != "quit" && name != "reset") {
@@ -47,7 +49,7 @@ fn without_a_login_no_command_reaches_the_node_or_the_driver() {
 }
 
 #[test]
-fn limits_are_small_until_the_login_and_not_after_it() {
+fn strict_size_and_time_limits_apply_only_until_the_client_logs_in() {
     let mut h = Harness::raised("user default on >p ~* +@all");
     let long = format!("*3;$3;set;$1;k;$20000;{}", "v".repeat(20_000));
     assert_eq!(h.run(&format!("auth p;{long}")), "+OK|+OK|");
@@ -71,7 +73,7 @@ fn limits_are_small_until_the_login_and_not_after_it() {
 }
 
 #[test]
-fn what_once_and_multi_run_is_judged_as_if_sent_alone() {
+fn acl_rules_apply_to_commands_inside_once_and_multi() {
     let mut h = Harness::raised("user app on nopass ~a* %W~w +@all -flushall");
     assert_eq!(h.run("auth app x;once 1 1 0 set a 1;once 1 2 0 set b 1"), format!("+OK|+OK|-{NO_KEY}"));
     assert!(h.run("once 1 2 0 flushall").contains("run the 'flushall' command"));
@@ -97,7 +99,7 @@ fn what_once_and_multi_run_is_judged_as_if_sent_alone() {
 }
 
 #[test]
-fn a_change_holds_for_the_next_command_and_builds_on_what_this_node_has_missed() {
+fn acl_setuser_applies_at_once_and_keeps_changes_that_a_lagging_node_missed() {
     let mut h = Harness::raised("");
     assert_eq!(h.run("acl setuser u on >old +get;auth u old;reset"), "+OK|+OK|+RESET|");
     for rules in ["~k >new", "<old"] {
@@ -110,7 +112,7 @@ fn a_change_holds_for_the_next_command_and_builds_on_what_this_node_has_missed()
 }
 
 #[test]
-fn a_login_ends_with_its_user_although_a_namesake_follows_in_the_same_step() {
+fn deleting_a_user_closes_its_connection_even_if_the_user_is_recreated() {
     for deletes in [false, true] {
         let mut h = Harness::raised("");
         h.process.version = Version::new(6, 0);
@@ -126,7 +128,7 @@ fn a_login_ends_with_its_user_although_a_namesake_follows_in_the_same_step() {
 }
 
 #[test]
-fn a_node_that_waits_to_be_added_takes_orders_only_from_users_of_its_file() {
+fn node_waiting_to_join_accepts_admin_commands_only_from_aclfile_users() {
     let mut h = Harness::raised("user admin on >p +@all");
     h.process.node.lacks_users = true;
     for command in ["config set maxclients 5", "client kill type normal", "auth app p"] {
@@ -136,7 +138,7 @@ fn a_node_that_waits_to_be_added_takes_orders_only_from_users_of_its_file() {
 }
 
 #[test]
-fn a_login_outlasts_a_new_password_unless_the_node_had_missed_it() {
+fn login_survives_a_password_change_unless_the_node_had_outdated_users() {
     let mut h = Harness::raised("");
     assert_eq!(h.run("config set requirepass p;ping"), "+OK|+PONG|");
     h.process.loading = true;
@@ -153,7 +155,7 @@ fn a_login_outlasts_a_new_password_unless_the_node_had_missed_it() {
 }
 
 #[test]
-fn no_password_is_in_a_request_an_error_or_an_audit_line() {
+fn passwords_never_appear_in_requests_errors_or_audit_lines() {
     let mut h = Harness::raised("");
     let rules =
         ["on >SECRET", "<SECRET2", "#SECRET", "!SECRET", "(>SECRET)", "(+get >SECRET)", "'on >SECRET'"];
@@ -190,7 +192,7 @@ fn no_password_is_in_a_request_an_error_or_an_audit_line() {
 }
 
 #[test]
-fn the_commands_of_operators_are_admin() {
+fn member_transfer_upgrade_and_snapshot_require_the_admin_acl_category() {
     let mut h = Harness::raised("user default on nopass ~* +@all -@admin");
     for command in
         ["member remove 2", "member list", "transfer", "upgrade", "snapshot open", "snapshot read 1 0 1"]
@@ -201,7 +203,7 @@ fn the_commands_of_operators_are_admin() {
 }
 
 #[test]
-fn the_file_wins_and_the_log_needs_the_upgrade() {
+fn acl_changes_are_refused_for_aclfile_users_and_before_cluster_version_4() {
     let mut h = Harness::raised("user root on >p");
     assert!(h.run("acl deluser root").contains("is set in this node's aclfile"));
     h.process.version = Version::new(3, 0);
@@ -211,7 +213,7 @@ fn the_file_wins_and_the_log_needs_the_upgrade() {
 }
 
 #[test]
-fn each_user_names_its_own_sessions() {
+fn same_session_name_and_id_refer_to_different_sessions_for_different_users() {
     let mut h = Harness::raised("user a on nopass ~* +@all\nuser b on nopass ~* +@all");
     let [a, b] = ["a", "b"].map(|user| {
         h.feed(
@@ -226,7 +228,7 @@ fn each_user_names_its_own_sessions() {
 }
 
 #[test]
-fn a_wrong_file_is_refused_by_line_and_without_passwords() {
+fn aclfile_errors_give_the_line_number_and_hide_passwords() {
     for (text, expected) in [
         ("# users\n\nuser a on SECRET", "line 3: a word is not a rule"),
         ("user a -debug -client|pause\nUSER a", "line 2: the user 'a' has a line already"),
@@ -239,7 +241,7 @@ fn a_wrong_file_is_refused_by_line_and_without_passwords() {
 }
 
 #[test]
-fn files_of_later_servers_are_read_unless_they_limit_databases() {
+fn aclfile_of_newer_redis_is_accepted_unless_it_restricts_databases() {
     let mut h = Harness::raised(
         "user default on nopass sanitize-payload ~a &* alldbs +@all -@array -waitaof (~b alldbs -@all +get)",
     );
@@ -251,7 +253,7 @@ fn files_of_later_servers_are_read_unless_they_limit_databases() {
 }
 
 #[test]
-fn a_change_waits_for_the_raise_of_a_new_cluster() {
+fn acl_setuser_on_a_new_cluster_waits_for_the_initial_version_upgrade() {
     let mut h = Harness::new();
     h.feed(b"acl setuser u\r\n");
     h.answer(crate::replica::Outcome::Applied(2));
@@ -259,7 +261,8 @@ fn a_change_waits_for_the_raise_of_a_new_cluster() {
     assert_eq!(h.run("acl users"), "+OK|*2|$7|default|$1|u|");
 }
 
-/// A connection of `default` with these rules, in a cluster of the newest version.
+/// Returns a harness at the newest cluster version, whose connection is logged in as `default` with the ACL
+/// rules `rules`.
 fn with_rules(rules: &str) -> Harness {
     let mut h = Harness::raised(&format!("user default on nopass {rules}"));
     (h.process.version, h.process.delivers) = (Version::new(7, 2), true);
@@ -267,7 +270,7 @@ fn with_rules(rules: &str) -> Harness {
 }
 
 #[test]
-fn a_consumer_named_streams_does_not_move_the_check_of_keys() {
+fn xreadgroup_consumer_named_streams_does_not_bypass_the_acl_key_check() {
     let mut h = with_rules("~s* +@all");
     for options in ["count 1 group g streams", "count 1 group streams s", "group g c group g streams"] {
         assert_eq!(h.run(&format!("xreadgroup {options} streams log >")), format!("-{NO_KEY}"), "{options}");
@@ -275,7 +278,7 @@ fn a_consumer_named_streams_does_not_move_the_check_of_keys() {
 }
 
 #[test]
-fn a_waiter_and_a_monitor_end_with_their_rights() {
+fn revoking_permissions_ends_a_blocked_blpop_and_closes_a_monitor() {
     let mut h = with_rules("~* +@all");
     h.feed(b"BLPOP jobs 0\r\n");
     for (keys, unblocks) in [("~j*", 0), ("~other", 1)] {
@@ -292,7 +295,7 @@ fn a_waiter_and_a_monitor_end_with_their_rights() {
 }
 
 #[test]
-fn a_user_for_sentinels_listens_as_libraries_do_and_hears_no_application() {
+fn sentinel_user_may_psubscribe_to_all_but_gets_only_sentinel_messages() {
     let mut h = with_rules("+subscribe +psubscribe &+switch-master");
     assert!(h.run("subscribe +switch-master +replica-reconf-done;psubscribe *").ends_with("|*|:3|"));
     assert!(h.run("psubscribe o*").starts_with("-NOPERM"));
@@ -324,7 +327,8 @@ fn only_an_administrator_kills_the_sessions_of_other_users() {
             assert_eq!(h.run(line).starts_with("-NOPERM"), !is_admin, "{rules}: {line}");
             assert_eq!(h.audit.last().unwrap().starts_with("audit: denied"), !is_admin, "{rules}: {line}");
         }
-        // Only the log knows whose session an id is, so the request says on whose behalf it acts.
+        // Only the replicated state knows who owns a session id, so the request must name the user on whose
+        // behalf it acts.
         h.feed(b"session kill id 7\r\n");
         let owner = if is_admin { Owner::ANYBODY } else { h.connection.login.owner(&h.process) };
         assert_eq!(h.requests[0].2, owner.sign(Request::CloseSession { session: owner.claim(7) }), "{rules}");

@@ -1,4 +1,4 @@
-//! Mistyped commands put no password into an audit line or a user's name.
+//! Tests that a password in a mistyped command ends up neither in the audit log nor in a user name.
 
 use super::Harness;
 use crate::gateway::{Commands, UserFile};
@@ -12,7 +12,7 @@ fn harness() -> Harness {
 }
 
 #[test]
-fn a_password_in_the_place_of_another_word_is_not_logged() {
+fn audit_log_redacts_a_password_given_in_the_wrong_argument() {
     for (command, shown) in [
         ("acl setuser 'shop on >SECRET ~shop:*'", "ACL SETUSER shop (redacted)"),
         ("acl setuser >SECRET on", "ACL SETUSER >(redacted) on"),
@@ -29,7 +29,7 @@ fn a_password_in_the_place_of_another_word_is_not_logged() {
             [format!(r#"audit: allowed user="default" addr=10.9.9.9:4711 command="{shown}" after=40"#)]
         );
     }
-    // A denial is logged even if the command only looks.
+    // A denied command is audited even if it is read-only, so its passwords must be redacted too.
     let mut h = harness();
     let users = UserFile::parse("user default on nopass\nuser >SECRET on nopass", &Commands::KEY_VALUE);
     h.process.access.set_file(users.unwrap());
@@ -41,7 +41,7 @@ fn a_password_in_the_place_of_another_word_is_not_logged() {
 }
 
 #[test]
-fn a_password_does_not_become_the_name_of_a_user() {
+fn acl_setuser_rejects_a_user_name_that_looks_like_a_password_rule() {
     let mut h = harness();
     for name in [">SECRET", "<SECRET", &format!("#{:064}", 0), &format!("!{:064}", 0)] {
         let said = h.say(format!("acl setuser {name} on\r\n"));
@@ -52,7 +52,7 @@ fn a_password_does_not_become_the_name_of_a_user() {
 }
 
 #[test]
-fn a_stored_user_with_such_a_name_can_be_changed_and_deleted() {
+fn existing_user_named_like_a_password_rule_can_be_changed_and_deleted() {
     let mut h = harness();
     let mut amendment = Amendment::default();
     amendment.set(&h.catalog, b"user/>old", b"on nopass");
@@ -62,7 +62,7 @@ fn a_stored_user_with_such_a_name_can_be_changed_and_deleted() {
 }
 
 #[test]
-fn loading_is_no_denial_unless_a_password_was_tried_against_a_user() {
+fn loading_errors_are_audited_only_for_a_wrong_password_of_a_known_user() {
     let mut h = harness();
     h.say("acl setuser shop on >right\r\n");
     h.audit.clear();
@@ -71,7 +71,8 @@ fn loading_is_no_denial_unless_a_password_was_tried_against_a_user() {
         assert!(h.say(format!("{line}\r\n")).starts_with("-LOADING"), "{line}");
     }
     assert_eq!(h.audit, [""; 0]);
-    // The right password would have been accepted, so this attempt could be a guess.
+    // The correct password would have been accepted even while loading. A wrong password may therefore be a
+    // guess, and must be audited.
     assert!(h.say("auth shop wrong\r\n").starts_with("-LOADING"));
     assert!(matches!(&h.audit[..], [line] if line.starts_with("audit: denied user=\"shop\"")));
 }

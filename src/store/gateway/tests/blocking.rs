@@ -1,4 +1,4 @@
-//! Commands that block: their requests, timeouts and replies.
+//! Tests of blocking commands such as BLPOP: the requests that they send, their timeouts and their replies.
 
 use super::*;
 
@@ -6,7 +6,7 @@ fn not_run() -> Outcome {
     Outcome::Reply(Bytes::new())
 }
 
-/// A connection whose command is blocked at the node.
+/// Returns a harness whose connection has sent `input`, and whose first command is blocked at the node.
 fn blocked(input: &str) -> Harness {
     let mut h = Harness::new();
     h.process.version.machine = 1;
@@ -23,7 +23,7 @@ fn time_out(h: &mut Harness) {
 }
 
 #[test]
-fn a_pop_waits_for_earlier_commands_and_later_ones_wait_for_it() {
+fn blocking_pop_runs_in_pipeline_order_and_delays_later_commands() {
     let mut h = blocked("BLPOP a b 0\r\nRPUSH a y\r\nBRPOP a 0\r\nPING\r\n");
     assert_eq!(h.connection.wake_at(), None);
     h.store_runs("RPUSH b x");
@@ -37,7 +37,7 @@ fn a_pop_waits_for_earlier_commands_and_later_ones_wait_for_it() {
 }
 
 #[test]
-fn a_timeout_is_null_only_after_a_read_and_a_reply_under_way_wins() {
+fn timed_out_blocking_pop_returns_null_only_if_a_final_check_finds_no_data() {
     let mut h = blocked("BLMOVE a b LEFT LEFT 0.25\r\n");
     let began = h.now.mono;
     time_out(&mut h);
@@ -60,7 +60,7 @@ fn a_timeout_is_null_only_after_a_read_and_a_reply_under_way_wins() {
 }
 
 #[test]
-fn xread_fixes_its_dollar_once_and_reads_again_when_it_is_woken() {
+fn blocking_xread_resolves_the_dollar_id_once_and_reads_again_when_woken() {
     let mut h = blocked("BLPOP a 0\r\n");
     h.answer(Outcome::Reply("+x\r\n".into()));
     h.say("SELECT 1\r\nXADD s 1 f v\r\n");
@@ -78,13 +78,13 @@ fn xread_fixes_its_dollar_once_and_reads_again_when_it_is_woken() {
 }
 
 #[test]
-fn the_smallest_timeout_is_not_for_ever() {
+fn tiny_blocking_timeout_rounds_up_to_1_ms_instead_of_blocking_forever() {
     let h = blocked("BZPOPMAX a 0.0000001\r\n");
     assert_eq!(h.connection.wake_at(), Some(h.now.mono + 1_000));
 }
 
 #[test]
-fn a_pop_that_the_leader_has_ended_blocks_again_with_its_rank() {
+fn blocking_pop_cancelled_by_the_leader_is_resent_with_its_elapsed_wait_time() {
     let mut h = blocked("BLMPOP 0 1 a LEFT\r\n");
     h.now.mono += 7;
     h.answer(not_run());
@@ -93,7 +93,7 @@ fn a_pop_that_the_leader_has_ended_blocks_again_with_its_rank() {
 }
 
 #[test]
-fn client_unblock_ends_the_wait_as_a_timeout_or_with_an_error() {
+fn client_unblock_ends_a_blocked_command_with_a_timeout_or_an_error() {
     for (is_error, reply) in
         [(false, "*-1\r\n"), (true, "-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n")]
     {
@@ -106,7 +106,7 @@ fn client_unblock_ends_the_wait_as_a_timeout_or_with_an_error() {
 }
 
 #[test]
-fn a_client_that_leaves_is_withdrawn_and_its_later_commands_do_not_run() {
+fn disconnect_cancels_a_blocked_pop_and_discards_the_commands_after_it() {
     for event in [Event::InputEnded, Event::Kill] {
         let mut h = blocked("BLPOP a 0\r\nSET k v\r\n");
         h.step(event);
@@ -116,7 +116,7 @@ fn a_client_that_leaves_is_withdrawn_and_its_later_commands_do_not_run() {
 }
 
 #[test]
-fn nothing_blocks_in_a_transaction_and_a_wrong_timeout_is_an_error() {
+fn blocking_commands_do_not_block_in_multi_and_reject_invalid_timeouts() {
     let mut h = blocked("BLPOP a 0\r\n");
     h.answer(Outcome::Reply("+x\r\n".into()));
     let reply = h.say("MULTI\r\nBLPOP a 0\r\nBLMOVE a b LEFT LEFT 0\r\nBZMPOP 0 1 a MIN\r\nEXEC\r\n");
@@ -126,9 +126,10 @@ fn nothing_blocks_in_a_transaction_and_a_wrong_timeout_is_an_error() {
     assert_eq!(h.say("BLMPOP x 0 a LEFT\r\n"), "-ERR numkeys should be greater than 0\r\n");
 }
 
-/// Counterexample: a thousand pops ran at once, and the connection was closed with their replies.
+/// Regression test: a thousand pipelined pops ran at once. Their replies exceeded the output limit, so the
+/// connection was closed and the popped elements were lost.
 #[test]
-fn pipelined_pops_wait_until_their_replies_have_space() {
+fn pipelined_pops_are_throttled_to_stay_below_the_output_limit() {
     let mut h = blocked("BLPOP a 0\r\n");
     h.answer(Outcome::Reply("+x\r\n".into()));
     (0..800).for_each(|_| h.store_runs(&format!("RPUSH jobs {}", "j".repeat(100_000))));

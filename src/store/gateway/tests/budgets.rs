@@ -1,11 +1,12 @@
-//! What a connection can hold, alone and with all others.
+//! Tests of the memory limits for a single connection, and of the memory budget that all connections share.
 
 use super::*;
 use crate::gateway::ClientMemory;
 
 const MIB: usize = 1 << 20;
 
-/// Reads whenever the node has answered all requests. Returns the bytes, and the most that have waited.
+/// Acts as a client that reads all output each time the node has answered the pending requests. Returns the
+/// total number of bytes read, and the largest number of bytes that were buffered at once.
 fn read_to_the_end(h: &mut Harness) -> (usize, usize) {
     let (mut read, mut most) = (0, 0);
     loop {
@@ -20,7 +21,7 @@ fn read_to_the_end(h: &mut Harness) -> (usize, usize) {
 }
 
 #[test]
-fn joined_reads_wait_for_a_client_that_does_not_read() {
+fn batched_reads_are_delayed_while_the_client_does_not_read_its_replies() {
     let mut h = Harness::new();
     h.store_runs("SETRANGE page 99999 x");
     h.feed("GET page\r\n".repeat(500).as_bytes());
@@ -31,7 +32,7 @@ fn joined_reads_wait_for_a_client_that_does_not_read() {
 }
 
 #[test]
-fn a_pipeline_of_writes_with_long_replies_runs_as_its_client_reads() {
+fn pipelined_writes_with_long_replies_run_only_as_fast_as_the_client_reads() {
     let mut h = Harness::with(&Settings { output_hard_limit: 64 * MIB, ..Settings::default() });
     h.connection.write_in_pieces();
     (0..200).for_each(|n| h.store_runs(&format!("SETRANGE {n} {} x", MIB - 1)));
@@ -43,7 +44,7 @@ fn a_pipeline_of_writes_with_long_replies_runs_as_its_client_reads() {
 }
 
 #[test]
-fn a_long_reply_is_converted_for_resp2_as_it_is_written() {
+fn long_reply_is_converted_to_resp2_incrementally_while_it_is_written() {
     let mut h = Harness::new();
     h.connection.write_in_pieces();
     let part = format!("_\r\n,1.5\r\n$300000\r\n{}\r\n", "_\r\n".repeat(100_000));
@@ -59,7 +60,7 @@ fn a_long_reply_is_converted_for_resp2_as_it_is_written() {
 }
 
 #[test]
-fn one_long_request_may_exceed_the_budget_and_two_may_not() {
+fn one_long_request_may_exceed_the_client_memory_budget_but_two_may_not() {
     let mut memory = ClientMemory::new(8 * MIB);
     let all = [1, 2].map(|id| {
         let mut h = Harness::new();
@@ -73,7 +74,7 @@ fn one_long_request_may_exceed_the_budget_and_two_may_not() {
 }
 
 #[test]
-fn short_replies_open_the_window() {
+fn short_replies_increase_the_limit_on_pending_requests() {
     let mut h = Harness::new();
     let pending = [(); 2].map(|()| {
         h.feed("GETDEL k\r\n".repeat(300).as_bytes());
@@ -85,7 +86,7 @@ fn short_replies_open_the_window() {
 }
 
 #[test]
-fn all_that_a_connection_holds_is_counted() {
+fn connection_memory_counts_input_transactions_watches_and_subscriptions() {
     let arg = "x".repeat(50_000);
     for input in [
         format!("*3\r\n$3\r\nSET\r\n$50000\r\n{arg}\r\n"),
@@ -102,7 +103,7 @@ fn all_that_a_connection_holds_is_counted() {
 }
 
 #[test]
-fn the_largest_connections_go_first_and_a_shared_value_counts_once() {
+fn largest_connections_are_evicted_first_and_shared_replies_count_once() {
     let (shared, own) = (Bytes::from(vec![b'$'; 2 * MIB]), |mib| Bytes::from(vec![b'$'; mib * MIB]));
     let mut memory = ClientMemory::new(10 * MIB);
     let replies = [own(3), shared.clone(), own(4), shared.clone(), shared, own(1)];
@@ -123,14 +124,14 @@ fn the_largest_connections_go_first_and_a_shared_value_counts_once() {
 }
 
 #[test]
-fn wrong_passwords_close_the_connection() {
+fn connection_is_closed_after_32_wrong_passwords() {
     let mut h = Harness::new();
     let replies = h.say("AUTH app guess\r\nHELLO 2 AUTH app guess\r\n".repeat(100));
     assert_eq!((replies.matches("WRONGPASS").count(), h.closed), (32, true));
 }
 
 #[test]
-fn only_the_rest_of_a_long_command_is_worth_reading_after_an_error() {
+fn malformed_input_is_flagged_as_garbage_but_an_oversized_command_is_not() {
     for (input, is_garbage) in
         [("*1\r\nx\r\n", true), ("*x\r\n", true), ("*1\r\n$-5\r\n", true), ("*1\r\n$99000000\r\n", false)]
     {
@@ -141,7 +142,7 @@ fn only_the_rest_of_a_long_command_is_worth_reading_after_an_error() {
 }
 
 #[test]
-fn many_subscriptions_end_in_rounds() {
+fn unsubscribing_from_many_channels_is_done_in_batches_of_4096() {
     for (command, confirmations, end) in
         [("UNSUBSCRIBE", 10_000, ":0\r\n+PONG\r\n"), ("RESET", 0, "+RESET\r\n+PONG\r\n")]
     {
@@ -158,7 +159,7 @@ fn many_subscriptions_end_in_rounds() {
 }
 
 #[test]
-fn an_exempt_connection_is_no_victim() {
+fn client_no_evict_exempts_a_connection_from_eviction_until_reset() {
     let victims = ["", "CLIENT NO-EVICT ON\r\n", "CLIENT NO-EVICT ON\r\nRESET\r\n"].map(|first| {
         let (mut h, mut memory) = (Harness::new(), ClientMemory::new(1));
         h.feed(format!("{first}ECHO {}\r\n", "x".repeat(50_000)).as_bytes());
@@ -169,7 +170,7 @@ fn an_exempt_connection_is_no_victim() {
 }
 
 #[test]
-fn at_the_limit_of_memory_only_commands_that_add_data_are_refused() {
+fn at_the_memory_limit_only_commands_that_add_data_are_refused() {
     let (mut h, mut memory_budget) = (Harness::new(), crate::budget::MemoryBudget::default());
     memory_budget.limit = Some(1 << 30);
     for (used, reply) in [(1 << 30, "-OOM"), (0, "+OK")] {

@@ -1,4 +1,5 @@
-//! Replies in pieces: their order, their form, and clients that do not read.
+//! Tests of long replies that the node streams in chunks: their order, their protocol conversion, and
+//! backpressure from clients that do not read.
 
 use super::*;
 use crate::replica::Refused;
@@ -11,13 +12,13 @@ fn reply(text: &str) -> Outcome {
     Outcome::Reply(Bytes::copy_from_slice(text.as_bytes()))
 }
 
-/// A connection that joins no commands, and has space for ten bytes.
+/// Returns a harness whose connection does not batch commands, and has a soft output limit of ten bytes.
 fn narrow() -> Harness {
     Harness::with(&Settings { max_joined: 0, output_soft_limit: 10, ..Settings::default() })
 }
 
 #[test]
-fn pieces_keep_their_place_and_take_the_protocol_of_their_command() {
+fn chunked_replies_keep_pipeline_order_and_use_the_client_protocol_version() {
     let cases = [("2", "*2\r\n$1\r\na\r\n$3\r\n1.5\r\n"), ("3", "%1\r\n$1\r\na\r\n,1.5\r\n")];
     for (protocol, expected) in cases {
         let mut h = Harness::with(&Settings { max_joined: 0, ..Settings::default() });
@@ -37,7 +38,7 @@ fn pieces_keep_their_place_and_take_the_protocol_of_their_command() {
 }
 
 #[test]
-fn reads_that_were_joined_behind_a_long_one_are_sent_again_after_it() {
+fn reads_batched_after_a_chunked_reply_are_resent_when_it_completes() {
     let mut h = Harness::new();
     h.store_runs("MSET b 2 c 3");
     h.feed(b"GET a\r\nPING\r\nGET b\r\nGET c\r\nSET c 4\r\n");
@@ -51,7 +52,7 @@ fn reads_that_were_joined_behind_a_long_one_are_sent_again_after_it() {
 }
 
 #[test]
-fn a_client_that_does_not_read_gets_no_more_pieces_and_is_closed_after_a_minute() {
+fn client_that_stops_reading_gets_no_more_chunks_and_is_closed_after_a_minute() {
     let mut h = narrow();
     h.feed(&b"GET a\r\n".repeat(100));
     (0..100).for_each(|_| h.answer(chunk("")));
@@ -75,7 +76,7 @@ fn a_client_that_does_not_read_gets_no_more_pieces_and_is_closed_after_a_minute(
 }
 
 #[test]
-fn nothing_follows_a_reply_that_was_cut() {
+fn interrupted_chunked_reply_closes_the_connection_without_further_output() {
     let ends = [Outcome::Undetermined, Outcome::Refused(Refused::Stopping), chunk(":5")];
     for end in ends.map(Some).into_iter().chain([None]) {
         let mut h = narrow();
@@ -92,7 +93,7 @@ fn nothing_follows_a_reply_that_was_cut() {
 }
 
 #[test]
-fn a_client_that_has_stopped_sending_gets_the_whole_reply() {
+fn half_closed_client_still_receives_the_whole_chunked_reply() {
     let mut h = narrow();
     h.feed(b"GET a\r\n");
     h.step(Event::InputEnded);

@@ -1,4 +1,5 @@
-//! The clerk and the gateway speak the same language: whole calls over connections that break.
+//! Tests the clerk (the library's client) against the gateway, end to end, over connections that break at
+//! random.
 
 use alloc::collections::BTreeMap;
 
@@ -11,7 +12,8 @@ use crate::replica::{Outcome, Refused, Request, SessionError};
 use crate::rng::Rng;
 use quorate_core::client::{self, CallKind, Clerk, ClerkError, LinkId};
 
-/// A server whose node remembers the replies of session 100, and the clerk's only connection to it.
+/// A clerk with a single connection to a simulated server. The server stores the replies of session 100, so
+/// that it can deduplicate retries.
 struct World {
     server: Harness,
     clerk: Clerk,
@@ -44,7 +46,8 @@ impl World {
         }
     }
 
-    /// The node answers everything, each thing in one of several ways.
+    /// Answers all pending requests at random. Each request is refused, has an unknown outcome (with or without
+    /// having run), or succeeds.
     fn serve(&mut self) {
         while let Some((number, _, request)) = self.server.requests.pop_front() {
             let outcome = match self.rng.below(8) {
@@ -96,7 +99,7 @@ impl World {
         let Some(link) = self.link else { return };
         if self.rng.chance(1, 5) {
             self.link = None;
-            // What the connection had under way goes on; its replies go nowhere.
+            // The pending requests of the broken connection still run, but their replies are lost.
             for (_, _, request) in core::mem::take(&mut self.server.requests) {
                 self.outcome(&request);
             }
@@ -108,7 +111,7 @@ impl World {
 }
 
 #[test]
-fn each_write_of_a_clerk_runs_once_over_connections_that_break() {
+fn each_client_write_runs_exactly_once_despite_broken_connections() {
     for seed in 0..60 {
         let config = client::Config::new(vec!["a:1".to_string()], u128::from(seed) + 1);
         let mut world = World {

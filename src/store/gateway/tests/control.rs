@@ -1,4 +1,5 @@
-//! The words of control commands, as a Redis 7.0 in cluster mode and without a password says them.
+//! Tests of the replies to server commands such as HELLO, CLUSTER and INFO. The reference is Redis 7.0 in
+//! cluster mode, without a password.
 
 use bytes::Bytes;
 
@@ -10,7 +11,7 @@ use crate::raft::{Entry, NodeId, PACKED_HEADER, Role};
 use crate::replica::Saves;
 
 #[test]
-fn words_are_those_of_redis() {
+fn server_command_replies_and_errors_match_redis() {
     let arity = |name: &str| format!("-ERR wrong number of arguments for '{name}' command\r\n");
     let cases: Vec<(&str, String)> = [
         ("foo", "-ERR unknown command 'foo', with args beginning with: \r\n"),
@@ -129,7 +130,7 @@ fn words_are_those_of_redis() {
 }
 
 #[test]
-fn each_container_has_its_help() {
+fn commands_with_subcommands_list_them_in_their_help() {
     let mut h = Harness::new();
     for (container, lines) in [
         ("ACL", 27),
@@ -149,7 +150,7 @@ fn each_container_has_its_help() {
 }
 
 #[test]
-fn hello_greets_in_the_protocol_asked_for() {
+fn hello_replies_in_the_requested_protocol_version() {
     let mut h = Harness::new();
     let fields = "$6\r\nserver\r\n$5\r\nredis\r\n$7\r\nversion\r\n$5\r\n7.4.0\r\n$5\r\nproto\r\n:3\r\n$2\r\nid\r\n:5\r\n$4\r\nmode\r\n\
         $7\r\ncluster\r\n$4\r\nrole\r\n$6\r\nmaster\r\n$7\r\nmodules\r\n*0\r\n";
@@ -164,7 +165,7 @@ fn hello_greets_in_the_protocol_asked_for() {
 }
 
 #[test]
-fn the_cluster_is_shown_as_redis_cluster_clients_know_it() {
+fn cluster_commands_show_the_leader_as_master_and_followers_as_replicas() {
     let mut h = Harness::new();
     h.status.id = NodeId(2);
     if let Some(raft) = &mut h.status.raft {
@@ -176,7 +177,7 @@ fn the_cluster_is_shown_as_redis_cluster_clients_know_it() {
         let nodes: String = order.iter().map(|&n| node(n)).collect();
         format!("*1\r\n*{}\r\n:0\r\n:16383\r\n{nodes}", 2 + order.len())
     };
-    // Counterexample: with a dead follower among them node-redis did not connect within 15 s.
+    // Regression test: when the slot map included a dead follower, node-redis failed to connect within 15 s.
     assert_eq!(h.say("CLUSTER SLOTS\r\n"), slots(&[1, 2]), "node 3 is not reached");
     h.say("HELLO 3\r\n");
     let metadata_is_a_map = h.say("CLUSTER SLOTS\r\n");
@@ -202,8 +203,8 @@ fn the_cluster_is_shown_as_redis_cluster_clients_know_it() {
     );
     assert!(h.say(format!("CLUSTER REPLICAS {}\r\n", id(1))).starts_with("*2\r\n"));
 
-    // Counterexample: while the election timeout runs, survivors sent clients to the port of a leader that had been killed;
-    // redis-py used up its tries there.
+    // Regression test: until the election timeout expired, the surviving nodes sent clients to the port of the
+    // killed leader, where redis-py used up its retries.
     h.status.connected.remove(&NodeId(1));
     assert_eq!(h.say("CLUSTER SLOTS\r\n"), slots(&[2]), "the link to the leader is lost");
     h.status.connected.insert(NodeId(1));
@@ -224,9 +225,10 @@ fn the_cluster_is_shown_as_redis_cluster_clients_know_it() {
     assert!(!h.say("CLUSTER NODES\r\n").contains("0-16383"));
 }
 
-/// The leader knows how far each follower is: who is being caught up would keep its readers waiting.
+/// The leader knows each follower's match index. A follower that is still catching up is left out of CLUSTER
+/// SLOTS, because reads sent to it would have to wait.
 #[test]
-fn followers_that_are_far_behind_are_not_offered_to_clients() {
+fn cluster_slots_omits_followers_that_lag_far_behind() {
     let mut h = Harness::new();
     h.status.connected.insert(NodeId(3));
     let count = |h: &mut Harness| h.say("CLUSTER SLOTS\r\n").matches("$8\r\n10.0.0.").count();
@@ -236,9 +238,10 @@ fn followers_that_are_far_behind_are_not_offered_to_clients() {
     assert_eq!(count(&mut h), 2);
 }
 
-/// Counterexample: what an append-only file of several databases wrote behind its SELECT 3 replaced keys of database 0.
+/// Regression test: when an append-only file with several databases was replayed, its `SELECT 3` failed, and
+/// the following writes overwrote keys in database 0.
 #[test]
-fn writes_are_refused_after_a_missing_database_was_selected() {
+fn writes_are_refused_after_select_of_a_nonexistent_database() {
     let mut h = Harness::new();
     assert_eq!(h.say("SET a 1\r\nSELECT 16\r\n"), "+OK\r\n-ERR DB index is out of range\r\n");
     let refused = h.say("SET a 2\r\n");
@@ -254,9 +257,10 @@ fn writes_are_refused_after_a_missing_database_was_selected() {
     assert_eq!(h.say("RESET\r\nSET a 6\r\n"), "+RESET\r\n+OK\r\n");
 }
 
-/// Counterexample: the `clear()` of common cache libraries, which asks for KEYS, failed from 30,000 keys on.
+/// Regression test: the `clear()` method of common cache libraries, which sends KEYS, failed with 30,000 or
+/// more keys.
 #[test]
-fn keys_are_listed_in_pieces_when_there_are_too_many_for_one_turn() {
+fn keys_command_lists_a_large_keyspace_in_chunks() {
     let mut h = Harness::new();
     for n in 0..31_000 {
         h.store_runs(&format!("SET key:{n} v"));
@@ -281,7 +285,7 @@ fn keys_are_listed_in_pieces_when_there_are_too_many_for_one_turn() {
 }
 
 #[test]
-fn a_node_that_reads_its_disk_says_so_and_asks_nobody() {
+fn loading_node_answers_info_but_refuses_ping_and_data_commands() {
     let mut h = Harness::new();
     h.process.loading = true;
     let loading = "-LOADING this node is loading its data; nothing was done\r\n";
@@ -292,7 +296,7 @@ fn a_node_that_reads_its_disk_says_so_and_asks_nobody() {
 }
 
 #[test]
-fn info_has_what_clients_and_people_look_for() {
+fn info_reports_server_replication_persistence_and_raft_fields() {
     let mut h = Harness::new();
     let info = h.say("INFO\r\n");
     for line in [
@@ -351,7 +355,7 @@ fn info_has_what_clients_and_people_look_for() {
 }
 
 #[test]
-fn slow_commands_are_listed_until_the_log_is_reset() {
+fn slowlog_lists_slow_commands_until_it_is_reset() {
     let mut h = Harness::new();
     let (kv::Call::Write(packed) | kv::Call::Read(packed)) =
         kv::parse(&[Bytes::from_static(b"get"), Bytes::from_static(b"key")]).expect("a command");
@@ -369,7 +373,7 @@ fn slow_commands_are_listed_until_the_log_is_reset() {
 }
 
 #[test]
-fn commands_are_counted_from_their_parse_to_their_reply() {
+fn commandstats_measures_latency_from_parsing_to_reply() {
     let mut h = Harness::new();
     h.feed(b"SET k v\r\nINCR k\r\nGET\r\nGET k\r\nPING\r\nnonsense\r\n");
     h.now.mono += 1_000;
@@ -380,9 +384,9 @@ fn commands_are_counted_from_their_parse_to_their_reply() {
     for line in [
         "cmdstat_set:calls=1,usec=1000,usec_per_call=1000.00,rejected_calls=0,failed_calls=0",
         "cmdstat_incr:calls=1,usec=1000,usec_per_call=1000.00,rejected_calls=0,failed_calls=1",
-        // It is parsed with the rest, and waits for the writes before it.
+        // GET is parsed together with the writes before it, so its latency includes the wait for them.
         "cmdstat_get:calls=1,usec=1000,usec_per_call=1000.00,rejected_calls=1,failed_calls=0",
-        // What stands behind a command that waits is not parsed before that.
+        // PING is not parsed until the GET before it has stopped waiting, so its latency is zero.
         "cmdstat_ping:calls=1,usec=0,usec_per_call=0.00,rejected_calls=0,failed_calls=0",
     ] {
         assert!(text.contains(&format!("\r\n{line}\r\n")), "{line} is not in {text}");
@@ -398,7 +402,7 @@ fn commands_are_counted_from_their_parse_to_their_reply() {
 }
 
 #[test]
-fn commands_are_described() {
+fn command_info_count_list_and_docs_describe_the_commands() {
     let mut h = Harness::new();
     h.say("HELLO 3\r\n");
     let get = "*10\r\n$3\r\nget\r\n:2\r\n~2\r\n+readonly\r\n+fast\r\n:1\r\n:1\r\n:1\r\n~3\r\n+@read\r\n+@string\r\n+@fast\r\n~0\r\n~1\r\n\
@@ -430,7 +434,7 @@ fn commands_are_described() {
 }
 
 #[test]
-fn a_client_is_described() {
+fn client_info_and_client_list_describe_the_connection() {
     let mut h = Harness::new();
     h.say("CLIENT SETNAME me\r\nCLIENT SETINFO LIB-NAME lib\r\nCLIENT SETINFO lib-ver 1.2\r\n");
     h.now.mono += 3_000_000;
@@ -451,7 +455,7 @@ fn a_client_is_described() {
 }
 
 #[test]
-fn sessions_are_opened_used_and_closed() {
+fn session_and_once_commands_succeed_and_reject_invalid_arguments() {
     let mut h = Harness::new();
     assert_eq!(h.say("SESSION OPEN\r\nsession open n\r\n"), ":100\r\n:100\r\n");
     assert_eq!(h.say("ONCE 100 1 1 INCRBY n 5\r\n"), ":5\r\n");
@@ -479,7 +483,7 @@ fn sessions_are_opened_used_and_closed() {
 }
 
 #[test]
-fn bgsave_asks_for_a_snapshot() {
+fn bgsave_requests_a_snapshot() {
     let mut harness = Harness::new();
     assert_eq!(harness.say("BGSAVE\r\n"), "+Background saving started\r\n");
     assert_eq!(harness.say("BGSAVE schedule\r\n"), "+Background saving started\r\n");
@@ -488,7 +492,7 @@ fn bgsave_asks_for_a_snapshot() {
 }
 
 #[test]
-fn the_epoch_grows_with_each_move_repair_and_term() {
+fn cluster_epoch_increases_with_each_slot_migration_repair_and_term() {
     use crate::shard_table::{Claim, Slots};
     let mut h = Harness::new();
     let mut epoch = |term, table: &crate::shard_table::Table| {
@@ -500,7 +504,8 @@ fn the_epoch_grows_with_each_move_repair_and_term() {
     };
     let first = crate::shard::tests::table(2);
     let (mut table, mut seen) = (first.clone(), vec![epoch(7, &first)]);
-    // A slot leaves and comes back. Then one arrives that has moved less often.
+    // Slot 5 migrates away and back. Then slot 9000 arrives, which has been migrated less often and so has a
+    // lower epoch.
     for (slot, claim) in [(5, Claim(1, 1)), (5, Claim(0, 2)), (9000, Claim(0, 1))] {
         table.learn(Slots(slot, slot), claim, 0);
         seen.push(epoch(7, &table));
@@ -508,7 +513,7 @@ fn the_epoch_grows_with_each_move_repair_and_term() {
     table.era = 1 << 32;
     table.learn(Slots::ALL, Claim(0, table.era), 0);
     seen.push(epoch(7, &table));
-    // A new leader may not have applied any of this yet.
+    // The epoch must increase with a new term, even if the new leader has not applied these migrations yet.
     seen.extend([epoch(8, &first), epoch(8, &table)]);
     assert!(seen.is_sorted_by(|earlier, later| earlier < later), "{seen:?}");
 }

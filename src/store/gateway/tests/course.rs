@@ -1,4 +1,5 @@
-//! Order, barriers, refusals, limits, ends.
+//! Tests of a connection's basic behaviour: the order of requests and replies, refused pipelines, size limits,
+//! timeouts and closing.
 
 use bytes::Bytes;
 
@@ -8,13 +9,13 @@ use crate::codec::forward::payload;
 use crate::raft::NodeId;
 use crate::replica::{Outcome, Refused, SessionError};
 
-/// Each command is a request of its own.
+/// Returns settings that disable batching, so that each command becomes a separate request.
 fn apart() -> Settings {
     Settings { max_joined: 0, ..Settings::default() }
 }
 
 #[test]
-fn a_pipeline_is_dispatched_kind_by_kind_and_answered_in_order() {
+fn pipelined_reads_and_writes_wait_for_each_other_and_are_answered_in_order() {
     let mut h = Harness::with(&apart());
     h.feed(b"SET a 1\r\nSET b 2\r\nPING\r\nGET a\r\nGET b\r\nSET a 3\r\nGET a\r\n");
     assert_eq!(h.waiting(), "WW", "reads wait for the earlier writes");
@@ -34,7 +35,7 @@ fn a_pipeline_is_dispatched_kind_by_kind_and_answered_in_order() {
 }
 
 #[test]
-fn replies_that_come_in_another_order_leave_in_order() {
+fn out_of_order_replies_from_the_node_are_sent_in_command_order() {
     let mut h = Harness::with(&apart());
     h.feed(b"INCR n\r\nINCR n\r\nINCR n\r\n");
     let numbers: Vec<u64> = h.requests.iter().map(|r| r.0).collect();
@@ -49,7 +50,7 @@ fn replies_that_come_in_another_order_leave_in_order() {
 }
 
 #[test]
-fn short_commands_share_memory_and_what_is_long_or_waits_for_exec_keeps_none_of_it() {
+fn short_commands_share_an_encoding_buffer_but_long_or_queued_commands_do_not() {
     let mut h = Harness::with(&apart());
     let long = "x".repeat(3000);
     h.feed(format!("GET a\r\nGET {long}\r\nGET b\r\n").as_bytes());
@@ -67,7 +68,7 @@ fn short_commands_share_memory_and_what_is_long_or_waits_for_exec_keeps_none_of_
 }
 
 #[test]
-fn after_a_refusal_the_rest_of_the_pipeline_is_refused_and_then_a_new_epoch_begins() {
+fn refused_write_fails_the_rest_of_its_pipeline_but_not_the_next_pipeline() {
     let mut h = Harness::with(&apart());
     h.feed(b"SET a 1\r\nSET b 1\r\nGET a\r\nSET c 1\r\nPING\r\nSET d");
     assert_eq!(h.waiting(), "WW");
@@ -87,7 +88,7 @@ fn after_a_refusal_the_rest_of_the_pipeline_is_refused_and_then_a_new_epoch_begi
 }
 
 #[test]
-fn a_refused_command_that_was_half_received_is_refused_to_its_end() {
+fn partly_received_command_is_refused_with_the_rest_of_its_pipeline() {
     let mut h = Harness::new();
     h.feed(b"SET a 1\r\n*3\r\n$3\r\nSET\r\n$1\r\nb\r\n$1");
     h.answer(Outcome::Refused(Refused::Busy));
@@ -99,7 +100,7 @@ fn a_refused_command_that_was_half_received_is_refused_to_its_end() {
 }
 
 #[test]
-fn wait_comes_after_the_writes_before_it() {
+fn wait_command_is_answered_after_the_preceding_writes() {
     let mut h = Harness::new();
     h.feed(b"SET a 1\r\nWAIT 1 0\r\nSET b 1\r\n");
     assert_eq!(h.waiting(), "W");
@@ -108,7 +109,7 @@ fn wait_comes_after_the_writes_before_it() {
 }
 
 #[test]
-fn each_reply_is_in_the_protocol_of_its_command() {
+fn each_reply_uses_the_resp_version_active_when_its_command_was_parsed() {
     let mut h = Harness::new();
     h.feed(b"SET a 1\r\nGETDEL b\r\nHELLO 3\r\nGETDEL b\r\nRESET\r\nGETDEL b\r\n");
     h.settle();
@@ -118,9 +119,10 @@ fn each_reply_is_in_the_protocol_of_its_command() {
 }
 
 #[test]
-fn every_outcome_has_its_words() {
+fn each_request_outcome_maps_to_the_expected_resp_reply() {
     let mut h = Harness::with(&Settings { redirect: true, ..Settings::default() });
-    // Redis names an IPv6 host without its brackets, and redis-cli follows nothing else.
+    // Redis writes an IPv6 host in `MOVED` without brackets, and redis-cli follows the redirect only in that
+    // form.
     h.status.members.get_mut(&NodeId(3)).unwrap().client = "[::1]:7103".into();
     let refused = [
         (Refused::NotLeader(NodeId(2)), "-MOVED 12182 10.0.0.2:7102\r\n"),
@@ -165,14 +167,14 @@ fn every_outcome_has_its_words() {
 }
 
 #[test]
-fn the_byte_in_place_of_a_dollar_is_shown_as_it_is() {
+fn protocol_error_quotes_the_unexpected_byte_verbatim() {
     let mut h = Harness::new();
     h.feed(b"*1\r\n\x80\r\n");
     assert_eq!(h.output(), &b"-ERR Protocol error: expected '$', got '\x80'\r\n"[..]);
 }
 
 #[test]
-fn malformed_bytes_are_answered_and_the_connection_closed() {
+fn malformed_input_gets_a_protocol_error_and_closes_the_connection() {
     let mut h = Harness::new();
     h.feed(b"SET a 1\r\n*1\r\n@4\r\nPING\r\n");
     assert!(!h.closed, "what is under way is answered first");
@@ -185,7 +187,7 @@ fn malformed_bytes_are_answered_and_the_connection_closed() {
 }
 
 #[test]
-fn quit_and_the_end_of_input_answer_what_is_under_way() {
+fn pending_commands_are_answered_before_quit_or_eof_closes_the_connection() {
     let mut h = Harness::new();
     h.feed(b"SET a 1\r\nQUIT\r\nPING\r\n");
     assert!(!h.closed);
@@ -203,7 +205,7 @@ fn quit_and_the_end_of_input_answer_what_is_under_way() {
 }
 
 #[test]
-fn a_pipeline_has_a_limit_in_commands_and_in_bytes() {
+fn pending_pipeline_requests_are_limited_by_count_and_by_bytes() {
     let mut h = Harness::with(&Settings { max_pipeline: 2, ..apart() });
     h.feed(b"INCR n\r\nINCR n\r\nINCR n\r\nINCR n\r\n");
     assert_eq!(h.waiting(), "WW");
@@ -217,7 +219,7 @@ fn a_pipeline_has_a_limit_in_commands_and_in_bytes() {
 }
 
 #[test]
-fn above_the_soft_limit_no_more_is_taken_until_the_client_reads() {
+fn soft_output_limit_stops_input_processing_until_the_client_reads() {
     let mut h = Harness::with(&Settings { output_soft_limit: 100, ..Settings::default() });
     let echo = format!("ECHO {}\r\n", "x".repeat(60));
     h.feed(echo.repeat(5).as_bytes());
@@ -233,9 +235,10 @@ fn above_the_soft_limit_no_more_is_taken_until_the_client_reads() {
     assert_ne!(h.connection.wake_at(), Some(0));
 }
 
-/// A page in a browser on the same machine must not write to a store that listens on loopback.
+/// Guards against cross-protocol attacks: a web page in a local browser must not be able to write to a server
+/// that listens on loopback.
 #[test]
-fn what_a_browser_is_made_to_send_runs_nothing() {
+fn http_request_closes_the_connection_without_running_commands() {
     for request in ["POST / HTTP/1.1\r\n", "GET / HTTP/1.1\r\nhost: 127.0.0.1:7101\r\n"] {
         let mut h = Harness::new();
         h.feed(format!("{request}\r\nSET a 1\r\n").as_bytes());
@@ -244,7 +247,7 @@ fn what_a_browser_is_made_to_send_runs_nothing() {
 }
 
 #[test]
-fn above_the_hard_limit_the_connection_is_closed_and_its_output_dropped() {
+fn hard_output_limit_closes_the_connection_and_drops_its_output() {
     let mut h = Harness::with(&Settings { output_hard_limit: 1000, ..apart() });
     h.feed(b"GET a\r\nGET a\r\n");
     let value = format!("$900\r\n{}\r\n", "x".repeat(900));
@@ -256,7 +259,7 @@ fn above_the_hard_limit_the_connection_is_closed_and_its_output_dropped() {
 }
 
 #[test]
-fn replies_that_wait_for_an_earlier_one_count_too() {
+fn replies_queued_behind_a_pending_request_count_toward_the_output_limit() {
     let mut h = Harness::with(&Settings { output_hard_limit: 1000, ..apart() });
     h.feed(b"GET a\r\nGET a\r\n");
     h.requests.pop_front();
@@ -265,7 +268,7 @@ fn replies_that_wait_for_an_earlier_one_count_too() {
 }
 
 #[test]
-fn deadlines_close_who_says_nothing_and_nobody_else() {
+fn timeouts_close_idle_or_stalled_connections_but_not_active_ones() {
     let deadlines = Deadlines { first_command: Some(1_000), stalled_command: Some(2_000), idle: Some(5_000) };
     let start = || {
         let mut h = Harness::new();
@@ -282,7 +285,8 @@ fn deadlines_close_who_says_nothing_and_nobody_else() {
     h.step(Event::Wake);
     assert!(h.closed);
 
-    // As it was before it was told why, a client had nothing to go by.
+    // A client that stalls in the middle of a command gets an error before it is disconnected, so that it can
+    // tell why.
     let mut h = start();
     h.feed(b"*2\r\n$3\r\nGET\r\n$5\r\nab");
     h.now.mono += 2_000;
@@ -308,9 +312,10 @@ fn deadlines_close_who_says_nothing_and_nobody_else() {
     assert!(h.closed);
 }
 
-/// As CONFIG GET timeout says. Many clients connect long before they ask.
+/// There is no idle timeout by default, as `CONFIG GET timeout` reports. Many clients connect long before they
+/// send their first command.
 #[test]
-fn by_default_silence_closes_nobody() {
+fn idle_connections_have_no_timeout_by_default() {
     let mut h = Harness::new();
     assert_eq!(h.connection.wake_at(), None);
     h.say("PING\r\n");
@@ -318,7 +323,7 @@ fn by_default_silence_closes_nobody() {
 }
 
 #[test]
-fn keys_and_values_have_limits() {
+fn oversized_keys_and_values_are_rejected() {
     let mut h = Harness::with(&Settings { max_key: 10, max_value: 100, ..Settings::default() });
     let (key, value) = ("k".repeat(11), "v".repeat(101));
     assert!(h.say(format!("SET {key} v\r\n")).starts_with("-ERR key exceeds"));
@@ -329,14 +334,14 @@ fn keys_and_values_have_limits() {
 }
 
 #[test]
-fn local_reads_are_asked_for() {
+fn readonly_enables_local_reads_and_readwrite_disables_them() {
     let mut h = Harness::new();
     h.feed(b"GET a\r\nREADONLY\r\nGET a\r\nREADWRITE\r\nGET a\r\n");
     assert_eq!(h.waiting(), "RLR");
 }
 
 #[test]
-fn a_connection_answers_again_after_its_numbers_have_grown() {
+fn connection_answers_and_counts_a_thousand_sequential_commands() {
     let mut h = Harness::new();
     let mut expected = vec![];
     for n in 1..=1000 {
@@ -347,7 +352,7 @@ fn a_connection_answers_again_after_its_numbers_have_grown() {
 }
 
 #[test]
-fn every_random_key_is_drawn_anew() {
+fn each_randomkey_call_gets_a_fresh_random_number() {
     let pipeline = "RANDOMKEY\r\n".repeat(200);
     let keys = |h: &mut Harness| {
         let replies = h.say(&pipeline);
@@ -362,16 +367,17 @@ fn every_random_key_is_drawn_anew() {
         assert!((20..=80).contains(&times), "{key}: {times} of 200");
     }
     assert_ne!(first, second);
-    // The same bytes at another time, on a connection of the same name.
+    // A connection with the same id that sends the same input at a different time must get different random
+    // keys.
     let mut again = Harness::new();
     again.now.mono += 1;
     again.say("MSET a 1 b 2 c 3 d 4\r\n");
     assert_ne!(keys(&mut again), first);
 }
 
-/// Counterexample: the read timed out, and the DEL behind it ran.
+/// Regression test: a GET timed out, but the DEL after it in the same pipeline still ran.
 #[test]
-fn a_write_does_not_run_behind_a_refused_read_of_its_pipeline() {
+fn write_does_not_run_after_a_refused_read_in_the_same_pipeline() {
     let mut h = Harness::new();
     h.say("SET job 1\r\n");
     h.feed(b"GET job\r\nDEL job\r\n");

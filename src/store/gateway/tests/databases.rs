@@ -1,4 +1,4 @@
-//! SELECT, and the database of each route to the node.
+//! Tests of SELECT, and that every kind of request runs in the selected database.
 
 use super::Harness;
 use crate::command::CommandInfo;
@@ -22,7 +22,8 @@ fn raise(h: &mut Harness, level: u64) {
     h.store.raised(level);
 }
 
-/// Sends commands in one piece. `;` separates them, and `|` the lines of the replies.
+/// Sends `commands`, which are separated by `;`, as one pipeline. Returns the replies with each line ending
+/// replaced by `|`.
 fn run(h: &mut Harness, commands: &str) -> String {
     h.say(commands.replace(';', "\r\n") + "\r\n").replace("\r\n", "|")
 }
@@ -43,7 +44,7 @@ fn select_applies_to_the_commands_after_it_until_reset() {
 }
 
 #[test]
-fn select_within_a_transaction_lasts_only_if_it_runs() {
+fn select_inside_multi_takes_effect_only_if_the_transaction_runs() {
     let mut h = at_level(1);
     let replies = run(&mut h, "multi;set k 0;select 2;set k 2;exec;get k");
     assert!(replies.ends_with("*3|+OK|+OK|+OK|$1|2|"), "{replies}");
@@ -68,7 +69,7 @@ fn select_within_a_transaction_lasts_only_if_it_runs() {
 }
 
 #[test]
-fn no_write_behind_a_refused_select_runs_in_another_database() {
+fn write_after_a_failed_select_does_not_run_in_the_previous_database() {
     let mut h = at_level(1);
     assert!(run(&mut h, "select 16;set k v").contains(STRAY));
     assert!(run(&mut h, "select 0;multi;select 16;set k v;select 0;exec").contains(STRAY));
@@ -78,7 +79,7 @@ fn no_write_behind_a_refused_select_runs_in_another_database() {
 }
 
 #[test]
-fn a_watched_key_stays_in_the_database_of_its_watch() {
+fn watch_tracks_a_key_in_the_database_that_was_selected_at_the_time() {
     let mut h = at_level(1);
     for (changed, end) in [(0, "*-1|"), (1, "*-1|"), (2, "*1|+OK|")] {
         let replies = run(
@@ -90,14 +91,14 @@ fn a_watched_key_stays_in_the_database_of_its_watch() {
 }
 
 #[test]
-fn the_pieces_of_keys_come_from_the_selected_database() {
+fn chunked_keys_command_lists_the_selected_database() {
     let mut h = at_level(1);
     (0..=kv::MAX_LISTED_KEYS).for_each(|n| h.store_runs(&format!("set k{n} v")));
     assert_eq!(run(&mut h, "swapdb 0 7;select 7;keys k77"), "+OK|+OK|*1|$3|k77|");
 }
 
 #[test]
-fn below_level_1_only_database_0_works() {
+fn only_database_0_is_available_below_feature_level_1() {
     let mut h = at_level(0);
     assert_eq!(run(&mut h, "set a 1;copy a b db 0;copy a b db 1"), format!("+OK|:1|{NEW}"));
     assert_eq!(run(&mut h, "once 100 1 0 copy a b db 1"), NEW);
@@ -108,7 +109,7 @@ fn below_level_1_only_database_0_works() {
 }
 
 #[test]
-fn a_node_that_lags_learns_the_level_before_select_copy_and_flushall() {
+fn lagging_node_learns_the_feature_level_before_select_copy_and_flushall() {
     for (command, reply, left) in
         [("select 1", "+OK|", 1), ("copy k k db 2", ":1|", 1), ("flushall", "+OK|", 0)]
     {
@@ -123,7 +124,7 @@ fn a_node_that_lags_learns_the_level_before_select_copy_and_flushall() {
 }
 
 #[test]
-fn flushall_that_was_queued_before_the_upgrade_does_not_pass_for_done() {
+fn flushall_queued_before_a_cluster_upgrade_aborts_its_transaction() {
     let mut h = at_level(0);
     assert_eq!(run(&mut h, "multi;flushall"), "+OK|+QUEUED|");
     raise(&mut h, 1);
@@ -142,7 +143,7 @@ fn a_loading_node_accepts_select_and_checks_the_commands_after_it() {
 }
 
 #[test]
-fn another_service_has_one_database() {
+fn custom_service_has_only_database_0() {
     static NONE: Commands = Commands::new(&[]);
     let mut h = at_level(1);
     h.connection = Connection::serving(5, "10.9.9.9:4711", h.now, &Settings::default(), &NONE);
@@ -151,7 +152,7 @@ fn another_service_has_one_database() {
 }
 
 #[test]
-fn a_row_by_protocol_tells_the_store_of_resp2_on_every_route() {
+fn protocol_dependent_command_is_tagged_as_resp2_with_and_without_once() {
     static SHAPED: Commands =
         Commands::new(&[
             CommandInfo::write("shaped", 1, |_, _| kv::parse(&["DEL".into(), "k".into()])).by_protocol()

@@ -1,4 +1,5 @@
-//! The connections of a node that drains, starts again, or is cut off.
+//! Tests of how connections behave while their node is draining before a shutdown, is starting up, or is cut
+//! off from the leader.
 
 use super::*;
 use crate::replica::Refused;
@@ -17,7 +18,8 @@ fn draining() -> Harness {
     h
 }
 
-/// Lets time pass. Returns the output, and whether the connection has closed.
+/// Advances the clock by `ms` milliseconds, and wakes the connection if its timer is due. Returns the output,
+/// and whether the connection has closed.
 fn after_ms(h: &mut Harness, ms: u64) -> (String, bool) {
     h.now.mono += ms * 1_000;
     if h.connection.wake_at().is_some_and(|at| at <= h.now.mono) {
@@ -27,7 +29,7 @@ fn after_ms(h: &mut Harness, ms: u64) -> (String, bool) {
 }
 
 #[test]
-fn a_pipeline_that_comes_in_parts_is_answered_whole_and_with_the_end() {
+fn draining_node_answers_a_whole_split_pipeline_and_then_closes() {
     let mut h = draining();
     for (part, pause) in [("INCR n\r\n", 99), ("INCR n\r\nINC", 200), ("R n\r\n", 99)] {
         assert_eq!((h.say(part), after_ms(&mut h, pause)), ("".into(), ("".into(), false)));
@@ -36,7 +38,7 @@ fn a_pipeline_that_comes_in_parts_is_answered_whole_and_with_the_end() {
 }
 
 #[test]
-fn a_drain_cuts_neither_a_handshake_nor_a_transaction() {
+fn draining_node_does_not_close_during_a_handshake_or_transaction() {
     let mut h = draining();
     for (line, pause) in
         [("HELLO 2", 999), ("SELECT 1", 999), ("WATCH n", 2_000), ("GET n", 2_000), ("MULTI", 2_000)]
@@ -48,7 +50,7 @@ fn a_drain_cuts_neither_a_handshake_nor_a_transaction() {
 }
 
 #[test]
-fn a_drain_ends_an_idle_connection_and_a_waiter_with_its_job() {
+fn draining_node_closes_idle_clients_and_blocked_clients_after_their_reply() {
     let mut h = draining();
     assert_eq!([999, 1].map(|ms| after_ms(&mut h, ms).1), [false, true]);
     let mut h = draining();
@@ -60,7 +62,7 @@ fn a_drain_ends_an_idle_connection_and_a_waiter_with_its_job() {
 }
 
 #[test]
-fn a_client_that_is_never_quiet_still_gets_its_replies() {
+fn draining_node_still_sends_replies_to_a_client_that_keeps_sending() {
     let mut h = draining();
     let got: String = (0..6).map(|_| h.say("INCR n\r\n") + &after_ms(&mut h, 90).0).collect();
     assert_eq!((&*got, h.closed), (":1|:2|:3|:4|:5|:6|", false));
@@ -71,7 +73,7 @@ fn a_client_that_is_never_quiet_still_gets_its_replies() {
 }
 
 #[test]
-fn a_node_that_is_cut_off_closes_applications_and_answers_operators() {
+fn partitioned_node_closes_data_connections_but_still_answers_info() {
     for (before, closes) in [("GET k\r\n", true), ("INFO\r\n", false), ("READONLY\r\nGET k\r\n", false)] {
         let mut h = raised();
         h.say(before);
@@ -88,7 +90,7 @@ fn a_node_that_is_cut_off_closes_applications_and_answers_operators() {
 }
 
 #[test]
-fn a_waiter_whose_node_cannot_serve_is_closed_without_an_error() {
+fn blocked_client_is_closed_without_an_error_if_its_node_is_unavailable() {
     for refused in [Refused::NoLeader, Refused::Stopping] {
         let mut h = raised();
         h.feed(b"BRPOP jobs 1\r\n");
@@ -97,9 +99,10 @@ fn a_waiter_whose_node_cannot_serve_is_closed_without_an_error() {
     }
 }
 
-/// Counterexample: a node was back before its balancer had missed it, and rq failed a job for LOADING.
+/// Regression test: a node restarted before its load balancer noticed the outage, and the job queue rq failed a
+/// job because of a `LOADING` error.
 #[test]
-fn commands_wait_for_a_node_that_has_just_started() {
+fn commands_wait_briefly_during_startup_before_failing_with_loading() {
     for (is_done, reply) in [(true, ":1\r\n"), (false, "-LOADING")] {
         let mut h = raised();
         (h.process.loading, h.process.starting_until) = (true, h.now.mono + 5_000_000);
@@ -111,9 +114,10 @@ fn commands_wait_for_a_node_that_has_just_started() {
     }
 }
 
-/// Counterexample: a node that replayed its log named a removed group, and node-redis waited for that without end.
+/// Regression test: a node that was replaying its log listed a removed group in its slot map, and node-redis
+/// waited forever for that group.
 #[test]
-fn a_map_of_slots_waits_for_the_end_of_the_replay() {
+fn cluster_slots_shards_and_nodes_wait_until_log_replay_ends() {
     for (name, is_done) in ["SLOTS", "SHARDS", "NODES"].into_iter().flat_map(|it| [(it, true), (it, false)]) {
         let (mut h, line) = (raised(), format!("CLUSTER {name}\r\n"));
         let map = h.say(&line);

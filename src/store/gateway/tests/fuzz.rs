@@ -1,4 +1,5 @@
-//! Any division of the client's bytes and any timing of the node give the client the same bytes.
+//! Randomized tests. The output must not depend on how the input is split or when the node answers, and
+//! arbitrary input must not cause a panic.
 
 use bytes::Bytes;
 
@@ -13,7 +14,8 @@ const SCRIPT: &[u8] = b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$2\r\n\r\n\r\nGET a\r\nPIN
     MGET a n zz\r\n*0\r\n\r\nECHO \"x y\"\r\nnonsense 1 2\r\nGET\r\nCLIENT LIST\r\nDEL a n\r\nCONFIG GET save\r\nRESET\r\n\
     CLUSTER SLOTS\r\nSESSION OPEN nonce\r\nONCE 100 1 1 INCR n\r\nWAIT 0 0\r\nGET n\r\nQUIT\r\n";
 
-/// The whole output when the script comes in pieces and the node answers by `lazy` chance.
+/// Feeds `script` to a connection in chunks whose lengths `cut` returns. After each chunk, the node answers
+/// with a probability of one half. Returns the complete output, and whether the connection has closed.
 fn run(script: &[u8], settings: &Settings, mut cut: impl FnMut() -> usize, rng: &mut Rng) -> (Bytes, bool) {
     let mut h = Harness::with(settings);
     let mut output = Vec::new();
@@ -39,12 +41,13 @@ fn run(script: &[u8], settings: &Settings, mut cut: impl FnMut() -> usize, rng: 
 }
 
 #[test]
-fn any_division_and_any_timing_give_the_same_output() {
+fn output_does_not_depend_on_input_splits_or_reply_timing() {
     let settings = Settings::default();
     let whole = run(SCRIPT, &settings, || usize::MAX, &mut Rng::new(0));
     let text = String::from_utf8_lossy(&whole.0).into_owned();
     assert!(whole.1 && text.ends_with(":1\r\n:1\r\n$1\r\n1\r\n+OK\r\n"), "{text}");
-    // CLIENT LIST shows how much input waits, which differs by nature.
+    // Ignore the output of CLIENT LIST. It shows the amount of buffered input, which depends on how the input
+    // is split.
     let mask = |(bytes, closed): (Bytes, bool)| {
         let text = String::from_utf8_lossy(&bytes).into_owned();
         let lines: Vec<String> = text
@@ -70,7 +73,7 @@ fn any_division_and_any_timing_give_the_same_output() {
 }
 
 #[test]
-fn arbitrary_bytes_and_outcomes_never_panic_and_every_reply_is_whole() {
+fn random_input_and_outcomes_never_cause_a_panic_or_an_incomplete_reply() {
     const WORDS: [&[u8]; 16] = [
         b"SET a 1\r\n",
         b"GET a\r\n",

@@ -1,4 +1,5 @@
-//! SORT, OBJECT and MEMORY: keys that patterns name, and containers of commands for data.
+//! Tests of the ACL checks for SORT, whose patterns can name other keys, and for the subcommands of OBJECT and
+//! MEMORY.
 
 use bytes::Bytes;
 
@@ -9,7 +10,8 @@ use crate::replica::{Catalog, StateMachine};
 
 const NO_KEY: &str = "-NOPERM No permissions to access a key|";
 
-/// A connection whose user has these rules. The list `k` has one element, which names the string `w1`.
+/// Returns a harness whose user has the ACL rules `rules`. The store contains the list `k` with the element
+/// `1`, and the string `w1`, to which the SORT pattern `w*` refers.
 fn harness(rules: &str) -> Harness {
     let mut h = Harness::new();
     h.process.version = Version::new(Catalog::SINCE, 1);
@@ -21,12 +23,14 @@ fn harness(rules: &str) -> Harness {
     h
 }
 
-/// `;` separates the commands, and `|` the lines of the replies.
+/// Sends `commands`, which are separated by `;`, as a user with the ACL rules `rules`. Returns the replies with
+/// each line ending replaced by `|`.
 fn run(rules: &str, commands: &str) -> String {
     harness(rules).say(commands.replace(';', "\r\n") + "\r\n").replace("\r\n", "|")
 }
 
-/// The name of the row that a script of this user may run.
+/// Checks whether a script of a user with the ACL rules `rules` may call the command `line`. Returns the
+/// command's name if so, and `None` if it is denied.
 fn admitted(rules: &str, line: &'static str) -> Option<&'static str> {
     let mut caller = Caller::new(&Commands::KEY_VALUE, Settings::default());
     caller.assume(Some(rules.as_bytes()));
@@ -37,14 +41,15 @@ fn admitted(rules: &str, line: &'static str) -> Option<&'static str> {
 }
 
 #[test]
-fn a_pattern_needs_the_right_to_read_all_keys() {
+fn sort_with_a_by_or_get_pattern_requires_read_permission_for_all_keys() {
     for (line, option) in
         [("sort k by w*", "BY"), ("sort_ro k get w*", "GET"), ("sort k by get get #", "GET")]
     {
         let denied = format!("-ERR {option} option of SORT denied due to insufficient ACL permissions.|");
         for rules in ["+@all ~k ~w*", "+@all ~k %W~*", "+@all ~k (+get ~*)"] {
             assert_eq!(run(rules, line), denied, "{rules}");
-            // The right may have ended since a first attempt, and this cluster is too old to ask the session.
+            // ONCE gets `TRYAGAIN` instead of a final error. An earlier attempt may have run before the
+            // permission was revoked, and this cluster version is too old to let the session decide.
             let once = run(rules, &format!("once 1 1 0 {line}"));
             assert!(
                 once.starts_with("-TRYAGAIN") && once.contains(denied.trim_matches(['-', '|'])),
@@ -63,7 +68,7 @@ fn a_pattern_needs_the_right_to_read_all_keys() {
 }
 
 #[test]
-fn the_key_of_the_last_store_needs_the_right_to_write() {
+fn sort_requires_write_permission_for_the_key_of_its_last_store_option() {
     let rules = "+@all %R~* %W~d";
     assert_eq!(run(rules, "sort k store x store d;sort k by store get store"), ":1|*1|$-1|");
     for line in ["sort k store d store x", "sort k by store store x", "sort k store store", "sort k store k"]
@@ -75,7 +80,7 @@ fn the_key_of_the_last_store_needs_the_right_to_write() {
 }
 
 #[test]
-fn subcommands_for_data_run_in_transactions_and_scripts_and_have_their_own_rights() {
+fn object_and_memory_subcommands_work_in_multi_and_scripts_and_obey_acls() {
     let all = "+@all ~*";
     let queued = run(all, "multi;object encoding w1;memory usage none;object help;exec");
     assert!(
@@ -97,7 +102,7 @@ fn subcommands_for_data_run_in_transactions_and_scripts_and_have_their_own_right
 }
 
 #[test]
-fn a_missing_list_is_the_null_of_arrays_where_the_reply_is_an_array() {
+fn multi_element_pop_of_a_missing_list_returns_a_null_array_in_resp2() {
     assert_eq!(run("+@all ~*", "lpop none;lpop none 1;lmpop 1 none left;lindex none 0"), "$-1|*-1|*-1|$-1|");
     assert!(run("+@all ~*", "hello 3;lpop none;lpop none 1;lmpop 1 none left").ends_with("|_|_|_|"));
 }

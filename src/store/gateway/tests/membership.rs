@@ -1,4 +1,4 @@
-//! MEMBER and TRANSFER: what is asked of the node, and what is said of its answer.
+//! Tests of MEMBER and TRANSFER: the requests that they send to the node, and the replies for each outcome.
 
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
@@ -18,7 +18,8 @@ fn member(id: u64) -> Member {
     }
 }
 
-/// Nodes 1 to 3 vote, 4 learns, and 5 has said hello.
+/// Returns a harness in which nodes 1 to 3 are voters, node 4 is a learner, and node 5 has connected and waits
+/// to be added.
 fn harness() -> Harness {
     let mut harness = Harness::new();
     let mut configuration = Configuration::of_voters((1..=3).map(|id| (NodeId(id), member(id))).collect());
@@ -28,7 +29,7 @@ fn harness() -> Harness {
     harness
 }
 
-/// The request that a line becomes.
+/// Sends the command `line`, and returns the request that the connection sends to the node.
 fn asked(line: &str) -> Request {
     let mut harness = harness();
     harness.feed(format!("{line}\r\n").as_bytes());
@@ -36,7 +37,7 @@ fn asked(line: &str) -> Request {
     request
 }
 
-/// What is said of an outcome.
+/// Returns the reply that a client gets when its MEMBER PROMOTE ends with `outcome`.
 fn said(outcome: Outcome) -> String {
     let mut harness = harness();
     harness.feed(b"member promote 4\r\n");
@@ -45,7 +46,7 @@ fn said(outcome: Outcome) -> String {
 }
 
 #[test]
-fn each_line_becomes_one_change() {
+fn member_and_transfer_commands_send_the_matching_request_to_the_node() {
     let added = |id, disk| MemberChange::AddLearner {
         id: NodeId(id),
         member: Member { disk: DiskId(disk), peer_address: "h:1".into(), client_address: "h:2".into() },
@@ -70,7 +71,7 @@ fn each_line_becomes_one_change() {
 }
 
 #[test]
-fn what_is_wrong_is_said_and_nothing_is_asked() {
+fn invalid_member_and_transfer_commands_fail_without_sending_a_request() {
     for (line, error) in [
         ("member", "-ERR wrong number of arguments for 'member' command"),
         ("member add 5 h:1", "-ERR wrong number of arguments for 'member|add' command"),
@@ -96,7 +97,7 @@ fn what_is_wrong_is_said_and_nothing_is_asked() {
 }
 
 #[test]
-fn an_address_that_is_too_long_is_refused_by_the_core() {
+fn member_add_with_an_overlong_address_is_refused_by_raft() {
     let long = format!("member add 5 {}:1 h:2", "h".repeat(300));
     let Request::Reconfigure(change) = asked(&long) else { panic!("it is a change") };
     let refused = change.apply(&harness().status.roster.configuration);
@@ -104,7 +105,7 @@ fn an_address_that_is_too_long_is_refused_by_the_core() {
 }
 
 #[test]
-fn the_first_word_of_an_error_says_whether_to_ask_again() {
+fn membership_error_codes_tell_the_client_whether_to_retry() {
     let refused = |reason| said(Outcome::Refused(Refused::Change(reason)));
     assert_eq!(said(Outcome::Reconfigured(77)), ":77\r\n");
     for (reason, start) in [
@@ -129,7 +130,7 @@ fn the_first_word_of_an_error_says_whether_to_ask_again() {
 }
 
 #[test]
-fn the_list_names_members_and_who_waits_to_be_one() {
+fn member_list_shows_voters_learners_and_nodes_waiting_to_join() {
     let mut harness = harness();
     let text = harness.say("member list\r\n");
     let roles: Vec<&str> =
@@ -142,7 +143,7 @@ fn the_list_names_members_and_who_waits_to_be_one() {
 }
 
 #[test]
-fn an_address_that_would_forge_a_line_or_a_field_is_refused() {
+fn member_address_with_separator_or_control_characters_is_rejected() {
     for odd in [r"h:1\r\nother:1", "h master:1", r"h\x1b[2J:1", r"h\xc2\x85:1", "h,port=9:1", "h:1@2"] {
         for command in ["add 5", "move 2"] {
             for addresses in [format!("\"{odd}\" h:2"), format!("h:2 \"{odd}\"")] {
@@ -155,7 +156,7 @@ fn an_address_that_would_forge_a_line_or_a_field_is_refused() {
 }
 
 #[test]
-fn a_priority_needs_a_member_a_small_number_and_version_6() {
+fn member_priority_requires_a_member_a_value_up_to_255_and_cluster_version_6() {
     for (line, version, said) in [
         ("member priority 9 2", 6, "-ERR node 9 is not a member"),
         ("member priority 2 256", 6, "-ERR a priority is a number from 0 to 255"),
@@ -171,7 +172,7 @@ fn a_priority_needs_a_member_a_small_number_and_version_6() {
 }
 
 #[test]
-fn a_stranded_node_fails_ping() {
+fn ping_fails_on_a_node_that_cannot_reach_the_leader() {
     let mut harness = harness();
     harness.process.stranded = true;
     harness.feed(b"ping\r\n");

@@ -1,4 +1,5 @@
-//! Reads beside writes pass the log with them.
+//! Tests of pipelines that mix reads and writes. A cheap read next to a write goes through the Raft log with
+//! it, as a *logged read*, so that neither has to wait for the other.
 
 use bytes::Bytes;
 
@@ -19,13 +20,13 @@ fn newest() -> Harness {
     at(Version::new(6, 1))
 }
 
-/// The first word of each reply.
+/// Takes the output, and returns the first word of each line, separated by spaces.
 fn codes(h: &mut Harness) -> String {
     h.text().lines().filter_map(|line| line.split(' ').next()).collect::<Vec<_>>().join(" ")
 }
 
 #[test]
-fn a_mixed_pipeline_is_one_write_and_reads_alone_stay_reads() {
+fn mixed_pipeline_is_sent_as_one_write_and_read_only_pipeline_as_a_read() {
     let mut h = newest();
     h.feed(b"GET a\r\nSET a 1\r\nGET a\r\nINCR a\r\nGET a\r\n");
     assert_eq!(h.waiting(), "W");
@@ -35,7 +36,7 @@ fn a_mixed_pipeline_is_one_write_and_reads_alone_stay_reads() {
 }
 
 #[test]
-fn before_the_raise_no_read_enters_the_log() {
+fn reads_do_not_go_through_the_log_before_the_cluster_is_upgraded() {
     for version in [Version::new(5, 0), Version::new(6, 0)] {
         let mut h = at(version);
         h.feed(b"GET a\r\nSET a 1\r\nGET a\r\n");
@@ -44,7 +45,7 @@ fn before_the_raise_no_read_enters_the_log() {
 }
 
 #[test]
-fn nothing_waits_for_transactions_sessions_or_earlier_packets() {
+fn reads_mixed_with_transactions_and_once_are_sent_without_waiting() {
     let mut h = newest();
     h.feed(b"GET a\r\nMULTI\r\nINCR a\r\nEXEC\r\nGET a\r\nONCE 100 1 1 INCR a\r\nMULTI\r\nGET a\r\nEXEC\r\n");
     h.feed(b"GET a\r\n");
@@ -54,7 +55,7 @@ fn nothing_waits_for_transactions_sessions_or_earlier_packets() {
 }
 
 #[test]
-fn a_costly_read_waits_and_so_does_a_write_behind_reads_that_have_left() {
+fn expensive_read_waits_for_writes_and_write_waits_for_reads_already_sent() {
     let mut h = newest();
     h.feed(b"SET a 1\r\nBITCOUNT a\r\nSET a 2\r\n");
     assert_eq!(h.waiting(), "W");
@@ -65,7 +66,7 @@ fn a_costly_read_waits_and_so_does_a_write_behind_reads_that_have_left() {
 }
 
 #[test]
-fn a_connection_that_only_reads_leaves_the_log_even_if_it_is_never_idle() {
+fn busy_connection_stops_sending_reads_through_the_log_once_it_only_reads() {
     let mut h = newest();
     h.feed(b"SET a 1\r\n");
     let logged = (0..1_000).take_while(|_| {
@@ -80,7 +81,7 @@ fn a_connection_that_only_reads_leaves_the_log_even_if_it_is_never_idle() {
 }
 
 #[test]
-fn a_full_disk_refuses_no_read_that_comes_before_the_first_write() {
+fn full_disk_does_not_fail_reads_that_precede_the_first_pipelined_write() {
     for (write, requests) in [("SET a 1", 1), ("DEL a", 2)] {
         let mut h = newest();
         h.feed(format!("GET a\r\nEXISTS a\r\n{write}\r\n").as_bytes());
@@ -96,7 +97,7 @@ fn a_full_disk_refuses_no_read_that_comes_before_the_first_write() {
 }
 
 #[test]
-fn a_logged_read_fails_as_a_read_and_ends_its_epoch() {
+fn read_sent_through_the_log_fails_with_tryagain_and_ends_its_pipeline() {
     let mut h = newest();
     h.feed(b"GET a\r\nSET a 1\r\nGET a\r\n");
     h.answer(Outcome::Undetermined);
@@ -111,7 +112,7 @@ fn a_logged_read_fails_as_a_read_and_ends_its_epoch() {
 }
 
 #[test]
-fn the_pieces_of_a_write_answer_all_its_commands_and_no_other() {
+fn chunked_reply_to_a_write_batch_answers_only_the_commands_of_that_batch() {
     let mut h = newest();
     h.feed(b"SET a 1\r\nGET a\r\nGET b\r\nPING\r\nGET a\r\n");
     assert_eq!(h.waiting(), "WW");
@@ -123,7 +124,7 @@ fn the_pieces_of_a_write_answer_all_its_commands_and_no_other() {
 }
 
 #[test]
-fn nobody_can_tell_whether_reads_were_logged() {
+fn replies_are_identical_whether_or_not_reads_go_through_the_log() {
     let mut rng = Rng::new(58);
     for _ in 0..200 {
         let script: String = (0..1 + rng.below(150))

@@ -1,4 +1,5 @@
-//! No guard of the gateway gives a final answer to a `ONCE`.
+//! Tests that the gateway's own checks never give a final error to a `ONCE` that may be a retry. Only the
+//! session knows whether an earlier attempt has run.
 
 use super::*;
 use crate::budget::MemoryBudget;
@@ -32,7 +33,7 @@ fn last_line(text: &str) -> &str {
 }
 
 #[test]
-fn a_refusal_goes_to_the_session_in_place_of_the_command() {
+fn refused_once_asks_its_session_so_that_a_retry_gets_the_stored_reply() {
     let (single, several) = ("ONCE 7 1 1 INCR n\r\n", "MULTI\r\nPING\r\nINCR n\r\nONCE 7 1 1 EXEC\r\n");
     let long = format!("*7\r\n$4\r\nONCE\r\n{}$3\r\nSET\r\n$1\r\nk\r\n$2000000\r\n", "$1\r\n7\r\n".repeat(3));
     let no_replicas = |h: &mut Harness| set(h, "min-replicas-to-write", "5");
@@ -44,7 +45,7 @@ fn a_refusal_goes_to_the_session_in_place_of_the_command() {
         (no_replicas, several, "-EXECABORT"),
         (|h| h.connection.max_value = 0, single, "-ERR string exceeds"),
         (|h| set(h, "client-query-buffer-limit", "1mb"), &long, "-ERR Protocol error"),
-        // A library has connected again, and repeats only the last command.
+        // A client library has reconnected and resends only the last command, without the MULTI before it.
         (|_| {}, "ONCE 7 1 1 EXEC\r\n", "-ERR EXEC without MULTI"),
     ];
     for (guard, input, error) in cases {
@@ -64,7 +65,7 @@ fn a_refusal_goes_to_the_session_in_place_of_the_command() {
 }
 
 #[test]
-fn a_refusal_that_cannot_reach_the_session_says_ask_again() {
+fn refused_once_returns_tryagain_if_its_session_cannot_be_asked() {
     let mut old = Harness::new();
     short_of_memory(&mut old);
     assert!(old.say("ONCE 7 1 1 INCR n\r\n").starts_with("-TRYAGAIN"));
@@ -80,7 +81,7 @@ fn a_refusal_that_cannot_reach_the_session_says_ask_again() {
 }
 
 #[test]
-fn a_transaction_keeps_the_error_that_says_ask_again() {
+fn once_exec_returns_the_moved_error_of_a_queued_command() {
     let mut h = raised();
     h.connection.settings.redirect = true;
     h.status.raft.as_mut().unwrap().leader = Some(NodeId(2));
@@ -89,7 +90,7 @@ fn a_transaction_keeps_the_error_that_says_ask_again() {
 }
 
 #[test]
-fn words_that_can_never_have_run_are_refused_at_once() {
+fn invalid_once_command_is_rejected_without_asking_its_session() {
     for input in [
         "ONCE 7 1 1 NOSUCH\r\n",
         "ONCE 7 1 1 INCRBY n x\r\n",
@@ -106,7 +107,7 @@ fn words_that_can_never_have_run_are_refused_at_once() {
 }
 
 #[test]
-fn a_refused_transaction_runs_no_command_of_the_server() {
+fn refused_once_exec_does_not_run_a_queued_client_setname() {
     let mut h = raised();
     set(&mut h, "min-replicas-to-write", "5");
     let replies = h.say("MULTI\r\nCLIENT SETNAME ran\r\nINCR n\r\nONCE 7 1 1 EXEC\r\n");

@@ -1,11 +1,13 @@
-//! The reply to a write that has run is not dropped, and a write waits while there is no memory for its reply.
+//! Tests of two rules: the reply to a write that has run is never dropped, and a write is delayed until there
+//! is memory for its reply.
 
 use super::*;
 use crate::gateway::{ClientMemory, Options};
 
 const MIB: usize = 1 << 20;
 
-/// A connection that `memory` manages, at a store with a value of 1 MiB at `job`.
+/// Returns a harness whose connection counts toward the budget `memory`, and whose store has a 1 MiB value
+/// under the key `job`.
 fn consumer(memory: &mut ClientMemory, id: u64) -> Harness {
     let mut h = Harness::new();
     h.process.version = raft::Version::new(raft::CLUSTER_VERSION, KvStore::LEVEL);
@@ -16,7 +18,8 @@ fn consumer(memory: &mut ClientMemory, id: u64) -> Harness {
     h
 }
 
-/// Does what a driver does after a step, until the connection waits for something.
+/// Acts as the driver: answers requests, updates the memory accounting and wakes the connection, until the
+/// connection has nothing more to do at the current time.
 fn drive(memory: &mut ClientMemory, h: &mut Harness) {
     loop {
         h.settle();
@@ -33,7 +36,7 @@ fn send(memory: &mut ClientMemory, h: &mut Harness, text: &str) {
     drive(memory, h);
 }
 
-/// Two consumers that hold their replies unread, and so use up the room of a budget of 2 MiB.
+/// Returns a memory budget of 2 MiB, and two connections that exhaust it with unread replies of 1 MiB each.
 fn full_room() -> (ClientMemory, [Harness; 2]) {
     let mut memory = ClientMemory::new(2 * MIB);
     let holders = [1, 2].map(|id| {
@@ -46,7 +49,7 @@ fn full_room() -> (ClientMemory, [Harness; 2]) {
 }
 
 #[test]
-fn a_pop_waits_until_an_earlier_reply_is_read() {
+fn pop_waits_for_reply_memory_until_another_client_reads_its_reply() {
     let (mut memory, mut holders) = full_room();
     let mut h = consumer(&mut memory, 3);
     send(&mut memory, &mut h, "GETDEL job\r\n");
@@ -74,7 +77,7 @@ fn writes_with_short_replies_do_not_wait_for_other_clients() {
 }
 
 #[test]
-fn a_pop_is_refused_with_its_pipeline_if_the_line_stands_still() {
+fn pop_and_its_pipeline_are_refused_if_no_reply_memory_is_freed_for_5_seconds() {
     let (mut memory, _holders) = full_room();
     let mut h = consumer(&mut memory, 3);
     send(&mut memory, &mut h, "GETDEL job\r\nSET done 1\r\n");
@@ -89,7 +92,7 @@ fn a_pop_is_refused_with_its_pipeline_if_the_line_stands_still() {
 }
 
 #[test]
-fn a_pop_does_not_run_for_a_client_that_has_left_during_its_wait() {
+fn pop_does_not_run_if_its_client_disconnects_while_waiting_for_memory() {
     let (mut memory, _holders) = full_room();
     let mut h = consumer(&mut memory, 3);
     send(&mut memory, &mut h, "GETDEL job\r\n");
@@ -101,7 +104,7 @@ fn a_pop_does_not_run_for_a_client_that_has_left_during_its_wait() {
 }
 
 #[test]
-fn an_idle_worker_releases_its_reservation() {
+fn blocked_blpop_releases_its_reply_memory_reservation() {
     let mut memory = ClientMemory::new(MIB);
     let mut workers = [1, 2, 3].map(|id| {
         let mut h = consumer(&mut memory, id);
@@ -118,7 +121,7 @@ fn an_idle_worker_releases_its_reservation() {
 }
 
 #[test]
-fn only_a_client_that_has_stopped_reading_loses_its_reply() {
+fn write_reply_is_dropped_only_for_a_stalled_client_or_above_the_hard_limit() {
     let (mut memory, mut holders) = full_room();
     let mut stalled = |memory: &mut ClientMemory, seconds: u64, reader: Option<usize>| {
         let now = Now::new(1_000_000 + seconds * 1_000_000, 0);
@@ -131,17 +134,18 @@ fn only_a_client_that_has_stopped_reading_loses_its_reply() {
     };
     assert_eq!(stalled(&mut memory, 59, Some(0)), []);
     assert_eq!(stalled(&mut memory, 60, None), [2]);
-    // The last resort takes the one that has been silent for longer.
+    // Above the hard limit, the connection that has been inactive for longest is dropped, even though it read
+    // within the last minute.
     memory.set_hard_limit(MIB / 2);
     assert_eq!(stalled(&mut memory, 61, Some(1)), [1]);
 }
 
 #[test]
-fn an_evicted_client_gets_the_replies_to_its_writes_and_runs_no_more() {
+fn evicted_client_gets_its_write_replies_but_runs_no_further_commands() {
     let mut memory = ClientMemory::new(2 * MIB);
     let mut h = consumer(&mut memory, 1);
     send(&mut memory, &mut h, "GETDEL job\r\n");
-    // Many clients send a whole pipeline before they read.
+    // Send a long pipeline without reading any reply, as many clients do.
     let flood = "INCR n\r\n".repeat(MIB / 2);
     send(&mut memory, &mut h, &flood);
     assert_eq!(memory.victims([&h.connection].into_iter()), [1]);
@@ -155,7 +159,7 @@ fn an_evicted_client_gets_the_replies_to_its_writes_and_runs_no_more() {
 }
 
 #[test]
-fn a_limit_of_output_drops_the_reply_to_a_read_and_not_to_a_write() {
+fn output_buffer_limit_drops_read_replies_but_not_write_replies() {
     for (command, bytes) in [("GET job\r\n", 0), ("GETDEL job\r\n", MIB + 12)] {
         let (mut memory, mut options) = (ClientMemory::new(usize::MAX), Options::default());
         let mut h = consumer(&mut memory, 1);
@@ -167,7 +171,7 @@ fn a_limit_of_output_drops_the_reply_to_a_read_and_not_to_a_write() {
 }
 
 #[test]
-fn a_killed_connection_completes_the_long_reply_before_its_write() {
+fn killed_connection_finishes_a_chunked_reply_that_precedes_a_write_reply() {
     let mut h = consumer(&mut ClientMemory::new(MIB), 1);
     h.feed(b"LRANGE jobs 0 9\r\nLTRIM jobs 10 -1\r\n");
     h.answer(Outcome::Piece(Bytes::new()));
@@ -179,7 +183,7 @@ fn a_killed_connection_completes_the_long_reply_before_its_write() {
 }
 
 #[test]
-fn a_write_waits_until_the_long_output_before_it_is_read() {
+fn write_waits_until_the_client_has_read_the_preceding_long_reply() {
     let mut memory = ClientMemory::new(usize::MAX);
     let mut h = consumer(&mut memory, 1);
     h.process.node.keeps_old_data = true;
@@ -191,7 +195,7 @@ fn a_write_waits_until_the_long_output_before_it_is_read() {
 }
 
 #[test]
-fn a_pop_behind_a_long_reply_asks_for_memory_only_after_that() {
+fn pop_after_a_chunked_reply_reserves_memory_only_when_that_reply_ends() {
     let mut memory = ClientMemory::new(2 * MIB);
     let mut h = consumer(&mut memory, 1);
     h.feed(b"LRANGE jobs 0 9\r\nLTRIM jobs 10 -1\r\nGETDEL job\r\n");
@@ -203,7 +207,7 @@ fn a_pop_behind_a_long_reply_asks_for_memory_only_after_that() {
     assert!(h.store.is_empty());
 }
 
-/// Sends a command, and steps the connection until it needs the node or more memory.
+/// Sends a command, and steps the connection until it is waiting for the node or for a memory reservation.
 fn ask(memory: &mut ClientMemory, h: &mut Harness, text: &str) {
     h.feed(text.as_bytes());
     wake(memory, h);
@@ -216,7 +220,7 @@ fn wake(memory: &mut ClientMemory, h: &mut Harness) {
 }
 
 #[test]
-fn a_guess_delays_a_write_for_a_second_at_most() {
+fn write_with_an_unknown_reply_size_waits_for_memory_for_at_most_a_second() {
     let (mut memory, _holders) = full_room();
     let mut h = consumer(&mut memory, 3);
     send(&mut memory, &mut h, "LPOP nothing\r\n");
@@ -229,7 +233,7 @@ fn a_guess_delays_a_write_for_a_second_at_most() {
 }
 
 #[test]
-fn new_connections_do_not_wait_while_first_replies_are_short() {
+fn new_connections_reserve_no_memory_if_others_just_got_short_replies() {
     let mut memory = ClientMemory::new(2 * MIB);
     let mut first = consumer(&mut memory, 1);
     send(&mut memory, &mut first, "LPOP nothing 9\r\n");
@@ -242,7 +246,8 @@ fn new_connections_do_not_wait_while_first_replies_are_short() {
     }
 }
 
-/// Four pops stand in line, and the first one gets this outcome. Returns what the last one has received after 5 s.
+/// Sends four pops, of which the last two have to queue for reply memory, and ends the first pop with
+/// `outcome`. Returns the output of the last pop's connection after 5 s.
 fn reply_to_the_last_in_line(outcome: Outcome) -> String {
     let (mut memory, holders) = full_room();
     holders.into_iter().for_each(|mut h| memory.forget(&mut h.connection));
@@ -264,17 +269,17 @@ fn reply_to_the_last_in_line(outcome: Outcome) -> String {
 }
 
 #[test]
-fn writes_that_fail_one_after_the_other_do_not_keep_the_line_waiting() {
+fn undetermined_write_does_not_reset_the_timeout_of_writes_waiting_for_memory() {
     assert!(reply_to_the_last_in_line(Outcome::Undetermined).starts_with("-TRYAGAIN"));
 }
 
 #[test]
-fn a_write_that_has_run_with_an_error_moves_the_line() {
+fn write_with_an_error_reply_resets_the_timeout_of_writes_waiting_for_memory() {
     assert_eq!(reply_to_the_last_in_line(Outcome::Reply("-WRONGTYPE it is a list\r\n".into())), "");
 }
 
 #[test]
-fn a_long_first_reply_is_forgotten_after_a_minute() {
+fn reply_size_prediction_from_other_connections_expires_after_a_minute() {
     let (mut memory, _holders) = full_room();
     let mut h = consumer(&mut memory, 3);
     h.now.mono += 61_000_000;
@@ -287,7 +292,7 @@ fn a_long_first_reply_is_forgotten_after_a_minute() {
 }
 
 #[test]
-fn a_connection_that_has_had_a_reply_in_pieces_waits_for_its_reservation() {
+fn pop_after_a_chunked_reply_is_refused_if_it_cannot_reserve_reply_memory() {
     let (mut memory, _holders) = full_room();
     let mut h = consumer(&mut memory, 3);
     h.connection.note_reply_in_chunks();
@@ -300,7 +305,7 @@ fn a_connection_that_has_had_a_reply_in_pieces_waits_for_its_reservation() {
 }
 
 #[test]
-fn reads_behind_the_last_write_are_not_owed() {
+fn only_output_up_to_the_last_write_reply_is_protected_from_being_dropped() {
     let mut h = consumer(&mut ClientMemory::new(MIB), 1);
     h.feed(b"INCR hits\r\nGET small\r\n");
     h.settle();
@@ -309,7 +314,7 @@ fn reads_behind_the_last_write_are_not_owed() {
 }
 
 #[test]
-fn an_evicted_client_does_not_stay_blocked() {
+fn evicting_a_client_cancels_its_blocked_command() {
     let mut h = Harness::new();
     h.process.version = raft::Version::new(raft::CLUSTER_VERSION, KvStore::LEVEL);
     h.feed(b"BLPOP jobs 0\r\n");
@@ -320,7 +325,7 @@ fn an_evicted_client_does_not_stay_blocked() {
 }
 
 #[test]
-fn the_refusal_of_a_long_once_follows_the_output_before_it() {
+fn oversized_once_is_refused_only_after_the_preceding_output_is_read() {
     let (mut memory, mut options) = (ClientMemory::new(usize::MAX), Options::default());
     let mut h = consumer(&mut memory, 1);
     options.set("client-query-buffer-limit", "1mb").unwrap();

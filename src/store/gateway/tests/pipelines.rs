@@ -1,4 +1,5 @@
-//! Short commands in a row are one request, and nobody can tell.
+//! Tests that consecutive short commands are batched into one request, and that batching does not change the
+//! replies.
 
 use bytes::Bytes;
 
@@ -8,13 +9,13 @@ use crate::codec::forward::payload;
 use crate::replica::{Outcome, Refused};
 use crate::rng::Rng;
 
-/// The numbers of the requests that wait.
+/// Returns the request numbers of the pending requests.
 fn numbers(h: &Harness) -> Vec<u64> {
     h.requests.iter().map(|(number, ..)| *number).collect()
 }
 
 #[test]
-fn short_commands_in_a_row_are_one_request_and_each_has_its_reply() {
+fn consecutive_short_commands_are_batched_and_each_gets_its_own_reply() {
     let mut h = Harness::new();
     h.feed(b"SET a 1\r\nINCR a\r\nINCR a\r\n");
     assert_eq!((h.waiting().as_str(), numbers(&h)), ("W", [0].into()));
@@ -32,7 +33,7 @@ fn short_commands_in_a_row_are_one_request_and_each_has_its_reply() {
 }
 
 #[test]
-fn one_alone_is_the_request_that_it_would_be_without_pipelines() {
+fn single_command_produces_the_same_request_with_and_without_batching() {
     let [apart, joined] = [0, 1 << 20].map(|max_joined| {
         let mut h = Harness::with(&Settings { max_joined, ..Settings::default() });
         h.feed(b"SET a 1\r\n");
@@ -44,7 +45,7 @@ fn one_alone_is_the_request_that_it_would_be_without_pipelines() {
 }
 
 #[test]
-fn what_is_of_another_kind_or_long_or_slow_goes_by_itself() {
+fn batches_exclude_long_or_slow_commands_and_do_not_mix_reads_and_writes() {
     let mut h = Harness::new();
     let long = "x".repeat(3000);
     h.feed(
@@ -67,7 +68,7 @@ fn what_is_of_another_kind_or_long_or_slow_goes_by_itself() {
 }
 
 #[test]
-fn a_request_has_so_many_commands_and_bytes_and_no_more() {
+fn batch_size_is_limited_by_command_count_and_by_bytes() {
     let mut h = Harness::new();
     h.feed("INCR n\r\n".repeat(150).as_bytes());
     assert_eq!(numbers(&h), [0, 64, 128]);
@@ -80,7 +81,7 @@ fn a_request_has_so_many_commands_and_bytes_and_no_more() {
 }
 
 #[test]
-fn what_happens_to_the_request_happens_to_each_of_its_commands() {
+fn failure_of_a_batch_is_reported_for_each_of_its_commands() {
     let mut h = Harness::new();
     h.feed(b"SET a 1\r\nSET b 1\r\nGET a\r\n");
     h.answer(Outcome::Undetermined);
@@ -101,7 +102,7 @@ fn what_happens_to_the_request_happens_to_each_of_its_commands() {
 }
 
 #[test]
-fn reads_that_are_too_long_together_are_asked_in_pieces_and_nothing_overtakes_them() {
+fn read_batch_with_large_replies_is_split_and_later_commands_wait_for_it() {
     let mut h = Harness::new();
     for key in ["a", "b", "c"] {
         let value = key.repeat(600 << 10);
@@ -136,7 +137,7 @@ fn reads_that_are_too_long_together_are_asked_in_pieces_and_nothing_overtakes_th
 }
 
 #[test]
-fn the_rest_of_reads_ends_as_its_request_does() {
+fn remainder_of_a_partly_answered_read_batch_is_resent_before_later_commands() {
     let first = || Outcome::Reply(Bytes::from_static(b"$1\r\n1\r\n"));
     let mut h = Harness::new();
     h.feed(b"GET a\r\nGET b\r\nGET c\r\nGET d\r\n");
@@ -163,9 +164,10 @@ fn the_rest_of_reads_ends_as_its_request_does() {
     assert!(h.closed && h.text().starts_with("$1\r\n1\r\n$-1\r\n-ERR Protocol error"));
 }
 
-/// A state machine's reply is not to be trusted with the connection.
+/// A state machine may return too few, too many or malformed replies for a batch. The connection must still
+/// send exactly one reply for each command, and must not retry forever.
 #[test]
-fn what_becomes_of_commands_without_a_reply_is_not_known_and_nothing_is_asked_for_ever() {
+fn commands_missing_from_a_batch_reply_fail_as_undetermined_without_retries() {
     let missing = |text: &str| text.matches("-UNDETERMINED ").count();
     let mut h = Harness::new();
     h.feed(b"INCR n\r\nINCR n\r\nINCR n\r\n");
@@ -182,9 +184,10 @@ fn what_becomes_of_commands_without_a_reply_is_not_known_and_nothing_is_asked_fo
     assert_eq!(h.text(), ":1\r\n:2\r\n", "nobody waits for a third");
 }
 
-/// What one connection gathered is not for another one to send.
+/// The batch buffer is shared between connections. Each step must flush it, or the next connection would send
+/// this connection's commands.
 #[test]
-fn a_step_leaves_nothing_gathered() {
+fn pending_batch_is_always_flushed_at_the_end_of_a_step() {
     let mut h = Harness::new();
     let scripts = [
         "SET a 1\r\nSET b 1\r\n",
@@ -205,7 +208,7 @@ fn a_step_leaves_nothing_gathered() {
 }
 
 #[test]
-fn replies_come_in_any_order_and_to_who_is_gone_they_mean_nothing() {
+fn batch_replies_may_arrive_out_of_order_and_are_ignored_after_close() {
     let mut h = Harness::new();
     h.feed("INCR n\r\n".repeat(130).as_bytes());
     let requests: Vec<_> = h.requests.drain(..).collect();
@@ -225,7 +228,7 @@ fn replies_come_in_any_order_and_to_who_is_gone_they_mean_nothing() {
 }
 
 #[test]
-fn nobody_can_tell_whether_commands_were_joined() {
+fn replies_are_identical_with_and_without_batching() {
     let mut rng = Rng::new(4);
     for _ in 0..200 {
         let script: String = (0..1 + rng.below(60))
@@ -260,9 +263,10 @@ fn nobody_can_tell_whether_commands_were_joined() {
     }
 }
 
-/// The client reads slowly, so the cause of the refusal is over before its second write is parsed.
+/// The client reads slowly, so the cause of the first refusal has passed by the time the second write is
+/// parsed. The second write must be refused anyway.
 #[test]
-fn a_write_that_the_gateway_refuses_stops_its_pipeline() {
+fn write_refused_by_the_gateway_fails_the_rest_of_its_pipeline() {
     for is_loading in [true, false] {
         let mut h = Harness::with(&Settings { output_soft_limit: 1, max_joined: 0, ..Settings::default() });
         h.process.loading = is_loading;

@@ -1,8 +1,9 @@
-//! `READONLY` allows stale reads only to a client that uses its node as a replica.
+//! Tests that `READONLY` allows stale reads only while the client uses its node as a replica.
 
 use super::*;
 
-/// `L` if the next read is answered from the node's own state, and `R` if it is linearizable.
+/// Sends a GET while the node is the leader or a follower, as `leads` says. Returns `L` if the read is served
+/// from the node's local state, and `R` if it is linearizable.
 fn read(h: &mut Harness, leads: bool) -> String {
     h.process.node.leads = leads;
     h.feed(b"GET k\r\n");
@@ -12,7 +13,7 @@ fn read(h: &mut Harness, leads: bool) -> String {
 }
 
 #[test]
-fn readonly_ends_when_the_node_leads() {
+fn readonly_mode_ends_when_the_node_becomes_leader() {
     let mut h = Harness::new();
     h.say("READONLY\r\n");
     assert_eq!([false, true, false].map(|leads| read(&mut h, leads)), ["L", "R", "R"]);
@@ -24,7 +25,7 @@ fn readonly_ends_when_the_node_leads() {
 }
 
 #[test]
-fn readonly_ends_with_a_write() {
+fn readonly_mode_ends_when_the_client_sends_a_write() {
     let mut h = Harness::new();
     h.say("SET k 1\r\nREADONLY\r\n");
     assert_eq!(read(&mut h, false), "L");
@@ -33,14 +34,14 @@ fn readonly_ends_with_a_write() {
 }
 
 #[test]
-fn a_follower_that_redirects_writes_stays_a_replica() {
+fn readonly_mode_survives_a_write_when_redirects_are_enabled() {
     let mut h = Harness::with(&Settings { redirect: true, ..Settings::default() });
     h.say("READONLY\r\nSET k 1\r\n");
     assert_eq!([true, false].map(|leads| read(&mut h, leads)), ["R", "L"]);
 }
 
 #[test]
-fn readonly_outlasts_a_read_that_blocks() {
+fn readonly_mode_survives_a_blocking_xread() {
     let mut h = Harness::new();
     h.process.version = raft::Version::new(raft::CLUSTER_VERSION, KvStore::LEVEL);
     h.feed(b"READONLY\r\nXREAD BLOCK 1 STREAMS s 0\r\n");

@@ -1,4 +1,5 @@
-//! A node that should be a group, or has been one.
+//! Tests of the gateway in a sharded cluster: missing or outdated shard tables, gossip between groups, and slot
+//! migration.
 
 use super::*;
 use crate::codec::resp::write;
@@ -19,7 +20,7 @@ fn apply(store: &mut KvStore, call: crate::kv::Call) {
     store.apply(replica::Context::at(1, 0), &packed, &mut Vec::new());
 }
 
-/// The store of group 0 of two.
+/// Returns the store of group 0 in a sharded cluster with two groups.
 fn first_group() -> KvStore {
     let mut store = KvStore::newest(1);
     apply(&mut store, table(2).setup(0).call());
@@ -32,7 +33,7 @@ fn request(argv: &[&[u8]]) -> Vec<u8> {
     bytes
 }
 
-/// Group 0 calls the node as its group 1.
+/// Sends the node a gossip message from group 0, which addresses it as group 1.
 fn call(h: &mut Harness) {
     h.say(request(&Gossip::default().letters(0, &first_group())[0].words()));
 }
@@ -48,7 +49,7 @@ fn serves_keys(h: &mut Harness) -> bool {
 }
 
 #[test]
-fn a_cluster_that_should_be_a_group_serves_no_slot_without_a_table() {
+fn node_of_a_sharded_cluster_serves_no_slots_without_a_shard_table() {
     for (sharded, before, after) in
         [("auto", true, false), ("yes", false, false), ("first", false, false), ("no", true, true)]
     {
@@ -60,7 +61,7 @@ fn a_cluster_that_should_be_a_group_serves_no_slot_without_a_table() {
 }
 
 #[test]
-fn a_node_names_its_callers_and_warns_of_one_that_its_table_lacks() {
+fn gossip_from_an_unknown_group_shows_in_shard_callers_and_as_an_info_warning() {
     let (mut h, mut other) = (node("auto"), KvStore::newest(1));
     apply(&mut other, table(2).setup(1).call());
     h.process.sharding.table = Some(table(1).into());
@@ -74,7 +75,7 @@ fn a_node_names_its_callers_and_warns_of_one_that_its_table_lacks() {
 }
 
 #[test]
-fn a_group_that_was_given_up_does_not_ask_for_a_repair() {
+fn error_of_a_replaced_shard_advises_a_backup_instead_of_a_repair() {
     let advice = |cluster| {
         let (mut h, mut table) = (node("auto"), table(2));
         table.groups.get_mut(&0).unwrap().cluster = cluster;
@@ -90,8 +91,8 @@ fn a_group_that_was_given_up_does_not_ask_for_a_repair() {
 }
 
 #[test]
-fn replies_for_healthy_slots_do_not_wait_behind_a_stuck_move() {
-    // The last case is a new member, which has no table yet.
+fn replies_for_other_slots_do_not_wait_behind_a_stuck_slot_migration() {
+    // The last case is a newly added member, which has no shard table yet.
     for (has_table, stall, replies) in
         [(true, None, 0), (true, Some("it is down".into()), 2), (false, None, 0)]
     {
@@ -118,7 +119,7 @@ fn replies_for_healthy_slots_do_not_wait_behind_a_stuck_move() {
 }
 
 #[test]
-fn groups_compare_the_users_that_are_in_force() {
+fn shard_user_checksum_covers_effective_users_from_both_log_and_aclfile() {
     let digest = |commands: &str, file: &str| {
         let mut h = node("auto");
         h.say(commands);
@@ -137,7 +138,7 @@ fn groups_compare_the_users_that_are_in_force() {
 }
 
 #[test]
-fn a_target_refuses_slots_that_its_process_cannot_hold_twice() {
+fn migration_target_refuses_slots_without_memory_for_twice_their_size() {
     let (mut h, mut source) = (node("auto"), first_group());
     apply(&mut h.store, table(2).setup(1).call());
     apply(&mut source, crate::kv::parse(&["SETRANGE", "b", "1000000", "x"].map(Bytes::from)).unwrap());

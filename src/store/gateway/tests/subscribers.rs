@@ -1,10 +1,12 @@
-//! Where a subscription begins, and subscribers that read too slowly.
+//! Tests of pub/sub connections: which messages a subscription receives, slow subscribers, Sentinel
+//! announcements and subscriber counts.
 
 use super::*;
 use crate::gateway::Push;
 use crate::pubsub::{Delivery, Message, Scope, Topic};
 
-/// Delivers so many bytes, so many seconds later. Returns whether the connection stays.
+/// Advances the clock by `seconds`, and delivers a message with a payload of `bytes` bytes. Returns whether the
+/// connection stays open.
 fn deliver(h: &mut Harness, seconds: u64, bytes: usize) -> bool {
     h.now.mono += seconds * 1_000_000;
     let topic = Topic::new(Scope::Channel, b"news");
@@ -13,7 +15,7 @@ fn deliver(h: &mut Harness, seconds: u64, bytes: usize) -> bool {
 }
 
 #[test]
-fn a_subscriber_is_closed_when_8_mib_have_waited_for_a_minute() {
+fn subscriber_is_closed_when_8_mib_of_output_stay_unread_for_a_minute() {
     for catches_up in [false, true] {
         let mut h = Harness::new();
         h.process.delivers = true;
@@ -27,7 +29,7 @@ fn a_subscriber_is_closed_when_8_mib_have_waited_for_a_minute() {
 }
 
 #[test]
-fn a_subscription_begins_at_the_index_of_the_leader_or_not_at_all() {
+fn subscription_starts_after_the_read_index_or_closes_the_connection() {
     let subscribed = |outcome| {
         let mut h = Harness::new();
         h.process.delivers = true;
@@ -35,7 +37,7 @@ fn a_subscription_begins_at_the_index_of_the_leader_or_not_at_all() {
         assert_eq!(h.requests[0].2, Request::ReadIndex);
         h.answer(outcome);
         let confirmed = h.text().contains("subscribe");
-        // The message has index 100, and this node has committed 41.
+        // The message has log index 100, whereas this node's commit index is only 41.
         assert!(deliver(&mut h, 0, 1));
         (confirmed, h.text().contains("message"), h.closed)
     };
@@ -45,7 +47,7 @@ fn a_subscription_begins_at_the_index_of_the_leader_or_not_at_all() {
 }
 
 #[test]
-fn no_message_that_is_published_behind_an_unsubscribe_overtakes_it() {
+fn message_published_after_unsubscribe_is_not_delivered() {
     for (barrier, gets_it) in [(100, true), (99, false)] {
         let mut h = Harness::new();
         h.process.delivers = true;
@@ -58,9 +60,10 @@ fn no_message_that_is_published_behind_an_unsubscribe_overtakes_it() {
     }
 }
 
-/// Counterexample: Jedis got an address for `prod`, and waited for ever for that name to be announced.
+/// Regression test: Jedis got an address for the master name `prod`, and then waited forever for a failover
+/// announcement under that name.
 #[test]
-fn each_name_of_a_master_that_is_answered_is_announced_by_all_nodes() {
+fn all_nodes_announce_failover_under_every_queried_sentinel_master_name() {
     use crate::node::Reports;
     use crate::node::Vitals;
     use crate::raft::NodeId;
@@ -82,10 +85,11 @@ fn each_name_of_a_master_that_is_answered_is_announced_by_all_nodes() {
 }
 
 #[test]
-fn one_connection_of_a_client_that_adds_up_all_nodes_reports_the_subscribers() {
+fn pubsub_reports_subscribers_on_only_one_connection_of_a_cluster_client() {
     const IOREDIS: &str = "client setinfo lib-name ioredis(tag)";
     const GLIDE: &str = "client setinfo lib-name GlidePy";
-    // What the client sends as it connects, and whether the leader and a follower then report subscribers.
+    // Each case has the handshake that the client sends, and whether the leader and a follower then report
+    // their subscribers.
     for (handshake, expected) in [
         (&["ping"][..], [true, true]),
         (&["cluster slots"], [true, true]),

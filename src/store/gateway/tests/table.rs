@@ -1,4 +1,5 @@
-//! The rows of all commands: whether they agree with each other and with the manual, and the gate of levels.
+//! Tests that the command specs are consistent with each other and with the manual, and that a command is
+//! refused below its feature level.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +16,7 @@ use crate::replica::{Outcome, Refused};
 const ALL: Commands = Commands::KEY_VALUE;
 
 #[test]
-fn every_row_is_found_by_its_name_in_any_case() {
+fn every_command_has_a_unique_name_and_is_found_case_insensitively() {
     assert!(SERVER_COMMANDS.is_sorted_by_key(|command| command.info.name));
     assert!(RUNNER_COMMANDS.is_sorted_by_key(|info| info.name));
     let names: Vec<_> = ALL.offered_with_subcommands().map(|spec| spec.info().name).collect();
@@ -27,7 +28,7 @@ fn every_row_is_found_by_its_name_in_any_case() {
     }
 }
 
-/// The fewest words that satisfy an argument.
+/// Returns the minimum number of command arguments that the syntax element `argument` requires.
 fn fewest(argument: &Argument) -> usize {
     let value = match &argument.kind {
         ArgumentKind::Token => 0,
@@ -39,7 +40,7 @@ fn fewest(argument: &Argument) -> usize {
 }
 
 #[test]
-fn the_arguments_of_every_row_agree_with_its_arity() {
+fn documented_syntax_of_every_command_matches_its_arity() {
     for spec in ALL.offered_with_subcommands().filter(|spec| !spec.is_container()) {
         let argv = spec.name.split('|').count() + spec.arguments().iter().map(fewest).sum::<usize>();
         assert_eq!(argv, spec.arity.unsigned_abs() as usize, "{}", spec.name);
@@ -48,7 +49,7 @@ fn the_arguments_of_every_row_agree_with_its_arity() {
 }
 
 #[test]
-fn the_manual_lists_the_commands_of_the_table() {
+fn manual_lists_exactly_the_commands_of_the_command_table() {
     let mut table = BTreeMap::<_, BTreeSet<String>>::new();
     for command in ALL.offered() {
         let specs = [command].into_iter().filter(|spec| !spec.is_container() || spec.takes(1));
@@ -66,7 +67,7 @@ fn the_manual_lists_the_commands_of_the_table() {
 }
 
 #[test]
-fn subcommands_have_rows_of_their_own() {
+fn subcommands_have_their_own_command_info_help_and_arity_check() {
     let mut h = Harness::new();
     let info = h.say("COMMAND INFO CLIENT|LIST client|nonsense get|x\r\n");
     assert!(info.starts_with("*3\r\n*10\r\n$11\r\nclient|list\r\n:-2\r\n*4\r\n+admin\r\n"), "{info}");
@@ -79,7 +80,7 @@ fn subcommands_have_rows_of_their_own() {
 }
 
 #[test]
-fn describing_commands_and_settings_has_a_budget() {
+fn command_docs_and_config_get_reject_overly_expensive_requests() {
     let mut h = Harness::new();
     assert!(h.say(format!("COMMAND DOCS{}\r\n", " client".repeat(100))).starts_with("-ERR too many names"));
     let slow = format!(" *[{}]", "#".repeat(1000));
@@ -89,7 +90,8 @@ fn describing_commands_and_settings_has_a_budget() {
     );
 }
 
-/// A connection to a server whose one command needs level 1, on a node that knows of `version`.
+/// Returns a harness for a service whose only command, NEWSET, requires feature level 1. `version` is the
+/// cluster version that the node knows.
 fn with_a_new_command(version: Version) -> Harness {
     static NEWER: Commands = Commands::new(&[CommandInfo::write("newset", 1, |_, _| {
         kv::parse(&["SET", "k", "v"].map(Bytes::from))
@@ -102,7 +104,7 @@ fn with_a_new_command(version: Version) -> Harness {
 }
 
 #[test]
-fn a_command_above_the_level_of_the_cluster_is_refused_with_and_without_a_session() {
+fn command_above_the_cluster_feature_level_is_refused_with_and_without_once() {
     for version in [Version::FIRST, Version::new(5, 0)] {
         let mut h = with_a_new_command(version);
         for command in ["NEWSET", "ONCE 100 1 0 NEWSET"] {
@@ -117,7 +119,7 @@ fn a_command_above_the_level_of_the_cluster_is_refused_with_and_without_a_sessio
 }
 
 #[test]
-fn a_command_above_the_level_of_the_cluster_fails_its_transaction() {
+fn command_above_the_cluster_feature_level_aborts_its_transaction() {
     let mut h = Harness::new();
     h.process.version = Version::new(5, 0);
     let replies = h.say("MULTI\r\nSET k v\r\nBITOP NOT d k\r\nEXEC\r\n");
@@ -126,7 +128,7 @@ fn a_command_above_the_level_of_the_cluster_fails_its_transaction() {
 }
 
 #[test]
-fn a_node_that_has_not_applied_the_raise_yet_catches_up_before_it_refuses() {
+fn lagging_node_catches_up_before_refusing_a_command_as_too_new() {
     let mut h = with_a_new_command(Version::FIRST);
     h.feed(b"NEWSET\r\nPING\r\n");
     assert_eq!((h.waiting(), h.text()), ("A".into(), String::new()));

@@ -1,4 +1,4 @@
-//! MULTI, EXEC, DISCARD, WATCH.
+//! Tests of transactions: MULTI, EXEC, DISCARD and WATCH.
 
 use bytes::Bytes;
 
@@ -8,7 +8,7 @@ use crate::raft::{NodeId, Role};
 use crate::replica::{Outcome, Refused, Request};
 
 #[test]
-fn commands_are_queued_and_sent_as_one_request() {
+fn multi_queues_commands_and_exec_sends_them_as_one_request() {
     let mut h = Harness::new();
     h.feed(b"MULTI\r\nSET a 1\r\nINCR a\r\nGET a\r\nEXEC\r\nGET a\r\n");
     assert_eq!(h.waiting(), "W", "the read behind it waits for it");
@@ -24,7 +24,7 @@ fn commands_are_queued_and_sent_as_one_request() {
 }
 
 #[test]
-fn exec_and_discard_want_a_multi_and_multis_do_not_nest() {
+fn exec_and_discard_require_multi_and_multi_cannot_be_nested() {
     let mut h = Harness::new();
     assert_eq!(h.say("EXEC\r\n"), "-ERR EXEC without MULTI\r\n");
     assert_eq!(h.say("DISCARD\r\n"), "-ERR DISCARD without MULTI\r\n");
@@ -44,7 +44,7 @@ fn exec_and_discard_want_a_multi_and_multis_do_not_nest() {
 }
 
 #[test]
-fn what_redis_refuses_when_it_is_queued_spoils_all_and_what_it_refuses_when_it_runs_spoils_itself() {
+fn queueing_error_aborts_the_transaction_but_runtime_error_fails_one_command() {
     let mut h = Harness::new();
     for bad in ["GET", "NONE a", "SESSION OPEN", "HELLO 3", "CLIENT KILL ID 1", "TRANSFER", "MEMBER LIST"] {
         let said = h.say(format!("MULTI\r\nSET a 1\r\n{bad}\r\nEXEC\r\n"));
@@ -69,7 +69,7 @@ fn what_redis_refuses_when_it_is_queued_spoils_all_and_what_it_refuses_when_it_r
 }
 
 #[test]
-fn commands_about_the_connection_are_answered_in_their_places() {
+fn connection_commands_inside_multi_are_answered_in_order_in_the_exec_reply() {
     let mut h = Harness::new();
     let said = h.say(
         "MULTI\r\nPING\r\nSET a 1\r\nECHO x\r\nCLIENT SETNAME me\r\nMGET a none\r\nWAIT 1 0\r\nCLIENT GETNAME\r\nEXEC\r\n",
@@ -82,7 +82,7 @@ fn commands_about_the_connection_are_answered_in_their_places() {
 }
 
 #[test]
-fn what_is_answered_here_takes_no_more_than_a_bounded_reply() {
+fn replies_of_server_commands_in_a_transaction_have_a_total_size_limit() {
     let mut h = Harness::new();
     let all = format!("MULTI\r\n{}SET a 1\r\nEXEC\r\n", "COMMAND DOCS\r\nGET a\r\n".repeat(1_000));
     let said = h.say(all);
@@ -96,7 +96,7 @@ fn what_is_answered_here_takes_no_more_than_a_bounded_reply() {
 }
 
 #[test]
-fn a_watched_key_that_changes_makes_exec_null_in_either_protocol() {
+fn exec_returns_null_in_resp2_and_resp3_if_a_watched_key_has_changed() {
     let mut h = Harness::new();
     for (hello, null) in [("", "*-1\r\n"), ("HELLO 3\r\n", "_\r\n")] {
         h.say(hello);
@@ -127,7 +127,7 @@ fn a_watched_key_that_changes_makes_exec_null_in_either_protocol() {
 }
 
 #[test]
-fn nothing_is_done_between_watch_and_its_answer() {
+fn commands_after_watch_wait_until_the_key_versions_arrive() {
     let mut h = Harness::new();
     h.feed(b"SET a 1\r\nWATCH a\r\nMULTI\r\nSET a 2\r\nEXEC\r\nPING\r\n");
     assert_eq!(h.waiting(), "W", "WATCH waits for the earlier writes");
@@ -141,7 +141,7 @@ fn nothing_is_done_between_watch_and_its_answer() {
 }
 
 #[test]
-fn a_watch_that_is_refused_watches_nothing_and_the_connection_goes_on() {
+fn refused_watch_watches_no_keys_and_leaves_the_connection_usable() {
     let mut h = Harness::new();
     h.feed(b"WATCH a\r\nPING\r\n");
     h.answer(Outcome::Refused(Refused::NoLeader));
@@ -151,7 +151,7 @@ fn a_watch_that_is_refused_watches_nothing_and_the_connection_goes_on() {
 }
 
 #[test]
-fn an_exec_does_not_run_behind_a_watch_of_its_pipeline_that_was_refused() {
+fn exec_does_not_run_after_a_refused_watch_in_the_same_pipeline() {
     for outcome in [Outcome::Refused(Refused::TimedOut), Outcome::Undetermined] {
         let mut h = Harness::new();
         h.feed(b"WATCH a\r\nMULTI\r\nSET a 1\r\nEXEC\r\nSET b 1\r\n");
@@ -166,7 +166,7 @@ fn an_exec_does_not_run_behind_a_watch_of_its_pipeline_that_was_refused() {
 }
 
 #[test]
-fn reads_are_linearizable_while_something_is_watched() {
+fn reads_are_linearizable_despite_readonly_while_keys_are_watched() {
     let mut h = Harness::new();
     h.say("READONLY\r\n");
     h.feed(b"GET a\r\n");
@@ -187,7 +187,7 @@ fn reads_are_linearizable_while_something_is_watched() {
 }
 
 #[test]
-fn an_exec_that_was_refused_has_not_run_and_is_forgotten() {
+fn refused_exec_does_not_run_and_discards_the_transaction() {
     let mut h = Harness::new();
     h.feed(b"MULTI\r\nSET a 1\r\nEXEC\r\nEXEC\r\n");
     h.answer(Outcome::Refused(Refused::NoLeader));
@@ -202,7 +202,7 @@ fn an_exec_that_was_refused_has_not_run_and_is_forgotten() {
 }
 
 #[test]
-fn once_runs_a_transaction_once() {
+fn once_exec_sends_the_transaction_as_one_session_request() {
     let mut h = Harness::new();
     h.feed(b"MULTI\r\nSET a 1\r\nGET a\r\nONCE 100 7 6 EXEC\r\n");
     assert_eq!(h.waiting(), "O");
@@ -216,7 +216,7 @@ fn once_runs_a_transaction_once() {
 }
 
 #[test]
-fn where_clients_are_sent_on_a_command_is_when_it_is_queued() {
+fn follower_in_redirect_mode_returns_moved_when_a_write_is_queued_in_multi() {
     let mut h = Harness::with(&Settings { redirect: true, ..Settings::default() });
     if let Some(raft) = &mut h.status.raft {
         (raft.role, raft.leader) = (Role::Follower, Some(NodeId(2)));
@@ -232,7 +232,7 @@ fn where_clients_are_sent_on_a_command_is_when_it_is_queued() {
 }
 
 #[test]
-fn a_transaction_and_a_watch_are_bounded() {
+fn transaction_size_is_limited_by_bytes_and_not_by_command_count() {
     let mut h = Harness::with(&Settings { max_command: 1 << 20, ..Settings::default() });
     let set = format!("*3\r\n$3\r\nSET\r\n$1\r\na\r\n$400000\r\n{}\r\n", "x".repeat(400_000));
     let said = h.say(format!("MULTI\r\n{set}{set}{set}GET a\r\nEXEC\r\n"));
@@ -243,22 +243,23 @@ fn a_transaction_and_a_watch_are_bounded() {
 }
 
 #[test]
-fn clients_of_a_cluster_find_the_keys_of_watch() {
+fn command_getkeys_and_command_info_report_the_keys_of_watch() {
     let mut h = Harness::new();
     assert_eq!(h.say("COMMAND GETKEYS WATCH a b\r\n"), "*2\r\n$1\r\na\r\n$1\r\nb\r\n");
     assert!(h.say("COMMAND INFO WATCH\r\n").contains(":1\r\n:-1\r\n:1\r\n"));
 }
 
-/// Counterexample: the error was one of the replies, and the DEL ran.
+/// Regression test: the limit error of SETBIT was returned as one of the transaction's replies, and the DEL
+/// after it still ran.
 #[test]
-fn a_command_beyond_a_limit_fails_its_transaction() {
+fn command_that_exceeds_a_size_limit_aborts_its_transaction() {
     let mut h = Harness::new();
     let reply = h.say("SET old 1\r\nMULTI\r\nSETBIT new 100000000 1\r\nDEL old\r\nEXEC\r\nEXISTS old\r\n");
     assert!(reply.ends_with("previous errors.\r\n:1\r\n"), "{reply}");
 }
 
 #[test]
-fn a_transaction_behind_a_watch_of_too_many_keys_does_not_run_unguarded() {
+fn exec_is_refused_after_a_pipelined_watch_of_too_many_keys() {
     let mut h = Harness::new();
     let reply = h.say(format!(
         "*100002\r\n$5\r\nWATCH\r\n{}MULTI\r\nINCR n\r\nEXEC\r\n",
@@ -269,7 +270,7 @@ fn a_transaction_behind_a_watch_of_too_many_keys_does_not_run_unguarded() {
 }
 
 #[test]
-fn a_node_that_lags_behind_the_level_still_notices_a_key_that_came_and_went() {
+fn watch_detects_a_created_and_deleted_key_on_a_node_that_missed_the_upgrade() {
     let mut h = Harness::new();
     h.feed(b"WATCH q\r\n");
     crate::replica::StateMachine::raised(&mut h.store, 2);
@@ -279,7 +280,7 @@ fn a_node_that_lags_behind_the_level_still_notices_a_key_that_came_and_went() {
 }
 
 #[test]
-fn a_full_node_lets_the_session_answer_a_transaction_that_may_have_run() {
+fn once_exec_after_an_oom_error_still_asks_its_session_for_a_stored_reply() {
     let mut h = Harness::new();
     h.process.usage.is_full = true;
     assert!(h.say("MULTI\r\nSET a 1\r\n").starts_with("+OK\r\n-OOM "));

@@ -1,4 +1,4 @@
-//! ACL: users and their rights.
+//! The ACL command, which lists, creates, changes and deletes users and their permissions.
 
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -46,7 +46,7 @@ pub(in crate::gateway::server) const ACL: ServerCommand = container("acl", Group
     command::help("acl|help").runs(help),
 ]).unreserved();
 
-/// The longest name of a user, in bytes.
+/// The maximum length of a user name, in bytes.
 const MAX_NAME: usize = 256;
 
 fn cat(connection: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer {
@@ -167,7 +167,9 @@ fn setuser(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>
     if !(1..=MAX_NAME).contains(&name.len()) {
         return Err(Reply::error(&format!("ERR a user's name has 1 to {MAX_NAME} bytes")));
     }
-    // Earlier builds stored such names, and those users can still be changed.
+    // Reject a name that looks like a password rule (such as `>secret`), because the client has probably left
+    // out the user name. Existing users are exempt: earlier builds accepted such names, and those users must
+    // remain editable.
     if is_password(name) && step.context.process.access.user(name).is_none() {
         return Err(Reply::error(
             "ERR the user's name is missing: ACL SETUSER takes it before the password; nothing was done",
@@ -181,10 +183,12 @@ fn setuser(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>
     Edit::request("ACL SETUSER", alloc::vec![edit], step.context.process).map(Response::Request)
 }
 
-/// Shows only valid rules, without their passwords: a mistyped one may have a password anywhere.
+/// Formats the arguments of ACL SETUSER for the audit log, without passwords. If any rule is invalid, all rules
+/// are redacted, because a mistyped rule may contain a password anywhere.
 fn redact_rules(connection: &Connection, shown: &[Bytes], _: &Step<'_>) -> Vec<String> {
     let Some((user, rules)) = shown.split_first() else { return Vec::new() };
-    // Any user can send the command, and must not make the node parse megabytes.
+    // Do not parse very long rules. Denied commands are audited too, so any user could otherwise make the node
+    // parse megabytes.
     let parse = || Rule::parse_all(rules.iter().map(|rule| &rule[..]), Some(connection.commands)).ok();
     let rules = rules.iter().all(|rule| rule.len() <= 8 * MAX_ARG_BYTES).then(parse).flatten();
     let rules = rules.map(|rules| rules.iter().map(|rule| escaped(&rule.shown)).collect());

@@ -1,5 +1,7 @@
-//! CONFIG: the settings under Redis's names. Some belong to the cluster and are kept in its catalog. The
-//! others belong to this node, and the driver decides which of them may change.
+//! The CONFIG command, which reads and changes settings under their Redis names.
+//!
+//! Cluster-wide settings are stored in the catalog, the replicated table of users and settings. The other
+//! settings belong to this node, and the driver decides which of them can be changed at run time.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -33,8 +35,9 @@ pub(in crate::gateway::server) const CONFIG: ServerCommand = container("config",
 
 const REQUIREPASS: &str = "requirepass";
 
-/// Settings that only tune the insides of Redis, with the nearest values. Set-up scripts change them and end at an error, so
-/// any value is accepted, and has no effect.
+/// Settings that only tune Redis internals, each with the value that best describes this server. CONFIG SET
+/// accepts and ignores any value for them, because set-up scripts change these settings and would abort on an
+/// error.
 #[rustfmt::skip]
 const TUNING: &[(&str, &str)] = &[
     ("activedefrag", "no"), ("activerehashing", "yes"), ("dynamic-hz", "yes"), ("hz", "10"),
@@ -55,7 +58,7 @@ const TUNING: &[(&str, &str)] = &[
     ("zset-max-ziplist-entries", "128"), ("zset-max-ziplist-value", "64"),
 ];
 
-/// Other names of Redis for settings, each with the name that the driver knows.
+/// Alternative Redis names for settings, as pairs of the alias and the name that the driver uses.
 const ALIASES: [(&str, &str); 4] = [
     ("maxclients", "max-clients"),
     ("lua-time-limit", "busy-reply-threshold"),
@@ -63,7 +66,7 @@ const ALIASES: [(&str, &str); 4] = [
     ("min-slaves-max-lag", "min-replicas-max-lag"),
 ];
 
-/// A name and its value.
+/// The name of a setting and its current value.
 type Setting = (&'static str, String);
 
 fn get(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
@@ -75,7 +78,9 @@ fn get(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) ->
     }))
 }
 
-/// The driver lists the setting `config` if the node has a file. Without one, the error is that of Redis.
+/// Handles CONFIG REWRITE, which always fails. A node with a config file, which the driver reports as the
+/// setting `config`, tells the operator to edit that file. A node without a config file returns the same error
+/// as Redis.
 fn rewrite(_: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Answer {
     Err(Reply::error(match find(&step.context.process.settings, b"config") {
         Some(_) => {
@@ -95,6 +100,9 @@ fn resetstat(_: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Answer {
     ok()
 }
 
+/// Handles CONFIG SET. All pairs are validated before anything is changed. Cluster-wide settings then become a
+/// request for the Raft log, and node-local settings a request to the driver. If the command has both kinds,
+/// the old node-local values are kept so that they can be restored on failure.
 fn set(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
     let (pairs, []) = rest(arguments, 2).as_chunks() else { return Err(CommandError::Syntax.into()) };
     let (table, process) = (table(connection, step.context), step.context.process);
@@ -118,7 +126,8 @@ fn set(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) ->
         if name == "maxmemory" && step.context.node.raft.is_none() {
             return Err(Reply::error("CLUSTERDOWN this node belongs to no cluster yet; nothing was done"));
         }
-        // Frameworks set `save ""` and the like when they start, and end at an error.
+        // Accept a value that equals the current value, even for an immutable setting. Frameworks send commands
+        // such as `CONFIG SET save ""` at startup, and abort on an error.
         let is_in_force = value.eq_ignore_ascii_case(current.as_bytes());
         match cluster_edit(name, value, connection.commands.has_scripts(), process).map_err(failed)? {
             Some(edit) if !is_in_force || process.version.has_catalog() => edits.push(edit),
@@ -147,7 +156,8 @@ fn set(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) ->
     }
 }
 
-/// The command may be a mistyped CONFIG SET.
+/// Formats the arguments of CONFIG GET for the audit log. Arguments after `requirepass` are redacted, because
+/// the command may be a mistyped CONFIG SET that contains a password.
 fn redact_get(_: &Connection, shown: &[Bytes], _: &Step<'_>) -> Vec<String> {
     match shown {
         [name, _, ..] if name.eq_ignore_ascii_case(REQUIREPASS.as_bytes()) => {
@@ -157,7 +167,8 @@ fn redact_get(_: &Connection, shown: &[Bytes], _: &Step<'_>) -> Vec<String> {
     }
 }
 
-/// Shows only known settings: a mistyped command may have a password anywhere.
+/// Formats the arguments of CONFIG SET for the audit log. The value of `requirepass` and all unknown settings
+/// are redacted, because a mistyped command may contain a password anywhere.
 fn redact_set(connection: &Connection, shown: &[Bytes], step: &Step<'_>) -> Vec<String> {
     let table = table(connection, step.context);
     let pair = |pair: &[Bytes]| match (pair.first().and_then(|name| find(&table, name)), pair.get(1)) {
@@ -168,7 +179,8 @@ fn redact_set(connection: &Connection, shown: &[Bytes], step: &Step<'_>) -> Vec<
     shown.chunks(2).map(pair).collect()
 }
 
-/// The change of the catalog, if the setting belongs to the cluster.
+/// Validates the new value of a cluster-wide setting, and returns the change to make in the replicated catalog.
+/// Returns `Ok(None)` if `name` is not a cluster-wide setting.
 fn cluster_edit(
     name: &str,
     value: &[u8],
@@ -236,8 +248,8 @@ pub(in crate::gateway::server) fn find<'a>(table: &'a [Setting], name: &[u8]) ->
     table.iter().find(|(known, _)| name.eq_ignore_ascii_case(known.as_bytes()))
 }
 
-/// All settings. `appendonly yes` and `appendfsync always` tell clients that every acknowledged
-/// write is synced.
+/// Returns all settings with their current values, sorted by name. `appendonly yes` and `appendfsync always`
+/// tell clients that every acknowledged write has been fsynced.
 fn table(connection: &Connection, context: &Context<'_>) -> Vec<Setting> {
     let catalog = context.process.access.catalog();
     let limit = catalog.memory_limit();
@@ -273,7 +285,7 @@ fn table(connection: &Connection, context: &Context<'_>) -> Vec<Setting> {
             "proto-max-bulk-len",
             connection.max_value.min(if is_raised { usize::MAX } else { MAX_VALUE }).to_string(),
         ),
-        // Only its hash is kept.
+        // The password is reported as empty, because only its hash is stored.
         (REQUIREPASS, text("")),
         ("save", text("")),
         ("slowlog-log-slower-than", SlowLog::THRESHOLD.to_string()),
@@ -288,7 +300,7 @@ fn table(connection: &Connection, context: &Context<'_>) -> Vec<Setting> {
     for (alias, name) in ALIASES {
         all.extend(find(&all, name.as_bytes()).map(|(_, value)| (alias, value.clone())));
     }
-    // The driver's value comes first, and counts.
+    // If a name occurs twice, keep the driver's value: it comes first in the list, and the sort is stable.
     all.sort_by_key(|(name, _)| *name);
     all.dedup_by_key(|(name, _)| *name);
     all

@@ -1,21 +1,22 @@
-//! MEMBER, TRANSFER and UPGRADE: change the members, the leader and the version of the cluster.
+//! The commands MEMBER, TRANSFER and UPGRADE, which change the cluster's members, its leader and its version.
 //!
 //! ```text
-//! MEMBER LIST                            an array with a map for each node: id, role, peer, client, disk,
-//!                                        and priority unless that is 1
-//! MEMBER ADD id peer client [DISK disk]  :index   adds a learner. DISK defaults to the one that the node announced
-//! MEMBER PROMOTE id [FORCE]              :index   makes a learner that has caught up a voter
-//! MEMBER DEMOTE id                       :index   makes a voter a learner
-//! MEMBER REMOVE id [FORCE]               :index
+//! MEMBER LIST                            returns a map for each node: id, role, peer, client, disk,
+//!                                        and priority unless it is the default of 1
+//! MEMBER ADD id peer client [DISK disk]  :index   adds a learner. DISK defaults to the id that the node announced
+//! MEMBER PROMOTE id [FORCE]              :index   turns a learner that has caught up into a voter
+//! MEMBER DEMOTE id                       :index   turns a voter into a learner
+//! MEMBER REMOVE id [FORCE]               :index   removes a node
 //! MEMBER MOVE id peer client             :index   changes the addresses of a node
-//! MEMBER PRIORITY id priority            +OK      says how much a node is wanted as the leader; any node takes this
-//! MEMBER LEAVE                           :index   ends a joint configuration that does not end by itself
-//! TRANSFER [id]                          +OK      transfers leadership to this node, or to the most suitable one
-//! UPGRADE                                :version raises the cluster version to what all members support
+//! MEMBER PRIORITY id priority            +OK      sets a node's priority for leadership; any node accepts this
+//! MEMBER LEAVE                           :index   leaves a joint configuration that does not end automatically
+//! TRANSFER [id]                          +OK      transfers leadership to node `id`, or to the most suitable node
+//! UPGRADE                                :version upgrades the cluster to the highest version all members support
 //! ```
 //!
-//! Only the leader makes changes; other nodes reply with its address. The reply comes when the
-//! change is committed. It takes effect before that. FORCE allows a change that may never commit.
+//! Only the leader makes these changes. Other nodes reply with an error that names the leader. The reply is
+//! sent when the change is committed, although a membership change takes effect before that. FORCE allows a
+//! change that may never commit.
 
 use alloc::format;
 use alloc::string::String;
@@ -76,7 +77,8 @@ const fn spec(
     describe(name, arity, ADMIN, syntax, summary).runs(handler).not_in_multi()
 }
 
-/// The memory that such a request is counted with, in bytes: two addresses and a little more.
+/// The size in bytes that a membership request counts toward memory limits. It covers two addresses and some
+/// overhead.
 const BYTES: usize = 1024;
 
 fn request(request: Request) -> Answer {
@@ -91,7 +93,7 @@ fn transfer(_: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer
     }
 }
 
-/// The arguments of a subcommand without a final FORCE, and whether there was one.
+/// Returns the arguments of a subcommand without a trailing FORCE, and whether FORCE was present.
 fn without_force(arguments: &[Bytes]) -> (&[Bytes], bool) {
     match rest(arguments, 2) {
         [others @ .., last] if last.eq_ignore_ascii_case(b"force") => (others, true),
@@ -103,7 +105,7 @@ fn reconfigure(change: MemberChange, force: bool) -> Answer {
     request(Request::Reconfigure(Change { force, ..Change::one(change) }))
 }
 
-/// A subcommand whose only argument is an id.
+/// Handles MEMBER PROMOTE, DEMOTE and REMOVE, which take a node id and an optional FORCE.
 fn change(arguments: &[Bytes], name: &'static str, change: fn(NodeId) -> MemberChange) -> Answer {
     let ([id], force) = without_force(arguments) else { return Err(CommandError::Arity(name).into()) };
     reconfigure(change(id_of(id)?), force)
@@ -137,7 +139,8 @@ fn prioritize(_: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> A
     };
     let (id, priority) = (id_of(id)?, unsigned(priority).ok().and_then(|it| Priority::try_from(it).ok()));
     let priority = priority.ok_or_else(|| Reply::error("ERR a priority is a number from 0 to 255"))?;
-    // The record of a former member can still be removed.
+    // Setting the default priority is allowed even for a node that is not a member, so that the stored priority
+    // of a removed member can be cleared.
     if priority != DEFAULT_PRIORITY && !step.context.node.members.contains_key(&id) {
         return Err(Reply::error(&format!("ERR node {id} is not a member; nothing was done")));
     }
@@ -152,8 +155,8 @@ fn leave(_: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer {
     }
 }
 
-/// The disk that a node announced when it connected. A node that has just started may announce it a
-/// moment later.
+/// Returns the disk id that node `id` announced when it connected to this node. The error is `TRYAGAIN`,
+/// because a node that has just started may connect a moment later.
 fn announced_disk(id: NodeId, node: &Status) -> Result<DiskId, Reply> {
     node.roster.applicants.get(&id).copied().ok_or_else(|| {
         let text = format!(
@@ -209,7 +212,8 @@ fn disk_of(argument: &[u8]) -> Result<DiskId, Reply> {
     disk.map(DiskId).ok_or_else(|| Reply::error("ERR a disk's name is up to 32 hexadecimal digits"))
 }
 
-/// An address must stay one field in the lines of CLUSTER NODES and INFO.
+/// Parses a `HOST:PORT` address. Separator characters are rejected, because they would split the address into
+/// several fields or lines in CLUSTER NODES and INFO.
 fn address_of(argument: &[u8]) -> Result<String, Reply> {
     let text = core::str::from_utf8(argument)
         .ok()

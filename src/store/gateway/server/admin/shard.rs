@@ -1,4 +1,5 @@
-//! SHARD: what `quorate shard` and the couriers of other groups send.
+//! The SHARD command of a sharded cluster. The `quorate shard` tool sends it to manage the Raft groups, and the
+//! groups send it to each other to gossip and to migrate slots.
 
 use alloc::vec::Vec;
 
@@ -35,7 +36,8 @@ pub(in crate::gateway::server) const SHARD: ServerCommand = container("shard", G
     command::help("shard|help").runs(help),
 ]).requiring(Requires::Scripts).unreserved();
 
-/// A table has the secret of the hashes, and letters have the data of users.
+/// Creates the spec of a SHARD subcommand. Its arguments are omitted from the audit log, because a shard table
+/// contains the secret hash seed, and messages between groups contain user data.
 const fn spec(info: CommandInfo, handler: Handler) -> ServerCommand {
     info.from_level(level::SHARDS).runs(handler).not_in_multi().redacted_by(|_, _, _| Vec::new())
 }
@@ -54,8 +56,11 @@ fn callers(_: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Answer {
     )))
 }
 
-/// The store checks `maxmemory`, which all nodes share. Only the process knows its own limit, and it needs a large
-/// key twice for a moment, when the slots cannot go back any more.
+/// Handles SHARD OFFER, which asks whether this group can accept migrating slots.
+///
+/// The store checks `maxmemory`, which is the same on all nodes. This handler checks the memory limit of the
+/// process, which only the process knows. It requires twice the offered size, because a large key is briefly
+/// held twice, at a point where the migration cannot be undone.
 fn offer(_: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
     let bytes = news::decode::<Offer>(argument(arguments, 2)).map_or(0, |it| it.bytes);
     let process = step.context.process;

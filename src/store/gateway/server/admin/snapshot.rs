@@ -1,4 +1,8 @@
-//! BGSAVE and its relatives save a snapshot on this node's disk. SNAPSHOT reads a backup, and SYNC an RDB file.
+//! The commands for snapshots, backups and shutdown.
+//!
+//! BGSAVE and BGREWRITEAOF save a snapshot on this node's disk. SAVE and LASTSAVE have nothing to save, because
+//! acknowledged writes are already durable. SNAPSHOT downloads a backup, REPLCONF and SYNC download an RDB
+//! file, and SHUTDOWN stops the node.
 
 use bytes::Bytes;
 
@@ -93,7 +97,8 @@ pub(in crate::gateway::server) const SNAPSHOT: ServerCommand = container("snapsh
     command::help("snapshot|help").with_flags(ADMIN).runs(help).routine(),
 ]).unreserved();
 
-/// While a snapshot is being saved, no second one is started, which is what SCHEDULE asks for.
+/// Handles BGSAVE. The option SCHEDULE is accepted and ignored, because the node never starts a second snapshot
+/// while it is saving one.
 fn bgsave(_: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
     match rest(arguments, 1) {
         [] => {}
@@ -139,14 +144,16 @@ fn sync(connection: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Answer
         return Err(Reply::error("ERR no Redis can follow this server; redis-cli --rdb works from 6.2 on"));
     }
     end_with_raw_bytes(connection);
-    // As a write it waits for earlier reads, whose pieces come from the node.
+    // Submit the barrier as a write, so that it waits for earlier reads. Their replies may still be arriving
+    // from the node in chunks.
     let order = DriverRequest::OpenDump { has_keys: !only_functions };
     Ok(Response::Request(
         NodeRequest::new(Kind::Write, Request::Barrier, 0).then(Continuation::Open(order.into())),
     ))
 }
 
-/// The driver's reply is no RESP. Only in RESP3 does it pass unchanged.
+/// Prepares the connection to send a final reply that is not RESP, such as an RDB file, and then to close.
+/// Switches to RESP3 because only RESP3 replies are written without conversion.
 fn end_with_raw_bytes(connection: &mut Connection) {
     connection.protocol = Protocol::Resp3;
     connection.close_after_replies();

@@ -1,4 +1,5 @@
-//! CLIENT: names, lists, pauses and closes connections. MONITOR shows their commands.
+//! The CLIENT command, which names, lists, pauses and closes connections, and the MONITOR command, which
+//! streams the commands of this node's clients.
 
 use alloc::vec::Vec;
 
@@ -74,10 +75,11 @@ const fn spec(
     describe(name, arity, flags, syntax, summary).also_in(Categories::CONNECTION)
 }
 
-/// The longest client name. Redis has no limit.
+/// The maximum length of a client name, in bytes. Redis has no such limit.
 const MAX_NAME: usize = 1024;
 
-/// Checks that a name can stand in CLIENT LIST without ambiguity. `what` names it in the error.
+/// Validates a client or library name. The name must be printable ASCII without spaces, so that CLIENT LIST can
+/// show it unambiguously. `what` describes the name in the error message.
 pub(in crate::gateway::server) fn checked_name(name: &[u8], what: &str) -> Result<Vec<u8>, Reply> {
     if name.len() <= MAX_NAME && name.iter().all(u8::is_ascii_graphic) {
         return Ok(name.into());
@@ -157,7 +159,8 @@ fn monitor(connection: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Ans
     if !process.relays {
         return Err(Reply::error(NO_DRIVER));
     }
-    // This finds those that are gone.
+    // Send an empty message to every registered monitor. A message that cannot be delivered reveals a closed
+    // monitor, which is then removed and stops counting toward the limit.
     process.watchers.monitors().into_iter().for_each(|to| Content::Wake.tell(to, step));
     connection.modes.is_monitor |= process.watchers.add_monitor(connection.id);
     if connection.modes.is_monitor {

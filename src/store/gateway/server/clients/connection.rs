@@ -1,4 +1,4 @@
-//! HELLO, AUTH, SELECT and other commands about one connection.
+//! The basic commands of a connection: HELLO, AUTH, SELECT, PING, ECHO, TIME, RESET and QUIT.
 
 use alloc::string::ToString;
 use alloc::vec::Vec;
@@ -92,7 +92,8 @@ fn auth(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -
     ok()
 }
 
-/// If one option is wrong, none takes effect. Of several logins the last counts.
+/// Handles HELLO. If any option is invalid, no option takes effect. If AUTH is given several times, the last
+/// occurrence is used.
 fn hello(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
     let protocol = match arguments.get(1).map(|version| parse_integer(version)) {
         None => connection.protocol,
@@ -178,7 +179,8 @@ fn quit(connection: &mut Connection, _: &[Bytes], _: &mut Step<'_>) -> Answer {
     ok()
 }
 
-/// Answers in RESP2. Sessions stay open, because they do not belong to a connection.
+/// Handles RESET, which returns the connection to its initial state, including RESP2. Sessions stay open,
+/// because they do not belong to a connection.
 fn reset(connection: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Answer {
     connection.forget_subscriptions(step);
     connection.track(None, step);
@@ -201,7 +203,8 @@ fn select(connection: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) ->
 }
 
 impl Connection {
-    /// Runs SELECT.
+    /// Switches the connection to `database`, and returns the reply to SELECT. If the database does not exist,
+    /// later writes are refused until a SELECT succeeds, so that they do not go to the wrong database.
     pub(in crate::gateway) fn select(&mut self, database: Result<Prefix, CommandError>) -> Reply {
         match database {
             Ok(database) => {
@@ -216,7 +219,8 @@ impl Connection {
     }
 }
 
-/// Seconds and microseconds, with a precision of a millisecond.
+/// Builds the reply to TIME: the Unix time in seconds and the remaining microseconds. The precision is one
+/// millisecond.
 fn time(unix_ms: Millis) -> Reply {
     Reply::list([unix_ms / 1000, unix_ms % 1000 * 1000].map(|number| number.to_string()))
 }

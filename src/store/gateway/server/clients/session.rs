@@ -1,15 +1,15 @@
-//! SESSION and ONCE: run each command exactly once, however often it is sent.
+//! The commands SESSION and ONCE, which run a write exactly once, no matter how often the client retries it.
 //!
 //! ```text
-//! SESSION OPEN [nonce]                         :id    the same nonce (at most 64 bytes) returns the same session
-//! SESSION CLOSE id                             +OK
-//! SESSION KILL ID id | USER name | ALL         +OK    those of other users only for administrators
-//! ONCE session seq ack COMMAND [argument …]    runs the command, or returns its earlier reply if `seq` was used before
-//! ONCE session seq ack EXEC                    the same for the transaction since MULTI
+//! SESSION OPEN [name]                        :id    the same name (at most 64 bytes) returns the same session
+//! SESSION CLOSE id                           +OK
+//! SESSION KILL ID id | USER name | ALL       +OK    only administrators may kill the sessions of other users
+//! ONCE session seq ack COMMAND [argument …]  runs the command, or returns the stored reply if `seq` is a retry
+//! ONCE session seq ack EXEC                  does the same for the transaction that was queued since MULTI
 //! ```
 //!
-//! `seq` numbers the commands of a session from 1. `ack` means that the client has received the
-//! replies to all lower numbers.
+//! `seq` is the command's sequence number within the session, starting at 1. `ack` confirms that the client has
+//! received the replies to all sequence numbers below `ack`.
 
 use bytes::Bytes;
 
@@ -22,7 +22,8 @@ use crate::gateway::server::{
 };
 use crate::replica::{MAX_NONCE, Owner, Request, SessionId};
 
-/// Clients see the number of its group above these bits of a session's id.
+/// The number of low bits of a session id that identify the session within its Raft group. In the ids that
+/// clients of a sharded cluster see, the higher bits hold the group's number.
 pub(in crate::gateway) const GROUP_SHIFT: u32 = 45;
 
 #[rustfmt::skip]
@@ -43,7 +44,8 @@ const KILL: CommandInfo = describe(
     "End one session, all sessions of a user, or all sessions.",
 );
 
-/// Its keys are those of the command within it, so clients have to ask COMMAND GETKEYS.
+/// The spec of ONCE. The keys of a ONCE are those of the command that it wraps, so clients have to find them
+/// with COMMAND GETKEYS.
 pub(in crate::gateway::server) const ONCE: ServerCommand = ServerCommand {
     carries_at: Some(4),
     ..describe("once", -5, &["write", "denyoom", "noscript", "fast", "movablekeys"], "", "")
@@ -76,8 +78,10 @@ fn close(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) 
     closing(owner, own(id_in(argument(arguments, 2))?, step)?)
 }
 
-/// Whether this is a SESSION KILL that names sessions of other users than `user`. The command is also in `@write` and
-/// under `+session`, which applications have, so the right to run it is not enough for that.
+/// Returns whether the command is a SESSION KILL that targets the sessions of users other than `user`.
+///
+/// Such a call needs an additional permission check. Ordinary applications may run SESSION KILL through
+/// `+@write` or `+session`, and that must not let them end other users' sessions.
 pub(in crate::gateway) fn kills_sessions_of_others(
     command: &CommandInfo,
     arguments: &[Bytes],
@@ -95,26 +99,32 @@ fn kill(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -
     match (&argument(arguments, 2).to_ascii_lowercase()[..], rest(arguments, 3)) {
         (b"all", []) => closing(Owner::ANYBODY, Owner::EVERY),
         (b"id", [id]) => {
-            // Only the replicated state knows whose session this is. It ignores a request of the wrong owner.
+            // Only the replicated state knows who owns the session. The request therefore names the caller as
+            // the owner, and is ignored if the session belongs to another user.
             let is_admin = connection.login.user().is_some_and(|user| user.administers(&KILL));
             let owner = if is_admin { Owner::ANYBODY } else { connection.login.owner(process) };
             closing(owner, own(id_in(id)?, step)?)
         }
         (b"user", [name]) => match process.access.user(name) {
             Some(user) => closing(Login::owner_for(Some(&user), process), Owner::EVERY),
-            // It may be in the file of another node, or have left that of this one.
+            // An unknown user may still have sessions: the user may be defined in another node's `aclfile`, or
+            // may have been removed from this node's file.
             None => closing(Owner::identified(name, 0), Owner::EVERY),
         },
         _ => Err(CommandError::Syntax.into()),
     }
 }
 
-/// The id of a single session. None has the id 0.
+/// Parses the id of a single session. The wildcard id that means "all sessions" is replaced by 0, which no
+/// session has.
 fn id_in(arg: &[u8]) -> Result<SessionId, CommandError> {
     unsigned(arg).map(|id| if id == Owner::EVERY { 0 } else { id })
 }
 
-/// The id within this group. A client of another group's session is sent there: only that knows what has run.
+/// Converts a session id as the client sees it into the id within this Raft group.
+///
+/// If the session belongs to another group of a sharded cluster, returns a `MOVED` error, because only that
+/// group knows which of the session's commands have run.
 fn own(id: SessionId, step: &Step<'_>) -> Result<SessionId, Reply> {
     let Some(table) = step.context.process.sharding.table.as_ref().filter(|_| id > 0) else { return Ok(id) };
     match table.groups.keys().copied().find(|it| u64::from(*it) == id >> GROUP_SHIFT) {
@@ -123,7 +133,7 @@ fn own(id: SessionId, step: &Step<'_>) -> Result<SessionId, Reply> {
             let slot = table.ranges().find(|it| it.1 == group).map_or(0, |it| it.0.0);
             Err(Reply::error(&table.moved(slot, group)))
         }
-        // This node may not have heard of a group that has just joined.
+        // The session may belong to a group that has just joined, and that this node does not know about yet.
         None if id >> GROUP_SHIFT == u64::from(table.next) => Err(Reply::error(
             "TRYAGAIN this node does not know the group of that session: use another node; nothing was done",
         )),
@@ -136,7 +146,8 @@ fn closing(owner: Owner, id: SessionId) -> Answer {
     Ok(Response::Request(NodeRequest::new(Kind::Write, request, MAX_NONCE)))
 }
 
-/// The numbers of a ONCE. The client of another group's session is sent there.
+/// Parses the session id, the sequence number and the `ack` of a ONCE command. Returns a `MOVED` error if the
+/// session belongs to another group of a sharded cluster.
 pub(in crate::gateway) fn once_numbers(
     connection: &mut Connection,
     arguments: &[Bytes],
@@ -147,7 +158,10 @@ pub(in crate::gateway) fn once_numbers(
     Ok(OnceNumbers { session: own(session, step)?, seq, ack })
 }
 
-/// An error of this handler goes to the session, unless the command is marked as invalid.
+/// Handles ONCE: encodes the wrapped write, and returns a request that runs it within its session.
+///
+/// The command may be the retry of a write that has already run. An error from this handler is therefore passed
+/// to the session, which decides the reply, unless the command is marked as invalid and so can never have run.
 fn once(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
     let numbers = once_numbers(connection, arguments, step)?;
     let inner = rest(arguments, 4);
@@ -171,8 +185,9 @@ fn once(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -
         ),
         Err(error) => error,
     };
-    // An operator may have lowered a limit since the first attempt. Where refusals cannot be recorded, the limits
-    // are fixed.
+    // An exceeded limit does not prove that the command has never run, because an operator may have lowered the
+    // limit since the first attempt. The exception is a cluster that cannot store errors in sessions, whose
+    // limits are fixed.
     if error.limit().is_none() || !connection.can_record_refusals(step) {
         connection.mark_invalid();
     }

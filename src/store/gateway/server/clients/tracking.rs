@@ -1,4 +1,5 @@
-//! CLIENT TRACKING, CACHING and TRACKINGINFO. Their rows are with CLIENT.
+//! The handlers of CLIENT TRACKING, CLIENT CACHING and CLIENT TRACKINGINFO, which configure client-side
+//! caching. Their command specs are in `client.rs`.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -11,7 +12,8 @@ use crate::gateway::connection::{Connection, Response, Step, Tracking};
 use crate::gateway::reply::{NO_DRIVER, Reply};
 use crate::gateway::server::{Answer, answer, argument, ok, rest};
 
-/// The most prefixes of a connection, and the most bytes of each.
+/// The maximum number of key prefixes that one connection may track. `MAX_PREFIX` is the maximum length of each
+/// prefix, in bytes.
 const MAX_PREFIXES: usize = 256;
 const MAX_PREFIX: usize = 1024;
 
@@ -54,7 +56,8 @@ pub(in crate::gateway::server) fn tracking(
     ok()
 }
 
-/// Checks that the options fit each other and the `old` ones, and adds the old prefixes.
+/// Checks that the `new` tracking options are compatible with each other and with the connection's `old`
+/// options, and merges the old prefixes into `new`.
 fn complete(
     new: &mut Tracking,
     old: Option<&Tracking>,

@@ -1,4 +1,5 @@
-//! MULTI, EXEC, DISCARD, WATCH and UNWATCH. The connection keeps the transaction.
+//! The specs and handlers of MULTI, EXEC, DISCARD, WATCH and UNWATCH. The state of the transaction is stored in
+//! the `Connection`.
 
 use bytes::Bytes;
 

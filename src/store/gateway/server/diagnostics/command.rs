@@ -1,4 +1,5 @@
-//! COMMAND and HELP: describe the commands, for clients that route by keys and for the hints of redis-cli.
+//! The COMMAND command and the HELP subcommands, which are generated from the command specs. Cluster clients
+//! use COMMAND to find the keys of a command, and redis-cli uses it to show hints.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -35,11 +36,12 @@ const fn row(name: &'static str, arity: i32, syntax: &'static str, summary: &'st
     describe(name, arity, ANY_TIME, syntax, summary).also_in(Categories::CONNECTION)
 }
 
-/// The most commands and subcommands that COMMAND INFO and COMMAND DOCS describe by name. There are fewer,
-/// and the reply stays short.
+/// The maximum number of commands and subcommands that one COMMAND INFO or COMMAND DOCS may ask for by name.
+/// The limit bounds the size of the reply, and is higher than the number of commands that exist.
 const MAX_NAMES: usize = 1024;
 
-/// The rows of these names, such as `get` or `client|list`. Without names, all commands.
+/// Looks up the spec for each of `names`, such as `get` or `client|list`. An unknown name gives `None`. If
+/// `names` is empty, returns the specs of all commands.
 fn named(commands: &Commands, names: &[Bytes]) -> Result<Vec<Option<CommandSpec>>, Reply> {
     let find = |name: &[u8]| {
         commands.spec_of(name).filter(|row| row.server().is_none_or(|it| commands.supports(it)))
@@ -121,7 +123,7 @@ fn info(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -
     }))
 }
 
-/// Writes the ten elements of COMMAND INFO.
+/// Writes the ten-element array with which COMMAND INFO describes one command.
 fn write_info(out: &mut Vec<u8>, row: CommandSpec, is_sharded: bool) {
     write::array(out, 10);
     write::bulk(out, row.name.to_ascii_lowercase().as_bytes());
@@ -148,7 +150,9 @@ fn write_info(out: &mut Vec<u8>, row: CommandSpec, is_sharded: bool) {
     row.subcommands().for_each(|subcommand| write_info(out, subcommand, is_sharded));
 }
 
-/// To which nodes a client sends a command, and how it joins their replies. Without shards, any node can run it.
+/// Returns the Redis command tips `request_policy` and `response_policy` for a command. They tell a cluster
+/// client which nodes to send the command to, and how to combine the replies. Only a sharded cluster reports
+/// them, because otherwise any node can run any command.
 fn policies(name: &str) -> &'static [&'static str] {
     match name {
         "dbsize" => &["all_shards", "agg_sum"],
@@ -212,7 +216,8 @@ fn write_key_spec(out: &mut Vec<u8>, spec: KeySpec) {
             &[("keynumidx", 0), ("firstkey", 1), ("keystep", step)],
         );
     }
-    // The last key is relative to the first, unless it counts from the end.
+    // Redis reports `lastkey` relative to the first key, unless it is negative and so counts from the last
+    // argument.
     let last = if last < 0 { last } else { last - first };
     part(
         out,
@@ -231,7 +236,7 @@ fn docs(connection: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> A
 fn write_docs(out: &mut Vec<u8>, rows: &[CommandSpec], commands: &Commands) {
     write::map(out, rows.len());
     for row in rows {
-        // A subcommand has the group and the age of its container.
+        // A subcommand inherits its group and its `since` version from its parent command.
         let container = commands.spec_of(row.names().0.as_bytes()).unwrap_or(*row);
         let (group, since, arguments) = (container.group.name(), container.since, row.arguments());
         write::bulk(out, row.name.to_ascii_lowercase().as_bytes());
@@ -251,7 +256,8 @@ fn write_docs(out: &mut Vec<u8>, rows: &[CommandSpec], commands: &Commands) {
     }
 }
 
-/// Writes the field `arguments`. `specs` yields the index of each key's specification.
+/// Writes the `arguments` field of a COMMAND DOCS reply. `specs` yields the index of the key specification for
+/// each key argument, in order.
 fn write_arguments(out: &mut Vec<u8>, arguments: &[Argument], specs: &mut dyn Iterator<Item = u64>) {
     write::bulk(out, b"arguments");
     write::array(out, arguments.len());
@@ -297,7 +303,8 @@ fn name_of(argument: &Argument) -> String {
     }
 }
 
-/// The HELP of any container.
+/// Handles the HELP subcommand of any container command, such as CLIENT HELP, by listing the syntax and summary
+/// of each subcommand.
 pub(in crate::gateway) fn help(connection: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer {
     let container = connection.commands.spec_of(argument(arguments, 0)).ok_or(CommandError::Syntax)?;
     let title = container.name.to_ascii_uppercase();

@@ -1,4 +1,5 @@
-//! INFO: the server in sections of `name:value` lines.
+//! The INFO command, which reports the state and statistics of the server as sections of `name:value` lines.
+//! The sections follow Redis, and the additional section `quorate` describes the Raft node.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -35,12 +36,13 @@ pub(in crate::gateway::server) const LOLWUT: ServerCommand =
         })
         .unreserved();
 
-/// The Redis version whose behaviour is followed. Clients choose their commands by it.
+/// The Redis version that this server reports and whose behaviour it follows. Clients decide by this version
+/// which commands to use.
 pub(in crate::gateway::server) const REDIS_VERSION: &str = "7.4.0";
 
 type Section = fn(&mut String, Now, &Context<'_>) -> core::fmt::Result;
 
-/// Sections that INFO shows only if they are named, or with `all` and `everything`.
+/// The sections that INFO includes only if they are requested by name, or with `all` or `everything`.
 const NOT_BY_DEFAULT: [&str; 2] = ["commandstats", "latencystats"];
 
 const SECTIONS: [(&str, &str, Section); 14] = [
@@ -74,14 +76,15 @@ const OF_SENTINEL: [(&str, &str, Section); 4] = [
     }),
 ];
 
-/// The reply to INFO: the requested sections, or the default ones.
+/// Handles INFO. Returns the requested sections, or the default sections if there are no arguments.
 fn info(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
     connection.modes.signs.note_info();
     let all = if connection.modes.is_sentinel { &OF_SENTINEL[..] } else { &SECTIONS };
     answer(compose(arguments, all, |to, section| section(to, step.now, step.context)))
 }
 
-/// A script runs beside its process, and sees only what the store knows.
+/// Handles INFO when a script calls it. A script has no access to the state of the server process, so the reply
+/// contains only the fields that the store knows.
 fn for_script(arguments: &[Bytes], caller: &Caller, draft: &Draft<'_>) -> Reply {
     let (usage, size, limit) = draft.statistics();
     let (is_cluster, mut keys) = (!caller.is_standalone, String::new());
@@ -141,8 +144,8 @@ fn server(to: &mut String, now: Now, context: &Context<'_>, mode: &str) -> core:
     write!(to, "uptime_in_seconds:{uptime}\r\nuptime_in_days:{}\r\n", uptime / 86_400)
 }
 
-/// A value that differs at each start, as the random run id of Redis does. If a driver draws no
-/// nonce, it still differs between nodes, and usually between processes.
+/// Returns the `run_id` for INFO, which changes with each restart, like Redis's random run id. If the driver
+/// supplies no random nonce, the id still differs between nodes, and usually between processes.
 fn run_id(context: &Context<'_>) -> u128 {
     let node = u128::from(context.node.id.0) << 64;
     node ^ (u128::from(context.process.pid) << 32)
@@ -168,7 +171,8 @@ fn clients(to: &mut String, now: Now, context: &Context<'_>) -> core::fmt::Resul
 fn memory(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result {
     let process = context.process;
     let (limit, data) = (process.access.catalog().memory_limit(), process.usage.bytes.unwrap_or_default());
-    // Alerts compare `used_memory` with `maxmemory`.
+    // Monitoring alerts compare `used_memory` with `maxmemory`. If `maxmemory` is set, report only the size of
+    // the data, because that is what the limit applies to.
     let used = if limit.bytes > 0 { data } else { process.memory };
     for (name, bytes) in [
         ("used_memory", used),
@@ -185,7 +189,8 @@ fn memory(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result {
         }
     }
     write!(to, "used_memory_dataset:{data}\r\nmaxmemory_policy:{}\r\n", limit.policy())?;
-    // The log and the buffers are no fragmentation, but are part of this figure.
+    // This ratio can include the memory of the Raft log and of buffers, although that memory is not
+    // fragmentation.
     let hundredths = process.memory.saturating_mul(100).checked_div(used).unwrap_or(100);
     write!(to, "mem_fragmentation_ratio:{}.{:02}\r\n", hundredths / 100, hundredths % 100)?;
     let crate::replica::Usage { scripts, libraries, functions, .. } = process.usage;
@@ -197,7 +202,8 @@ fn memory(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result {
     write!(to, "log_memory:{}\r\n", context.node.raft.as_ref().map_or(0, log_memory))
 }
 
-/// The memory of the log's entries: their data, and the record that replaces the encoded header.
+/// Estimates the memory used by the Raft log's entries, in bytes. `log_bytes` counts each entry with its
+/// encoded header, so the header's size is replaced by the size of the in-memory `Entry`.
 pub(in crate::gateway::server) fn log_memory(raft: &raft::Status) -> u64 {
     let entries = raft.last.index.saturating_add(1).saturating_sub(raft.first_index);
     let describing = (size_of::<Entry>() as u64).saturating_sub(PACKED_HEADER as u64);
@@ -216,7 +222,7 @@ fn persistence(to: &mut String, now: Now, context: &Context<'_>) -> core::fmt::R
     write!(to, "aof_last_write_status:{}\r\n", if context.process.disk_full { "err" } else { "ok" })
 }
 
-/// The counters that CONFIG RESETSTAT sets back, since the start.
+/// Returns the counters that CONFIG RESETSTAT resets, with their totals since the process started.
 pub(in crate::gateway::server) fn counters(process: &crate::gateway::Process) -> [(&'static str, u64); 16] {
     let [logins, commands, keys, channels] = process.access.refused().map(|(_, count)| count);
     [
@@ -320,7 +326,8 @@ fn databases(to: &mut String, all: StateSize, usage: &Usage) -> core::fmt::Resul
     )
 }
 
-/// The section of values that Redis does not have.
+/// Writes the `quorate` section of INFO, which contains the fields that Redis does not have, such as the Raft
+/// state.
 fn quorate(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result {
     let (node, process) = (context.node, context.process);
     let phase = node.phase.name();
@@ -346,7 +353,8 @@ fn quorate(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result 
         write!(to, "persisted_index:{}\r\ncommit_index:{}\r\n", raft.persisted, raft.commit)?;
         let snapshot = raft.snapshot.map_or(0, |id| id.last.index);
         write!(to, "applied_index:{}\r\nsnapshot_index:{snapshot}\r\n", raft.applied)?;
-        // What the entries from first_index on take in the log; log_bytes below counts all that was ever written.
+        // `log_held_bytes` is the size of the entries that the log currently holds. In contrast, `log_bytes`
+        // below counts all bytes ever appended.
         write!(to, "log_held_bytes:{}\r\n", raft.log_bytes)?;
     }
     write!(to, "digest:{:032x}\r\nmembers:{}\r\n", node.digest, node.members.len())?;

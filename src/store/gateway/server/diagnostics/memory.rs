@@ -1,4 +1,4 @@
-//! The subcommands of MEMORY that describe the process, and MODULE.
+//! The MEMORY subcommands that report on the server process, and the MODULE command.
 
 use bytes::Bytes;
 
@@ -9,7 +9,8 @@ use crate::gateway::connection::{Connection, Step};
 use crate::gateway::reply::{Reply, number};
 use crate::gateway::server::{Answer, ServerCommand, answer, container, help, ok};
 
-/// The store has the container, and MEMORY USAGE.
+/// The MEMORY subcommands that the gateway answers. The key-value store defines the MEMORY command itself, and
+/// MEMORY USAGE.
 #[rustfmt::skip]
 pub(in crate::gateway) const OF_MEMORY: &[ServerCommand] = &[
     describe("memory|doctor", 2, &[], "", "Return what 'quorate status' would warn of.").runs(doctor),

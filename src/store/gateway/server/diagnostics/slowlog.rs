@@ -1,4 +1,5 @@
-//! SLOWLOG shows the commands for which clients have waited long, and LATENCY sums those waits up by their causes.
+//! The SLOWLOG command, which lists the commands with a high latency, and the LATENCY command, which summarizes
+//! latency spikes by their cause.
 
 use alloc::vec::Vec;
 
@@ -54,7 +55,8 @@ fn reset(_: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Answer {
     ok()
 }
 
-/// Whether a subcommand names this, or nothing.
+/// Returns whether a LATENCY subcommand selects the event or command `name`: either `name` is among the
+/// arguments, or there are no arguments, which selects everything.
 fn asks_for(arguments: &[Bytes], name: &str) -> bool {
     arguments.len() <= 2
         || rest(arguments, 2).iter().take(1024).any(|it| it.eq_ignore_ascii_case(name.as_bytes()))

@@ -1,14 +1,15 @@
-//! CLUSTER, READONLY, WAIT and their relatives: describes the cluster in the terms of Redis Cluster.
+//! CLUSTER, READONLY, WAIT and related commands, which present the Raft cluster as a Redis Cluster.
 //!
-//! The leader is the master of all slots of its group, and the other nodes are its replicas. So cluster
-//! clients find the leader, and follow it after an election.
+//! The leader is shown as the master of all slots of its Raft group, and the other nodes as its replicas.
+//! Cluster clients therefore find the leader, and switch to the new leader after an election.
 //!
-//! While no leader is known, CLUSTER INFO says `cluster_state:fail`, but this node still shows
-//! *itself* as the master. Client libraries fail to connect if there is no master at all. Commands
-//! that are sent here wait for the next leader, or fail with `CLUSTERDOWN` and are retried. The
-//! same holds while this node has no connection to the leader: the leader has probably ended, and a
-//! client that is sent to a closed port uses up its retries before the next election. Before the
-//! cluster is formed, there are no slots.
+//! While no leader is known, CLUSTER INFO reports `cluster_state:fail`, but this node shows *itself* as the
+//! master, because client libraries fail to connect if there is no master at all. Commands sent to this node
+//! then wait for the next leader, or fail with `CLUSTERDOWN` and are retried.
+//!
+//! The node also shows itself as the master while it has no connection to the leader. The leader has then
+//! probably stopped, and a client that is sent to a closed port would use up its retries before the next
+//! election. Before the cluster is formed, no slots are shown.
 
 use alloc::format;
 use alloc::string::String;
@@ -46,7 +47,7 @@ pub(in crate::gateway::server) const CLUSTER: ServerCommand = container("cluster
         .runs(|_, _, _| answer(Reply::of(|out| write::array(out, 0)))),
     describe("cluster|myid", 2, STALE, "", "Return the node id.")
         .runs(|_, _, step| answer(Reply::bulk(maps::name(step.context.process.group(), step.context.node.id).as_bytes()))),
-    describe("cluster|myshardid", 2, STALE, "", "Return the id of the cluster, which is one shard.")
+    describe("cluster|myshardid", 2, STALE, "", "Return the id of this shard.")
         .runs(|_, _, step| answer(Reply::bulk(format!("{:040x}", step.context.node.cluster.unwrap_or(0)).as_bytes()))),
     describe("cluster|nodes", 2, STALE, "", "Return the members: each leader is a master.")
         .runs(|_, _, step| text(&map(step)?.nodes())),
@@ -87,7 +88,8 @@ pub(in crate::gateway::server) const WAIT: ServerCommand =
         .also_in(Categories::CONNECTION)
         .also_in(Categories::of("blocking"))
         .runs(wait)
-        // No replica has the writes of a script while it runs.
+        // Within a script, WAIT returns 0, because the script's writes are not replicated until it has
+        // finished.
         .in_script(|_, _, _| Reply::number(0));
 
 pub(in crate::gateway::server) const WAITAOF: ServerCommand =
@@ -99,8 +101,11 @@ pub(in crate::gateway::server) const WAITAOF: ServerCommand =
         .in_script(|_, _, _| Reply::Own(b"*2\r\n:0\r\n:0\r\n".into()))
         .unreserved();
 
-/// Libraries ask another node after an error, but they believe an empty or an old map. node-redis waits without end for
-/// each master in it.
+/// Returns the map of slots and nodes, or a `LOADING` error while the node is recovering or its shard table may
+/// be outdated.
+///
+/// An error is safer than a wrong map. Client libraries try another node after an error, but trust an empty or
+/// outdated map. node-redis, for example, waits forever for each master in the map.
 fn map<'a>(step: &Step<'a>) -> Result<Map<'a>, Reply> {
     if step.context.process.sharding.has_old_table || step.context.node.phase == Phase::Recovering {
         return Err(Reply::error(LOADING));
@@ -118,14 +123,16 @@ fn read_locally(connection: &mut Connection, is_on: bool, step: &Step<'_>) -> An
     ok()
 }
 
-/// WAIT never waits for replicas, because writes are safe without it.
+/// Handles WAIT. The command waits only for this connection's earlier commands and never for additional
+/// replicas, because an acknowledged write is already stored on a majority.
 fn wait(_: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer {
     parse_integer(argument(arguments, 1)).ok_or(CommandError::NotInteger)?;
     timeout(argument(arguments, 2))?;
     Ok(Response::Wait(|node| Reply::number(durable_replicas(node))))
 }
 
-/// One disk of the majority counts as the local one.
+/// Handles WAITAOF. An acknowledged write is on the disks of a majority. The reply counts one of those disks as
+/// the local one, and the others as replicas.
 fn wait_for_disks(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
     if !matches!(parse_integer(argument(arguments, 1)).ok_or(CommandError::NotInteger)?, 0 | 1) {
         return Err(Reply::error("ERR value is out of range, value must between 0 and 1"));
@@ -137,29 +144,31 @@ fn wait_for_disks(connection: &mut Connection, arguments: &[Bytes], step: &mut S
     Ok(Response::Wait(|node| Reply::Own(format!("*2\r\n:1\r\n:{}\r\n", durable_replicas(node)).into())))
 }
 
-/// The Redis name of a node: its id as 40 hexadecimal digits.
+/// Formats a node id as Redis does: as 40 hexadecimal digits.
 pub(in crate::gateway::server) fn name(id: NodeId) -> String {
     format!("{:040x}", id.0)
 }
 
-/// The node to show as the master.
+/// Returns the node to present to clients as the master: the leader if it is known and connected, and otherwise
+/// this node. Returns `None` before the cluster is formed.
 pub(in crate::gateway::server) fn master(node: &Status) -> Option<NodeId> {
     node.raft.as_ref()?;
     let known = leader(node).filter(|&id| node.members.contains_key(&id) && is_online(node, id));
     Some(known.unwrap_or(node.id))
 }
 
-/// A follower that is further behind than this, in log entries, is not offered to clients.
+/// The maximum number of log entries by which a follower may lag and still be advertised to clients.
 const NEAR: u64 = 10_000;
 
-/// Whether clients should use this member: it is connected and not far behind, as far as this node
-/// knows.
+/// Returns whether clients should use the member `id`: it must be connected and, as far as this node knows,
+/// must not lag far behind the leader.
 pub(crate) fn serves(node: &Status, id: NodeId) -> bool {
     let is_near = |at: &u64| node.raft.as_ref().is_none_or(|raft| at.saturating_add(NEAR) >= raft.commit);
     is_online(node, id) && (id == node.id || !leads(node) || node.matched.get(&id).is_some_and(is_near))
 }
 
-/// COUNTKEYSINSLOT and GETKEYSINSLOT. Only a sharded store certainly keeps its keys by slot.
+/// Handles CLUSTER COUNTKEYSINSLOT and CLUSTER GETKEYSINSLOT. Both fail in an unsharded cluster, because only a
+/// sharded store is guaranteed to organize its keys by slot.
 fn keys_in_slot(_: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
     let slot = parse_integer(argument(arguments, 2)).ok_or(CommandError::NotInteger)?;
     let most = arguments.get(3).map(|it| crate::gateway::server::unsigned(it)).transpose()?;
@@ -178,7 +187,7 @@ pub(in crate::gateway::server) fn is_online(node: &Status, id: NodeId) -> bool {
     id == node.id || node.connected.contains(&id)
 }
 
-/// The log index that a member has reached, as far as this node knows.
+/// Returns the last log index that the member `id` is known to have. Clients see it as the replication offset.
 pub(in crate::gateway::server) fn offset(node: &Status, id: NodeId) -> u64 {
     match &node.raft {
         Some(raft) if id == node.id => raft.last.index,
@@ -192,7 +201,8 @@ fn replicas(_: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Ans
     answer(Reply::of(|out| map.replicas(argument(arguments, 2), out)))
 }
 
-/// The state is that of this group: another one that is down takes only its own slots with it.
+/// Builds the reply to CLUSTER INFO. `cluster_state` describes only this node's Raft group. If another group is
+/// down, only its slots are reported as failed.
 fn cluster_info(step: &Step<'_>) -> String {
     let (node, [nodes, masters, down]): (&Status, _) = (step.context.node, Map::of(step.context).counts());
     let formed = node.raft.is_some() && !step.context.process.awaits_table();

@@ -1,4 +1,5 @@
-//! CLUSTER SLOTS, SHARDS, NODES and REPLICAS. A node describes its own group as it sees it, and the others by its table.
+//! Builds the replies to CLUSTER SLOTS, SHARDS, NODES and REPLICAS. A node describes its own Raft group from
+//! its current status, and the other groups of a sharded cluster from its shard table.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -15,16 +16,17 @@ use crate::raft::{NodeId, Term};
 use crate::shard_table::{GroupId, Table};
 use crate::slot::SLOTS;
 
-/// The Redis name of a node: 40 hexadecimal digits.
+/// Returns the Redis Cluster name of a node: its group id and node id, as 40 hexadecimal digits.
 pub(in crate::gateway::server) fn name(group: GroupId, id: NodeId) -> String {
     format!("{group:024x}{:016x}", id.0)
 }
 
-/// The config epoch of a group whose leader has this term, with the [changes](Table::changes) of a sharded cluster.
+/// Returns the Redis Cluster config epoch of a group whose leader has the Raft term `term`. In a sharded
+/// cluster, `changes` is the shard table's count of [changes](Table::changes).
 ///
-/// In Redis Cluster it grows with each failover, and whenever a master gets slots. valkey-glide relies on that: it
-/// scans a node again whose epoch has changed. The term weighs more than the changes, so that the epoch does not
-/// fall at a new leader that has yet to apply the last moves.
+/// In Redis Cluster, the epoch increases with each failover and whenever a master gains slots. valkey-glide
+/// relies on that, and scans a node again if its epoch has changed. The term goes into the high bits, so that
+/// the epoch does not decrease when a new leader has not yet applied the latest slot migrations.
 pub(in crate::gateway::server) fn epoch(term: Term, changes: Option<u64>) -> u64 {
     changes.map_or(term, |changes| term.saturating_mul(1 << 32).saturating_add(changes))
 }
@@ -37,12 +39,13 @@ struct Node<'a> {
     is_master: bool,
     is_myself: bool,
     is_online: bool,
-    /// Whether clients should use it. They spread their reads over all such nodes, and wait for each.
+    /// Whether the node is advertised in CLUSTER SLOTS. Clients spread their reads over all advertised nodes,
+    /// and wait for each of them to respond.
     serves: bool,
 }
 
 struct Shard<'a> {
-    /// By their ids.
+    /// The nodes of the shard, sorted by node id.
     nodes: Vec<Node<'a>>,
     master: Option<String>,
     epoch: u64,
@@ -78,7 +81,8 @@ impl<'a> Shard<'a> {
             is_master: id == row.leader,
             is_myself: false,
             is_online: it.is_up && is_reached,
-            // Some clients do not connect at all while a slot has no node.
+            // Advertise the leader even if it is down, because some clients refuse to connect while any slot
+            // has no node.
             serves: it.is_up || id == row.leader,
         });
         Self {
@@ -131,7 +135,8 @@ impl<'a> Map<'a> {
         Self(all)
     }
 
-    /// The numbers of nodes, of masters with slots, and of the slots of other groups that are down.
+    /// Returns three counts for CLUSTER INFO: all nodes, the masters that have slots, and the slots whose group
+    /// has no node online.
     pub(in crate::gateway::server) fn counts(&self) -> [usize; 3] {
         let down = self
             .0

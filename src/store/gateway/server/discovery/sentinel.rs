@@ -1,7 +1,8 @@
-//! SENTINEL and ROLE: each node answers what clients ask a Sentinel, so they follow the leader.
+//! The SENTINEL and ROLE commands. Every node also acts as a Redis Sentinel, so that Sentinel clients find the
+//! Raft leader and follow it after a failover.
 //!
-//! The master is the node that [CLUSTER](super::cluster) shows as such. A client that is sent to a follower is served
-//! all the same.
+//! The reported master is the same node that [CLUSTER](super::cluster) shows as the master. A client that ends
+//! up at a follower is still served.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -46,20 +47,21 @@ pub(in crate::gateway::server) const ROLE: ServerCommand =
         .runs(role)
         .unreserved();
 
-/// Applications need these, so they are not in `@admin` as those of Redis are.
+/// Creates the spec of a SENTINEL subcommand. Unlike in Redis, these subcommands are not in the ACL category
+/// `@admin`, because ordinary applications need them.
 const fn spec(name: &'static str, arity: i32, summary: &'static str) -> CommandInfo {
     describe(name, arity, NO_SCRIPT, if arity == 3 { "master-name" } else { "" }, summary)
         .also_in(Categories::CONNECTION)
 }
 
-/// Whether the port of a Sentinel has the command or subcommand with this name.
+/// Returns whether the command or subcommand `name` is available on the node's Sentinel port.
 pub(in crate::gateway) fn is_of_sentinel(name: &str) -> bool {
     const ALL: &str = "auth hello info ping quit role psubscribe punsubscribe subscribe unsubscribe client \
         client|capa client|getname client|id client|info client|setinfo client|setname";
     matches!(name.split('|').next(), Some("sentinel" | "command")) || ALL.split(' ').any(|it| it == name)
 }
 
-/// The section `sentinel` of INFO.
+/// Writes the `sentinel` section of INFO.
 pub(in crate::gateway::server) fn summarize(to: &mut String, context: &Context<'_>) -> core::fmt::Result {
     let (node, names) = (context.node, || context.process.master_names());
     write!(to, "sentinel_masters:{}\r\nsentinel_tilt:0\r\n", names().count())?;
@@ -73,7 +75,8 @@ pub(in crate::gateway::server) fn summarize(to: &mut String, context: &Context<'
     })
 }
 
-/// In standalone mode every node says that it is a master, so a client would reject it as a replica.
+/// Returns the number of replicas to report to Sentinel clients. In standalone mode it is 0, because every node
+/// then claims to be a master, and a client would reject it as a replica.
 fn shown_replicas(context: &Context<'_>) -> usize {
     if context.process.guards.options.is_standalone {
         0
@@ -83,12 +86,15 @@ fn shown_replicas(context: &Context<'_>) -> usize {
 }
 
 impl Process {
-    /// The names of masters for which this node's clients have asked, for its [vitals](crate::node::Event::Vitals).
+    /// Returns the Sentinel master names that this node's clients have asked for. The node shares them with its
+    /// peers in its [health report](crate::node::Event::Vitals).
     pub fn asked_master_names(&self) -> Vec<String> {
         self.node.asked_names.here()
     }
 
-    /// There is one master, so any name finds it. But a client waits for announcements under that name.
+    /// Accepts `name` as a name for the cluster's only master, and remembers it, because the client will wait
+    /// for failover announcements under that name. Returns an error if the name is invalid or too many names
+    /// are already remembered.
     fn answers_for(&self, name: &[u8]) -> Result<(), Reply> {
         let is_announced = |name| self.master_names().any(|it| it == name) || self.node.asked_names.add(name);
         let error = "ERR No such master with that name: use one of sentinel-names, or add it there";
@@ -99,7 +105,8 @@ impl Process {
         config::find(&self.settings, b"sentinel-names").map_or("mymaster", |(_, names)| names).split(',')
     }
 
-    /// The messages with which a Sentinel announces a new master, for [`Event::Announce`](crate::node::Event::Announce).
+    /// Returns the `+switch-master` messages with which a Sentinel announces a new master, one for each master
+    /// name. Pass them to [`Event::Announce`](crate::node::Event::Announce).
     pub fn switch_master(&self, node: &Status, old: NodeId, new: NodeId) -> Vec<Message> {
         let addresses = [address(node, old), address(node, new)].concat().join(" ");
         let channel = Topic::new(Scope::Channel, SWITCH_MASTER);
@@ -112,7 +119,7 @@ impl Process {
     }
 }
 
-/// The host and the port of a member.
+/// Returns the host and the port of the client address of the member `id`.
 fn address(node: &Status, id: NodeId) -> [String; 2] {
     let (host, port) = split_address(node.members.get(&id).map_or("?", |it| &it.client));
     [host.into(), port.to_string()]
@@ -120,7 +127,7 @@ fn address(node: &Status, id: NodeId) -> [String; 2] {
 
 type Description = Vec<(&'static str, String)>;
 
-/// The fields that all kinds of instances have.
+/// Returns the fields that Sentinel replies have in common for masters, replicas and Sentinels.
 fn instance(node: &Status, id: NodeId, title: String, kind: &str, is_up: bool) -> Description {
     let ([host, port], trouble) = (address(node, id), if is_up { "" } else { "s_down,disconnected," });
     vec![
@@ -165,7 +172,8 @@ fn master_address(_: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) 
     answer(Reply::list(address(node, known_master(step)?)))
 }
 
-/// An error sends clients on to their next Sentinel.
+/// Returns the node to report as the master. If this node has no reliable answer, returns an error, which makes
+/// the client ask its next Sentinel.
 fn known_master(step: &Step<'_>) -> Result<NodeId, Reply> {
     let node = step.context.node;
     let Process { stranded, cut_off, draining, .. } = step.context.process;
@@ -204,7 +212,8 @@ fn replicas(_: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Ans
     }))
 }
 
-/// The port of a Sentinel names only such ports, which the other nodes report.
+/// Handles SENTINEL SENTINELS, which lists the other nodes. A client on the Sentinel port gets the Sentinel
+/// ports that those nodes have reported, and nodes without such a port are omitted.
 fn sentinels(connection: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Answer {
     let (node, vitals) = (step.context.node, &step.context.process.reports.vitals);
     list(node.members.keys().filter(|id| **id != node.id).filter_map(|&id| {
@@ -236,11 +245,14 @@ fn role(connection: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Answer
     }))
 }
 
-/// For the port of clients. redis-rs greets a Sentinel and a master alike, and demands another role of each. A user for Sentinels tells the two
-/// apart. Without one, the followers serve that library as its Sentinels.
+/// Returns whether ROLE should answer `sentinel` on a connection to the normal client port.
+///
+/// redis-rs sends the same handshake to a Sentinel and to a master, but requires a different ROLE from each. If
+/// a user named `sentinel` exists, the login tells the two kinds of connection apart. Otherwise followers
+/// answer `sentinel` to a new redis-rs connection, and so act as its Sentinels.
 fn expects_sentinel(connection: &Connection, step: &Step<'_>) -> bool {
     const USER: &[u8] = b"sentinel";
-    /// A login, SELECT, and CLIENT SETINFO twice.
+    /// The maximum number of commands in the handshake of redis-rs: a login, SELECT, and two CLIENT SETINFO.
     const GREETING: u64 = 4;
     match step.context.process.access.user(USER) {
         Some(_) => connection.login.name() == USER,

@@ -1,21 +1,23 @@
-//! Which connections report the subscribers of the cluster to PUBSUB.
+//! Builds the replies to PUBSUB, and keeps cluster clients from counting each subscriber once per node.
 //!
-//! A node of Redis Cluster counts only its own subscribers, so cluster clients ask several nodes and add up the
-//! replies. A Quorate node counts the subscribers of all nodes of its group, which is what a plain client needs. With
-//! three nodes, a client that adds these up finds each subscriber three times, and Socket.IO then waits for the answers
-//! of servers that do not exist.
+//! A Redis Cluster node counts only its own subscribers, so cluster clients ask several nodes and add up the
+//! replies. A Quorate node counts the subscribers of all nodes of its Raft group, which is what a non-cluster
+//! client needs. With three nodes, a client that adds up these replies counts each subscriber three times.
+//! Socket.IO then waits for answers from servers that do not exist.
 //!
-//! Counting only a node's own subscribers would fail plain clients, and also node-redis, which asks only the masters.
-//! One connection of a cluster client therefore reports the whole group, and its others report nobody. No command
-//! says that a connection is one of those others, so they are recognised by what their libraries send:
+//! Counting only a node's own subscribers would give wrong results to non-cluster clients, and also to
+//! node-redis, which asks only the masters. Instead, one connection of a cluster client reports the subscribers
+//! of the whole group, and the client's other connections report none. No command identifies those other
+//! connections, so they are recognised by the commands that each library sends:
 //!
-//! | library | sends | reports nobody |
+//! | library | sends | reports no subscribers |
 //! | --- | --- | --- |
-//! | ioredis | READONLY to each node that it takes for a replica, and READWRITE when that changes | after READONLY |
-//! | no name, such as older ioredis | INFO and READONLY, perhaps also to the master | after both, at a follower |
-//! | valkey-glide | PING or READONLY first; its plain client sends INFO first | at a follower |
+//! | ioredis | READONLY to each node that it considers a replica, and READWRITE when that changes | after READONLY |
+//! | unnamed, such as older ioredis | INFO and READONLY, perhaps also to the master | after both, on a follower |
+//! | valkey-glide | PING or READONLY first; its non-cluster client sends INFO first | on a follower |
 //!
-//! The first row ignores the real roles. A former leader forwards writes, so ioredis may never learn of a transfer.
+//! The rule for ioredis ignores the nodes' actual roles. A former leader forwards writes, so ioredis may never
+//! notice that the leadership has moved.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -28,12 +30,13 @@ use crate::gateway::reply::Reply;
 use crate::gateway::topology::leads;
 use crate::pubsub::{Audience, MAX_NAME, Scope, matches};
 
-/// What a connection has shown of the client behind it.
+/// The commands seen on a connection that reveal whether a cluster client uses it as a connection to a replica.
 #[derive(Debug, Default)]
 pub(in crate::gateway) struct Signs {
-    /// Whether READONLY came after the last READWRITE.
+    /// Whether the client has sent READONLY, and no READWRITE since.
     is_for_replica: bool,
-    /// Whether INFO came before the first PING and READONLY. `None` until one of the three has come.
+    /// Whether the client sent INFO before any PING or READONLY. `None` until it has sent one of these three
+    /// commands.
     began_with_info: Option<bool>,
     has_sent_info: bool,
 }
@@ -54,7 +57,8 @@ impl Signs {
     }
 }
 
-/// Whether the client gets this group's subscribers through another of its connections.
+/// Returns whether this connection must report no subscribers, because its client adds up the replies of
+/// several nodes and gets this group's count on another connection.
 fn counts_elsewhere(connection: &Connection, step: &Step<'_>) -> bool {
     let (signs, library) = (&connection.modes.signs, &connection.client.library[..]);
     if step.context.process.guards.options.is_standalone {
@@ -68,7 +72,8 @@ fn counts_elsewhere(connection: &Connection, step: &Step<'_>) -> bool {
     }
 }
 
-/// The reply to PUBSUB without any subscriber, if this connection must not report them.
+/// Returns a PUBSUB reply that shows no subscribers, if this connection's client counts them through another
+/// connection. Returns `None` if the real subscribers must be reported.
 pub(in crate::gateway) fn without_subscribers(
     connection: &Connection,
     arguments: &[Bytes],
@@ -79,7 +84,7 @@ pub(in crate::gateway) fn without_subscribers(
         .then(|| Reply::of(|out| pubsub_reply(subcommand, rest, &Audience::default(), out)))
 }
 
-/// Appends the reply to PUBSUB.
+/// Appends the reply to a PUBSUB subcommand to `out`, based on the subscribers in `audience`.
 pub(crate) fn pubsub_reply(subcommand: &[u8], rest: &[Bytes], audience: &Audience, out: &mut Vec<u8>) {
     let name = subcommand.to_ascii_lowercase();
     let scope = if name.starts_with(b"shard") { Scope::Shard } else { Scope::Channel };

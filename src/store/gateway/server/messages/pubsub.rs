@@ -1,6 +1,8 @@
-//! SUBSCRIBE, PUBLISH and their relatives. The connection keeps its subscriptions. The runner of scripts answers
-//! PUBLISH and PUBSUB, because their replies are sums over all nodes. `counting.rs` has the exception for clients that
-//! add up the nodes themselves.
+//! SUBSCRIBE, PUBLISH and the other pub/sub commands.
+//!
+//! Each connection stores its own subscriptions. PUBLISH and PUBSUB are executed by the script runner, because
+//! their replies count the subscribers of all nodes. `counting.rs` handles the exception for clients that add
+//! up the replies of several nodes themselves.
 
 use alloc::format;
 
