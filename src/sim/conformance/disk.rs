@@ -1,4 +1,5 @@
-//! Whether a driver's disk performs operations as the library expects.
+//! Checks that a driver's disk implementation behaves as the library expects, by running the same random
+//! operations on it and on the simulator's disk and comparing the results.
 
 use bytes::Bytes;
 
@@ -6,18 +7,20 @@ use crate::rng::Rng;
 use crate::sim::disk::Disk;
 use crate::storage::{DiskError, DiskOp, DiskReply, DiskResult, FileName};
 
-/// Operations of the whole test.
+/// The number of random disk operations that `check_disk` performs.
 const OPERATIONS: usize = 4_000;
 
-/// Checks a disk of your own: `perform` performs an operation in a directory that is empty at first. The
-/// simulator's disk performs the same ones, and all results must be equal.
+/// Checks your own disk implementation against the simulator's disk.
 ///
-/// What a power failure leaves cannot be tested this way: a [`Sync`](DiskOp::Sync) must reach the
-/// medium.
+/// `perform` must execute the given operation in a directory that is initially empty. The simulator's disk
+/// executes the same operations, and all results must be equal.
+///
+/// This check cannot test durability across a power failure. You must ensure yourself that a
+/// [`Sync`](DiskOp::Sync) reaches the storage medium.
 ///
 /// # Panics
 ///
-/// A result differs. The message names the operation and what it must do.
+/// Panics if a result differs. The message names the operation and describes its required behaviour.
 pub fn check_disk(mut perform: impl FnMut(&DiskOp) -> DiskResult) {
     let mut rng = Rng::new(1);
     let mut model = Disk::new();
@@ -33,7 +36,7 @@ pub fn check_disk(mut perform: impl FnMut(&DiskOp) -> DiskResult) {
             told(&expected),
             rule(&op)
         );
-        // What a write did wrong shows only when it is read.
+        // A faulty write can still report success, so read the whole file back and compare it.
         if let Some(file) = written(&op) {
             let read = DiskOp::ReadAt { file, offset: 0, len: u64::MAX };
             let (got, expected) = (perform(&read), model.perform(&read, &mut Rng::new(0)));
@@ -57,7 +60,8 @@ pub fn check_disk(mut perform: impl FnMut(&DiskOp) -> DiskResult) {
     );
 }
 
-/// Few files, so that operations meet.
+/// Generates a random disk operation. Only a few file names are used, so that operations often hit the same
+/// file.
 fn draw(rng: &mut Rng) -> DiskOp {
     let names = [
         FileName::Identity,
@@ -105,7 +109,8 @@ fn written(op: &DiskOp) -> Option<FileName> {
     }
 }
 
-/// Errors are alike if a node takes them for the same thing.
+/// Returns whether two results are equivalent for a node. All `DiskError::Io` errors count as equal, whatever
+/// their file and error number.
 fn is_alike(one: &DiskResult, other: &DiskResult) -> bool {
     match (one, other) {
         (Err(DiskError::Io(..)), Err(DiskError::Io(..))) => true,
@@ -132,6 +137,7 @@ fn told(result: &DiskResult) -> String {
     }
 }
 
+/// Returns the required behaviour of `op` as a sentence, for the failure message.
 #[deny(clippy::wildcard_enum_match_arm)]
 fn rule(op: &DiskOp) -> &'static str {
     match op {

@@ -1,4 +1,5 @@
-//! Whether a state machine keeps the rules of [`StateMachine`].
+//! Checks that a state machine follows the rules of the [`StateMachine`] trait, by running generated requests
+//! on it without a cluster.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::thread;
@@ -11,48 +12,51 @@ use crate::replica::{Context, Request, Restorer, StateMachine, View};
 use crate::rng::Rng;
 use crate::time::Millis;
 
-/// Commands of the whole test.
+/// The number of requests in the main part of the test.
 const COMMANDS: usize = 10_000;
 
-/// A snapshot is taken after so many commands.
+/// The number of requests between two snapshots.
 const BETWEEN_SNAPSHOTS: usize = 1_500;
 
-/// What a restored state is asked as well.
+/// The number of requests that are replayed on a restored state, to compare it with the original.
 const AFTERWARDS: usize = 1_000;
 
-/// Commands made of noise.
+/// The number of random or corrupted commands that the machine must handle without a panic.
 const NOISE: usize = 2_000;
 
-/// Calls of `expire` at one time that may leave the deadline where it is.
+/// The number of consecutive `expire` calls without progress (same next expiry time, same digest) after which
+/// the check fails.
 const PATIENCE: usize = 100;
 
-/// A digest that takes longer than this is computed anew each time.
+/// The time limit for one call of `digest`. A slower digest is assumed to hash the whole state on every call.
 const SLOW_DIGEST: Duration = Duration::from_micros(20);
 
-/// Checks that a state machine is deterministic, comes back from its snapshots, takes any bytes, does what
-/// is due at its deadlines, and has a cheap digest. `draw` returns random requests of its clients: writes
-/// and reads.
+/// Checks that a state machine is deterministic, restores correctly from its snapshots, handles arbitrary bytes
+/// without a panic, makes progress when an expiry time is due, and has a cheap digest.
+///
+/// `draw` generates random client requests, both writes and reads.
 ///
 /// # Panics
 ///
-/// It breaks a rule. The message says which, and what to mend.
+/// Panics if the state machine breaks a rule. The message names the rule and suggests a fix.
 pub fn check_machine<S: StateMachine>(mut draw: impl FnMut(&mut Rng) -> Request) {
     let mut rng = Rng::new(1);
     let requests: Vec<Request> = (0..COMMANDS + AFTERWARDS).map(|_| draw(&mut rng)).collect();
-    // A slow one would make all that follows slow.
+    // Check this first: the other checks compute the digest after every request, so a slow digest would make
+    // them take very long.
     has_a_cheap_digest::<S>(&requests);
     let seen = is_deterministic::<S>(&requests);
     comes_back::<S>(&requests, &seen);
     takes_noise::<S>(&requests);
 }
 
-/// A machine with the position and the time of its last command.
+/// A state machine together with the log index and log time of the last command that it applied.
 struct Runner<S> {
     machine: S,
     at: Context,
 }
 
-/// What a request did: its reply, and the digest afterwards.
+/// The observable result of a request: its reply, and the digest of the state afterwards.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Seen {
     reply: Vec<u8>,
@@ -64,7 +68,8 @@ impl<S: StateMachine> Runner<S> {
         Self { machine: S::empty(7), at: Context::at(1, 1_700_000_000_000) }
     }
 
-    /// Runs a request as a node does. Time goes on by some milliseconds, sometimes by minutes.
+    /// Runs request number `n` the way a node does. Each write first advances the log time by 0 to 90 seconds
+    /// and expires what is due.
     fn run(&mut self, n: usize, request: &Request) -> Seen {
         let pause = [0, 1, 7, 40, 1_000, 90_000][n * 7 % 6];
         let mut reply = Vec::new();
@@ -94,7 +99,8 @@ impl<S: StateMachine> Runner<S> {
         Seen { reply, digest: self.machine.digest() }
     }
 
-    /// Does what is due, to the last piece.
+    /// Calls `expire` in small batches until nothing is due at the current log time. Panics if the machine
+    /// makes no progress.
     fn expire(&mut self, n: usize) {
         let before = self.machine.digest();
         self.machine.expire(self.at, 0);
@@ -119,7 +125,8 @@ impl<S: StateMachine> Runner<S> {
     }
 }
 
-/// Runs all requests twice, one run after the other, so that a clock shows another time.
+/// Runs all requests on two fresh machines, asserts that replies and digests match, and returns them. The runs
+/// are a few milliseconds apart, so that a machine that reads the system clock is caught.
 fn is_deterministic<S: StateMachine>(requests: &[Request]) -> Vec<Seen> {
     let run = || {
         let mut runner = Runner::<S>::new();
@@ -149,7 +156,8 @@ fn is_deterministic<S: StateMachine>(requests: &[Request]) -> Vec<Seen> {
     first
 }
 
-/// Restores snapshots that were taken on the way, and goes on from each.
+/// Checks snapshots: takes a snapshot at regular intervals, restores it, and asserts that the restored machine
+/// continues exactly like the original. Also checks that later commands do not change a snapshot view.
 fn comes_back<S: StateMachine>(requests: &[Request], seen: &[Seen]) {
     let mut rng = Rng::new(2);
     let mut runner = Runner::<S>::new();
@@ -174,6 +182,8 @@ fn comes_back<S: StateMachine>(requests: &[Request], seen: &[Seen]) {
     restored::<S>(&read(empty.view(), &mut rng), 0, Runner::<S>::new().at, requests, seen, &mut rng);
 }
 
+/// Restores the snapshot `bytes`, which was taken before request number `from`, and asserts that the following
+/// requests produce the results recorded in `seen`.
 fn restored<S: StateMachine>(
     bytes: &[u8],
     from: usize,
@@ -215,7 +225,7 @@ fn restored<S: StateMachine>(
     }
 }
 
-/// All bytes of a view, read in pieces of any length.
+/// Reads all bytes of a snapshot view, in chunks of random size.
 fn read(mut view: impl View, rng: &mut Rng) -> Vec<u8> {
     let (mut all, mut chunk) = (Vec::new(), Vec::new());
     while view.read(1 + rng.below(10_000) as usize, &mut chunk) {
@@ -225,7 +235,8 @@ fn read(mut view: impl View, rng: &mut Rng) -> Vec<u8> {
     all
 }
 
-/// Gives the machine what no client of this version sends. It is in the log nevertheless.
+/// Checks that malformed commands and queries do not make the machine panic. No client of this version sends
+/// such bytes, but they can still end up in the log.
 fn takes_noise<S: StateMachine>(requests: &[Request]) {
     let mut rng = Rng::new(3);
     let mut runner = Runner::<S>::new();
@@ -249,7 +260,7 @@ fn takes_noise<S: StateMachine>(requests: &[Request]) {
     }
 }
 
-/// Random bytes, or a request with some of its bytes changed or cut off.
+/// Returns random bytes, or the bytes of `request` with some of them changed or cut off.
 fn noise(request: &Request, rng: &mut Rng) -> Bytes {
     let mut bytes = match request {
         Request::Write(bytes) | Request::Read(bytes) if rng.chance(2, 3) => bytes.to_vec(),
@@ -264,7 +275,7 @@ fn noise(request: &Request, rng: &mut Rng) -> Bytes {
     bytes.into()
 }
 
-/// Nodes ask for the digest after every step.
+/// Checks that `digest` is fast on a populated state, because nodes call it after every step.
 fn has_a_cheap_digest<S: StateMachine>(requests: &[Request]) {
     let mut machine = S::empty(7);
     let mut out = Vec::new();
@@ -274,7 +285,7 @@ fn has_a_cheap_digest<S: StateMachine>(requests: &[Request]) {
             out.clear();
         }
     }
-    // The shortest of many: a pause of the machine does not count.
+    // Use the fastest of 100 measurements, so that a stall of the test process does not fail the check.
     let once = |machine: &S| {
         let begun = Instant::now();
         std::hint::black_box(machine.digest());
@@ -304,5 +315,5 @@ fn replies(one: &Seen, other: &Seen) -> String {
     format!(": '{}' and '{}'", one.reply.escape_ascii(), other.reply.escape_ascii())
 }
 
-/// So that the type of [`Context::unix_ms`] is named once.
+/// Asserts at compile time that [`Context::unix_ms`] has the type `Millis`.
 const _: fn(Context) -> Millis = |at| at.unix_ms;

@@ -1,4 +1,4 @@
-//! Tests for what you bring yourself, each in one call: a state machine ([`check_machine`],
+//! Ready-made tests for the parts that a user of the library implements: a state machine ([`check_machine`],
 //! [`hunt`]) and a disk ([`check_disk`]).
 //!
 //! ```
@@ -24,7 +24,14 @@
 //! hunt(2, || requests::<AppState<Counter>>(draw()));
 //! ```
 //!
-//! They panic with the cause and what to mend, so each is the whole body of a `#[test]`.
+//! On failure, each function panics with the cause and a suggested fix, so one call can be the whole body of a
+//! `#[test]`.
+//!
+//! * `machine.rs` checks one state machine in isolation: determinism, snapshots, expiry and malformed input.
+//! * `disk.rs` compares a disk implementation with the simulator's disk.
+//! * `tests.rs` verifies that the checks detect deliberately broken implementations.
+//!
+//! This file has `hunt`, which runs the state machine in simulated clusters with faults.
 
 mod disk;
 mod machine;
@@ -51,20 +58,23 @@ use crate::raft::NodeId;
 use crate::replica::{Request, StateMachine};
 use crate::rng::Rng;
 
-/// Simulated seconds of a run.
+/// The length of each run of `hunt`, in simulated seconds.
 const SECONDS: u64 = 60;
 
-/// How long a failed run is made smaller, at most. Our own tests only need a story.
+/// The maximum wall-clock time spent shrinking a failed run. The crate's own tests use a short limit, because
+/// they only need a failure report, not a minimal run.
 const SHRINKING: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 30 });
 
-/// The variable that names the only seed to run.
+/// The environment variable that makes `hunt` run only the given seed, to reproduce a failure.
 const SEED: &str = "QUORATE_SEED";
 
-/// Turns command lines, as one would type them into `redis-cli`, into requests to a service.
+/// Turns a generator of command lines, written as for `redis-cli`, into a generator of requests to the service
+/// `S`.
 ///
 /// # Panics
 ///
-/// The service refuses a line before it is sent. That would test nothing.
+/// The returned generator panics if a line has an unclosed quote or the service fails to parse it. Such a line
+/// would never reach the state machine, so it would test nothing.
 pub fn lines<S: Service>(mut draw: impl FnMut(&mut Rng) -> String) -> impl FnMut(&mut Rng) -> Request {
     move |rng| {
         let line = draw(rng);
@@ -79,24 +89,25 @@ pub fn lines<S: Service>(mut draw: impl FnMut(&mut Rng) -> String) -> impl FnMut
     }
 }
 
-/// The clients of a state machine, for [`hunt`]: `draw` returns what they ask next. The replies are
-/// compared with those of one machine that runs the log. To judge the machine itself as well, give
-/// [`Requests`] a model.
+/// Builds a workload for [`hunt`] from `draw`, which generates the next request of a client.
+///
+/// The cluster's replies are compared with those of a single instance of `S` that applies the committed log. To
+/// also check the state machine's own logic, give [`Requests`] an independent model.
 pub fn requests<S: StateMachine>(
     mut draw: impl FnMut(&mut Rng) -> Request,
 ) -> impl Workload<Machine = S, Model = Itself<S>> {
     Requests::<S, _, _>::of_itself(move |_, rng: &mut Rng| draw(rng))
 }
 
-/// Runs whole clusters in simulation, with faults, until a promise is broken. `workload` is what their
-/// clients do, such as [`requests`].
+/// Runs simulated clusters with injected faults, and checks that no guarantee is violated. `workload` creates
+/// the clients' workload for each run, for example with [`requests`].
 ///
-/// Each of `runs` simulates a minute with other faults.
+/// There are `runs` runs. Each uses a different seed and simulates one minute.
 ///
 /// # Panics
 ///
-/// A promise is broken. The run is made smaller first. The message has its story, and the variable that
-/// repeats it.
+/// Panics if a run violates a guarantee. The failing run is shrunk first. The message contains its timeline and
+/// the environment variable that reproduces it.
 pub fn hunt<W: Workload>(runs: u64, workload: impl Fn() -> W) {
     let only = env::var(SEED).ok().and_then(|seed| seed.parse::<u64>().ok());
     let seeds = only.map_or(1..=runs, |seed| seed..=seed);
@@ -108,7 +119,8 @@ pub fn hunt<W: Workload>(runs: u64, workload: impl Fn() -> W) {
     }
 }
 
-/// What went wrong, as shortly as it can be told.
+/// Builds the failure report of `hunt`: shrinks the failing plan, runs it again with tracing, and formats the
+/// timeline, the violation, advice and the command that reproduces it.
 fn story<W: Workload>(plan: &Plan, workload: impl Fn() -> W, first: Violation) -> String {
     let until = Instant::now() + SHRINKING;
     let shrunk = shrink(plan, &workload, || Instant::now() < until);
@@ -130,17 +142,19 @@ fn story<W: Workload>(plan: &Plan, workload: impl Fn() -> W, first: Violation) -
     format!("{story}\n{violation}\n{cure}\nto repeat it: {}", facts.replay)
 }
 
-/// What to look at first.
+/// The debugging advice that is printed for a reproducible violation.
 const CURE: &str = "Run check_machine on the state machine: one that is not deterministic, or whose snapshots leave \
                     something out, breaks promises like this one. If the workload has a model of its own, compare \
                     the two. If both are right, it is a defect of quorate: please report it.";
 
-/// What to look at if the same run does not fail again. The library itself knows no chance.
+/// The debugging advice that is printed if the same run does not fail a second time. The library is
+/// deterministic, so the nondeterminism must come from the user's code.
 const CURE_FOR_CHANCE: &str = "Run check_machine on the state machine: the same run did not fail again, so something in it \
                                depends on a clock, on random numbers or on the order of a HashMap. The story is that \
                                of the second run.";
 
-/// A random request as text, for messages.
+/// Formats a request for an error message: as its arguments (`words`) if there are any, otherwise as escaped
+/// raw bytes.
 fn shown(bytes: &[u8], words: Vec<bytes::Bytes>) -> String {
     if words.is_empty() {
         return format!("'{}'", bytes.escape_ascii());

@@ -1,4 +1,5 @@
-//! Each check finds three mistakes in what is not ours, and says what to mend.
+//! Tests that each conformance check detects at least three deliberate bugs in a state machine or a disk, and
+//! that its message suggests the fix.
 #![allow(clippy::disallowed_types, reason = "the order of a `HashMap` is one of the mistakes")]
 
 use std::any::Any;
@@ -13,7 +14,7 @@ use crate::replica::{Context, RestoreError, StateMachine, Whole};
 use crate::sim::Disk;
 use crate::storage::{DiskError, DiskOp, DiskReply};
 
-/// What a check says, or nothing.
+/// Runs `check` and returns its panic message, or an empty string if it does not panic.
 fn said(check: impl FnOnce()) -> String {
     let text = |panic: Box<dyn Any + Send>| match panic.downcast::<String>() {
         Ok(text) => *text,
@@ -22,7 +23,8 @@ fn said(check: impl FnOnce()) -> String {
     catch_unwind(AssertUnwindSafe(check)).err().map(text).unwrap_or_default()
 }
 
-/// The mistakes of [`Stock`], by number.
+/// No bug. This constant and those below are the values of `MISTAKE`, which selects a deliberate bug in
+/// [`Stock`].
 const NONE: u8 = 0;
 const READS_A_CLOCK: u8 = 1;
 const LEAVES_HOLDS_OUT: u8 = 2;
@@ -33,20 +35,23 @@ const PANICS: u8 = 6;
 const IS_WRONG_ONCE: u8 = 7;
 
 std::thread_local! {
-    /// As a parameter of the type, each would compile a whole node again.
+    /// The bug that `Stock` currently has. This is not a const generic parameter, because each value would
+    /// instantiate and compile the whole node again.
     static MISTAKE: Cell<u8> = const { Cell::new(NONE) };
-    /// A clock that is later whenever somebody looks, as clocks are.
+    /// A fake system clock, in milliseconds, that advances on every read.
     static CLOCK: Cell<u64> = const { Cell::new(1_700_000_000_000) };
     static WAS_WRONG: Cell<bool> = const { Cell::new(false) };
 }
 
-/// The stock of a shop, whose goods are held for customers for a time.
+/// A test state machine: the inventory of a shop, where a customer can reserve (hold) an item for a limited
+/// time.
 ///
-/// A command is `item count` (arrivals), `item` (hold one) or nothing (what is held).
+/// The command `[item, count]` adds stock, and the command `[item]` reserves one unit. A query returns the
+/// number of reserved units.
 #[derive(Debug, Clone, Default)]
 struct Stock {
     goods: BTreeMap<u8, u64>,
-    /// Until when each is held.
+    /// The number of reserved units, keyed by expiry time and item.
     holds: BTreeMap<(u64, u8), u64>,
     digest: u128,
     order: HashMap<u8, u64>,
@@ -164,7 +169,7 @@ impl StateMachine for Stock {
 
     fn digest(&self) -> u128 {
         match MISTAKE.get() {
-            // As slow as the state is large; the test does not wait for a large one.
+            // Hash the state 500 times, to be as slow as hashing a large state without having to build it.
             HASHES_EVERYTHING => (0..500).fold(0, |_, _| xxhash_rust::xxh3::xxh3_128(&self.bytes())),
             _ => self.digest,
         }
@@ -181,7 +186,7 @@ fn ask(rng: &mut Rng) -> Request {
 }
 
 #[test]
-fn a_state_machine_that_keeps_the_rules_passes() {
+fn check_machine_accepts_correct_state_machines() {
     check_machine::<Stock>(ask);
     check_machine::<crate::kv::KvStore>(lines::<crate::kv::KvStore>(|rng| {
         let key = rng.below(500);
@@ -197,7 +202,7 @@ fn a_state_machine_that_keeps_the_rules_passes() {
 }
 
 #[test]
-fn mistakes_of_a_state_machine_are_found_and_the_cure_is_said() {
+fn check_machine_detects_each_bug_and_suggests_a_fix() {
     for (mistake, expected) in [
         (READS_A_CLOCK, "use no clock but Context"),
         (LEAVES_HOLDS_OUT, "The view leaves something out"),
@@ -213,7 +218,7 @@ fn mistakes_of_a_state_machine_are_found_and_the_cure_is_said() {
 }
 
 #[test]
-fn a_hunt_tells_the_story_of_a_mistake_and_how_to_repeat_it() {
+fn hunt_reports_a_violation_with_the_seed_that_reproduces_it() {
     hunt(2, || requests::<Stock>(ask));
     for mistake in [READS_A_CLOCK, HAS_A_HASH_ORDER, LEAVES_HOLDS_OUT] {
         MISTAKE.set(mistake);
@@ -225,7 +230,7 @@ fn a_hunt_tells_the_story_of_a_mistake_and_how_to_repeat_it() {
 }
 
 #[test]
-fn a_hunt_says_so_if_a_mistake_does_not_come_again() {
+fn hunt_reports_when_a_failure_is_not_reproducible() {
     MISTAKE.set(IS_WRONG_ONCE);
     let text = said(|| hunt(1, || requests::<Stock>(ask)));
     for expected in ["VIOLATION", "wrong reply", "did not fail again", "QUORATE_SEED=1"] {
@@ -233,7 +238,8 @@ fn a_hunt_says_so_if_a_mistake_does_not_come_again() {
     }
 }
 
-/// A disk that performs everything but one thing.
+/// Runs `check_disk` on a disk with a bug, and returns the panic message. `mistake` may override the result of
+/// an operation; if it returns `None`, the operation runs normally.
 fn disk(mistake: impl Fn(&DiskOp, &mut Disk) -> Option<DiskResult>) -> String {
     let disk = RefCell::new(Disk::new());
     said(|| {
@@ -247,10 +253,10 @@ fn disk(mistake: impl Fn(&DiskOp, &mut Disk) -> Option<DiskResult>) -> String {
 type DiskResult = Result<DiskReply, DiskError>;
 
 #[test]
-fn mistakes_of_a_disk_are_found_and_the_rule_is_said() {
+fn check_disk_detects_each_bug_and_states_the_broken_rule() {
     assert_eq!(disk(|_, _| None), "");
     let perform = |disk: &mut Disk, op: DiskOp| disk.perform(&op, &mut Rng::new(0));
-    // Writes only the first piece, as one vectored write may.
+    // A disk that writes only the first 64 chunks, as a single vectored write may do.
     let short = disk(|op, disk| match op {
         DiskOp::WriteAt { file, offset, data } if data.len() > 64 => {
             let data = data.iter().take(64).cloned().collect();
@@ -259,7 +265,7 @@ fn mistakes_of_a_disk_are_found_and_the_rule_is_said() {
         _ => None,
     });
     assert!(short.contains("Write all chunks"), "{short}");
-    // Creates the file that it writes to, as many libraries do.
+    // A disk that creates a missing file on a write, as many I/O libraries do.
     let creates = disk(|op, disk| match op {
         DiskOp::WriteAt { file, .. } if disk.read(*file).is_none() => {
             perform(disk, DiskOp::Create { file: *file }).expect("it is created");
@@ -268,14 +274,14 @@ fn mistakes_of_a_disk_are_found_and_the_rule_is_said() {
         _ => None,
     });
     assert!(creates.contains("Never create the file"), "{creates}");
-    // Removes twice as if that were an error.
+    // A disk that reports an error when it removes a file that does not exist.
     let strict = disk(|op, disk| match op {
         DiskOp::Remove { file } if disk.read(*file).is_none() => Some(Err(DiskError::NotFound(*file))),
         _ => None,
     });
     assert!(strict.contains("One that does not exist is no error"), "{strict}");
     let lazy = Cell::new(0);
-    // Answers what it does not know by "done".
+    // A disk that does not implement `Truncate` but reports success.
     let unknown = disk(|op, _| {
         lazy.set(lazy.get() + 1);
         matches!(op, DiskOp::Truncate { .. }).then_some(Ok(DiskReply::Done))

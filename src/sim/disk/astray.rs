@@ -1,5 +1,8 @@
-//! Lost writes: acknowledged and synced, but missing on the medium. While the operating system has
-//! them in its cache, nobody can notice.
+//! Simulates lost and misdirected writes: writes that were acknowledged and synced, but are not at their
+//! position on the storage medium.
+//!
+//! The page cache hides such a fault, so the write first succeeds normally and the damage is only recorded. The
+//! next power failure applies the damage.
 
 use bytes::Bytes;
 
@@ -11,7 +14,8 @@ use crate::storage::survey::{Part, Survey};
 use crate::storage::{DiskError, FileName};
 
 impl Disk {
-    /// A write; one to the log may go astray, which shows only when the cache is gone.
+    /// Performs a write. A write to a log segment may be lost or misdirected, which becomes visible only after
+    /// a power failure clears the page cache.
     pub(super) fn write_or_stray(
         &mut self,
         file: FileName,
@@ -47,8 +51,9 @@ impl Disk {
         Ok(())
     }
 
-    /// The cache is gone: what went astray shows, except where nothing on the disk proves that something else was synced
-    /// there.
+    /// Applies the damage of lost and misdirected writes after a power failure. Damage is skipped if nothing on
+    /// the disk proves that the affected records were synced, because recovery could not tell it from a torn
+    /// write.
     pub(super) fn show_astray(&mut self) {
         let mut astray: Vec<(FileName, Astray)> = Vec::new();
         for (name, inode) in self.names.names() {
@@ -65,10 +70,13 @@ impl Disk {
         }
     }
 
+    /// Applies the damage of one lost or misdirected write and records it as a `Wound`, provided that recovery
+    /// is able to detect it.
     fn show_one(&mut self, survey: &Survey, file: FileName, astray: &Astray) {
         let (start, len) = (astray.offset as u64, astray.bytes.len() as u64);
         let now = self.read(file).unwrap_or_default();
-        // Recovery writes the same bytes again: it does not matter where they go.
+        // A range counts as damaged only if its bytes would change. Recovery rewrites existing bytes, and
+        // losing such a write is harmless.
         let differs = |part: &Part| {
             let range = part.offset.max(start) as usize..(part.offset + part.len).min(start + len) as usize;
             let there = now.get(range.clone());

@@ -1,4 +1,5 @@
-//! The bytes of one file: as a reader sees them, and as they are on the medium.
+//! Models the contents of one file in two versions: what a reader sees through the page cache, and what is
+//! durable on the storage medium.
 
 use std::borrow::Cow;
 
@@ -7,32 +8,32 @@ use bytes::Bytes;
 use super::{Counts, DiskFault};
 use crate::rng::Rng;
 
-/// The unit in which a medium may lose parts of a write independently of each other.
+/// The sector size in bytes. In a power failure, each sector of a write may survive or be lost independently.
 const SECTOR: usize = 512;
 
-/// One file's bytes. Changes reach the medium when they are synced, or by chance when the power fails.
+/// The contents of one file. A change becomes durable when it is synced, or by chance in a power failure.
 ///
-/// The bytes are kept once: a change remembers what it replaced, so that a sync has only to forget it, and a power
-/// failure takes it back.
+/// Normally only one copy of the bytes is stored, along with an undo log of the unsynced changes. An fsync just
+/// clears the undo log, and a power failure uses it to reconstruct the durable bytes.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Contents {
     seen: Vec<u8>,
     unsynced: Vec<Unsynced>,
-    /// What the unsynced changes replaced, one after the other.
+    /// The undo data: the bytes that the unsynced changes overwrote, concatenated in the order of the changes.
     replaced: Vec<u8>,
-    /// What the medium holds without the unsynced changes, where that is not what taking them back would leave: after a
-    /// sync that failed.
+    /// A separate copy of the durable bytes. It exists only after a failed fsync, when undoing the unsynced
+    /// changes would not yield what is on the storage medium.
     medium: Option<Vec<u8>>,
-    /// Writes that were acknowledged and did not arrive where they should: what is there instead, once the cache is gone.
+    /// The pending damage from lost or misdirected writes, which becomes visible after a power failure.
     astray: Vec<Astray>,
 }
 
-/// A change that is not synced, and what it replaced.
+/// An unsynced change to a file, with the information needed to undo it.
 #[derive(Debug, Clone)]
 struct Unsynced {
     change: Change,
     len_before: usize,
-    /// How many bytes were overwritten, from the change's offset on.
+    /// The number of bytes that the change overwrote or cut off, starting at its offset.
     overwritten: usize,
 }
 
@@ -42,7 +43,7 @@ enum Change {
     Write { offset: usize, data: Bytes },
 }
 
-/// What a write that went astray left in some place.
+/// The damage from a lost or misdirected write: the wrong `bytes` that the storage medium holds at `offset`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Astray {
     pub(super) fault: DiskFault,
@@ -51,38 +52,38 @@ pub(super) struct Astray {
 }
 
 impl Astray {
-    /// Whether it lies, in part or as a whole, on these bytes.
+    /// Returns whether the damaged range overlaps the `len` bytes at `offset`.
     pub(super) fn touches(&self, offset: u64, len: u64) -> bool {
         let start = self.offset as u64;
         start < offset + len && offset < start + self.bytes.len() as u64
     }
 }
 
-/// What became of one unsynced change when the power failed.
+/// How much of an unsynced change survives a power failure.
 #[derive(Clone, Copy)]
 enum Fate {
     Lost,
     /// The file grew, but the data was not written. A reader finds zeros.
     LengthOnly,
     Whole,
-    /// The bytes before this one were written.
+    /// Only the bytes before this offset within the write were persisted.
     Torn(usize),
-    /// The bits of this seed decide for each sector whether it was written.
+    /// A random subset of the sectors was persisted. The value is the seed that selects them.
     Sectors(u64),
 }
 
 impl Contents {
-    /// A file that was on the medium before the simulation began.
+    /// Creates a file whose `bytes` are already durable.
     pub(super) fn durable(bytes: Vec<u8>) -> Self {
         Self { seen: bytes, ..Self::default() }
     }
 
-    /// What a reader sees, synced or not.
+    /// Returns the bytes that a reader sees, including unsynced changes.
     pub(super) fn seen(&self) -> &[u8] {
         &self.seen
     }
 
-    /// Lets the file end at `len`, unless it ends before.
+    /// Truncates the file to `len` bytes. Does nothing if the file is not longer than that.
     pub(super) fn truncate(&mut self, len: usize) {
         let len_before = self.seen.len();
         let Some(cut) = self.seen.get(len..).filter(|cut| !cut.is_empty()) else { return };
@@ -104,12 +105,12 @@ impl Contents {
         self.unsynced.push(Unsynced { change: Change::Write { offset, data }, len_before, overwritten });
     }
 
-    /// When the cache is gone there are other bytes in this place.
+    /// Records the damage of a lost or misdirected write, which becomes visible after a power failure.
     pub(super) fn leads_astray(&mut self, astray: Astray) {
         self.astray.push(astray);
     }
 
-    /// Takes what went astray.
+    /// Removes and returns the pending damage from lost or misdirected writes.
     pub(super) fn take_astray(&mut self) -> Vec<Astray> {
         core::mem::take(&mut self.astray)
     }
@@ -124,8 +125,9 @@ impl Contents {
         self.replaced.clear();
     }
 
-    /// A sync that reports an error: some of the bytes arrived, and the cache takes all of them for clean, so that no
-    /// later sync writes them again (*Can Applications Recover from fsync Failures?*, ATC'20).
+    /// Simulates a failed fsync. Only some of the data reaches the storage medium, but the page cache marks all
+    /// of it clean, so no later fsync writes it again (*Can Applications Recover from fsync Failures?*,
+    /// ATC'20).
     pub(super) fn sync_failed(&mut self, rng: &mut Rng) {
         if self.unsynced.is_empty() {
             return;
@@ -138,7 +140,7 @@ impl Contents {
         self.medium = Some(medium);
     }
 
-    /// The power fails: any subset of the unsynced changes survives, each of them perhaps in part.
+    /// Simulates a power failure: a random subset of the unsynced changes survives, each possibly only in part.
     pub(super) fn crash(&mut self, rng: &mut Rng, counts: &mut Counts) {
         let seen = core::mem::take(&mut self.seen);
         let mut medium = self.medium.take().unwrap_or_else(|| self.taken_back(seen));
@@ -155,12 +157,12 @@ impl Contents {
         self.seen = medium;
     }
 
-    /// The file when every unsynced change is lost.
+    /// Returns a copy of the file with all unsynced changes lost.
     pub(super) fn without_unsynced(&self) -> Self {
         Self::durable(self.durable_bytes().into_owned())
     }
 
-    /// Its bytes then.
+    /// Returns the bytes of the file without its unsynced changes.
     pub(super) fn durable_bytes(&self) -> Cow<'_, [u8]> {
         match &self.medium {
             Some(medium) => Cow::Borrowed(medium),
@@ -169,12 +171,13 @@ impl Contents {
         }
     }
 
-    /// Whether all changes are durable.
+    /// Returns whether the file has no unsynced changes.
     pub(super) fn is_synced(&self) -> bool {
         self.unsynced.is_empty()
     }
 
-    /// The medium holds other bytes here from now on, for every reader; nothing happens past the file's end.
+    /// Corrupts the file by overwriting it with `bytes` at `offset`, both in the page cache and on the storage
+    /// medium. Bytes past the end of the file are ignored.
     pub(super) fn spoil(&mut self, offset: usize, bytes: &[u8]) {
         overlay(&mut self.seen, offset, bytes);
         if let Some(medium) = &mut self.medium {
@@ -182,7 +185,8 @@ impl Contents {
         }
     }
 
-    /// The file ends here from now on, for every reader. Only for a file that is synced.
+    /// Corrupts the file by cutting it to `len` bytes, both in the page cache and on the storage medium. The
+    /// file must have no unsynced changes.
     pub(super) fn shorten(&mut self, len: usize) {
         self.seen.truncate(len);
         if let Some(medium) = &mut self.medium {
@@ -190,12 +194,14 @@ impl Contents {
         }
     }
 
-    /// Whether a reader finds bytes that the medium does not have and no later sync will write: those of a failed sync.
+    /// Returns whether a failed fsync left bytes that readers see, but that are not on the storage medium and
+    /// that no later fsync will write.
     pub(super) fn is_cache_only(&self) -> bool {
         self.medium.as_ref().is_some_and(|medium| *medium != self.seen)
     }
 
-    /// `bytes`, which a reader sees, without the changes that are not synced.
+    /// Undoes all unsynced changes in `bytes`, which must be the file's current contents, and returns the
+    /// result.
     fn taken_back(&self, mut bytes: Vec<u8>) -> Vec<u8> {
         let mut replaced = self.replaced.as_slice();
         for Unsynced { change, len_before, overwritten } in self.unsynced.iter().rev() {
@@ -228,7 +234,7 @@ impl Fate {
     }
 }
 
-/// Puts `data` over what is at `offset`; the length stays.
+/// Overwrites `bytes` with `data` at `offset`. Data beyond the end of `bytes` is dropped.
 fn overlay(bytes: &mut [u8], offset: usize, data: &[u8]) {
     let end = bytes.len().min(offset.saturating_add(data.len()));
     if let Some(place) = bytes.get_mut(offset..end) {
@@ -264,7 +270,8 @@ fn apply(bytes: &mut Vec<u8>, change: &Change, fate: Fate) {
             let mut rng = Rng::new(seed);
             let mut start = 0;
             while start < data.len() {
-                // The first piece ends where the medium's sector ends, not where the write's first 512 bytes do.
+                // Sector boundaries are relative to the file, not to the write, so the first chunk may be
+                // shorter than 512 bytes.
                 let end = data.len().min(start + SECTOR - (offset + start) % SECTOR);
                 if rng.chance(1, 2) {
                     put(bytes, offset + start, &data[start..end]);
@@ -301,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unsynced_write_has_every_fate() {
+    fn unsynced_write_can_be_kept_lost_torn_or_zeroed_in_a_crash() {
         let mut file = Contents::default();
         file.write(0, vec![7; 1500].into());
         let outcomes: BTreeSet<Vec<u8>> = (0..500).map(|seed| crashed(file.clone(), seed)).collect();
@@ -313,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_write_may_survive_an_earlier_one() {
+    fn crash_may_keep_a_later_write_and_lose_an_earlier_write() {
         let mut file = Contents::default();
         file.write(0, vec![1; 10].into());
         file.write(10, vec![2; 10].into());
@@ -324,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_of_a_failed_sync_are_seen_and_never_written_again() {
+    fn data_lost_by_failed_fsync_stays_readable_but_never_becomes_durable() {
         let mut file = Contents::default();
         file.write(0, vec![1; 100].into());
         let lost = (0..100).find_map(|seed| {
@@ -340,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_a_truncated_file_may_come_back() {
+    fn crash_may_undo_an_unsynced_truncation() {
         let mut file = Contents::durable(vec![9; 10]);
         file.truncate(4);
         let outcomes: BTreeSet<Vec<u8>> = (0..50).map(|seed| crashed(file.clone(), seed)).collect();
@@ -348,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_synced_can_be_taken_back_in_any_order_of_changes() {
+    fn undoing_random_unsynced_changes_restores_the_synced_contents() {
         let mut rng = Rng::new(1);
         for _ in 0..300 {
             let mut file = Contents::durable((0..rng.below(60)).map(|_| rng.next_u64() as u8).collect());
@@ -368,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_went_astray_is_forgotten_when_its_place_is_written_again() {
+    fn overwriting_a_lost_write_cancels_its_pending_damage() {
         let mut file = Contents::durable(vec![0; 1000]);
         let astray = Astray { fault: DiskFault::StaleWrite, offset: 100, bytes: vec![9; 50] };
         file.leads_astray(astray.clone());

@@ -1,11 +1,12 @@
-//! Counts a disk's operations and faults. A run says nothing about a fault that never happened.
+//! Counts a simulated disk's operations and faults. The counters show which faults a run really exercised,
+//! since a passing run proves nothing about a fault that never occurred.
 
 use super::OpKind;
 
-/// Makes the struct and the list of its names from one place.
+/// Generates the `Counts` struct and the display names of its counters from a single list.
 macro_rules! counts {
     ($($(#[$doc:meta])* $name:ident = $words:literal,)+) => {
-        /// Counts since the disk was created. They never decrease.
+        /// The numbers of operations and faults since the disk was created. The counters never decrease.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
         #[non_exhaustive]
         pub struct Counts {
@@ -13,12 +14,12 @@ macro_rules! counts {
         }
 
         impl Counts {
-            /// Every count with its name.
+            /// Returns each counter's display name and value.
             pub fn each(&self) -> impl Iterator<Item = (&'static str, u64)> {
                 [$(($words, self.$name)),+].into_iter()
             }
 
-            /// Adds those of another disk.
+            /// Adds each counter of `other` to the matching counter of `self`.
             pub fn add(&mut self, other: &Self) {
                 $(self.$name += other.$name;)+
             }
@@ -27,48 +28,48 @@ macro_rules! counts {
 }
 
 counts! {
-    /// Lists and reads.
+    /// The number of `List` and `ReadAt` operations.
     reads = "disk: reads",
-    /// Writes and zeroings.
+    /// The number of `WriteAt`, `Zero` and `Truncate` operations.
     writes = "disk: writes",
-    /// Syncs of files.
+    /// The number of fsyncs of files.
     syncs = "disk: syncs",
-    /// Creations, renames, removals and syncs of the directory.
+    /// The number of directory operations: creating, renaming or removing a file, or syncing the directory.
     names = "disk: operations on names",
-    /// Reads that ended with EIO.
+    /// The number of reads that failed with EIO.
     failed_reads = "disk: EIO on read",
-    /// Writes that ended with EIO, a part of them perhaps done.
+    /// The number of writes that failed with EIO, possibly after writing some of the data.
     failed_writes = "disk: EIO on write",
-    /// Syncs that ended with EIO; what they were to sync is on the medium or not.
+    /// The number of fsyncs that failed with EIO. Their data may or may not have become durable.
     failed_syncs = "disk: failed sync",
-    /// Creations, renames, removals and directory syncs that ended with EIO.
+    /// The number of creations, renames, removals and directory fsyncs that failed with EIO.
     failed_names = "disk: EIO on names",
-    /// Writes for which there was no space.
+    /// The number of writes and fsyncs that failed because the disk was full.
     full = "disk: no room",
-    /// Those of them of which a part was written.
+    /// The number of writes that stored only part of their data because the disk was full.
     short_writes = "disk: short write",
-    /// Operations that the end of a process cut off.
+    /// The number of operations that were interrupted by a process crash.
     interrupted = "disk: operation cut off by a crash",
-    /// Power failures.
+    /// The number of simulated power failures.
     power_failures = "disk: power failure",
-    /// Unsynced writes that a power failure undid.
+    /// The number of unsynced writes that were lost entirely in a power failure.
     lost_changes = "disk: unsynced write lost",
-    /// Unsynced writes of which a power failure left a part.
+    /// The number of unsynced writes that survived a power failure only in part.
     torn_writes = "disk: unsynced write torn",
-    /// Unsynced creations, renames and removals that a power failure undid.
+    /// The number of unsynced creations, renames and removals that were lost in a power failure.
     lost_names = "disk: unsynced name lost",
-    /// Writes that were acknowledged, synced, and never reached the medium.
+    /// The number of writes that were acknowledged and synced, but never reached the storage medium.
     stale_writes = "disk: stale write",
-    /// Writes that landed in another place, or whose place was hit by another one.
+    /// The number of misdirected writes, counted where the data is missing or where it overwrote other data.
     misdirected_writes = "disk: misdirected write",
-    /// Bytes that rotted.
+    /// The number of bytes corrupted by simulated bit rot.
     rotten_bytes = "disk: rotten byte",
-    /// Operations that stalled.
+    /// The number of operations that stalled.
     stalls = "disk: stall",
 }
 
 impl Counts {
-    /// Operations of this kind.
+    /// Returns the counter of performed operations of this `kind`.
     pub(super) fn performed(&mut self, kind: OpKind) -> &mut u64 {
         match kind {
             OpKind::Read => &mut self.reads,
@@ -78,7 +79,7 @@ impl Counts {
         }
     }
 
-    /// Operations of this kind that ended with EIO.
+    /// Returns the counter of operations of this `kind` that failed with EIO.
     pub(super) fn failed(&mut self, kind: OpKind) -> &mut u64 {
         match kind {
             OpKind::Read => &mut self.failed_reads,
@@ -94,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn counts_add_up_by_name() {
+    fn adding_disk_counts_sums_each_named_counter() {
         let mut sum = Counts { reads: 1, stalls: 2, ..Counts::default() };
         sum.add(&Counts { stalls: 3, ..Counts::default() });
         let nonzero: Vec<_> = sum.each().filter(|(_, count)| *count > 0).collect();

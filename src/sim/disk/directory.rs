@@ -1,14 +1,16 @@
-//! The file names of a directory: as a reader sees them, and as they are on the medium.
+//! Models the file names of a directory in two versions: what a reader sees, and what is durable on the storage
+//! medium.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::rng::Rng;
 use crate::storage::FileName;
 
-/// A file apart from its names.
+/// Identifies a file independently of its name, like a Unix inode number.
 pub(super) type Inode = u64;
 
-/// One flat directory. Changes are durable when the directory is synced, or by chance when the power fails.
+/// A directory without subdirectories. A change becomes durable when the directory is synced, or by chance in a
+/// power failure.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Directory {
     seen: BTreeMap<FileName, Inode>,
@@ -48,17 +50,17 @@ impl Change {
 }
 
 impl Directory {
-    /// The file that a name means to a reader.
+    /// Returns the inode that `name` currently refers to.
     pub(super) fn find(&self, name: FileName) -> Option<Inode> {
         self.seen.get(&name).copied()
     }
 
-    /// All names that a reader sees, ascending.
+    /// Returns all current names with their inodes, sorted by name.
     pub(super) fn names(&self) -> impl Iterator<Item = (FileName, Inode)> + '_ {
         self.seen.iter().map(|(&name, &inode)| (name, inode))
     }
 
-    /// Whether some name, seen or durable, means this file.
+    /// Returns whether a current name, a durable name or an unsynced change still refers to `inode`.
     pub(super) fn keeps(&self, inode: Inode) -> bool {
         self.seen.values().chain(self.durable.values()).any(|&kept| kept == inode)
             || self.unsynced.iter().any(
@@ -66,12 +68,12 @@ impl Directory {
             )
     }
 
-    /// Gives a file a name.
+    /// Adds a directory entry that maps `name` to `inode`.
     pub(super) fn link(&mut self, name: FileName, inode: Inode) {
         self.change(Change::Link { name, inode });
     }
 
-    /// Renames; `false` when there is no `from`.
+    /// Renames `from` to `to`. Returns `false` if `from` does not exist.
     pub(super) fn rename(&mut self, from: FileName, to: FileName) -> bool {
         let Some(inode) = self.find(from) else { return false };
         if from != to {
@@ -80,32 +82,34 @@ impl Directory {
         true
     }
 
-    /// Removes a name, if it is there.
+    /// Removes `name` from the directory, if it exists.
     pub(super) fn unlink(&mut self, name: FileName) {
         if self.seen.contains_key(&name) {
             self.change(Change::Unlink { name });
         }
     }
 
-    /// Makes all names durable.
+    /// Makes all changes to the directory durable, like an fsync of the directory.
     pub(super) fn sync(&mut self) {
         self.unsynced.clear();
         self.durable.clone_from(&self.seen);
     }
 
-    /// The names when every unsynced change is lost.
+    /// Returns a copy of the directory with all unsynced changes lost.
     pub(super) fn without_unsynced(&self) -> Self {
         Self { seen: self.durable.clone(), durable: self.durable.clone(), unsynced: Vec::new() }
     }
 
-    /// Those names with their files, ascending.
+    /// Returns the durable names with their inodes, sorted by name.
     pub(super) fn durable_names(&self) -> impl Iterator<Item = (FileName, Inode)> + '_ {
         self.durable.iter().map(|(&name, &inode)| (name, inode))
     }
 
-    /// The power fails. Unsynced changes survive or not, each for itself, except that changes which share a name keep
-    /// their order: where an earlier one is lost, so are the later ones. No file system promises more without a sync of
-    /// the directory (*All File Systems Are Not Created Equal*, OSDI'14). Yields how many were lost.
+    /// Simulates a power failure, and returns the number of unsynced changes that were lost.
+    ///
+    /// Each unsynced change survives or is lost independently, except that changes to the same name stay in
+    /// order: if an earlier change is lost, the later changes to that name are lost too. File systems guarantee
+    /// no more than this without an fsync of the directory (*All File Systems Are Not Created Equal*, OSDI'14).
     pub(super) fn crash(&mut self, rng: &mut Rng) -> u64 {
         let survive_of_4 = [0, 2, 2, 4][rng.below(4) as usize];
         let (mut lost, mut count) = (BTreeSet::new(), 0);
@@ -145,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn synced_names_survive() {
+    fn synced_directory_entries_survive_a_crash() {
         let mut directory = Directory::default();
         directory.link(OLD, 1);
         assert!(directory.rename(OLD, NEW));
@@ -154,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rename_is_all_or_nothing() {
+    fn rename_is_atomic_across_a_crash() {
         let mut directory = Directory::default();
         directory.link(NEW, 1);
         directory.link(OLD, 2);
@@ -166,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removal_may_overtake_a_creation_of_another_name() {
+    fn crash_may_keep_a_removal_and_lose_an_earlier_file_creation() {
         let mut directory = Directory::default();
         directory.link(OLD, 1);
         directory.sync();
@@ -178,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_never_has_two_names() {
+    fn crash_after_two_renames_leaves_the_file_with_exactly_one_name() {
         let mut directory = Directory::default();
         directory.link(OLD, 1);
         directory.sync();
@@ -190,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_not_renamed() {
+    fn renaming_or_removing_a_missing_file_changes_nothing() {
         let mut directory = Directory::default();
         assert!(!directory.rename(OLD, NEW));
         directory.unlink(OLD);

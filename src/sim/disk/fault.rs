@@ -1,87 +1,96 @@
-//! Disk faults, and how a node must react to each (`storage_rows`). Tests and random runs cause
-//! them.
+//! The disk faults that tests and random runs can inject, and how a node must react to each. Case numbers refer
+//! to the list of disk faults in the manual (`docs::disk_faults`).
 
 use crate::node::Fault;
 use crate::raft::LogIndex;
 use crate::sim::census::met;
 use crate::storage::FileName;
 
-/// A single fault of a disk.
+/// A fault that can be injected into a simulated disk. Case numbers refer to the manual's page
+/// `docs::disk_faults`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DiskFault {
-    /// A read or list fails with EIO (`storage_rows` 8).
+    /// A read or a directory listing fails with EIO (case 8 in `docs::disk_faults`).
     FailedRead,
-    /// A write fails with EIO after a part of it (row 4).
+    /// A write fails with EIO after storing part of its data (case 4 in `docs::disk_faults`).
     FailedWrite,
-    /// A sync fails with EIO (row 4).
+    /// An fsync fails with EIO (case 4 in `docs::disk_faults`).
     FailedSync,
-    /// A creation, rename, removal or sync of the directory fails with EIO (row 4).
+    /// Creating, renaming or removing a file, or syncing the directory, fails with EIO (case 4 in
+    /// `docs::disk_faults`).
     FailedNames,
-    /// Almost no space is left until [`Disk::set_capacity`](super::Disk::set_capacity) is called
-    /// (row 7).
+    /// The disk is almost full until [`Disk::set_capacity`](super::Disk::set_capacity) is called (case 7 in
+    /// `docs::disk_faults`).
     Full,
-    /// Every operation takes ten times as long until
-    /// [`Disk::set_weather`](super::Disk::set_weather) is called (row 6).
+    /// Every operation takes ten times as long until [`Disk::set_weather`](super::Disk::set_weather) is called
+    /// (case 6 in `docs::disk_faults`).
     Slow,
-    /// A bit flips in a record that was provably synced (row 2).
+    /// A bit flips in a log record that is known to have been synced (case 2 in `docs::disk_faults`).
     RottenRecord,
-    /// A bit flips in the header of a segment whose first record was provably synced (row 2).
+    /// A bit flips in the header of a log segment whose first record is known to have been synced (case 2 in
+    /// `docs::disk_faults`).
     RottenSegmentHeader,
-    /// The header of a provably synced record has wrong lengths (row 10).
+    /// A length field is corrupted in the header of a log record that is known to have been synced (case 10 in
+    /// `docs::disk_faults`).
     WildLength,
-    /// A bit flips in the snapshot before the log (row 14).
+    /// A bit flips in the snapshot that the log continues from (case 14 in `docs::disk_faults`).
     RottenSnapshot,
-    /// The snapshot before the log is truncated (row 14).
+    /// The snapshot that the log continues from is truncated (case 14 in `docs::disk_faults`).
     ShortSnapshot,
-    /// A bit flips in one copy of the latest vote (row 16).
+    /// A bit flips in one of the two stored copies of the latest vote (case 16 in `docs::disk_faults`).
     RottenVoteCopy,
-    /// Bits flip in both copies of the latest vote, and a provably synced record follows it (row
-    /// 16).
+    /// Bits flip in both stored copies of the latest vote, while a synced log record refers to that vote, so
+    /// the loss is detectable (case 16 in `docs::disk_faults`).
     RottenVote,
-    /// A bit flips in one copy of the identity.
+    /// A bit flips in one of the two copies in the node's identity file.
     RottenIdentityCopy,
-    /// Bits flip in both copies of the identity (row 18).
+    /// Bits flip in both copies in the node's identity file (case 18 in `docs::disk_faults`).
     RottenIdentity,
-    /// The identity or the vote has a version that this build does not know (row 22).
+    /// The identity file or the vote file has a format version that this build does not know (case 22 in
+    /// `docs::disk_faults`).
     UnknownVersion,
-    /// A provably synced record was never written to the medium (row 11).
+    /// A log record that is known to have been synced never reached the storage medium (case 11 in
+    /// `docs::disk_faults`).
     StaleWrite,
-    /// A provably synced record was written over another one instead of to its own place (row 11).
+    /// A log record that is known to have been synced overwrote another record instead of landing at its own
+    /// position (case 11 in `docs::disk_faults`).
     MisdirectedWrite,
-    /// The disk is replaced by an empty one with the same node id (row 19): `Cluster::wipe`.
+    /// The disk is replaced by an empty disk, and the node keeps its id (case 19 in `docs::disk_faults`).
+    /// Inject this fault with `Cluster::wipe`.
     Wiped,
-    /// The disk is restored to an earlier state that other nodes remember (row 19):
-    /// `Cluster::roll_back`.
+    /// The disk is rolled back to a state older than what the node has acknowledged to its peers (case 19 in
+    /// `docs::disk_faults`). Inject this fault with `Cluster::roll_back`.
     RolledBack,
 }
 
 /// How a node must react to a fault of its disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Expectation {
-    /// It continues, and nothing is lost.
+    /// The node keeps running and loses no data.
     Survives,
-    /// The process that meets the fault halts.
+    /// The process halts when it encounters the fault.
     Halts {
-        /// The exit code.
+        /// The expected exit code of the process.
         exit_code: u8,
-        /// What the reason says, among other things.
+        /// Phrases that the error message must contain.
         says: Vec<String>,
     },
-    /// The node refuses to start, or to take part.
+    /// The node refuses to start, or to participate in the cluster.
     Refuses {
-        /// The exit code.
+        /// The expected exit code of the process.
         exit_code: u8,
-        /// What the reason says, among other things.
+        /// Phrases that the error message must contain.
         says: Vec<String>,
     },
 }
 
 impl Expectation {
-    /// Whether a node reacted as expected. `fault` is the reason for which it halted, if it did.
+    /// Checks that a node reacted as expected. `fault` is the error with which the node halted, or `None` if it
+    /// is still running.
     ///
     /// # Errors
     ///
-    /// What the node did instead, in words.
+    /// Returns a description of what the node did instead.
     pub fn met_by(&self, fault: Option<&Fault>) -> Result<(), String> {
         let (phrases, text) = match (self, fault) {
             (Self::Survives, None) => return Ok(()),
@@ -104,7 +113,7 @@ impl Expectation {
 }
 
 impl DiskFault {
-    /// Every fault.
+    /// All variants of `DiskFault`.
     pub const ALL: [Self; 20] = [
         Self::FailedRead,
         Self::FailedWrite,
@@ -128,7 +137,7 @@ impl DiskFault {
         Self::RolledBack,
     ];
 
-    /// How a node must react, wherever the fault is on the disk.
+    /// Returns how a node must react to this fault, regardless of where on the disk it occurs.
     pub fn expected(&self) -> Expectation {
         let refuses = |exit_code, says: &str| Expectation::Refuses { exit_code, says: [says.into()].into() };
         match self {
@@ -152,7 +161,8 @@ impl DiskFault {
         }
     }
 
-    /// The name under which a refused start is counted. `None` if the fault is no reason to refuse.
+    /// Returns the name of the coverage counter for a start that was refused because of this fault. Returns
+    /// `None` if the fault does not make a node refuse to start.
     pub fn refusal(&self) -> Option<&'static str> {
         Some(match self {
             Self::FailedRead
@@ -175,8 +185,8 @@ impl DiskFault {
         })
     }
 
-    /// Whether the fault damages data on the disk, and so must happen while no process uses the
-    /// disk. A running process has already read the data, and may write it again.
+    /// Returns whether the fault damages stored data, and therefore must be injected while the node is down. A
+    /// running process has already read the data, and might overwrite the damage.
     pub fn while_down(&self) -> bool {
         match self {
             Self::FailedRead
@@ -203,26 +213,28 @@ impl DiskFault {
     }
 }
 
-/// Synced data that a disk has lost.
+/// A record of synced data that a disk has lost through an injected fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Wound {
-    /// By which fault.
+    /// The fault that caused the loss.
     pub fault: DiskFault,
-    /// In which file.
+    /// The damaged file.
     pub file: FileName,
-    /// Where what is lost begins.
+    /// The byte offset in the file at which the lost data begins.
     pub offset: u64,
-    /// The first lost index, if it is a record of the log.
+    /// The first lost log index, if the lost data is a log record.
     pub index: Option<LogIndex>,
 }
 
 impl Wound {
-    /// How the next start must fail. The error names the place.
+    /// Returns how the node's next start must fail. The error message must also name the location of the
+    /// damage.
     pub fn expected(&self) -> Expectation {
         let mut expected = self.fault.expected();
         let place = match self.index {
             Some(index) => format!("{} at offset {}, log index {index}", self.file, self.offset),
-            // Of a segment that does not begin it is known only where the one before it ends.
+            // If a segment's header is damaged, recovery only knows where the previous segment ends. Require
+            // only that the error names some log index.
             None if matches!(self.file, FileName::Segment(_)) => "log index".into(),
             None => self.file.to_string(),
         };

@@ -1,15 +1,23 @@
-//! A simulated disk with one data directory. It performs [`DiskOp`]s, and loses whatever the
-//! contract allows it to lose.
+//! A simulated disk that holds one data directory. It executes [`DiskOp`]s, and may lose any data that the
+//! storage contract does not require it to keep.
 //!
-//! Bytes are durable after a [`Sync`](DiskOp::Sync) of their file, names after a
-//! [`SyncDirectory`](DiskOp::SyncDirectory). When the power fails ([`Disk::crash`]), any part of
-//! the rest may survive, torn at any byte. When only the process ends ([`Disk::interrupt`]),
-//! everything survives, as it does in an operating system's cache.
+//! File contents are durable after a [`Sync`](DiskOp::Sync) of the file, and file names after a
+//! [`SyncDirectory`](DiskOp::SyncDirectory). In a power failure ([`Disk::crash`]), any subset of the unsynced
+//! changes may survive, and a write may be torn at any byte. If only the process crashes ([`Disk::interrupt`]),
+//! everything survives, as it does in the operating system's page cache.
 //!
-//! Beyond the contract, a disk fails as its [`DiskWeather`] says, or by a [`DiskFault`] that a test
-//! causes. Every fault has an [`Expectation`]: how the node must react. A disk never loses data in
-//! a way that looks exactly like a torn write (`storage_rows` 3), because a node cannot notice
-//! that.
+//! The disk can also fail in ways that the contract does not allow: randomly, at the rates in its
+//! [`DiskWeather`], or through a [`DiskFault`] that a test injects. Every fault has an [`Expectation`], which
+//! says how the node must react. The disk never loses synced data in a way that looks exactly like a torn write
+//! (case 3 in `docs::disk_faults`), because no node can detect that.
+//!
+//! * `contents.rs` models the bytes of one file, and `directory.rs` the file names.
+//! * `fault.rs` lists the faults and the reaction that each requires.
+//! * `strike.rs` injects a fault at a position where the node must detect it.
+//! * `astray.rs` simulates lost and misdirected writes.
+//! * `weather.rs` has the rates of random faults and the latencies.
+//! * `counts.rs` counts operations and faults.
+//! * `tests.rs` tests the disk as a whole.
 
 mod astray;
 mod contents;
@@ -36,30 +44,32 @@ use crate::rng::Rng;
 use crate::storage::{DiskError, DiskJob, DiskOp, DiskReply, DiskResult, FileName};
 use crate::time::Micros;
 
-/// The operating system's number for an input/output error.
+/// The `errno` value for an input/output error.
 const EIO: i32 = 5;
 
-/// Of a million syncs on a disk that is nearly full, so many find out that there is no space for what was written.
+/// The probability, in parts per million, that an fsync fails with "no space" while the disk's capacity is
+/// limited.
 const FULL_IN_SYNC: u32 = 100_000;
 
-/// Longer files are refused, so that a wild offset cannot exhaust the simulator's memory.
+/// The maximum file length in bytes. Writes beyond it fail, so that a bogus offset cannot exhaust the
+/// simulator's memory.
 const MAX_FILE: u64 = 1 << 28;
 
-/// Kinds of operations, which faults distinguish.
+/// The category of a disk operation. Faults are injected and counted by category.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum OpKind {
-    /// `List` and `ReadAt`.
+    /// The operations `List` and `ReadAt`.
     Read,
-    /// `WriteAt`, `Zero` and `Truncate`.
+    /// The operations `WriteAt`, `Zero` and `Truncate`.
     Write,
-    /// `Sync`.
+    /// The operation `Sync`, which fsyncs a file.
     Sync,
-    /// `Create`, `Recycle`, `Rename`, `Remove` and `SyncDirectory`.
+    /// The directory operations `Create`, `Recycle`, `Rename`, `Remove` and `SyncDirectory`.
     Names,
 }
 
 impl OpKind {
-    /// The kind of `op`.
+    /// Returns the category of `op`.
     #[deny(clippy::wildcard_enum_match_arm)]
     pub fn of(op: &DiskOp) -> Self {
         match op {
@@ -76,43 +86,43 @@ impl OpKind {
     }
 }
 
-/// A fault that is set to strike once.
+/// A one-shot fault that is scheduled for a future disk operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Trap {
     /// An operation of this kind fails with EIO.
     Fails(OpKind),
-    /// A sync finds no free space, and the written data is lost. This happens only to files that
-    /// are not in use yet.
+    /// An fsync fails for lack of space, and the written data may be lost. This happens only to files that are
+    /// not in use yet.
     FullInSync,
-    /// A write to the log does not reach the medium.
+    /// A write to the log is acknowledged but never reaches the storage medium.
     Stale,
-    /// A write to the log ends up in another place.
+    /// A write to the log lands at the wrong position.
     Misdirected,
 }
 
-/// One disk. A clone is an image of it, to restore it later.
+/// A simulated disk. A clone serves as a disk image, which `restore` can bring back later.
 #[derive(Debug, Clone, Default)]
 pub struct Disk {
     names: Directory,
     files: BTreeMap<Inode, Contents>,
     last_inode: Inode,
-    /// What of the files was lost although it was synced.
+    /// The synced data that this disk has lost through injected faults.
     wounds: Vec<Wound>,
-    /// Most bytes of all files together.
+    /// The maximum total size of all files in bytes, or `None` for no limit.
     capacity: Option<u64>,
     weather: DiskWeather,
-    /// For each trap, how many more operations it lets pass.
+    /// The scheduled one-shot faults, each with the number of matching operations to skip before it triggers.
     traps: BTreeMap<Trap, u64>,
     counts: Counts,
 }
 
 impl Disk {
-    /// An empty disk of unlimited size.
+    /// Creates an empty disk of unlimited size.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A disk with these files, all of them durable.
+    /// Creates a disk that holds the given files, all of them durable.
     pub fn with_files(files: impl IntoIterator<Item = (FileName, Vec<u8>)>) -> Self {
         let mut disk = Self::new();
         for (name, bytes) in files {
@@ -128,61 +138,66 @@ impl Disk {
         self.capacity = capacity;
     }
 
-    /// Whether there is a bound.
+    /// Returns whether the disk's capacity is limited.
     pub(crate) fn is_bounded(&self) -> bool {
         self.capacity.is_some()
     }
 
-    /// Leaves so many bytes free.
+    /// Limits the capacity so that exactly `free` bytes remain free.
     pub fn fill_up(&mut self, free: u64) {
         self.capacity = Some(self.used().saturating_add(free));
     }
 
-    /// Sets how often each fault happens, and how slow the disk is.
+    /// Sets the rates of random faults and the latency of the disk.
     pub fn set_weather(&mut self, weather: DiskWeather) {
         self.weather = weather;
     }
 
-    /// How often each fault happens, and how slow the disk is.
+    /// Returns the rates of random faults and the latency of the disk.
     pub fn weather(&self) -> &DiskWeather {
         &self.weather
     }
 
-    /// Operations and faults so far.
+    /// Returns the counters of operations performed and faults injected so far.
     pub fn counts(&self) -> &Counts {
         &self.counts
     }
 
-    /// Makes one operation of `kind` fail with EIO, after `skip` others.
+    /// Schedules a failure: the next `skip` operations of this `kind` are skipped, and the operation after them
+    /// fails with EIO.
     pub fn fail_after(&mut self, kind: OpKind, skip: u64) {
         self.traps.insert(Trap::Fails(kind), skip);
     }
 
-    /// Makes one sync fail for want of space, after `skip` others. The written data is lost. This
-    /// affects only files that are not in use yet: a snapshot that is being saved or received, or a
-    /// spare segment. While the disk's [capacity](Self::set_capacity) is limited, this also happens
-    /// at random. The log and the vote have their space allocated before they are written.
+    /// Schedules an fsync to fail for lack of space, after skipping `skip` eligible fsyncs. The written data
+    /// may be lost.
+    ///
+    /// Only files that are not in use yet are eligible: a snapshot that is being saved or received, or a spare
+    /// segment. The log and the vote file are exempt, because their space is allocated before they are written.
+    /// While the disk's [capacity](Self::set_capacity) is limited, this fault also happens at random.
     pub fn lose_in_sync_after(&mut self, skip: u64) {
         self.traps.insert(Trap::FullInSync, skip);
     }
 
-    /// Cancels all planned failures. Only the weather makes operations fail from now on.
+    /// Cancels all scheduled one-shot faults. Random faults (`DiskWeather`) continue.
     pub fn disarm(&mut self) {
         self.traps.clear();
     }
 
-    /// Makes one write to the log disappear, after `skip` others. It is acknowledged, but does not
-    /// reach the medium.
+    /// Schedules a lost write: after `skip` more writes to the log, the next write is acknowledged but never
+    /// reaches the storage medium.
     pub fn go_stale_after(&mut self, skip: u64) {
         self.traps.insert(Trap::Stale, skip);
     }
 
-    /// Makes one write to the log end up in another place, after `skip` others.
+    /// Schedules a misdirected write: after `skip` more writes to the log, the next write lands at the wrong
+    /// position.
     pub fn misdirect_after(&mut self, skip: u64) {
         self.traps.insert(Trap::Misdirected, skip);
     }
 
-    /// Flips the bits of `mask` in one byte of the medium. Does nothing after the end of the file.
+    /// Simulates bit rot by flipping the bits of `mask` in the byte at `offset`. Does nothing if `offset` is
+    /// past the end of the file.
     pub fn rot(&mut self, file: FileName, offset: u64, mask: u8) {
         if let Some(&byte) = self.read(file).and_then(|bytes| bytes.get(offset as usize)) {
             self.counts.rotten_bytes += 1;
@@ -190,43 +205,42 @@ impl Disk {
         }
     }
 
-    /// The contents of `file` as a reader sees them, if it exists.
+    /// Returns the contents of `file`, including unsynced changes, or `None` if it does not exist.
     pub fn read(&self, file: FileName) -> Option<&[u8]> {
         Some(self.files.get(&self.names.find(file)?)?.seen())
     }
 
-    /// All files with their lengths, in ascending order.
+    /// Returns all files with their lengths, sorted by name.
     pub fn list(&self) -> Vec<(FileName, u64)> {
         self.contents_by_name().map(|(name, contents)| (name, contents.seen().len() as u64)).collect()
     }
 
-    /// Total size of all files, in bytes.
+    /// Returns the total size of all files, in bytes.
     pub fn used(&self) -> u64 {
         self.contents_by_name().map(|(_, contents)| contents.seen().len() as u64).sum()
     }
 
-    /// Whether nothing would be lost if the power failed now and everything that can be lost were
-    /// lost.
+    /// Returns whether `file` exists and has no unsynced changes to its contents.
     pub fn is_synced(&self, file: FileName) -> bool {
         self.names.find(file).and_then(|inode| self.files.get(&inode)).is_some_and(Contents::is_synced)
     }
 
-    /// Whether a file looks complete to a reader, although a failed sync left parts of it
-    /// unwritten.
+    /// Returns whether some file has data that exists only in the page cache. After a failed fsync, a file
+    /// looks complete to a reader although parts of it never reached the storage medium.
     pub fn has_cache_only(&self) -> bool {
         self.contents_by_name().any(|(_, contents)| contents.is_cache_only())
     }
 
-    /// The disk after a power failure in which everything that can be lost is lost. No more faults
-    /// happen.
+    /// Returns a copy of the disk after a worst-case power failure, in which all unsynced changes are lost. The
+    /// copy injects no faults.
     pub fn without_unsynced(&self) -> Self {
         let files = self.files.iter().map(|(&inode, contents)| (inode, contents.without_unsynced()));
         let (names, last_inode) = (self.names.without_unsynced(), self.last_inode);
         Self { names, files: files.collect(), last_inode, ..Self::new() }
     }
 
-    /// Runs a job on the state after a power failure in which everything that can be lost is lost.
-    /// The disk itself does not change. Data that the job only reads is not copied.
+    /// Runs `job` on the state that a worst-case power failure would leave, with all unsynced changes lost. The
+    /// disk itself does not change. The whole disk is copied only if the job does more than list and read.
     pub fn run_on_durable(&self, job: &mut impl DiskJob) {
         let named = self.names.durable_names();
         let files: BTreeMap<FileName, Cow<'_, [u8]>> =
@@ -251,26 +265,25 @@ impl Disk {
         }
     }
 
-    /// Deletes all data. Weather and counts stay.
+    /// Deletes all data, but keeps the fault rates and the counters.
     pub fn erase(&mut self) {
         self.restore(Self::new());
     }
 
-    /// Replaces all data by that of `image`. Weather and counts stay.
+    /// Replaces all data with that of `image`, but keeps the fault rates and the counters.
     pub fn restore(&mut self, image: Self) {
         let Self { names, files, last_inode, wounds, .. } = image;
         (self.names, self.files, self.last_inode, self.wounds) = (names, files, last_inode, wounds);
     }
 
-    /// How long the next operation takes. `None` stands for no operation.
+    /// Draws the latency of the operation `op`. Pass `None` for a job that performs no disk operation.
     pub fn duration(&mut self, op: Option<&DiskOp>, rng: &mut Rng) -> Micros {
         let (takes, stalls) = self.weather.pace.draw(op, rng);
         self.counts.stalls += u64::from(stalls);
         takes
     }
 
-    /// Performs one operation. `rng` decides whether it fails, and how much of a failed one reaches
-    /// the medium.
+    /// Performs one operation. `rng` decides whether it fails and, if so, how much of it still takes effect.
     pub fn perform(&mut self, op: &DiskOp, rng: &mut Rng) -> DiskResult {
         let kind = OpKind::of(op);
         *self.counts.performed(kind) += 1;
@@ -328,7 +341,8 @@ impl Disk {
         Ok(DiskReply::Done)
     }
 
-    /// Ends the process during `op`. A part of the operation is done, and nobody learns its result.
+    /// Simulates a process crash in the middle of `op`. The operation may take effect partly, and its result is
+    /// never reported.
     pub fn interrupt(&mut self, op: &DiskOp, rng: &mut Rng) {
         self.counts.interrupted += 1;
         self.do_in_part(op, rng);
@@ -336,7 +350,7 @@ impl Disk {
 
     fn do_in_part(&mut self, op: &DiskOp, rng: &mut Rng) {
         let part = |len: usize, rng: &mut Rng| rng.below(len as u64 + 1) as usize;
-        // Whether it would have succeeded does not matter any more.
+        // Ignore the result: the operation counts as interrupted or failed either way.
         let _ = match op {
             DiskOp::WriteAt { file, offset, data } => {
                 let mut data = whole(data);
@@ -356,12 +370,14 @@ impl Disk {
             {
                 self.do_it(op, rng).map(|_| ())
             }
-            // A sync that is cut off has written some of what it was to write: that is what `crash` decides anyway.
+            // An interrupted fsync may have persisted some of the data. That needs no handling here, because
+            // `crash` already keeps a random subset of the unsynced changes.
             _ => Ok(()),
         };
     }
 
-    /// The power fails. `rng` decides which unsynced data survives, and lost writes become visible.
+    /// Simulates a power failure. `rng` decides which unsynced changes survive. Lost and misdirected writes
+    /// become visible, because the page cache is gone.
     pub fn crash(&mut self, rng: &mut Rng) {
         self.counts.power_failures += 1;
         for contents in self.files.values_mut() {
@@ -372,7 +388,7 @@ impl Disk {
         self.show_astray();
     }
 
-    /// Runs a job to its end.
+    /// Runs `job` to completion on this disk.
     pub fn run(&mut self, job: &mut impl DiskJob, rng: &mut Rng) {
         let mut last = None;
         while let Some(op) = job.next(last.take()) {
@@ -391,7 +407,8 @@ impl Disk {
             && self.springs(Trap::FullInSync, share, rng)
     }
 
-    /// Whether a fault strikes now: because a trap was set, or by chance, `share` times in a million.
+    /// Returns whether the fault `trap` hits the current operation, either because it was scheduled or
+    /// randomly, with a probability of `share` parts per million.
     fn springs(&mut self, trap: Trap, share: u32, rng: &mut Rng) -> bool {
         if self.traps.is_empty() && share == 0 {
             return false;
@@ -434,7 +451,7 @@ impl Disk {
         data.truncate(fits);
         self.counts.full += u64::from(short);
         self.counts.short_writes += u64::from(short && fits > 0);
-        // A short write has happened as far as it went.
+        // A write that runs out of space still stores the bytes that fit.
         let contents = self.contents(file)?;
         if !data.is_empty() {
             contents.write(start, data);
@@ -451,7 +468,7 @@ impl Disk {
         Ok(())
     }
 
-    /// The greatest length that `file` may have.
+    /// Returns the maximum length that `file` can reach, given the free space on the disk.
     fn room(&mut self, file: FileName) -> Result<u64, DiskError> {
         let Some(capacity) = self.capacity else { return Ok(MAX_FILE) };
         let own = self.contents(file)?.seen().len() as u64;
@@ -480,14 +497,15 @@ impl Disk {
     }
 }
 
-/// What a read finds: fewer bytes than it asked for at the end of the file.
+/// Returns up to `len` bytes starting at `offset`. Like a real read, it returns fewer bytes at the end of the
+/// file.
 fn chunk(bytes: &[u8], offset: u64, len: u64) -> Bytes {
     let start = bytes.len().min(usize::try_from(offset).unwrap_or(usize::MAX));
     let end = bytes.len().min(start.saturating_add(usize::try_from(len).unwrap_or(usize::MAX)));
     Bytes::copy_from_slice(&bytes[start..end])
 }
 
-/// The pieces of a write as one.
+/// Concatenates the chunks of a write into a single buffer.
 fn whole(data: &[Bytes]) -> Bytes {
     match data {
         [only] => only.clone(),
@@ -495,7 +513,7 @@ fn whole(data: &[Bytes]) -> Bytes {
     }
 }
 
-/// Zeros without memory of their own, unless they are very many.
+/// Returns `len` zero bytes. Lengths up to 128 KiB use a static buffer and need no allocation.
 fn zeros(len: usize) -> Bytes {
     static ZEROS: [u8; 1 << 17] = [0; 1 << 17];
     ZEROS.get(..len).map_or_else(|| vec![0; len].into(), Bytes::from_static)

@@ -1,4 +1,5 @@
-//! Damages data on a disk in places where a node must notice it.
+//! Injects faults into a simulated disk. Stored data is damaged only at positions where the node is able to
+//! detect the damage, so that a test can require the node to report it.
 
 use super::{Disk, DiskFault, Expectation, OpKind, Wound};
 use crate::node::Fault;
@@ -7,16 +8,18 @@ use crate::storage::FileName;
 use crate::storage::survey::{self, Part, Survey};
 
 impl Disk {
-    /// Causes a fault in a place that `rng` chooses, and returns how the node must react. `None` if
-    /// the disk has no data that this fault could damage and that would surely be missed, or if the
-    /// fault needs more than one disk ([`DiskFault::Wiped`], [`DiskFault::RolledBack`]).
+    /// Injects `fault` at a position chosen by `rng`, and returns how the node must react.
+    ///
+    /// Returns `None` if the disk holds no data whose damage by this fault is certain to be detected, or if the
+    /// fault needs a second disk ([`DiskFault::Wiped`], [`DiskFault::RolledBack`]).
     pub fn strike(&mut self, fault: DiskFault, rng: &mut Rng) -> Option<Expectation> {
         match fault {
             DiskFault::FailedRead => self.fail_after(OpKind::Read, rng.below(4)),
             DiskFault::FailedWrite => self.fail_after(OpKind::Write, rng.below(20)),
             DiskFault::FailedSync => self.fail_after(OpKind::Sync, rng.below(20)),
             DiskFault::FailedNames => self.fail_after(OpKind::Names, rng.below(4)),
-            // Less than a snapshot takes, or enough for some.
+            // Leave either too little free space for a snapshot (under 2 KiB), or enough for a few (under 100
+            // KiB).
             DiskFault::Full => {
                 let most = if rng.chance(1, 2) { 2 << 10 } else { 100 << 10 };
                 self.fill_up(rng.below(most));
@@ -39,17 +42,18 @@ impl Disk {
         Some(fault.expected())
     }
 
-    /// The synced data that was lost. The next start must fail because of one of these losses.
+    /// Returns the synced data that this disk has lost. If the list is not empty, the node's next start must
+    /// fail because of one of these losses.
     pub fn wounds(&self) -> &[Wound] {
         &self.wounds
     }
 
-    /// Whether the result of a start is what the losses require: an error that names one of them,
-    /// or no error if there is none.
+    /// Checks the result of a node's start (`fault`) against the data that this disk has lost. The start must
+    /// fail with an error that names one of the losses, or succeed if there are none.
     ///
     /// # Errors
     ///
-    /// What the node did instead, in words.
+    /// Returns a description of what the node did instead.
     pub fn judge_start(&self, fault: Option<&Fault>) -> Result<(), String> {
         let verdicts: Vec<_> = self.wounds.iter().map(|wound| wound.expected().met_by(fault)).collect();
         match verdicts.iter().find(|verdict| verdict.is_ok()).or(verdicts.first()) {
@@ -58,12 +62,13 @@ impl Disk {
         }
     }
 
-    /// Where which data is on the disk, as a reader sees it. `None` unless the disk belongs to a
-    /// member.
+    /// Returns the positions of the identity, vote, log records and snapshot on the disk. Returns `None` if the
+    /// disk does not belong to a cluster member.
     pub fn survey(&self) -> Option<Survey> {
         Survey::of(self.contents_by_name().map(|(name, contents)| (name, contents.seen())))
     }
 
+    /// Damages stored data as `fault` describes, and returns the reaction that the node's next start must show.
     fn spoil_by(&mut self, fault: DiskFault, rng: &mut Rng) -> Option<Expectation> {
         let survey = self.survey()?;
         let wound = match fault {
@@ -100,7 +105,8 @@ impl Disk {
                 let records: Vec<_> = survey.proven().collect();
                 let record = *pick(&records, rng)?;
                 let length = *pick(&record.lengths(), rng)?;
-                // Of a length that no file has, or of one that is just too long.
+                // Draw the magnitude at random, so that the bogus length ranges from plausible to larger than
+                // any file.
                 let most = u64::MAX >> rng.below(60);
                 self.spoil(length.file, length.offset, &(most - rng.below(7)).to_le_bytes());
                 Wound { index: Some(record.index), ..wound(fault, &record.part) }
@@ -113,7 +119,8 @@ impl Disk {
         Some(wound.expected())
     }
 
-    /// The snapshot that the log goes on from, if its file is as long as the log says.
+    /// Returns the snapshot that the log continues from, if its file has the length that the log records for
+    /// it.
     fn whole_snapshot(&self, survey: &Survey) -> Option<Part> {
         survey.snapshot.filter(|s| self.read(s.file).map(<[u8]>::len) == Some(s.len as usize))
     }
@@ -165,7 +172,7 @@ impl Disk {
     }
 }
 
-/// Whether the record is the first of the segment with this header.
+/// Returns whether `record` is the first record of the segment that begins with `header`.
 pub(super) fn follows(header: &Part, record: &Part) -> bool {
     record.file == header.file && record.offset == header.offset + header.len
 }

@@ -1,4 +1,5 @@
-//! A disk by itself: what it performs, refuses and forgets.
+//! Tests of the simulated disk: its operations, what it loses in a crash, and how a single node reacts to each
+//! injected fault.
 
 use super::*;
 use crate::kv::{Call, KvStore, parse};
@@ -16,14 +17,15 @@ fn write(file: FileName, offset: u64, data: &'static [u8]) -> DiskOp {
     DiskOp::WriteAt { file, offset, data: smallvec![Bytes::from_static(data)] }
 }
 
-/// Performs all of them; none may fail.
+/// Performs `ops` in order, and panics if any operation fails.
 fn perform(disk: &mut Disk, ops: &[DiskOp]) {
     for op in ops {
         disk.perform(op, &mut Rng::new(0)).expect("performs");
     }
 }
 
-/// Temporary name, write, sync, rename, sync of the directory (`storage_rows` 12), in ten steps and more.
+/// Returns the operations that replace a file atomically: create a temporary file, write, fsync, rename, and
+/// fsync the directory (case 12 in `docs::disk_faults`).
 fn replacement(data: &'static [u8]) -> [DiskOp; 5] {
     [
         DiskOp::Create { file: TEMPORARY },
@@ -35,7 +37,7 @@ fn replacement(data: &'static [u8]) -> [DiskOp; 5] {
 }
 
 #[test]
-fn reads_are_short_only_at_the_end() {
+fn read_returns_fewer_bytes_only_at_the_end_of_the_file() {
     let mut disk = Disk::with_files([(FILE, b"hello".to_vec())]);
     let mut read = |offset, len| disk.perform(&DiskOp::ReadAt { file: FILE, offset, len }, &mut Rng::new(0));
     assert_eq!(read(1, 3), Ok(DiskReply::Bytes(Bytes::from_static(b"ell"))));
@@ -46,7 +48,7 @@ fn reads_are_short_only_at_the_end() {
 }
 
 #[test]
-fn row_12_a_replaced_file_is_the_old_or_the_new_one_after_a_crash_anywhere() {
+fn row_12_crash_during_file_replacement_leaves_the_old_or_the_new_contents() {
     let ops = replacement(b"new");
     for seed in 0..300 {
         let mut rng = Rng::new(seed);
@@ -65,7 +67,7 @@ fn row_12_a_replaced_file_is_the_old_or_the_new_one_after_a_crash_anywhere() {
 }
 
 #[test]
-fn a_rename_without_the_sync_before_it_loses_the_bytes() {
+fn rename_without_prior_fsync_can_lose_the_contents_in_a_crash() {
     let ops = replacement(b"new");
     let careless = [ops[0].clone(), ops[1].clone(), ops[3].clone(), ops[4].clone()];
     let torn = |seed| {
@@ -78,7 +80,7 @@ fn a_rename_without_the_sync_before_it_loses_the_bytes() {
 }
 
 #[test]
-fn a_killed_process_loses_nothing_that_was_written() {
+fn process_crash_keeps_completed_unsynced_writes() {
     let mut disk = Disk::new();
     perform(&mut disk, &replacement(b"old")[..2]);
     disk.interrupt(&write(TEMPORARY, 3, b"more"), &mut Rng::new(3));
@@ -87,7 +89,7 @@ fn a_killed_process_loses_nothing_that_was_written() {
 }
 
 #[test]
-fn a_full_disk_writes_short_and_says_so() {
+fn write_to_a_full_disk_stores_what_fits_and_returns_no_space() {
     let mut disk = Disk::with_files([(FILE, b"0123456789".to_vec())]);
     perform(&mut disk, &[DiskOp::Create { file: TEMPORARY }]);
     disk.set_capacity(Some(12));
@@ -100,7 +102,7 @@ fn a_full_disk_writes_short_and_says_so() {
 }
 
 #[test]
-fn a_fault_strikes_once_at_its_place() {
+fn fail_after_fails_only_the_scheduled_operation() {
     let mut disk = Disk::with_files([(FILE, b"x".to_vec())]);
     disk.fail_after(OpKind::Read, 1);
     let results: Vec<bool> = (0..3).map(|_| disk.perform(&DiskOp::List, &mut Rng::new(0)).is_ok()).collect();
@@ -108,7 +110,7 @@ fn a_fault_strikes_once_at_its_place() {
 }
 
 #[test]
-fn row_04_after_a_failed_sync_the_next_one_promises_nothing_about_old_bytes() {
+fn row_04_retrying_a_failed_fsync_does_not_make_the_data_durable() {
     let lost = |seed| {
         let mut rng = Rng::new(seed);
         let mut disk = Disk::with_files([(FILE, Vec::new())]);
@@ -124,7 +126,7 @@ fn row_04_after_a_failed_sync_the_next_one_promises_nothing_about_old_bytes() {
 }
 
 #[test]
-fn row_07_a_sync_without_space_loses_what_was_written_unless_the_file_is_begun_anew() {
+fn row_07_fsync_without_space_can_lose_data_unless_the_file_is_rewritten() {
     let lost = |again: bool, seed| {
         let mut rng = Rng::new(seed);
         let mut disk = Disk::new();
@@ -144,7 +146,7 @@ fn row_07_a_sync_without_space_loses_what_was_written_unless_the_file_is_begun_a
 }
 
 #[test]
-fn wild_offsets_are_refused() {
+fn write_with_a_huge_offset_or_length_fails() {
     let mut disk = Disk::with_files([(FILE, Vec::new())]);
     let far = DiskOp::WriteAt { file: FILE, offset: u64::MAX, data: smallvec![Bytes::from_static(b"x")] };
     assert!(disk.perform(&far, &mut Rng::new(0)).is_err());
@@ -154,7 +156,7 @@ fn wild_offsets_are_refused() {
 }
 
 #[test]
-fn same_seed_same_disk() {
+fn crash_with_the_same_seed_leaves_the_same_files() {
     let after = |seed| {
         let mut disk = Disk::new();
         perform(&mut disk, &replacement(b"bytes that may be torn")[..4]);
@@ -165,7 +167,7 @@ fn same_seed_same_disk() {
 }
 
 #[test]
-fn files_without_a_name_are_forgotten() {
+fn contents_of_removed_files_are_freed_after_directory_fsync() {
     let mut disk = Disk::new();
     perform(&mut disk, &replacement(b"one"));
     perform(&mut disk, &replacement(b"two"));
@@ -173,8 +175,8 @@ fn files_without_a_name_are_forgotten() {
     assert!(disk.files.is_empty());
 }
 
-/// A cluster of one that has written for a while, several snapshots and segments long, with its process killed or its power
-/// cut.
+/// Returns a single-node cluster that has written several snapshots and log segments and then crashed. Even
+/// seeds cause a power failure, and odd seeds a process crash.
 fn used(seed: u64, weather: DiskWeather) -> Cluster<KvStore> {
     used_as(Settings::new(seed, 1), weather)
 }
@@ -208,10 +210,11 @@ fn restart(cluster: &mut Cluster<KvStore>) -> Option<Fault> {
 }
 
 #[test]
-fn every_fault_of_what_lies_on_a_disk_is_met_as_the_table_says() {
+fn node_reacts_as_expected_to_each_kind_of_damaged_data_at_startup() {
     let mut struck = BTreeMap::new();
     for seed in 0..12 {
-        // One disk, set back again and again.
+        // The test restores the same disk image before each fault, so turn off the cluster's safety checks,
+        // which would report that rollback.
         let settings = Settings { watched: false, ..Settings::new(seed, 1) };
         let mut cluster = used_as(settings, DiskWeather::CALM);
         let image = cluster.machine(NodeId(1)).disk.clone();
@@ -238,10 +241,10 @@ fn every_fault_of_what_lies_on_a_disk_is_met_as_the_table_says() {
     }
 }
 
-/// A write that went astray is missed at the next start if anything proves it, and only then; the node's own promises hold
-/// either way, or the cluster would say so.
+/// After a lost or misdirected write, the next start fails if and only if other data on the disk proves that
+/// the write was synced. The cluster's safety checks verify that the node keeps its guarantees in both cases.
 #[test]
-fn row_11_writes_that_went_astray_are_refused_or_were_never_promised() {
+fn row_11_lost_or_misdirected_write_fails_startup_if_provably_synced() {
     let mut wounded = Counts::default();
     let mut sound = 0;
     for seed in 0..30 {
@@ -258,13 +261,13 @@ fn row_11_writes_that_went_astray_are_refused_or_were_never_promised() {
 }
 
 #[test]
-fn what_strikes_a_process_is_met_as_the_table_says() {
+fn running_node_reacts_as_expected_to_io_errors_and_full_or_slow_disks() {
     let faults = DiskFault::ALL.into_iter().filter(|fault| !fault.while_down());
     for fault in faults {
         for seed in 0..2 {
             let mut cluster = used(seed, DiskWeather::CALM);
             let expected = match fault {
-                // A process that runs seldom reads.
+                // A running node seldom reads from its disk, so inject this fault before the restart.
                 DiskFault::FailedRead => cluster.machine(NodeId(1)).disk.strike(fault, &mut Rng::new(seed)),
                 _ => {
                     assert_eq!(restart(&mut cluster), None);
@@ -290,11 +293,12 @@ fn what_strikes_a_process_is_met_as_the_table_says() {
 }
 
 #[test]
-fn what_nothing_proves_is_not_spoilt() {
+fn disk_injects_no_damage_that_a_node_could_not_detect() {
     for seed in 0..6 {
         let mut cluster = used(seed, DiskWeather::CALM);
         assert_eq!(restart(&mut cluster), None);
-        // The last record: nothing says that it was synced.
+        // Lose the write of the last log record. No later record proves that it was synced, so the disk must
+        // not apply the damage.
         cluster.machine(NodeId(1)).disk.go_stale_after(0);
         let words = [Bytes::from_static(b"SET"), Bytes::from_static(b"last"), Bytes::from_static(b"v")];
         let Ok(Call::Write(command)) = parse(&words) else { panic!("is a command") };
@@ -302,7 +306,8 @@ fn what_nothing_proves_is_not_spoilt() {
         cluster.answer(request).expect("no promise is broken");
         cluster.crash(NodeId(1), Crash::Power);
         assert_eq!(cluster.machine(NodeId(1)).disk.wounds(), []);
-        // The newest vote, which the next life writes: no record follows it yet.
+        // The restarted node writes a new vote. No log record refers to that vote yet, so the disk must not
+        // damage it.
         cluster.start_all().expect("no promise is broken");
         let repaired =
             |cluster: &mut Cluster<KvStore>| cluster.status(NodeId(1)).is_some_and(|s| s.raft.is_some());
@@ -313,7 +318,7 @@ fn what_nothing_proves_is_not_spoilt() {
     }
 }
 
-/// Does these operations, and keeps what they were answered.
+/// A disk job that performs the queued operations and records their results.
 struct Does(VecDeque<DiskOp>, Vec<DiskResult>);
 
 impl DiskJob for Does {
@@ -324,7 +329,7 @@ impl DiskJob for Does {
 }
 
 #[test]
-fn a_job_on_what_is_durable_finds_what_a_copy_of_it_would_hold() {
+fn run_on_durable_gives_the_same_results_as_a_copy_without_unsynced_data() {
     let mut disk = Disk::with_files([(FileName::Vote, b"synced".to_vec())]);
     let mut rng = Rng::new(1);
     let read = |file| DiskOp::ReadAt { file, offset: 1, len: 100 };

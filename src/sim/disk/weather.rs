@@ -1,34 +1,40 @@
-//! How often a disk fails, and how slow it is.
+//! The random behaviour of a simulated disk: its fault rates (`DiskWeather`) and its latencies (`Pace`).
 
 use super::OpKind;
 use crate::rng::Rng;
 use crate::storage::DiskOp;
 use crate::time::Micros;
 
-/// How often each fault happens, per million operations of its kind. A fault with a share of 0 uses
-/// no random numbers, so a disk without faults has no influence on the run.
+/// The fault rates and latencies of a simulated disk. Each rate is the number of faults per million operations
+/// of that kind. A rate of 0 consumes no random numbers, so a disabled fault does not affect the rest of the
+/// run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct DiskWeather {
-    /// Reads and lists that fail with EIO. The node halts.
+    /// The rate (per million) of reads and directory listings that fail with EIO. Such a failure halts the
+    /// node.
     pub failed_reads: u32,
-    /// Writes and zeroings that fail with EIO after a part of them. The node halts.
+    /// The rate (per million) of writes that fail with EIO after taking partial effect. Such a failure halts
+    /// the node.
     pub failed_writes: u32,
-    /// Syncs that fail with EIO. The data may be on the medium or not. The node halts.
+    /// The rate (per million) of fsyncs that fail with EIO. The data may or may not be durable, and the node
+    /// halts.
     pub failed_syncs: u32,
-    /// Creations, renames, removals and directory syncs that fail with EIO. The node halts.
+    /// The rate (per million) of creations, renames, removals and directory fsyncs that fail with EIO. Such a
+    /// failure halts the node.
     pub failed_names: u32,
-    /// Writes to the log that are acknowledged but do not reach the medium. This shows after a
-    /// power failure, if other data on the disk proves that the write was synced. Then the next
-    /// start fails.
+    /// The rate (per million) of log writes that are acknowledged but never reach the storage medium. The loss
+    /// becomes visible after a power failure, if other data on the disk proves that the write was synced. The
+    /// node's next start then fails.
     pub stale_writes: u32,
-    /// The same for writes that end up in another place of the log and overwrite the data there.
+    /// The rate (per million) of log writes that land at the wrong position in the log and overwrite the data
+    /// there. As with `stale_writes`, the damage becomes visible after a power failure.
     pub misdirected_writes: u32,
-    /// How long operations take.
+    /// The latency of the disk's operations.
     pub pace: Pace,
 }
 
 impl DiskWeather {
-    /// A disk that loses only unsynced data.
+    /// A healthy disk: no random faults and normal latency. It loses only unsynced data.
     pub const CALM: Self = Self {
         failed_reads: 0,
         failed_writes: 0,
@@ -39,7 +45,7 @@ impl DiskWeather {
         pace: Pace::BRISK,
     };
 
-    /// About the worst disk that can still do some work between two faults.
+    /// Roughly the highest fault rates at which a node can still make progress between two faults.
     pub const WILD: Self = Self {
         failed_reads: 2000,
         failed_writes: 200,
@@ -50,7 +56,7 @@ impl DiskWeather {
         pace: Pace { percent: 400, stalls: 10, hangs: 100, ..Pace::BRISK },
     };
 
-    /// How many of a million operations of this kind fail.
+    /// Returns the number of operations of this `kind`, per million, that fail with EIO.
     pub(super) fn failing(&self, kind: OpKind) -> u32 {
         match kind {
             OpKind::Read => self.failed_reads,
@@ -60,7 +66,8 @@ impl DiskWeather {
         }
     }
 
-    /// Weather between calm and `self`: `rng` draws each share, and half of them are 0.
+    /// Draws random fault rates, using those of `self` as upper bounds. Each rate is 0 with a probability of
+    /// one half.
     pub fn draw(&self, rng: &mut Rng) -> Self {
         let mut share = |most: u32| if rng.chance(1, 2) { rng.below(u64::from(most) + 1) as u32 } else { 0 };
         let [failed_reads, failed_writes, failed_syncs, failed_names] =
@@ -83,28 +90,30 @@ impl DiskWeather {
     }
 }
 
-/// How long a disk's operations take. A sync usually takes 0.1 to 3 milliseconds, any other
-/// operation a few microseconds, and some operations much longer.
+/// The latency of a simulated disk. At normal speed an fsync takes 0.1 to 0.3 milliseconds and any other
+/// operation a few microseconds. Occasional stalls and hangs take much longer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pace {
-    /// In percent of the usual time: 100 for a healthy disk, 1000 for a slow one.
+    /// The latency as a percentage of the normal latency: 100 for a healthy disk, 1000 for a slow disk.
     pub percent: u32,
-    /// How many of a thousand operations stall.
+    /// The number of operations per thousand that stall.
     pub stalls: u32,
-    /// The longest stall, in microseconds. All shorter ones are equally likely.
+    /// The maximum duration of a stall, in microseconds. Durations are uniformly distributed up to this value.
     pub longest_stall: Micros,
-    /// How many of a million operations hang.
+    /// The number of operations per million that hang, which can take far longer than a stall.
     pub hangs: u32,
-    /// The longest hang, in microseconds. A hang of half this length is twice as likely.
+    /// The maximum duration of a hang, in microseconds. Durations are roughly log-uniform, so short hangs are
+    /// more common than long hangs.
     pub longest_hang: Micros,
 }
 
 impl Pace {
-    /// A disk in order.
+    /// The latency of a healthy disk, with no stalls or hangs.
     pub const BRISK: Self =
         Self { percent: 100, stalls: 0, longest_stall: 30_000, hangs: 0, longest_hang: 4_000_000 };
 
-    /// How long the operation takes, and whether it stalls on the way. `None` is a turn of the lane without an operation.
+    /// Draws the duration of `op`, and returns it together with whether the operation stalls. `op` is `None`
+    /// when a disk job takes a step without a disk operation.
     pub(super) fn draw(&self, op: Option<&DiskOp>, rng: &mut Rng) -> (Micros, bool) {
         let (least, spread) = match op {
             Some(DiskOp::Sync { .. } | DiskOp::SyncDirectory) => (100, 200),
@@ -115,7 +124,8 @@ impl Pace {
             stall = rng.below(self.longest_stall);
         }
         if self.hangs > 0 && rng.chance(u64::from(self.hangs), 1_000_000) {
-            // The magnitude is drawn first, then the length within it.
+            // Draw a power-of-two range first and then a duration within it, which gives a log-uniform
+            // distribution.
             let most = self.longest_hang >> rng.below(12);
             stall += most / 2 + rng.below(most / 2 + 1);
         }
@@ -145,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_disk_takes_longer_and_a_hanging_one_has_a_long_tail() {
+    fn slow_disk_has_higher_latency_and_hanging_disk_has_a_long_tail() {
         let brisk = durations(Pace::BRISK);
         assert!((100..300).contains(&brisk[0]) && brisk[19_999] < 300);
         let slow = durations(Pace { percent: 1000, ..Pace::BRISK });
@@ -157,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_drawn_weather_lies_between_calm_and_the_worst() {
+    fn random_disk_fault_rates_stay_within_their_upper_bounds() {
         let worst = DiskWeather {
             failed_syncs: 100,
             stale_writes: 7,

@@ -1,75 +1,80 @@
-//! The limits of an exploration, and its results.
+//! The input and output types of the model checker: the limits of an exploration, its progress reports and its
+//! result.
 
 use std::collections::BTreeMap;
 
-/// How often each event may happen, over all nodes. Messages and disk writes need no budget:
-/// whatever was sent or issued may be delivered or completed at any time, or never.
+/// The maximum number of times that each kind of event may happen along one path, summed over all nodes.
+/// Message deliveries and disk completions need no budget: any pending message or write may complete at any
+/// time, or never.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Budget {
-    /// A node hears nothing for two election timeouts. It campaigns or, if it leads, steps down.
+    /// The maximum number of election timeouts. On a timeout, a follower or candidate campaigns, and a leader
+    /// steps down.
     pub timeouts: u8,
-    /// A leader's heartbeat is due.
+    /// The maximum number of times that a leader's heartbeat timer fires.
     pub beats: u8,
-    /// A leader gets a command to propose.
+    /// The maximum number of commands proposed to a leader.
     pub proposals: u8,
-    /// A leader gets a linearizable read.
+    /// The maximum number of linearizable reads requested from a leader.
     pub reads: u8,
-    /// A node crashes and restarts. Of its unfinished writes, any number of leading pieces is on
-    /// disk.
+    /// The maximum number of times that a node crashes and restarts. Any prefix of its pending writes may
+    /// survive a crash.
     pub crashes: u8,
-    /// A message is delivered and stays in the network, to be delivered again.
+    /// The maximum number of duplicated messages. A duplicated message is delivered but stays in the network.
     pub repeats: u8,
-    /// A node saves a snapshot of everything it applied, and compacts its log up to there.
+    /// The maximum number of times that a node snapshots its applied state and compacts its log up to that
+    /// point.
     pub snapshots: u8,
 }
 
 impl Budget {
-    /// Nothing happens.
+    /// A budget that allows none of the events.
     pub const NONE: Self =
         Self { timeouts: 0, beats: 0, proposals: 0, reads: 0, crashes: 0, repeats: 0, snapshots: 0 };
 }
 
-/// Where an exploration starts. The way there uses neither budget nor depth.
+/// The initial state of an exploration. The steps that lead to it do not count against the budget or the depth
+/// limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Start {
-    /// Just after the foundation.
+    /// The cluster has just been created, and no election has taken place.
     Founded,
-    /// The first node leads term 1, and nothing is in progress.
+    /// The first node is the leader of term 1, and no messages or writes are pending.
     Established,
-    /// A leader has committed an entry and sent a snapshot of it to the last node, which has not
-    /// installed it yet. The other nodes have the entry, but do not know that it is committed.
-    /// Needs at least three nodes.
+    /// A leader has committed an entry and sent a snapshot that covers it to the last node, which has not
+    /// installed the snapshot yet. The other followers have the entry, but do not know that it is committed.
+    /// Requires at least three nodes.
     SnapshotComes,
 }
 
-/// What is explored.
+/// The cluster settings and the limits of an exploration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bounds {
     /// The number of nodes, all of them voters: 1 to [`MOST_NODES`].
     pub nodes: usize,
-    /// [`Config::pre_vote`](crate::raft::Config::pre_vote) of every node.
+    /// The value of [`Config::pre_vote`](crate::raft::Config::pre_vote) on every node.
     pub pre_vote: bool,
-    /// [`Config::check_quorum`](crate::raft::Config::check_quorum) of every node.
+    /// The value of [`Config::check_quorum`](crate::raft::Config::check_quorum) on every node.
     pub check_quorum: bool,
-    /// Where it begins.
+    /// The initial state of the exploration.
     pub start: Start,
-    /// What may happen at most.
+    /// The maximum number of timeouts, proposals, crashes and other events along one path.
     pub budget: Budget,
-    /// The maximum number of steps from the start. States at this depth are checked, but not
-    /// continued.
+    /// The maximum number of steps from the initial state. States at this depth are checked, but not expanded.
     pub depth: u32,
-    /// The maximum number of states. Each takes about 50 bytes, and those of the two last depths
-    /// 250 more.
+    /// The maximum number of states to visit. Each state takes about 50 bytes of memory, and those at the two
+    /// deepest levels take 250 bytes more.
     pub states: usize,
-    /// Treats situations as equal if they differ only by an exchange of nodes.
+    /// Whether to treat two states as equal if they differ only by a permutation of node ids (symmetry
+    /// reduction).
     pub symmetry: bool,
 }
 
-/// The maximum number of nodes.
+/// The maximum number of nodes that the model checker supports.
 pub const MOST_NODES: usize = 5;
 
 impl Bounds {
-    /// `nodes` nodes with the core's default settings and an empty budget.
+    /// Returns bounds for a cluster of `nodes` nodes, with the core's default settings and an empty budget.
     pub const fn new(nodes: usize) -> Self {
         Self {
             nodes,
@@ -83,51 +88,53 @@ impl Bounds {
         }
     }
 
-    /// The same with other values of the two settings that change elections.
+    /// Returns these bounds with PreVote and CheckQuorum turned on or off as given.
     pub const fn with_elections(self, pre_vote: bool, check_quorum: bool) -> Self {
         Self { pre_vote, check_quorum, ..self }
     }
 }
 
-/// Progress of an exploration.
+/// A progress report of a running exploration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Progress {
-    /// Steps from the start to the states that are being continued.
+    /// The depth, in steps from the initial state, of the states that are being expanded.
     pub depth: u32,
-    /// Different states found.
+    /// The number of distinct states found so far.
     pub states: usize,
-    /// Steps taken, whether they lead to new or to known states.
+    /// The number of steps taken so far, including those that led to an already visited state.
     pub transitions: u64,
-    /// States that were found but not continued yet.
+    /// The number of states that have been found but not expanded yet.
     pub waiting: usize,
 }
 
-/// What an exploration found.
+/// The result of an exploration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Exploration {
-    /// Different states.
+    /// The number of distinct cluster states that were visited.
     pub states: usize,
-    /// Steps taken between them.
+    /// The number of steps taken, including those that led to an already visited state.
     pub transitions: u64,
-    /// The largest number of steps that are needed to reach one of them.
+    /// The greatest distance, in steps, from the initial state to a visited state.
     pub depth: u32,
-    /// Whether everything within the budget was explored. If not, a limit ended the exploration.
+    /// Whether every state within the budget was explored. `false` if a limit, the progress callback or a
+    /// violation ended the search early.
     pub complete: bool,
-    /// The number of different states of a single node.
+    /// The number of distinct states of individual nodes.
     pub node_states: usize,
-    /// The number of different steps of a single node. This is how often a core was called.
+    /// The number of distinct steps of individual nodes, which is how often a Raft core was actually called.
     pub node_steps: usize,
-    /// The number of states in which each event had happened. It shows what was explored.
+    /// Coverage counters: for each notable event, such as "commit", the number of distinct node steps in which
+    /// it happened.
     pub reached: BTreeMap<&'static str, u64>,
     /// The first violation, if there is one.
     pub violation: Option<Counterexample>,
 }
 
-/// A shortest path to a violation.
+/// A shortest sequence of steps that leads to a violation of an invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Counterexample {
-    /// What does not hold.
+    /// A description of the violated invariant.
     pub broken: String,
-    /// Each step in words. The last one breaks the invariant.
+    /// A description of each step. The last step violates the invariant.
     pub path: Vec<String>,
 }

@@ -1,8 +1,9 @@
-//! Stores each different state of a node, each message and each entry once, with a number.
+//! Interns node states, messages and log entries: each distinct value is stored once and identified by an
+//! integer id.
 //!
-//! A cluster consists of a few numbers, and a step changes one of them. How a node in one state
-//! reacts to one stimulus is computed once and remembered, because the core reacts the same way in
-//! every cluster. Millions of cluster steps contain only thousands of different node steps.
+//! A cluster state then consists of a few ids, and a step replaces one of them. The reaction of a node state to
+//! a stimulus is computed once and memoized, because it does not depend on the rest of the cluster. Millions of
+//! cluster steps contain only thousands of distinct node steps.
 
 use std::collections::BTreeMap;
 use std::hash::Hash;
@@ -18,46 +19,49 @@ pub(super) type FlightId = u32;
 pub(super) type EntryId = u32;
 pub(super) type OutcomeId = u32;
 
-/// What happens to a node.
+/// An event that the model checker can apply to a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Stimulus {
     Hear(FlightId),
     Synced,
     JobDone,
-    /// The node hears nothing for two election timeouts.
+    /// The node receives no message until its election timer fires.
     Silence,
-    /// The node hears nothing for one election timeout, and no timer fires. It does not follow its
-    /// last leader any more.
+    /// The node receives no message for one election timeout, but no timer fires. This ends its leader
+    /// stickiness, so it may vote for another candidate.
     Lapse,
     Beat,
     Propose,
     Read(u8),
     Save,
-    /// The node crashes and restarts. This many pieces of its unfinished writes survive.
+    /// The node crashes and restarts. The value is the number of pending atomic writes that reach the disk
+    /// first.
     Crash(u8),
 }
 
-/// What the others need to know of a node's state.
+/// A summary of a node's state, with what is needed to list its possible steps and to check the cluster-wide
+/// invariants.
 #[derive(Debug)]
 pub(super) struct View {
     pub(super) role: Role,
     pub(super) term: Term,
-    /// The index before the log in memory, and the log.
+    /// The index just before the first entry of `log`, which is the in-memory log.
     pub(super) base: LogIndex,
     pub(super) log: Vec<EntryId>,
-    /// The same of the log on disk.
+    /// The index just before the first entry of `disk`, which is the durable log.
     pub(super) disk_base: LogIndex,
     pub(super) disk: Vec<EntryId>,
-    /// Writes under way, and the pieces that they are in.
+    /// The number of pending disk writes. `chunks` is the number of atomic parts that they consist of.
     pub(super) writes: usize,
     pub(super) chunks: u8,
     pub(super) jobs: usize,
-    /// Follows a leader, or waits for one, and elects no other.
+    /// Whether leader stickiness applies: the node follows or awaits a leader, and refuses to vote for other
+    /// candidates.
     pub(super) sticky: bool,
     pub(super) can_save: bool,
 }
 
-/// How a node answers a stimulus.
+/// The memoized result of applying a stimulus to a node state: the next state and the node's outputs.
 #[derive(Debug)]
 pub(super) struct Outcome {
     pub(super) member: MemberId,
@@ -67,14 +71,15 @@ pub(super) struct Outcome {
     pub(super) broken: Option<String>,
 }
 
-/// How a state machine went on.
+/// A change to a node's state machine: an applied entry, or a switch to a snapshot.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Progressed {
     Entry(EntryId),
-    /// To a snapshot of what led to this position.
+    /// The state machine was replaced by a snapshot that covers the log up to this position.
     Snapshot(LogId),
 }
 
+/// An interned node state, with its summary and its memoized reaction to each stimulus seen so far.
 #[derive(Debug)]
 struct Part {
     member: Member,
@@ -82,15 +87,18 @@ struct Part {
     answers: BTreeMap<Stimulus, OutcomeId>,
 }
 
+/// The tables of all interned node states, messages, log entries and step results of an exploration.
 #[derive(Debug)]
 pub(super) struct Cast {
-    /// Ways to rename the nodes, each a name for each node; the first leaves them as they are.
+    /// The permutations of node ids for symmetry reduction. Each lists the new id of every node, and the first
+    /// is the identity.
     permutations: Vec<Vec<u64>>,
     parts: Vec<Part>,
     flights: Vec<Flight>,
     entries: Vec<(Entry, u128)>,
     outcomes: Vec<Outcome>,
-    /// Fingerprints under each permutation, in rows.
+    /// The fingerprints of node ids. This table and the next two are flat arrays, with one row per item and one
+    /// column per permutation.
     name_prints: Vec<u128>,
     member_prints: Vec<u128>,
     flight_prints: Vec<u128>,
@@ -122,7 +130,7 @@ impl Cast {
         }
     }
 
-    /// The members of a cluster that has just been founded, and its first entry.
+    /// Creates the nodes of a new cluster, and returns them with the id of the cluster's first log entry.
     pub(super) fn found(&mut self, bounds: &Bounds) -> (Vec<Member>, EntryId) {
         let address = |id: u64| raft::Member {
             disk: DiskId(id.into()),
@@ -138,7 +146,8 @@ impl Cast {
         (configuration.members.iter().map(founding).collect(), entry)
     }
 
-    /// How `member` answers `stimulus`.
+    /// Returns the result of applying `stimulus` to the node state `member`. The result is computed on first
+    /// use and then cached.
     pub(super) fn answer(&mut self, member: MemberId, stimulus: Stimulus) -> OutcomeId {
         let part = &self.parts[member as usize];
         if let Some(&outcome) = part.answers.get(&stimulus) {
@@ -153,7 +162,7 @@ impl Cast {
         id
     }
 
-    /// Steps `member` itself.
+    /// Applies `stimulus` directly to `member`, bypassing the cache.
     pub(super) fn put(&self, member: &mut Member, stimulus: Stimulus) -> Effects {
         match stimulus {
             Stimulus::Hear(flight) => member.hear(&self.flights[flight as usize]),
@@ -189,7 +198,8 @@ impl Cast {
         }
     }
 
-    /// The number of `member`'s state. Of two that go on alike the first one stands for both.
+    /// Interns the state of `member` and returns its id. States with the same fingerprint behave identically,
+    /// so the first state seen represents them all.
     pub(super) fn member_id(&mut self, member: Member) -> MemberId {
         let print = |permutation: &Vec<u64>| {
             let mut hasher = Xxh3::new();
@@ -212,7 +222,8 @@ impl Cast {
         let print = |permutation: &Vec<u64>| {
             let name = renaming(permutation);
             let mut hasher = Xxh3::new();
-            // What a message says names no node, but for configurations, which follow from the entries that they cover.
+            // Only sender and receiver need renaming. A message contains no other node ids, except in
+            // configurations, which are determined by the log entries that they cover.
             (name(flight.from), name(flight.to), &flight.message).hash(&mut hasher);
             hasher.digest128()
         };
@@ -282,22 +293,22 @@ impl Cast {
         &self.outcomes[outcome as usize]
     }
 
-    /// How many ways there are to rename the nodes.
+    /// Returns the number of node id permutations used for symmetry reduction.
     pub(super) fn permutations(&self) -> usize {
         self.permutations.len()
     }
 
-    /// The fingerprints of a node's name, under each permutation.
+    /// Returns the fingerprint of a node's id under each permutation of the node ids.
     pub(super) fn name_prints(&self, node: u8) -> &[u128] {
         row(&self.name_prints, node.into(), self.permutations.len())
     }
 
-    /// The fingerprints of a node's state, under each permutation.
+    /// Returns the fingerprint of a node's state under each permutation of the node ids.
     pub(super) fn member_prints(&self, member: MemberId) -> &[u128] {
         row(&self.member_prints, member, self.permutations.len())
     }
 
-    /// The fingerprints of a message, under each permutation.
+    /// Returns the fingerprint of a message under each permutation of the node ids.
     pub(super) fn flight_prints(&self, flight: FlightId) -> &[u128] {
         row(&self.flight_prints, flight, self.permutations.len())
     }
@@ -319,7 +330,7 @@ fn renaming(permutation: &[u64]) -> impl Fn(NodeId) -> NodeId + '_ {
     |id| NodeId(id.0.checked_sub(1).and_then(|at| permutation.get(at as usize)).copied().unwrap_or(0))
 }
 
-/// All orders of the numbers from 1 to `n`, the ascending one first.
+/// Returns all permutations of the numbers 1 to `n`, starting with the identity.
 fn permutations(n: u64) -> Vec<Vec<u64>> {
     let mut all: Vec<Vec<u64>> = [Vec::new()].into();
     for next in 1..=n {
@@ -344,13 +355,14 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn permutations_are_all_and_begin_with_none() {
+    fn permutations_are_complete_and_start_with_the_identity() {
         let all = permutations(4);
         assert_eq!(all[0], [1, 2, 3, 4]);
         assert_eq!(all.iter().collect::<BTreeSet<_>>().len(), 24);
     }
 
-    /// Everybody who appears within `bounds`, with all their answers.
+    /// Explores every state within `bounds`, and returns the interned node states with all their cached
+    /// reactions.
     fn explored(bounds: &Bounds) -> Cast {
         let mut cast = Cast::new(bounds);
         let start = World::founded(&mut cast, bounds, |_| {});
@@ -364,7 +376,9 @@ mod tests {
         cast
     }
 
-    /// Wherever one state of a node was taken for another, each answers alike whatever the other was ever asked.
+    /// Checks that interning is sound. For every cached step, recomputes the real successor state, and asserts
+    /// that it reacts like its interned representative to every stimulus cached for that representative.
+    /// Returns the number of comparisons.
     fn exchanges(bounds: &Bounds) -> usize {
         let mut cast = explored(bounds);
         let mut compared = 0;
@@ -389,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_can_tell_a_node_from_the_one_that_stands_for_it() {
+    fn node_states_with_equal_fingerprints_react_identically() {
         let once = Budget { timeouts: 1, ..Budget::NONE };
         let bounds =
             |nodes, guarded, budget| Bounds { budget, ..Bounds::new(nodes).with_elections(guarded, guarded) };

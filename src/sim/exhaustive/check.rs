@@ -1,5 +1,5 @@
-//! Invariants between the nodes, checked in every situation: those of figure 3 of the paper, and
-//! that committed entries are on a majority of disks.
+//! The cluster-wide invariants that the model checker verifies in every state: the properties in figure 3 of
+//! the Raft paper, and that committed entries are on a majority of disks.
 
 use smallvec::SmallVec;
 
@@ -7,7 +7,8 @@ use super::cast::{Cast, EntryId, Progressed, View};
 use super::world::{Node, World};
 use crate::raft::{LogIndex, Role};
 
-/// State machine safety (§5.4.3): everybody applies the same entry at one index.
+/// Checks state machine safety (§5.4.3): all nodes apply the same entry at a given index. The first node to
+/// apply an entry adds it to `committed`.
 pub(super) fn applied(
     committed: &mut SmallVec<[EntryId; 6]>,
     progressed: Progressed,
@@ -32,7 +33,8 @@ pub(super) fn applied(
     }
 }
 
-/// The rest, after `node` took a step from `before`.
+/// Checks election safety, durability, log matching and leader completeness after `node` took a step from the
+/// state `before`. Skips the checks that the step cannot have affected.
 pub(super) fn world(world: &mut World, before: &World, node: Node, cast: &Cast) -> Result<(), String> {
     let at = usize::from(node);
     let (own, was) = (cast.view_of(world.members[at]), cast.view_of(before.members[at]));
@@ -56,7 +58,8 @@ pub(super) fn world(world: &mut World, before: &World, node: Node, cast: &Cast) 
     Ok(())
 }
 
-/// Election safety (§5.2): one leader a term, also at different times.
+/// Checks election safety (§5.2): each term has at most one leader over the whole history, not only at one
+/// moment.
 fn leads(world: &mut World, node: Node, view: &View) -> Result<(), String> {
     match world.leaders.binary_search_by_key(&view.term, |&(term, _)| term) {
         Ok(at) if world.leaders[at].1 == node => Ok(()),
@@ -73,7 +76,7 @@ fn leads(world: &mut World, node: Node, view: &View) -> Result<(), String> {
     }
 }
 
-/// What is committed is on a majority of disks.
+/// Checks that every committed entry is stored on a majority of disks.
 fn majority_holds(world: &World, cast: &Cast) -> Result<(), String> {
     for (&entry, index) in world.committed.iter().zip(1..) {
         let holds =
@@ -90,7 +93,8 @@ fn majority_holds(world: &World, cast: &Cast) -> Result<(), String> {
     Ok(())
 }
 
-/// Log matching (§5.3): where two logs have an entry of one index and term, they are the same up to there.
+/// Checks log matching (§5.3): if two logs have an entry with the same index and term, they are identical up to
+/// that entry.
 fn matching(a: (Node, &View), b: (Node, &View), cast: &Cast) -> Result<(), String> {
     let end = |view: &View| view.base + view.log.len() as LogIndex;
     let (first, last) = (a.1.base.max(b.1.base) + 1, end(a.1).min(end(b.1)));
@@ -106,7 +110,7 @@ fn matching(a: (Node, &View), b: (Node, &View), cast: &Cast) -> Result<(), Strin
     Ok(())
 }
 
-/// Leader completeness (§5.4): who leads the latest term has all that is committed.
+/// Checks leader completeness (§5.4): the leader of the latest term has every committed entry.
 fn leader_completeness(world: &World, cast: &Cast) -> Result<(), String> {
     let Some(&(term, node)) = world.leaders.last() else { return Ok(()) };
     let view = cast.view_of(world.members[usize::from(node)]);
@@ -125,7 +129,7 @@ fn leader_completeness(world: &World, cast: &Cast) -> Result<(), String> {
     Ok(())
 }
 
-/// The entry at `index` of a log after `base`.
+/// Returns the entry at `index` in `log`, whose first entry has the index `base + 1`.
 fn at(base: LogIndex, log: &[EntryId], index: LogIndex) -> Option<EntryId> {
     log.get(index.checked_sub(base)?.checked_sub(1)? as usize).copied()
 }

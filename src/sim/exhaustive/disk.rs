@@ -1,5 +1,5 @@
-//! A disk that follows the core's contract: writes become durable in order, piece by piece, and a
-//! crash may happen between any two pieces.
+//! The model checker's disk, which follows the contract of the Raft core. Each write is split into atomic parts
+//! (vote, snapshot switch, log record) that become durable in order. A crash may happen between any two parts.
 
 use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
@@ -9,39 +9,40 @@ use crate::raft::{
     SnapshotSwitch,
 };
 
-/// What is durable, and what is not yet.
+/// A node's durable state, together with its queue of pending writes.
 #[derive(Debug, Clone)]
 pub(super) struct Disk {
     name: DiskId,
     pub(super) vote: HardState,
     pub(super) snapshot: Option<SnapshotMeta>,
-    /// The log after the snapshot, without a gap.
+    /// The durable log entries that directly follow the snapshot.
     pub(super) entries: Vec<Entry>,
     commit: LogIndex,
-    /// How often a core was started from it.
+    /// The incarnation number, which increases each time a core is started from this disk.
     life: u64,
     pending: VecDeque<AtomicWrite>,
 }
 
-/// A part of a write that is on disk whole or not at all.
+/// A part of a write that becomes durable either completely or not at all.
 #[derive(Debug, Clone)]
 enum AtomicWrite {
     Vote(HardState),
     Switch(SnapshotSwitch),
-    /// Entries with the commit index that they carry: one record of the log.
+    /// A log record: a batch of entries, and the commit index stored with them.
     Record(Entries, LogIndex),
-    /// All pieces before this one belong to writes up to this id.
+    /// Marks the end of the write with this id. The write is complete once all earlier parts in the queue are
+    /// durable.
     End(PersistId),
 }
 
 impl Disk {
-    /// The disk of a member that has just been founded.
+    /// Creates the disk of a founding member from its initial state.
     pub(super) fn founded(recovered: Recovered) -> Self {
         let Recovered { disk, vote, snapshot, entries, commit, life } = recovered;
         Self { name: disk, vote, snapshot, entries: entries.to_vec(), commit, life, pending: VecDeque::new() }
     }
 
-    /// What a core starts from.
+    /// Returns the durable state from which a core restarts, and increments the incarnation number.
     pub(super) fn recover(&mut self) -> Recovered {
         self.life += 1;
         Recovered {
@@ -54,7 +55,7 @@ impl Disk {
         }
     }
 
-    /// Takes a write, durable later.
+    /// Queues a write. The write becomes durable later, in `complete` or `crash`.
     pub(super) fn ask(&mut self, persist: Persist) {
         let Persist { id, vote, snapshot, entries, commit } = persist;
         self.pending.extend(vote.map(AtomicWrite::Vote));
@@ -65,17 +66,18 @@ impl Disk {
         self.pending.push_back(AtomicWrite::End(id));
     }
 
-    /// How many writes are not reported yet.
+    /// Returns the number of writes whose completion has not been reported yet.
     pub(super) fn writes(&self) -> usize {
         self.pending.iter().filter(|chunk| matches!(chunk, AtomicWrite::End(_))).count()
     }
 
-    /// In how many pieces a crash may come.
+    /// Returns the number of pending atomic parts. A crash may keep any prefix of them.
     pub(super) fn chunks(&self) -> usize {
         self.pending.len() - self.writes()
     }
 
-    /// Makes the oldest write durable. The error says how it contradicts what is there.
+    /// Makes the oldest pending write durable and returns its id. Returns an error if the write contradicts
+    /// what is already on disk.
     pub(super) fn complete(&mut self) -> Result<Option<PersistId>, &'static str> {
         while let Some(chunk) = self.pending.pop_front() {
             if let Some(id) = self.write(chunk)? {
@@ -85,7 +87,8 @@ impl Disk {
         Ok(None)
     }
 
-    /// Reports the oldest write and leaves it as it was: a disk that lies.
+    /// Simulates a faulty disk: returns the id of the oldest write as if it were complete, without making it
+    /// durable.
     #[cfg(test)]
     pub(super) fn promise(&mut self) -> Option<PersistId> {
         let at = self.pending.iter().position(|chunk| matches!(chunk, AtomicWrite::End(_)))?;
@@ -95,7 +98,8 @@ impl Disk {
         }
     }
 
-    /// Ends with the process: the first `surviving` pieces are durable, the others never were.
+    /// Simulates a crash: the first `surviving` pending atomic parts become durable, and the rest are
+    /// discarded.
     pub(super) fn crash(&mut self, surviving: usize) -> Result<(), &'static str> {
         let mut left = surviving;
         while let Some(chunk) = self.pending.pop_front() {
@@ -148,31 +152,34 @@ impl Disk {
         Ok(None)
     }
 
-    /// The position before the first entry.
+    /// Returns the log position just before the first entry: the end of the snapshot, or zero without a
+    /// snapshot.
     pub(super) fn base(&self) -> LogId {
         self.snapshot.as_ref().map_or(LogId::ZERO, |snapshot| snapshot.id.last)
     }
 
-    /// The position of the last entry, or the base.
+    /// Returns the position of the last durable entry, or `base()` if the log is empty.
     pub(super) fn last(&self) -> LogId {
         self.entries.last().map_or(self.base(), |entry| entry.id)
     }
 
-    /// Whether `entry` is durable, in the log or in the snapshot before it.
+    /// Returns whether `entry` is durable, either in the log or covered by the snapshot.
     pub(super) fn holds(&self, entry: &Entry) -> bool {
         let index = entry.id.index;
         index <= self.base().index || self.entries.iter().any(|own| own == entry)
     }
 
-    /// Whether `vote`'s term is durable, and if it is the latest, the vote in it.
+    /// Returns whether the disk holds exactly this term and vote, or already holds a later term.
     pub(super) fn remembers(&self, vote: HardState) -> bool {
         self.vote.term > vote.term || self.vote == vote
     }
 
-    /// Feeds `hasher` what decides how this disk goes on.
+    /// Hashes all state that affects the disk's future behaviour into `hasher`, mapping node ids through
+    /// `names`.
     pub(super) fn fingerprint(&self, names: &dyn Fn(NodeId) -> NodeId, hasher: &mut impl Hasher) {
         let vote = |hard: &HardState| (hard.term, hard.vote.map(names));
-        // Which life it is decides something only for a core that asks its leader, and is in its fingerprint then.
+        // Skip the incarnation number (`life`). It affects only a core that sends `ReadIndex` requests, and
+        // that core's own fingerprint includes it.
         let Self { vote: hard, snapshot, entries, commit, life: _, pending, name: _ } = self;
         (vote(hard), snapshot.as_ref().map(|s| s.id), entries, commit, pending.len()).hash(hasher);
         for chunk in pending {
@@ -181,7 +188,7 @@ impl Disk {
                 AtomicWrite::Vote(hard) => vote(hard).hash(hasher),
                 AtomicWrite::Switch(switch) => (switch.snapshot.id, switch.keeps_suffix).hash(hasher),
                 AtomicWrite::Record(entries, commit) => (entries, commit).hash(hasher),
-                // Its place among the others is its name.
+                // Skip the write id: the write's position in the queue already identifies it.
                 AtomicWrite::End(_) => {}
             }
         }

@@ -1,4 +1,5 @@
-//! The search. It is breadth-first, so the first path it finds to a violation is a shortest one.
+//! The model checker's search loop. The search is breadth-first, so the first path that it finds to a violation
+//! is a shortest path.
 
 use core::mem;
 use core::ops::ControlFlow;
@@ -10,20 +11,21 @@ use super::seen::Seen;
 use super::words;
 use super::world::{Move, World};
 
-/// How many states are left between two reports of progress.
+/// The number of states that are expanded between two progress reports.
 const REPORT_EVERY: usize = 1 << 16;
 
-/// How a state was reached: from which one, by what.
+/// How a state was first reached: the index of its parent state, and the step taken from there.
 type Link = (u32, Move);
 
 pub(super) struct Search<'a> {
     bounds: &'a Bounds,
-    /// Most states.
+    /// The maximum number of states to visit.
     most: usize,
     cast: Cast,
     start: World,
     seen: Seen,
-    /// One for each state but the first, in the order in which they were found.
+    /// The parent link of every state except the initial state, in order of discovery. Used to reconstruct a
+    /// counterexample.
     links: Vec<Link>,
     transitions: u64,
     depth: u32,
@@ -32,7 +34,7 @@ pub(super) struct Search<'a> {
 /// Why a search ends before everything is explored.
 enum End {
     Limit,
-    /// The start itself breaks an invariant.
+    /// An invariant was violated while the initial state was being built.
     Unable(String),
     Violation {
         at: u32,
@@ -46,12 +48,12 @@ impl<'a> Search<'a> {
         Self::with(bounds, |_| {})
     }
 
-    /// A search over a cluster whose members `change` has changed before anything happened.
+    /// Creates a search, first applying `change` to every node. Tests use this to inject flaws.
     pub(super) fn with(bounds: &'a Bounds, change: impl Fn(&mut Member)) -> Self {
         assert!((1..=MOST_NODES).contains(&bounds.nodes), "an exploration has 1 to {MOST_NODES} nodes");
         let mut cast = Cast::new(bounds);
         let start = World::founded(&mut cast, bounds, change);
-        // States have numbers of 32 bits.
+        // State indexes are stored as `u32`.
         let most = bounds.states.min(u32::MAX as usize);
         Self { bounds, most, cast, start, seen: Seen::new(), links: Vec::new(), transitions: 0, depth: 0 }
     }
@@ -76,7 +78,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Depth by depth, until nothing is new.
+    /// Expands the states one depth at a time, until no new state is found.
     fn search(&mut self, progress: &mut dyn FnMut(&Progress) -> ControlFlow<()>) -> Result<(), End> {
         self.start.begin(self.bounds.start, &mut self.cast).map_err(End::Unable)?;
         self.seen.insert(self.start.fingerprint(&self.cast));
@@ -109,7 +111,8 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    /// Takes every step from one state.
+    /// Expands the state `world`, whose index is `at`: takes each of `moves`, and adds the unvisited successors
+    /// to `next`.
     fn leave(
         &mut self,
         at: u32,
@@ -135,7 +138,8 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    /// The way from the start to the state of number `at`, and the step that breaks something there.
+    /// Builds a counterexample: the path from the initial state to the state with index `at`, followed by the
+    /// violating step `last`.
     fn retrace(&mut self, at: u32, last: Move, broken: String) -> Counterexample {
         let mut steps = Vec::from([last]);
         let mut at = at as usize;

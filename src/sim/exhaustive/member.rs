@@ -1,8 +1,8 @@
-//! One node of the explored cluster: a real core, its disk, and an embedder that performs its
-//! actions.
+//! A node in the model checker: a real Raft core, a model of its disk, and a minimal embedder that executes the
+//! core's actions.
 //!
-//! Invariants that concern a single node are checked here after each of its steps. The most
-//! important one is that no message leaves before the data it depends on is durable.
+//! The invariants that concern a single node are checked here after each of its steps. The most important is
+//! that no message is sent before the data that it depends on is durable.
 
 use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
@@ -18,25 +18,28 @@ use crate::raft::{
 use crate::sim::own_alarms_count;
 use crate::time::{Micros, Now};
 
-/// The election timeout: so short that log time, in milliseconds, stands still (see [`Raft::fingerprint`]).
+/// The election timeout. It is only a few microseconds, so that log time, which counts milliseconds, never
+/// advances (see [`Raft::fingerprint`]).
 const ELECTION_TIMEOUT: Micros = 4;
 
 /// The time between two heartbeats.
 const HEARTBEAT: Micros = 1;
 
-/// Whatever a deadline of an election was drawn to be, it has passed after this (see [`Raft::fingerprint`]).
+/// A delay after which the election timer has certainly expired, whatever random timeout the core drew (see
+/// [`Raft::fingerprint`]).
 pub(super) const SILENCE: Micros = 32 * ELECTION_TIMEOUT;
 
-/// After this a leader that was heard does not keep others from electing.
+/// The delay after which a follower's last contact with its leader stops preventing it from voting for another
+/// candidate.
 pub(super) const LAPSE: Micros = ELECTION_TIMEOUT;
 
-/// After this a leader's next heartbeat is due.
+/// The delay after which a leader's next heartbeat is due.
 pub(super) const BEAT: Micros = HEARTBEAT;
 
-/// The length of a snapshot file: one chunk.
+/// The length of a snapshot file in bytes. A snapshot fits in one chunk.
 const SNAPSHOT_LEN: u64 = 1;
 
-/// A message on its way.
+/// A message in flight between two nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Flight {
     pub(super) from: NodeId,
@@ -44,14 +47,14 @@ pub(super) struct Flight {
     pub(super) message: Message,
 }
 
-/// A snapshot job of the embedder that has been done, and is not reported yet.
+/// A snapshot job that the embedder has finished but not yet reported to the core.
 #[derive(Debug, Clone, Hash)]
 pub(super) enum Job {
     Written(SnapshotId, u64),
     Installed(SnapshotId),
 }
 
-/// A node.
+/// A node in the model checker: a Raft core with its disk, clock and state machine.
 #[derive(Debug, Clone)]
 pub(super) struct Member {
     pub(super) id: NodeId,
@@ -60,26 +63,26 @@ pub(super) struct Member {
     pub(super) jobs: VecDeque<Job>,
     config: Config,
     clock: Micros,
-    /// The index that the state machine is at, and a hash of all that led there.
+    /// The state machine, modelled as its applied index and a hash of all entries applied so far.
     state: (LogIndex, u64),
     #[cfg(test)]
     pub(super) flaw: Option<super::tests::Flaw>,
 }
 
-/// What came of a step, for the cluster to judge and to go on with.
+/// The outputs of one step of a node, which the caller checks and applies to the cluster state.
 #[derive(Debug, Default)]
 pub(super) struct Effects {
     pub(super) sent: Vec<Flight>,
     pub(super) applied: Vec<Applied>,
-    /// Reads that ended: ready at an index, or aborted.
+    /// The reads that finished in this step, each with its read index, or `None` if it was aborted.
     pub(super) reads: Vec<(ReadId, Option<LogIndex>)>,
-    /// What of interest happened.
+    /// The names of the notable events in this step, for the coverage counters.
     pub(super) reached: Vec<&'static str>,
-    /// The first thing that is wrong.
+    /// The first invariant that this step violated, if any.
     pub(super) broken: Option<String>,
 }
 
-/// How the state machine went on.
+/// A change to the state machine: an applied entry, or a switch to a snapshot.
 #[derive(Debug)]
 pub(super) enum Applied {
     Entry(Entry),
@@ -97,7 +100,7 @@ impl Effects {
 }
 
 impl Member {
-    /// A member of a cluster that has just been founded, started for the first time.
+    /// Creates a founding member of a new cluster and runs its first step.
     pub(super) fn founded(id: NodeId, recovered: Recovered, pre_vote: bool, check_quorum: bool) -> Self {
         let config = Config {
             pre_vote,
@@ -125,7 +128,8 @@ impl Member {
         member
     }
 
-    /// A message arrives.
+    /// Delivers a message to the node, and checks that a heartbeat reply does not confirm a round from another
+    /// term.
     pub(super) fn hear(&mut self, flight: &Flight) -> Effects {
         let Flight { from, message, .. } = flight.clone();
         #[cfg(test)]
@@ -146,19 +150,19 @@ impl Member {
         effects
     }
 
-    /// Time passes, and the timer fires.
+    /// Advances the node's clock by `elapsed` and fires its timer.
     pub(super) fn wake_after(&mut self, elapsed: Micros) -> Effects {
         self.clock += elapsed;
         self.step([Event::Wake])
     }
 
-    /// Time passes, and nothing comes of it yet.
+    /// Advances the node's clock by `elapsed` without firing its timer.
     pub(super) fn wait(&mut self, elapsed: Micros) -> Effects {
         self.clock += elapsed;
         self.step(None)
     }
 
-    /// The disk has done the oldest write.
+    /// Completes the oldest pending disk write and reports it to the core.
     pub(super) fn synced(&mut self) -> Effects {
         #[cfg(test)]
         if self.flaw == Some(super::tests::Flaw::DiskReportsEarly) {
@@ -171,7 +175,7 @@ impl Member {
         }
     }
 
-    /// The oldest snapshot job is reported.
+    /// Reports the oldest finished snapshot job to the core.
     pub(super) fn job_done(&mut self) -> Effects {
         let event = self.jobs.pop_front().map(|job| match job {
             Job::Written(snapshot, written) => Event::SnapshotChunkWritten { snapshot, written },
@@ -180,7 +184,8 @@ impl Member {
         self.step(event)
     }
 
-    /// The process ends, and starts again from its disk.
+    /// Crashes the node and restarts it from its disk. The first `surviving` pending atomic writes become
+    /// durable.
     pub(super) fn restart(&mut self, surviving: usize) -> Effects {
         if let Err(what) = self.disk.crash(surviving) {
             return Effects::broken(what);
@@ -202,17 +207,17 @@ impl Member {
         effects
     }
 
-    /// A client proposes a command.
+    /// Proposes a client command to the core.
     pub(super) fn propose(&mut self) -> Effects {
         self.step([Event::Propose { proposal: 1, data: Bytes::from_static(b"x") }])
     }
 
-    /// A client asks for a read.
+    /// Requests a linearizable read from the core.
     pub(super) fn read(&mut self, read: ReadId) -> Effects {
         self.step([Event::Read { read }])
     }
 
-    /// The embedder has saved its state.
+    /// Takes a snapshot of the applied state and reports it to the core.
     pub(super) fn save(&mut self) -> Effects {
         let (index, checksum) = self.state;
         let event = self.raft.snapshot_point(index).map(|point| {
@@ -226,12 +231,13 @@ impl Member {
         effects
     }
 
-    /// Whether there is something applied that no snapshot covers.
+    /// Returns whether the node has applied entries that its latest snapshot does not cover.
     pub(super) fn can_save(&self) -> bool {
         self.state.0 > self.raft.status().snapshot.map_or(0, |id| id.last.index)
     }
 
-    /// Feeds `hasher` all that decides how this member goes on.
+    /// Hashes all state that affects this node's future behaviour into `hasher`, mapping node ids through
+    /// `names`.
     pub(super) fn fingerprint(&self, names: &dyn Fn(NodeId) -> NodeId, hasher: &mut Xxh3) {
         self.raft.fingerprint(names, hasher);
         self.disk.fingerprint(names, hasher);
@@ -318,7 +324,8 @@ impl Member {
         effects.applied.push(Applied::Entry(entry.clone()));
     }
 
-    /// Sends a message, if what it says is true of the disk.
+    /// Sends a message, and records a violation if the vote, term or entries that the message depends on are
+    /// not durable yet.
     fn send(&mut self, to: NodeId, message: Message, effects: &mut Effects) {
         let remembers = |term, vote| self.disk.remembers(HardState { term, vote });
         let broken = match &message {
@@ -357,12 +364,13 @@ impl Member {
         effects.sent.push(Flight { from: self.id, to, message });
     }
 
-    /// Whether the disk has the log that the core has, up to `index`.
+    /// Returns whether the core's log is durable on disk up to `index`.
     fn has_on_disk(&self, index: LogIndex) -> bool {
         self.disk.last().index >= index && self.raft.entries(1, index).all(|entry| self.disk.holds(entry))
     }
 
-    /// What must hold of this node alone, whatever happened.
+    /// Checks the single-node invariants that must hold after every step, given the core's status before and
+    /// after it.
     fn judge(&self, before: &Status, after: &Status, effects: &mut Effects) {
         let (id, term) = (self.id, after.term);
         let fell = [
@@ -379,7 +387,8 @@ impl Member {
         if after.role == Role::Leader && !self.disk.remembers(HardState { term, vote: Some(id) }) {
             effects.break_with(format!("persistence: n{id} leads without its own vote on its disk"));
         }
-        // Last, so that what an outside observer sees is named first.
+        // Run the core's self-check last. Only the first violation is reported, and an externally visible
+        // violation should take precedence.
         if let Err(fault) = self.raft.check_invariants()
             && own_alarms_count()
         {
@@ -392,7 +401,7 @@ fn core(config: &Config, recovered: Recovered, clock: Micros) -> Raft {
     Raft::new(config.clone(), recovered, Now::new(clock, 0)).expect("a founded member starts")
 }
 
-/// Notes what of interest a step did.
+/// Records the notable events of a step, such as role changes and commits, for the coverage counters.
 fn note(before: &Status, after: &Status, effects: &mut Effects) {
     let became = |role| before.role != role && after.role == role;
     let happened = [

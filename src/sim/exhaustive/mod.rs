@@ -1,51 +1,54 @@
-//! Explores all interleavings of a few real cores within bounds: every order in which messages
-//! arrive, are duplicated or are lost, disk writes complete, timers fire and processes crash. It
-//! checks all invariants after each step.
+//! A bounded model checker for the Raft core. It explores every order in which messages arrive, are duplicated
+//! or are lost, disk writes complete, timers fire and processes crash, and it checks all invariants after each
+//! step.
 //!
-//! A random run follows one path through a large cluster. An exploration follows every path through
-//! a small one. It runs [`Raft`](crate::raft::Raft) itself, the same code as in production. Only
-//! the disk, the network and time are modelled.
+//! A random simulator run follows one path through a large state space. The model checker follows every path
+//! through a small state space. It runs [`Raft`](crate::raft::Raft) itself, the same code as in production.
+//! Only the disk, the network and time are modelled.
 //!
-//! # What may happen
+//! # Possible steps
 //!
-//! Each step concerns one node:
+//! Each step affects one node:
 //!
-//! * A message arrives, in any order. A message that never arrives is lost, so loss needs no step.
-//! * A message arrives and stays in the network (duplication).
-//! * The disk completes the oldest write, or the embedder reports the end of a snapshot job.
-//! * The node hears nothing for one or two election timeouts, or its heartbeat is due.
+//! * A message is delivered, in any order. A message that is never delivered is lost, so loss needs no step of
+//!   its own.
+//! * A message is delivered and also stays in the network (duplication).
+//! * The disk completes the oldest write, or the embedder reports that a snapshot job has finished.
+//! * The node receives nothing for one election timeout, or until its election timer fires, or its heartbeat is
+//!   due.
 //! * A command is proposed, a read is requested, or a snapshot is saved.
-//! * The node crashes between any two pieces of its unfinished writes, and restarts from its disk.
-//!   A node that is down is the same as one to which nothing happens for a while, so this is a
-//!   single step.
+//! * The node crashes between any two atomic parts of its pending writes, and restarts from its disk. Crash and
+//!   restart are a single step, because a node that is down is equivalent to a node that takes no steps for a
+//!   while.
 //!
-//! [`Budget`] limits the steps that could be repeated for ever. The others end by themselves.
+//! [`Budget`] limits the steps that could be repeated forever. The other steps run out by themselves.
 //!
 //! # What is checked
 //!
-//! In every situation: election safety, log matching, leader completeness, state machine safety,
-//! and [`Raft::check_invariants`](crate::raft::Raft::check_invariants). Committed entries are on a
-//! majority of disks. A read sees everything that was committed before it. A vote, a vote request
-//! or an acknowledgement is sent only when the disk contains the data behind it. A reply confirms
-//! only heartbeat rounds of its own term. Term, vote and commit index never go back, and no core
-//! halts.
+//! * Election safety, log matching, leader completeness, state machine safety, and
+//!   [`Raft::check_invariants`](crate::raft::Raft::check_invariants) hold in every state.
+//! * Committed entries are on a majority of disks.
+//! * A read sees everything that was committed before it was requested.
+//! * A vote, a vote request or an acknowledgement is sent only after the data that it depends on is durable.
+//! * A heartbeat reply confirms only a heartbeat round of its own term.
+//! * Term, vote and commit index never regress, and no core halts.
 //!
-//! # How this is fast enough
+//! # Why this is fast enough
 //!
-//! * **Equivalent situations count once.** Time, write ids and random numbers matter only as far as
-//!   they still influence a decision ([`Raft::fingerprint`](crate::raft::Raft::fingerprint)).
-//!   Messages in the network are a multiset, and exchanged nodes are equivalent
+//! * **Equivalent states are visited once.** Times, write ids and random numbers count only as far as they can
+//!   still influence a decision ([`Raft::fingerprint`](crate::raft::Raft::fingerprint)). The messages in the
+//!   network form a multiset, and states that differ only by a permutation of node ids are equivalent
 //!   ([`Bounds::symmetry`]).
-//! * **Each step of a core is computed once.** Each state of a node has a number, and its reaction
-//!   to each event is remembered. A situation then consists of about ten numbers, and a step is a
-//!   table lookup: [`Bounds::three_nodes_long`] makes 60 million steps of the cluster from 17
-//!   thousand steps of cores.
-//! * **Memory is limited** by [`Bounds::states`]. Each state takes 16 bytes for the path to it and
-//!   21 to 43 for its 128-bit fingerprint. States of the two last depths take about 250 bytes more.
+//! * **Steps of a core are memoized.** Each state of a node is interned as an integer id, and its reaction to
+//!   each event is cached. A cluster state then consists of about ten integers, and a step is a table lookup:
+//!   [`Bounds::three_nodes_long`] takes 60 million cluster steps with only 17 thousand calls of a core.
+//! * **Memory is bounded** by [`Bounds::states`]. Each state takes 16 bytes for the path to it and 21 to 43
+//!   bytes for its 128-bit fingerprint. States at the two deepest levels of the search take about 250 bytes
+//!   more.
 //!
-//! The exploration does not check liveness, situations that need more steps than there is time for
-//! (figure 8 of the paper takes four campaigns, and appends of one entry each), and code outside of
-//! the core. The random runs of the simulator do that.
+//! The model checker does not cover liveness, code outside the core, or scenarios that need more steps than
+//! there is time to explore (figure 8 of the Raft paper takes four elections, and appends of one entry each).
+//! The simulator's random runs cover those.
 //!
 //! ```
 //! use core::ops::ControlFlow;
@@ -58,14 +61,25 @@
 //! println!("{} states, at most {} steps from the start", found.states, found.depth);
 //! ```
 //!
+//! # Files
+//!
+//! * `bounds.rs` has the limits and the results of an exploration, and `presets.rs` has ready-made limits.
+//! * `explore.rs` is the breadth-first search, and `seen.rs` is its set of visited states.
+//! * `world.rs` is a state of the whole cluster with its transitions, and `start.rs` builds the initial states.
+//! * `member.rs` is one node with its local invariants, and `disk.rs` is that node's disk.
+//! * `cast.rs` interns node states, messages and entries, and memoizes the steps of nodes.
+//! * `check.rs` has the invariants that involve several nodes.
+//! * `words.rs` formats the steps of a counterexample.
+//! * `tests.rs` runs small explorations, and checks that injected bugs are found.
+//!
 //! # Why not the crate stateright
 //!
-//! Version 0.31.0 could explore a core, which can be cloned and hashed. But the crate has 37
-//! dependencies, among them an HTTP server and a JSON writer, and none is optional. Its checkers
-//! start threads even when asked for one, which this library never does. It stores 64-bit
-//! fingerprints in a concurrent map, and the whole path with each waiting state. It also clones and
-//! hashes a whole state for each step, while a step here changes one number. The search itself,
-//! which the crate would replace, is a hundred lines.
+//! Version 0.31.0 could explore a core, since a core can be cloned and hashed. But the crate has 37
+//! dependencies, among them an HTTP server and a JSON writer, and none is optional. Its checkers start threads
+//! even when configured for a single thread, and this library never starts threads. It stores 64-bit
+//! fingerprints in a concurrent map, and the whole path with each queued state. It also clones and hashes a
+//! whole state for each step, while a step here changes one integer. The search itself, which is all that the
+//! crate would replace, is a hundred lines.
 
 mod bounds;
 mod cast;
@@ -85,12 +99,12 @@ use core::ops::ControlFlow;
 
 pub use bounds::{Bounds, Budget, Counterexample, Exploration, MOST_NODES, Progress, Start};
 
-/// Visits every situation within `bounds`, and stops at the first violation. From time to time it
-/// calls `progress`, which may end the exploration.
+/// Visits every cluster state within `bounds`, and stops at the first violation of an invariant. Calls
+/// `progress` periodically, which can end the exploration early by returning `Break`.
 ///
 /// # Panics
 ///
-/// If `bounds` has no node or more than [`MOST_NODES`].
+/// Panics if `bounds` has no nodes or more than [`MOST_NODES`].
 pub fn explore(bounds: &Bounds, progress: &mut dyn FnMut(&Progress) -> ControlFlow<()>) -> Exploration {
     explore::Search::new(bounds).run(progress)
 }

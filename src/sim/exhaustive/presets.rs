@@ -1,12 +1,13 @@
-//! Useful bounds. The numbers of states are those of the current core with these settings.
+//! Ready-made bounds for the model checker. The state counts in the comments apply to the current Raft core
+//! with these settings.
 
 use super::bounds::{Bounds, Budget, Start};
 
 const NONE: Budget = Budget::NONE;
 
 impl Bounds {
-    /// Two nodes with the default settings: two campaigns, a crash and a snapshot around one write.
-    /// Takes seconds.
+    /// Returns bounds for two nodes with the default settings: two election timeouts, one proposal, one crash
+    /// and one snapshot. The exploration takes seconds.
     pub const fn two_nodes() -> Self {
         Self {
             budget: Budget { timeouts: 2, proposals: 1, crashes: 1, snapshots: 1, ..NONE },
@@ -14,22 +15,24 @@ impl Bounds {
         }
     }
 
-    /// Three nodes with a leader, which steps down or crashes around one write. PreVote and
-    /// CheckQuorum are off: safety must not depend on them, and they would prevent some situations.
-    /// Takes seconds.
+    /// Returns bounds for three nodes with an established leader: one election timeout, one proposal and one
+    /// crash. The exploration takes seconds.
+    ///
+    /// PreVote and CheckQuorum are off, because safety must not depend on them and they would make some states
+    /// unreachable.
     pub const fn three_nodes() -> Self {
         let budget = Budget { timeouts: 1, proposals: 1, crashes: 1, ..NONE };
         Self { budget, start: Start::Established, ..Self::new(3).with_elections(false, false) }
     }
 
-    /// Three nodes with a leader, two more campaigns and a crash: about 12 million states, a
-    /// minute.
+    /// Returns bounds for three nodes with an established leader, two election timeouts and one crash. The
+    /// exploration visits about 12 million states and takes about a minute.
     pub const fn three_nodes_long() -> Self {
         Self { budget: Budget { timeouts: 2, crashes: 1, ..NONE }, ..Self::three_nodes() }
     }
 
-    /// Small explorations that together reach every part of the core, each with its name: about 15
-    /// seconds.
+    /// Returns a suite of small named explorations that together reach every part of the core. The suite takes
+    /// about 15 seconds.
     pub const fn suite() -> [(&'static str, Self); 8] {
         let led = Self { start: Start::Established, ..Self::new(3) };
         let plain = led.with_elections(false, false);
@@ -51,7 +54,8 @@ impl Bounds {
         ]
     }
 
-    /// Larger explorations: 25 million states, about three minutes and a gigabyte.
+    /// Returns a suite of larger named explorations. The suite visits 25 million states, and takes about three
+    /// minutes and a gigabyte of memory.
     pub const fn long_suite() -> [(&'static str, Self); 5] {
         let plain = Self::three_nodes();
         let write = Budget { timeouts: 1, proposals: 1, ..NONE };

@@ -1,12 +1,13 @@
-//! The visited states in a flat table: a fingerprint of 128 bits for each.
+//! The model checker's set of visited states: an open-addressing hash table that stores a 128-bit fingerprint
+//! per state.
 //!
-//! Two different states with the same fingerprint would count as one. Among 10⁸ states the
-//! probability of that is below 10⁻²².
+//! Two different states with the same fingerprint would be treated as one. With 10⁸ states, the probability of
+//! such a collision is below 10⁻²².
 
-/// A set of fingerprints. It has no order that anybody could see.
+/// A hash set of state fingerprints. It offers no iteration, so its internal order cannot affect a result.
 #[derive(Debug)]
 pub(super) struct Seen {
-    /// A power of two of places; 0 is an empty one.
+    /// The slots of the table. Their number is a power of two, and the value 0 marks an empty slot.
     places: Vec<u128>,
     len: usize,
 }
@@ -16,9 +17,9 @@ impl Seen {
         Self { places: vec![0; 1024], len: 0 }
     }
 
-    /// Adds a fingerprint. False if it was there.
+    /// Inserts a fingerprint. Returns `false` if it was already present.
     pub(super) fn insert(&mut self, fingerprint: u128) -> bool {
-        // 0 is taken: that fingerprint shares a place with 1.
+        // The value 0 marks an empty slot, so store the fingerprint 0 as 1.
         let fingerprint = fingerprint.max(1);
         if self.len >= self.places.len() / 4 * 3 {
             self.grow();
@@ -56,10 +57,10 @@ mod tests {
     use crate::rng::Rng;
 
     #[test]
-    fn each_fingerprint_is_new_once() {
+    fn insert_returns_true_only_the_first_time_for_each_fingerprint() {
         let mut seen = Seen::new();
         let mut rng = Rng::new(1);
-        // Many that fall into few places, so that they push each other on.
+        // All fingerprints in this test hash to the first 64 slots, which exercises linear probing.
         let prints: Vec<u128> =
             (0..5000).map(|_| (u128::from(rng.next_u64()) << 64) | u128::from(rng.below(64))).collect();
         assert!(prints.iter().all(|&print| seen.insert(print)));

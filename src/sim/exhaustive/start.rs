@@ -1,4 +1,4 @@
-//! The paths to the starts of explorations.
+//! Builds the initial state of an exploration (`Start`) by running a fixed sequence of steps on a new cluster.
 
 use super::bounds::{Budget, Start};
 use super::cast::{Cast, Stimulus};
@@ -7,7 +7,8 @@ use super::world::{Move, Node, World};
 use crate::raft::{Message, NodeId};
 
 impl World {
-    /// Goes on from the foundation to where an exploration begins.
+    /// Advances a newly created cluster to the initial state `start`, without using up the exploration's
+    /// budget.
     pub(super) fn begin(&mut self, start: Start, cast: &mut Cast) -> Result<(), String> {
         let enough = Budget { timeouts: 1, proposals: 2, snapshots: 1, ..Budget::NONE };
         let left = core::mem::replace(&mut self.left, enough);
@@ -23,7 +24,7 @@ impl World {
         Ok(())
     }
 
-    /// The first node is elected, and all that follows happens.
+    /// Elects the first node as leader, then delivers all messages and completes all writes.
     fn establish(&mut self, cast: &mut Cast) -> Result<(), String> {
         for node in 1..self.members.len() as Node {
             if cast.view_of(self.members[usize::from(node)]).sticky {
@@ -34,7 +35,8 @@ impl World {
         self.settle(cast, |_| true)
     }
 
-    /// The leader commits an entry that its last follower does not get, compacts its log, and sends a snapshot instead.
+    /// Makes the leader commit an entry that the last follower does not receive, compact its log, and send that
+    /// follower a snapshot.
     fn send_snapshot(&mut self, cast: &mut Cast) -> Result<(), String> {
         let (leader, last) = (NodeId(1), NodeId(self.members.len() as u64));
         self.happen(0, Stimulus::Propose, cast)?;
@@ -42,10 +44,11 @@ impl World {
             let is_entry = matches!(&flight.message, Message::Append { entries, .. } if !entries.is_empty());
             flight.to != last && (flight.to == leader || is_entry)
         })?;
-        // Who has not heard that it is committed shall not.
+        // Drop the messages in flight, so that the followers do not learn that the entry is committed.
         self.flights.clear();
         self.happen(0, Stimulus::Save, cast)?;
-        // The append of another one shows what the last node lacks.
+        // The append for a second entry reveals to the leader that the last node is behind, which triggers the
+        // snapshot.
         self.happen(0, Stimulus::Propose, cast)?;
         self.settle(cast, |flight| [flight.from, flight.to].contains(&last))?;
         self.happen(last.0 as Node - 1, Stimulus::JobDone, cast)?;
@@ -53,7 +56,7 @@ impl World {
         Ok(())
     }
 
-    /// What is under way happens, of messages those that `may_arrive`, until nothing is.
+    /// Completes disk writes and delivers the messages that `may_arrive` accepts, until no such step is left.
     fn settle(&mut self, cast: &mut Cast, may_arrive: impl Fn(&Flight) -> bool) -> Result<(), String> {
         let mut moves = Vec::new();
         loop {

@@ -1,4 +1,5 @@
-//! Explorations small enough for every run of the tests, and broken worlds that must be found out.
+//! Tests of the model checker: explorations small enough for every test run, and injected bugs that it must
+//! find.
 
 use core::ops::ControlFlow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,19 +12,20 @@ use super::world::World;
 use crate::raft::{Event, Message};
 use crate::rng::Rng;
 
-/// What is wrong with a world.
+/// A deliberate flaw in the modelled disk or network, which the model checker must detect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Flaw {
     /// The disk reports a write before it is durable.
     DiskReportsEarly,
-    /// A restart finds the term, but not the vote in it.
+    /// The disk keeps the term across a restart, but loses the vote.
     VoteIsForgotten,
-    /// A refused vote is heard as a granted one.
+    /// The network turns a rejected vote reply into a granted vote.
     RefusalIsMisheard,
 }
 
 impl Member {
-    /// What a flaw of the world makes of a message.
+    /// With the flaw `RefusalIsMisheard`, delivers a rejected vote reply as granted. Returns `None` if the
+    /// message is unaffected.
     pub(super) fn mishear(&mut self, flight: &Flight) -> Option<Effects> {
         let Message::VoteReply { term, granted: false, wall } = flight.message else { return None };
         if self.flaw != Some(Flaw::RefusalIsMisheard) {
@@ -43,7 +45,8 @@ fn bounds(nodes: usize, elections: (bool, bool), budget: Budget) -> Bounds {
     Bounds { budget, ..Bounds::new(nodes).with_elections(elections.0, elections.1) }
 }
 
-/// The sizes of an exploration: states, transitions, depth, states of a node.
+/// Runs an exploration that must complete without a violation. Returns its states, transitions, depth and
+/// number of node states.
 fn sizes(bounds: &Bounds) -> (usize, u64, u32, usize) {
     let found = explore(bounds, None);
     assert_eq!(found.violation, None);
@@ -55,10 +58,10 @@ const NONE: Budget = Budget::NONE;
 const GUARDED: (bool, bool) = (true, true);
 const PLAIN: (bool, bool) = (false, false);
 
-/// Exact numbers: a way that is not visited any more shows. Whoever changes what a core does, or the order in which it does
-/// it, changes them too, and looks whether the change is what was meant.
+/// The counts are exact so that any loss of coverage fails this test. A change to the core's behaviour, or to
+/// the order of its actions, also changes the counts: check that the change is intended, then update them.
 #[test]
-fn small_clusters_are_explored_whole() {
+fn exploring_small_clusters_yields_the_expected_state_counts() {
     let explored = [
         (
             1,
@@ -87,9 +90,10 @@ fn small_clusters_are_explored_whole() {
     assert_eq!(explored, expected);
 }
 
-/// A snapshot goes to a node that knows nothing of what it covers, and is installed there.
+/// The exploration includes states in which a snapshot is sent to a node that lacks the covered entries, and is
+/// installed there.
 #[test]
-fn what_is_rare_is_reached() {
+fn exploration_reaches_snapshot_transfer_and_installation() {
     let bounds = bounds(3, PLAIN, Budget { timeouts: 1, snapshots: 1, ..NONE });
     let found = explore(&bounds, None);
     assert_eq!((found.states, found.violation), (4872, None));
@@ -98,16 +102,17 @@ fn what_is_rare_is_reached() {
     }
 }
 
-/// Who is who does not matter: with symmetry there is one state for each class of those without.
+/// With symmetry reduction, the exploration visits exactly one state from each class of states that differ only
+/// in node ids.
 #[test]
-fn symmetry_merges_only_what_differs_in_names() {
+fn symmetry_reduction_merges_only_states_that_differ_in_node_ids() {
     let symmetric = bounds(3, PLAIN, Budget { timeouts: 1, ..NONE });
     let mut cast = Cast::new(&symmetric);
     let start = World::founded(&mut cast, &symmetric, |_| {});
     let (mut plain, mut classes) = (BTreeSet::new(), BTreeSet::new());
     let (mut waiting, mut moves) = (Vec::from([start]), Vec::new());
     while let Some(world) = waiting.pop() {
-        // The first permutation leaves the names as they are.
+        // Index 0 is the identity permutation, so this is the fingerprint without symmetry reduction.
         if !plain.insert(world.fingerprints(&cast)[0]) {
             continue;
         }
@@ -121,7 +126,7 @@ fn symmetry_merges_only_what_differs_in_names() {
 }
 
 #[test]
-fn limits_end_an_exploration_and_it_says_so() {
+fn exploration_stopped_by_a_limit_is_reported_as_incomplete() {
     let whole = bounds(2, PLAIN, Budget { timeouts: 1, proposals: 1, ..NONE });
     let ends = |bounds: &Bounds| {
         let found = explore(bounds, None);
@@ -137,7 +142,8 @@ fn limits_end_an_exploration_and_it_says_so() {
     assert!(!ended.complete && ended.states == 1);
 }
 
-/// The broken invariant, and a shortest way there.
+/// Explores three nodes with `flaw` injected. Returns the violated invariant and a shortest path to the
+/// violation.
 fn found_out(flaw: Flaw, budget: Budget) -> (String, Vec<String>) {
     let found = explore(&bounds(3, PLAIN, budget), Some(flaw));
     let example = found.violation.expect("the flaw is found out");
@@ -145,7 +151,7 @@ fn found_out(flaw: Flaw, budget: Budget) -> (String, Vec<String>) {
 }
 
 #[test]
-fn a_disk_that_reports_early_is_found_out() {
+fn model_checker_detects_a_disk_that_acknowledges_writes_early() {
     let (broken, path) = found_out(Flaw::DiskReportsEarly, Budget { timeouts: 1, ..NONE });
     assert_eq!(broken, "persistence: n1 asks for votes before its own is on its disk");
     let expected = [
@@ -157,24 +163,25 @@ fn a_disk_that_reports_early_is_found_out() {
 }
 
 #[test]
-fn a_refusal_that_is_heard_as_a_vote_is_found_out() {
+fn model_checker_detects_a_rejected_vote_counted_as_granted() {
     let (broken, path) = found_out(Flaw::RefusalIsMisheard, Budget { timeouts: 2, ..NONE });
     assert_eq!(broken, "election safety: n1 and n2 led term 1");
-    // Two candidates, each with its vote on its disk, and each asks the other.
+    // Each of two candidates takes four steps: time out, persist its vote, have its request delivered, and
+    // receive the reply.
     assert_eq!(path.len(), 8, "{path:#?}");
 }
 
 #[test]
-fn a_vote_that_a_crash_forgets_is_found_out() {
+fn model_checker_detects_a_vote_lost_in_a_crash() {
     let (broken, path) = found_out(Flaw::VoteIsForgotten, Budget { timeouts: 2, crashes: 1, ..NONE });
     assert!(broken.starts_with("election safety"), "{broken}");
     assert_eq!(path.len(), 11, "{path:#?}");
 }
 
-/// Known mistakes in the core, each with bounds that are just wide enough for it: its last step, by the name of what it
-/// breaks, and how many it takes.
+/// Each planted bug in the core is listed with bounds just large enough to expose it, the invariant that it
+/// violates, and the length of the shortest counterexample.
 #[test]
-fn planted_bugs_are_found() {
+fn model_checker_finds_planted_bugs_with_the_expected_counterexamples() {
     let two = |budget| bounds(2, GUARDED, budget);
     let led = |budget| Bounds { start: Start::Established, ..bounds(3, PLAIN, budget) };
     let write = Budget { timeouts: 1, proposals: 1, ..NONE };
@@ -208,9 +215,10 @@ fn planted_bugs_are_found() {
 const PLENTY: Budget =
     Budget { timeouts: 20, beats: 20, proposals: 20, reads: 20, crashes: 3, repeats: 20, snapshots: 9 };
 
-/// The heart of the method: a node's state is exchanged for another one of the same fingerprint, and nothing may tell.
+/// The model checker relies on replacing a node's state with another state that has the same fingerprint. This
+/// test checks on random paths that the replacement makes no observable difference.
 #[test]
-fn a_node_that_is_never_exchanged_goes_the_same_way() {
+fn memoized_node_steps_match_direct_execution_on_random_paths() {
     let mut reached: BTreeMap<&str, u64> = BTreeMap::new();
     for elections in [GUARDED, PLAIN, (false, true), (true, false)] {
         for nodes in [2, 3] {
@@ -229,7 +237,8 @@ fn a_node_that_is_never_exchanged_goes_the_same_way() {
     }
 }
 
-/// Any way through the cluster, taken by its members themselves beside those that stand for them.
+/// Follows a random path, applying each step both to real nodes and to their interned representatives, and
+/// asserts that the results match.
 fn walk(bounds: &Bounds, cast: &mut Cast, rng: &mut Rng) {
     let (mut members, _) = cast.found(bounds);
     let mut world = World::founded(cast, bounds, |_| {});
@@ -237,7 +246,7 @@ fn walk(bounds: &Bounds, cast: &mut Cast, rng: &mut Rng) {
     for _ in 0..150 {
         world.moves(cast, &mut moves);
         if rng.chance(3, 4) {
-            // Mostly what is under way goes on, so that something comes of it.
+            // Prefer delivering messages and completing pending work, so that the cluster makes progress.
             moves.retain(|step| {
                 matches!(step.stimulus, Stimulus::Hear(_) | Stimulus::Synced | Stimulus::JobDone)
             });
@@ -256,23 +265,25 @@ fn walk(bounds: &Bounds, cast: &mut Cast, rng: &mut Rng) {
     }
 }
 
-/// The next leader knows nothing of a snapshot that waits to be installed.
+/// Bounds in which a follower is about to install a snapshot while a new leader, unaware of that snapshot, can
+/// be elected.
 const SNAPSHOT_COMES: Bounds = Bounds {
     start: Start::SnapshotComes,
     budget: Budget { timeouts: 1, ..NONE },
     ..Bounds::new(3).with_elections(false, false)
 };
 
-/// A snapshot is installed below entries that its node has acknowledged to a leader that knows nothing of it: they stay.
+/// A follower receives a snapshot, acknowledges later entries to a new leader that is unaware of the snapshot,
+/// and then installs it. The follower must keep those entries.
 #[test]
-fn a_snapshot_comes_below_what_was_acknowledged_since() {
+fn installing_a_snapshot_keeps_later_acknowledged_entries() {
     let found = explore(&SNAPSHOT_COMES, None);
     assert_eq!((found.states, found.violation), (10_572, None));
     assert!(found.reached.contains_key("snapshot below the end of the log"));
 }
 
 #[test]
-fn an_install_that_drops_what_follows_is_found() {
+fn model_checker_detects_a_snapshot_install_that_drops_later_entries() {
     use crate::sim::planted;
     let bug = planted::find("install-drops-the-suffix").expect("in the catalogue");
     let (found, _) = planted::with(bug, || explore(&SNAPSHOT_COMES, None));

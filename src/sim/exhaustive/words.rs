@@ -1,11 +1,11 @@
-//! Describes steps in words, for a counterexample.
+//! Formats the steps of a counterexample as readable text.
 
 use super::cast::{Cast, MemberId, Stimulus};
 use super::member::Flight;
 use super::world::{Move, World};
 use crate::raft::{Entry, EntryKind, Message, SnapshotProgress};
 
-/// What happened, what became of the node, and what it sent.
+/// Describes one step in a line: the stimulus, the node's resulting state, and the messages that it sent.
 pub(super) fn step(world: &World, step: Move, cast: &mut Cast) -> String {
     let member = world.members[usize::from(step.node)];
     let outcome = cast.answer(member, step.stimulus);

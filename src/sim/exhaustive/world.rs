@@ -1,4 +1,5 @@
-//! One situation of the whole cluster, its possible next steps, and their results.
+//! A state of the whole cluster in the model checker (`World`), the steps that are possible from it, and the
+//! states that they lead to.
 
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_128;
@@ -9,44 +10,46 @@ use super::check;
 use super::member::Member;
 use crate::raft::{LogIndex, Role, Term};
 
-/// Nodes are counted from 0 here.
+/// The zero-based index of a node. Index 0 is `NodeId(1)`.
 pub(super) type Node = u8;
 
-/// A step of the cluster: something happens to one node.
+/// A step of the cluster: a stimulus applied to one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Move {
     pub(super) node: Node,
     pub(super) stimulus: Stimulus,
-    /// The message that is heard stays on its way.
+    /// Whether the delivered message also stays in the network, to be delivered again.
     pub(super) repeats: bool,
 }
 
-/// A situation.
+/// A state of the whole cluster: the nodes, the messages in flight, the remaining budget, and the history that
+/// the invariants need.
 #[derive(Debug, Clone)]
 pub(super) struct World {
     pub(super) members: SmallVec<[MemberId; 3]>,
-    /// What is on its way, ascending. A message that is never taken is lost: loss needs no step of its own.
+    /// The messages in flight, sorted by id. A message that is never delivered counts as lost, so loss needs no
+    /// step of its own.
     pub(super) flights: SmallVec<[FlightId; 16]>,
-    /// What may still happen.
+    /// The remaining budget of timeouts, crashes and other events.
     pub(super) left: Budget,
-    /// Who led which term, ever; ascending.
+    /// The leader of every term that has had a leader so far, sorted by term.
     pub(super) leaders: SmallVec<[(Term, Node); 4]>,
-    /// What is committed, as somebody applied it first.
+    /// The committed log. Each entry is recorded when the first node applies it.
     pub(super) committed: SmallVec<[EntryId; 6]>,
     pub(super) reads: SmallVec<[OpenRead; 1]>,
 }
 
-/// A read that waits for its answer.
+/// A linearizable read that has been requested but not answered yet.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct OpenRead {
     node: Node,
     read: u8,
-    /// What was committed when it was asked for.
+    /// The highest committed index at the time of the request. The read must not be served at a lower index.
     committed: LogIndex,
 }
 
 impl World {
-    /// The cluster just after its foundation.
+    /// Returns the state of a newly created cluster, after applying `change` to every node.
     pub(super) fn founded(cast: &mut Cast, bounds: &Bounds, change: impl Fn(&mut Member)) -> Self {
         let (mut members, founding) = cast.found(bounds);
         members.iter_mut().for_each(change);
@@ -60,7 +63,7 @@ impl World {
         }
     }
 
-    /// Everything that may happen now, in a fixed order.
+    /// Fills `moves` with all steps that are possible in this state, in a deterministic order.
     pub(super) fn moves(&self, cast: &Cast, moves: &mut Vec<Move>) {
         moves.clear();
         let mut before = None;
@@ -81,11 +84,12 @@ impl World {
         }
     }
 
-    /// What may happen to a node apart from messages.
+    /// Returns the stimuli, other than message deliveries, that can be applied to the node `member` within the
+    /// remaining budget.
     fn stimuli(&self, cast: &Cast, member: MemberId) -> SmallVec<[Stimulus; 16]> {
         let (view, left) = (cast.view_of(member), &self.left);
         let leads = view.role == Role::Leader;
-        // Each read has a name of its own.
+        // The remaining read budget decreases with each read, so it serves as a unique read id.
         let read = Stimulus::Read(left.reads);
         let offers = [
             (view.writes > 0, Stimulus::Synced),
@@ -102,7 +106,7 @@ impl World {
         offered.chain((0..crashes).map(Stimulus::Crash)).collect()
     }
 
-    /// The situation after `step`, or what it breaks.
+    /// Returns the state after `step`, or a description of the invariant that the step violates.
     pub(super) fn after(&self, step: Move, cast: &mut Cast) -> Result<Self, String> {
         let node = usize::from(step.node);
         let member = self.members[node];
@@ -169,13 +173,14 @@ impl World {
         }
     }
 
-    /// What tells this situation from others, whoever is who in it: the least of its fingerprints.
+    /// Returns a fingerprint of this state that does not depend on how the nodes are numbered: the minimum over
+    /// all permutations of node ids.
     pub(super) fn fingerprint(&self, cast: &Cast) -> u128 {
         self.fingerprints(cast).into_iter().min().unwrap_or(0)
     }
 
-    /// The fingerprint under each permutation of the nodes: a sum over the parts, so that the order of what is on its way does
-    /// not matter.
+    /// Returns this state's fingerprint under each permutation of node ids. A fingerprint is the sum of its
+    /// components' hashes, so the order of the messages in flight does not matter.
     pub(super) fn fingerprints(&self, cast: &Cast) -> SmallVec<[u128; 6]> {
         let Budget { timeouts, beats, proposals, reads, crashes, repeats, snapshots } = self.left;
         let left = xxh3_128(&[timeouts, beats, proposals, reads, crashes, repeats, snapshots]);
@@ -194,7 +199,8 @@ impl World {
             self.reads.iter().map(|open| (open.node, READS | u64::from(open.read) << 32 | open.committed));
         for (node, what) in leaders.chain(reads) {
             for (sum, name) in sums.iter_mut().zip(cast.name_prints(node)) {
-                // Names are as good as random: a sum of different multiples of them is another number.
+                // The hash of a node id is effectively random, so multiplying it by an odd number derived from
+                // `what` is a cheap hash of the pair.
                 *sum = sum.wrapping_add(name.wrapping_mul(u128::from(what) * 2 + 1));
             }
         }
@@ -202,5 +208,5 @@ impl World {
     }
 }
 
-/// Sets reads apart from terms.
+/// A tag bit that keeps a pending read from hashing to the same value as a leader's term.
 const READS: u64 = 1 << 63;

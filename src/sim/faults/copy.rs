@@ -1,5 +1,5 @@
-//! Copies of a node's directory that are started as separate processes, while the original runs or
-//! after it has ended. Only one of the two may continue.
+//! Starts a copy of a node's data directory as a separate process, either while the original runs or after it
+//! has stopped. Checks that only one of the two processes keeps running.
 
 use super::nemesis::Deed;
 use super::set_back::{SetBack, Way};
@@ -14,23 +14,25 @@ use crate::time::Micros;
 
 const SECOND: Micros = 1_000_000;
 
-/// How long after the start of the later process one of the two must have ended.
+/// The time, from the start of the second process, within which either the copy or the original must have
+/// halted.
 const ENDS_WITHIN: Micros = 6 * SECOND;
 
-/// How long a hello is held.
+/// How long the handshake message (hello) of a new peer connection is delayed.
 const HELD: Micros = 10 * SECOND;
 
-/// A copy that was started.
+/// A process that was started on a copy of a node's data directory.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Copy {
     original: NodeId,
-    /// The name of its machine.
+    /// The id under which the simulator tracks the copy's machine.
     name: NodeId,
-    /// The disk of which it is one.
+    /// The id of the disk that was copied.
     of: DiskId,
 }
 
-/// Whether all peers that a copy knows have left the cluster. Nobody can refuse it, and it serves nothing.
+/// Returns whether all peers that the copy knows of have left the cluster. Such a copy is harmless: no member
+/// can reject it, but it has no leader and serves no requests.
 fn is_stranded<S: StateMachine>(copy: NodeId, cluster: &Cluster<S>) -> bool {
     cluster.status(copy).zip(cluster.committed_configuration()).is_some_and(|(status, current)| {
         let knows_a_member =
@@ -40,8 +42,8 @@ fn is_stranded<S: StateMachine>(copy: NodeId, cluster: &Cluster<S>) -> bool {
 }
 
 impl Nemesis {
-    /// A copy of a directory is started: beside the original, which is well, or in another place after its end. In that case
-    /// somebody starts the original again later.
+    /// Starts a copy of `node`'s data directory on another machine. Depending on `set_back.way`, the healthy
+    /// original either keeps running, or is killed first and restarted a few seconds later.
     pub(super) fn copy<S: StateMachine>(
         &mut self,
         set_back: &SetBack,
@@ -56,7 +58,8 @@ impl Nemesis {
         let mut ends_at = cluster.now() + ENDS_WITHIN;
         if !is_beside {
             cluster.crash(node, Crash::Process);
-            // Somebody moves a node, or restores its backup elsewhere.
+            // Half of the time, use the current disk, as when an operator moves a node. Otherwise use the older
+            // image, as when a backup is restored elsewhere.
             if self.rng.chance(1, 2) {
                 image = cluster.machine(node).disk.clone();
             }
@@ -73,8 +76,9 @@ impl Nemesis {
         Ok(())
     }
 
-    /// The original is started again after its end: if a copy has taken its place meanwhile, it may be refused. That the members
-    /// have heard of the copy is enough, though it has promised nothing yet.
+    /// Called before `node` restarts. If a copy has taken its place in the meantime, allows the cluster to
+    /// reject the original. Peers may do so as soon as they have heard from the copy, even if the copy has not
+    /// acknowledged anything yet.
     pub(super) fn meets_its_copy<S: StateMachine>(&mut self, node: NodeId, cluster: &mut Cluster<S>) {
         let has_gone_on = |copy: &Copy| cluster.is_up(copy.name) || cluster.may_have_forgotten(node);
         let is_replaced = self.copies.iter().any(|copy| copy.original == node && has_gone_on(copy));
@@ -84,23 +88,25 @@ impl Nemesis {
         }
     }
 
-    /// All copies end, whatever has become of them.
+    /// Stops all copies, without checking whether they were rejected.
     pub(super) fn end_copies<S: StateMachine>(&mut self, cluster: &mut Cluster<S>) {
         for copy in core::mem::take(&mut self.copies) {
             cluster.end_copy(copy.name);
         }
     }
 
-    /// Whether a copy runs: then nobody touches the members.
+    /// Returns whether a copy of a data directory is active. The operator leaves the cluster alone during that
+    /// time.
     pub(super) fn is_copied(&self) -> bool {
         !self.copies.is_empty()
     }
 
-    /// By now one process is left of the two.
+    /// Checks that each copy and its original are not both still running, then stops the copy.
     pub(super) fn end_copy<S: StateMachine>(&mut self, cluster: &mut Cluster<S>) -> Checked<()> {
         for Copy { original, name, of } in core::mem::take(&mut self.copies) {
             let is_refused = !cluster.is_up(name);
-            // An original that was refused may have been replaced since: then it has another disk.
+            // Compare the disk id too: the original may have been rejected and then replaced by a node with a
+            // new disk.
             let goes_on = cluster.is_up(original) && cluster.machine(original).config.fresh_disk == of;
             if !is_refused && goes_on && !is_stranded(name, cluster) {
                 let what = "copy: it goes on beside its original, and nobody refuses it";
@@ -112,8 +118,8 @@ impl Nemesis {
         Ok(())
     }
 
-    /// The connection between a node and another one breaks, and the hello on the next one is late: who is judged by it has gone
-    /// on since.
+    /// Breaks the connection between `node` and a random peer, and delays the handshake (hello) on the next
+    /// connection. The hello then describes an outdated disk state, which must not be mistaken for a rollback.
     pub(super) fn hold_hello<S: StateMachine>(&mut self, node: NodeId, cluster: &mut Cluster<S>) {
         let others: Vec<NodeId> = cluster.nodes().into_iter().filter(|other| *other != node).collect();
         let Some(&other) = others.get(self.rng.below(others.len() as u64) as usize) else { return };

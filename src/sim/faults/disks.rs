@@ -1,5 +1,5 @@
-//! Damages, loses, restores and swaps disks, but never so many that a majority is lost. Checks that
-//! each node without a valid disk of its own refuses to start or to take part.
+//! Damages, wipes and swaps the disks of nodes, normally only while a majority of disks stays intact. Checks
+//! that every node whose disk is damaged or is not its own refuses to start or to participate.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,25 +16,26 @@ use crate::time::Micros;
 
 const SECOND: Micros = 1_000_000;
 
-/// How long a node that has to refuse may take to do so after all faults have ended: it has to hear from a majority first.
+/// The time that a node with an invalid disk may take to halt after all faults have ended. The node may first
+/// need to hear from a majority.
 const REFUSAL: Micros = 10 * SECOND;
 
-/// Nodes without a valid disk of their own.
+/// Tracks the nodes whose disk is damaged, wiped, rolled back or swapped.
 #[derive(Debug)]
 pub struct Disks {
     lost: BTreeMap<NodeId, Loss>,
-    /// Nodes whose disks are exchanged: they refuse to start.
+    /// The nodes that currently have another node's disk, and therefore must refuse to start.
     strangers: BTreeSet<NodeId>,
-    /// Whether more disks than a minority may be lost.
+    /// Whether this run may destroy the disks of more than a minority of nodes.
     reckless: bool,
 }
 
-/// A node that is lost for the rest of the run, with what it must say.
+/// The loss of a node's disk: the fault that caused it, and the error that the node must report.
 #[derive(Debug)]
 struct Loss {
     fault: DiskFault,
     expected: Expectation,
-    /// It has an empty disk since, and is taken in again.
+    /// Whether the node is being replaced, that is, given an empty disk and added to the cluster again.
     is_replaced: bool,
 }
 
@@ -43,42 +44,42 @@ impl Disks {
         Self { lost: BTreeMap::new(), strangers: BTreeSet::new(), reckless }
     }
 
-    /// Whether a node's disk is its own and valid.
+    /// Returns whether `node` has its own disk and that disk is valid.
     pub fn is_own(&self, node: NodeId) -> bool {
         !self.lost.contains_key(&node) && !self.strangers.contains(&node)
     }
 
-    /// Nodes that have no valid disk any more.
+    /// Returns the nodes whose disk has lost data.
     pub fn lost(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.lost.keys().copied()
     }
 
-    /// A node was refused because its disk was set back: it is replaced.
+    /// Records that `node` was rejected because its disk was rolled back, and that it is being replaced.
     pub(super) fn is_refused(&mut self, node: NodeId) {
         let fault = DiskFault::RolledBack;
         self.lost.insert(node, Loss { fault, expected: fault.expected(), is_replaced: true });
     }
 
-    /// A node has a disk of its own again.
+    /// Records that `node` has been replaced and has a valid disk again.
     pub(super) fn is_replaced(&mut self, node: NodeId) {
         self.lost.remove(&node);
     }
 
-    /// Nodes that have no disk of their own.
+    /// Returns the nodes whose disk has lost data or is swapped with another node's.
     fn away(&self) -> BTreeSet<NodeId> {
         self.lost.keys().chain(&self.strangers).copied().collect()
     }
 
-    /// Whether a majority of a configuration has valid disks.
+    /// Returns whether a majority of the voters in `configuration` still have valid disks.
     pub fn leave_a_majority(&self, configuration: &Configuration) -> bool {
         can_spare(configuration, &self.lost().collect())
     }
 
-    /// Checks at the end of a run that each node without a valid disk refused as expected.
+    /// Checks at the end of a run that each node without a valid disk halted with the expected error.
     ///
     /// # Errors
     ///
-    /// The first node that did not, and what it did instead.
+    /// Returns the first node that did not, with a description of what it did instead.
     pub fn judge<S: StateMachine>(&self, cluster: &Cluster<S>) -> Result<(), (NodeId, String)> {
         let committed = cluster.committed_configuration();
         let is_member =
@@ -89,14 +90,17 @@ impl Disks {
                 return Err((node, String::from("refusal: the node was refused, and cannot be replaced")));
             }
             let fault = cluster.fault(node).cloned();
-            // Whose machine was taken away had one start to refuse in, which another failure may have ended.
+            // A node whose machine was taken out of the cluster had only one start in which to report the loss.
+            // An unrelated crash or disk error may have ended that start first.
             if !cluster.nodes().contains(&node)
                 && fault.as_ref().is_none_or(|fault| fault.exit_code() == Halt::DISK)
             {
                 continue;
             }
-            // It takes peers to say that a disk is not the one they know, or was set back: a majority of those whom it was told
-            // of, or one who remembers. Where they are gone a wiped disk still is no member's.
+            // Only peers can detect a wiped or rolled-back disk. A wiped disk needs a majority of the peers in
+            // the node's settings, and a rollback needs one peer that remembers the newer state. If those peers
+            // are gone, the node may keep running without an error. A wiped node must still not act as a
+            // member.
             let may_be_silent = match loss.fault {
                 DiskFault::Wiped if cluster.replica(node).is_none() => {
                     let told: Vec<NodeId> = cluster.told(node).filter(|other| *other != node).collect();
@@ -114,25 +118,27 @@ impl Disks {
         Ok(())
     }
 
-    /// The name under which the refusal of each such node is counted.
+    /// Returns the coverage counter's name for each node that had to refuse to run and is not being replaced.
     pub fn refused(&self) -> impl Iterator<Item = &'static str> {
         let lost = self.lost.values().filter(|loss| !loss.is_replaced);
         lost.filter_map(|loss| loss.fault.refusal())
     }
 
-    /// How long the refusals may take.
+    /// Returns the time that nodes with an invalid disk may take to halt after all faults have ended.
     pub const fn patience(&self) -> Micros {
         REFUSAL
     }
 }
 
-/// Whether a majority of each half is left without these.
+/// Returns whether `configuration` still has a majority without the nodes in `out`. A joint configuration needs
+/// a majority in both halves.
 pub(super) fn can_spare(configuration: &Configuration, out: &BTreeSet<NodeId>) -> bool {
     short_half(configuration, |id| !out.contains(&id)).is_none()
 }
 
 impl Nemesis {
-    /// The victim, if the cluster can do without its disk: once it is complete, a minority of disks may be lost.
+    /// Returns the node that `who` selects, if the cluster can afford to lose its disk. Once the cluster has
+    /// formed, it can lose a minority of its disks, or more in a `reckless` run.
     pub(super) fn expendable<S: StateMachine>(&self, who: Who, cluster: &Cluster<S>) -> Option<NodeId> {
         self.pick(who, cluster).filter(|node| self.can_do_without(*node, cluster))
     }
@@ -143,11 +149,14 @@ impl Nemesis {
         out.insert(node);
         let spare = cluster.configurations().all(|configuration| can_spare(configuration, &out));
         let several = cluster.committed_configuration().is_some_and(|c| c.voters.len() > 2);
-        // Nobody campaigns before every founder has the founding entry on its disk.
+        // A second committed entry proves that the cluster has formed, because no node campaigns until every
+        // founder has stored the first entry.
         let is_formed = cluster.committed().len() > 1;
         is_formed && (spare || (self.disks.reckless && several))
     }
 
+    /// Injects a disk fault at the node that `who` selects, and records the exit code that the node may halt
+    /// with. A fault that loses data is skipped if the cluster cannot afford to lose that disk.
     pub(super) fn strike<S: StateMachine>(
         &mut self,
         fault: DiskFault,
@@ -170,7 +179,8 @@ impl Nemesis {
         match &expected {
             Expectation::Survives => {
                 if fault == DiskFault::Full {
-                    // A start that cuts a torn tail needs room to keep it aside, and halts without.
+                    // A full disk can still halt a restart: recovery needs free space to save the torn tail
+                    // that it cuts off the log.
                     cluster.machine(node).provoked.insert(Halt::DISK);
                 }
                 self.agenda.push(cluster.now() + lasts, Deed::EndDisk(node));
@@ -179,7 +189,8 @@ impl Nemesis {
                 cluster.machine(node).provoked.insert(*exit_code);
             }
             Expectation::Refuses { exit_code, .. } => {
-                // It must be refused for this, and not for an error that was to come later.
+                // Cancel any scheduled I/O errors, so that the start fails because of this damage and not for
+                // another reason.
                 cluster.machine(node).disk.disarm();
                 cluster.machine(node).provoked.insert(*exit_code);
                 cluster.start(node)?;
@@ -204,15 +215,17 @@ impl Nemesis {
         Ok(())
     }
 
-    /// Whether nobody is left who knows of the cluster among those with whom a founder founded it: with an empty disk, and
-    /// told to found, it does so again, and cannot know better.
+    /// Returns whether `node` would create a new cluster if its disk were wiped. That happens if it is
+    /// configured as a founder and no other founder with a valid disk remains to tell it that the cluster
+    /// already exists.
     fn would_found_again<S: StateMachine>(&self, node: NodeId, cluster: &Cluster<S>) -> bool {
         let is_founder = |id: NodeId| cluster.told(id).any(|founder| founder == id);
         let knows = |id: NodeId| id != node && self.disks.is_own(id) && is_founder(id);
         is_founder(node) && !cluster.told(node).any(knows)
     }
 
-    /// Two directories change places: each node finds another's, and refuses by name (`storage_rows` 18).
+    /// Swaps the data directories of two nodes. Each must refuse to start with an error that names the
+    /// directory's owner (case 18 in `docs::disk_faults`).
     pub(super) fn swap<S: StateMachine>(
         &mut self,
         one: Who,
@@ -223,7 +236,8 @@ impl Nemesis {
         let (Some(a), Some(b)) = (self.expendable(one, cluster), self.expendable(other, cluster)) else {
             return Ok(());
         };
-        // A directory that was only just emptied says nothing of whose it is.
+        // A freshly wiped directory has no durable identity file yet, so a node could not tell that it belongs
+        // to another node.
         let mut is_named = |node| cluster.machine(node).disk.is_synced(FileName::Identity);
         if a == b || !is_named(a) || !is_named(b) {
             return Ok(());
@@ -234,7 +248,7 @@ impl Nemesis {
             let machine = cluster.machine(node);
             machine.disk.disarm();
             machine.provoked.insert(Halt::DIRECTORY);
-            // A process that is stopped could not refuse.
+            // Resume the node if it is suspended, or it could not detect the wrong directory.
             cluster.resume(node);
             cluster.start(node)?;
         }
@@ -243,7 +257,8 @@ impl Nemesis {
         Ok(())
     }
 
-    /// A slow machine takes seconds to read whose directory it has.
+    /// Swaps the disks back, or retries in a second if either node is still recovering. A slow machine can take
+    /// seconds to find out that it has the wrong directory.
     pub(super) fn swap_back_when_read<S: StateMachine>(
         &mut self,
         a: NodeId,
@@ -293,11 +308,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_more_disks_than_a_minority_are_lost() {
+    fn nemesis_wipes_at_most_a_minority_of_disks() {
         for (nodes, most) in [(1, 0), (3, 1), (5, 2)] {
             let mut cluster = formed(nodes);
             let faults: Vec<_> = (0..nodes).map(|n| Fault::Wipe { who: Who::Node(n) }).collect();
-            // Of this seed they are not dealt more.
+            // With seed 2 the nemesis is not `reckless`, so it keeps a majority of disks intact.
             let nemesis = befalls(&mut cluster, 2, &faults);
             assert!(!nemesis.disks.reckless);
             assert_eq!(nemesis.disks.lost().count(), most, "of {nodes}");

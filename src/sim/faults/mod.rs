@@ -1,15 +1,23 @@
-//! The faults of a run, determined by a seed: a [`Plan`] lists them with their times, and the
-//! nemesis causes them.
+//! Fault injection for simulator runs. A [`Plan`] lists a run's faults with their times, and the nemesis (the
+//! fault injector, as in Jepsen) carries them out.
 //!
-//! A plan is data. It is drawn from a seed and a [`Profile`], and can then be reduced: without some
-//! of its faults, nodes, clients or time, it is a smaller run that may still fail. Faults name
-//! their nodes by role or number, and a fault that is impossible at its time is skipped. So every
-//! part of a plan is a valid plan.
+//! A plan is plain data, generated from a seed and a [`Profile`]. A failing plan can be shrunk by removing
+//! faults, nodes, clients or time, which gives a smaller run that may still fail. Faults select their nodes by
+//! role or number, and a fault that is impossible when it is due is skipped, so every subset of a plan is a
+//! valid plan.
 //!
-//! Random faults stay within what the table of storage faults promises to survive. Faults beyond
-//! that (damage of synced data, a wiped disk, a restored backup) affect only a minority of nodes,
-//! and each must lead to a refusal. A node that takes part although its disk has lost data is a
-//! violation.
+//! Most random faults are those that a node must survive according to `docs::disk_faults`. The others (damage
+//! to synced data, a wiped disk, a restored backup) affect only a minority of nodes, and the affected node must
+//! then refuse to run. A node that participates although its disk has lost data is a violation.
+//!
+//! * `plan.rs` generates plans, `profile.rs` has the fault rates, and `quirk.rs` has extreme node settings.
+//! * `nemesis.rs` starts and ends the faults, and `weather.rs` generates random network and disk conditions.
+//! * `operator.rs` changes the membership, transfers leadership and stops nodes.
+//! * `disks.rs` damages, wipes and swaps disks.
+//! * `set_back.rs` rolls disks back, and `copy.rs` starts copies of data directories.
+//! * `witnesses.rs` tracks which peers must be able to detect a rollback.
+//! * `replacement.rs` replaces a node that was rejected after a rollback.
+//! * `silence.rs` checks that a healthy majority makes progress.
 
 mod copy;
 mod disks;
@@ -38,67 +46,72 @@ use crate::sim::cluster::{Crash, Moment};
 use crate::sim::disk::DiskFault;
 use crate::time::Micros;
 
-/// Whom a fault befalls.
+/// Selects the node that a fault affects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Who {
-    /// The leader, or the first node if nobody leads.
+    /// The current leader, or the first node if there is no leader.
     Leader,
-    /// The node with this number, modulo the number of nodes.
+    /// The node at this index, modulo the number of nodes.
     Node(u64),
 }
 
-/// A fault of the cluster. Times are in microseconds.
+/// A fault that can be injected into a simulated cluster. Durations are in microseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(missing_docs, reason = "each variant says what its fields are")]
 pub enum Fault {
-    /// A process is killed, or its machine loses power. It restarts after this time.
+    /// A process is killed, or its machine loses power. The node restarts after `down`.
     Kill { who: Who, crash: Crash, down: Micros },
-    /// The same during one of the next disk operations, after this many others.
+    /// A node crashes in the middle of a disk operation, after completing `operations` more operations. It
+    /// restarts after `down`.
     KillWithin { who: Who, crash: Crash, operations: u64, down: Micros },
-    /// The same soon after the next moment of this kind. It tests data that is seldom written.
+    /// A node crashes `operations` disk operations after the next occurrence of `moment`, such as a snapshot
+    /// installation. This tests data that is seldom written.
     KillAt { who: Who, moment: Moment, crash: Crash, operations: u64, down: Micros },
-    /// All at once.
+    /// All nodes crash at the same time, and restart after `down`.
     KillAll { crash: Crash, down: Micros },
-    /// A process is paused. Events for it wait.
+    /// A process is suspended, as by `SIGSTOP`. Its events are queued until it resumes.
     Pause { who: Who, lasts: Micros },
-    /// Everything takes this many percent of the usual time at this node.
+    /// A node is slowed down: all its work takes `percent` percent of the usual time.
     Slow { who: Who, percent: u64, lasts: Micros },
-    /// A network partition, whose shape is drawn from this seed.
+    /// The network is partitioned. `shape` is the seed that determines which links are cut.
     Partition { shape: u64, lasts: Micros },
-    /// Other weather in the network or a part of it, drawn from this seed.
+    /// Message delays, loss and duplication change in all or part of the network. `draw` is the seed that
+    /// determines how.
     Weather { draw: u64, lasts: Micros },
-    /// One direction between two nodes holds back all frames, and then delivers them at once.
+    /// The link from `from` to `to` holds back all frames, and then delivers them at once.
     Clog { from: Who, to: Who, lasts: Micros },
-    /// This many client connections break.
+    /// `count` client connections are broken.
     BreakConnections { count: u64 },
-    /// Only a bare majority is up and connected, so every quorum is minimal.
+    /// Nodes are isolated until only a bare majority is connected, so that every remaining voter is needed for
+    /// a quorum.
     BareMajority { leaves_out: u64, lasts: Micros },
-    /// The wall clock of a machine jumps by this many milliseconds.
+    /// The wall clock of a machine jumps by `by_ms` milliseconds.
     WallJump { who: Who, by_ms: i64 },
-    /// The clocks of a machine run too fast by this many parts per million.
+    /// The clocks of a machine run fast by `ppm` parts per million, or slow if `ppm` is negative.
     Drift { who: Who, ppm: i32 },
-    /// A disk fault. Damage to data on the disk happens while the process is down. A full or slow
-    /// disk recovers after this time.
+    /// A disk fault. If it damages stored data, the process is killed first. A full or slow disk recovers after
+    /// `lasts`.
     Disk { who: Who, fault: DiskFault, lasts: Micros },
     /// The machine's disk is replaced by an empty one.
     Wipe { who: Who },
-    /// The disk is replaced by an older image of itself, or the image is used by another process.
-    /// The run's seed and the time of the fault determine its age, which other nodes restart, and
-    /// everything else.
+    /// A disk is replaced by an older image of itself, or a second process is started on such an image. The
+    /// run's seed and the time of the fault determine the details, such as the image's age and which other
+    /// nodes restart.
     RollBack { who: Who },
-    /// A disk is slow, hangs and fails at times, as drawn from this seed.
+    /// A disk becomes slow, and randomly hangs and fails. `draw` is the seed that determines the rates.
     DiskWeather { who: Who, draw: u64, lasts: Micros },
-    /// Client connections are slow and break with bytes in transit, as drawn from this seed.
+    /// Client connections become slow, and break with data in transit. `draw` is the seed that determines the
+    /// rates.
     ClientWeather { draw: u64, lasts: Micros },
-    /// The clocks of a machine are wrong, as drawn from this seed: many times too fast or too slow,
-    /// and the wall clock is set.
+    /// The clocks of a machine run up to ten times too fast or too slow, and its wall clock jumps. `draw` is
+    /// the seed that determines by how much.
     WildClock { who: Who, draw: u64, lasts: Micros },
-    /// The disks of two machines are swapped for this time.
+    /// The disks of two machines are swapped for the duration `lasts`.
     SwapDisks { one: Who, other: Who, lasts: Micros },
 }
 
 impl Fault {
-    /// Its name in counts.
+    /// Returns the name of this fault's coverage counter.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Kill { crash: Crash::Process, .. } => "fault: kill",
@@ -147,30 +160,30 @@ impl Fault {
     }
 }
 
-/// An operator's action.
+/// An administrative action that the simulated operator performs on the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Errand {
     /// A new machine is started and added as a learner.
     Admit,
-    /// A learner gets a vote.
+    /// A learner is promoted to voter.
     Promote,
     /// A voter becomes a learner.
     Demote,
     /// A member is removed.
     Remove,
-    /// Several of these at once.
+    /// Several promotions, demotions and removals are requested in a single membership change.
     Several,
-    /// Ends a joint configuration that does not end automatically.
+    /// A joint configuration that does not end automatically is ended.
     Leave,
-    /// Leadership is handed over.
+    /// Leadership is transferred to another node.
     Transfer,
     /// A process is stopped gracefully and started again later.
     Stop,
 }
 
 impl Errand {
-    /// A random action. Additions are more frequent than removals, because some added nodes never
-    /// get a vote.
+    /// Draws a random operator action. Additions are more frequent than removals, because some added nodes are
+    /// never promoted to voter.
     pub fn draw(rng: &mut Rng) -> Self {
         match rng.below(20) {
             0..5 => Self::Admit,
@@ -185,14 +198,15 @@ impl Errand {
     }
 }
 
-/// A duration between `least` and about `most`: each doubling is as likely as the next, so that short and long ones meet.
+/// Draws a duration between `least` and roughly `most` from a log-uniform distribution, so that both short and
+/// long durations are common.
 fn duration(rng: &mut Rng, least: Micros, most: Micros) -> Micros {
     let doublings = most.checked_div(least).unwrap_or(1).max(1).ilog2();
     let magnitude = least << rng.below(u64::from(doublings) + 1);
     magnitude + rng.below(magnitude)
 }
 
-/// The weather of a run between its faults.
+/// Draws a run's baseline network conditions, which apply while no fault changes them.
 pub(super) fn usual_weather(plan: &Plan, rng: &mut Rng) -> crate::sim::network::Weather {
     use crate::sim::network::Weather;
     let is_fair = match plan.profile {

@@ -1,4 +1,5 @@
-//! Causes a plan's faults, and ends them when their time is over.
+//! The nemesis, which is the simulator's fault injector. It starts each fault of a plan at its scheduled time,
+//! ends the fault when its duration is over, and restarts nodes that are down.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,10 +21,10 @@ use crate::time::Micros;
 const MS: Micros = 1_000;
 const SECOND: Micros = 1_000_000;
 
-/// How often the nemesis looks for nodes that went down by themselves.
+/// The interval at which the nemesis looks for nodes that are down and have no restart scheduled.
 const ROUND: Micros = 20 * MS;
 
-/// Something that the nemesis is going to do.
+/// An action on the nemesis's schedule.
 #[derive(Debug)]
 pub(super) enum Deed {
     Fault(Fault),
@@ -35,45 +36,45 @@ pub(super) enum Deed {
     EndClock(NodeId),
     EndClients,
     SwapBack(NodeId, NodeId),
-    /// Ends all faults. No new one begins before this time.
+    /// Ends all active faults, and suppresses new faults until the given time.
     Calm(Micros),
-    /// A step of setting back a disk, by its number.
+    /// Takes the disk images for the planned rollback with this index. `SetBack` later performs that rollback.
     TakeImages(usize),
     SetBack(usize),
     Look,
-    /// Checks that only one of a copy and its original is left.
+    /// Checks that a copied node and its original are not both still running.
     EndCopy,
     Round,
 }
 
-/// Carries out faults.
+/// The fault injector of a run: starts and ends the planned faults, and restarts nodes that are down.
 #[derive(Debug)]
 pub struct Nemesis {
     pub(super) rng: Rng,
     pub(super) agenda: Queue<Deed>,
     pub(super) disks: Disks,
     pub(super) set_backs: SetBacks,
-    /// Copies of directories that run.
+    /// The active copies of data directories.
     pub(super) copies: Vec<Copy>,
-    /// Nodes that are going to be started.
+    /// The nodes that have a restart scheduled.
     starting: BTreeSet<NodeId>,
-    /// Nodes that are going to go down by what they do, and how long they are down then.
+    /// The nodes that are expected to crash or stop soon, each with how long it then stays down.
     traps: BTreeMap<NodeId, Micros>,
     partitions: BTreeMap<u64, Cuts>,
-    /// Rates of clocks that run wild, before they did.
+    /// The original drift, in parts per million, of each clock that a `WildClock` fault has changed.
     rates: BTreeMap<NodeId, i32>,
-    /// Until when connections of clients are bad.
+    /// The time at which the current `ClientWeather` fault ends.
     clients_until: Micros,
     usual: Weather,
     weathers: BTreeMap<u64, (Option<Region>, Weather)>,
-    /// Until then nothing new befalls anybody.
+    /// The time before which no new fault is injected.
     pub(super) quiet_until: Micros,
     last_token: u64,
 }
 
 impl Nemesis {
-    /// The nemesis of a run with this seed and these faults. `weather` is the weather when no fault
-    /// changes it.
+    /// Creates the nemesis for a run with the given seed and faults. `usual` is the network's condition while
+    /// no fault changes it.
     pub fn new(seed: u64, faults: &[(Micros, Fault)], usual: Weather) -> Self {
         let (mut agenda, mut set_backs) = (Queue::default(), SetBacks::default());
         for (at, fault) in faults {
@@ -105,28 +106,28 @@ impl Nemesis {
         }
     }
 
-    /// Whose disk counts.
+    /// Returns the record of which nodes have lost their disks.
     pub fn disks(&self) -> &Disks {
         &self.disks
     }
 
-    /// Draws how long a process is down that is about to end.
+    /// Sets how long `node`, which is about to stop, stays down before the nemesis restarts it.
     pub fn down_for(&mut self, node: NodeId, down: Micros) {
         self.traps.insert(node, down);
     }
 
-    /// When it acts next.
+    /// Returns the time of the nemesis's next scheduled action.
     pub fn next_at(&self) -> Option<Micros> {
         self.agenda.next_at()
     }
 
-    /// Why a breach of safety is none of the nodes' fault, if it is not: the table of storage faults names what nobody can
-    /// notice.
+    /// Returns an explanation if the cluster's safety violation was caused by a disk rollback that no node
+    /// could have detected (see `docs::disk_faults`). Such a violation is not a bug. Returns `None` otherwise.
     pub(crate) fn excuse<S: StateMachine>(&mut self, cluster: &Cluster<S>) -> Option<String> {
         self.set_backs.excuse(cluster)
     }
 
-    /// Does what is due.
+    /// Performs all scheduled actions that are due at the cluster's current time.
     pub fn act<S: StateMachine>(&mut self, cluster: &mut Cluster<S>) -> Checked<()> {
         while self.agenda.next_at().is_some_and(|at| at <= cluster.now()) {
             let Some((_, deed)) = self.agenda.pop() else { break };
@@ -135,27 +136,28 @@ impl Nemesis {
         Ok(())
     }
 
-    /// Ends all faults as far as possible. Nothing else happens after that.
+    /// Ends all active faults that can be undone, and cancels the faults that are still scheduled.
     pub fn end<S: StateMachine>(&mut self, cluster: &mut Cluster<S>) -> Checked<()> {
         while let Some((_, deed)) = self.agenda.pop() {
-            // Disks go home.
+            // Discard the scheduled actions, except that swapped disks must be returned to their nodes.
             if let Deed::SwapBack(one, other) = deed {
                 self.swap_back(one, other, cluster)?;
             }
         }
-        // Whoever goes down by itself after that, such as a process that was told to stop, is still started again.
+        // Keep restarting nodes that go down later, such as a process that is still shutting down gracefully.
         self.agenda.push(cluster.now() + ROUND, Deed::Round);
         if self.set_backs.are_planned() {
             self.agenda.push(cluster.now() + LOOK, Deed::Look);
         }
         self.traps.clear();
-        // Their starts went with the agenda, and a node that counts as starting is never started again.
+        // The scheduled restarts were discarded above. A node left in `starting` would never be restarted.
         self.starting.clear();
         self.mend(cluster)?;
         self.end_copies(cluster);
         Ok(())
     }
 
+    /// Undoes the active network, process, disk and clock faults, and starts every node that has a valid disk.
     pub(super) fn mend<S: StateMachine>(&mut self, cluster: &mut Cluster<S>) -> Checked<()> {
         self.partitions.clear();
         self.weathers.clear();
@@ -245,13 +247,14 @@ impl Nemesis {
             }
             Fault::KillAt { who, moment, crash, operations, down } => {
                 let Some(node) = self.pick(who, cluster) else { return Ok(()) };
-                // It is counted when it happens.
+                // Return early without counting the fault: it is counted when the crash actually happens.
                 cluster.machine(node).crash_at = Some((moment, operations, crash));
                 self.traps.insert(node, down);
                 return Ok(());
             }
             Fault::KillAll { crash, down } => {
-                // Whose disk is not its own is left to say so: nobody would start it again.
+                // Spare the nodes with an invalid disk. They would never be restarted, and they still have to
+                // report their error.
                 let is_own = |node: &NodeId| self.disks.is_own(*node);
                 let nodes: Vec<NodeId> = cluster.nodes().into_iter().filter(is_own).collect();
                 for node in nodes {
@@ -261,7 +264,8 @@ impl Nemesis {
             }
             Fault::Pause { who, lasts } => {
                 let Some(node) = self.pick(who, cluster) else { return Ok(()) };
-                // What has come during an earlier pause waits for the end of that one.
+                // Never shorten an ongoing suspension, because the events that it has already delayed are
+                // scheduled for its end.
                 let machine = cluster.machine(node);
                 machine.paused_until = machine.paused_until.max(now + lasts);
             }
@@ -321,7 +325,7 @@ impl Nemesis {
                 let clock = &mut cluster.machine(node).clock;
                 self.rates.entry(node).or_insert(clock.drift_ppm);
                 let mut rng = Rng::new(draw);
-                // Up to ten times as fast, or down to a tenth.
+                // The clock runs up to ten times as fast as real time, or as slowly as a tenth of it.
                 let ppm =
                     if rng.chance(1, 2) { rng.below(9_000_000) as i32 } else { -(rng.below(900_000) as i32) };
                 *clock = clock.at_another_rate(now, ppm);
@@ -330,7 +334,7 @@ impl Nemesis {
                 self.agenda.push(now + lasts, Deed::EndClock(node));
             }
             Fault::Wipe { who } => return self.wipe(who, cluster),
-            // Planned from the beginning: an image has to be taken before.
+            // Rollbacks are scheduled separately in `new`, because the disk image must be taken ahead of time.
             Fault::RollBack { .. } => return Ok(()),
             Fault::SwapDisks { one, other, lasts } => return self.swap(one, other, lasts, cluster),
         }
@@ -338,7 +342,7 @@ impl Nemesis {
         Ok(())
     }
 
-    /// A clock that ran wild runs as before.
+    /// Restores the rate that `node`'s clock had before a `WildClock` fault.
     fn end_clock<S: StateMachine>(&mut self, node: NodeId, cluster: &mut Cluster<S>) {
         if let Some(rate) = self.rates.remove(&node) {
             let now = cluster.now();
@@ -347,7 +351,7 @@ impl Nemesis {
         }
     }
 
-    /// Starts a node whose disk is its own.
+    /// Starts `node`, unless its disk has lost data or belongs to another node.
     pub(super) fn start<S: StateMachine>(&mut self, node: NodeId, cluster: &mut Cluster<S>) -> Checked<()> {
         if !self.disks.is_own(node) {
             return Ok(());
@@ -362,7 +366,7 @@ impl Nemesis {
         }
     }
 
-    /// The victim, unless it is lost already.
+    /// Returns the node that `who` selects, or `None` if that node has no valid disk of its own.
     pub(super) fn pick<S: StateMachine>(&self, who: Who, cluster: &Cluster<S>) -> Option<NodeId> {
         let nodes = cluster.nodes();
         let counted = |n: u64| nodes.get((n % nodes.len().max(1) as u64) as usize).copied();
@@ -380,6 +384,8 @@ impl Nemesis {
         self.agenda.push(cluster.now() + lasts, Deed::EndPartition(token));
     }
 
+    /// Isolates as many randomly chosen voters as the committed configuration can lose while keeping a
+    /// majority.
     fn leave_bare_majority<S: StateMachine>(&mut self, draw: u64, lasts: Micros, cluster: &mut Cluster<S>) {
         let Some(configuration) = cluster.committed_configuration() else { return };
         let (nodes, mut rng, mut cuts) = (cluster.nodes(), Rng::new(draw), Cuts::new());
@@ -428,7 +434,7 @@ pub(super) mod tests {
         cluster
     }
 
-    /// Lets these befall the cluster, a tenth of a second apart, then ends all faults.
+    /// Injects `faults` into the cluster a tenth of a second apart, and returns the nemesis.
     pub(in crate::sim::faults) fn befalls(
         cluster: &mut Cluster<KvStore>,
         seed: u64,
@@ -445,7 +451,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn what_faults_have_changed_is_as_before_when_they_end() {
+    fn ending_faults_restores_clocks_disks_network_and_processes() {
         let mut cluster = formed(3);
         let state = |cluster: &mut Cluster<KvStore>| {
             let machines = cluster.nodes().into_iter().map(|node| {
@@ -474,7 +480,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_node_that_was_down_at_the_end_is_started_again_when_it_halts_later() {
+    fn nemesis_still_restarts_crashed_nodes_after_faults_have_ended() {
         let mut cluster = formed(3);
         let kill = Fault::Kill { who: Who::Node(0), crash: Crash::Process, down: 100 * SECOND };
         let mut nemesis = befalls(&mut cluster, 1, &[kill]);
@@ -487,9 +493,10 @@ pub(super) mod tests {
         assert!(cluster.is_up(NodeId(1)));
     }
 
-    /// Seed 10308 of ten minutes: what a stopped process had to do still waited for the end that its pause would have had.
+    /// Regression test for seed 10308 (a ten-minute run): after the faults ended, a suspended process's queued
+    /// events still waited for the original end of the suspension.
     #[test]
-    fn a_process_that_was_stopped_goes_on_when_all_is_mended() {
+    fn suspended_process_resumes_immediately_when_faults_end() {
         let mut cluster = formed(2);
         let mut nemesis =
             befalls(&mut cluster, 1, &[Fault::Pause { who: Who::Node(1), lasts: 100 * SECOND }]);

@@ -1,9 +1,8 @@
-//! Changes the membership of a running cluster, transfers its leadership and stops its nodes, as a
-//! person does with the command line: one action after the other, whether or not the cluster is
-//! healthy.
+//! A simulated human operator, who changes the membership of a running cluster, transfers its leadership and
+//! stops its nodes. The actions come one after another, whether or not the cluster is healthy.
 //!
-//! New nodes are machines that were never members, or were removed, with an empty disk or with the
-//! one they had. They get a vote and are removed again later. A removed node that still runs is
+//! New nodes are machines that were never members or were removed earlier, with either an empty disk or their
+//! old disk. They may be promoted to voter and removed again later. A removed node that is still running is
 //! ignored.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,30 +20,32 @@ use crate::time::Micros;
 const MS: Micros = 1_000;
 const SECOND: Micros = 1_000_000;
 
-/// Whom a request concerns whose answer is awaited.
+/// The nodes that a pending operator request removes or adds.
 #[derive(Debug, Default)]
 struct Asked {
     removed: Vec<NodeId>,
-    /// Its machine is not touched until the answer is there: a second disk under the number of the first would be a mistake
-    /// of the operator's.
+    /// The node being added. Its machine is left alone until the reply arrives, because giving it a second disk
+    /// under the same node id would be an operator error.
     added: Option<NodeId>,
 }
 
-/// Carries out errands.
+/// The simulated operator, which performs a plan's administrative actions (`Errand`).
 #[derive(Debug)]
 pub struct Operator {
     rng: Rng,
     agenda: Queue<Errand>,
-    /// What was asked for and is not answered, with those whom it removes or adds.
+    /// The requests that await a reply, each with the nodes that it removes or adds.
     asked: BTreeMap<crate::node::RequestId, Asked>,
-    /// Nodes that are being removed: their machines are wanted until no configuration has them.
+    /// The nodes that are being removed. Their machines must stay until neither the committed configuration nor
+    /// a later configuration contains them.
     leaving: BTreeSet<NodeId>,
-    /// When to look after what is left to do at the end: an explicit joint configuration is left.
+    /// The time of the next check for a joint configuration that must be ended explicitly. `None` until `end`
+    /// is called.
     tidies_at: Option<Micros>,
 }
 
 impl Operator {
-    /// The operator of a run with this seed and these errands.
+    /// Creates the operator for a run with the given seed and scheduled actions.
     pub fn new(seed: u64, errands: &[(Micros, Errand)]) -> Self {
         let mut agenda = Queue::default();
         for (at, errand) in errands {
@@ -54,17 +55,17 @@ impl Operator {
         Self { rng: Rng::stream(seed, 304), agenda, asked, leaving, tidies_at: None }
     }
 
-    /// When it acts next.
+    /// Returns the time of the operator's next scheduled action.
     pub fn next_at(&self) -> Option<Micros> {
         self.agenda.next_at().into_iter().chain(self.tidies_at).min()
     }
 
-    /// Whether it waits for no answer.
+    /// Returns whether all of the operator's requests have been answered.
     pub(in crate::sim) fn is_idle(&self) -> bool {
         self.asked.is_empty()
     }
 
-    /// Does what is due.
+    /// Processes the replies that have arrived, and performs the actions that are due.
     pub fn act<S: StateMachine>(&mut self, cluster: &mut Cluster<S>, nemesis: &mut Nemesis) -> Checked<()> {
         self.listen(cluster);
         let now = cluster.now();
@@ -82,15 +83,15 @@ impl Operator {
         Ok(())
     }
 
-    /// Starts no new action, starts stopped processes, and ends a joint configuration that does not
-    /// end automatically.
+    /// Cancels the remaining scheduled actions. From here on, the operator only ends joint configurations that
+    /// do not end automatically.
     pub fn end<S: StateMachine>(&mut self, cluster: &mut Cluster<S>) {
         let now = cluster.now();
         while self.agenda.pop().is_some() {}
         self.tidies_at = Some(now);
     }
 
-    /// Takes the answers that have come.
+    /// Collects the replies to the operator's requests and counts their outcomes.
     fn listen<S: StateMachine>(&mut self, cluster: &mut Cluster<S>) {
         let ids: Vec<_> = self.asked.keys().copied().collect();
         for id in ids {
@@ -118,7 +119,8 @@ impl Operator {
         }
     }
 
-    /// Who is removed for certain: mostly its machine is taken away, sometimes it is left running.
+    /// Handles the nodes whose removal is complete. Three times out of four the machine is shut down and taken
+    /// away; otherwise it keeps running.
     fn retire<S: StateMachine>(&mut self, cluster: &mut Cluster<S>) {
         for node in self.leaving.clone() {
             if cluster.configurations().any(|configuration| configuration.members.contains_key(&node)) {
@@ -191,8 +193,8 @@ impl Operator {
         Ok(())
     }
 
-    /// A machine that is no member says hello to those that are, and is added. An explicit joint configuration in the way is
-    /// somebody else's errand.
+    /// Starts a machine that is not a member, and asks the leader to add it as a learner. If a joint
+    /// configuration blocks the change, a separate `Errand::Leave` has to end it.
     fn admit<S: StateMachine>(
         &mut self,
         leader: NodeId,
@@ -200,7 +202,7 @@ impl Operator {
         cluster: &mut Cluster<S>,
         disks: &Disks,
     ) -> Checked<()> {
-        // Who was added by a change that is not committed yet counts as a member.
+        // A node counts as a member even if the change that added it is not committed yet.
         let mut members: BTreeSet<NodeId> = configuration.members.keys().copied().collect();
         for other in cluster.configurations() {
             members.extend(other.members.keys().copied());
@@ -238,7 +240,7 @@ impl Operator {
         self.any(&learners).map(MemberChange::Promote)
     }
 
-    /// Those without a disk first.
+    /// Picks a member to remove, preferring members without a valid disk.
     fn remove(&mut self, configuration: &Configuration, disks: &Disks) -> Option<MemberChange> {
         let members: Vec<NodeId> = configuration.members.keys().copied().collect();
         let lost: Vec<NodeId> = members.iter().copied().filter(|id| !disks.is_own(*id)).collect();

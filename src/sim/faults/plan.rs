@@ -1,4 +1,5 @@
-//! A run before it starts: everything that the seed determines in advance.
+//! The plan of a simulator run: everything that the seed determines in advance, such as the cluster size, the
+//! faults and the clients.
 
 use super::{Errand, Fault, Profile, Quirk, Who, duration};
 use crate::rng::Rng;
@@ -7,80 +8,82 @@ use crate::time::Micros;
 
 const SECOND: Micros = 1_000_000;
 
-/// Machines beyond the founders that an operator may take into the cluster.
+/// The number of spare machines, in addition to the founders, that the operator may add to the cluster.
 const SPARES: u64 = 3;
 
-/// How long a run goes on after its last fault has ended, to become well again.
+/// The time that a run continues after its faults have ended, so that the cluster can recover.
 const RECOVERY: Micros = 30 * SECOND;
 
-/// A run as data. The same plan always gives the same run.
+/// A complete description of a simulator run. The same plan always produces the same run.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// Determines everything that is not in the plan.
+    /// The seed for all random decisions that the plan does not spell out.
     pub seed: u64,
-    /// The kind of run that was drawn.
+    /// The profile that determined the fault rates.
     pub profile: Profile,
-    /// How many nodes.
+    /// The number of nodes that the cluster starts with.
     pub nodes: u64,
-    /// When the last fault ends, in microseconds. Everything is repaired then.
+    /// The time, in microseconds, at which all faults are ended and repaired.
     pub faults_end: Micros,
-    /// When the run ends, in microseconds. The cluster must be healthy by then.
+    /// The time, in microseconds, at which the run ends. The cluster must be healthy by then.
     pub end: Micros,
-    /// Choices of our own.
+    /// The extreme settings that the nodes use in this run.
     pub quirks: Vec<Quirk>,
-    /// The faults with their times, in order.
+    /// The faults with their start times, sorted by time.
     pub faults: Vec<(Micros, Fault)>,
-    /// The operator's actions with their times, in order.
+    /// The operator's actions with their times, sorted by time.
     pub errands: Vec<(Micros, Errand)>,
-    /// Who asks.
+    /// The simulated clients.
     pub clients: Vec<Population>,
 }
 
-/// One client.
+/// The behaviour of one simulated client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Population {
-    /// Its number, which determines what it requests.
+    /// The client's number, which determines the requests that it generates.
     pub number: u64,
-    /// Average time between two operations.
+    /// The client's average think time between two operations, in microseconds.
     pub thinks: Micros,
-    /// The maximum number of operations it sends at once.
+    /// The maximum number of operations that the client sends at once.
     pub burst: u64,
-    /// How its commands travel.
+    /// How the client sends its commands: with a session, without a session, or pipelined.
     pub manner: Manner,
-    /// How long it waits for a reply, if it uses a clerk.
+    /// The client's request timeout, in microseconds. Applies only if it uses a clerk (the retrying client).
     pub patience: Micros,
 }
 
 /// How a client sends its commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Manner {
-    /// With a clerk and a session: each write takes effect exactly once.
+    /// Uses a clerk (the retrying client) with a session, so each write takes effect exactly once.
     Session,
-    /// With a clerk and without a session: the outcome of a write may be reported as unknown.
+    /// Uses a clerk (the retrying client) without a session, so the outcome of a write may be reported as
+    /// unknown.
     Plain,
-    /// In batches on one connection, each command once, as most Redis libraries do.
+    /// Pipelines batches of commands on one connection and never retries, as most Redis libraries do.
     Pipeline,
 }
 
 impl Manner {
-    /// A random one. Half of the clients use sessions.
+    /// Draws a random way of sending commands. Half of the clients use sessions.
     pub fn draw(rng: &mut Rng) -> Self {
         [Self::Session, Self::Session, Self::Plain, Self::Pipeline][rng.below(4) as usize]
     }
 }
 
 impl Population {
-    /// How long a clerk waits by default.
+    /// The default request timeout of a simulated client.
     pub const PATIENCE: Micros = 15 * SECOND;
 
-    /// Usually the default, sometimes a short time.
+    /// Draws a client's request timeout: usually the default, but a short timeout for one client in four.
     pub fn draw_patience(rng: &mut Rng) -> Micros {
         if rng.chance(1, 4) { duration(rng, 100_000, 4 * SECOND) } else { Self::PATIENCE }
     }
 }
 
 impl Plan {
-    /// The plan of a seed. Arguments that are `None` are drawn.
+    /// Generates the plan for `seed`, for a run of `seconds` simulated seconds. If `profile` or `nodes` is
+    /// `None`, it is chosen at random.
     pub fn draw(seed: u64, profile: Option<Profile>, nodes: Option<u64>, seconds: u64) -> Self {
         let mut rng = Rng::stream(seed, 300);
         let drawn = Profile::draw(&mut rng);
@@ -90,7 +93,7 @@ impl Plan {
         let end = seconds.max(1) * SECOND;
         let faults_end = end.saturating_sub(RECOVERY).max(end / 2);
         let quirks = Quirk::draw(&mut rng, if profile == Profile::Calm { 30 } else { 7 });
-        // Some runs are disturbed while the cluster forms.
+        // In a quarter of the runs, faults begin immediately, while the cluster is still forming.
         let begin = if rng.chance(1, 4) { 0 } else { 2 * SECOND.min(end / 10) };
         let faults = profile.faults(&mut rng, begin, faults_end);
         let clients = Self::draw_clients(&mut rng, seconds);
@@ -98,10 +101,11 @@ impl Plan {
         Self { seed, profile, nodes, faults_end, end, quirks, faults, errands, clients }
     }
 
-    /// The plan of a seed in which disks are set back repeatedly: the leader's or a follower's, by
-    /// a tenth of a second up to the whole time of the run, while none, some or all of the other
-    /// nodes restart. Other faults happen as in a run of a random profile, except those that cost a
-    /// node its disk. The cluster has at least three nodes.
+    /// Generates a plan in which disks are repeatedly rolled back.
+    ///
+    /// Each rollback hits the leader or a follower and goes back between a tenth of a second and the whole run,
+    /// while none, some or all of the other nodes restart. Other faults follow a random profile, except for
+    /// those that destroy a node's disk. The cluster has at least three nodes.
     pub fn set_back(seed: u64, nodes: Option<u64>, seconds: u64) -> Self {
         let mut rng = Rng::stream(seed, 307);
         let profiles = [Profile::Calm, Profile::Calm, Profile::Lab, Profile::Disk, Profile::Churn];
@@ -121,7 +125,8 @@ impl Plan {
 
     fn draw_clients(rng: &mut Rng, seconds: u64) -> Vec<Population> {
         let count = 1 + rng.below(8);
-        // All of them together ask about so often in a second; long runs are not busier than they need to be.
+        // `rate` is the approximate number of operations per second of all clients together. Long runs use a
+        // lower limit, to keep them cheap.
         let most = if seconds > 120 { 24 } else { 200 };
         let rate = duration(rng, 3, most);
         let client = |number| Population {
@@ -134,9 +139,10 @@ impl Plan {
         (0..count).map(client).collect()
     }
 
-    /// A plan made from explicit choices, for fuzzers: the number of nodes, quirks as bits of a
-    /// number, faults as pairs of a kind and a number that determines the rest, the time between
-    /// faults, and the pause between a client's operations.
+    /// Builds a plan from explicit choices, for use by fuzzers.
+    ///
+    /// `quirks` is a bit mask over `Quirk::ALL`. Each element of `faults` holds the delay since the previous
+    /// fault, the kind of fault, and a seed for its parameters.
     pub fn of_choices(
         seed: u64,
         nodes: u64,
@@ -159,7 +165,7 @@ impl Plan {
         Self { seed, profile, nodes, faults_end, end: faults_end, quirks, faults, errands, clients }
     }
 
-    /// The cluster's settings.
+    /// Returns the cluster's settings, with the plan's quirks applied.
     pub fn settings(&self) -> Settings {
         let mut settings = Settings::new(self.seed, self.nodes);
         settings.spares = if self.errands.is_empty() { 0 } else { SPARES };

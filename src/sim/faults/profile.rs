@@ -1,4 +1,4 @@
-//! Kinds of runs: how often each fault happens.
+//! Fault profiles: how often each kind of fault, and each operator action, occurs in each kind of run.
 
 use std::collections::BTreeSet;
 
@@ -10,22 +10,24 @@ use crate::sim::disk::DiskFault;
 const MS: u64 = 1_000;
 const SECOND: u64 = 1_000_000;
 
-/// A kind of run. Each seed draws its own rates near those of the profile, and some of them are 0.
+/// A kind of run, defined by its fault rates. Each seed scales the profile's rates at random, and disables some
+/// kinds of faults entirely.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Profile {
-    /// Hardly anything happens.
+    /// Very few faults.
     Calm,
-    /// The faults of the MIT lab's tests: message loss, partitions, restarts.
+    /// The faults used by the tests of MIT's Raft lab: message loss, partitions and restarts.
     Lab,
-    /// Everything, often.
+    /// All kinds of faults, at high rates.
     Wild,
-    /// Disks that fail, fill up, stall, lose data and are swapped.
+    /// Mostly disk faults: disks fail, fill up, stall, lose data and are swapped.
     Disk,
-    /// Processes and connections that restart, pause and are slow.
+    /// Mostly process and connection faults: restarts, suspensions, slowdowns and broken connections.
     Churn,
 }
 
-/// A row of the table: how often in ten minutes of each profile (calm, lab, wild, disk, churn), in tenths; and what.
+/// A row of the fault table: the fault's rate in each profile (calm, lab, wild, disk, churn), and a function
+/// that generates the fault. Rates are in tenths of a fault per ten minutes, so 300 means 30 faults.
 type Row = ([u64; 5], fn(&mut Rng) -> Fault);
 
 const TABLE: [Row; 25] = [
@@ -77,7 +79,8 @@ const TABLE: [Row; 25] = [
     ([0, 0, 20, 60, 10], |rng| Fault::Disk {
         who: who(rng),
         fault: DiskFault::Full,
-        // There is a segment ahead: it takes a while to miss the next one.
+        // The log preallocates its next segment, so the disk must stay full for a while before a node runs out
+        // of space.
         lasts: duration(rng, 4 * SECOND, 100 * SECOND),
     }),
     ([1, 10, 60, 150, 30], |rng| disk(rng, &[DiskFault::Slow])),
@@ -111,24 +114,24 @@ const TABLE: [Row; 25] = [
     }),
 ];
 
-/// The names under which all faults of random runs are counted.
+/// Returns the names of the coverage counters for all faults that random runs can inject.
 pub fn names() -> BTreeSet<&'static str> {
     let mut rng = Rng::new(0);
-    // Some rows are of several faults: enough draws have them all.
+    // Some rows generate several kinds of faults. Drawing each row 100 times finds them all.
     let draws = TABLE.iter().flat_map(|(_, fault)| core::iter::repeat_n(fault, 100));
     draws.map(|fault| fault(&mut rng).name()).collect()
 }
 
-/// A fault of one kind, all else drawn by `rng`; kinds are counted around.
+/// Generates a fault from row `kind` of the fault table (modulo its length), with parameters drawn from `rng`.
 pub(super) fn of_kind(kind: usize, rng: &mut Rng) -> Fault {
     TABLE[kind % TABLE.len()].1(rng)
 }
 
 impl Profile {
-    /// All of them.
+    /// All fault profiles.
     pub const ALL: [Self; 5] = [Self::Calm, Self::Lab, Self::Wild, Self::Disk, Self::Churn];
 
-    /// Its name on a command line.
+    /// Returns the profile's name as used on the command line.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Calm => "calm",
@@ -139,7 +142,7 @@ impl Profile {
         }
     }
 
-    /// The name under which its runs are counted.
+    /// Returns the name of the coverage counter for runs with this profile.
     pub const fn of_runs(self) -> &'static str {
         match self {
             Self::Calm => "runs: calm",
@@ -150,12 +153,12 @@ impl Profile {
         }
     }
 
-    /// The profile of this name.
+    /// Returns the profile with the given command-line name.
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|profile| profile.name() == name)
     }
 
-    /// One of them; calm ones seldom, because they find little.
+    /// Draws a random profile. `Calm` is the least likely, because calm runs find few bugs.
     pub(super) fn draw(rng: &mut Rng) -> Self {
         [
             Self::Calm,
@@ -171,11 +174,12 @@ impl Profile {
         ][rng.below(10) as usize]
     }
 
-    /// Faults between `from` and `to`, in order of time.
+    /// Generates random faults between the times `from` and `to`, sorted by time.
     pub(super) fn faults(self, rng: &mut Rng, from: u64, to: u64) -> Vec<(u64, Fault)> {
         let mut faults = Vec::new();
         for (rates, fault) in TABLE {
-            // Of four kinds of faults one does not happen in this run, and one happens often.
+            // Vary the mix between runs: each kind of fault has a 25% chance of being disabled and a 25% chance
+            // of a tripled rate.
             let share = [0, 10, 10, 30][rng.below(4) as usize];
             let tenths = rates[self as usize] * share / 10 * (to - from) / (600 * SECOND);
             let count = tenths / 10 + u64::from(rng.below(10) < tenths % 10);
@@ -188,11 +192,12 @@ impl Profile {
     }
 }
 
-/// How often in ten minutes of each profile (calm, lab, wild, disk, churn) the operator does something.
+/// The number of operator actions per ten minutes in each profile (calm, lab, wild, disk, churn).
 const ERRANDS: [u64; 5] = [6, 30, 150, 60, 300];
 
 impl Profile {
-    /// What the operator does between `from` and `to`, in order of time. In every third run nobody touches the membership.
+    /// Generates random operator actions between the times `from` and `to`, sorted by time. A third of the runs
+    /// have none.
     pub(super) fn errands(self, rng: &mut Rng, from: u64, to: u64) -> Vec<(u64, Errand)> {
         let share = [0, 10, 30][rng.below(3) as usize];
         let count = ERRANDS[self as usize] * share / 10 * (to - from) / (600 * SECOND);
@@ -208,7 +213,7 @@ impl Profile {
 }
 
 impl Fault {
-    /// Whether a node may have no disk of its own any more after this.
+    /// Returns whether this fault may leave a node without a valid disk of its own.
     pub(in crate::sim) fn costs_a_disk(&self) -> bool {
         match self {
             Self::Wipe { .. } | Self::RollBack { .. } | Self::SwapDisks { .. } => true,
@@ -226,12 +231,12 @@ fn down(rng: &mut Rng) -> u64 {
     duration(rng, 5 * MS, 10 * SECOND)
 }
 
-/// Faults after which a node refuses to start.
+/// The disk faults after which a node must refuse to start.
 const LOSSES: [DiskFault; 12] = [
     DiskFault::RottenRecord,
     DiskFault::RottenSegmentHeader,
     DiskFault::WildLength,
-    // Twice, because there is not always a snapshot to strike.
+    // The snapshot faults are listed twice, because they are skipped whenever the disk has no snapshot.
     DiskFault::RottenSnapshot,
     DiskFault::RottenSnapshot,
     DiskFault::ShortSnapshot,
@@ -248,7 +253,8 @@ fn disk(rng: &mut Rng, faults: &[DiskFault]) -> Fault {
     Fault::Disk { who: who(rng), fault, lasts: duration(rng, 100 * MS, 20 * SECOND) }
 }
 
-/// A wall clock is set: mostly by seconds, sometimes by years.
+/// Draws a wall clock jump in milliseconds, forward or backward: usually seconds or minutes, occasionally
+/// years.
 fn jump(rng: &mut Rng) -> i64 {
     let most = if rng.chance(1, 8) { 100_000_000_000 } else { 10_000_000 };
     let by = duration(rng, 10, most) as i64;

@@ -1,53 +1,54 @@
-//! Extreme but valid settings, which the seed chooses for some runs. They reach code that an
-//! ordinary cluster seldom runs.
+//! Extreme but valid node settings ("quirks"), which the seed enables in some runs. They exercise code that a
+//! normally configured cluster seldom runs.
 
 use crate::rng::Rng;
 use crate::sim::cluster::Settings;
 
-/// A setting with an extreme value.
+/// A node setting with an extreme but valid value, used to exercise rare code paths.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Quirk {
     /// Each append message carries one entry.
     OneEntryAppends,
     /// At most one append message in flight to each peer.
     NarrowWindow,
-    /// A snapshot after every 2 KiB of log.
+    /// Nodes take a snapshot after every 2 KiB of log.
     EarlySnapshots,
-    /// No snapshot at all.
+    /// Nodes never take a snapshot.
     NoSnapshots,
-    /// Log segments for only a few records, and more of the log on disk than in memory.
+    /// Log segments are only 16 KiB long, so each holds only a few records. Runs with this quirk also let the
+    /// log on disk grow longer than the log in memory.
     TinySegments,
-    /// The log keeps no entries before a snapshot.
+    /// Compaction keeps none of the entries that a snapshot covers.
     NoTrailing,
     /// Snapshots are sent in chunks of 512 bytes, one at a time.
     TinyChunks,
     /// Followers refuse requests instead of forwarding them.
     NoForwarding,
-    /// Fewer sessions than there are clients.
+    /// The cluster keeps at most three sessions, which can be fewer than there are clients.
     FewSessions,
-    /// Sessions that expire between two requests of a client.
+    /// Sessions expire after 500 ms, which can happen between two requests of a client.
     ShortSessions,
-    /// Only few bytes may be uncommitted.
+    /// A leader accepts at most 2 KiB of uncommitted entries.
     LittleUncommitted,
-    /// Requests give up soon.
+    /// Requests time out after 200 ms.
     ShortRequests,
-    /// No PreVote.
+    /// PreVote is disabled.
     NoPreVote,
-    /// No CheckQuorum: leaders stay without a majority, and followers do not ignore vote requests
-    /// while they hear a leader.
+    /// CheckQuorum is disabled: a leader does not step down when it loses its majority, and followers handle
+    /// vote requests even while they hear from a leader.
     NoCheckQuorum,
-    /// Short election timeouts.
+    /// The election timeout is only 60 ms.
     HastyElections,
-    /// Long election timeouts.
+    /// The election timeout is 1.5 seconds.
     SlowElections,
-    /// Little space for replies in each session.
+    /// Each session keeps only 3 replies, or about 40 bytes of reply data, for answering retries.
     LittleReplySpace,
-    /// Each step applies and answers only a command or two.
+    /// Each step of a node applies and answers only one or two commands.
     LittleWork,
 }
 
 impl Quirk {
-    /// All of them.
+    /// All variants of `Quirk`.
     pub const ALL: [Self; 18] = [
         Self::OneEntryAppends,
         Self::NarrowWindow,
@@ -69,7 +70,7 @@ impl Quirk {
         Self::LittleWork,
     ];
 
-    /// Its name in counts.
+    /// Returns the name of this quirk's coverage counter.
     pub const fn name(self) -> &'static str {
         match self {
             Self::OneEntryAppends => "quirk: one-entry appends",
@@ -93,12 +94,12 @@ impl Quirk {
         }
     }
 
-    /// Some of them: each with a chance of one in `of`.
+    /// Draws a random set of quirks. Each quirk is included with a probability of 1 in `of`.
     pub(super) fn draw(rng: &mut Rng, of: u64) -> Vec<Self> {
         Self::ALL.into_iter().filter(|_| rng.chance(1, of)).collect()
     }
 
-    /// Makes the choice.
+    /// Applies this quirk's extreme values to `settings`.
     pub fn apply(self, settings: &mut Settings) {
         let node = &mut settings.node;
         match self {

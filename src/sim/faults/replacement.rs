@@ -1,5 +1,6 @@
-//! Repairs a node that was refused because its disk lost data, as the refusal explains: remove the
-//! node, give it an empty directory, add it again, and give it a vote.
+//! Replaces a node that the cluster rejected because its disk lost data. The steps are those that the error
+//! message tells an operator to take: remove the node, give it an empty directory, add it again as a learner,
+//! and promote it.
 
 use crate::node::{Fault, RequestId};
 use crate::raft::{Change, Member, MemberChange, NodeId};
@@ -7,22 +8,25 @@ use crate::replica::{Request, StateMachine};
 use crate::sim::cluster::{Checked, Cluster};
 use crate::time::Micros;
 
-/// How long a person waits before the next command.
+/// The delay between a reply and the simulated operator's next command.
 const PAUSE: Micros = 300_000;
 
-/// One node that is being replaced.
+/// The progress of replacing one node.
 #[derive(Debug, Default)]
 pub(super) struct Replacement {
     asked: Option<RequestId>,
     next_at: Micros,
-    /// What it is to be added as, once it has its empty disk.
+    /// The member record (disk id and addresses) with which to add the node again. `None` until the node has
+    /// its empty disk.
     member: Option<Member>,
 }
 
 impl Replacement {
-    /// Does the next thing, if it is time; `true` when the node votes again.
+    /// Takes the next step of the replacement, if it is due. Returns `true` when the replacement is finished:
+    /// the node is a voter again, or has left the cluster for good.
     pub(super) fn go_on<S: StateMachine>(&mut self, node: NodeId, cluster: &mut Cluster<S>) -> Checked<bool> {
-        // Nobody else starts this node, and from its promotion on there may be no leader without it.
+        // Restart the node here if it is down, because the nemesis does not. Do so before waiting for a leader:
+        // once the node is promoted, an election may need its vote.
         if self.member.is_some() {
             cluster.start(node)?;
         }
@@ -37,7 +41,7 @@ impl Replacement {
         else {
             return Ok(false);
         };
-        // Somebody else has removed it, and taken its machine away.
+        // The operator has removed the node in the meantime and taken its machine away.
         if !cluster.nodes().contains(&node) {
             cluster.wipe(node);
             return Ok(true);
@@ -77,9 +81,10 @@ mod tests {
     use super::*;
     use crate::sim::cluster::Crash;
 
-    /// Seed 310 of ten minutes: its start waited for a leader, who could not be elected without it.
+    /// Regression test for seed 310 (a ten-minute run): the new voter's restart waited for a leader, but no
+    /// leader could be elected without that voter.
     #[test]
-    fn a_new_voter_that_loses_power_is_started_without_a_leader() {
+    fn replacement_restarts_a_crashed_new_voter_even_without_a_leader() {
         let (mut cluster, mut replacement) = (formed(2), Replacement::default());
         let node = cluster.nodes().into_iter().find(|node| Some(*node) != cluster.leader()).unwrap();
         let mut has_crashed = false;

@@ -1,14 +1,13 @@
-//! Sets disks back to an earlier state, as when a backup is restored, and checks that this is
-//! noticed.
+//! Rolls disks back to an earlier state, as when a backup is restored, and checks that the cluster detects it.
 //!
-//! The seed and the time of the fault determine everything, so that it stays the same without the
-//! other faults: how far the disk goes back, which other nodes restarted or lost power before,
-//! which one comes back first, and whether other faults happen at the same time.
+//! The seed and the time of the fault determine all details, so a rollback stays the same when shrinking
+//! removes other faults. The details are how far the disk goes back, which other nodes crash or lose power with
+//! it, which node restarts first, and whether other faults are active at the same time.
 //!
-//! A node that was set back is a suspect until it is refused (exit code 4), or until every member
-//! was in contact with it and had no objection. It is a violation if a suspect continues although
-//! another node [must know better](super::witnesses). Any consequence is a violation too, unless
-//! [nobody could know](SetBacks::excuse).
+//! A rolled-back node is a *suspect* until it is rejected (exit code 4), or until every member has been in
+//! contact with it without objecting. It is a violation if a suspect keeps running although a peer [must know
+//! of the newer state](super::witnesses). Any safety violation that results from the rollback is reported too,
+//! unless [no node could have detected the rollback](SetBacks::excuse).
 
 use std::collections::BTreeMap;
 
@@ -29,34 +28,35 @@ use crate::time::Micros;
 const MS: Micros = 1_000;
 const SECOND: Micros = 1_000_000;
 
-/// How often it is looked who is in contact with whom.
+/// The interval at which the nemesis samples which nodes are in contact with each other.
 pub(super) const LOOK: Micros = 100 * MS;
 
-/// How long a suspect may go on beside somebody who must know better.
+/// How long a rolled-back node may keep running while it is in contact with a peer that must be able to detect
+/// the rollback.
 const PATIENCE: Micros = 5 * SECOND;
 
-/// All other faults end this long before a calm rollback.
+/// How long before an isolated (`is_calm`) rollback all other faults are ended.
 const CALM_BEFORE: Micros = 5 * SECOND;
 
-/// No other fault begins for this long after a calm rollback.
+/// How long after an isolated (`is_calm`) rollback no other fault may begin.
 const CALM_AFTER: Micros = 15 * SECOND;
 
-/// What becomes of an old image of a disk.
+/// How an old image of a node's disk is used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Way {
-    /// It takes the disk's place.
+    /// The image replaces the node's disk.
     InItsPlace,
-    /// It is started as a separate process while the original runs.
+    /// A separate process is started on the image while the original node runs.
     Beside,
-    /// It is started as a separate process after the original has ended. The original is started
-    /// again later.
+    /// A separate process is started on the image after the original node has stopped. The original is
+    /// restarted later.
     After,
-    /// It is not used. Instead, a hello arrives late, which may look as if a healthy disk were
-    /// older than it is.
+    /// The image is not used. Instead, a peer handshake (hello) is delayed, which can make a healthy disk look
+    /// as if it had been rolled back.
     LateHello,
 }
 
-/// Which others went down before a disk was set back.
+/// Which of the other nodes crash together with the node whose disk is rolled back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Others {
     Nobody,
@@ -64,7 +64,7 @@ enum Others {
     All,
 }
 
-/// A disk that goes back in time, in full.
+/// All parameters of one planned disk rollback.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct SetBack {
     pub(super) way: Way,
@@ -73,13 +73,15 @@ pub(super) struct SetBack {
     age: Micros,
     others: Others,
     crash: Crash,
-    /// How much later than the node itself those of the others come back that are late.
+    /// The extra delay before a crashed peer restarts, relative to the rolled-back node. It applies to about
+    /// half of those peers.
     late: Micros,
     is_calm: bool,
 }
 
 impl SetBack {
-    /// The whole of a planned fault, if it is one of these.
+    /// Derives the parameters of a rollback from the run's seed and the fault's time. Returns `None` if `fault`
+    /// is not a rollback.
     pub(super) fn of(seed: u64, at: Micros, fault: &Fault) -> Option<Self> {
         let &Fault::RollBack { who } = fault else { return None };
         let mut rng = Rng::stream(seed ^ at, 306);
@@ -93,7 +95,7 @@ impl SetBack {
             way,
             who,
             at,
-            // An hour is as far as the run has it.
+            // An age of one hour in effect means the earliest image that the run can provide.
             age: [SECOND / 10, 5 * SECOND, 3600 * SECOND][rng.below(3) as usize],
             others: [Others::Nobody, Others::Some, Others::All, Others::All][rng.below(4) as usize],
             crash: if rng.chance(1, 2) { Crash::Process } else { Crash::Power },
@@ -119,7 +121,8 @@ impl SetBack {
     }
 }
 
-/// The first time from `at` on at which a planned [`Fault::RollBack`] only takes the last tenth of a second from one disk.
+/// Returns the first time, from `at` on, at which a planned [`Fault::RollBack`] rolls one disk back by only a
+/// tenth of a second and crashes no other node.
 #[cfg(any(test, feature = "planted-bugs"))]
 pub(in crate::sim) fn time_of_a_small_loss(seed: u64, at: Micros) -> Micros {
     let is_small = |at: &Micros| {
@@ -134,45 +137,47 @@ pub(in crate::sim) fn time_of_a_small_loss(seed: u64, at: Micros) -> Micros {
     (at..).find(is_small).unwrap_or(at)
 }
 
-/// A disk as it was.
+/// An earlier image of a disk, with the id of that disk.
 #[derive(Debug)]
 struct Image {
     of: DiskId,
     disk: Box<Disk>,
 }
 
-/// A node whose disk was set back, and that nobody has refused yet.
+/// A node whose disk was rolled back and that no peer has rejected yet.
 #[derive(Debug)]
 struct Suspect {
     since: Micros,
-    /// What its disk had promised, and what it holds instead.
+    /// The term, vote and log index that the disk had acknowledged before the rollback. `now` is what it holds
+    /// afterwards.
     before: Word,
     now: Word,
-    /// How long it has been up beside somebody who must know better.
+    /// How long the node has been running in contact with a peer that must be able to detect the rollback.
     exposed: Micros,
 }
 
-/// Disks that go back in time, and what comes of it.
+/// The planned disk rollbacks of a run, and the state of the nodes that they have affected.
 #[derive(Debug, Default)]
 pub(super) struct SetBacks {
     planned: Vec<SetBack>,
-    /// By the place of the fault in `planned`.
+    /// The disk images of all nodes, keyed by the rollback's index in `planned`.
     images: BTreeMap<usize, BTreeMap<NodeId, Image>>,
     witnesses: Witnesses,
     suspects: BTreeMap<NodeId, Suspect>,
-    /// Suspects that were removed from the cluster. No member contacts them.
+    /// The rolled-back nodes that were removed from the cluster before being rejected. No member contacts them.
     removed: BTreeMap<NodeId, Suspect>,
     replacements: BTreeMap<NodeId, Replacement>,
     silence: Silence,
 }
 
 impl SetBacks {
-    /// Whether any is planned.
+    /// Returns whether the run has any planned rollback.
     pub(super) fn are_planned(&self) -> bool {
         !self.planned.is_empty()
     }
 
-    /// Plans one, and what has to be done before it.
+    /// Schedules a rollback on `agenda`, along with its preparation: taking the disk images and, if required,
+    /// ending the other faults.
     pub(super) fn plan(&mut self, set_back: SetBack, agenda: &mut crate::sim::queue::Queue<Deed>) {
         let number = self.planned.len();
         if set_back.is_calm {
@@ -183,18 +188,22 @@ impl SetBacks {
         self.planned.push(set_back);
     }
 
-    /// Nodes that were set back and are not found out.
+    /// Returns the nodes that were rolled back and have been neither rejected nor cleared yet.
     pub(super) fn suspects(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.suspects.keys().copied()
     }
 
-    /// Who is being replaced.
+    /// Returns the nodes that are being replaced after their rollback was detected.
     pub(super) fn replaced(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.replacements.keys().copied()
     }
 
-    /// What the table of storage faults says about a breach of safety, if it says that nobody can notice what led to it: the
-    /// disk of a suspect had promised otherwise, and nobody who is in reach of it must know.
+    /// Returns an explanation if the cluster's safety violation stems from a rollback that cannot be detected
+    /// (see `docs::disk_faults`).
+    ///
+    /// That is the case if a rolled-back node has lost the relevant acknowledged state and no reachable peer is
+    /// required to know of that state. It is also the case if a removed node was rolled back to a time when it
+    /// was the only member.
     pub(super) fn excuse<S: StateMachine>(&mut self, cluster: &Cluster<S>) -> Option<String> {
         let breach = cluster.breach()?;
         let is_alone = |node| {
@@ -220,7 +229,7 @@ impl SetBacks {
         ))
     }
 
-    /// Who can talk with a node and must know of a promise that its disk does not keep.
+    /// Returns the peers that can reach `node` and must know that it acknowledged more than its `disk` holds.
     fn accusers_in_reach<'a, S: StateMachine>(
         &'a self,
         node: NodeId,
@@ -237,7 +246,8 @@ impl SetBacks {
 }
 
 impl Suspect {
-    /// Whether a breach is of what the disk had promised and has forgotten.
+    /// Returns whether `breach` concerns a log index or term that this node had acknowledged and then lost in
+    /// the rollback.
     fn had_promised(&self, breach: Breach) -> bool {
         match breach {
             Breach::Lacks(index) => self.now.held < index && index <= self.before.held,
@@ -247,7 +257,8 @@ impl Suspect {
 }
 
 impl Nemesis {
-    /// All disks are copied, as a backup does it, once the cluster is formed.
+    /// Takes an image of every valid disk for the rollback with index `number`. If the cluster has not formed
+    /// yet, tries again later.
     pub(super) fn take_images<S: StateMachine>(&mut self, number: usize, cluster: &mut Cluster<S>) {
         let at = self.set_backs.planned[number].at;
         if cluster.committed().len() < 2 {
@@ -265,7 +276,8 @@ impl Nemesis {
         self.set_backs.images.insert(number, images);
     }
 
-    /// A disk goes back in time while its process is dead; before that others went down, or not.
+    /// Performs the planned rollback with index `number`. In the usual case, crashes the node and possibly some
+    /// of its peers, restores the node's disk image, and schedules the restarts.
     pub(super) fn set_back<S: StateMachine>(
         &mut self,
         number: usize,
@@ -309,7 +321,7 @@ impl Nemesis {
         cluster.machine(node).provoked.insert(Halt::FENCED);
         self.set_backs.witnesses.set_back(node);
         let since = cluster.now();
-        // Set back twice, it has forgotten both.
+        // If the node is still a suspect from an earlier rollback, it has lost the state from both.
         let before = self.set_backs.suspects.get(&node).map_or(before, |suspect| suspect.before.with(before));
         self.set_backs.suspects.insert(node, Suspect { since, before, now, exposed: 0 });
         set_back.names(is_leader).into_iter().for_each(|name| cluster.count(name));
@@ -323,22 +335,24 @@ impl Nemesis {
         Ok(())
     }
 
-    /// Whether a node has been in contact with all others long enough for them to know it.
+    /// Returns whether `node` has been in contact with all other nodes long enough for them to know its disk's
+    /// state.
     pub(super) fn is_with_all<S: StateMachine>(&self, node: NodeId, cluster: &Cluster<S>) -> bool {
         self.set_backs.witnesses.is_with_all(node, &cluster.nodes(), cluster.now(), 2 * SECOND)
     }
 
-    /// A node may have forgotten what a copy of its disk has promised.
+    /// Marks `node` as a suspect, because it may lack state that a copy of its disk has acknowledged.
     pub(super) fn suspect<S: StateMachine>(&mut self, node: NodeId, cluster: &Cluster<S>) {
         let (since, before, now) = (cluster.now(), Word::default(), Word::UNKNOWN);
         self.set_backs.witnesses.set_back(node);
         self.set_backs.suspects.insert(node, Suspect { since, before, now, exposed: 0 });
     }
 
-    /// Looks at who is in contact, and what has become of those who were set back.
+    /// Runs the periodic rollback checks: samples which nodes are in contact, clears or reports each suspect,
+    /// and continues the replacements of rejected nodes.
     pub(super) fn look<S: StateMachine>(&mut self, cluster: &mut Cluster<S>) -> Checked<()> {
         self.set_backs.witnesses.look(cluster);
-        // A copy that has taken its original's place leads unseen.
+        // Skip the progress check while a copy runs: the copy may be the leader, which the check cannot see.
         if !self.is_copied() {
             self.set_backs.silence.look(cluster).map_err(|(node, what)| cluster.violation(node, what))?;
         }
@@ -376,8 +390,9 @@ impl Nemesis {
         self.go_on_replacing(cluster)
     }
 
-    /// Whether a leader that need not know better has given a suspect all that its disk had forgotten, before anybody who knows
-    /// was in contact with it: then it keeps its promises again.
+    /// Returns whether a rolled-back node has regained all the state that it had lost, from a leader that was
+    /// not required to know of the rollback. If that happens before a peer detects the rollback, the node is
+    /// valid again.
     fn has_caught_up<S: StateMachine>(&self, node: NodeId, cluster: &Cluster<S>) -> bool {
         let Some(raft) = cluster.status(node).and_then(|status| status.raft) else { return false };
         let Some(suspect) = self.set_backs.suspects.get(&node) else { return false };
@@ -387,7 +402,8 @@ impl Nemesis {
         !leader_knows && witnesses.accusers(node, &Word::held_by(&raft)).next().is_none()
     }
 
-    /// Whether a suspect has been refused, or is no member any more: then it is none.
+    /// Returns whether the suspect `node` has been rejected by the cluster, and if so begins its replacement. A
+    /// suspect that is not a member any more is moved to `removed`, and the result is `false`.
     pub(super) fn is_found_out<S: StateMachine>(&mut self, node: NodeId, cluster: &mut Cluster<S>) -> bool {
         if !self.set_backs.suspects.contains_key(&node) {
             return false;
@@ -408,7 +424,8 @@ impl Nemesis {
         is_refused
     }
 
-    /// Everyone who was refused gets an empty disk and is taken in again.
+    /// Advances the replacement of each rejected node, which gets an empty disk and is added to the cluster
+    /// again.
     fn go_on_replacing<S: StateMachine>(&mut self, cluster: &mut Cluster<S>) -> Checked<()> {
         let replaced: Vec<NodeId> = self.set_backs.replaced().collect();
         for node in replaced {
@@ -435,7 +452,7 @@ mod tests {
     use bytes::Bytes;
 
     #[test]
-    fn who_was_set_back_or_copied_is_refused_and_replaced() {
+    fn rolled_back_nodes_are_replaced_and_copies_are_rejected() {
         let mut tally = Tally::default();
         for seed in 0..12 {
             let report = run(&Plan::set_back(seed, Some(3), 60), KvWorkload::draw(seed));
@@ -447,9 +464,10 @@ mod tests {
         }
     }
 
-    /// Who is judged by a late hello has gone on since.
+    /// A delayed handshake (hello) describes an outdated disk state. Peers must not mistake that for a
+    /// rollback.
     #[test]
-    fn a_late_hello_stops_nobody() {
+    fn delayed_peer_handshake_does_not_halt_any_node() {
         let mut cluster = formed(3);
         let words = [b"APPEND", &b"key"[..], b"x"].map(Bytes::from_static);
         let Ok(Call::Write(command)) = parse(&words) else { panic!("APPEND writes") };
@@ -465,7 +483,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_a_disk_has_forgotten_excuses_a_breach() {
+    fn rollback_excuses_only_violations_in_the_lost_terms_and_indexes() {
         let word = |term, held| Word { term, vote: None, held };
         let suspect = Suspect { since: 0, before: word(7, 900), now: word(5, 850), exposed: 0 };
         let excused = |breach| suspect.had_promised(breach);

@@ -1,5 +1,5 @@
-//! Checks that a connected majority makes progress: it elects a leader, and the leader commits its
-//! entries.
+//! A liveness check: while a majority of nodes is healthy and connected, it must elect a leader, and the leader
+//! must commit its entries.
 
 use crate::raft::{LogIndex, NodeId};
 use crate::replica::StateMachine;
@@ -7,27 +7,29 @@ use crate::sim::cluster::{Cluster, short_half};
 use crate::sim::network::Weather;
 use crate::time::Micros;
 
-/// Silence may last for so many elections, each of at most two timeouts ...
+/// The number of elections, each lasting at most two election timeouts, for which a healthy majority may make
+/// no progress.
 const ELECTIONS: u64 = 10;
 
-/// ... and for so long beside, in which connections are made.
+/// The time allowed for establishing peer connections, in addition to the time for `ELECTIONS` elections.
 const HANDSHAKES: Micros = 3_000_000;
 
-/// For how long a majority has been silent.
+/// Tracks how long a healthy majority has gone without making progress.
 #[derive(Debug, Default)]
 pub(super) struct Silence {
     since: Option<Micros>,
     committed: LogIndex,
-    /// How many committed entries the logs of all nodes have together.
+    /// The number of committed entries in each node's log, summed over all nodes. An increase means that a
+    /// follower is catching up.
     caught_up: LogIndex,
 }
 
 impl Silence {
-    /// Looks again. To be asked several times a second.
+    /// Samples the cluster's progress. Call this several times per simulated second.
     ///
     /// # Errors
     ///
-    /// What should have come to an end.
+    /// Returns a node and a description if a healthy majority has made no progress for too long.
     pub(super) fn look<S: StateMachine>(&mut self, cluster: &mut Cluster<S>) -> Result<(), (NodeId, String)> {
         let (now, committed) = (cluster.now(), cluster.committed().len() as LogIndex);
         let leader = cluster.leader();
@@ -35,7 +37,8 @@ impl Silence {
             let status = replica.raft().status();
             status.commit < status.last.index
         });
-        // A voter that lacks entries may get them one by one, and commits only then.
+        // Catching up counts as progress: a lagging voter may receive entries one at a time, and nothing can
+        // commit until it has them all.
         let last = |node| cluster.replica(node).map_or(0, |replica| replica.raft().status().last.index);
         let caught_up = cluster.nodes().into_iter().map(|node| last(node).min(committed)).sum();
         let catches_up = caught_up > core::mem::replace(&mut self.caught_up, caught_up);
@@ -56,7 +59,8 @@ impl Silence {
     }
 }
 
-/// Whether by each configuration that may count a majority is well, and nothing is between any two of them.
+/// Returns whether the network is in good condition and every configuration in use has a majority of healthy
+/// voters that can all reach each other.
 fn can_talk<S: StateMachine>(cluster: &Cluster<S>) -> bool {
     let is_fair = |weather: Weather| weather.max_delay <= Weather::FAIR.max_delay && weather.lost == 0;
     if !cluster.network.weathers().all(|(_, weather)| is_fair(weather)) || cluster.committed().len() < 2 {
@@ -72,7 +76,7 @@ fn can_talk<S: StateMachine>(cluster: &Cluster<S>) -> bool {
         cluster.is_undisturbed(node) && nodes.iter().all(reaches)
     };
     cluster.configurations().all(|configuration| {
-        // A node whose disk was replaced is not the voter of that id.
+        // A node with a replaced disk does not count as the voter that the configuration lists under its id.
         let is_voter = |node| cluster.disk_of(node) == Some(configuration.members[&node].disk);
         short_half(configuration, |node| is_voter(node) && is_well(node)).is_none()
     })
@@ -87,7 +91,8 @@ mod tests {
 
     const SECOND: Micros = 1_000_000;
 
-    /// The first complaint within `lasts`, and how long it took.
+    /// Runs the cluster for up to `lasts`, and returns the time until the first liveness violation along with
+    /// its message.
     fn complaint(cluster: &mut Cluster<KvStore>, lasts: Micros) -> Option<(Micros, String)> {
         let (mut silence, begin) = (Silence::default(), cluster.now());
         while cluster.now() < begin + lasts {
@@ -100,11 +105,12 @@ mod tests {
     }
 
     #[test]
-    fn a_majority_that_elects_nobody_is_silent() {
+    fn liveness_check_fails_if_a_healthy_majority_elects_no_leader() {
         let mut cluster = formed(3);
         let usual = cluster.machine(NodeId(1)).config.raft.election_timeout;
         assert_eq!(complaint(&mut cluster, 60 * SECOND), None, "nobody asks anything");
-        // The followers begin to wait for an hour before they elect.
+        // Restart the followers with an election timeout of one hour, so that they never campaign. Then restore
+        // the setting, which the check reads for its time limit.
         let leader = cluster.leader().expect("is there");
         for node in cluster.nodes().into_iter().filter(|node| *node != leader) {
             cluster.machine(node).config.raft.election_timeout = 3600 * SECOND;
@@ -122,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_with_an_empty_disk_completes_no_majority() {
+    fn wiped_node_does_not_count_towards_a_healthy_majority() {
         let mut cluster = formed(3);
         cluster.run_for(SECOND).expect("keeps its promises");
         cluster.crash(NodeId(1), Crash::Process);

@@ -1,4 +1,5 @@
-//! Weathers, drawn.
+//! Generates random conditions ("weather") for the peer network, client connections and disks: their delays and
+//! fault rates.
 
 use crate::raft::NodeId;
 use crate::rng::Rng;
@@ -9,11 +10,13 @@ use crate::time::Micros;
 const MS: Micros = 1_000;
 const SECOND: Micros = 1_000_000;
 
-/// The worst weather of a disk in a run. Writes that go astray are dealt one by one: whoever loses them is lost.
+/// The upper bounds for a disk's random fault rates in a run. Lost and misdirected writes are excluded: each
+/// permanently disables a node, so they are injected as individual faults.
 pub(super) const FAILING: DiskWeather =
     DiskWeather { stale_writes: 0, misdirected_writes: 0, ..DiskWeather::WILD };
 
-/// Some weather, and where it prevails: everywhere, over a direction, or over some kinds of messages.
+/// Draws random network conditions and the region to which they apply: the whole network (`None`), one
+/// direction of a link, or certain kinds of messages.
 pub(super) fn draw_weather(rng: &mut Rng, nodes: &[NodeId]) -> (Option<Region>, Weather) {
     let one = |rng: &mut Rng| nodes[rng.below(nodes.len() as u64) as usize];
     let region = match rng.below(4) {
@@ -25,7 +28,7 @@ pub(super) fn draw_weather(rng: &mut Rng, nodes: &[NodeId]) -> (Option<Region>, 
     (region, weather(rng))
 }
 
-/// Connections of clients that are slow and break.
+/// Draws random delays and loss rates for client connections.
 pub(super) fn client_weather(rng: &mut Rng) -> ClientWeather {
     let mut delay = || (20, super::duration(rng, 150, 500 * MS));
     let (request_delay, reply_delay) = (delay(), delay());
@@ -34,7 +37,8 @@ pub(super) fn client_weather(rng: &mut Rng) -> ClientWeather {
     ClientWeather { request_delay, reply_delay, lost_requests, lost_replies }
 }
 
-/// A weather of any badness; each ingredient is there or not.
+/// Draws random network conditions. Each kind of fault (loss, duplication, reordering and so on) is enabled
+/// with a probability of one half.
 pub(super) fn weather(rng: &mut Rng) -> Weather {
     let mut some = |most: u32| if rng.chance(1, 2) { rng.below(u64::from(most) + 1) as u32 } else { 0 };
     let [lost, doubled, overtaken, late] = [300, 200, 500, 100].map(&mut some);

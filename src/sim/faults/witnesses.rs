@@ -1,10 +1,10 @@
-//! The minimum that nodes must know about each other's disks. It decides whether a disk that was
-//! set back can be noticed.
+//! Computes the minimum that each node must know about its peers' disks, which decides whether a disk rollback
+//! is detectable.
 //!
-//! Once a second, peers tell each other what their disks have promised, and store that ([the table
-//! of storage faults](crate::docs::storage_rows), row 19). This module does not look at what a node
-//! really knows, because a node that forgets would then excuse its own mistake. It only considers
-//! which nodes were in undisturbed contact, and for how long.
+//! Once a second, peers tell each other their acknowledged state (term, vote and committed entries), and store
+//! what they hear ([the list of disk faults](crate::docs::storage_rows), case 19). This module does not inspect
+//! what a node really knows, because a node that wrongly forgot something would then excuse its own bug. It
+//! only considers which nodes were in undisturbed contact, and for how long.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -13,50 +13,53 @@ use crate::replica::StateMachine;
 use crate::sim::cluster::Cluster;
 use crate::time::Micros;
 
-/// After so long in contact a node knows what its peer had promised before.
+/// The contact time after which a node must have learned, in memory, what its peer had acknowledged.
 const HEARD: Micros = 2_000_000;
 
-/// After so long it has that on its disk.
+/// The contact time after which a node must have stored on disk what its peer had acknowledged.
 const WRITTEN: Micros = 4_000_000;
 
-/// What a disk has promised, or holds.
+/// A term, vote and log index: either what a node's disk has acknowledged, or what it actually holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Word {
     pub(super) term: Term,
     pub(super) vote: Option<NodeId>,
-    /// The log up to here: as a promise, what of it is committed.
+    /// The last log index on the disk. For acknowledged state, only committed entries count.
     pub(super) held: LogIndex,
 }
 
 impl Word {
-    /// What a disk holds of which nothing is held against it.
+    /// A placeholder for a disk with unknown contents. It satisfies any acknowledged state, so no peer is
+    /// required to reject it.
     pub(super) const UNKNOWN: Self = Self { term: Term::MAX, vote: None, held: LogIndex::MAX };
 
-    /// What a running node's disk has promised.
+    /// Returns the acknowledged state of a running node: its term, its vote, and the last index that is both
+    /// durable and committed.
     fn given_by(status: &Status) -> Self {
         Self { term: status.term, vote: status.vote, held: status.persisted.min(status.commit) }
     }
 
-    /// What a running node's disk holds.
+    /// Returns the term, vote and last durable log index of a running node.
     pub(super) fn held_by(status: &Status) -> Self {
         Self { held: status.persisted, ..Self::given_by(status) }
     }
 
-    /// What a directory holds.
+    /// Returns the term, vote and last log index that recovery found in a data directory.
     pub(super) fn found_on(disk: &Recovered) -> Self {
         let snapshot = disk.snapshot.as_ref().map_or(0, |snapshot| snapshot.id.last.index);
         let last = disk.entries.last_id().map_or(0, |last| last.index);
         Self { term: disk.vote.term, vote: disk.vote.vote, held: last.max(snapshot) }
     }
 
-    /// Both promises in one.
+    /// Merges two acknowledged states, keeping the later term with its vote and the higher log index.
     pub(super) fn with(self, other: Self) -> Self {
         let (held, later) = (self.held.max(other.held), if self.term > other.term { self } else { other });
         let vote = if self.term == other.term { self.vote.or(other.vote) } else { later.vote };
         Self { term: later.term, vote, held }
     }
 
-    /// Whether a disk that holds this keeps the promise.
+    /// Returns whether `disk` contains at least this acknowledged state: the same vote or a later term, and a
+    /// log at least as long.
     pub(super) fn is_kept_by(&self, disk: &Self) -> bool {
         let vote = disk.term > self.term
             || (disk.term == self.term && (self.vote.is_none() || self.vote == disk.vote));
@@ -64,32 +67,36 @@ impl Word {
     }
 }
 
-/// What one node must know of another one's disk.
+/// The minimum that one node must know about a peer's acknowledged state.
 #[derive(Debug, Clone, Copy, Default)]
 struct Knowledge {
-    /// The life that knows it.
+    /// The incarnation of the observing node. When it changes, the node has restarted and knows only `on_disk`.
     life: u64,
-    /// Since when the two have been in contact without a disturbance.
+    /// The time since which the two nodes have been in undisturbed contact, or `None` if they are not in
+    /// contact.
     since: Option<Micros>,
     in_memory: Word,
     on_disk: Word,
 }
 
-/// What all nodes must know.
+/// Tracks the minimum that every node must know about each peer's acknowledged state.
 #[derive(Debug, Default)]
 pub(super) struct Witnesses {
-    /// What each disk had promised lately, by time.
+    /// The recent history of each node's acknowledged state, oldest first.
     given: BTreeMap<NodeId, VecDeque<(Micros, Word)>>,
-    /// By who knows, and of whom.
+    /// The required knowledge, keyed by the observing node and the observed peer.
     knowledge: BTreeMap<(NodeId, NodeId), Knowledge>,
-    /// Which disk each node has. What is known of another one is held against nobody.
+    /// The current disk id of each node. When a node gets a new disk, the knowledge about its old disk is
+    /// discarded.
     disks: BTreeMap<NodeId, DiskId>,
-    /// Nodes whose disks were set back. What they promise since is not held against what they hold.
+    /// The nodes whose disks were rolled back. Peers are not required to know anything that these nodes
+    /// acknowledge after the rollback.
     doubted: BTreeSet<NodeId>,
 }
 
 impl Witnesses {
-    /// Looks at who is in contact with whom. To be asked several times a second.
+    /// Samples which nodes are in contact, and updates what each must know. Call this several times per
+    /// simulated second.
     pub(super) fn look<S: StateMachine>(&mut self, cluster: &Cluster<S>) {
         let now = cluster.now();
         let mut contacts: BTreeMap<NodeId, BTreeSet<NodeId>> = BTreeMap::new();
@@ -141,31 +148,32 @@ impl Witnesses {
         }
     }
 
-    /// All that a node's disk has promised lately.
+    /// Returns the most recently sampled acknowledged state of `node`.
     pub(super) fn given_by(&self, node: NodeId) -> Word {
         self.given.get(&node).and_then(|given| given.back()).map_or_else(Word::default, |(_, word)| *word)
     }
 
-    /// A node's disk is what it was before: what it knew of others is not counted any more, what others know of it is.
+    /// Records that `node`'s disk was rolled back. The node forgets what it knew about its peers, but they keep
+    /// what they know about it.
     pub(super) fn set_back(&mut self, node: NodeId) {
         self.given.remove(&node);
         self.knowledge.retain(|(who, _), _| *who != node);
         self.doubted.insert(node);
     }
 
-    /// Nobody had anything to say against a node that was set back.
+    /// Records that a rolled-back node is not under suspicion any more.
     pub(super) fn cleared(&mut self, node: NodeId) {
         self.doubted.remove(&node);
         self.given.remove(&node);
     }
 
-    /// A node has another disk.
+    /// Records that `node` has a new disk, and discards all knowledge by it and about it.
     pub(super) fn replaced(&mut self, node: NodeId) {
         self.cleared(node);
         self.knowledge.retain(|(who, whom), _| *who != node && *whom != node);
     }
 
-    /// Who must know of a promise of this node's that its disk, with what it holds now, does not keep.
+    /// Returns the peers that must know that `node` acknowledged more than its `disk` holds.
     pub(super) fn accusers<'a>(&'a self, node: NodeId, disk: &'a Word) -> impl Iterator<Item = NodeId> + 'a {
         let broken = self
             .knowledge
@@ -174,7 +182,8 @@ impl Witnesses {
         broken.map(|((who, _), _)| *who)
     }
 
-    /// Whether a node is in undisturbed contact with all of these, for so long.
+    /// Returns whether `node` has been in undisturbed contact with all of `others` for at least the duration
+    /// `lasts`.
     pub(super) fn is_with_all(&self, node: NodeId, others: &[NodeId], now: Micros, lasts: Micros) -> bool {
         others.iter().filter(|other| **other != node).all(|other| {
             let since = self.knowledge.get(&(*other, node)).and_then(|knowledge| knowledge.since);
@@ -191,7 +200,7 @@ mod tests {
     const B: Option<NodeId> = Some(NodeId(2));
 
     #[test]
-    fn a_promise_is_broken_by_a_lower_term_another_vote_and_a_shorter_log() {
+    fn lower_term_different_vote_or_shorter_log_violates_acknowledged_state() {
         let promise = Word { term: 5, vote: A, held: 90 };
         let keeps = |term, vote, held| promise.is_kept_by(&Word { term, vote, held });
         assert!(keeps(5, A, 90) && keeps(6, None, 91));
@@ -200,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn promises_only_grow() {
+    fn merging_acknowledged_states_keeps_the_highest_term_and_index() {
         let (early, late) = (Word { term: 3, vote: A, held: 9 }, Word { term: 4, vote: None, held: 7 });
         let both = Word { term: 4, vote: None, held: 9 };
         assert_eq!((early.with(late), late.with(early)), (both, both));

@@ -1,20 +1,21 @@
-//! Arbitrary ACL rules, by ACL SETUSER and in a file of users.
+//! Fuzzes ACL rules, both through `ACL SETUSER` and in a users file.
 //!
-//! The catalog keeps a user as the rules that describe it, and parses them again for each change. A
-//! file's user is parsed only once. So the two differ if a description loses anything.
+//! The catalog stores a user as the rules that describe it, and parses them again on each change. A user from a
+//! file is parsed only once. Comparing the two therefore reveals any information that the stored description
+//! loses.
 
 use super::server::Server;
 use crate::codec::resp::Value;
 use crate::gateway::{Commands, Settings, UserFile};
 
-/// Becomes the start of every password, so that a leak can be recognized.
+/// A prefix that is added to every password, so that a leaked password can be recognized in the output.
 const SECRET: &str = "s3cr3t";
 
-/// Each line of `data` is one ACL SETUSER, with commas between its arguments.
+/// Runs each line of `data` as one `ACL SETUSER` command, with commas separating the arguments.
 ///
 /// # Panics
-/// If refused rules change a user, if the same rules make different users by different ways, or if
-/// a reply or an audit line shows a password.
+/// Panics if rejected rules change a user, if the same rules produce different users through `ACL SETUSER`,
+/// `ACL LIST` and a users file, or if an error reply or an audit line reveals a password.
 pub fn acl_rules(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let _ = UserFile::parse(&text, &Commands::KEY_VALUE);
@@ -25,7 +26,8 @@ pub fn acl_rules(data: &[u8]) {
     assert_eq!(set_user(&mut server, "u", &[]), Ok(()));
     for line in data.split(|byte| *byte == b'\n').take(8) {
         let mut rules: Vec<_> = line.split(|byte| *byte == b',').map(with_secret).collect();
-        // A user whose stored rules cannot be read is off.
+        // Always enable the user. A user whose stored rules fail to parse is disabled, so the check for "on"
+        // below detects that failure.
         rules.push(b"on".into());
         let before = description(&mut server, "u");
         match set_user(&mut server, "u", &rules) {
@@ -49,7 +51,7 @@ pub fn acl_rules(data: &[u8]) {
         "the rules of ACL LIST make the same user"
     );
 
-    // In a file, white space ends a rule.
+    // In a users file, whitespace separates rules, so a rule that contains whitespace cannot be tested there.
     if !accepted.iter().flatten().any(u8::is_ascii_whitespace)
         && let Ok(rules) = String::from_utf8(accepted.join(&b' '))
     {
@@ -78,7 +80,7 @@ fn description(server: &mut Server, name: &str) -> Value {
     server.call(&[b"ACL", b"GETUSER", name.as_bytes()])
 }
 
-/// The words of a user's line in ACL LIST, after its name.
+/// Returns the rules that `ACL LIST` shows for the user `name`.
 fn listed_rules(server: &mut Server, name: &str) -> Vec<Vec<u8>> {
     let Value::Array(lines) = server.call(&[b"ACL", b"LIST"]) else { panic!("ACL LIST fails") };
     let start = format!("user {name} ");
@@ -86,7 +88,8 @@ fn listed_rules(server: &mut Server, name: &str) -> Vec<Vec<u8>> {
     rules.expect("the user is listed").split(|byte| *byte == b' ').map(Vec::from).collect()
 }
 
-/// A user's description, and the verdicts on some commands. Keys and channels are taken from `rules`.
+/// Returns the user's `ACL GETUSER` reply, followed by the `ACL DRYRUN` results for a few commands. Their keys
+/// and channels are taken from `rules`.
 fn permissions(server: &mut Server, name: &str, rules: &[Vec<u8>]) -> Vec<Value> {
     let mut replies = vec![description(server, name)];
     let patterns = rules.iter().filter_map(|rule| rule.splitn(2, |byte| b"~&|".contains(byte)).nth(1));

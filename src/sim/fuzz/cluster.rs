@@ -1,18 +1,19 @@
-//! Interprets bytes as a plan: the cluster, its faults with their times, and its clients. The whole
-//! simulator checks the run.
+//! A fuzz target that decodes its input as a simulator plan (cluster size, timed faults and clients), and runs
+//! the plan with all of the simulator's checks.
 
 use super::Source;
 use crate::sim::faults::{Manner, Plan, Population};
 use crate::sim::run::run;
 use crate::sim::workload::KvWorkload;
 
-/// Most faults and clients of a run: more makes it long, and not better.
+/// The maximum number of faults in a fuzzed run. More faults would make a run slower but not more effective.
 const MOST: usize = 24;
 
-/// Runs the plan that `data` describes. Any bytes are a valid plan, and more bytes are more faults.
+/// Runs the plan that `data` encodes. Any input that is long enough is a valid plan, and a longer input has
+/// more faults.
 ///
 /// # Panics
-/// If a promise is broken.
+/// Panics if the run violates a guarantee.
 pub fn cluster(data: &[u8]) {
     let mut source = Source(data);
     let Some(plan) = plan(&mut source) else { return };
@@ -37,7 +38,8 @@ fn plan(source: &mut Source<'_>) -> Option<Plan> {
     let mut faults = Vec::new();
     while let (Some(after), Some(kind), true) = (source.byte(), source.byte(), faults.len() < MOST) {
         let draw = u64::from(source.byte().unwrap_or(0)) << 8 | u64::from(source.byte().unwrap_or(0));
-        // Most distances are short: faults that meet are worth more than faults that follow each other.
+        // Squaring makes short delays between faults common. Overlapping faults find more bugs than consecutive
+        // faults.
         faults.push((u64::from(after) * u64::from(after) * 10, kind, draw));
     }
     Some(Plan::of_choices(seed, nodes, quirks, &faults, &clients))

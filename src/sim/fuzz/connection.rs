@@ -1,4 +1,4 @@
-//! Arbitrary bytes from a client, in arbitrary pieces.
+//! A fuzz target that sends arbitrary bytes to a client connection, split into random chunks.
 
 use super::server::{Server, replies};
 use crate::codec::input::Input;
@@ -8,25 +8,27 @@ use crate::raft::NodeId;
 use crate::replica::{Outcome, Refused, StateMachine};
 use crate::rng::Rng;
 
-/// A run is given up once its data or its output is longer. A few bytes can ask for gigabytes.
+/// The limit, in bytes, on stored data and on output, above which a run is abandoned. A few bytes of input can
+/// request gigabytes.
 const MOST_BYTES: usize = 256 << 10;
 
-/// How the client and the node behave. In each run, the node answers after a random delay.
+/// How the client and the node behave in a run. In every mode, the node answers after a random delay.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Pace {
-    /// All bytes arrive at once, and output is written whole.
+    /// All input arrives at once, and all pending output is written at once.
     Whole,
-    /// Bytes arrive and leave in pieces.
+    /// Input arrives, and output is written, in chunks of random size.
     Ragged,
-    /// The same, and some requests fail.
+    /// Like `Ragged`, but some requests to the node also fail.
     Failing,
 }
 
-/// Sends `data` through a connection three times. Its first two bytes choose limits and timing.
+/// Sends `data` through a client connection three times, once with each `Pace`. The first two bytes select the
+/// limits and the timing.
 ///
 /// # Panics
-/// If the connection panics or gets stuck, if a reply is missing or not whole, or if the replies
-/// depend on limits, on timing or on how the bytes are split.
+/// Panics if the connection panics or gets stuck, if a reply is missing or incomplete, or if the replies depend
+/// on the limits, the timing or how the input is split.
 pub fn connection(data: &[u8]) {
     let [limits, seed, bytes @ ..] = data else { return };
     let choice = |shift: u8| usize::from(limits >> shift & 3);
@@ -44,7 +46,8 @@ pub fn connection(data: &[u8]) {
     run(bytes, &tight, Pace::Failing, rng);
 }
 
-/// The replies until the connection closes, or `None` if the run is given up.
+/// Feeds `bytes` to a new connection, and returns all replies until it closes. Returns `None` if the run
+/// exceeds `MOST_BYTES`.
 fn run(bytes: &[u8], settings: &Settings, pace: Pace, rng: &mut Rng) -> Option<Vec<Value>> {
     let (mut server, mut rest, mut output) = (Server::new(settings), bytes, Vec::new());
     let chunk = |rng: &mut Rng, len: usize| match pace {
@@ -85,7 +88,8 @@ fn run(bytes: &[u8], settings: &Settings, pace: Pace, rng: &mut Rng) -> Option<V
         assert!(server.is_closed && server.connection.output().is_empty(), "it ends with its input");
     }
     let mut replies = replies(output);
-    // SUBSCRIBE confirms each of its channels, and CLIENT REPLY drops replies.
+    // There is one reply per command, except that SUBSCRIBE replies once per channel and CLIENT REPLY
+    // suppresses replies.
     let may_be_silent = bytes.windows(5).any(|word| word.eq_ignore_ascii_case(b"reply"));
     assert!(
         server.has_subscribed || may_be_silent || replies.len() as u64 == answered,
@@ -111,7 +115,7 @@ fn commands_in(bytes: &[u8]) -> u64 {
     (0..).take_while(|_| parser.parse(&mut input, &mut Vec::new()) == Ok(true)).count() as u64
 }
 
-/// Removes the texts that describe timing: those of INFO, and the lines of CLIENT LIST.
+/// Blanks the replies of INFO and CLIENT LIST, whose text depends on timing.
 fn mask(reply: &mut Value) {
     match reply {
         Value::Bulk(text) | Value::Verbatim(_, text)

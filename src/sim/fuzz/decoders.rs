@@ -1,4 +1,5 @@
-//! Arbitrary bytes for every parser.
+//! A fuzz target that feeds arbitrary bytes to the parsers for RESP, peer frames and messages, log entries,
+//! commands and snapshots.
 
 use bytes::{Bytes, BytesMut};
 
@@ -14,11 +15,11 @@ use crate::raft::{self, Configuration, Entries, Entry, EntryKind, LogId, NodeId,
 use crate::replica::{self, Context, Replica, Restorer, StateMachine};
 use crate::time::Now;
 
-/// Passes `data` to one of the parsers. The first byte selects it.
+/// Passes `data` to one of the parsers. The first byte selects the parser.
 ///
 /// # Panics
-/// If a parser panics, exceeds its limits, depends on how the bytes are split, or writes something
-/// that it would not read.
+/// Panics if the parser panics, exceeds its limits, gives results that depend on how the input is split, or
+/// fails to round-trip a value that it has parsed.
 pub fn decoders(data: &[u8]) {
     let mut source = Source(data);
     match source.byte().unwrap_or(0) % 8 {
@@ -33,7 +34,7 @@ pub fn decoders(data: &[u8]) {
     }
 }
 
-/// The rest of the source in pieces, whose length its next byte says.
+/// Reads a chunk length from `source`, and returns the remaining bytes in chunks of that length.
 fn pieces<'a>(source: &mut Source<'a>) -> core::slice::Chunks<'a, u8> {
     let step = usize::from(source.byte().unwrap_or(0)).max(1);
     source.0.chunks(step)
@@ -49,7 +50,7 @@ fn requests(mut source: Source<'_>) {
     let whole = core::iter::once(source.0);
     assert_eq!(divided, parse_requests(whole), "the same requests however they are divided");
     for request in &divided.0 {
-        // What the commands are is judged elsewhere: here only that judging does not panic.
+        // Ignore the result: this target only checks that parsing a command does not panic.
         let _ = parse(request);
     }
 }
@@ -69,7 +70,8 @@ fn parse_requests<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> (Vec<Vec<Bytes>
         }
     }
     for request in &requests {
-        // The words of an inline command are bounded by its line.
+        // An inline command's number of arguments is bounded by the line length rather than by
+        // `limits.arguments`.
         assert!(!request.is_empty() && request.len() <= limits.arguments.max(limits.line));
         assert!(request.iter().map(Bytes::len).sum::<usize>() <= limits.bytes);
     }
@@ -126,7 +128,8 @@ fn packed_entries(data: &[u8]) {
     }
 }
 
-/// Commands as clients write them and as a log may hold them.
+/// Runs arbitrary commands on a store, both as client arguments and as raw bytes from a log entry. Checks that
+/// each command produces at most one complete reply.
 fn commands(mut source: Source<'_>) {
     let mut store = KvStore::empty(1);
     store.raised(KvStore::LEVEL);
@@ -163,7 +166,8 @@ fn commands(mut source: Source<'_>) {
     }
 }
 
-/// A pipeline of writes (0x41) or of reads (0xc1) has several commands, and a reply for each.
+/// Returns the number of commands in `packed`. A pipeline of writes (0x41) or reads (0xc1) holds several, each
+/// with its own reply.
 fn commands_in(packed: &[u8]) -> usize {
     match packed {
         [0x41 | 0xc1, ..] => 1 + (1..).take_while(|&before| unanswered(packed, before).is_some()).count(),
@@ -171,7 +175,8 @@ fn commands_in(packed: &[u8]) -> usize {
     }
 }
 
-/// A log whose commands are any bytes, applied by a replica as its own: sessions and commands inside.
+/// Makes a replica apply a committed log whose entries hold arbitrary bytes. This exercises the decoding of
+/// session data and of the commands inside.
 fn log_entries(mut source: Source<'_>) {
     let id = NodeId(1);
     let member = raft::Member { disk: raft::DiskId(1), peer_address: "p".into(), client_address: "c".into() };

@@ -1,8 +1,14 @@
-//! The targets of the fuzzers as plain functions, so that `cargo test` can run their corpus without
-//! a fuzzer.
+//! The fuzz targets as plain functions, so that `cargo test` can run their corpus without a fuzzer.
 //!
-//! Each takes arbitrary bytes and panics if a promise is broken: no byte from a peer, a client or a
-//! disk may panic the process or break an invariant of the core.
+//! Each target takes arbitrary bytes and panics if a guarantee is violated. No input from a peer, a client or a
+//! disk may make the process panic or break an invariant of the core.
+//!
+//! * `acl_rules.rs` fuzzes ACL rules.
+//! * `cluster.rs` runs a whole simulated cluster with faults chosen by the input.
+//! * `connection.rs` fuzzes a client connection.
+//! * `decoders.rs` fuzzes the parsers.
+//! * `recovery.rs` fuzzes recovery from a data directory.
+//! * `server.rs` is the fake server that `acl_rules.rs` and `connection.rs` use.
 
 mod acl_rules;
 mod cluster;
@@ -21,7 +27,7 @@ pub use recovery::recovery;
 use crate::raft::testing::Source;
 use crate::script::Script;
 
-/// The same as [`Script::new`].
+/// An alias for [`Script::new`].
 #[doc(hidden)]
 pub fn script<'a>(sha: &'a [u8; 20], body: &'a [u8]) -> Script<'a> {
     Script::new(sha, body)

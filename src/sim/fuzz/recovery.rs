@@ -1,4 +1,4 @@
-//! Arbitrary bytes as a data directory.
+//! A fuzz target that runs storage recovery on a data directory with arbitrary contents.
 
 use super::Source;
 use crate::raft::{DiskId, NodeId};
@@ -6,10 +6,12 @@ use crate::rng::Rng;
 use crate::sim::disk::Disk;
 use crate::storage::{FileName, Opened, Recovery, Settings};
 
-/// Opens a directory made from `data`, by changes to a valid one or from these bytes alone.
+/// Runs recovery on a data directory built from `data`, which either describes changes to a valid directory or
+/// supplies the raw files.
 ///
 /// # Panics
-/// If recovery panics, does not end, or opens a directory that it cannot open again.
+/// Panics if recovery panics, does not terminate, or opens a directory that it then cannot reopen with the same
+/// contents.
 pub fn recovery(data: &[u8]) {
     let mut source = Source(data);
     if source.byte().is_some_and(|choice| choice % 4 != 0) {
@@ -44,7 +46,8 @@ fn directory(mut source: Source<'_>) -> Disk {
     Disk::with_files(files)
 }
 
-/// The last index, term and vote that the directory holds, or `None` when it is refused or unformed.
+/// Recovers the directory on `disk`, and returns its last log index, term and vote. Returns `None` if recovery
+/// rejects the directory or it belongs to no cluster yet.
 fn open(disk: &mut Disk) -> Option<(u64, u64, Option<NodeId>)> {
     let settings = Settings {
         node: NodeId(1),

@@ -1,4 +1,5 @@
-//! One connection with a stand-in for its driver and its node: a bare store and a catalog.
+//! A fake server for the fuzz targets. It runs one real client connection, and replaces the driver and the node
+//! with a plain store and catalog.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,10 +14,11 @@ use crate::raft::{self, CLUSTER_VERSION, LogId, NodeId, Role, Version};
 use crate::replica::{self, Catalog, Outcome, Request, StateMachine};
 use crate::time::Now;
 
-/// Time stands still, so that replies do not depend on how many steps a run takes.
+/// The fixed current time. The clock never advances, so that replies do not depend on how many steps a run
+/// takes.
 const NOW: Now = Now::new(1_000_000, 1_700_000_000_000);
 
-/// What the connection waits for.
+/// A request from the connection that the fake server has not answered yet.
 pub(super) enum Pending {
     Request(u64, Request),
     Order(u64),
@@ -62,7 +64,7 @@ impl Server {
         }
     }
 
-    /// Steps the connection, and checks its actions.
+    /// Passes `event` to the connection, then checks and handles the resulting actions.
     #[deny(clippy::wildcard_enum_match_arm)]
     pub(super) fn step(&mut self, event: Event) {
         let context = Context { node: &&self.status, process: &self.process };
@@ -101,7 +103,8 @@ impl Server {
         self.step(Event::Input);
     }
 
-    /// Answers what has waited longest. A request ends with `failure`, if there is one, and is not done.
+    /// Answers the oldest pending request. If `failure` is given, a request to the node is not executed and
+    /// gets that outcome instead.
     pub(super) fn answer(&mut self, failure: Option<Outcome>) {
         let event = match self.pending.pop_front() {
             Some(Pending::Request(number, request)) => {
@@ -120,7 +123,8 @@ impl Server {
         self.step(event);
     }
 
-    /// No outcome contains an index, which depends on how many commands were joined.
+    /// Executes `request` on the store or the catalog. Outcomes use constant log indexes, because real indexes
+    /// would depend on how commands were batched.
     #[deny(clippy::wildcard_enum_match_arm)]
     fn perform(&mut self, request: &Request) -> Outcome {
         let mut out = Vec::new();
@@ -140,7 +144,7 @@ impl Server {
             Request::Block { command, .. } if self.store.is_ready(command, true) => {
                 self.store.apply(context, command, &mut out)
             }
-            // Nobody else could make it ready.
+            // Reject a command that would block, because there is no other client that could unblock it.
             Request::Block { .. } => return Outcome::Refused(replica::Refused::TooManyBlocked),
             Request::NextPiece | Request::DropPieces | Request::Unblock | Request::Wrapped(_) => {
                 return Outcome::Undetermined;
@@ -155,7 +159,7 @@ impl Server {
         Outcome::Reply(out.into())
     }
 
-    /// Runs a command that has exactly one reply.
+    /// Runs a command that has exactly one reply, and returns that reply.
     pub(super) fn call(&mut self, argv: &[&[u8]]) -> Value {
         let mut request = Vec::new();
         write::request(&mut request, argv);
@@ -168,7 +172,7 @@ impl Server {
     }
 }
 
-/// Parses the output of a connection, which must consist of whole replies.
+/// Parses the output of a connection into replies. Panics if a reply is incomplete or malformed.
 pub(super) fn replies(output: Vec<u8>) -> Vec<Value> {
     let (mut rest, mut replies) = (Bytes::from(output), vec![]);
     while !rest.is_empty() {

@@ -1,46 +1,49 @@
-//! Compares what readers saw of a key with how long it should have lived, by true time.
+//! Checks each read of a key against the key's TTL or expiry time, using the simulator's true time and the
+//! tolerances that the guarantees allow.
 
 use super::{MS, ms};
 use crate::raft::NodeId;
 use crate::sim::Clock;
 use crate::time::{Micros, Millis};
 
-/// Clocks may differ from true time by this share: 500 ppm, and a little for rounding.
+/// Returns the maximum clock error over the duration `lasts`: 500 ppm of drift, plus a little for rounding.
 const fn drift(lasts: Micros) -> Micros {
     lasts / 1_990 + MS
 }
 
-/// A new leader may be late by the way of a heartbeat and of a vote.
+/// The time by which a failover may delay expiry: the network delay of one heartbeat and one vote.
 const FAILOVER: Micros = 2 * MS;
 
-/// After a restart of all nodes, wall clocks tell how long it took: to 50 ms, and to what the clocks of
-/// two majorities differ.
+/// The allowed time error after a restart of all nodes. The downtime is then measured with wall clocks, which
+/// is accurate to 50 ms. `changes` adds the amount by which the clocks of two majorities can differ.
 const RESTART: Micros = 70 * MS;
 
-/// Unix time may be wrong by so much,
+/// The allowed error of the cluster's Unix time, in milliseconds.
 const WRONG: Millis = 70;
 
-/// and by more for so long after clocks were set.
+/// The time within which the cluster must correct its Unix time after wall clocks have jumped. Until then the
+/// error may exceed `WRONG`.
 const CORRECTS_WITHIN: Micros = 2_500 * MS;
 
-/// A key that is written once.
+/// The history of a test key, which is written exactly once.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Key {
-    /// Whether it dies at a Unix time, and not after some time.
+    /// Whether the key has an absolute expiry time (`PXAT`) rather than a TTL.
     pub(super) is_date: bool,
-    /// That Unix time, or how long it lives, in milliseconds.
+    /// The key's absolute Unix expiry time if `is_date` is set, otherwise its TTL. Both are in milliseconds.
     pub(super) ends: Millis,
-    /// When the command was sent.
+    /// The time at which the write was sent.
     pub(super) asked: Micros,
-    /// When it was answered.
+    /// The time at which the write was acknowledged, if it was.
     pub(super) written: Option<Micros>,
-    /// When the first read was answered that found nothing.
+    /// The reply time of the first read that found the key expired.
     pub(super) dead: Option<Micros>,
-    /// Whether it was asked to live for ever, and when that was done.
+    /// `None` if no `PERSIST` was sent for the key. Otherwise holds the time of the successful reply, once that
+    /// has arrived.
     pub(super) persisted: Option<Option<Micros>>,
 }
 
-/// A linearizable read of it.
+/// A linearizable read of a test key: when it was sent and answered, and whether it found the key.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Read {
     pub(super) asked: Micros,
@@ -48,32 +51,35 @@ pub(super) struct Read {
     pub(super) is_found: bool,
 }
 
-/// What happened to the cluster, by true time.
+/// The history of the cluster's clocks, leaders and faults, in true simulated time. It determines how much
+/// error in expiry is allowed.
 #[derive(Debug, Default)]
 pub(super) struct Timeline {
-    /// The clocks of all nodes, each time that they were set.
+    /// The clocks of all nodes, recorded at the start and after each clock jump.
     pub(super) clocks: Vec<(Micros, Vec<Clock>)>,
-    /// Who led from when on.
+    /// Each change of leader with its time. `None` means that there was no leader.
     leaders: Vec<(Micros, Option<NodeId>)>,
-    /// Restarts of all nodes.
+    /// The times at which all nodes were killed together.
     pub(super) restarts: Vec<Micros>,
-    /// By how much a read may be judged too early, because of leases and of commits under way.
+    /// The extra time for which a key may remain readable after its TTL, because of read leases and pending
+    /// commits.
     pub(super) slack: Micros,
-    /// When a PERSIST waited for its commit at a suspended leader. No key dies meanwhile.
+    /// The periods in which a `PERSIST` waited to be committed by a suspended leader. No key expires during
+    /// these periods.
     pub(super) slow_commits: Vec<std::ops::Range<Micros>>,
-    /// When disks were full.
+    /// The start and end of each period in which disks were full.
     pub(super) full: Vec<(Micros, Micros)>,
 }
 
 impl Timeline {
-    /// Who leads now.
+    /// Records that `leader` is the leader at time `now`, if that is a change.
     pub(super) fn lead(&mut self, now: Micros, leader: Option<NodeId>) {
         if self.leaders.last().is_none_or(|(_, last)| *last != leader) {
             self.leaders.push((now, leader));
         }
     }
 
-    /// The median of the wall clocks.
+    /// Returns the median of the nodes' wall clocks at the true time `at`.
     pub(super) fn wall(&self, at: Micros) -> Millis {
         let next = self.clocks.partition_point(|(since, _)| *since <= at);
         let mut walls = self.walls(next.saturating_sub(1), at);
@@ -85,9 +91,11 @@ impl Timeline {
         self.clocks[place].1.iter().map(|clock| clock.read(at).wall).collect()
     }
 
-    /// The least and the greatest Unix time that the clocks of some majority justify between two
-    /// times. The log follows the lower median of those that its leader knows, and those that were set
-    /// a while later.
+    /// Returns the lowest and the highest Unix time that the cluster may legitimately use between `from` and
+    /// `to`.
+    ///
+    /// The cluster follows the lower median of the wall clocks that its leader knows, which may be those of any
+    /// majority. After a clock jump, the old clock values remain acceptable for `CORRECTS_WITHIN`.
     fn justified(&self, from: Micros, to: Micros) -> (Millis, Millis) {
         let (mut least, mut greatest) = (Millis::MAX, 0);
         for (place, (since, clocks)) in self.clocks.iter().enumerate() {
@@ -98,7 +106,8 @@ impl Timeline {
             for at in [from.max(*since), to.min(until)] {
                 let mut walls = self.walls(place, at);
                 walls.sort_unstable();
-                // The majority of the clocks that are behind, and that of those that are ahead.
+                // The extremes are the median of the majority with the earliest clocks, and the median of the
+                // majority with the latest clocks.
                 let majority = clocks.len() / 2 + 1;
                 let median = (majority - 1) / 2;
                 least = least.min(walls[median]);
@@ -108,7 +117,7 @@ impl Timeline {
         (least, greatest)
     }
 
-    /// Whether one leader has led all the time, and could write.
+    /// Returns whether a single leader led for the whole period from `from` to `to`, and no disk was full.
     fn was_calm(&self, from: Micros, to: Micros) -> bool {
         let is_within = |at: &Micros| (from..=to).contains(at);
         let follows =
@@ -118,7 +127,8 @@ impl Timeline {
             && !self.full.iter().any(|(begin, end)| *begin <= to && *end >= from)
     }
 
-    /// By how much time may be wrong between these, because leaders have changed.
+    /// Returns how much too early and how much too late a key may expire, because of restarts and failovers
+    /// between `from` and `to`.
     fn changes(&self, from: Micros, to: Micros) -> (Micros, Micros) {
         let within = |at: &Micros| (from..=to).contains(at);
         let leaders = self.leaders.iter().filter(|(since, _)| within(since)).count() as u64;
@@ -131,9 +141,11 @@ impl Timeline {
         (restarts, leaders * FAILOVER + restarts)
     }
 
-    /// Whether a reply may be.
+    /// Checks that the result of `read` is consistent with the key's TTL or expiry time, and with earlier reads
+    /// of the key.
     pub(super) fn judge(&self, key: &mut Key, read: Read) -> Result<(), String> {
-        // Before the write is answered, it may not be done.
+        // A read that was sent before the write was acknowledged may or may not see the key, so it cannot be
+        // checked.
         let Some(written) = key.written.filter(|written| *written <= read.asked) else { return Ok(()) };
         if let Some(dead) = key.dead.filter(|dead| read.is_found && *dead <= read.asked) {
             return Err(format!("found {} ms after it was seen dead", ms(read.answered - dead)));

@@ -1,9 +1,11 @@
-//! Tests whether keys live as long as was asked, by true time, which no node knows.
+//! Tests that keys expire when they should, measured against the simulator's true time, which no node knows.
 //!
-//! Each run has a few nodes with wrong wall clocks and rates of their own. Clocks are set by seconds
-//! and by an hour, machines are suspended, disks are full, and the cluster gets new leaders: by
-//! crashes, by transfers, and after a restart of all nodes. Meanwhile clients write keys that die, and
-//! read them at any node. Every reply is compared with [the promises](crate::docs::time).
+//! Each run has a few nodes whose wall clocks are wrong and drift at different rates. Clocks jump by seconds or
+//! by an hour, machines are suspended, disks fill up, and the leader changes through crashes, transfers and
+//! restarts of all nodes. Meanwhile clients write keys that expire, and read them from any node. Every reply is
+//! checked against [the guarantees on expiry](crate::docs::time).
+//!
+//! This file runs the scenario, `judge.rs` checks the replies, and `tests.rs` runs a few seeds.
 
 mod judge;
 #[cfg(test)]
@@ -28,31 +30,31 @@ const MS: Micros = 1_000;
 const SECOND: Micros = 1_000 * MS;
 const HOUR_MS: i64 = 3_600_000;
 
-/// How long a run takes, by its own time.
+/// The length of a run, in simulated time.
 const LASTS: Micros = 120 * SECOND;
 
-/// How long a commit may take: disks stall at times.
+/// The time that a commit may take, allowing for occasional disk stalls.
 const COMMIT: Micros = 100 * MS;
 
-/// Nothing else befalls the cluster for so long, so that it can follow the clocks.
+/// The quiet period after each fault, in which the cluster can adjust its Unix time to the wall clocks.
 const PAUSE: Micros = 4 * SECOND;
 
-/// What befalls the cluster.
+/// A fault or leadership change that the test applies to the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Event {
-    /// The wall clocks of all nodes, or of one, are set.
+    /// The wall clock of the node `only` jumps by `by_ms`. If `only` is `None`, the clocks of all nodes jump.
     ClocksSet { by_ms: i64, only: Option<NodeId> },
-    /// The leader's process ends, and is started again later.
+    /// The leader's process is killed, and restarted later.
     LeaderKilled,
-    /// The leader's machine is suspended. Its clocks go on.
+    /// The leader's machine is suspended, while its clocks keep running.
     LeaderSuspended,
-    /// A follower's machine is suspended, and the leader's process ends meanwhile.
+    /// A follower's machine is suspended, and the leader's process is killed during that time.
     FollowerSuspended,
-    /// Leadership is transferred.
+    /// The leader is asked to transfer its leadership.
     Transferred,
-    /// All processes end, and are started again.
+    /// All processes are killed, and restarted later.
     AllRestarted,
-    /// The disks of all nodes are full, or of all but the leader.
+    /// The disks of all followers become full, and so does the leader's disk if `leader_too` is set.
     DisksFull { leader_too: bool },
 }
 
@@ -88,40 +90,40 @@ impl Event {
     }
 }
 
-/// A request under way.
+/// A request that is scheduled or awaits its reply.
 #[derive(Debug, Clone, Copy)]
 enum Asked {
-    /// The key with this number is written.
+    /// A write that creates the key with this index.
     Write(usize),
-    /// It is to live for ever.
+    /// A `PERSIST` of the key with this index, which removes its TTL.
     Persist(usize),
-    /// It is read, since this time.
+    /// A read of the key with this index, and the time at which the read was sent.
     Read(usize, Micros),
-    /// Whatever comes of it.
+    /// A request whose reply is ignored.
     Other,
 }
 
-/// A run.
+/// The state of one run of the expiry test.
 struct Run {
     cluster: Cluster<KvStore>,
     rng: Rng,
     keys: Vec<Key>,
-    /// Whether some keys are to live for ever, just before they die.
+    /// Whether this run sends `PERSIST` for some keys just before they expire.
     persists: bool,
-    /// When that is asked, and when those keys are read.
+    /// The scheduled `PERSIST` commands, and the reads of the same keys.
     agenda: Queue<Asked>,
     under_way: Vec<(RequestId, Asked)>,
     timeline: Timeline,
-    /// What has befallen the cluster, and when.
+    /// The faults applied so far with their times, for the failure message.
     events: Vec<(Micros, Event)>,
     tally: Tally,
 }
 
-/// Runs the test for one seed.
+/// Runs the expiry test for one seed, and returns its coverage counters.
 ///
 /// # Errors
 ///
-/// The first broken promise.
+/// Returns the first violation of a guarantee.
 pub fn run(seed: u64) -> Checked<Tally> {
     let mut run = Run::new(seed)?;
     let begin = run.cluster.now();
@@ -146,7 +148,8 @@ impl Run {
         }
         let persists = rng.chance(1, 3);
         if persists {
-            // Until such a command is committed, other keys do not die either.
+            // While a `PERSIST` waits to be committed, no key expires, so allow keys to outlive their TTL by
+            // one commit time.
             timeline.slack += COMMIT;
         }
         let mut cluster = Cluster::new(settings);
@@ -201,7 +204,8 @@ impl Run {
                 let lasts = self.rng.below(10 * SECOND);
                 let now = self.cluster.now();
                 self.cluster.machine(leader).paused_until = now + lasts;
-                // No other leader ends the wait for such a command.
+                // In a single-node cluster, no other leader can take over. A pending `PERSIST` then delays
+                // expiry for the whole suspension.
                 if self.cluster.founders() == 1
                     && self.under_way.iter().any(|it| matches!(it.1, Asked::Persist(_)))
                 {
@@ -225,7 +229,7 @@ impl Run {
                 self.under_way.push((request, Asked::Other));
             }
             Event::AllRestarted => {
-                // The offset has to follow the clocks before.
+                // First give the cluster time to adjust its Unix time offset to the wall clocks.
                 self.go_on(PAUSE)?;
                 self.cluster.nodes().into_iter().for_each(|id| self.cluster.crash(id, Crash::Process));
                 self.timeline.restarts.push(self.cluster.now());
@@ -251,7 +255,7 @@ impl Run {
         Ok(())
     }
 
-    /// The next leader writes a key, and fails before its next heartbeat.
+    /// Waits for the next leader, makes it write a key, and kills it before its next heartbeat.
     fn fails_at_once(&mut self) -> Checked<()> {
         let bound = self.cluster.now() + 5 * SECOND;
         while self.cluster.leader().is_none() && self.cluster.now() < bound {
@@ -265,7 +269,7 @@ impl Run {
         self.cluster.start(leader)
     }
 
-    /// Clients go on for so long.
+    /// Runs the cluster for the duration `lasts`, while clients write and read keys at random nodes.
     fn go_on(&mut self, lasts: Micros) -> Checked<()> {
         let end = self.cluster.now() + lasts;
         while self.cluster.now() < end {
@@ -301,7 +305,7 @@ impl Run {
         Ok(())
     }
 
-    /// Writes a new key that dies.
+    /// Writes a new key through `node`, with either a TTL or an absolute expiry time.
     fn write(&mut self, node: NodeId) {
         let (number, now) = (self.keys.len(), self.cluster.now());
         let lasts = [20, 200, 2_000, 10_000][self.rng.below(4) as usize] + self.rng.below(100);
@@ -313,7 +317,8 @@ impl Run {
             (false, _) => format!("PSETEX k{number} {ends} v"),
         };
         if self.persists && !is_date && self.rng.chance(1, 3) {
-            // When it dies, more or less.
+            // Race a `PERSIST` against the key's expiry: send it up to 4 ms before the expiry time, and read
+            // the key repeatedly just after.
             let dies = now + lasts * MS;
             self.agenda.push(dies - self.rng.below(4 * MS), Asked::Persist(number));
             (0..6).for_each(|n| self.agenda.push(dies + n * MS / 2, Asked::Read(number, 0)));
@@ -322,7 +327,7 @@ impl Run {
         self.ask(node, &line, Asked::Write(number));
     }
 
-    /// Reads a key, mostly one of the last.
+    /// Reads a random key through `node`, favouring recently written keys.
     fn read(&mut self, node: NodeId) {
         let most = 1 + self.rng.below(60);
         let recent = self.rng.below(most) as usize;
@@ -337,7 +342,7 @@ impl Run {
         self.under_way.push((self.cluster.request(node, request), asked));
     }
 
-    /// Lets time pass, and judges what is answered meanwhile.
+    /// Runs the cluster for the duration `lasts` without sending requests, and checks the replies that arrive.
     fn wait(&mut self, lasts: Micros) -> Checked<()> {
         let end = self.cluster.now() + lasts;
         while self.cluster.next_at().is_some_and(|next| next <= end) {
@@ -395,7 +400,7 @@ impl Run {
     }
 }
 
-/// Milliseconds, for people.
+/// Converts microseconds to milliseconds, for error messages.
 fn ms(micros: Micros) -> Millis {
     micros / MS
 }

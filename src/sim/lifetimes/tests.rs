@@ -1,10 +1,10 @@
-//! A few seeds, with and without mistakes in the code.
+//! Runs the expiry test for a few seeds, with and without planted bugs.
 
 use super::*;
 use crate::sim::planted::{find, with};
 
 #[test]
-fn keys_live_as_long_as_was_asked() {
+fn keys_expire_on_time_despite_clock_jumps_and_failovers() {
     for seed in 0..6 {
         if let Err(broken) = run(seed) {
             panic!("{broken}");
@@ -12,9 +12,9 @@ fn keys_live_as_long_as_was_asked() {
     }
 }
 
-/// More of them are felt by the tests of the core, in `raft/tests/log_time.rs`.
+/// More planted bugs in log time are covered by the core's tests in `raft/tests/log_time.rs`.
 #[test]
-fn mistakes_are_found() {
+fn expiry_test_detects_planted_log_time_bugs() {
     for name in
         ["time-stands-still-without-a-leader", "read-overlooks-a-longer-life", "read-time-without-its-index"]
     {
@@ -23,8 +23,9 @@ fn mistakes_are_found() {
     }
 }
 
-/// Counterexample: the judge gave a commit 100 ms, also if the only node slept for seconds within it.
+/// Regression test for a false alarm: the checker allowed only 100 ms for a commit, even if the only node was
+/// suspended for seconds during that commit.
 #[test]
-fn keys_live_on_while_a_suspended_leader_commits_a_persist() {
+fn keys_may_outlive_their_ttl_while_a_suspended_leader_commits_persist() {
     run(262).unwrap();
 }

@@ -1,13 +1,13 @@
-//! Counts what happened to everything that was sent.
+//! The traffic and fault counters of the simulated network.
 
 use super::kind::{Kind, Kinds};
 
-/// The number of frames, or of separately written pieces of a stream, and their bytes with framing.
+/// An amount of traffic: the number of frames (or of separate writes to a stream) and their total size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Tally {
-    /// Frames.
+    /// The number of frames, or of writes to a stream.
     pub frames: u64,
-    /// Bytes.
+    /// The total size in bytes, including frame headers.
     pub bytes: u64,
 }
 
@@ -18,35 +18,35 @@ impl Tally {
     }
 }
 
-/// Counts of a network. They never decrease.
+/// The traffic and fault counters of a simulated network. They never decrease.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Counts {
     sent: [Tally; Kind::ALL.len()],
-    /// Frames lost by the weather.
+    /// The number of frames lost at random, not counting losses in a partition.
     pub lost: u64,
-    /// Frames that arrived twice.
+    /// The number of frames that were delivered twice.
     pub doubled: u64,
-    /// Frames that arrived before an earlier one of their connection.
+    /// The number of frames that arrived before an earlier frame of the same connection.
     pub overtook: u64,
-    /// Frames with an unusually long delay.
+    /// The number of frames that got an unusually long delay.
     pub late: u64,
-    /// How often a direction was clogged.
+    /// The number of times that a link was clogged, so that it held back frames.
     pub clogs: u64,
-    /// Frames held back by a clogged direction.
+    /// The number of frames that a clogged link held back.
     pub clogged: u64,
-    /// Frames lost in a partition.
+    /// The number of frames lost in a partition.
     pub cut: u64,
-    /// Connections that broke because of the weather or a partition.
+    /// The number of connections that broke, at random or because of a partition.
     pub broken: u64,
-    /// Connections that a partition prevented.
+    /// The number of connection attempts that failed because of a partition.
     pub refused: u64,
-    /// What clients wrote.
+    /// The traffic that clients sent to nodes.
     pub requests: Tally,
-    /// Bytes that nodes sent to clients.
+    /// The traffic that nodes sent to clients.
     pub replies: Tally,
-    /// Client requests that were lost with their connection.
+    /// The number of client requests that were lost when their connection broke.
     pub lost_requests: u64,
-    /// Replies to clients that were lost with their connection.
+    /// The number of replies to clients that were lost when their connection broke.
     pub lost_replies: u64,
 }
 
@@ -55,7 +55,7 @@ impl Counts {
         self.sent[kind as usize].add(bytes);
     }
 
-    /// How often each fault happened, by name.
+    /// Returns the name of each network fault and how often it happened.
     pub fn faults(&self) -> impl Iterator<Item = (&'static str, u64)> {
         [
             ("network: frames lost", self.lost),
@@ -73,7 +73,7 @@ impl Counts {
         .into_iter()
     }
 
-    /// Sent frames of these kinds, whether or not they arrived.
+    /// Returns the total traffic of the given `kinds` of frames, whether or not they arrived.
     pub fn sent(&self, kinds: Kinds) -> Tally {
         let of_kind = Kind::ALL.iter().filter(|kind| kinds.contains(**kind));
         of_kind.fold(Tally::default(), |sum, &kind| {

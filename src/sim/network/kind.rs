@@ -1,9 +1,10 @@
-//! The kind of a frame between nodes, from its first bytes. Weather may depend on it.
+//! Classifies a frame between nodes by its first bytes, so that the simulated network can count each message
+//! type and give it its own delays and fault rates.
 
 use super::Care;
 use crate::codec::peer::PEER_VERSION;
 
-/// The kind of a frame between nodes.
+/// The message type of a frame between nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Kind {
@@ -13,60 +14,60 @@ pub enum Kind {
     Welcome,
     /// The last frame of a node that refuses the connection.
     Refuse,
-    /// "My disk is formed."
+    /// An announcement that the sender's disk has been initialized for a cluster.
     Formed,
-    /// Client requests for the leader.
+    /// Client requests that a follower forwards to the leader.
     Forward,
-    /// How they ended.
+    /// The outcomes of forwarded client requests.
     ForwardReply,
-    /// The digest of a state.
+    /// A hash of a node's state, used to detect divergence.
     Digest,
-    /// What a disk has promised.
+    /// A report of what a disk has acknowledged (term, vote and committed entries), used to detect rollbacks.
     Promised,
-    /// "Are you there?"
+    /// A check whether a peer is alive.
     Ping,
-    /// "I am."
+    /// The reply to a `Ping`.
     Pong,
-    /// The clock values of the previous entry.
+    /// The timestamps of the log entry that precedes the leader's next append.
     Stamped,
     /// A request for a pre-vote.
     PreVote,
-    /// The answer to it.
+    /// The reply to a pre-vote request.
     PreVoteReply,
     /// A request for a vote.
     Vote,
-    /// The answer to it.
+    /// The reply to a vote request.
     VoteReply,
-    /// Entries, or a probe.
+    /// An AppendEntries request, with entries or as an empty probe.
     Append,
-    /// An acknowledgement of entries.
+    /// A follower's acknowledgement of an append.
     AppendAccepted,
-    /// A refusal of entries.
+    /// A follower's rejection of an append.
     AppendRejected,
     /// A leader's heartbeat.
     Heartbeat,
-    /// The answer to it.
+    /// A follower's reply to a heartbeat.
     HeartbeatReply,
-    /// A piece of a snapshot.
+    /// A chunk of a snapshot.
     SnapshotChunk,
-    /// The progress of a snapshot.
+    /// A follower's report of its progress in receiving a snapshot.
     SnapshotReply,
     /// A leader tells its successor to campaign.
     TimeoutNow,
-    /// A follower asks at which index it may read.
+    /// A follower's request for the index at which it may serve a linearizable read.
     ReadIndex,
-    /// The answer to it.
+    /// The leader's reply to a `ReadIndex` request.
     ReadIndexReply,
-    /// A leader's request for a lease.
+    /// A leader's request for a read lease.
     Lease,
-    /// A follower's promise of it.
+    /// A follower's grant of a read lease.
     LeaseGranted,
-    /// None of these: another version, or damaged.
+    /// An unrecognized frame, for example a damaged frame or a frame of another protocol version.
     Unknown,
 }
 
 impl Kind {
-    /// All of them.
+    /// All variants of `Kind`, in declaration order.
     pub const ALL: [Self; 28] = [
         Self::Hello,
         Self::Welcome,
@@ -98,9 +99,10 @@ impl Kind {
         Self::Unknown,
     ];
 
-    /// The kind of a frame's payload.
+    /// Returns the kind of the frame with this `payload`.
     pub fn of(payload: &[u8]) -> Self {
-        // An array of three that begins with the version and the kind; kinds from 24 on take two bytes in CBOR.
+        // The payload is a CBOR array of three elements (0x83) that starts with the protocol version and the
+        // kind. CBOR encodes kinds from 24 on in two bytes.
         let kind = match payload {
             [0x83, version, kind, ..] if u16::from(*version) == PEER_VERSION && *kind < 0x18 => *kind,
             [0x83, version, 0x18, kind, ..] if u16::from(*version) == PEER_VERSION => *kind,
@@ -109,12 +111,12 @@ impl Kind {
         match kind {
             1..=11 => Self::ALL[usize::from(kind) - 1],
             16..=31 => Self::ALL[usize::from(kind) - 16 + 11],
-            // The same with an origin.
+            // `Submit` is a forwarded write that also records which process sent it.
             13 => Self::Forward,
-            // The same about a leader.
+            // `Seeking` and `Sighting` are a ping and a pong that ask about contact with a leader.
             14 => Self::Ping,
             15 => Self::Pong,
-            // The same with a log time.
+            // Kinds 32 to 34 are variants of these three messages that also carry a log time.
             32 => Self::VoteReply,
             33 => Self::Heartbeat,
             34 => Self::ReadIndexReply,
@@ -122,21 +124,21 @@ impl Kind {
         }
     }
 
-    /// Which faults the frame must tolerate. Messages between cores may be lost, duplicated and
-    /// reordered, as the core's contract says. All other frames rely on their connection.
+    /// Returns the delivery guarantee that this kind of frame needs. Raft messages may be lost, duplicated and
+    /// reordered, as the core's contract allows. All other frames rely on ordered delivery by their connection.
     pub const fn care(self) -> Care {
         if Kinds::CORE.contains(self) { Care::Loose } else { Care::Ordered }
     }
 }
 
-/// A set of kinds.
+/// A set of frame kinds, stored as a bit mask.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Kinds(u32);
 
 impl Kinds {
-    /// Every kind.
+    /// The set of all frame kinds.
     pub const ALL: Self = Self::of(&Kind::ALL);
-    /// Messages between cores that expect an answer.
+    /// The Raft messages that are requests, such as vote requests and appends.
     pub const CORE_REQUESTS: Self = Self::of(&[
         Kind::PreVote,
         Kind::Vote,
@@ -147,7 +149,7 @@ impl Kinds {
         Kind::ReadIndex,
         Kind::Lease,
     ]);
-    /// The answers to it.
+    /// The Raft messages that are replies to `CORE_REQUESTS`.
     pub const CORE_REPLIES: Self = Self::of(&[
         Kind::PreVoteReply,
         Kind::VoteReply,
@@ -158,10 +160,10 @@ impl Kinds {
         Kind::ReadIndexReply,
         Kind::LeaseGranted,
     ]);
-    /// All messages between cores.
+    /// All Raft messages, both requests and replies.
     pub const CORE: Self = Self(Self::CORE_REQUESTS.0 | Self::CORE_REPLIES.0);
 
-    /// These.
+    /// Returns the set that contains exactly the given `kinds`.
     pub const fn of(kinds: &[Kind]) -> Self {
         let (mut set, mut at) = (0, 0);
         while at < kinds.len() {
@@ -171,12 +173,12 @@ impl Kinds {
         Self(set)
     }
 
-    /// These and one more.
+    /// Returns this set with `kind` added.
     pub const fn with(self, kind: Kind) -> Self {
         Self(self.0 | 1 << kind as u32)
     }
 
-    /// Whether this kind is one of them.
+    /// Returns whether `kind` is in this set.
     pub const fn contains(self, kind: Kind) -> bool {
         self.0 & (1 << kind as u32) != 0
     }
@@ -225,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn every_message_has_its_kind_and_only_those_of_cores_are_loose() {
+    fn peer_messages_are_classified_and_only_raft_messages_may_be_reordered() {
         let facts = Facts {
             node: NodeId(1),
             disk: DiskId(1),
@@ -268,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_frame_of_this_version_is_unknown_and_ordered() {
+    fn unrecognized_frame_has_kind_unknown_and_needs_ordered_delivery() {
         for payload in
             [&b""[..], b"\x83", b"\x83\x02\x10", b"\x83\x01\x0c", b"\x83\x01\x18\x23", b"\x82\x01\x10"]
         {

@@ -1,8 +1,13 @@
-//! The network. Connections between nodes delay, lose, duplicate and reorder frames, and break. So
-//! do client connections.
+//! The simulated network. Connections between nodes can delay, lose, duplicate and reorder frames, and can
+//! break. Client connections can be slow and break.
 //!
-//! The network decides whether, when and how often a frame arrives. The cluster stores the frames.
-//! Every fault is [counted](Counts).
+//! The network only decides whether, when and how often a frame arrives; the simulated cluster holds the frames
+//! themselves. Every fault is [counted](Counts).
+//!
+//! * `weather.rs` has the delays and fault rates of a link, which are called its *weather*.
+//! * `shape.rs` generates network partitions.
+//! * `kind.rs` classifies frames by message type.
+//! * `counts.rs` has the traffic and fault counters.
 
 mod counts;
 mod kind;
@@ -24,93 +29,96 @@ use crate::raft::NodeId;
 use crate::rng::Rng;
 use crate::time::Micros;
 
-/// What a frame can bear.
+/// The delivery guarantee that a frame needs from the network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Care {
-    /// It arrives once and in order, or its connection breaks, as with TCP.
+    /// The frame arrives exactly once and in order, or its connection breaks, as with TCP.
     Ordered,
-    /// A message between cores. Any connection may lose, duplicate or reorder it.
+    /// The frame is a Raft message, which the network may lose, duplicate or reorder.
     Loose,
 }
 
-/// The properties of a frame that the network needs.
+/// The properties of a frame that the simulated network needs to decide on its delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Packet {
-    /// Which weather it meets.
+    /// The frame's message type, which can select different delays and fault rates.
     pub kind: Kind,
-    /// What it can bear.
+    /// Whether the frame may be lost, duplicated or reordered.
     pub care: Care,
-    /// Its length, with its framing.
+    /// The frame's length in bytes, including its header.
     pub bytes: usize,
 }
 
-/// A new connection: its two ends, and when each of them learns that it is established.
+/// A newly opened connection: its two ends, and the time at which each end learns that it is established.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Opened {
-    /// The dialler's end.
+    /// The link id at the node that opened the connection.
     pub dialler: LinkId,
-    /// When the node that opened the connection learns about it.
+    /// The time at which the connecting node learns that the connection is established.
     pub dialler_at: Micros,
-    /// The end of whom it dialled.
+    /// The link id at the node that accepted the connection.
     pub dialled: LinkId,
-    /// When the other node learns about it. This is earlier, so that it can send first.
+    /// The time at which the accepting node learns of the connection. This is normally before `dialler_at`, so
+    /// that node can send first.
     pub dialled_at: Micros,
 }
 
-/// What happens to a sent frame.
+/// The network's decision on how a sent frame is delivered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Delivery {
-    /// It arrives at the link `to`, the other end of this connection, at each of these times.
+    /// The frame arrives at the link `to` at each of the times in `at`.
     Arrives {
-        /// The other end.
+        /// The receiving end of the connection.
         to: LinkId,
-        /// When; none when it is lost, two when it is doubled.
+        /// The arrival times: empty if the frame is lost, and two if it is duplicated.
         at: SmallVec<[Micros; 2]>,
     },
-    /// The connection breaks. Both ends learn that at this time, and no later frame arrives.
+    /// The connection breaks. Neither this frame nor any later frame arrives.
     Breaks {
-        /// The other end.
+        /// The receiving end of the connection.
         to: LinkId,
-        /// When both ends hear of it.
+        /// The time at which both ends learn that the connection is broken.
         at: Micros,
     },
-    /// The connection had been closed or broken before.
+    /// The connection was already closed or broken, so the frame is dropped.
     Closed,
 }
 
-/// One end of a connection.
+/// The state of one endpoint of a connection between two nodes.
 #[derive(Debug)]
 struct End {
     owner: NodeId,
     peer: NodeId,
     other: LinkId,
-    /// When the last ordered frame sent from here arrives: the next one may not arrive before.
+    /// The arrival time of the last ordered frame sent from this end. No later frame may arrive before it.
     last_arrival: Micros,
-    /// When the last of all frames sent from here arrives, as far as it is known.
+    /// The latest arrival time of any frame sent from this end so far. Used to count reordered frames.
     latest: Micros,
-    /// Nothing sent from here arrives any more.
+    /// Whether the connection has broken, so that nothing sent from this end arrives any more.
     broken: bool,
 }
 
-/// All connections, and the weather between each two nodes.
+/// The simulated network: all connections, the partitions, and the delays and fault rates of every link.
 #[derive(Debug)]
 pub struct Network {
     rng: Rng,
     climate: Climate,
-    /// The weather of client connections.
+    /// The delays and loss rates of client connections.
     pub clients: ClientWeather,
-    /// How many of a thousand loose frames break their connection if a partition stops them.
+    /// The probability, per thousand, that a Raft message dropped by a partition also breaks its connection.
     pub broken_by_cuts: u32,
     cuts: Cuts,
-    /// Until when a direction holds what is sent.
+    /// For each sender and receiver, the time until which frames are held back.
     clogs: BTreeMap<(NodeId, NodeId), Micros>,
-    /// The bytes per second of each direction, if they are limited.
+    /// The bandwidth of each direction in bytes per second, or `None` for unlimited.
     bandwidth: Option<u64>,
-    /// Until when a direction is busy with the frames that were sent.
+    /// For each sender and receiver, the time until which earlier frames use up the bandwidth.
     busy: BTreeMap<(NodeId, NodeId), Micros>,
-    /// Two nodes, ascending, of whose next connection the first word is late, and by how much.
+    /// A pair of nodes (lower id first) whose next connection has its hello delayed, and the length of the
+    /// delay.
     held: Option<(NodeId, NodeId, Micros)>,
-    /// A node that dials, the node whose answers on that connection are late, and by how much.
+    /// A connecting node, an accepting node, and the delay to apply to the accepting node's frames on their
+    /// next connection.
     held_welcome: Option<(NodeId, NodeId, Micros)>,
     ends: BTreeMap<LinkId, End>,
     last_link: LinkId,
@@ -118,7 +126,7 @@ pub struct Network {
 }
 
 impl Network {
-    /// A network in fair weather. `seed` determines all of its decisions.
+    /// Creates a network with short delays and no faults. `seed` determines all of its random decisions.
     pub fn new(seed: u64) -> Self {
         Self {
             rng: Rng::new(seed),
@@ -137,49 +145,49 @@ impl Network {
         }
     }
 
-    /// What happened to sent frames.
+    /// Returns the network's traffic and fault counters.
     pub const fn counts(&self) -> &Counts {
         &self.counts
     }
 
-    /// Sets the weather between all nodes, without exceptions.
+    /// Sets the delays and fault rates between all nodes, and removes any per-region overrides.
     pub fn set_weather(&mut self, weather: Weather) {
         self.climate = Climate::new(weather);
     }
 
-    /// Sets the weather of a part of the network. If several parts overlap, the last one set
-    /// counts.
+    /// Overrides the delays and fault rates for a region of the network. Where regions overlap, the most
+    /// recently set region wins.
     pub fn set_weather_in(&mut self, region: Region, weather: Weather) {
         self.climate.set(region, weather);
     }
 
-    /// Sets the weather of one direction between two nodes.
+    /// Overrides the delays and fault rates for frames from node `from` to node `to`.
     pub fn set_weather_from(&mut self, from: NodeId, to: NodeId, weather: Weather) {
         self.set_weather_in(Region::direction(from, to), weather);
     }
 
-    /// Limits each direction between two nodes to so many bytes per second, or lifts the limit. A frame
-    /// then waits for those before it.
+    /// Limits each direction between two nodes to `bytes_per_second`, or removes the limit if it is `None`.
+    /// With a limit, a frame queues behind earlier frames.
     pub fn limit_bandwidth(&mut self, bytes_per_second: Option<u64>) {
         self.bandwidth = bytes_per_second;
     }
 
-    /// Cuts one direction. Frames sent from now on do not arrive.
+    /// Cuts the link from `from` to `to`, in that direction only. Frames sent afterwards do not arrive.
     pub fn cut(&mut self, from: NodeId, to: NodeId) {
         self.cuts.insert((from, to));
     }
 
-    /// Mends one direction.
+    /// Restores the link from `from` to `to`, in that direction only.
     pub fn mend(&mut self, from: NodeId, to: NodeId) {
         self.cuts.remove(&(from, to));
     }
 
-    /// Cuts all these directions, such as those of a [`Shape`], in addition to earlier cuts.
+    /// Cuts all the directed links in `cuts`, such as those of a [`Shape`], in addition to any earlier cuts.
     pub fn impose(&mut self, cuts: Cuts) {
         self.cuts.extend(cuts);
     }
 
-    /// Cuts both directions between the nodes of `island` and those of `others` that are not in it.
+    /// Partitions the nodes in `island` from all nodes in `others` that are not part of it, in both directions.
     pub fn partition(&mut self, island: &[NodeId], others: impl IntoIterator<Item = NodeId>) {
         for other in others.into_iter().filter(|other| !island.contains(other)) {
             for &node in island {
@@ -189,56 +197,57 @@ impl Network {
         }
     }
 
-    /// Ends all cuts. Connections that broke meanwhile stay broken.
+    /// Restores all cut links. Connections that broke during the partition stay broken.
     pub fn heal(&mut self) {
         self.cuts.clear();
     }
 
-    /// The directions that are cut.
+    /// Returns the directed links that are currently cut.
     pub const fn cuts(&self) -> &Cuts {
         &self.cuts
     }
 
-    /// The general weather, followed by that of each part that has its own, in the order in which
-    /// they were set.
+    /// Returns the default network conditions, followed by each region's override in the order in which they
+    /// were set.
     pub fn weathers(&self) -> impl Iterator<Item = (Option<Region>, Weather)> + '_ {
         self.climate.weathers()
     }
 
-    /// Whether this direction is cut.
+    /// Returns whether the link from `from` to `to` is cut.
     pub fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
         self.cuts.contains(&(from, to))
     }
 
-    /// Whether frames from one node to the other arrive soon: neither cut nor held.
+    /// Returns whether frames from `from` to `to` get through at time `now`, that is, the link is neither cut
+    /// nor clogged.
     pub(crate) fn is_flowing(&self, from: NodeId, to: NodeId, now: Micros) -> bool {
         !self.is_cut(from, to) && self.clogs.get(&(from, to)).is_none_or(|until| *until <= now)
     }
 
-    /// Whether any direction is cut.
+    /// Returns whether any link is cut.
     pub fn has_cuts(&self) -> bool {
         !self.cuts.is_empty()
     }
 
-    /// Clogs one direction. Frames sent from now on are held back until this time, and then arrive
-    /// together.
+    /// Clogs the link from `from` to `to`: frames sent from now on are held back until the time `until`, and
+    /// then arrive together.
     pub fn clog(&mut self, from: NodeId, to: NodeId, until: Micros) {
         self.counts.clogs += 1;
         let clog = self.clogs.entry((from, to)).or_default();
         *clog = until.max(*clog);
     }
 
-    /// The delay of a frame sent now from one node to another.
+    /// Draws the network delay for a frame from node `from` to node `to`.
     pub fn delay(&mut self, from: NodeId, to: NodeId) -> Micros {
         self.climate.over(from, to, None).delay(&mut self.rng)
     }
 
-    /// The delay of bytes that a client sends now to a node.
+    /// Draws the network delay for data that a client sends to a node.
     pub fn request_delay(&mut self) -> Micros {
         between(self.clients.request_delay, &mut self.rng)
     }
 
-    /// The delay of bytes that a node sends now to a client.
+    /// Draws the network delay for data that a node sends to a client.
     pub fn reply_delay(&mut self) -> Micros {
         between(self.clients.reply_delay, &mut self.rng)
     }
@@ -253,32 +262,33 @@ impl Network {
         self.counts.replies.add(bytes);
     }
 
-    /// Whether bytes that a client sends now are lost, together with the connection.
+    /// Decides at random whether a client's next write is lost, which also breaks its connection.
     pub fn loses_request(&mut self) -> bool {
         let lost = self.happens(self.clients.lost_requests);
         self.counts.lost_requests += u64::from(lost);
         lost
     }
 
-    /// Whether bytes that a node sends now to a client are lost, together with the connection.
+    /// Decides at random whether a node's next write to a client is lost, which also breaks the connection.
     pub fn loses_reply(&mut self) -> bool {
         let lost = self.happens(self.clients.lost_replies);
         self.counts.lost_replies += u64::from(lost);
         lost
     }
 
-    /// Holds what the first of these nodes that dials the other one next has to say first, for so long. The dialler does not
-    /// notice: its connection is open.
+    /// Delays the first frame (the hello) of the next connection between these two nodes by `lasts`, whichever
+    /// of them opens it. The connecting node does not notice, because its end is already open.
     pub(crate) fn hold_hello(&mut self, one: NodeId, other: NodeId, lasts: Micros) {
         self.held = Some((one.min(other), one.max(other), lasts));
     }
 
-    /// Holds all that `dialled` sends on the next connection from `dialler`, until so long after it was opened.
+    /// Holds back everything that `dialled` sends on the next connection from `dialler`, until `lasts` after
+    /// the connection was opened.
     pub(crate) fn hold_welcome(&mut self, dialler: NodeId, dialled: NodeId, lasts: Micros) {
         self.held_welcome = Some((dialler, dialled, lasts));
     }
 
-    /// Opens a connection, unless a direction is cut.
+    /// Opens a connection from `from` to `to`. Returns `None` if the link is cut in either direction.
     pub fn open(&mut self, now: Micros, from: NodeId, to: NodeId) -> Option<Opened> {
         if self.is_cut(from, to) || self.is_cut(to, from) {
             self.counts.refused += 1;
@@ -290,7 +300,8 @@ impl Network {
         let dialler_at = dialled_at + self.delay(to, from);
         let held = self.held.take_if(|held| (held.0, held.1) == (from.min(to), from.max(to)));
         let dialled_at = dialled_at + held.map_or(0, |(_, _, lasts)| lasts);
-        // What the dialled says at once may not arrive before the dialler knows of the connection.
+        // A frame that the accepting node sends immediately must not arrive before the connecting node knows
+        // that the connection is open.
         let end = |owner, peer, other, first| {
             let (last_arrival, latest, broken) = (first, first, false);
             End { owner, peer, other, last_arrival, latest, broken }
@@ -301,22 +312,22 @@ impl Network {
         Some(Opened { dialler: ours, dialler_at, dialled: theirs, dialled_at })
     }
 
-    /// Whether this end belongs to a connection that is open as far as it knows.
+    /// Returns whether `link` is open from its owner's point of view. The other end may already have closed.
     pub fn is_open(&self, link: LinkId) -> bool {
         self.ends.contains_key(&link)
     }
 
-    /// The node of this end, and the node of the other end.
+    /// Returns the node that owns `link` and the node at the other end.
     pub fn ends_of(&self, link: LinkId) -> Option<(NodeId, NodeId)> {
         self.ends.get(&link).map(|end| (end.owner, end.peer))
     }
 
-    /// All ends of `node` in ascending order.
+    /// Returns all open links of `node`, in ascending order.
     pub fn links_of(&self, node: NodeId) -> impl Iterator<Item = LinkId> + '_ {
         self.ends.iter().filter(move |(_, end)| end.owner == node).map(|(&link, _)| link)
     }
 
-    /// Sends a frame from one end of a connection.
+    /// Sends a frame on `link`, and returns whether and when it arrives.
     pub fn send(&mut self, now: Micros, link: LinkId, packet: Packet) -> Delivery {
         let Some(end) = self.ends.get(&link) else { return Delivery::Closed };
         let (from, peer, to, last) = (end.owner, end.peer, end.other, end.last_arrival);
@@ -332,7 +343,7 @@ impl Network {
             let at = now + weather.delay(&mut self.rng);
             return self.break_at(link, to, at);
         }
-        // Even a loose frame comes after the ordered ones, such as the handshake, that it was sent after.
+        // Even a frame that may be reordered never overtakes earlier ordered frames, such as the handshake.
         let soonest = self.release(now, from, peer, weather).max(last);
         let soonest = self.transmit(soonest, (from, peer), packet.bytes);
         let at = match packet.care {
@@ -343,8 +354,8 @@ impl Network {
         Delivery::Arrives { to, at }
     }
 
-    /// Closes one end, which disappears immediately. Returns when the other end learns that, which
-    /// is after all earlier frames.
+    /// Closes `link` immediately. Returns the other end and the time at which it learns of the close, which is
+    /// after all earlier ordered frames have arrived.
     pub fn close(&mut self, now: Micros, link: LinkId) -> Option<(LinkId, Micros)> {
         let end = self.ends.remove(&link)?;
         self.ends.contains_key(&end.other).then(|| {
@@ -353,15 +364,17 @@ impl Network {
         })
     }
 
-    /// Removes this end after it has learned that its connection is closed.
+    /// Removes `link` after its owner has learned that the connection is closed.
     pub fn forget(&mut self, link: LinkId) {
         self.ends.remove(&link);
     }
 
-    /// A sender does not learn that its direction is cut; TCP gives up after a while.
+    /// Handles a frame sent over a cut link. The sender does not notice at once; as with TCP, the connection
+    /// breaks only after a timeout.
     fn send_into_cut(&mut self, now: Micros, link: LinkId, to: LinkId, care: Care) -> Delivery {
         self.counts.cut += 1;
-        // A loose frame may be missed without a trace. An ordered one may not: nothing may arrive after it.
+        // A Raft message may be dropped silently. Dropping an ordered frame must break the connection, because
+        // nothing may arrive after a gap.
         if care == Care::Loose && !self.happens(self.broken_by_cuts) {
             return Delivery::Arrives { to, at: SmallVec::new() };
         }
@@ -377,7 +390,8 @@ impl Network {
         Delivery::Breaks { to, at }
     }
 
-    /// When a frame that is sent now leaves at the earliest.
+    /// Returns the earliest time at which a frame sent at `now` can leave, which is later if the link is
+    /// clogged. May also start a random clog.
     fn release(&mut self, now: Micros, from: NodeId, to: NodeId, weather: Weather) -> Micros {
         if self.happens_rarely(weather.clogged) {
             let until = now + self.rng.below(weather.clog + 1);
@@ -391,7 +405,8 @@ impl Network {
         until
     }
 
-    /// When the last byte of a frame has left, if the first one may at `from`.
+    /// Applies the bandwidth limit. Returns the time at which the last byte of a frame is sent, if sending can
+    /// start at the time `from`.
     fn transmit(&mut self, from: Micros, direction: (NodeId, NodeId), bytes: usize) -> Micros {
         let Some(bandwidth) = self.bandwidth else { return from };
         let busy = self.busy.entry(direction).or_default();
@@ -465,7 +480,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_breaks_as_many_connections_as_it_is_told_to() {
+    fn broken_by_cuts_controls_whether_a_partition_breaks_connections() {
         for (broken_by_cuts, breaks) in [(0, false), (1000, true)] {
             let (mut network, a, _) = network_in(Weather::FAIR);
             network.broken_by_cuts = broken_by_cuts;
@@ -476,7 +491,7 @@ mod tests {
     }
 
     #[test]
-    fn ordered_frames_arrive_once_and_in_order_in_any_weather() {
+    fn ordered_frames_arrive_once_and_in_order_on_a_faulty_network() {
         let (mut network, a, _) = network_in(Weather { late: 500, late_tail: 9_000, ..Weather::FOUL });
         let times: Vec<_> = (0..500).flat_map(|now| arrivals(network.send(now, a, ORDERED))).collect();
         assert_eq!(times.len(), 500);
@@ -485,7 +500,7 @@ mod tests {
     }
 
     #[test]
-    fn loose_frames_are_lost_doubled_and_overtaken_as_often_as_told() {
+    fn raft_frames_are_lost_duplicated_and_reordered_at_the_configured_rates() {
         let (mut network, a, _) = network_in(Weather::FOUL);
         let all: Vec<_> = (0..3000).map(|now| arrivals(network.send(now, a, LOOSE))).collect();
         let of = |copies| all.iter().filter(|at| at.len() == copies).count() as u64;
@@ -503,7 +518,7 @@ mod tests {
     }
 
     #[test]
-    fn late_frames_are_as_many_and_as_late_as_told() {
+    fn late_frames_have_the_configured_rate_and_minimum_delay() {
         let weather = Weather { late: 100, late_least: 50_000, late_tail: 100_000, ..Weather::FAIR };
         let (mut network, a, _) = network_in(weather);
         let late = (0..3000).filter(|&now| arrivals(network.send(now, a, LOOSE))[0] >= now + 50_000).count();
@@ -512,7 +527,7 @@ mod tests {
     }
 
     #[test]
-    fn weather_may_differ_by_direction_and_kind() {
+    fn frame_loss_can_be_limited_to_one_direction_and_message_kind() {
         let (mut network, a, b) = network_in(Weather::FAIR);
         network.set_weather_in(
             Region { from: Some(B), to: Some(A), kinds: Kinds::CORE_REPLIES },
@@ -527,7 +542,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clogged_direction_holds_everything_and_releases_it_in_order() {
+    fn clogged_link_delays_all_frames_in_one_direction_until_the_clog_ends() {
         let (mut network, a, b) = network_in(Weather::FAIR);
         network.clog(A, B, 70_000);
         for now in [10, 20_000, 69_999] {
@@ -542,7 +557,7 @@ mod tests {
     }
 
     #[test]
-    fn the_weather_clogs_directions_and_breaks_connections_as_often_as_told() {
+    fn links_clog_and_connections_break_at_the_configured_rates() {
         let (mut network, a, _) = network_in(Weather { clogged: 10_000, clog: 50, ..Weather::FAIR });
         (0..3000).for_each(|now| drop(network.send(100 * now, a, LOOSE)));
         assert!((15..60).contains(&network.counts().clogs), "{:?}", network.counts());
@@ -562,7 +577,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_lose_requests_and_replies_as_often_as_told() {
+    fn client_requests_and_replies_are_lost_at_the_configured_rates() {
         let mut network = Network::new(1);
         assert!((0..1000).all(|_| !network.loses_request() && !network.loses_reply()));
         network.clients.lost_replies = 100;
@@ -572,14 +587,14 @@ mod tests {
     }
 
     #[test]
-    fn a_loose_frame_does_not_overtake_the_handshake() {
+    fn reordered_raft_frame_never_overtakes_the_handshake() {
         let (mut network, a, _) = network_in(Weather::FOUL);
         let handshake = arrivals(network.send(0, a, ORDERED))[0];
         assert!((0..200).flat_map(|_| arrivals(network.send(0, a, LOOSE))).all(|at| at >= handshake));
     }
 
     #[test]
-    fn a_cut_is_one_way_and_breaks_a_connection_that_must_keep_order() {
+    fn ordered_frame_breaks_the_connection_only_in_the_cut_direction() {
         let (mut network, a, b) = network_in(Weather::FAIR);
         network.cut(A, B);
         assert_eq!(arrivals(network.send(0, b, ORDERED)).len(), 1);
@@ -590,7 +605,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_opened_through_a_cut() {
+    fn connection_cannot_be_opened_if_either_direction_is_cut() {
         let mut network = Network::new(1);
         network.partition(&[A], [A, B, C]);
         assert_eq!((network.open(0, A, B), network.open(0, C, A)), (None, None));
@@ -607,7 +622,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_dialled_says_first_does_not_overtake_the_opening() {
+    fn acceptors_first_frame_does_not_arrive_before_the_connection_is_open() {
         let mut network = Network::new(1);
         network.set_weather(Weather::FOUL);
         for _ in 0..100 {
@@ -619,7 +634,7 @@ mod tests {
     }
 
     #[test]
-    fn a_closed_end_is_gone_and_the_other_hears_of_it_last() {
+    fn peer_learns_of_a_closed_connection_after_the_last_ordered_frame() {
         let (mut network, a, b) = network_in(Weather::FOUL);
         let last = arrivals(network.send(0, a, ORDERED))[0];
         let (other, at) = network.close(0, a).expect("was open");

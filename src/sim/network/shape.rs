@@ -1,36 +1,36 @@
-//! The shapes of network partitions: which directions between the nodes are cut.
+//! The shapes of network partitions. A shape determines which directed links between the nodes are cut.
 
 use std::collections::BTreeSet;
 
 use crate::raft::NodeId;
 use crate::rng::Rng;
 
-/// Directions between nodes, as pairs of sender and receiver.
+/// A set of cut directed links, each as a pair of sender and receiver.
 pub type Cuts = BTreeSet<(NodeId, NodeId)>;
 
-/// The shape of a partition. Where the position of a node matters, the order of the nodes
-/// determines it.
+/// The shape of a network partition. Terms such as "first" and "middle" refer to the order of the nodes passed
+/// to `cuts`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Shape {
-    /// The first nodes, as many as this, and the others cannot communicate.
+    /// `Split(n)` separates the first `n` nodes from all other nodes.
     Split(usize),
-    /// Every node hears a majority, but no two hear the same one: the nodes form a ring, and each
-    /// hears its neighbours.
+    /// The nodes form a ring, and each receives only from its neighbours. Every node sees a majority, but no
+    /// two nodes see the same majority.
     MajorityRing,
-    /// Two halves that only the middle node connects.
+    /// The nodes form two halves, and only the middle node can communicate with both.
     Bridge,
-    /// This node neither sends nor receives.
+    /// The given node can neither send nor receive.
     Isolated(NodeId),
-    /// This node sends, but does not receive.
+    /// The given node can send, but cannot receive.
     Deaf(NodeId),
-    /// This node receives, but does not send.
+    /// The given node can receive, but cannot send.
     Mute(NodeId),
-    /// One direction between the first two nodes is cut.
+    /// Only the link from the first node to the second node is cut.
     OneWay,
 }
 
 impl Shape {
-    /// The names of all shapes.
+    /// The names of the coverage counters for all shapes.
     pub const NAMES: [&'static str; 7] = [
         "partition: random split",
         "partition: majority ring",
@@ -41,7 +41,7 @@ impl Shape {
         "partition: one way",
     ];
 
-    /// Its name in counts.
+    /// Returns the name of this shape's coverage counter.
     pub const fn name(self) -> &'static str {
         let place = match self {
             Self::Split(_) => 0,
@@ -55,13 +55,14 @@ impl Shape {
         Self::NAMES[place]
     }
 
-    /// The directions that this shape cuts between these nodes.
+    /// Returns the directed links among `nodes` that this shape cuts.
     pub fn cuts(self, nodes: &[NodeId]) -> Cuts {
         let place = |node| nodes.iter().position(|&other| other == node).unwrap_or(usize::MAX);
         let hears = |listener: NodeId, speaker: NodeId| match self {
             Self::Split(first) => (place(listener) < first) == (place(speaker) < first),
             Self::MajorityRing => {
-                // As many before it as make a majority with it and half of them behind it, rounded down.
+                // A node receives from `n / 2` others, which makes a majority with itself. Half of them
+                // (rounded down) follow it in the ring, and the rest precede it.
                 let (n, others) = (nodes.len(), nodes.len() / 2);
                 let ahead = (place(speaker) + n - place(listener)) % n;
                 ahead <= others / 2 || ahead >= n - others.div_ceil(2)
@@ -80,8 +81,8 @@ impl Shape {
         pairs.filter(|&(from, to)| from != to && !hears(to, from)).collect()
     }
 
-    /// A random shape for these nodes, and the directions it cuts. If somebody leads, half of the
-    /// shapes that concern a single node concern the leader.
+    /// Draws a random shape for `nodes`, and returns it with the links that it cuts. If there is a `leader`, a
+    /// shape that affects a single node picks the leader half of the time.
     pub fn draw(rng: &mut Rng, nodes: &[NodeId], leader: Option<NodeId>) -> (Self, Cuts) {
         let mut nodes = nodes.to_vec();
         for last in (1..nodes.len()).rev() {
@@ -111,7 +112,7 @@ mod tests {
         (1..=n).map(NodeId).collect()
     }
 
-    /// Whom each node hears beside itself, by their numbers.
+    /// Returns, for each of `n` nodes, the ids of the other nodes that it can receive from under `shape`.
     fn heard(shape: Shape, n: u64) -> Vec<Vec<u64>> {
         let (nodes, cuts) = (nodes(n), shape.cuts(&nodes(n)));
         let hears = |to: NodeId| nodes.iter().filter(move |&&from| from != to).copied();
@@ -121,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn each_shape_cuts_what_its_name_says() {
+    fn each_partition_shape_cuts_the_expected_links() {
         assert_eq!(
             heard(Shape::Split(2), 5),
             [[2].to_vec(), [1].into(), [4, 5].into(), [3, 5].into(), [3, 4].into()]
@@ -137,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn in_a_ring_every_node_hears_a_majority_and_no_two_the_same() {
+    fn majority_ring_connects_each_node_to_a_different_majority() {
         for n in 3..=9 {
             let mut majorities = BTreeSet::new();
             for (listener, mut heard) in (1..).zip(heard(Shape::MajorityRing, n)) {
@@ -151,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn every_shape_is_drawn_and_cuts_something() {
+    fn random_partitions_cover_every_shape_and_cut_at_least_one_link() {
         let (mut rng, mut drawn) = (Rng::new(1), BTreeSet::new());
         let leader = NodeId(4);
         for _ in 0..500 {
@@ -159,7 +160,8 @@ mod tests {
             assert!(!cuts.is_empty(), "{shape:?}");
             drawn.insert(shape);
         }
-        // Four splits, the ring, the bridge, one direction, and three shapes of each node.
+        // Expect four `Split` sizes; `MajorityRing`, `Bridge` and `OneWay`; and `Isolated`, `Deaf` and `Mute`
+        // for each of the five nodes.
         assert_eq!(drawn.len(), 4 + 3 + 15);
         assert!(Shape::draw(&mut rng, &[], None).1.is_empty());
         assert!(Shape::draw(&mut rng, &nodes(1), None).1.is_empty());

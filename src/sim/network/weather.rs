@@ -1,37 +1,40 @@
-//! How a direction between two nodes treats frames, and for which nodes and frames that holds.
+//! The conditions ("weather") of the simulated network: delays and fault rates, and the links and frame kinds
+//! to which they apply.
 
 use super::kind::{Kind, Kinds};
 use crate::raft::NodeId;
 use crate::rng::Rng;
 use crate::time::Micros;
 
-/// The behaviour of one direction between two nodes. Times are in microseconds.
+/// The delays and fault rates of a directed link between two nodes. Times are in microseconds. Loss,
+/// duplication and reordering affect only Raft messages (`Care::Loose`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Weather {
-    /// Shortest delay of a frame.
+    /// The minimum normal delay of a frame.
     pub min_delay: Micros,
-    /// Longest delay of a frame.
+    /// The maximum normal delay of a frame.
     pub max_delay: Micros,
-    /// How many of a thousand loose frames are lost.
+    /// The number of Raft messages per thousand that are lost.
     pub lost: u32,
-    /// How many of a thousand loose frames arrive twice.
+    /// The number of Raft messages per thousand that are delivered twice.
     pub doubled: u32,
-    /// How many of a thousand loose frames may be overtaken by later ones. Their delay is up to ten
-    /// times the longest usual one.
+    /// The number of Raft messages per thousand that get a delay of up to ten times `max_delay`, so that later
+    /// frames may overtake them.
     pub overtaken: u32,
-    /// How many of a thousand loose frames are late.
+    /// The number of Raft messages per thousand that get an extra delay, as set by `late_least` and
+    /// `late_tail`.
     pub late: u32,
     /// The minimum additional delay of a late frame.
     pub late_least: Micros,
-    /// The maximum delay beyond that. It is drawn twice, the second time between zero and the first
-    /// result, so most late frames are a little late and a few are very late.
+    /// The maximum extra delay of a late frame on top of `late_least`. The delay is drawn twice, the second
+    /// time between zero and the first result, so most late frames are slightly late and a few are very late.
     pub late_tail: Micros,
-    /// How many of a million frames clog their direction. Such a frame and all following ones are
-    /// held back, and then arrive together.
+    /// The number of frames per million that clog their link. Such a frame and the frames after it are held
+    /// back, and then arrive together.
     pub clogged: u32,
-    /// The longest time for which a direction is clogged.
+    /// The maximum time for which a clogged link holds back frames.
     pub clog: Micros,
-    /// How many of a million frames break their connection.
+    /// The number of frames per million that break their connection.
     pub broken: u32,
 }
 
@@ -50,34 +53,34 @@ impl Weather {
         clog: 0,
         broken: 0,
     };
-    /// A bad network: delays of up to 10 milliseconds, one frame in ten lost, one in ten
-    /// duplicated, one in three overtaken.
+    /// A bad network: delays of up to 10 milliseconds, with one Raft message in ten lost, one in ten
+    /// duplicated, and one in three reordered.
     pub const FOUL: Self =
         Self { min_delay: 100, max_delay: 10_000, lost: 100, doubled: 100, overtaken: 333, ..Self::FAIR };
 
-    /// How long a frame takes that is neither late nor held.
+    /// Draws the normal delay of a frame, between `min_delay` and `max_delay`.
     pub(super) fn delay(&self, rng: &mut Rng) -> Micros {
         between((self.min_delay, self.max_delay), rng)
     }
 
-    /// By how much a late frame is late.
+    /// Draws the extra delay of a late frame.
     pub(super) fn lateness(&self, rng: &mut Rng) -> Micros {
         let most = rng.below(self.late_tail + 1);
         self.late_least + rng.below(most + 1)
     }
 }
 
-/// The behaviour of client connections. Bytes arrive in order or not at all. A loss breaks the
-/// connection, and the client does not know whether its request or the reply was lost.
+/// The delays and loss rates of client connections. Bytes arrive in order or not at all. A loss breaks the
+/// connection, and the client cannot tell whether its request or the reply was lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClientWeather {
-    /// The shortest and the longest delay of bytes from a client, in microseconds.
+    /// The minimum and maximum delay of data from a client to a node, in microseconds.
     pub request_delay: (Micros, Micros),
-    /// The same for bytes from a node.
+    /// The minimum and maximum delay of data from a node to a client, in microseconds.
     pub reply_delay: (Micros, Micros),
-    /// How many of a thousand writes of clients are lost.
+    /// The number of writes per thousand from a client to a node that are lost.
     pub lost_requests: u32,
-    /// How many of a thousand writes of nodes to clients are lost.
+    /// The number of writes per thousand from a node to a client that are lost.
     pub lost_replies: u32,
 }
 
@@ -87,29 +90,29 @@ impl ClientWeather {
         Self { request_delay: (20, 120), reply_delay: (20, 120), lost_requests: 0, lost_replies: 0 };
 }
 
-/// A delay from the shortest to the longest.
+/// Draws a delay uniformly between `least` and `most`, inclusive.
 pub(super) fn between((least, most): (Micros, Micros), rng: &mut Rng) -> Micros {
     least + rng.below(most.saturating_sub(least) + 1)
 }
 
-/// A part of the network, and kinds of frames, with weather of its own.
+/// Selects frames by sender, receiver and kind, so that they can get their own delays and fault rates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Region {
     /// The sender. `None` for any node.
     pub from: Option<NodeId>,
     /// The receiver. `None` for any node.
     pub to: Option<NodeId>,
-    /// Of these kinds.
+    /// The kinds of frames that the region covers.
     pub kinds: Kinds,
 }
 
 impl Region {
-    /// These kinds of frames between all nodes.
+    /// Returns the region that covers the given `kinds` of frames between all nodes.
     pub const fn kinds(kinds: Kinds) -> Self {
         Self { from: None, to: None, kinds }
     }
 
-    /// All frames of one direction.
+    /// Returns the region that covers all frames from node `from` to node `to`.
     pub const fn direction(from: NodeId, to: NodeId) -> Self {
         Self { from: Some(from), to: Some(to), kinds: Kinds::ALL }
     }
@@ -121,11 +124,11 @@ impl Region {
     }
 }
 
-/// The weather of all directions.
+/// The conditions of the whole network: a default `Weather`, and overrides for regions.
 #[derive(Debug)]
 pub(super) struct Climate {
     general: Weather,
-    /// The last that holds counts.
+    /// The overrides, in the order in which they were set. The last matching region wins.
     regions: Vec<(Region, Weather)>,
 }
 
@@ -139,13 +142,14 @@ impl Climate {
         self.regions.push((region, weather));
     }
 
-    /// The general one, and those of parts.
+    /// Returns the default conditions (with the region `None`), followed by each region's override.
     pub(super) fn weathers(&self) -> impl Iterator<Item = (Option<Region>, Weather)> + '_ {
         let regions = self.regions.iter().map(|&(region, weather)| (Some(region), weather));
         core::iter::once((None, self.general)).chain(regions)
     }
 
-    /// The weather over a frame; without a kind, over what is no frame.
+    /// Returns the conditions for a frame of this `kind` from `from` to `to`. `kind` is `None` for traffic that
+    /// is not a frame, such as opening or closing a connection.
     pub(super) fn over(&self, from: NodeId, to: NodeId, kind: Option<Kind>) -> Weather {
         let regions = self.regions.iter().rev();
         let found = regions.into_iter().find(|(region, _)| region.holds(from, to, kind));
@@ -158,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_weather_that_holds_counts() {
+    fn most_recently_set_matching_region_determines_network_conditions() {
         let (a, b) = (NodeId(1), NodeId(2));
         let slow = Weather { max_delay: 9_000, ..Weather::FAIR };
         let mut climate = Climate::new(Weather::FAIR);
@@ -173,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn most_late_frames_are_a_little_late_and_a_few_very() {
+    fn extra_delay_of_late_frames_is_mostly_short_with_a_long_tail() {
         let weather = Weather { late_least: 200, late_tail: 2_000, ..Weather::FAIR };
         let mut rng = Rng::new(1);
         let late: Vec<Micros> = (0..2_000).map(|_| weather.lateness(&mut rng)).collect();

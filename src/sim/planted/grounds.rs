@@ -1,4 +1,5 @@
-//! The runs that look for planted bugs: many faults in a short time.
+//! The scenarios ("grounds") that are used to search for planted bugs. Each packs many faults into a short run,
+//! and most are designed to provoke a particular class of bug.
 
 use core::ops::ControlFlow;
 
@@ -16,11 +17,12 @@ use crate::time::Micros;
 const MS: Micros = 1_000;
 const SECOND: Micros = 1_000_000;
 
-/// So many seconds' faults befall a cluster in one.
+/// The factor by which the scenario `any` compresses time: the faults of eight seconds happen within one
+/// second.
 const HURRY: u64 = 8;
 
-/// Bugs that take many seeds, each with the ground that finds it. They are sought only there, because
-/// the other grounds would take most of the time.
+/// The bugs that take many seeds to find, each with the scenario that finds it. Only that scenario is run for
+/// such a bug, because the others would use up most of the time.
 pub(super) const RARE: &[(&str, &str)] = &[
     ("changes-overlap", "members"),
     ("recovery-keeps-the-suffix", "drops"),
@@ -28,9 +30,11 @@ pub(super) const RARE: &[(&str, &str)] = &[
     ("expired-write-runs-again", "any"),
 ];
 
-/// The runs that look for a bug. Random runs come first, since one or two of them find most bugs.
-/// For the core, all interleavings of a few nodes follow. Without a bug these are all runs, and
-/// they must find nothing.
+/// Returns the scenarios to run when searching for `bug`.
+///
+/// Random runs come first, since one or two of them find most bugs. For a bug in the Raft core, the exhaustive
+/// model checker follows. If `bug` is `None`, returns all of these scenarios, which must then report no
+/// violation.
 pub fn grounds(bug: Option<&Bug>) -> &'static [Profile<'static>] {
     if bug.is_some_and(|bug| bug.expects == "shards") {
         return &[Profile { name: "shards", run: &shards }];
@@ -60,7 +64,8 @@ pub fn grounds(bug: Option<&Bug>) -> &'static [Profile<'static>] {
     if explores { all } else { &all[..all.len() - 1] }
 }
 
-/// An exploration of the suite, by its number.
+/// Runs the model checker on the entry of `Bounds::suite` with the index `seed`. Does nothing if there is no
+/// such entry.
 fn exhaustive(seed: u64) -> Outcome {
     let mut explorations = Bounds::suite().into_iter().map(|(_, bounds)| bounds);
     let Some(bounds) = explorations.nth(usize::try_from(seed).unwrap_or(usize::MAX)) else {
@@ -80,7 +85,7 @@ fn outcome(plan: &Plan) -> Outcome {
     Outcome { violation: report.violation.map(|violation| violation.what), simulated: report.simulated }
 }
 
-/// A run of any profile, with its faults in an eighth of the time.
+/// Returns a plan with a random profile, whose faults are compressed into an eighth of the time.
 fn any(seed: u64) -> Plan {
     let mut plan = Plan::draw(seed, None, None, 15 * HURRY);
     plan.faults.iter_mut().for_each(|(at, _)| *at /= HURRY);
@@ -90,8 +95,9 @@ fn any(seed: u64) -> Plan {
     plan
 }
 
-/// Leaders that come and go: logs that part, votes and appends of terms that are over. Sometimes the last that happens is a
-/// long partition, of which a term may be left that is ahead of the leader's.
+/// Returns a plan with frequent leader changes, which produce diverging logs and votes and appends from stale
+/// terms. Half of the plans end with a long partition, which can leave a node with a higher term than the
+/// leader's.
 fn duel(seed: u64) -> Plan {
     let mut rng = Rng::stream(seed, 400);
     let mut faults = often(&mut rng, |rng| match rng.below(10) {
@@ -118,7 +124,8 @@ fn duel(seed: u64) -> Plan {
     plan(seed, &mut rng, &quirks, faults)
 }
 
-/// Leaders that do not know that they are none, and clients that ask them, and ask again elsewhere.
+/// Returns a plan in which deposed leaders do not know that they have been replaced, while clients send
+/// requests to them and retry at other nodes.
 fn readers(seed: u64) -> Plan {
     let mut rng = Rng::stream(seed, 401);
     let faults = often(&mut rng, |rng| match rng.below(10) {
@@ -132,7 +139,8 @@ fn readers(seed: u64) -> Plan {
     plan(seed, &mut rng, &quirks, faults)
 }
 
-/// Disks that are struck, exchanged, lost and set back, and machines that lose power while they write.
+/// Returns a plan in which disks are damaged, swapped, wiped or rolled back, and machines lose power during
+/// writes.
 fn disks(seed: u64) -> Plan {
     let mut rng = Rng::stream(seed, 402);
     let mut faults = often(&mut rng, |rng| match rng.below(12) {
@@ -146,7 +154,7 @@ fn disks(seed: u64) -> Plan {
         10 => Fault::Partition { shape: rng.next_u64(), lasts: soon(rng) },
         _ => Fault::Disk { who: who(rng), fault: DiskFault::Slow, lasts: soon(rng) },
     });
-    // One disk is lost for good.
+    // Add exactly one fault that takes a node's disk away or destroys its data.
     let loss = match rng.below(6) {
         0 | 1 => Fault::Wipe { who: who(&mut rng) },
         2 | 3 => Fault::RollBack { who: who(&mut rng) },
@@ -159,7 +167,8 @@ fn disks(seed: u64) -> Plan {
     plan(seed, &mut rng, &quirks, faults)
 }
 
-/// Followers that are behind when a snapshot comes, and leaders that change while it does.
+/// Returns a plan in which followers fall behind and need a snapshot, and the leader changes while the snapshot
+/// is being sent.
 fn laggards(seed: u64) -> Plan {
     let mut rng = Rng::stream(seed, 403);
     let faults = often(&mut rng, |rng| match rng.below(8) {
@@ -175,8 +184,8 @@ fn laggards(seed: u64) -> Plan {
     plan
 }
 
-/// Reigns so short that hardly an entry leaves its leader, and entries that travel one by one: logs that end in many terms
-/// (figure 8 of the paper).
+/// Returns a plan in which leaders are replaced so quickly that they replicate almost nothing, and each append
+/// carries one entry. Logs then end in entries from many terms, as in figure 8 of the Raft paper.
 fn reigns(seed: u64) -> Plan {
     let mut rng = Rng::stream(seed, 404);
     let short = |rng: &mut Rng| (20 + rng.below(200)) * MS;
@@ -202,8 +211,9 @@ fn reigns(seed: u64) -> Plan {
     plan
 }
 
-/// A slow follower that is sent a snapshot by a leader who then falls silent and dies: the next leader does not know that
-/// it is committed, and sends what is behind it before it is installed.
+/// Returns a plan in which a leader sends a snapshot to a slow follower, and is then cut off and killed. The
+/// next leader does not know that the snapshot's entries are committed, and sends the following entries before
+/// the follower has installed the snapshot.
 fn installs(seed: u64) -> Plan {
     let mut rng = Rng::stream(seed, 408);
     let (mut at, mut faults) = (SECOND, Vec::new());
@@ -234,8 +244,9 @@ fn installs(seed: u64) -> Plan {
     Plan { nodes: 3, faults_end: at, end: at + SECOND, ..plan }
 }
 
-/// Two of five that are cut off, perhaps with the leader, who takes what it cannot commit. When they are back they have to
-/// drop it, and restart soon.
+/// Returns a plan that repeatedly partitions two of five nodes from the rest. If the leader is among them, it
+/// accepts entries that it cannot commit. After the partition heals, the two nodes must truncate those entries,
+/// and they crash soon afterwards.
 fn minorities(seed: u64) -> Plan {
     let mut rng = Rng::stream(seed, 406);
     let (mut at, mut faults) = (SECOND, Vec::new());
@@ -258,8 +269,9 @@ fn minorities(seed: u64) -> Plan {
     Plan { nodes: 5, ..plan(seed, &mut rng, &quirks, faults) }
 }
 
-/// The same, where much is dropped and little comes instead: everybody waits for the leader that is cut off while the others
-/// are slow to elect one. One of the two is away for longer, and crashes when it drops its entries.
+/// Returns a plan like `minorities`, but with many truncated entries and few new entries to replace them:
+/// clients keep sending to the isolated leader while the majority is slow to elect a new leader. One of the two
+/// isolated nodes stays cut off for longer, and crashes while it discards its entries.
 fn drops(seed: u64) -> Plan {
     let mut rng = Rng::stream(seed, 410);
     let (mut at, mut faults) = (4 * SECOND, Vec::new());
@@ -283,7 +295,7 @@ fn drops(seed: u64) -> Plan {
     let quirks = [Quirk::NoTrailing, Quirk::NoForwarding, Quirk::NoPreVote];
     let mut plan = plan(seed, &mut rng, &quirks, faults);
     plan.quirks.extend([Quirk::EarlySnapshots, Quirk::NoCheckQuorum, Quirk::SlowElections]);
-    // Many, because a write is not sent behind a read that waits.
+    // Use many clients, because a client stops sending writes once one of its reads is waiting.
     let client = |number| Population {
         number,
         thinks: (20 + rng.below(100)) * MS,
@@ -295,8 +307,9 @@ fn drops(seed: u64) -> Plan {
     Plan { nodes: 5, faults_end: at, end: at + SECOND, ..plan }
 }
 
-/// Two of five are cut off for less than an election timeout, and one of them loses what it has just written. If the other one
-/// leads, nobody else has these entries, and the leader must not rely on their acknowledgement.
+/// Returns a plan in which two of five nodes are cut off for less than an election timeout, and a rollback
+/// makes one of them lose its latest writes. If the other is the leader, no third node has those entries, so
+/// the leader must not rely on the lost acknowledgement.
 fn losses(seed: u64) -> Plan {
     let mut rng = Rng::stream(seed, 413);
     let (mut at, mut faults) = (4 * SECOND, Vec::new());
@@ -313,11 +326,11 @@ fn losses(seed: u64) -> Plan {
     Plan { nodes: 5, faults_end: at, end: at + SECOND, ..plan }
 }
 
-/// A partition that cuts off two of five, and who they are.
+/// Finds a partition that separates two of five nodes from the rest. Returns its seed and the two nodes.
 fn minority(rng: &mut Rng) -> (u64, [Who; 2]) {
     let mut minority = [Who::Leader; 2];
     let shape = partition(rng, |shape, cuts| {
-        // Whoever is in the smaller part does not speak to three others.
+        // A node on the minority side has its links to exactly three other nodes cut.
         let is_cut_off = |node: &u64| cuts.iter().filter(|(from, _)| from.0 == node + 1).count() == 3;
         let cut_off: Vec<Who> = (0..5).filter(is_cut_off).map(Who::Node).collect();
         matches!(shape, Shape::Split(_)) && cut_off.try_into().map(|both| minority = both).is_ok()
@@ -325,7 +338,8 @@ fn minority(rng: &mut Rng) -> (u64, [Who; 2]) {
     (shape, minority)
 }
 
-/// A partition of five nodes as it is wanted, provided that somebody leads when it comes.
+/// Searches for a seed whose partition of five nodes satisfies `is_wanted`. The seed yields that partition only
+/// if the cluster has a leader when the fault occurs.
 fn partition(rng: &mut Rng, mut is_wanted: impl FnMut(Shape, &Cuts) -> bool) -> u64 {
     let nodes: Vec<NodeId> = (1..=5).map(NodeId).collect();
     loop {
@@ -337,7 +351,8 @@ fn partition(rng: &mut Rng, mut is_wanted: impl FnMut(Shape, &Cuts) -> bool) -> 
     }
 }
 
-/// Leaders whose followers' answers are held until another one leads, and then come all at once.
+/// Returns a plan in which the followers' replies to a leader are held back until another node has been
+/// elected, and then arrive all at once.
 fn echoes(seed: u64) -> Plan {
     let mut rng = Rng::stream(seed, 407);
     let (mut at, mut faults) = (SECOND, Vec::new());
@@ -357,8 +372,8 @@ fn echoes(seed: u64) -> Plan {
     plan
 }
 
-/// Leaders that lose their office and soon get it again, while a follower's requests to them are held: its clients go on
-/// at the leader in between.
+/// Returns a plan in which a leader is deposed and soon re-elected, while a follower's requests to it are held
+/// back. In between, that follower's clients continue with the interim leader.
 fn returns(seed: u64) -> Plan {
     let mut rng = Rng::stream(seed, 409);
     let (mut at, mut faults) = (SECOND, Vec::new());
@@ -380,7 +395,7 @@ fn returns(seed: u64) -> Plan {
     Plan { nodes: 5, faults_end: at, end: at + SECOND, ..plan }
 }
 
-/// Members that come and go in haste, while leaders are cut off and die.
+/// Returns a plan with rapid membership changes, during which leaders are cut off or killed.
 fn members(seed: u64) -> Plan {
     let mut rng = Rng::stream(seed, 411);
     let (mut at, mut faults, mut errands) = (SECOND, Vec::new(), Vec::new());
@@ -405,7 +420,8 @@ fn members(seed: u64) -> Plan {
     Plan { nodes, errands, faults_end: at, end: at + SECOND, ..plan }
 }
 
-/// Disks that are set back and copied while little else happens: what their peers know of them decides.
+/// Returns a plan in which disks are rolled back or copied with few other faults, so that detection depends on
+/// what peers remember about those disks.
 fn set_backs(seed: u64) -> Plan {
     let mut rng = Rng::stream(seed, 412);
     let mut faults = Vec::new();
@@ -423,6 +439,8 @@ fn set_backs(seed: u64) -> Plan {
     Plan { faults_end: 44 * SECOND, end: 45 * SECOND, ..plan }
 }
 
+/// Returns a ten-second plan with `faults`, three to five nodes and six clients. Each of `quirks` is enabled
+/// with a probability of one half.
 fn plan(seed: u64, rng: &mut Rng, quirks: &[Quirk], faults: Vec<(Micros, Fault)>) -> Plan {
     let nodes = [3, 3, 4, 5][rng.below(4) as usize];
     let client = |number| Population {
@@ -449,7 +467,7 @@ fn often(rng: &mut Rng, mut fault: impl FnMut(&mut Rng) -> Fault) -> Vec<(Micros
     faults
 }
 
-/// From a fraction of an election timeout to several.
+/// Draws a short duration, ranging from a fraction of an election timeout to several election timeouts.
 fn soon(rng: &mut Rng) -> Micros {
     ((20 * MS) << rng.below(6)) + rng.below(40 * MS)
 }

@@ -1,4 +1,4 @@
-//! Runs one seed after the other with a bug switched on, until a checker reports something.
+//! Searches for a planted bug: runs seed after seed with the bug enabled, until a checker reports a violation.
 
 use core::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -6,21 +6,21 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use super::{Bug, with};
 use crate::time::Micros;
 
-/// What came of one run.
+/// The result of one run in the search for a planted bug.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Outcome {
-    /// The report of a checker, if there is one: its name, a colon, and what was wrong.
+    /// The violation that a checker reported, if any, in the form `checker name: description`.
     pub violation: Option<String>,
-    /// The simulated time.
+    /// The simulated time that the run covered, in microseconds.
     pub simulated: Micros,
 }
 
-/// A kind of run, with its faults and clients.
+/// A named scenario, with its own faults and clients, in which planted bugs are searched for.
 #[derive(Clone, Copy)]
 pub struct Profile<'a> {
-    /// Its name, for the command that repeats the run.
+    /// The scenario's name, used in the command that reproduces a run.
     pub name: &'a str,
-    /// Runs a seed to its end, or to the first violation.
+    /// Runs the scenario for a seed, until it ends or a violation occurs.
     pub run: &'a (dyn Fn(u64) -> Outcome + Sync),
 }
 
@@ -30,49 +30,50 @@ impl fmt::Debug for Profile<'_> {
     }
 }
 
-/// The run that found a bug.
+/// The run that exposed a planted bug.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Found {
-    /// The profile's name.
+    /// The name of the scenario that exposed the bug.
     pub profile: String,
-    /// The seed.
+    /// The seed of the run that exposed the bug.
     pub seed: u64,
-    /// What the checker said.
+    /// The violation that the checker reported.
     pub violation: String,
 }
 
 impl Found {
-    /// The name of the checker that reported it.
+    /// Returns the name of the checker that reported the violation.
     pub fn checker(&self) -> &str {
         self.violation.split(':').next().unwrap_or_default()
     }
 }
 
-/// What came of a hunt.
+/// The result of the search for one planted bug.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hunt {
-    /// What was hunted.
+    /// The planted bug that was searched for.
     pub bug: &'static Bug,
-    /// The run that found it. `None` if no run did.
+    /// The run that exposed the bug, or `None` if no run did.
     pub found: Option<Found>,
-    /// The number of seeds used, including the last one. Each was run in all profiles up to the one
-    /// that found the bug.
+    /// The number of seeds tried, including the last. Each seed was run in every scenario, until a run exposed
+    /// the bug.
     pub seeds: u64,
-    /// Time that was simulated.
+    /// The total simulated time of all runs, in microseconds.
     pub simulated: Micros,
-    /// How often the code with the bug was executed. If no run finds a bug that was executed, a
-    /// checker is missing. If it was not executed, a fault is missing.
+    /// The number of times that the buggy code was executed. If the bug was executed but not found, the
+    /// simulator lacks a checker. If it was never executed, the simulator lacks a fault.
     pub reached: u64,
-    /// Runs that ended in a panic. A panic of the code itself does not count as a find.
+    /// The number of runs that ended in a panic. A panic in the code under test does not count as finding the
+    /// bug.
     pub panics: u64,
-    /// Runs in which a checker reports something without the bug too, so the report does not count
-    /// as a find.
+    /// The number of runs that also fail with the bug disabled, and therefore do not count as finding it.
     pub unclean: u64,
 }
 
-/// Runs the seeds from 0 to `seeds` - 1 in all profiles with `bug` switched on, until a checker
-/// reports something or `goes_on` returns false. `goes_on` is called before each run. A report
-/// counts only if the same run passes without the bug.
+/// Searches for `bug` by running the seeds `0..seeds` in each of `profiles` with the bug enabled.
+///
+/// The search stops when a checker reports a violation, or when `goes_on`, which is called before each run,
+/// returns `false`. A violation counts only if the same run passes with the bug disabled.
 pub fn hunt(
     bug: &'static Bug,
     profiles: &[Profile<'_>],
@@ -105,7 +106,8 @@ pub fn hunt(
 }
 
 impl fmt::Display for Hunt {
-    /// A line of a table, without its end: name, room, seeds, checker, simulated seconds.
+    /// Formats the result as a table row without a newline: bug name, module, seeds tried, simulated seconds,
+    /// and the checker that found the bug.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Bug { name, module, .. } = self.bug;
         let (seeds, seconds) = (self.seeds, self.simulated / 1_000_000);
@@ -135,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hunt_ends_with_the_first_seed_and_profile_that_finds() {
+    fn hunt_stops_at_the_first_seed_and_profile_that_expose_the_bug() {
         let bug = find("vote-twice").expect("is planted");
         let calm = |_| outcome(None);
         let wild = |seed| match seed {
@@ -158,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_panic_is_no_find_and_a_survivor_is_named() {
+    fn hunt_does_not_count_a_panic_and_reports_the_bug_as_survived() {
         let bug = find("vote-twice").expect("is planted");
         let run = |seed| if seed == 0 { panic!("a debug assertion") } else { outcome(None) };
         let hunted = hunt(bug, &[Profile { name: "calm", run: &run }], 3, || true);

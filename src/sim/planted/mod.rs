@@ -1,12 +1,17 @@
-//! Tests of the tests: known bugs at known places, which the checkers must find.
+//! Tests the simulator itself with planted bugs: deliberate bugs in the production code, which the simulator's
+//! checkers must find.
 //!
-//! A simulator that reports nothing proves little unless it is known what it would report. Each
-//! [`Bug`] of [`all`] changes one line to a mistake that was made in a system like this one.
-//! [`with`] switches one of them on, and [`hunt`] runs one seed after the other until a checker
-//! outside of the nodes reports something. If no run finds a bug, a checker or a fault is missing.
+//! A simulator that reports nothing proves little unless it is known to detect real bugs. Each [`Bug`] in
+//! [`all`] changes one line into a mistake that has been made in a similar system. [`with`] enables one bug,
+//! and [`hunt`] runs seed after seed until a checker outside the nodes reports a violation. If no run finds the
+//! bug, the simulator lacks a checker or a fault.
 //!
-//! What the code itself notices does not count. A core that halts is treated as a machine that is
-//! down, its own invariants are not checked, and panics are counted separately.
+//! The code's own self-checks do not count as finding a bug. A core that halts is treated as a machine that is
+//! down, its internal invariants are not checked, and panics are counted separately.
+//!
+//! * `grounds.rs` has the scenarios in which the bugs are searched for.
+//! * `hunt.rs` runs the search and reports its result.
+//! * `tests.rs` checks a selection of bugs that are quick to find.
 
 mod grounds;
 mod hunt;

@@ -1,5 +1,6 @@
-//! Tests of the tests: bugs that any good simulation finds within a few seeds, one or two of each room. All of them, with
-//! more seeds: `cargo run --release --features planted-bugs -- sim --planted`.
+//! Checks that the simulator detects planted bugs. These tests use one or two bugs per module, which any good
+//! simulation finds within a few seeds. To search for all bugs with more seeds, run `cargo run --release
+//! --features planted-bugs -- sim --planted`.
 
 use super::*;
 use quorate_core::planted;
@@ -23,7 +24,7 @@ fn sources(directory: &Path, found: &mut Vec<String>) {
 }
 
 #[test]
-fn every_bug_has_one_place_in_the_code() {
+fn every_planted_bug_appears_exactly_once_in_the_source() {
     let mut found = Vec::new();
     sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), &mut found);
     let places: BTreeMap<&str, usize> = all()
@@ -41,7 +42,7 @@ fn every_bug_has_one_place_in_the_code() {
 }
 
 #[test]
-fn a_bug_is_on_only_within_its_run_and_its_thread() {
+fn planted_bug_is_enabled_only_inside_its_closure_and_thread() {
     let bug = find("vote-twice").expect("is planted");
     let elsewhere = || std::thread::spawn(|| planted!("vote-twice")).join().expect("no panic");
     assert!(!planted!("vote-twice") && !is_any_active());
@@ -52,17 +53,18 @@ fn a_bug_is_on_only_within_its_run_and_its_thread() {
     assert!(std::panic::catch_unwind(panics).is_err() && !is_any_active());
 }
 
-/// Any of these takes one seed or a few; with so many a change of what a seed means does not matter.
+/// The maximum number of seeds to try per bug. Each bug needs only a few, so the margin keeps the tests passing
+/// when a code change alters what the seeds generate.
 const SEEDS: u64 = 40;
 
-/// Where bugs are hunted, but for the exhaustive search: it takes its time, and has a test of its own.
+/// Returns all scenarios except the exhaustive search, which is slow and has its own test.
 fn random() -> &'static [Profile<'static>] {
     let (last, others) = grounds(None).split_last().expect("there are grounds");
     assert_eq!(last.name, "exhaustive");
     others
 }
 
-/// The bugs of these names are found, by checkers of these names.
+/// Asserts that each named bug is found, and that one of the checkers listed with it reports it.
 fn are_found(expected: &[(&str, &[&str])]) {
     for (name, checkers) in expected {
         let bug = find(name).expect("is in the catalogue");
@@ -74,7 +76,7 @@ fn are_found(expected: &[(&str, &[&str])]) {
 }
 
 #[test]
-fn promises_that_cores_do_not_keep_are_found() {
+fn simulator_finds_planted_bugs_in_raft_votes_and_appends() {
     are_found(&[
         ("vote-twice", &["one vote", "election safety"]),
         ("vote-is-forgotten", &["promise", "persistence"]),
@@ -84,7 +86,7 @@ fn promises_that_cores_do_not_keep_are_found() {
 }
 
 #[test]
-fn disks_that_are_not_synced_are_found() {
+fn simulator_finds_planted_bugs_that_skip_an_fsync() {
     let lost: &[&str] = &["persistence", "promise", "durability", "majority persistence"];
     are_found(&[
         ("log-is-not-synced", lost),
@@ -94,7 +96,7 @@ fn disks_that_are_not_synced_are_found() {
 }
 
 #[test]
-fn wrong_answers_are_found() {
+fn simulator_finds_planted_bugs_that_cause_wrong_replies() {
     are_found(&[
         ("mset-stops-half-way", &["replay"]),
         ("reply-of-another", &["replay"]),
@@ -105,7 +107,7 @@ fn wrong_answers_are_found() {
     ]);
 }
 
-/// Bugs of which random runs of the usual kinds see little.
+/// Ordinary random runs rarely expose these bugs, so finding them relies on the specialized scenarios.
 #[test]
 #[ignore = "slow; see .ci/release rules"]
 fn bugs_are_found_where_they_are_hunted() {
@@ -118,7 +120,7 @@ fn bugs_are_found_where_they_are_hunted() {
 }
 
 #[test]
-fn a_rare_bug_is_sought_only_on_its_own_ground() {
+fn rare_planted_bug_is_searched_for_only_in_its_assigned_scenario() {
     for (name, home) in grounds::RARE {
         let names: Vec<_> = grounds(find(name)).iter().map(|ground| ground.name).collect();
         assert_eq!(names, [*home], "{name}");

@@ -1,4 +1,8 @@
-//! One client of a run: its requests, how they are sent, and their results.
+//! A simulated client of a run. It draws operations from the workload, sends them, and records their results in
+//! the history.
+//!
+//! Commands go through a clerk (the retrying client) or a pipelined connection. Raw requests are sent to a node
+//! directly, with the client's own session and retry logic (`Own`).
 
 use std::collections::BTreeMap;
 
@@ -16,31 +20,32 @@ use crate::sim::faults::{Manner, Population};
 use crate::sim::workload::{Heard, Travel, Workload};
 use crate::time::Micros;
 
-/// How long it waits before it asks again.
+/// The backoff before a client retries a request that it sent directly to a node.
 const PAUSE: Micros = 20_000;
 
-/// One client.
+/// A simulated client.
 #[derive(Debug)]
 pub(super) struct Actor {
     population: Population,
     rng: Rng,
     clerk: ClerkId,
-    /// What the clerk was asked.
+    /// The calls pending at the clerk or pipeline, each with its operation in the history.
     calls: BTreeMap<CallId, OpId>,
-    /// The last of its writes that the clerk was asked for, of those answered.
+    /// The most recently submitted write that the clerk has answered.
     answered_write: Option<OpId>,
-    /// Calls of a pipeline of which nobody could tell whether they were done.
+    /// The pipelined calls whose outcome is unknown.
     doubtful: BTreeMap<CallId, OpId>,
-    /// The last call of a pipeline that was done.
+    /// The most recent call that received a reply, with its operation.
     ended: Option<(CallId, OpId)>,
     own: Own,
 }
 
-/// What a client does itself that has no clerk: one operation after the other, in a session or not.
+/// The state for requests that a client sends directly to a node instead of through a clerk. They are sent one
+/// at a time, with or without a session.
 #[derive(Debug)]
 struct Own {
     session: Option<SessionId>,
-    /// How many sessions it has had.
+    /// The number of this client's sessions that have expired. It makes the nonce of each new session unique.
     sessions: u64,
     seq: u64,
     under_way: Option<UnderWay>,
@@ -51,10 +56,10 @@ struct UnderWay {
     id: OpId,
     request: Request,
     since: Micros,
-    /// What was sent and not answered; `None` while it waits to be sent again.
+    /// The request that awaits a reply, or `None` while the operation waits to be retried.
     sent: Option<(RequestId, Sent)>,
     again_at: Micros,
-    /// Whether a sending may have done it.
+    /// Whether an earlier attempt may have executed the operation.
     is_uncertain: bool,
 }
 
@@ -64,7 +69,8 @@ enum Sent {
     Operation,
 }
 
-/// What becomes of an operation.
+/// What a client concludes from a node's answer: the operation has a reply, must be retried, was not executed,
+/// or has an unknown outcome.
 enum Turn {
     Replied(Bytes),
     Again,
@@ -80,7 +86,8 @@ impl Actor {
             let mut config = cluster.clerk_config();
             config.session = population.manner == Manner::Session;
             config.call_timeout = population.patience;
-            // Whoever is in a hurry asks elsewhere before the first one has answered.
+            // Limit each attempt to half of the call timeout, so that a client with a short timeout still gets
+            // to retry at another node.
             config.reply_timeout = config.reply_timeout.min(population.patience / 2);
             config.seed = u128::from(seed) << 64 | u128::from(population.number);
             cluster.clerk_with(config)
@@ -107,13 +114,15 @@ impl Actor {
         self.clerk == clerk
     }
 
-    /// Whether nothing of it is under way.
+    /// Returns whether this client has no pending operations.
     pub(super) fn is_idle(&self) -> bool {
         self.calls.is_empty() && self.own.under_way.is_none()
     }
 
-    /// Asks the next things, if what it may have under way leaves room, or goes on with what it asked. How long it thinks
-    /// then; `None` once it asks no more and has all its answers.
+    /// Starts new operations, up to the client's burst limit, or retries the pending request.
+    ///
+    /// Returns the think time until the client's next action, or `None` once `asks_more` is false and all its
+    /// operations have finished.
     pub(super) fn act<W: Workload>(
         &mut self,
         cluster: &mut Cluster<W::Machine>,
@@ -162,11 +171,12 @@ impl Actor {
         (asks_more || !self.is_idle()).then_some(thinks)
     }
 
-    /// A call of the clerk or the pipeline has ended; whether by a reply.
+    /// Records the result of a finished clerk or pipeline call in the history. Returns whether the call got a
+    /// reply.
     ///
     /// # Errors
     ///
-    /// What the server must not have done.
+    /// Returns a description if the client observed incorrect behaviour by the server.
     pub(super) fn finished<W: Workload>(
         &mut self,
         finished: Finished,
@@ -187,7 +197,7 @@ impl Actor {
                 self.note_order::<W>(id, behind, history);
                 self.hears(id, now, Heard::Value(value), workload, history);
             }
-            // The disk has no room: a refusal before anything was done.
+            // MISCONF means that the disk is full, and the command was rejected before it had any effect.
             Err(ClerkError::Command(text)) if text.starts_with(b"MISCONF") => history.not_done(id),
             Err(ClerkError::Command(text)) => {
                 self.note_order::<W>(id, behind, history);
@@ -224,9 +234,11 @@ impl Actor {
         history.replied(id, now, reply);
     }
 
-    /// Operation `id` is answered. The clerk sends in the order in which it is asked, also when it sends again, and what it has
-    /// in one connection is answered in that order: a read whose reply comes after a write's that was asked before it was
-    /// behind that write. A pipeline knows for anything what it was `behind`: all of it is on one connection.
+    /// Records in the history which earlier operation the answered operation `id` is known to have run after.
+    ///
+    /// A clerk sends calls in submission order, also when it retries, and a connection answers in that order. A
+    /// read whose reply arrives after that of an earlier write therefore ran after that write. A pipeline uses
+    /// a single connection, so it reports the predecessor (`behind`) for reads and writes alike.
     fn note_order<W: Workload>(&mut self, id: OpId, behind: Option<OpId>, history: &mut HistoryOf<W::Model>) {
         if self.population.manner == Manner::Pipeline {
             if let Some(before) = behind {
@@ -239,7 +251,8 @@ impl Actor {
         }
     }
 
-    /// Takes the answer to what it sent itself; whether that was a reply.
+    /// Processes the answer to the request that this client sent directly to a node, if it has arrived. Returns
+    /// whether the operation got its reply.
     pub(super) fn listen<W: Workload>(
         &mut self,
         cluster: &mut Cluster<W::Machine>,
@@ -274,7 +287,8 @@ impl Actor {
         Ok(false)
     }
 
-    /// Sends what is under way, or first what opens its session, to a node at random.
+    /// Sends the pending operation to a random node. If the operation needs a session and there is none, sends
+    /// a request to open a session instead.
     fn send<W: Workload>(&mut self, cluster: &mut Cluster<W::Machine>, history: &mut HistoryOf<W::Model>) {
         let Some(under_way) = &mut self.own.under_way else { return };
         if under_way.sent.is_some() || under_way.again_at > cluster.now() {
@@ -301,7 +315,8 @@ impl Actor {
 }
 
 impl Own {
-    /// What an answer means.
+    /// Decides from a node's `answer` whether the pending operation is finished or must be retried, and updates
+    /// the session state.
     fn judge(&mut self, sent: Sent, answer: Answer) -> Result<Turn, String> {
         let Some(under_way) = &mut self.under_way else { return Ok(Turn::Again) };
         let is_plain = matches!(under_way.request, Request::Write(_)) && self.session.is_none();
@@ -329,7 +344,7 @@ impl Own {
         Ok(turn)
     }
 
-    /// The operation is over; its number is not used again.
+    /// Finishes the pending operation. Its sequence number is never reused.
     fn end(&mut self) {
         self.under_way = None;
         self.seq += 1;

@@ -1,4 +1,5 @@
-//! The end of a run: compares the replies that clients got with the log, and counts what happened.
+//! The checks at the end of a run: verifies that invalid disks were rejected, compares the clients' replies
+//! with the committed log, and collects the counters.
 
 use super::Run;
 use crate::replica::{Request, joined_request_of};
@@ -9,7 +10,8 @@ use crate::sim::tally::Tally;
 use crate::sim::workload::Workload;
 
 impl<W: Workload> Run<'_, W> {
-    /// Every disk that forgot has been refused, in the words that its fault demands.
+    /// Checks that every node whose disk lost data has halted with the error that its fault requires, waiting a
+    /// limited time for that to happen.
     pub(super) fn judge_refusals(&mut self) -> Checked<()> {
         let bound = self.cluster.now() + self.nemesis.disks().patience();
         while self.cluster.now() < bound {
@@ -29,7 +31,8 @@ impl<W: Workload> Run<'_, W> {
         Ok(())
     }
 
-    /// All replies, twice: replayed in the order of the log, and as the workload judges them.
+    /// Checks all client replies in two ways: by replaying the committed log on the model, and with the
+    /// workload's own check.
     pub(super) fn judge_history(&mut self) -> Checked<()> {
         let mut parts = Vec::new();
         let log: Vec<Committed> = (1..)
@@ -61,7 +64,7 @@ impl<W: Workload> Run<'_, W> {
         Ok(())
     }
 
-    /// What the network, the disks and the nodes have counted.
+    /// Adds the counters of the network, the disks and the run itself to `tally`.
     pub(super) fn count_world(&self, tally: &mut Tally) {
         let (network, disks) = (self.cluster.network.counts(), self.cluster.disk_counts());
         for (what, count) in network.faults().chain(disks.each()) {

@@ -1,10 +1,12 @@
-//! One run: a plan, a workload, and whether every promise was kept.
+//! Executes one simulator run: applies a plan and a workload to a cluster, and reports whether every guarantee
+//! held.
 //!
-//! Faults happen and clients send requests until the plan's faults end. Then everything is
-//! repaired, and the cluster must recover within a time limit: elect a leader, commit new requests,
-//! refuse disks that have lost data, and bring all nodes to the same state. If more than a minority
-//! of the disks is lost, it cannot, and the run reports that. Finally all replies are compared with
-//! the log.
+//! Faults are injected and clients send requests until the plan's faults end. Then everything is repaired, and
+//! the cluster must recover within a time limit: elect a leader, commit new requests, reject disks that have
+//! lost data, and bring all nodes to the same state. If more than a minority of the disks is lost, recovery is
+//! impossible, and the report says so. Finally, all replies are checked against the committed log.
+//!
+//! `actor.rs` is a simulated client, and `judge.rs` has the checks at the end of a run.
 
 mod actor;
 mod judge;
@@ -24,61 +26,64 @@ use actor::Actor;
 
 const SECOND: Micros = 1_000_000;
 
-/// How long a mended cluster may take until somebody leads and a client is served. Requests of before take their deadlines
-/// to end, and a clerk's longest pause comes on top.
+/// The time within which a repaired cluster must elect a leader and serve a client. It allows for earlier
+/// requests to reach their deadlines, followed by a client's longest retry backoff.
 const SERVES_WITHIN: Micros = 20 * SECOND;
 
-/// How long all may take to come to one state.
+/// The time within which all nodes must converge to the same state.
 const AGREES_WITHIN: Micros = 20 * SECOND;
 
-/// How long a snapshot that is due may take.
+/// The time within which a node must take a snapshot that is due and compact its log.
 const COMPACTS_WITHIN: Micros = 10 * SECOND;
 
-/// Most events that are recorded; the oldest go first.
+/// The maximum number of events kept in a recorded trace. The oldest events are dropped first.
 const EVENTS: usize = 2_000_000;
 
-/// What a run has shown.
+/// The result of a simulator run.
 #[derive(Debug)]
 pub struct Report {
     /// The plan's seed.
     pub seed: u64,
-    /// The broken promise, if there is one.
+    /// The violated guarantee, if any.
     pub violation: Option<Violation>,
-    /// Why the cluster did not recover, if it could not and did not have to.
+    /// The reason why the cluster did not recover, in cases where it was not required to, such as the loss of a
+    /// majority of disks.
     pub stuck: Option<String>,
-    /// A hash of all actions of all nodes.
+    /// A hash of all actions of all nodes. The same plan always produces the same hash.
     pub hash: u64,
-    /// How many things are in it.
+    /// The number of events that went into `hash`.
     pub events: u64,
     /// Simulated time in microseconds.
     pub simulated: Micros,
-    /// Requested operations.
+    /// The number of operations that clients requested.
     pub operations: u64,
-    /// How often what happened.
+    /// The coverage counters: how often each fault and notable event happened.
     pub tally: Tally,
-    /// The events, if they were recorded.
+    /// The events of the run. Empty unless the run was recorded.
     pub trace: Vec<TraceEvent>,
-    /// The number of earlier events that were not kept.
+    /// The number of early events that were dropped from `trace` to limit its size.
     pub forgotten: u64,
 }
 
-/// Runs a plan.
+/// Runs `plan` with the clients of `workload`, and returns the result.
 pub fn run<W: Workload>(plan: &Plan, workload: W) -> Report {
     Run::new(plan, plan.settings(), workload, false).finish()
 }
 
-/// Runs a plan and records its events. The run is the same as without recording.
+/// Runs `plan` and records its events in the report's trace. Recording does not change the run.
 pub fn run_recorded<W: Workload>(plan: &Plan, workload: W) -> Report {
     Run::new(plan, plan.settings(), workload, true).finish()
 }
 
-/// Runs a plan with these tasks, and with entries so short that a command of 40 bytes has parts.
+/// Runs `plan` with heavy work deferred as `tasks` specifies, and with an entry size limit so small that even a
+/// 40-byte command is split into fragments.
 pub(super) fn run_large<W: Workload>(plan: &Plan, tasks: super::cluster::Tasks, workload: W) -> Checked<()> {
     let mut settings = plan.settings();
     settings.node.raft.max_entry_bytes = 200;
     let mut run = Run::new(plan, settings, workload, false);
     run.cluster.tasks = Some(tasks);
-    // Before its raise, a cluster refuses long commands.
+    // A cluster rejects long commands until its version has been upgraded to support fragments, so wait for
+    // that first.
     let is_raised = |it: &mut Cluster<W::Machine>| {
         it.leader().and_then(|leader| it.replica(leader)).is_some_and(|it| it.version().has_parts())
     };
@@ -88,7 +93,7 @@ pub(super) fn run_large<W: Workload>(plan: &Plan, tasks: super::cluster::Tasks, 
     run.finish().violation.map_or(Ok(()), Err)
 }
 
-/// A run under way.
+/// The state of a run in progress.
 struct Run<'a, W: Workload> {
     plan: &'a Plan,
     workload: W,
@@ -96,12 +101,12 @@ struct Run<'a, W: Workload> {
     nemesis: Nemesis,
     operator: Operator,
     actors: Vec<Actor>,
-    /// When which actor does its next thing.
+    /// The time of each simulated client's next action. The values are indexes into `actors`.
     agenda: Queue<usize>,
     history: HistoryOf<W::Model>,
-    /// Operations that were answered.
+    /// The number of operations that have received a reply.
     answered: u64,
-    /// Whether clients ask anything new.
+    /// Whether clients still start new operations. Cleared near the end of the run.
     asks_more: bool,
     rng: Rng,
 }
@@ -126,7 +131,7 @@ impl<'a, W: Workload> Run<'a, W> {
             cluster.count(quirk.name());
         }
         if plan.quirks.contains(&Quirk::TinySegments) {
-            // Then the log on disk also grows longer than what memory holds of it.
+            // With tiny segments, also let the log on disk grow longer than the part that is kept in memory.
             cluster.measure_logs_by_restart(0);
         }
         let nemesis = Nemesis::new(plan.seed, &plan.faults, usual);
@@ -175,7 +180,8 @@ impl<'a, W: Workload> Run<'a, W> {
         }
     }
 
-    /// The whole of it: why it is stuck, if it is and may be.
+    /// Runs all phases: faults, repair, recovery and the final checks. Returns `Some(reason)` if the cluster
+    /// did not recover and was not required to.
     fn course(&mut self) -> Checked<Option<String>> {
         self.cluster.start_all()?;
         self.go_on_until(self.plan.faults_end, |_| false)?;
@@ -183,7 +189,8 @@ impl<'a, W: Workload> Run<'a, W> {
         self.operator.end(&mut self.cluster);
         let stuck = match self.recover() {
             Ok(()) => None,
-            // Whoever has lost a majority of its disks need not become well again.
+            // A cluster that has lost a majority of its disks is not required to recover, so ignore a liveness
+            // violation then.
             Err(violation) => match self.is_lost().filter(|_| violation.checker() == "liveness") {
                 Some(why) => Some(why),
                 None => return Err(violation),
@@ -194,7 +201,8 @@ impl<'a, W: Workload> Run<'a, W> {
         Ok(stuck)
     }
 
-    /// Why no majority can be had any more, if that is so: of the committed configuration, or of a later one in a log.
+    /// Returns an explanation if lost disks make a majority impossible, either in the committed configuration
+    /// or in a later configuration in some node's log.
     fn is_lost(&self) -> Option<String> {
         let disks = self.nemesis.disks();
         let in_logs = self.cluster.nodes().into_iter().filter_map(|node| self.cluster.replica(node));
@@ -210,7 +218,8 @@ impl<'a, W: Workload> Run<'a, W> {
         Some(format!("the disks of {} of {voters} voters are gone: {}", gone.len(), names.join(", ")))
     }
 
-    /// Liveness: a mended majority serves and agrees.
+    /// Checks liveness after all faults are repaired: the cluster must serve clients, finish their requests,
+    /// converge to one state, and compact its logs.
     fn recover(&mut self) -> Checked<()> {
         let answered = self.answered;
         let bound = self.cluster.now() + SERVES_WITHIN;
@@ -223,7 +232,7 @@ impl<'a, W: Workload> Run<'a, W> {
             return Err(self
                 .nobody(&format!("liveness: all is repaired, and not everyone follows: {}", self.states())));
         }
-        // Clients go on for a while on a healthy cluster, then end what they began.
+        // Let clients use the healthy cluster for a while, then wait for their pending operations to finish.
         let end = self.plan.end.max(self.cluster.now() + SECOND / 2).min(self.cluster.now() + 5 * SECOND);
         self.go_on_until(end, |_| false)?;
         self.asks_more = false;
@@ -246,7 +255,8 @@ impl<'a, W: Workload> Run<'a, W> {
         Ok(())
     }
 
-    /// Lets everything go on until `end`, or until `is_enough`, which is asked now and then.
+    /// Runs the simulation until the time `end`, or until `is_enough` returns `true`. `is_enough` is polled at
+    /// most once per 10 ms of simulated time.
     fn go_on_until(&mut self, end: Micros, is_enough: impl Fn(&Self) -> bool) -> Checked<()> {
         let mut ask_at = self.cluster.now();
         while self.cluster.now() < end {
@@ -276,7 +286,7 @@ impl<'a, W: Workload> Run<'a, W> {
         Ok(())
     }
 
-    /// An actor does its next thing, and plans the one after it.
+    /// Lets the client with the index `place` act, and schedules its next action after a randomized think time.
     fn act(&mut self, place: usize) {
         let actor = &mut self.actors[place];
         let next = actor.act(&mut self.cluster, &mut self.workload, &mut self.history, self.asks_more);
@@ -286,7 +296,7 @@ impl<'a, W: Workload> Run<'a, W> {
         }
     }
 
-    /// Takes the answers that have come.
+    /// Delivers the replies that have arrived to the simulated clients.
     fn listen(&mut self) -> Checked<()> {
         for finished in self.cluster.take_finished() {
             let now = self.cluster.now();
@@ -310,7 +320,7 @@ impl<'a, W: Workload> Run<'a, W> {
         Ok(())
     }
 
-    /// Everyone who is not lost follows one leader.
+    /// Returns whether all members with a valid disk follow the same leader.
     fn leads_all(&self) -> bool {
         let Some(leader) = self.cluster.leader() else { return false };
         self.well().all(|node| {
@@ -319,7 +329,7 @@ impl<'a, W: Workload> Run<'a, W> {
         })
     }
 
-    /// Everyone who is not lost has applied the same, to the same state.
+    /// Returns whether all members with a valid disk have the same applied index and state digest.
     fn agrees(&self) -> bool {
         let mut states = self.well().map(|node| {
             let status = self.cluster.status(node)?;
@@ -329,7 +339,8 @@ impl<'a, W: Workload> Run<'a, W> {
         first.is_some() && states.all(|state| state == first)
     }
 
-    /// Who keeps more of its log than it should, with how many bytes and how many it should at most.
+    /// Finds a node that keeps too much of its log in memory. Returns the node, the size of that log and the
+    /// limit, both in bytes.
     fn too_long(&self) -> Option<(NodeId, u64, u64)> {
         self.well().find_map(|node| {
             let kept = self.cluster.status(node)?.raft?.log_bytes as u64;
@@ -345,7 +356,7 @@ impl<'a, W: Workload> Run<'a, W> {
         self.cluster.nodes().into_iter().filter(move |node| !lost.contains(node) && is_member(node))
     }
 
-    /// Where everyone is, in words.
+    /// Describes the state of every node, for a failure message.
     fn states(&self) -> String {
         let state = |node: NodeId| match self.cluster.status(node) {
             None => format!("{node:?} down ({:?})", self.cluster.fault(node)),

@@ -1,25 +1,26 @@
-//! The commands that clients send to the key-value store, and how often each is chosen.
+//! The command templates that simulated clients send to the key-value store, each with a weight that sets how
+//! often it is chosen.
 //!
-//! Keys belong to families, and no command uses keys of two families. The search for a
-//! linearization examines keys together if a command uses both, and ignores keys that ever got a
-//! deadline. So each family contains keys that belong together, and plain keys, for which the
-//! search finds most, stay independent.
+//! Keys are divided into families, and no command uses keys from two families. The reason is the
+//! linearizability checker: it must examine keys together if a command uses both, and it ignores keys that ever
+//! had an expiry time. Families confine both effects to a few keys, so the plain keys, on which the checker is
+//! most effective, stay independent.
 //!
 //! | placeholder | meaning |
 //! | --- | --- |
 //! | `$key`, `$other` | plain keys |
-//! | `$counter` | a key with an integer |
-//! | `$float` | a key with halves and quarters, whose sums are exact |
-//! | `$bits` | a key whose bits are set |
+//! | `$counter` | a key that holds an integer |
+//! | `$float` | a key that holds multiples of 0.25, whose sums are exact |
+//! | `$bits` | a key that is used as a bitmap |
 //! | `$moved`, `$goal` | keys that are renamed, copied, and set together |
-//! | `$swap` | a key whose value is replaced if it is the last one that the client has seen, `$seen` |
-//! | `$mortal`, `$heir` | keys that get deadlines |
-//! | `$value`, `$same` | a value that no other write has; the previous one again |
-//! | `$soon`, `$late` | milliseconds that pass in most runs; seconds that pass in none |
+//! | `$swap`, `$seen` | a key for compare-and-swap, and the last value that the client saw in it |
+//! | `$mortal`, `$heir` | keys that get expiry times |
+//! | `$value`, `$same` | a value that is unique to this write; the same value again |
+//! | `$soon`, `$late` | a TTL in milliseconds that expires in most runs; a TTL in seconds that never does |
 //! | `$cursor` | the cursor of the client's SCAN iteration |
-//! | `$by`, `$quarter`, `$few`, `$bit` | numbers |
+//! | `$by`, `$quarter`, `$few`, `$bit` | random numbers |
 
-/// A line, and its share among the lines of its table.
+/// A relative weight and a command template. A template is chosen from its table in proportion to its weight.
 pub(super) type Line = (u64, &'static str);
 
 pub(super) const WRITES: &[Line] = &[
@@ -124,10 +125,12 @@ pub(super) const MORE_READS: &[Line] = &[
     (1, "RANDOMKEY"),
 ];
 
-/// Of each family a line with a value that no other write has.
+/// For each key family in `TOGETHER`, a command that writes a unique value. It makes a transaction identifiable
+/// in the log.
 pub(super) const UNIQUE: [Line; 2] = [(1, "APPEND $moved $value"), (1, "APPEND $mortal $value")];
 
-/// What is said in a transaction, which joins its keys: of one family.
+/// The commands used inside transactions, with one table per key family. A transaction links all its keys, so
+/// it draws from a single table.
 pub(super) const TOGETHER: [&[Line]; 2] = [
     &[
         (2, "SET $moved $value"),

@@ -1,4 +1,5 @@
-//! Clients of the key-value store.
+//! The simulator's workload for the key-value store. It generates random commands and transactions, and checks
+//! the history for linearizability.
 
 use std::collections::BTreeMap;
 
@@ -17,31 +18,32 @@ use crate::sim::check::{
     Committed, HistoryOf, KvModel, KvOp, Model, Replayed, UNSEEN, Verdict, check_scans, linearizable,
 };
 
-/// Steps of the search for a linearization, for each operation. What it gives up has been judged by the replay.
+/// The linearizability checker's budget of search steps per operation. If the search gives up, the history has
+/// still been checked by the log replay.
 const SEARCH: u64 = 20;
 
-/// Commands of the key-value store on a small number of keys, so that clients conflict.
+/// A workload of key-value commands on a small number of keys, so that clients conflict often.
 #[derive(Debug, Clone)]
 pub struct KvWorkload {
     keys: u64,
     counter: u64,
     writes_of_ten: u64,
-    /// What each client knows.
+    /// The state of each client, keyed by its number.
     clients: BTreeMap<u64, Client>,
 }
 
-/// What a client goes on from.
+/// What a client remembers from earlier replies and uses in later commands.
 #[derive(Debug, Clone, Default)]
 struct Client {
-    /// The cursor of an open iteration of SCAN.
+    /// The cursor of the client's current SCAN iteration.
     cursor: Option<Bytes>,
-    /// The value that it has seen last at each key that it may swap.
+    /// The last value that the client saw in each compare-and-swap key.
     seen: BTreeMap<Bytes, Bytes>,
-    /// What it watches.
+    /// The keys that the client is watching, each with the version that it read.
     watched: Vec<(Bytes, LogIndex)>,
 }
 
-/// The words of a line, as far as they are drawn.
+/// The state of expanding a command template, including the arguments generated so far.
 struct Drawing<'a> {
     workload: &'a mut KvWorkload,
     rng: &'a mut Rng,
@@ -52,7 +54,7 @@ struct Drawing<'a> {
 }
 
 impl KvWorkload {
-    /// A mix of commands drawn from the run's seed.
+    /// Creates a workload whose number of keys and share of writes are drawn from `seed`.
     pub fn draw(seed: u64) -> Self {
         let mut rng = Rng::stream(seed, 302);
         let (keys, writes_of_ten) = (1 + rng.below(12), 2 + rng.below(7));
@@ -63,7 +65,7 @@ impl KvWorkload {
         format!("k{}", rng.below(self.keys)).into()
     }
 
-    /// A value that no other write has.
+    /// Returns a value of random length that no other write uses.
     fn value(&mut self, client: u64, rng: &mut Rng) -> Bytes {
         self.counter += 1;
         let width = match rng.below(100) {
@@ -74,7 +76,7 @@ impl KvWorkload {
         format!("{client}.{:0>width$};", self.counter).into()
     }
 
-    /// A command of one of the lines.
+    /// Picks one of the templates in `lines` and expands it into a command's name and arguments.
     fn command(&mut self, client: u64, lines: &[Line], rng: &mut Rng) -> Vec<Bytes> {
         let key = self.key(rng);
         let line = one_of(lines, rng);
@@ -86,7 +88,8 @@ impl KvWorkload {
         drawing.argv
     }
 
-    /// WATCH, or EXEC of what was watched, or of anything. Who watches writes what nobody else does: by that its entry is known.
+    /// Returns the client's next transaction step: either a read of key versions (as WATCH does) or a
+    /// transaction. A transaction with watched keys also writes a unique value, which identifies its log entry.
     fn transaction(&mut self, client: u64, rng: &mut Rng) -> KvOp {
         let family = rng.below(TOGETHER.len() as u64) as usize;
         let watched = core::mem::take(&mut self.clients.entry(client).or_default().watched);
@@ -166,7 +169,7 @@ fn joined(prefix: &str, key: &[u8]) -> Bytes {
 }
 
 impl Client {
-    /// What a reply tells it.
+    /// Updates the client's watched versions, SCAN cursor and last seen values from the reply to `op`.
     fn learn(&mut self, op: &KvOp, reply: &Value) {
         match (op, reply) {
             (KvOp::Versions(keys), Value::Array(versions)) => {
@@ -188,7 +191,8 @@ impl Client {
                 self.cursor = parts.first().and_then(Value::text).cloned().or(self.cursor.take());
             }
             (b"GET" | b"SET", Value::Bulk(value)) if key.starts_with(b"c:") => {
-                // A swap that was done has left what it wrote.
+                // If a compare-and-swap (`SET key new IFEQ old GET`) succeeded, the key holds `new`, although
+                // the reply is the old value.
                 let now = match rest {
                     [new, _, old, ..] if old == value => new,
                     _ => value,
@@ -222,7 +226,9 @@ impl Workload for KvWorkload {
         self.command(client, lines, rng).into()
     }
 
-    /// A connection sees the versions itself, and keeps them from its client, who reads what it watches.
+    /// Expands a transaction with watched keys into WATCH, a GET of the first key, and the transaction. On a
+    /// connection, the server keeps the key versions and the client never sees them, so they are recorded as
+    /// `UNSEEN`.
     fn on_a_connection(&self, op: KvOp) -> Vec<KvOp> {
         match op {
             KvOp::Transaction { watched, commands } if !watched.is_empty() => {
@@ -261,7 +267,8 @@ impl Workload for KvWorkload {
         self.clients.entry(client).or_default().learn(op, reply);
     }
 
-    /// EXEC's entry has the versions that the WATCH of its piece saw. That one is judged as a read that answered them.
+    /// Fills in the key versions that each WATCH saw, taking them from the log entry of the EXEC in the same
+    /// batch. The WATCH is then checked as a read that returned those versions.
     fn complete(&self, history: &mut HistoryOf<KvModel>, log: &[Committed]) {
         let entries = log.iter().filter_map(|entry| match &entry.request {
             Some(Request::Write(command)) => unwatched(command).map(|(watched, packed)| (packed, watched)),
@@ -281,7 +288,8 @@ impl Workload for KvWorkload {
                 |key: &Bytes| watched.iter().find(|(seen, _)| seen == key).map(|(_, version)| *version);
             let versions: Option<Vec<Value>> =
                 keys.iter().map(|key| version(key).map(|version| Value::Integer(version as i64))).collect();
-            // An entry that watches other keys is not what was asked, and stays that.
+            // If the entry watches different keys than the client asked for, leave the history unchanged, so
+            // that the mismatch is not hidden.
             let Some(versions) = versions.filter(|_| watched.iter().all(|(key, _)| keys.contains(key)))
             else {
                 continue;
@@ -291,7 +299,7 @@ impl Workload for KvWorkload {
         }
     }
 
-    /// Key by key, in any order that makes the replies true; and whether iterations of SCAN were whole.
+    /// Checks that SCAN iterations were complete, and that the history is linearizable for each key.
     fn judge(
         &self,
         history: &HistoryOf<KvModel>,
@@ -314,9 +322,10 @@ mod tests {
     use crate::replica::Context;
     use crate::sim::check::{Rule, SessionLimits, replay};
 
-    /// Every line, said to the model alone: none is refused for its words, and each is done at least once.
+    /// Runs every command template against the model alone. No template may cause a syntax error, and each must
+    /// succeed at least once.
     #[test]
-    fn lines_are_commands_that_succeed() {
+    fn every_command_template_is_valid_and_succeeds_at_least_once() {
         let mut rng = Rng::new(5);
         let mut workload = KvWorkload::draw(5);
         let mut model = KvModel::default();
@@ -352,8 +361,9 @@ mod tests {
         line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect()
     }
 
-    /// WATCH k, EXEC of `APPEND k x`, answered so, by a connection that saw the version 1; and the log in which SET k is behind
-    /// another SET k, or not.
+    /// Builds a history and a log in which `sets` SETs of `k` are followed by a WATCH of `k` and an EXEC of
+    /// `APPEND k x`, with a concurrent SET by another client. The EXEC's log entry records the version `seen`,
+    /// and the client receives `reply`.
     fn watches(seen: LogIndex, reply: &Value, sets: u64) -> (HistoryOf<KvModel>, Vec<Committed>) {
         let workload = KvWorkload::draw(1);
         let mut history = HistoryOf::<KvModel>::new();
@@ -372,7 +382,7 @@ mod tests {
         let drawn = KvOp::Transaction { watched: vec![("k".into(), 7)], commands: vec![told("APPEND k x")] };
         let ops = workload.on_a_connection(drawn);
         let ids: Vec<_> = ops.iter().map(|op| history.ask(2, 2, op.clone())).collect();
-        // Another client's, meanwhile.
+        // Another client writes the key concurrently with the WATCH.
         let other = KvOp::Command(told("SET k other"));
         history.ask(1, 3, other.clone());
         history.replied(ids[0], 4, Value::Simple("OK".into()));
@@ -385,9 +395,10 @@ mod tests {
         (history, log)
     }
 
-    /// What a connection saw is what its EXEC is held to, and must have been there to be seen.
+    /// The reply to EXEC must be consistent with the version that its WATCH saw, and that version must have
+    /// been current at the time of the WATCH.
     #[test]
-    fn what_a_connection_watched_is_learnt_from_the_log() {
+    fn exec_is_checked_against_the_watched_versions_in_its_log_entry() {
         let limits = SessionLimits { max_sessions: 1, window: 1, reply_bytes: 1, ttl_ms: 1 };
         let judge = |seen, reply: &Value| {
             let (history, log) = watches(seen, reply, 2);
@@ -405,9 +416,10 @@ mod tests {
         !matches!(reply, Value::Null | Value::Error(_) | Value::Integer(0))
     }
 
-    /// Transactions of clients that watch: some find their keys changed.
+    /// The workload generates both transactions that succeed and transactions that abort because a watched key
+    /// changed.
     #[test]
-    fn transactions_run_and_are_given_up() {
+    fn workload_generates_both_successful_and_aborted_transactions() {
         let mut rng = Rng::new(6);
         let mut workload = KvWorkload::draw(6);
         let (mut model, mut at) = (KvModel::default(), Context::at(0, 1_700_000_000_000));

@@ -1,4 +1,8 @@
-//! What clients request during a run.
+//! Workloads, which define the operations that clients send during a simulator run and the model against which
+//! the replies are checked.
+//!
+//! This file has the `Workload` trait and `Requests`, a workload for any state machine. `kv.rs` is the workload
+//! for the key-value store, and `commands.rs` has its command templates.
 
 mod commands;
 mod kv;
@@ -12,52 +16,55 @@ use crate::replica::{Request, StateMachine};
 use crate::rng::Rng;
 pub use kv::KvWorkload;
 
-/// How an operation travels.
+/// How a client sends an operation to the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Travel {
-    /// A request that the client sends to a node itself.
+    /// A raw request that the client sends directly to a node.
     Request(Request),
-    /// A command for a clerk, sent over RESP through a gateway.
+    /// A command that a clerk (the retrying client) sends over RESP through a gateway.
     Command(CallKind, Vec<Bytes>),
-    /// These commands between MULTI and EXEC if the client has its own connection, otherwise this
-    /// request.
+    /// A transaction. A client with its own connection sends the commands between MULTI and EXEC; any other
+    /// client sends the raw request.
     Transaction(CallKind, Vec<Vec<Bytes>>, Request),
 }
 
-/// What a client heard.
+/// A reply as a client received it.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Heard {
-    /// The state machine's reply in its original form.
+    /// The raw bytes of the state machine's reply.
     Bytes(Bytes),
-    /// The reply that a clerk received.
+    /// The parsed RESP reply that a clerk received.
     Value(Value),
 }
 
-/// The requests of clients to a state machine, and the specification of the correct replies.
+/// Generates the operations that clients send to a state machine, and provides the model that defines the
+/// correct replies.
 pub trait Workload {
-    /// What is replicated.
+    /// The replicated state machine under test.
     type Machine: StateMachine;
-    /// What it must do.
+    /// The reference model that specifies the state machine's correct behaviour.
     type Model: Model;
 
-    /// The specification's state before the first command.
+    /// Returns the model in its initial state.
     fn model(&self) -> Self::Model;
 
-    /// What a client asks next. The same numbers in the same order give the same operations.
+    /// Returns the next operation of the client with the number `client`. Must be deterministic: the same
+    /// random numbers must give the same operations.
     fn next(&mut self, client: u64, rng: &mut Rng) -> <Self::Model as Model>::Op;
 
-    /// What `op` is on a connection that the client has to itself: operations that leave in one piece.
+    /// Expands `op` for a client that has its own connection, and returns the operations to send together as
+    /// one pipelined batch. The default returns only `op`.
     fn on_a_connection(&self, op: <Self::Model as Model>::Op) -> Vec<<Self::Model as Model>::Op> {
         vec![op]
     }
 
-    /// How it is asked.
+    /// Returns how `op` is sent to the cluster.
     fn travel(&self, op: &<Self::Model as Model>::Op) -> Travel;
 
-    /// What was heard, in the specification's words.
+    /// Converts a received reply into the model's reply type.
     fn reply(&self, heard: Heard) -> <Self::Model as Model>::Reply;
 
-    /// A client has its reply: what it asks next may depend on that.
+    /// Called when `client` receives the reply to `op`, so that its later operations can depend on that reply.
     fn replied(
         &mut self,
         client: u64,
@@ -67,16 +74,18 @@ pub trait Workload {
         let _ = (client, op, reply);
     }
 
-    /// Completes a history by what no client could see and the log tells, before it is judged.
+    /// Called before the history is checked, to fill in details that clients could not observe but the
+    /// committed `log` reveals.
     fn complete(&self, history: &mut HistoryOf<Self::Model>, log: &[Committed]) {
         let _ = (history, log);
     }
 
-    /// A second opinion of a whole history, after the replay. What to count the verdict as, if there is one.
+    /// Runs an additional check on the whole history, after the log has been replayed on the model. May return
+    /// the name of a coverage counter to increment.
     ///
     /// # Errors
     ///
-    /// What is wrong, after the checker's name and a colon.
+    /// Returns the violation, in the form `checker name: description`.
     fn judge(
         &self,
         history: &HistoryOf<Self::Model>,
@@ -87,8 +96,7 @@ pub trait Workload {
     }
 }
 
-/// A workload for your own state machine: a function draws the requests, and a model checks the
-/// replies.
+/// A workload for your own state machine: a function generates the requests, and a model checks the replies.
 #[derive(Debug, Clone)]
 pub struct Requests<S, M, F> {
     model: fn() -> M,
@@ -97,15 +105,16 @@ pub struct Requests<S, M, F> {
 }
 
 impl<S, M, F> Requests<S, M, F> {
-    /// `model` creates the initial state of the specification. `draw` returns the next request of a
-    /// client, given by its number: a [`Request::Write`] or a [`Request::Read`].
+    /// Creates a workload. `model` creates the model's initial state. `draw` receives a client's number and
+    /// returns its next request, which is a [`Request::Write`] or a [`Request::Read`].
     pub const fn new(model: fn() -> M, draw: F) -> Self {
         Self { model, draw, machine: core::marker::PhantomData }
     }
 }
 
 impl<S: StateMachine, F> Requests<S, Itself<S>, F> {
-    /// Uses the state machine as its own specification. This tests only the replication.
+    /// Creates a workload that uses the state machine as its own model. This tests only the replication, not
+    /// the state machine's logic.
     pub fn of_itself(draw: F) -> Self {
         Self::new(|| Itself::new(0), draw)
     }
