@@ -1,4 +1,7 @@
-//! A collection of a dump, and the commands of bounded size that build it.
+//! Holds a list, set, sorted set or hash of a dump in memory.
+//!
+//! A collection may be too large for one command, so it is rebuilt in chunks of bounded size. Each chunk
+//! becomes an RPUSH, SADD, ZADD or HSET, followed by HPEXPIREAT for hash fields that expire.
 
 use alloc::format;
 use alloc::string::ToString;
@@ -11,14 +14,15 @@ use core::iter;
 use crate::kv::MAX_VALUE;
 use crate::time::Millis;
 
-/// The most elements of one piece, and its most bytes unless it has only one element.
+/// The maximum number of elements in one chunk. `CHUNK_BYTES` limits the size of a chunk, unless the chunk has
+/// only one element.
 const CHUNK_ELEMENTS: usize = 4096;
 pub(super) const CHUNK_BYTES: usize = 512 << 10;
 
-/// Before level 2: the most bytes of a field with its value.
+/// The maximum combined size of a hash field and its value below feature level 2, in bytes.
 const MAX_ELEMENT: usize = 15 << 20;
 
-/// The last deadline that HPEXPIREAT takes.
+/// The latest expiry time that HPEXPIREAT accepts, in Unix milliseconds.
 const LAST_DEADLINE: Millis = (1 << 46) - 1;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,7 +44,8 @@ impl Kind {
     }
 }
 
-/// An element of a list, a member or a field. The parts that its type lacks are empty or 0.
+/// A list element, a member of a set or sorted set, or a hash field. Struct fields that do not apply to the
+/// collection's type keep their default values.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct Element<'a> {
     pub name: &'a [u8],
@@ -55,16 +60,18 @@ impl<'a> Element<'a> {
     }
 }
 
-/// Elements in the order of the dump. Each takes 16 bytes besides its own.
+/// The elements of a collection, in the order of the dump. All names and values share one buffer, so each
+/// element has an overhead of only 16 bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Collection {
     pub kind: Kind,
     bytes: Vec<u8>,
-    /// The lengths of name and value, and the bits of the score or the deadline. 0 is no deadline.
+    /// The header of each element: the name length, the value length, and either the bits of the score (sorted
+    /// set) or the expiry time (hash). An expiry time of 0 means that the field does not expire.
     heads: Vec<(u32, u32, u64)>,
-    /// Why it cannot be imported, in the plural.
+    /// The reason why the collection cannot be imported, if any, as a plural noun phrase for an error message.
     pub flaw: Option<&'static str>,
-    /// Whether it has more than level 1 takes.
+    /// Whether an element exceeds the size limits of feature level 1.
     pub(super) has_long: bool,
 }
 
@@ -108,17 +115,18 @@ impl Collection {
         })
     }
 
-    /// The elements that have not expired at `now`.
+    /// Returns the elements that have not expired at `now`.
     pub fn alive(&self, now: Millis) -> impl Iterator<Item = Element<'_>> {
         self.iter().filter(move |element| element.expires_at.is_none_or(|at| at > now))
     }
 
-    /// What they count for `maxmemory`, at least. Scores, indexes and the nodes of a tree add to it.
+    /// Returns a lower bound on the bytes that the unexpired elements count toward `maxmemory`. Scores, indexes
+    /// and tree nodes are not included.
     pub fn counted(&self, now: Millis) -> u64 {
         self.alive(now).map(|element| (1 + element.name.len() + element.value.len()) as u64).sum()
     }
 
-    /// The same elements, in pieces that each fit one transaction.
+    /// Splits the elements that have not expired at `now` into chunks, each small enough for one transaction.
     pub fn chunks(&self, now: Millis) -> impl Iterator<Item = Piece<'_>> {
         let mut rest = self.alive(now).peekable();
         iter::from_fn(move || {
@@ -136,18 +144,19 @@ impl Collection {
     }
 }
 
-/// The words of a command before its key, and those behind it.
+/// A command without its key: the words before the key, such as "XGROUP CREATE", and the arguments after the
+/// key.
 pub(super) type Command<'a> = (&'static str, Vec<Cow<'a, [u8]>>);
 
 pub enum Piece<'a> {
     /// Consecutive elements of a collection.
     Elements(Kind, Vec<Element<'a>>),
-    /// A part of a stream.
+    /// Consecutive commands from the sequence that rebuilds a stream.
     Commands(Vec<Command<'a>>),
 }
 
 impl Piece<'_> {
-    /// Shows the commands that add the elements to `key`.
+    /// Calls `run` for each command that is needed to add this chunk to `key`.
     pub fn commands(&self, key: &[u8], run: &mut dyn FnMut(&[&[u8]])) {
         let (kind, elements) = match self {
             Self::Elements(kind, elements) => (*kind, elements),
@@ -194,7 +203,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pieces_are_bounded_and_keep_the_order() {
+    fn chunks_respect_size_limits_and_preserve_element_order() {
         let (mut list, long) = (Collection::new(Kind::List), vec![0; CHUNK_BYTES]);
         (0..=CHUNK_ELEMENTS).for_each(|n| list.push(Element::named(&n.to_le_bytes())));
         [&long[..], b"a", b"b"].into_iter().for_each(|name| list.push(Element::named(name)));
@@ -205,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_get_their_deadlines_and_expired_ones_stay_out() {
+    fn hash_chunks_set_field_expiry_times_and_omit_expired_fields() {
         let mut hash = Collection::new(Kind::Hash);
         for (name, expires_at) in [(b"a", Some(9)), (b"b", Some(5)), (b"c", Some(9)), (b"d", None)] {
             hash.push(Element { value: b"v", expires_at, ..Element::named(name) });

@@ -1,7 +1,12 @@
-//! Keys outside a store, and Redis's RDB format for them.
+//! Represents keys outside a store, and converts them to and from Redis's RDB format.
 //!
-//! DUMP and RESTORE share this with the imports and exports of the driver. It is public only for that crate, and may
-//! change in any release.
+//! DUMP and RESTORE share this module with the driver's import and export commands. The module is public only
+//! for the driver crate, and may change in any release.
+//!
+//! * This file has `Entry` and `Value`, which describe one key.
+//! * `collection.rs` holds a list, set, sorted set or hash, and generates the commands that rebuild it.
+//! * `stream.rs` does the same for a stream.
+//! * `rdb/` reads and writes the RDB format.
 
 mod collection;
 pub mod rdb;
@@ -14,7 +19,7 @@ pub use self::stream::Stream;
 use super::store::{KeyType, StoredKey};
 use crate::time::Millis;
 
-/// A key of a dump.
+/// A key in a dump, with its database, expiry time and value.
 #[derive(Debug, Clone, Copy)]
 pub struct Entry<'a> {
     pub db: u64,
@@ -34,14 +39,16 @@ pub enum Value<'a> {
     String(&'a [u8]),
     Collection(&'a Collection),
     Stream(&'a Stream),
-    /// The text of a library of functions. It has no key and no database.
+    /// The source code of a function library. A library has no key and no database.
     Library(&'a [u8]),
-    /// What Quorate cannot keep, in the plural.
+    /// A value of a type that Quorate does not support. Holds the plural name of the type, such as "arrays",
+    /// for error messages.
     Other(&'a str),
 }
 
 impl<'a> Value<'a> {
-    /// What builds a collection or a stream, without the fields that have expired at `now`.
+    /// Splits a collection or a stream into chunks that rebuild it, omitting hash fields that have expired at
+    /// `now`. Other values yield no chunks.
     pub fn chunks(self, now: Millis) -> Box<dyn Iterator<Item = Piece<'a>> + 'a> {
         match self {
             Self::Collection(all) => Box::new(all.chunks(now)),
@@ -50,7 +57,8 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Why RESTORE refuses it before level 2.
+    /// Returns the reason why RESTORE rejects this value below feature level 2, where the size limits are
+    /// lower. The reason is a plural noun phrase for an error message.
     pub(crate) fn old_flaw(self) -> Option<&'static str> {
         match self {
             Self::String(value) if value.len() > crate::kv::MAX_VALUE => Some("values longer than 8 MiB"),
@@ -60,7 +68,8 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Why it cannot be imported, in the plural.
+    /// Returns the reason why this value cannot be imported, or `None` if it can. The reason is a plural noun
+    /// phrase for an error message, such as "values longer than 512 MiB".
     pub const fn flaw(self) -> Option<&'a str> {
         match self {
             Self::String(value) if value.len() > crate::kv::MAX_BULK_LEN => {
@@ -77,7 +86,7 @@ impl<'a> Value<'a> {
 
 pub type Visit<'a> = &'a mut dyn FnMut(Entry<'_>);
 
-/// Shows a key of a store as an entry.
+/// Converts a stored key to an `Entry`, and passes the entry to `visit`.
 pub fn show(key: StoredKey<'_>, visit: Visit<'_>) {
     let mut show = |value: Value<'_>| {
         visit(Entry { db: key.database().into(), key: key.name(), expires_at: key.expires_at(), value })

@@ -1,4 +1,5 @@
-//! A stream of a dump, and the commands that build it.
+//! Holds a stream of a dump in memory, and generates the commands that rebuild it with its consumer groups and
+//! pending entries.
 
 use alloc::format;
 use alloc::string::ToString;
@@ -15,34 +16,37 @@ use crate::time::Millis;
 use super::collection::{CHUNK_BYTES, Command};
 use super::{Collection, Element, Kind, Piece};
 
-/// The most commands of one piece.
+/// The maximum number of commands in one chunk.
 const CHUNK_COMMANDS: usize = 1024;
 
-/// What XADD counts for each field and each value, besides its bytes.
+/// The overhead in bytes that XADD adds to each field name and each value when it checks the size of an entry.
 const PER_ARG: usize = 16;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stream {
-    /// Each entry with the number of its words: fields and values, in turns.
+    /// The ID of each entry, and the number of strings that the entry has in `items`. The strings alternate
+    /// between field names and values.
     ids: Vec<(StreamId, usize)>,
-    argv: Collection,
+    items: Collection,
     pub last: StreamId,
     pub max_deleted: StreamId,
     pub added: u64,
     pub groups: Vec<Group>,
-    /// Why it cannot be imported, in the plural.
+    /// The reason why the stream cannot be imported, if any, as a plural noun phrase for an error message.
     pub flaw: Option<&'static str>,
-    /// Whether it has more than level 1 takes.
+    /// Whether an entry exceeds the size limit of feature level 1.
     pub(super) has_long: bool,
     pub extras: Extras,
 }
 
-/// What RESTORE takes from a dump, and an export does not write.
+/// Additional stream metadata that RESTORE reads from a dump, but that an export does not write.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Extras {
-    /// Whether the dump is older than Redis 7.0, so that `read` of its groups is worked out.
+    /// Whether each group's `read` counter is an estimate. Dumps from before Redis 7.0 do not store this
+    /// counter.
     pub(crate) is_estimated: bool,
-    /// When each consumer last got an entry, from Redis 7.2 on. `u64::MAX` is never.
+    /// The time at which each consumer last received an entry, or `u64::MAX` if it never has. Only dumps from
+    /// Redis 7.2 and later store these times.
     pub(crate) active_at: Vec<Millis>,
 }
 
@@ -57,9 +61,10 @@ pub struct Group {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Consumer {
     pub name: Vec<u8>,
-    /// No command sets it, so an import loses it.
+    /// The time of the consumer's last interaction with the group. An import loses this time, because no
+    /// command can set it to a given value.
     pub seen_at: Millis,
-    /// Each id with the time of its last delivery, and the number of deliveries.
+    /// The consumer's pending entries, each as (entry ID, time of the last delivery, number of deliveries).
     pub pending: Vec<(StreamId, Millis, u64)>,
 }
 
@@ -71,10 +76,10 @@ impl Default for Stream {
 
 impl Stream {
     pub fn new() -> Self {
-        let (argv, last) = (Collection::new(Kind::List), StreamId::default());
+        let (items, last) = (Collection::new(Kind::List), StreamId::default());
         Self {
             ids: Vec::new(),
-            argv,
+            items,
             last,
             max_deleted: last,
             added: 0,
@@ -104,21 +109,22 @@ impl Stream {
         all
     }
 
-    pub fn push<'w>(&mut self, id: StreamId, argv: impl Iterator<Item = &'w [u8]>) {
-        let (before, mut size) = (self.argv.len(), 0);
-        for word in argv {
+    pub fn push<'w>(&mut self, id: StreamId, items: impl Iterator<Item = &'w [u8]>) {
+        let (before, mut size) = (self.items.len(), 0);
+        for word in items {
             size += word.len() + PER_ARG;
             self.has_long |= size > MAX_VALUE;
             if size > crate::kv::MAX_BULK_LEN {
                 self.flaw = Some("streams with an entry longer than 512 MiB");
                 break;
             }
-            self.argv.push(Element::named(word));
+            self.items.push(Element::named(word));
         }
-        self.ids.push((id, self.argv.len() - before));
+        self.ids.push((id, self.items.len() - before));
     }
 
-    /// Works out how many entries each group has read, where its last id lies at an end of the stream.
+    /// Estimates how many entries each group has read, for dumps that lack this counter. The count is known
+    /// only if the stream is empty or the group's last delivered ID lies at one end of the stream.
     pub(super) fn estimate_reads(&mut self) {
         let (first, len) = (self.ids.first().map(|it| it.0), self.len() as u64);
         for group in &mut self.groups {
@@ -132,12 +138,13 @@ impl Stream {
         self.extras.is_estimated = true;
     }
 
-    /// Finds what a command would refuse, so that an import does not fail halfway.
+    /// Validates the stream, and sets `flaw` if one of the commands that rebuild it would be rejected. Checking
+    /// in advance keeps an import from failing halfway.
     pub fn checked(mut self) -> Self {
         let ids = iter::once(StreamId::default()).chain(self.ids.iter().map(|it| it.0));
         let fits = |number: u64| i64::try_from(number).is_ok();
         let is_sound = ids.is_sorted_by(|one, other| one < other)
-            && self.ids.iter().all(|&(id, argv)| id <= self.last && argv > 0 && argv % 2 == 0)
+            && self.ids.iter().all(|&(id, items)| id <= self.last && items > 0 && items % 2 == 0)
             && (self.len() as u64..1 << 63).contains(&self.added)
             && self.groups.iter().map(|it| &it.name).collect::<BTreeSet<_>>().len() == self.groups.len()
             && self.groups.iter().all(|it| it.read.is_none_or(fits))
@@ -157,24 +164,24 @@ impl Stream {
     }
 
     pub fn entries(&self) -> impl Iterator<Item = (StreamId, Vec<&[u8]>)> {
-        let mut argv = self.argv.iter().map(|it| it.name);
-        self.ids.iter().map(move |&(id, len)| (id, argv.by_ref().take(len).collect()))
+        let mut items = self.items.iter().map(|it| it.name);
+        self.ids.iter().map(move |&(id, len)| (id, items.by_ref().take(len).collect()))
     }
 
-    /// What it counts for `maxmemory`, at least.
+    /// Returns a lower bound on the bytes that the stream counts toward `maxmemory`.
     pub fn counted(&self) -> u64 {
-        self.argv.iter().map(|it| it.name.len() as u64).sum()
+        self.items.iter().map(|it| it.name.len() as u64).sum()
     }
 
     fn pending(&self) -> impl Iterator<Item = &(StreamId, Millis, u64)> {
         self.groups.iter().flat_map(|it| &it.consumers).flat_map(|it| &it.pending)
     }
 
-    /// The commands that build it, in pieces that each fit one transaction.
+    /// Returns the commands that rebuild the stream, in chunks that are each small enough for one transaction.
     pub fn chunks(&self) -> impl Iterator<Item = Piece<'_>> {
         let mut rest = self.commands().peekable();
         iter::from_fn(move || {
-            let size = |(_, argv): &Command<'_>| argv.iter().map(|it| it.len() + PER_ARG).sum::<usize>();
+            let size = |(_, items): &Command<'_>| items.iter().map(|it| it.len() + PER_ARG).sum::<usize>();
             let first = rest.next()?;
             let mut bytes = size(&first);
             let more = iter::from_fn(|| {
@@ -187,7 +194,10 @@ impl Stream {
         })
     }
 
-    /// Only an entry that exists can become pending. So one that is gone has a stand-in until it is claimed.
+    /// Returns the commands that rebuild the stream, in the order in which they must run.
+    ///
+    /// A pending ID may refer to an entry that has been deleted, but XCLAIM can only make an existing entry
+    /// pending. For such an ID, the commands add a placeholder entry, claim it, and then remove it again.
     fn commands(&self) -> impl Iterator<Item = Command<'_>> {
         let is_gone = |id: &StreamId| self.ids.binary_search_by_key(id, |it| it.0).is_err();
         let gone: BTreeSet<_> = self.pending().map(|it| it.0).filter(is_gone).collect();
@@ -197,13 +207,14 @@ impl Stream {
             stand_in.map(|id| (id, vec![&b""[..]; 2])).or_else(|| entries.next())
         });
         let adds =
-            merged.map(|(id, argv)| ("XADD", text(id).chain(argv.into_iter().map(Cow::from)).collect()));
+            merged.map(|(id, items)| ("XADD", text(id).chain(items.into_iter().map(Cow::from)).collect()));
 
         let first = self.ids.first().map(|it| it.0);
         let create = [("XGROUP CREATE", "new 0 MKSTREAM"), ("XGROUP DESTROY", "new")];
         let create =
             create.into_iter().filter(move |_| first.is_none()).map(|(name, it)| (name, text(it).collect()));
-        // XTRIM, unlike XDEL, leaves the highest deleted id as it is.
+        // Remove the placeholders before the first real entry with XTRIM, because XDEL would change the
+        // stream's highest deleted ID.
         let trim = first.map_or_else(|| "MAXLEN 0".into(), |first| format!("MINID {first}"));
         let deleted = gone.into_iter().filter(move |id| first.is_some_and(|first| *id > first));
         let Self { last, max_deleted, added, .. } = *self;
@@ -213,7 +224,7 @@ impl Stream {
             .chain(adds)
             .chain(self.groups.iter().flat_map(Group::commands))
             .chain(deleted.map(|id| ("XDEL", text(id).collect())))
-            .chain(end.map(|(name, argv)| (name, text(argv).collect())))
+            .chain(end.map(|(name, items)| (name, text(items).collect())))
     }
 }
 
@@ -234,7 +245,7 @@ impl Group {
     }
 }
 
-/// The words of a text.
+/// Splits `line` at spaces into command arguments.
 fn text<'a>(line: impl ToString) -> vec::IntoIter<Cow<'a, [u8]>> {
     line.to_string().split(' ').map(|word| word.as_bytes().to_vec().into()).collect::<Vec<_>>().into_iter()
 }

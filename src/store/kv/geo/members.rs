@@ -1,4 +1,4 @@
-//! GEOADD, GEODIST, GEOHASH and GEOPOS.
+//! Implements the geo commands that work on individual members: GEOADD, GEODIST, GEOHASH and GEOPOS.
 
 use alloc::string::ToString;
 use alloc::vec::Vec;
@@ -38,7 +38,7 @@ pub(super) const FAMILY: Family = Family {
     examples: &["geoadd k xx ch 13.4 52.5 a", "geodist k a b km", "geohash k a", "geopos k a b"],
 };
 
-/// GEOADD is a ZADD with computed scores.
+/// Encodes GEOADD as a ZADD, replacing each coordinate pair with its geohash score.
 fn add(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let (mut argv, mut conditions) = (Parser::new(args), 0);
     argv.word()?;

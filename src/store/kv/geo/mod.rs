@@ -1,7 +1,12 @@
-//! Places on the earth: members of a sorted set whose scores are geohashes.
+//! The geospatial commands. As in Redis, geo points are stored as members of a sorted set whose scores are
+//! geohashes.
 //!
-//! `earth` has the geometry, `members` the commands for single places, and `search` those for an area, whose options
-//! `query` reads.
+//! * This file has the parsing and reply helpers that the commands share.
+//! * `earth.rs` has the geometry: points, distances and the geohash grid.
+//! * `members.rs` has GEOADD, GEODIST, GEOHASH and GEOPOS.
+//! * `search.rs` has the commands that search an area, such as GEOSEARCH.
+//! * `query.rs` parses the options of a search.
+//! * `polygon.rs` implements the BYPOLYGON option.
 
 mod earth;
 mod members;
@@ -45,7 +50,7 @@ fn take_point(argv: &mut Rest<'_>) -> Result<Point, CommandError> {
     Some(Point([x, y])).filter(|point| point.is_valid()).ok_or_else(invalid)
 }
 
-/// The metres of a unit.
+/// Parses a distance unit (M, KM, FT or MI), and returns its length in metres.
 fn take_unit(argv: &mut Rest<'_>) -> Result<f64, CommandError> {
     let (arg, units) = (argv.word()?, [("m", 1.0), ("km", 1000.0), ("ft", 0.3048), ("mi", 1609.34)]);
     let unit = units.into_iter().find_map(|(name, metres)| is(arg, name).then_some(metres));
@@ -77,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn the_cells_of_a_shape_cover_each_of_its_points_once() {
+    fn every_point_in_a_search_area_lies_in_exactly_one_covering_cell() {
         let (mut rng, mut inside) = (Rng::stream(1, 1), 0);
         for _ in 0..20_000 {
             let (centre, metres) = (draw(&mut rng, [0.0; 2], 70.0), (10 << rng.below(16)) as f64);
@@ -92,9 +97,10 @@ mod tests {
         assert!(inside > 5_000, "{inside}");
     }
 
-    /// STOREDIST puts them into the state, so no platform and no release of `libm` may change a bit.
+    /// STOREDIST stores distances in the replicated state, so they must be bit-identical on every platform and
+    /// with every release of `libm`.
     #[test]
-    fn distances_are_frozen() {
+    fn geo_distances_match_the_recorded_checksum_bit_for_bit() {
         let mut rng = Rng::stream(2, 2);
         let all =
             (0..10_000).map(|_| draw(&mut rng, [-90.0, 0.0], 85.0).distance(draw(&mut rng, [0.0; 2], 85.0)));

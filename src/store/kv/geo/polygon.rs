@@ -1,4 +1,5 @@
-//! BYPOLYGON, as in Valkey: edges are straight in longitude and latitude, and distances count from the middle.
+//! The search area of `GEOSEARCH ... BYPOLYGON`. As in Valkey, edges are straight lines in longitude and
+//! latitude, and distances are measured from the polygon's centre.
 
 use alloc::vec::Vec;
 
@@ -9,7 +10,8 @@ use super::take_point;
 use crate::command::CommandError;
 use crate::kv::encoding::rest::Rest;
 
-/// Its vertices. Without any, it contains everything.
+/// A polygon, given by its vertices. An empty polygon stands for a search without BYPOLYGON, and contains every
+/// point.
 #[derive(Default)]
 pub(super) struct Polygon(pub(super) Vec<Point>);
 
@@ -22,21 +24,24 @@ impl Polygon {
         (0..count).map(|_| take_point(argv)).collect::<Result<_, _>>().map(Self)
     }
 
-    /// The mean of its vertices on the sphere, and a circle around that which contains it.
+    /// Returns the centre of the polygon (the mean of its vertices on the sphere), and a circle around that
+    /// centre that encloses the polygon.
     pub(super) fn circle(&self) -> (Point, Shape) {
         let [x, y, z] = self.0.iter().fold([0.0; 3], |[x, y, z], vertex| {
             let [east, north] = vertex.0.map(|degrees| degrees * DEGREE);
             [x + cos(north) * cos(east), y + cos(north) * sin(east), z + sin(north)]
         });
         let middle = [atan2(y, x) / DEGREE, (atan2(z, sqrt(x * x + y * y)) / DEGREE).clamp(-85.05, 85.05)];
-        // No way is longer than that along the parallel and then the meridian.
+        // `way` is an upper bound on the distance from the centre to a vertex: the length of the path that
+        // first follows the parallel and then the meridian.
         let way = |Point([east, north]): &Point| {
             (east - middle[0]).abs() * cos(middle[1] * DEGREE) + (north - middle[1]).abs()
         };
         (Point(middle), Shape::Circle(self.0.iter().map(way).fold(0.0, f64::max) * DEGREE * RADIUS + 1.0))
     }
 
-    /// A line from a point inside to the east crosses an odd number of edges.
+    /// Returns whether the point lies inside the polygon. Uses ray casting: a ray going east from an inside
+    /// point crosses an odd number of edges.
     pub(super) fn contains(&self, Point([x, y]): Point) -> bool {
         let edges = self.0.iter().zip(self.0.iter().cycle().skip(1));
         let crossed = edges.filter(|(Point([x1, y1]), Point([x2, y2]))| {
@@ -45,7 +50,8 @@ impl Polygon {
         self.0.is_empty() || crossed.count() % 2 == 1
     }
 
-    /// How many plain members the test of one is worth.
+    /// Returns the cost of testing one member against this polygon, as a multiple of the cost in a search
+    /// without a polygon.
     pub(super) fn weight(&self) -> usize {
         1 + self.0.len() / 32
     }

@@ -1,4 +1,7 @@
-//! The options of GEOSEARCH and GEORADIUS. Their errors depend on the data, so the store reads them.
+//! Parses the options of GEOSEARCH, GEORADIUS and their variants.
+//!
+//! Which error a command returns can depend on the stored data, for example with FROMMEMBER. The options are
+//! therefore parsed when the store runs the command.
 
 use alloc::format;
 
@@ -12,22 +15,24 @@ use crate::kv::store::SortedSetRef;
 #[derive(Default)]
 pub(super) struct Query<'a> {
     pub(super) centre: Point,
-    /// With the metres of the unit. `None` only for a missing key.
+    /// The search area, and the length in metres of the query's distance unit. After parsing, this is `None`
+    /// only if the key does not exist.
     pub(super) shape: Option<(Shape, f64)>,
     pub(super) polygon: Polygon,
     pub(super) is_descending: Option<bool>,
     pub(super) count: Option<usize>,
-    /// Whether the search ends as soon as it has `count` places.
+    /// Whether the ANY option was given, which ends the search as soon as `count` members are found.
     pub(super) takes_any: bool,
-    /// Whether the reply has distances, scores and coordinates.
+    /// Whether the options WITHDIST, WITHHASH and WITHCOORD were given, in that order.
     pub(super) with: [bool; 3],
-    /// The key of the option STORE or STOREDIST.
+    /// The destination key of the STORE or STOREDIST option.
     pub(super) destination: Option<&'a [u8]>,
     pub(super) stores_distances: bool,
 }
 
 impl<'a> Query<'a> {
-    /// Reads the words behind the keys of the command `name`. Without a `set`, members are not looked up.
+    /// Parses the arguments that follow the keys of the command `name`. If `set` is `None` or empty, a member
+    /// that is given as the centre is not looked up.
     pub(super) fn parse(
         name: &[u8],
         mut argv: Rest<'a>,
@@ -93,7 +98,7 @@ impl<'a> Query<'a> {
         Err(CommandError::Quoting(error.into()))
     }
 
-    /// Takes an option that all forms have.
+    /// Parses one of the options that all search commands accept, such as WITHDIST, ASC or COUNT.
     fn take_option(&mut self, argv: &mut Rest<'_>) -> Result<(), CommandError> {
         if let Some(at) = ["WITHDIST", "WITHHASH", "WITHCOORD"].iter().position(|it| argv.option(it, 0)) {
             self.with[at] = true;

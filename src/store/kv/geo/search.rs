@@ -1,4 +1,7 @@
-//! GEOSEARCH, GEOSEARCHSTORE, and their older forms GEORADIUS and GEORADIUSBYMEMBER.
+//! Implements GEOSEARCH and GEOSEARCHSTORE, and their older forms GEORADIUS and GEORADIUSBYMEMBER.
+//!
+//! A search finds the geohash cells that cover its area, reads the members whose scores lie in these cells, and
+//! keeps the members that are actually inside the area.
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -18,7 +21,8 @@ use crate::kv::limits::CommandLimits;
 use crate::kv::reply;
 use crate::kv::store::{Db, DbMut, Element, Kind, SortedSetRef};
 
-/// The arguments of a search, around the options that all have.
+/// Builds the syntax string of a search command, by inserting the options that all searches share between
+/// `$before` and `$after`.
 macro_rules! arguments {
     ($before:literal, $after:literal) => {
         concat!($before, " (M|KM|FT|MI) [ASC|DESC] [COUNT count:int [ANY]] ", $after)
@@ -71,13 +75,14 @@ pub(super) const FAMILY: Family = Family {
     ],
 };
 
-/// The keys of a GEORADIUS whose options begin at `from`.
+/// Returns the key specs of GEORADIUS or GEORADIUSBYMEMBER: the source key, and the destination after STORE or
+/// STOREDIST. The options begin at the argument index `from`.
 const fn storing(from: u16) -> [KeySpec; 3] {
     let stored = KeySpec::at(1, KeyAccess::OW_UPDATE);
     [KeySpec::at(1, KeyAccess::RO_ACCESS), stored.after("STORE", from, 1), stored.after("STOREDIST", from, 1)]
 }
 
-/// The name of the command, its source and its other words.
+/// The arguments of a search: the command name, the source key and the remaining unparsed arguments.
 type Asked<'a> = (Blob<'a>, Key<'a>, Rest<'a>);
 
 fn search(args: &[Bytes], space: &mut BytesMut) -> Parsed {
@@ -89,13 +94,15 @@ fn search_and_store(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     Store::encode((destination, (name, source, argv)), space)
 }
 
-/// Without STORE it is a read.
+/// Encodes GEORADIUS or GEORADIUSBYMEMBER: as a write if it has a STORE or STOREDIST option, and as a read
+/// otherwise.
 fn radius(options_from: u16, args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let asked @ (Blob(name), _, argv) = Parser::over(args).take()?;
     let Ok(Query { destination: Some(key), .. }) = Query::parse(name, argv, None, false) else {
         return search(args, space);
     };
-    // Rights are checked for the first STORE, and the last one counts.
+    // If STORE is repeated, the ACL check sees only the first destination, but the command writes to the last.
+    // Reject the command if its actual destination is not a key that the ACL check sees.
     if !storing(options_from)[1..].iter().flat_map(|spec| spec.among(args)).any(|(checked, _)| checked == key)
     {
         return Err(CommandError::Syntax);
@@ -104,14 +111,16 @@ fn radius(options_from: u16, args: &[Bytes], space: &mut BytesMut) -> Parsed {
 }
 
 impl Query<'_> {
-    /// The ranks of the members that may be inside.
+    /// Returns the rank ranges of the members in the grid cells that cover the search area. Some of these
+    /// members may lie outside the area.
     fn candidates(&self, set: SortedSetRef<'_>) -> Vec<Range<usize>> {
         let rank = |bound: f64| set.partition_point(|score, _| score < bound);
         let cells = self.shape.iter().flat_map(|(shape, _)| shape.cover(self.centre));
         cells.map(|scores| rank(scores.start)..rank(scores.end)).collect()
     }
 
-    /// The places of the result, each with its distance in the query's unit.
+    /// Runs the search, and returns the matching members, each with its distance from the centre in the query's
+    /// unit.
     fn find<'s>(
         &self,
         command_limits: CommandLimits,
@@ -145,7 +154,8 @@ impl Query<'_> {
     }
 }
 
-/// How many members a search looks at.
+/// Estimates the work of a search: the number of members that it examines, multiplied by the weight of its
+/// polygon.
 fn reach(meter: &Meter<'_>, (Blob(name), Key(key), argv): Asked<'_>) -> usize {
     meter.members(key, |set| {
         Query::parse(name, argv, Some(set), !meter.command_limits().is_old).map_or(set.len(), |it| {
@@ -205,7 +215,7 @@ impl Operation for Store {
     const OPCODE: u8 = 0x5a;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "GEOSEARCHSTORE";
-    /// The destination, and the search.
+    /// The destination key, and the arguments of the search.
     type Arguments<'a> = (Key<'a>, Asked<'a>);
 
     fn cost<'a>(meter: &mut Meter<'a>, (Key(key), asked @ (_, Key(source), _)): Self::Arguments<'a>) -> u64 {
@@ -245,7 +255,7 @@ mod tests {
     use crate::kv::tests::Client;
 
     #[test]
-    fn no_second_store_escapes_the_check_of_rights() {
+    fn georadius_rejects_a_repeated_store_option_that_would_bypass_acl_checks() {
         Client::at_level(1).check(&[
             ("geoadd k 13.4 52.5 berlin 2.35 48.85 paris", ":2|"),
             ("georadius k 13 52 100 km store own", ":1|"),

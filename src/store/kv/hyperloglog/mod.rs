@@ -1,4 +1,7 @@
-//! PFADD, PFCOUNT and PFMERGE.
+//! Implements the HyperLogLog commands PFADD, PFCOUNT and PFMERGE.
+//!
+//! As in Redis, a HyperLogLog is stored as a string value. `sketch.rs` implements the format of that string and
+//! the cardinality estimate.
 
 mod sketch;
 
@@ -45,12 +48,15 @@ pub(super) const FAMILY: Family = Family {
     examples: &["pfadd k", "pfadd k a b", "pfcount a b", "pfmerge a b c"],
 };
 
-/// The cost of reading all registers, and that of finding one in a sparse sketch.
+/// The cost in nanoseconds of reading all registers of a HyperLogLog. `SEEKING` is the cost of finding one
+/// register in the sparse encoding.
 const UNPACKING: u64 = 15_000;
 const SEEKING: u64 = 3_000;
-/// For more elements, it pays to unpack the registers first.
+/// If PFADD has more than this number of elements, it unpacks the registers of a sparse HyperLogLog first. That
+/// is faster than searching the sparse encoding for each element.
 const FEW: usize = 16;
-/// The highest registers of these keys, and whether one of them is dense.
+/// Merges the HyperLogLogs at `keys`. Returns the maximum of each register, and whether any of the inputs uses
+/// the dense encoding.
 fn union<'a>(
     command_limits: CommandLimits,
     keys: Keys<'_>,
@@ -155,7 +161,7 @@ impl Operation for Merge {
     const OPCODE: u8 = 0x59;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "PFMERGE";
-    /// The destination, and the sources.
+    /// The destination key, followed by the source keys.
     type Arguments<'a> = Keys<'a>;
 
     fn cost<'a>(meter: &mut Meter<'a>, keys: Keys<'a>) -> u64 {
@@ -190,7 +196,7 @@ mod tests {
     use crate::kv::tests::Client;
 
     #[test]
-    fn counts_stay_within_three_percent_while_a_sketch_becomes_dense() {
+    fn pfcount_stays_within_three_percent_from_sparse_to_dense_encoding() {
         let mut client = Client::at_level(1);
         for n in 1..=6_000_i64 {
             client.say(&format!("pfadd {} {n}", n % 2));
@@ -208,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_sketch_is_refused_and_a_deadline_is_kept() {
+    fn pfadd_keeps_the_ttl_and_corrupt_hyperloglogs_return_errors() {
         Client::at_level(1).check(&[
             ("pfadd k", ":1|"),
             ("pfcount k", ":0|"),

@@ -1,4 +1,5 @@
-//! A HyperLogLog in the bytes that Redis gives it, so that `GET`, `SET` and dumps carry it over.
+//! Implements a HyperLogLog in the same byte format as Redis, so that `GET`, `SET` and dumps can transfer it
+//! between the two servers.
 //!
 //! ```text
 //! sketch = "HYLL" · is sparse u8 · 3 unused bytes · cached count u64 · registers
@@ -18,17 +19,18 @@ use crate::command::CommandError;
 const INDEX_BITS: u32 = 14;
 const REGISTERS: usize = 1 << INDEX_BITS;
 const HEAD: usize = 16;
-/// The bytes of a dense sketch, and the most that a sparse one grows to.
+/// The size in bytes of a dense HyperLogLog. `MAX_SPARSE` is the size above which a sparse HyperLogLog is
+/// converted to the dense encoding.
 pub(super) const DENSE: usize = HEAD + REGISTERS * 6 / 8;
 pub(super) const MAX_SPARSE: usize = 3000;
-/// The highest register of a sparse sketch.
+/// The highest register value that the sparse encoding can represent.
 const MAX_IN_RUN: u8 = 32;
 const EMPTY: &[u8] = b"HYLL\x01\0\0\0\0\0\0\0\0\0\0\0\x7f\xff";
 
 const NO_SKETCH: CommandError = CommandError::Text("WRONGTYPE Key is not a valid HyperLogLog string value.");
 const DAMAGED: CommandError = CommandError::Text("INVALIDOBJ Corrupted HLL object detected");
 
-/// A byte for each register.
+/// The registers of a HyperLogLog, unpacked to one byte each.
 pub(super) struct Registers(pub(super) [u8; REGISTERS]);
 
 impl Registers {
@@ -39,31 +41,33 @@ impl Registers {
     }
 }
 
-/// Three halvings give each of eight packed registers a byte: the mask of the lower halves, and their bits.
+/// The three steps that spread eight packed 6-bit registers over eight bytes. Each step splits every group of
+/// bits in half, and is given as the mask of the lower halves and their width in bits.
 const HALVES: [(u64, u32); 3] = [(0xff_ffff, 24), (0xfff_0000_0fff, 12), (0x3f_003f_003f_003f, 6)];
 
-/// Raises `all` to the registers of a dense sketch.
+/// Merges the dense registers in `packed` into `all`, keeping the maximum of each register.
 #[cfg_attr(feature = "simd", multiversion::multiversion(targets("x86_64+avx2+popcnt")))]
 fn merge_dense(all: &mut Registers, packed: &[u8]) {
-    // Short loops of a fixed length become vector instructions.
+    // Process 128 registers at a time, because the compiler can vectorize short loops of a fixed length.
     for (to, from) in all.0.as_chunks_mut::<128>().0.iter_mut().zip(packed.as_chunks::<96>().0) {
-        let mut argv = [[0; 8]; 16];
-        argv.iter_mut().zip(from.as_chunks::<6>().0).for_each(|(word, six)| word[..6].copy_from_slice(six));
-        for word in &mut argv {
+        let mut words = [[0; 8]; 16];
+        words.iter_mut().zip(from.as_chunks::<6>().0).for_each(|(word, six)| word[..6].copy_from_slice(six));
+        for word in &mut words {
             let spread =
                 |bits: u64, &(low, width): &(u64, u32)| bits & low | (bits & low << width) << (width / 3);
             *word = HALVES.iter().fold(u64::from_le_bytes(*word), spread).to_le_bytes();
         }
-        to.iter_mut().zip(argv.as_flattened()).for_each(|(old, own)| *old = (*old).max(*own));
+        to.iter_mut().zip(words.as_flattened()).for_each(|(old, own)| *old = (*old).max(*own));
     }
 }
 
-/// How many registers have each value.
+/// The number of registers that have each possible value, indexed by that value.
 type Histogram = [u16; 64];
 
-/// Only the low 6 bits of a register count.
+/// Counts how many registers have each value. Only the low 6 bits of each input byte are used.
 fn histogram(registers: impl Iterator<Item = [u8; 8]>) -> Histogram {
-    // Neighbours are often equal, and would wait for each other in one histogram.
+    // Use eight separate histograms. Adjacent registers often have the same value, and consecutive increments
+    // of the same counter would stall the CPU pipeline.
     let mut lanes = [[0_u32; 64]; 8];
     for eight in registers {
         lanes.iter_mut().zip(eight).for_each(|(lane, value)| lane[usize::from(value & 63)] += 1);
@@ -71,7 +75,8 @@ fn histogram(registers: impl Iterator<Item = [u8; 8]>) -> Histogram {
     core::array::from_fn(|value| lanes.iter().map(|it| it[value] as u16).sum())
 }
 
-/// The improved estimator of Otmar Ertl, "New cardinality estimation algorithms for HyperLogLog sketches".
+/// Estimates the cardinality from a register histogram. Uses the improved estimator from Otmar Ertl, "New
+/// cardinality estimation algorithms for HyperLogLog sketches".
 fn estimate(histogram: &Histogram) -> i64 {
     const HIGHEST: usize = 65 - INDEX_BITS as usize;
     let (m, count) = (REGISTERS as f64, |value: usize| f64::from(histogram[value]));
@@ -79,7 +84,7 @@ fn estimate(histogram: &Histogram) -> i64 {
     libm::round(core::f64::consts::LOG2_E / 2.0 * m * m / (sum + m * sigma(count(0) / m))) as i64
 }
 
-/// Adds the terms of a series until they no longer count.
+/// Adds successive terms of a series to `sum` until a term is too small to change it, and returns the sum.
 fn converge(mut sum: f64, mut term: impl FnMut() -> f64) -> f64 {
     loop {
         let next = sum + term();
@@ -89,7 +94,8 @@ fn converge(mut sum: f64, mut term: impl FnMut() -> f64) -> f64 {
     }
 }
 
-/// Corrects for the share of registers that are 0. It is infinite for 1.
+/// Computes the sigma function of Ertl's estimator, which corrects for registers that are 0. `x` is the
+/// fraction of such registers. The result is infinite if `x` is 1.
 fn sigma(mut x: f64) -> f64 {
     let mut weight = 0.5;
     converge(x, || {
@@ -98,7 +104,8 @@ fn sigma(mut x: f64) -> f64 {
     })
 }
 
-/// Corrects for saturated registers. `x` is the share of the others.
+/// Computes the tau function of Ertl's estimator, which corrects for saturated registers. `x` is the fraction
+/// of registers that are not saturated.
 fn tau(mut x: f64) -> f64 {
     let mut weight = 1.0;
     let sum = converge(1.0 - x, || {
@@ -108,24 +115,25 @@ fn tau(mut x: f64) -> f64 {
     sum / 3.0
 }
 
-/// The register of an element, and the value that it has at least.
+/// Hashes an element. Returns the index of the element's register, and the minimum value that the register must
+/// have once the element is added.
 pub(super) fn observe(element: &[u8]) -> (usize, u8) {
     let hash = murmur(element);
     (hash as usize % REGISTERS, (hash >> INDEX_BITS).trailing_zeros().min(64 - INDEX_BITS) as u8 + 1)
 }
 
-/// MurmurHash64A, with the seed of Redis.
+/// Computes MurmurHash64A with the same seed as Redis.
 fn murmur(bytes: &[u8]) -> u64 {
     let (times, fold) = (|it: u64| it.wrapping_mul(0xc6a4_a793_5bd1_e995), |it: u64| it ^ it >> 47);
-    let (argv, tail) = bytes.as_chunks();
-    let argv = argv.iter().map(|word| times(fold(times(u64::from_le_bytes(*word)))));
+    let (words, tail) = bytes.as_chunks();
+    let words = words.iter().map(|word| times(fold(times(u64::from_le_bytes(*word)))));
     let tail = tail.iter().rev().map(|byte| u64::from(*byte)).reduce(|word, byte| word << 8 | byte);
     fold(times(fold(
-        argv.chain(tail).fold(0xadc8_3b19 ^ times(bytes.len() as u64), |hash, it| times(hash ^ it)),
+        words.chain(tail).fold(0xadc8_3b19 ^ times(bytes.len() as u64), |hash, it| times(hash ^ it)),
     )))
 }
 
-/// Equal registers in a sparse sketch.
+/// A run of consecutive registers with the same value, in the sparse encoding.
 #[derive(Clone, Copy)]
 struct Run {
     value: u8,
@@ -133,7 +141,7 @@ struct Run {
 }
 
 impl Run {
-    /// The run at this byte, and where the next one begins.
+    /// Decodes the run at the byte offset `at`. Returns the run and the offset of the next run.
     fn at(bytes: &[u8], at: usize) -> Option<(Self, usize)> {
         let (value, more, width) = match *bytes.get(at)? {
             first @ 0..0x40 => (0, first.into(), 1),
@@ -153,11 +161,12 @@ impl Run {
     }
 }
 
-/// It borrows the stored string until it changes.
+/// A HyperLogLog in its stored format. Borrows the stored string, and copies it on the first modification.
 pub(super) struct Sketch<'a>(Cow<'a, [u8]>);
 
 impl<'a> Sketch<'a> {
-    /// A missing key is an empty sketch that has yet to be stored.
+    /// Validates the header of a stored string and wraps the string. For a missing key (`None`), returns an
+    /// empty HyperLogLog that counts as changed, so that PFADD stores it.
     pub(super) fn of(string: Option<&'a [u8]>) -> Result<Self, CommandError> {
         let Some(bytes) = string else { return Ok(Self(EMPTY.to_vec().into())) };
         match (bytes.strip_prefix(b"HYLL"), bytes.len()) {
@@ -174,12 +183,14 @@ impl<'a> Sketch<'a> {
         matches!(self.0, Cow::Owned(_))
     }
 
-    /// The count that a Redis has left in it, unless that is marked as outdated.
+    /// Returns the cardinality that a Redis server cached in the header, or `None` if the cache is marked as
+    /// stale.
     fn cached(&self) -> Option<i64> {
         self.0[8..].first_chunk().copied().map(i64::from_le_bytes).filter(|count| *count >= 0)
     }
 
-    /// Estimates its elements without unpacking the registers.
+    /// Returns the estimated number of distinct elements, without unpacking the registers into a separate
+    /// array.
     pub(super) fn count(&self) -> Result<i64, CommandError> {
         if let Some(count) = self.cached() {
             return Ok(count);
@@ -196,14 +207,14 @@ impl<'a> Sketch<'a> {
         Ok(estimate(&counts))
     }
 
-    /// The string to store.
+    /// Returns the bytes to store, with the cached cardinality marked as stale.
     pub(super) fn finish(self) -> Vec<u8> {
         let mut bytes = self.0.into_owned();
         bytes[HEAD - 1] |= 0x80;
         bytes
     }
 
-    /// Raises `all` to its own registers.
+    /// Merges this HyperLogLog into `all`, keeping the maximum of each register.
     pub(super) fn merge_into(&self, all: &mut Registers) -> Result<(), CommandError> {
         if self.is_dense() {
             merge_dense(all, &self.0[HEAD..]);
@@ -214,7 +225,8 @@ impl<'a> Sketch<'a> {
         })
     }
 
-    /// Visits the runs of a sparse sketch, each with its first register. None reaches beyond the last register.
+    /// Calls `visit` for each run of a sparse HyperLogLog, with the index of the run's first register. Fails
+    /// unless the runs cover exactly all registers. A run that extends past the last register is never visited.
     fn each_run(&self, mut visit: impl FnMut(usize, Run)) -> Result<(), CommandError> {
         let (mut first, mut at) = (0, HEAD);
         while let Some((run, next)) = Run::at(&self.0, at).filter(|(run, _)| first + run.len <= REGISTERS) {
@@ -229,7 +241,7 @@ impl<'a> Sketch<'a> {
         self.merge_into(&mut all).map(|()| all)
     }
 
-    /// Becomes a dense sketch with these registers.
+    /// Replaces all registers with `all`, and switches to the dense encoding.
     pub(super) fn assign(&mut self, all: &Registers) {
         let bytes = self.0.to_mut();
         bytes.resize(DENSE, 0);
@@ -241,7 +253,8 @@ impl<'a> Sketch<'a> {
         }
     }
 
-    /// Raises a register to `value`.
+    /// Sets the register `index` to `value` if its current value is lower. Switches to the dense encoding if
+    /// the sparse encoding cannot hold the result.
     pub(super) fn raise(&mut self, index: usize, value: u8) -> Result<(), CommandError> {
         if !self.is_dense() {
             if self.raise_run(index, value)? {
@@ -257,7 +270,8 @@ impl<'a> Sketch<'a> {
         Ok(())
     }
 
-    /// Splits the run of a register. Returns `false` if the sketch has to become dense instead.
+    /// Increases a register of a sparse HyperLogLog to at least `value`, by splitting the run that contains the
+    /// register. Returns `false` if the HyperLogLog must be converted to the dense encoding instead.
     fn raise_run(&mut self, mut index: usize, value: u8) -> Result<bool, CommandError> {
         let (mut previous, mut start) = (HEAD, HEAD);
         let (old, end) = loop {
@@ -280,7 +294,8 @@ impl<'a> Sketch<'a> {
     }
 }
 
-/// Joins equal neighbours among the five runs from byte `at` on. Redis looks no further either.
+/// Merges adjacent runs that have the same value, starting at the byte offset `at`. Like Redis, examines only
+/// five runs.
 fn join_runs(bytes: &mut Vec<u8>, mut at: usize) -> Option<()> {
     for _ in 0..5 {
         let (one, middle) = Run::at(bytes, at)?;

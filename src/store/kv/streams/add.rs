@@ -1,4 +1,4 @@
-//! XADD and XSETID.
+//! Implements XADD, which appends an entry to a stream, and XSETID, which sets a stream's last ID and counters.
 
 use alloc::vec::Vec;
 
@@ -44,15 +44,16 @@ pub(super) const FAMILY: Family = Family {
     ],
 };
 
-/// What each field and each value counts besides its bytes: more than it takes in a leaf or in a reply.
+/// The overhead in bytes that each field name and each value adds to the size of an entry. This exceeds the
+/// real overhead, both in storage and in a reply.
 const PER_STRING: usize = 16;
 
-/// Whether an encoded command is XADD.
+/// Returns whether an encoded command is an XADD without a KEEPREF, DELREF or ACKED option.
 pub(in crate::kv) fn adds(packed: &[u8]) -> bool {
     packed.first() == Some(&Add::OPCODE)
 }
 
-/// Whether an encoded command may remove one of the newest `count` entries of its stream.
+/// Returns whether an encoded command may remove any of the newest `count` entries of its stream.
 #[inline]
 pub(in crate::kv) fn may_remove_newest(packed: &[u8], count: usize) -> bool {
     match packed.split_first() {
@@ -71,7 +72,8 @@ fn trims_newest(arguments: &[u8], count: usize) -> bool {
 struct Addition<'a> {
     creates: bool,
     trim: Trim,
-    /// The parts of the id that the client has given.
+    /// The entry ID that the client gave, as milliseconds and sequence number. The sequence number is `None`
+    /// for `ms-*`, and the whole ID is `None` for `*`.
     id: Option<(u64, Option<u64>)>,
     fields: Rest<'a>,
 }
@@ -96,7 +98,8 @@ impl<'a> Addition<'a> {
         Ok(Self { creates, trim, id, fields: argv })
     }
 
-    /// The id behind `last`. It does not go back when the clock does.
+    /// Returns the ID for the new entry, which must be greater than `last`. A generated ID keeps increasing
+    /// even if the clock goes backwards.
     fn id_after(&self, last: StreamId, now: u64) -> Result<StreamId, CommandError> {
         const EXHAUSTED: &str = "ERR The stream has exhausted the last possible ID, unable to add more items";
         const TOO_SMALL: &str =
@@ -176,7 +179,7 @@ impl Write for Add {
 struct NewHead {
     last: StreamId,
     added: Option<u64>,
-    /// 0-0 keeps the old one.
+    /// The value of the MAXDELETEDID option. The default, 0-0, leaves the stream's current value unchanged.
     max_deleted: StreamId,
 }
 

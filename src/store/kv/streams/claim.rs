@@ -1,4 +1,4 @@
-//! XCLAIM and XAUTOCLAIM: give pending entries to another consumer.
+//! Implements XCLAIM and XAUTOCLAIM, which transfer pending entries of a group to another consumer.
 
 use alloc::vec::Vec;
 
@@ -38,7 +38,7 @@ pub(super) const FAMILY: Family = Family {
 
 const TOO_LONG: &str = "ERR the reply would be longer than 16 MiB, and nothing was done: claim fewer entries";
 
-/// XAUTOCLAIM looks at so many pending entries for each that it may return.
+/// XAUTOCLAIM examines at most this number of pending entries for each entry that its COUNT allows.
 const ATTEMPTS: usize = 10;
 
 fn show(out: &mut Vec<u8>, entry: StreamEntry<'_>, is_just_id: bool) {
@@ -87,7 +87,8 @@ impl<'a> Request<'a> {
         Ok(Self { consumer, least_idle, ids, delivered, deliveries, is_forced, is_just_id, last })
     }
 
-    /// Fails if the reply would be too long with every entry that exists. Leaves `out` as it is.
+    /// Fails if the reply would be too long, assuming that every requested entry that exists is claimed. Uses
+    /// `out` as scratch space, and restores its length on success.
     fn check_length(
         &self,
         command_limits: CommandLimits,
@@ -140,7 +141,7 @@ impl Write for Claim {
         db.edit_stream(key, |stream| {
             let mut group = group_of(stream.view(), key, name, "")?;
             let request = Request::parse(argv, now)?;
-            // Each takes four searches.
+            // Claiming one ID takes four lookups, so count each ID four times against the work limit.
             command_limits.check_work(4 * request.ids.len(), 0)?;
             request.check_length(command_limits, stream, out)?;
             if request.last > group.last {

@@ -1,4 +1,5 @@
-//! XGROUP: creates, moves and removes groups and their consumers.
+//! Implements XGROUP, which creates and removes consumer groups and consumers, and sets a group's last
+//! delivered ID.
 
 use alloc::vec::Vec;
 
@@ -72,12 +73,13 @@ enum Action {
 #[derive(Clone, Copy)]
 struct Request<'a> {
     action: Action,
-    /// The subcommand as the client wrote it.
+    /// The subcommand name as the client spelled it, for error messages.
     spelling: &'a [u8],
     group: &'a [u8],
-    /// An id, or the name of a consumer.
+    /// The argument after the group name: an entry ID for CREATE and SETID, or a consumer name for
+    /// CREATECONSUMER and DELCONSUMER.
     argument: &'a [u8],
-    /// The number of words behind that.
+    /// The number of optional arguments that follow `argument`.
     options: usize,
     creates_key: bool,
     read: Option<i64>,
@@ -183,7 +185,8 @@ impl<'a> Request<'a> {
     }
 }
 
-/// The subcommands that `maxmemory` refuses, or the others.
+/// The XGROUP operation. `GROWS` is true for the subcommands that add data (CREATE and CREATECONSUMER), which
+/// are rejected when memory use exceeds `maxmemory`.
 struct Manage<const GROWS: bool>;
 
 impl<const GROWS: bool> Operation for Manage<GROWS> {
@@ -204,7 +207,8 @@ impl<const GROWS: bool> Operation for Manage<GROWS> {
                     both.map_or(0, |(group, owner)| stream.all_pending(group, Some(owner)).len())
                 });
             }
-            // A later command of a transaction may find all entries new to the group.
+            // After CREATE or SETID, every entry may be undelivered for this group. Record that, so that the
+            // cost of a later read in the same transaction is not underestimated.
             Ok(Request { action: Action::Create | Action::SetId, .. }) => {
                 meter.adds(key, meter.elements(key), meter.size(key));
             }

@@ -1,4 +1,4 @@
-//! XINFO: describes a stream, its groups and their consumers.
+//! Implements XINFO, which describes a stream, its consumer groups and their consumers.
 
 use alloc::vec::Vec;
 
@@ -41,7 +41,8 @@ pub(super) const FAMILY: Family = Family {
     examples: &["xinfo consumers k g", "xinfo groups k", "xinfo stream k", "xinfo stream k full count 2"],
 };
 
-/// How many entries FULL shows of each list without a COUNT.
+/// The default COUNT of XINFO STREAM FULL: the maximum number of stream entries, and of pending entries per
+/// list, in the reply.
 const SHOWN: usize = 10;
 
 #[derive(Clone, Copy)]
@@ -49,7 +50,7 @@ enum Subject<'a> {
     Consumers(&'a [u8]),
     Groups,
     Stream,
-    /// With so many entries of each list.
+    /// XINFO STREAM FULL, with the maximum number of items to show in each list of entries or pending entries.
     Full(usize),
 }
 
@@ -70,7 +71,7 @@ impl<'a> Subject<'a> {
     }
 }
 
-/// A reply about a stream, which is being written.
+/// A builder for the reply to XINFO.
 struct Report<'a> {
     stream: StreamRef<'a>,
     counters: Counters,
@@ -80,7 +81,7 @@ struct Report<'a> {
 }
 
 impl Report<'_> {
-    /// Appends the name of a field. Its value must follow.
+    /// Appends a field name to the reply, and returns the buffer to which the caller must append the value.
     fn field(&mut self, name: &str) -> &mut Vec<u8> {
         reply::bulk(self.out, name.as_bytes());
         self.out
@@ -102,13 +103,14 @@ impl Report<'_> {
         write_id(self.field(name), id);
     }
 
-    /// Begins a map of `fields` fields, the first of which is this name.
+    /// Begins a map with `fields` fields, and writes its first field, "name", with the value `name`.
     fn named(&mut self, fields: usize, name: &[u8]) {
         reply::map(self.out, fields);
         reply::bulk(self.field("name"), name);
     }
 
-    /// Appends an array of the first `len` items. Fails once the reply is too long.
+    /// Appends an array of the first `len` items, using `write` for each item. Fails as soon as the reply
+    /// exceeds its size limit.
     fn list<T>(
         &mut self,
         (len, items): (usize, impl Iterator<Item = T>),
@@ -148,7 +150,8 @@ impl Report<'_> {
         self.number("lag", self.counters.lag(group));
     }
 
-    /// Begins a map of `fields` fields with the seven that both forms of STREAM have.
+    /// Begins a map with `fields` fields, and writes the seven fields that XINFO STREAM returns both with and
+    /// without FULL.
     fn head(&mut self, fields: usize) {
         let (len, Counters { head, first, .. }) = (self.stream.len(), self.counters);
         let nodes = len.div_ceil(per_node(self.stream, self.command_limits));
@@ -199,7 +202,8 @@ impl Report<'_> {
         })
     }
 
-    /// The two fields about the pending entries of a group, or of a consumer.
+    /// Writes the fields "pel-count" and "pending" for a group, or for its consumer `owner`. Lists at most
+    /// `most` pending entries.
     fn pending(&mut self, group: ConsumerGroup, owner: Option<u64>, most: usize) -> Replied {
         let all = self.stream.all_pending(group, owner);
         self.count("pel-count", all.len());
@@ -231,7 +235,8 @@ impl Operation for Describe {
             Subject::Consumers(name) => stream.group(name).map_or(0, |group| stream.consumers(group).0),
             Subject::Groups => 2 * stream.groups().0,
             Subject::Stream => 0,
-            // Counting the consumers of very many groups would take long itself.
+            // With many groups, counting their consumers would itself be slow. Use the stream's total number of
+            // index rows as an upper bound.
             Subject::Full(_) if stream.groups().0 > 100 => stream.rows(),
             Subject::Full(most) => {
                 let lists: usize = stream.groups().1.map(|(_, group)| 1 + stream.consumers(group).0).sum();

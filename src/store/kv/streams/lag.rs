@@ -1,15 +1,18 @@
-//! How many entries a group has read, and how many it has not. Redis derives both from counters, so a removed
-//! entry can make them unknown. These are its rules: those of 7.0 below level 2, and of 7.4 from there on.
+//! Computes the `entries-read` and `lag` values of a consumer group: how many entries it has read, and how many
+//! remain.
+//!
+//! Redis derives both values from counters, so deleting an entry can make them unknown. This module follows the
+//! rules of Redis 7.0 below feature level 2, and those of Redis 7.4 from level 2 on.
 
 use core::cmp::Ordering;
 
 use crate::kv::store::{ConsumerGroup, Head, StreamId, StreamRef};
 
-/// The numbers of a stream that the rules depend on.
+/// The IDs and counters of a stream from which a group's `entries-read` and `lag` are computed.
 #[derive(Clone, Copy)]
 pub(super) struct Counters {
     pub(super) head: Head,
-    /// 0-0 in an empty stream.
+    /// The ID of the stream's first entry, or 0-0 if the stream is empty.
     pub(super) first: StreamId,
     len: i64,
     is_old: bool,
@@ -21,12 +24,14 @@ impl Counters {
         Self { head: stream.head(), first, len: stream.len() as i64, is_old }
     }
 
-    /// Whether XDEL may have removed an entry from `id` on, behind the first one that is left.
+    /// Returns whether XDEL may have left a gap at or after `id`. Deletions before the stream's first remaining
+    /// entry are not gaps.
     fn has_gap_from(self, id: StreamId) -> bool {
         self.len > 0 && self.head.max_deleted >= id.max(self.first)
     }
 
-    /// Whether the count of a group at `last` may miss removed entries before the one with the id `next`.
+    /// Returns whether deleted entries may make a group's `entries-read` counter wrong when the group advances
+    /// from the ID `last` to the ID `next`.
     fn may_skip(self, last: StreamId, next: StreamId) -> bool {
         match self.is_old {
             true => self.has_gap_from(next),
@@ -34,7 +39,8 @@ impl Counters {
         }
     }
 
-    /// How many entries were added up to `id`, if that follows from the ends of the stream.
+    /// Returns how many entries were ever added up to and including `id`. Returns `None` if this cannot be
+    /// derived from the stream's counters and its first and last IDs.
     fn added_until(self, id: StreamId) -> Option<i64> {
         let added = self.head.added as i64;
         match (id.cmp(&self.head.last), id.cmp(&self.first)) {
@@ -50,7 +56,7 @@ impl Counters {
         }
     }
 
-    /// Moves a group to the next entry, which has this id.
+    /// Advances `group` to the next entry, whose ID is `id`, and updates the group's `entries-read` counter.
     pub(super) fn advance(self, group: &mut ConsumerGroup, id: StreamId) {
         let is_trimmed = !self.is_old && group.last < self.first;
         let counted = group
@@ -60,7 +66,7 @@ impl Counters {
         (group.last, group.read) = (id, counted.or_else(|| self.added_until(id)));
     }
 
-    /// How many entries a group has not read, if that is known.
+    /// Returns the number of entries that `group` has not read yet, or `None` if that number is unknown.
     pub(super) fn lag(self, group: ConsumerGroup) -> Option<i64> {
         if !self.is_old && (self.len == 0 || group.last.max(self.head.max_deleted) < self.first) {
             return Some(self.len);

@@ -1,10 +1,29 @@
-//! Commands for streams, one file a family. `arguments`, `lag` and `shared` have what several of them need.
+//! The stream commands.
 //!
-//! Redis finds many errors of these commands only after it has looked at the key or the group. So an operation
-//! carries the client's words, and reads them when it runs. The node of the client reads them too, and refuses
-//! what needs no data. These parsers are frozen with the opcodes.
+//! Redis reports many errors of these commands only after it has looked up the key or the consumer group. To
+//! report the same errors, an operation carries the client's unparsed arguments, and parses them when it runs.
+//! The node that receives the command parses them too, and rejects the errors that do not depend on data.
+//! Because the arguments are stored in the log, the behaviour of these parsers must never change for a released
+//! opcode.
 //!
-//! Ids and idle times come from the Unix time of the log entry, so they are alike on all nodes.
+//! Entry IDs and idle times are derived from the Unix time of the log entry, so all nodes compute the same
+//! values.
+//!
+//! ```text
+//! add         XADD and XSETID
+//! claim       XCLAIM and XAUTOCLAIM
+//! groups      XGROUP
+//! info        XINFO
+//! pending     XACK and XPENDING
+//! range       XRANGE, XREVRANGE and XLEN
+//! read        XREAD and XREADGROUP
+//! references  XDELEX, XACKDEL, and the options KEEPREF, DELREF and ACKED
+//! remove      XTRIM, XDEL, and the trimming options of XADD
+//! arguments   parsers for IDs, counts and names
+//! lag         the entries-read and lag counters of a consumer group
+//! shared      helpers for command specs, errors, replies and costs
+//! tests       tests, with a reference model and recorded replies in tests/
+//! ```
 
 mod add;
 mod arguments;

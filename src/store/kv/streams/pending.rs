@@ -1,4 +1,4 @@
-//! XACK and XPENDING.
+//! Implements XACK and XPENDING, which acknowledge and list the pending entries of a consumer group.
 
 use alloc::vec::Vec;
 
@@ -33,7 +33,8 @@ pub(super) const FAMILY: Family = Family {
     examples: &["xack k g 1-1 2", "xpending k g", "xpending k g idle 5 - + 10 c"],
 };
 
-/// Whether at least `least` milliseconds have passed since the last delivery. 0 accepts any time, even a later one.
+/// Returns whether at least `least` milliseconds have passed since the entry's last delivery. If `least` is 0,
+/// returns `true` even if the delivery time lies in the future.
 pub(super) fn is_idle(pending: Pending, least: i64, now: Millis) -> bool {
     least == 0 || i128::from(now) - i128::from(pending.delivered) >= least.into()
 }
@@ -75,7 +76,7 @@ impl Write for Acknowledge {
 
 struct Query<'a> {
     group: &'a [u8],
-    /// `None` asks for the summary.
+    /// The filter of the extended form of XPENDING, or `None` for the summary form.
     filter: Option<Filter<'a>>,
 }
 
@@ -97,7 +98,7 @@ impl<'a> Query<'a> {
         }
         let least_idle = if argv.option("IDLE", 1) { argv.integer()? } else { 0 };
         let (first, last, count) = (argv.word()?, argv.word()?, argv.amount()?);
-        // Redis ignores further words.
+        // Like Redis, ignore any arguments after the consumer name.
         let filter =
             Filter { least_idle, ids: [start(first)?, end(last)?], count, consumer: argv.word().ok() };
         Ok(Self { group, filter: Some(filter) })
@@ -105,7 +106,8 @@ impl<'a> Query<'a> {
 }
 
 impl Filter<'_> {
-    /// The entries that it searches. `None` if its consumer is missing.
+    /// Returns the pending entries that match the filter's ID range and consumer. Returns `None` if the filter
+    /// names a consumer that does not exist.
     fn list<'s>(self, stream: StreamRef<'s>, group: ConsumerGroup) -> Option<PendingList<'s>> {
         let owner =
             if let Some(name) = self.consumer { Some(stream.consumer(group, name)?.number) } else { None };
@@ -142,7 +144,8 @@ impl Filter<'_> {
     }
 }
 
-/// The number of pending entries, the first and the last id, and how many each consumer has.
+/// Writes the summary form of the XPENDING reply: the number of pending entries, the lowest and highest pending
+/// ID, and the number of pending entries per consumer.
 fn summarize(
     command_limits: CommandLimits,
     stream: StreamRef<'_>,
@@ -163,7 +166,7 @@ fn summarize(
     let mut owners = Vec::new();
     for (owner, count) in stream.owners(group) {
         owners.push((stream.name_of(group, owner), count));
-        // Each takes three searches.
+        // Listing one consumer takes three lookups, so count each consumer three times against the work limit.
         command_limits.check_work(3 * owners.len(), 0)?;
     }
     owners.sort_unstable();

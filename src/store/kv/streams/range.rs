@@ -1,4 +1,4 @@
-//! XRANGE, XREVRANGE and XLEN.
+//! Implements XRANGE and XREVRANGE, which read a range of stream entries, and XLEN.
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -98,7 +98,7 @@ impl Operation for Between {
     const LEVEL: u64 = 1;
     const NAME: &'static str = "XRANGE";
     const MAY_JOIN: bool = true;
-    /// The flag says whether the newest entry comes first.
+    /// Whether the order is reversed (XREVRANGE), the key, and the remaining arguments.
     type Arguments<'a> = (bool, Key<'a>, Rest<'a>);
 
     fn cost<'a>(meter: &mut Meter<'a>, (is_reversed, Key(key), argv): Self::Arguments<'a>) -> u64 {
@@ -107,7 +107,8 @@ impl Operation for Between {
         FIND + showing(meter, key, count.min(interval.count))
     }
 
-    /// A long reply is written in pieces, and the bytes of a short one are counted elsewhere.
+    /// Counts only the lookups. A long reply is streamed in chunks, and the size of a short reply is accounted
+    /// for separately.
     fn work(_: Db<'_>, _: &[u8]) -> u64 {
         3 * FIND
     }
@@ -129,7 +130,8 @@ impl Lists for Between {
     }
 }
 
-/// A range with a count of 0. Redis answers null if the key exists.
+/// The operation for XRANGE or XREVRANGE with `COUNT 0`. As in Redis, the reply is null if the key exists, and
+/// an empty array otherwise.
 struct Nothing;
 
 impl Operation for Nothing {

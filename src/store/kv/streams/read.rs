@@ -1,6 +1,7 @@
-//! XREAD and XREADGROUP.
+//! Implements XREAD and XREADGROUP.
 //!
-//! The operations check BLOCK and ignore it, as in a transaction or a script. The connection makes them wait.
+//! The operations validate the BLOCK option but never wait, which is the required behaviour in a transaction or
+//! a script. In other cases, the client's connection arranges the waiting.
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -76,15 +77,15 @@ const NO_ARROW: &str =
 
 #[derive(Clone, Copy)]
 pub(in crate::kv) struct Request<'a> {
-    /// The names of the group and the consumer.
+    /// The group name and the consumer name from the GROUP option. `None` for XREAD.
     reader: Option<[&'a [u8]; 2]>,
     count: usize,
     block_ms: Option<Millis>,
     claim_ms: Option<Millis>,
     needs_ack: bool,
-    /// Whether the store is below level 2.
+    /// Whether the store is below feature level 2, where stream commands behave as in Redis 7.0.
     is_old: bool,
-    /// The keys, and then as many ids.
+    /// The arguments after STREAMS: the keys, followed by one ID for each key.
     streams: Rest<'a>,
 }
 
@@ -133,12 +134,13 @@ impl<'a> Request<'a> {
         Self { is_old: command_limits.is_old, ..self }
     }
 
-    /// Each key with the word for its id.
+    /// Returns each stream key, paired with its unparsed ID argument.
     pub(in crate::kv) fn streams(self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
         self.streams.zip(self.streams.skip(self.streams.len() / 2)).map(|(Blob(key), Blob(id))| (key, id))
     }
 
-    /// What it reads of the stream at `key`, or the error of Redis.
+    /// Determines which entries to read from the stream at `key`, given its ID argument `arg`. Fails with the
+    /// same errors as Redis.
     fn source(self, stream: StreamRef<'_>, key: &[u8], arg: &[u8]) -> Result<Source, CommandError> {
         let find = |[group, _]: [&[u8]; 2]| group_of(stream, key, group, " in XREADGROUP with GROUP option");
         Ok(match (self.reader.map(find).transpose()?, arg) {
@@ -150,21 +152,25 @@ impl<'a> Request<'a> {
             (None, _) => Source::Entries(stream.after(id(arg)?)),
             (Some(group), _) => match if arg == b">" { None } else { id(arg)?.next() } {
                 Some(first) => Source::History(group, first),
-                // Redis takes the highest id for `>`.
+                // The ID is `>` or the highest possible ID, which Redis treats as `>` too.
                 None => Source::New(group, stream.after(group.last)),
             },
         })
     }
 
-    /// Whether any stream has something to return. Fails as the command does.
+    /// Returns whether any of the streams would appear in the reply. Fails with the same error as the command
+    /// would.
     fn has_reply(self, db: Db<'_>) -> Result<bool, CommandError> {
         self.streams().try_fold(false, |any, (key, arg)| {
             Ok(any | !self.source(db.peek_stream(key)?, key, arg)?.is_empty())
         })
     }
 
-    /// Lets `serve` append entries of each stream, and return how many. `None` leaves the stream out. The
-    /// reply ends at about `most` entries or bytes.
+    /// Writes the reply for all streams.
+    ///
+    /// For each stream, `serve` appends the entries and returns their number, or returns `None` to omit the
+    /// stream. `most` is a pair of limits (entries, bytes), and no further entry is added once either is
+    /// reached.
     fn reply(
         self,
         most: (usize, usize),
@@ -216,7 +222,8 @@ impl<'a> Request<'a> {
                 Some(_) if arg == b">" => touching(4) + combining(count),
                 Some(_) => touching(2 + 2 * count),
             };
-            // A later command of a transaction may find them pending.
+            // XREADGROUP makes these entries pending. Record them, so that the cost of a later command in the
+            // same transaction includes them.
             meter.adds(key, if self.reader.is_some() { count } else { 0 }, 0);
             FIND + showing(meter, key, count) + pending
         });
@@ -225,25 +232,27 @@ impl<'a> Request<'a> {
 }
 
 enum Source {
-    /// The entries of these ranks.
+    /// XREAD: the entries in this range of ranks.
     Entries(Range<usize>),
-    /// The same, which the group has not delivered.
+    /// XREADGROUP with `>`: the ranks of the entries that have not been delivered to the group yet.
     New(ConsumerGroup, Range<usize>),
-    /// The pending entries of the consumer from this id on.
+    /// XREADGROUP with an explicit ID: the consumer's pending entries, starting at the given ID.
     History(ConsumerGroup, StreamId),
 }
 
 impl Source {
-    /// Whether the reply leaves its stream out.
+    /// Returns whether there are no entries to read, so that the reply omits the stream. A `History` read
+    /// always appears in the reply, even without entries.
     fn is_empty(&self) -> bool {
         matches!(self, Self::Entries(ranks) | Self::New(_, ranks) if ranks.is_empty())
     }
 }
 
-/// How much a command returns of entries that are too many for one reply.
+/// Decides what a stream read does when its entries do not fit into one reply.
 ///
-/// Alone, it returns the first ones, and the client asks again. In a transaction or a script, the next command may trim
-/// the stream, and the rest would be lost. So there the command goes on to the limit of a reply, and fails at it.
+/// A standalone command returns the first entries, and the client asks again for the rest. In a transaction or
+/// a script, the next command might trim the stream, and the unread entries would be lost. There, the command
+/// keeps reading up to the reply size limit, and fails if it exceeds that limit.
 #[derive(Clone, Copy)]
 pub(super) struct Portion {
     command_limits: CommandLimits,
@@ -255,7 +264,7 @@ impl Portion {
         Self { command_limits: db.command_limits(), is_all_or_nothing: db.is_all_or_nothing() }
     }
 
-    /// The entries and the bytes behind which the command takes no further entry.
+    /// Returns the number of entries and the number of reply bytes at which the command stops adding entries.
     pub(super) fn most(self) -> (usize, usize) {
         if self.is_all_or_nothing {
             (usize::MAX, self.command_limits.reply())
@@ -264,22 +273,23 @@ impl Portion {
         }
     }
 
-    /// Refuses a finished reply of `len` bytes if it lacks entries that it must have.
+    /// In all-or-nothing mode, fails if the finished reply of `len` bytes exceeds the size limit, because
+    /// entries may then be missing from it.
     pub(super) fn check(self, len: usize) -> Replied {
         if self.is_all_or_nothing { self.command_limits.check_reply(len) } else { Ok(()) }
     }
 }
 
-/// What a reply may still take of one stream.
+/// The limits on how much one stream may still add to the reply.
 #[derive(Clone, Copy)]
 struct ReplyBudget {
     entries: usize,
-    /// The length of the buffer from which no entry is added.
+    /// The length of the output buffer, in bytes, at which no more entries are added.
     end: usize,
 }
 
 impl ReplyBudget {
-    /// Appends the first of `all` by `write`, and returns how many.
+    /// Appends items of `all` with `write` until the budget is used up. Returns the number of items written.
     fn fill<T>(
         self,
         all: impl Iterator<Item = T>,
@@ -290,44 +300,48 @@ impl ReplyBudget {
     }
 }
 
-/// The words of a client behind the name, if they need no data to be refused.
+/// Runs the checks of XREAD or XREADGROUP that need no stored data, and returns the arguments after the command
+/// name.
 fn args_of(args: &[Bytes], has_group: bool) -> Result<Rest<'_>, CommandError> {
     let argv = Parser::new(args).take()?;
     Request::parse(argv, has_group)?.streams().try_for_each(|(key, _)| Key(key).check(MAX_BULK_LEN))?;
     Ok(argv)
 }
 
-/// The position of STREAMS in a client's XREADGROUP, whose group or consumer may have that name too.
+/// Returns the index of the STREAMS keyword in the arguments of an XREADGROUP. A plain search would not do,
+/// because the group or the consumer may also be named "streams".
 fn streams_at(args: &[Bytes]) -> Option<usize> {
     Some(args.len() - 1 - Request::parse(Parser::new(args).take().ok()?, true).ok()?.streams.len())
 }
 
-/// The BLOCK of a client's XREAD or XREADGROUP.
+/// Returns the BLOCK timeout of an XREAD or XREADGROUP command, if it has one.
 pub(in crate::kv) fn block_ms(args: &[Bytes]) -> Option<Millis> {
     let has_group = args.first()?.eq_ignore_ascii_case(ReadGroup::NAME.as_bytes());
     Request::parse(Parser::new(args).take().ok()?, has_group).ok()?.block_ms
 }
 
-/// The CLAIM of a client's XREADGROUP.
+/// Returns the minimum idle time from the CLAIM option of an XREADGROUP command, if it has one.
 pub(crate) fn claim_ms(args: &[Bytes]) -> Option<Millis> {
     Request::parse(Parser::new(args).take().ok()?, true).ok()?.claim_ms
 }
 
-/// The words of an encoded XREAD that has a `$`, and the number of its streams.
+/// If `packed` is an encoded XREAD with at least one `$` ID, returns its arguments and the number of its
+/// streams.
 fn with_dollar(packed: &[u8]) -> Option<(Vec<Bytes>, usize)> {
     let argv = whole::<ReadStreams>(packed.strip_prefix(&[ReadStreams::OPCODE])?).ok()?;
     let request = Request::parse(argv, false).ok().filter(|it| it.streams().any(|(_, id)| id == b"$"))?;
     Some((argv.map(|Blob(arg)| Bytes::copy_from_slice(arg)).collect(), request.streams.len() / 2))
 }
 
-/// The query for the ids that `$` stands for in an encoded XREAD, if it has one.
+/// Builds the query that resolves the `$` IDs of an encoded XREAD to the streams' current last IDs. Returns
+/// `None` if the command has no `$`.
 pub(in crate::kv) fn last_ids(packed: &[u8]) -> Option<Call> {
     let (argv, streams) = with_dollar(packed)?;
     let keys = &argv[argv.len() - 2 * streams..][..streams];
     LastIds::encode(Parser::over(keys).take().ok()?, &mut BytesMut::new()).ok()
 }
 
-/// The same XREAD with these ids in place of each `$`.
+/// Re-encodes an XREAD with each `$` replaced by the corresponding ID from `ids`, which has one ID per stream.
 pub(in crate::kv) fn with_ids(packed: &[u8], ids: &[Value]) -> Option<Call> {
     let (mut argv, _) = with_dollar(packed).filter(|(_, streams)| *streams == ids.len())?;
     for (arg, id) in argv.iter_mut().rev().zip(ids.iter().rev()) {
@@ -338,18 +352,19 @@ pub(in crate::kv) fn with_ids(packed: &[u8], ids: &[Value]) -> Option<Call> {
     ReadStreams::encode(Parser::over(&argv).take().ok()?, &mut BytesMut::new()).ok()
 }
 
-/// XREAD.
+/// The XREAD operation.
 pub(in crate::kv) struct ReadStreams;
 
 impl Blocks for ReadStreams {
-    /// A reader that waits does not mind a key of another type.
+    /// An error, such as WRONGTYPE, is returned only when the command first arrives (`is_new`). A client that
+    /// is already blocked keeps waiting if its key changes to another type.
     fn is_ready(db: Db<'_>, argv: Self::Arguments<'_>, is_new: bool) -> bool {
         let Ok(request) = Request::parse(argv, false) else { return true };
         let source = |key, arg| request.source(db.peek_stream(key)?, key, arg);
         request.streams().any(|(key, arg)| source(key, arg).map_or(is_new, |it| !it.is_empty()))
     }
 
-    /// Those that wait behind the same id form a line.
+    /// Readers that wait for entries after the same ID share a wait queue, because they become ready together.
     fn awaits(argv: Self::Arguments<'_>, visit: Awaited<'_>) {
         let streams = Request::parse(argv, false).into_iter().flat_map(Request::streams);
         streams.for_each(|(key, id)| visit(key, xxh3_64(id)));
@@ -390,16 +405,17 @@ impl Read for ReadStreams {
     }
 }
 
-/// XREADGROUP. Unless it is ready, it only notes that its consumer was seen.
+/// The XREADGROUP operation. If there is nothing to deliver, it at most records that the consumer was seen.
 pub(in crate::kv) struct ReadGroup;
 
 impl Blocks for ReadGroup {
-    /// A consumer whose stream or group is gone gets its error.
+    /// An error counts as ready, so a blocked consumer is woken with that error when its stream or group is
+    /// deleted.
     fn is_ready(db: Db<'_>, argv: Self::Arguments<'_>, _: bool) -> bool {
         Request::parse(argv, true).and_then(|request| request.has_reply(db)).unwrap_or(true)
     }
 
-    /// The consumers of a group form a line.
+    /// All consumers of a group share a wait queue, because they wait for the same entries.
     fn awaits(argv: Self::Arguments<'_>, visit: Awaited<'_>) {
         if let Ok(request @ Request { reader: Some([group, _]), .. }) = Request::parse(argv, true) {
             request.streams().for_each(|(key, _)| visit(key, !xxh3_64(group)));
@@ -437,7 +453,8 @@ impl Write for ReadGroup {
 
     fn run(db: &mut DbMut<'_>, argv: Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         let request = Request::parse(argv, true)?.within(db.command_limits());
-        // An error of a later stream must come before the first one changes.
+        // With several streams, check all of them first. Otherwise the command could modify the first stream
+        // and then fail on a later stream.
         if request.streams.len() > 2 {
             request.has_reply(db.as_read())?;
         }
@@ -485,7 +502,8 @@ impl Write for ReadGroup {
     }
 }
 
-/// Appends an entry. With CLAIM it also has its idle time, and the number of its earlier deliveries.
+/// Appends an entry to the reply. With the CLAIM option, `history` adds the entry's idle time and the number of
+/// its previous deliveries.
 fn write_delivery(out: &mut Vec<u8>, entry: StreamEntry<'_>, history: Option<[u64; 2]>) {
     let start = out.len();
     write_entry(out, entry);
@@ -495,7 +513,9 @@ fn write_delivery(out: &mut Vec<u8>, entry: StreamEntry<'_>, history: Option<[u6
     }
 }
 
-/// Gives a consumer the pending entries that were idle for so long, the idlest first. Returns how many.
+/// Implements the CLAIM option: transfers the pending entries that have been idle for at least `idle`
+/// milliseconds to `consumer`, longest idle first, and appends them to the reply. Returns the number of claimed
+/// entries.
 fn reclaim(
     stream: &mut StreamMut<'_, '_>,
     (group, consumer): (ConsumerGroup, &[u8]),
@@ -519,7 +539,8 @@ fn reclaim(
     claimed.len()
 }
 
-/// Appends the pending entries of a consumer from the id `first` on. Returns how many.
+/// Redelivers a consumer's pending entries, starting at the ID `first`. Returns the number of entries appended
+/// to the reply.
 fn deliver_again(
     stream: &mut StreamMut<'_, '_>,
     (group, owner, first): (ConsumerGroup, u64, StreamId),
@@ -543,7 +564,8 @@ fn deliver_again(
     count
 }
 
-/// The last id of each stream, which `$` stands for. It is 0-0 for a missing key. No command is encoded as it.
+/// An internal query that returns the last ID of each stream, or 0-0 for a missing key. It resolves the `$` IDs
+/// of a blocking XREAD. No client command is encoded as this operation.
 pub(in crate::kv) struct LastIds;
 
 impl Operation for LastIds {

@@ -1,4 +1,5 @@
-//! XDELEX and XACKDEL, and the options that say what a removal means for the groups of a stream.
+//! Implements XDELEX and XACKDEL, and the options KEEPREF, DELREF and ACKED. These options control what happens
+//! when an entry is removed while consumer groups still refer to it.
 
 use alloc::vec::Vec;
 use core::marker::PhantomData;
@@ -33,17 +34,18 @@ pub(super) const FAMILY: Family = Family {
 
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum References {
-    /// A removed entry stays pending.
+    /// KEEPREF: a removed entry stays in the pending lists of the groups.
     #[default]
     Keep,
-    /// It is acknowledged in all groups.
+    /// DELREF: a removed entry is also removed from the pending lists of all groups.
     Delete,
-    /// An entry stays until all groups have read and acknowledged it.
+    /// ACKED: an entry is removed only if all groups have read and acknowledged it.
     Acked,
 }
 
 impl References {
-    /// Takes the next word if it is the first such option.
+    /// If the next argument is KEEPREF, DELREF or ACKED and `into` is still `None`, consumes the argument and
+    /// stores it in `into`. Returns whether an argument was consumed.
     pub(super) fn take(argv: &mut Rest<'_>, into: &mut Option<Self>) -> bool {
         let names = [("KEEPREF", Self::Keep), ("DELREF", Self::Delete), ("ACKED", Self::Acked)];
         names
@@ -53,12 +55,13 @@ impl References {
             .is_some()
     }
 
-    /// The groups that it concerns.
+    /// Returns the groups that must be checked or updated when an entry is removed: none for KEEPREF, and all
+    /// groups otherwise.
     fn groups(self, stream: StreamRef<'_>) -> Vec<ConsumerGroup> {
         if self == Self::Keep { Vec::new() } else { stream.groups().1.map(|(_, group)| group).collect() }
     }
 
-    /// The most lookups for trimming so many entries.
+    /// Returns an upper bound on the number of lookups needed to trim `count` entries with this option.
     pub(super) fn lookups(self, stream: StreamRef<'_>, count: usize) -> usize {
         let groups = self.groups(stream);
         let seen = match self {
@@ -69,7 +72,7 @@ impl References {
         (seen + 1).saturating_mul(1 + groups.len())
     }
 
-    /// Removes up to `count` of the oldest `end` entries, and returns how many.
+    /// Removes up to `count` entries from among the oldest `end` entries, and returns the number removed.
     pub(super) fn trim(self, stream: &mut StreamMut<'_, '_>, count: usize, end: usize) -> usize {
         let (old, groups) = (stream.view(), self.groups(stream.view()));
         let ids = |end| old.walk(0..end).map(|entry| entry.id());
@@ -90,10 +93,12 @@ impl References {
     }
 }
 
+/// Returns the number of entries, counted from the oldest, that have been delivered to every group in `groups`.
 fn read_by_all(stream: StreamRef<'_>, groups: &[ConsumerGroup]) -> usize {
     stream.after(groups.iter().map(|group| group.last).min().unwrap_or(StreamId::MAX)).start
 }
 
+/// Returns whether any of `groups` has not yet read the entry `id`, or has read it without acknowledging it.
 fn is_needed(stream: StreamRef<'_>, groups: &[ConsumerGroup], id: StreamId) -> bool {
     groups.iter().any(|group| group.last < id || stream.pending(*group, id).is_some())
 }
@@ -102,16 +107,18 @@ fn release(stream: &mut StreamMut<'_, '_>, groups: &[ConsumerGroup], id: StreamI
     groups.iter().for_each(|group| _ = stream.acknowledge(*group, id));
 }
 
-/// XADD or XTRIM.
+/// An operation that can trim a stream: XADD or XTRIM.
 pub(super) trait Trims: Write + for<'a> Operation<Arguments<'a> = (Key<'a>, Rest<'a>)> {
     fn trim(argv: Rest<'_>) -> Result<Trim, CommandError>;
 }
 
-/// The same with an option for references, which takes time for each removed entry.
+/// XADD or XTRIM (`T`) with a KEEPREF, DELREF or ACKED option. This is a separate operation because it requires
+/// feature level 2, and because its cost can grow with the number of removed entries.
 pub(super) struct Referring<T, const OPCODE: u8>(PhantomData<T>);
 
 impl<T: Trims, const OPCODE: u8> Referring<T, OPCODE> {
-    /// Encodes the command as this operation, or as the plain one.
+    /// Encodes the command as this operation if it has a KEEPREF, DELREF or ACKED option, and as the plain
+    /// operation `T` otherwise.
     pub(super) fn choose(args: &[Bytes], space: &mut BytesMut) -> Parsed {
         let (key, argv) = Parser::new(args).take()?;
         match T::trim(argv)?.references {
@@ -142,7 +149,8 @@ impl<T: Trims, const OPCODE: u8> Write for Referring<T, OPCODE> {
     }
 }
 
-/// The option of XDELEX or XACKDEL, and the words of its ids.
+/// Parses the options of XDELEX or XACKDEL. Returns the KEEPREF, DELREF or ACKED mode, and the unparsed entry
+/// IDs.
 fn parse(mut argv: Rest<'_>) -> Result<(References, Vec<Blob<'_>>), CommandError> {
     const NO_COUNT: &str = "ERR Number of IDs must be a positive integer";
     let (mut references, mut ids) = (None, None);
@@ -164,7 +172,7 @@ fn parse(mut argv: Rest<'_>) -> Result<(References, Vec<Blob<'_>>), CommandError
     Ok((references.unwrap_or_default(), ids.ok_or(CommandError::Syntax)?))
 }
 
-/// XACKDEL, or XDELEX.
+/// The XACKDEL operation if `ACKS` is true, and the XDELEX operation otherwise.
 struct Remove<const ACKS: bool>;
 
 impl<const ACKS: bool> Operation for Remove<ACKS> {
@@ -181,7 +189,8 @@ impl<const ACKS: bool> Operation for Remove<ACKS> {
 impl<const ACKS: bool> Write for Remove<ACKS> {
     const PROLONGS: bool = false;
 
-    /// Replies for each id: 1 if it is removed, 2 if a group still needs it, and -1 if there is none.
+    /// Replies with one integer per ID: 1 if the entry was removed, 2 if it was kept because a group still
+    /// needs it, and -1 if it was not found.
     fn run(db: &mut DbMut<'_>, (Key(key), mut argv): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         let command_limits = db.command_limits();
         db.edit_stream(key, |stream| {

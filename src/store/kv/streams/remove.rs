@@ -1,4 +1,7 @@
-//! XTRIM and XDEL, and the options with which XADD trims.
+//! Implements XTRIM and XDEL, and the trimming options (MAXLEN, MINID and LIMIT) that XTRIM shares with XADD.
+//!
+//! With `~`, Redis removes only whole nodes of its internal tree. This module estimates where the boundaries of
+//! those nodes would be, so that it removes a similar number of entries.
 
 use alloc::vec::Vec;
 
@@ -40,13 +43,14 @@ pub(super) const FAMILY: Family = Family {
     ],
 };
 
-/// With its default settings, Redis packs entries into nodes of at most so many bytes.
+/// The maximum size in bytes of a stream node in Redis, with Redis's default settings.
 const NODE_BYTES: usize = 4096;
 
-/// The most nodes that `~` removes without a LIMIT.
+/// The maximum number of nodes that approximate trimming (`~`) removes if no LIMIT is given.
 const DEFAULT_LIMIT: usize = 100;
 
-/// About how many entries of this stream Redis would have in a node. `~` removes multiples of that.
+/// Estimates how many entries of this stream Redis would store in one node. Approximate trimming (`~`) removes
+/// entries in units of this size.
 pub(super) fn per_node(stream: StreamRef<'_>, command_limits: CommandLimits) -> usize {
     let each = stream.bytes().checked_div(stream.len()).unwrap_or(0);
     (NODE_BYTES / each.max(1)).clamp(1, command_limits.stream_node.into())
@@ -62,7 +66,7 @@ enum Threshold {
 pub(super) struct Trim {
     threshold: Option<Threshold>,
     is_approximate: bool,
-    /// 0 is none.
+    /// The LIMIT option: the maximum number of entries to remove. `Some(0)` means unlimited.
     limit: Option<u64>,
     pub(super) references: Option<References>,
 }
@@ -78,7 +82,8 @@ impl Trim {
         trim.check(true).map(|()| trim)
     }
 
-    /// Takes an option with its values. Returns whether one was next.
+    /// Parses the next trimming option with its values. Returns `false` if the next argument is not a trimming
+    /// option.
     pub(super) fn take_option(&mut self, argv: &mut Rest<'_>) -> Result<bool, CommandError> {
         const BOTH: &str = "ERR syntax error, MAXLEN and MINID options at the same time are not compatible";
         if argv.option("LIMIT", 1) {
@@ -108,7 +113,8 @@ impl Trim {
         }
     }
 
-    /// Checks the options together.
+    /// Checks that the combination of options is valid. `needs_threshold` makes MAXLEN or MINID mandatory, as
+    /// for XTRIM.
     pub(super) fn check(self, needs_threshold: bool) -> Result<(), CommandError> {
         Err(CommandError::Text(match (self.threshold, self.limit) {
             (None, Some(1..)) => {
@@ -122,7 +128,7 @@ impl Trim {
         }))
     }
 
-    /// How many entries are too many.
+    /// Returns the number of oldest entries that the trimming options ask to remove.
     fn surplus(self, stream: StreamRef<'_>, command_limits: &CommandLimits) -> usize {
         let count = match self.threshold {
             None => return 0,
@@ -134,11 +140,16 @@ impl Trim {
         }
         let limit = self.limit.map_or(DEFAULT_LIMIT * usize::from(command_limits.stream_node), saturated);
         let count = if limit == 0 { count } else { count.min(limit) };
-        // The last node need not be full, and from level 2 on neither need the first.
+        // Round down to a node boundary, unless the whole stream is removed: the last node may be only partly
+        // filled. From feature level 2 on, the rounding also allows for a first node that has already lost
+        // entries.
         if count == 0 || count == stream.len() {
             return count;
         }
         let (head, each) = (stream.head(), per_node(stream, *command_limits) as u64);
+        // Node boundaries are counted from the time when the stream was last empty. For example, with 100
+        // entries per node and 50 entries already removed, a surplus of 70 is rounded down to 50, which is the
+        // rest of the first node.
         let gone = if command_limits.is_old {
             0
         } else {
@@ -147,7 +158,8 @@ impl Trim {
         count.saturating_sub(((gone % each + count as u64) % each) as usize)
     }
 
-    /// How many lookups its option for references takes.
+    /// Returns an upper bound on the number of lookups that the KEEPREF, DELREF or ACKED option causes, or 0
+    /// without such an option.
     pub(super) fn lookups(self, stream: StreamRef<'_>, command_limits: &CommandLimits) -> usize {
         self.references.map_or(0, |it| it.lookups(stream, 1 + self.surplus(stream, command_limits)))
     }
@@ -157,7 +169,7 @@ impl Trim {
         self.references.map_or(Ok(()), |_| command_limits.check_work(self.lookups(stream, command_limits), 0))
     }
 
-    /// Returns how many entries it has removed.
+    /// Trims the stream, and returns the number of entries removed.
     pub(super) fn apply(self, stream: &mut StreamMut<'_, '_>, command_limits: &CommandLimits) -> usize {
         let surplus @ 1.. = self.surplus(stream.view(), command_limits) else { return 0 };
         let end = if let Some(Threshold::Id(_)) = self.threshold { surplus } else { usize::MAX };
@@ -201,7 +213,8 @@ impl Write for Shorten {
     }
 }
 
-/// Fails unless all words are ids, and few enough for one step.
+/// Parses all arguments as entry IDs. Fails if any ID is invalid, or if their number exceeds the work limit of
+/// a command.
 pub(super) fn ids(
     command_limits: CommandLimits,
     argv: Rest<'_>,

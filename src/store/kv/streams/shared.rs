@@ -1,4 +1,5 @@
-//! The rows, errors, replies and costs that several commands for streams have in common.
+//! Helpers that several stream commands share, for building command specs, errors and replies, and for
+//! estimating costs.
 
 use alloc::vec::Vec;
 
@@ -11,7 +12,7 @@ use crate::kv::encoding::{Key, Meter, Operation, Parsed, Parser};
 use crate::kv::limits::MAX_REPLY;
 use crate::kv::store::{ConsumerGroup, StreamRef};
 
-/// The row of a command whose first argument is its key.
+/// Builds the command spec of a stream command whose first argument is the key.
 pub(super) const fn row(
     name: &'static str,
     arity: i32,
@@ -25,7 +26,7 @@ pub(super) const fn row(
         .from_level(1)
 }
 
-/// The row of a subcommand.
+/// Builds the command spec of a subcommand, such as XGROUP CREATE, whose key follows the subcommand name.
 pub(super) const fn subrow(
     name: &'static str,
     arity: i32,
@@ -36,7 +37,8 @@ pub(super) const fn subrow(
     row(name, arity, flags, pack, summary).with_keys(KeyPositions { first: 2, ..KeyPositions::TWO })
 }
 
-/// Encodes a key and the words behind it, if `check` can read those.
+/// Validates the arguments after the key with the parser `check`, and then encodes the key and the unparsed
+/// arguments as the operation `T`.
 pub(super) fn checked<'a, T, R>(
     args: &'a [Bytes],
     space: &mut BytesMut,
@@ -50,7 +52,7 @@ where
     T::encode((key, argv), space)
 }
 
-/// An error whose text has arguments between its `parts`.
+/// Builds an error message by inserting the client's `arguments` between the fixed text `parts`.
 pub(super) fn quoting(parts: &[&str], arguments: &[&[u8]]) -> CommandError {
     let arguments = arguments.iter().map(|it| until_nul(it)).chain([&[][..]]);
     CommandError::Quoting(
@@ -58,13 +60,14 @@ pub(super) fn quoting(parts: &[&str], arguments: &[&[u8]]) -> CommandError {
     )
 }
 
-/// The error of a subcommand with wrong options. `name` is as the client wrote it.
+/// Builds the error for a subcommand with invalid options. `name` is the subcommand as the client spelled it.
 pub(super) fn misused(container: &str, name: &[u8]) -> CommandError {
     let parts = ["ERR unknown subcommand or wrong number of arguments for '", "'. Try ", " HELP."];
     quoting(&parts, &[name, container.as_bytes()])
 }
 
-/// Finds a group. The error has `suffix` at its end, and is the same for a missing key.
+/// Looks up the consumer group `name`. If the key or the group is missing, returns a NOGROUP error that ends
+/// with `suffix`.
 pub(super) fn group_of(
     stream: StreamRef<'_>,
     key: &[u8],
@@ -75,7 +78,8 @@ pub(super) fn group_of(
     stream.group(name).ok_or_else(|| quoting(&parts, &[key, name, suffix.as_bytes()]))
 }
 
-/// Finds a group of a key that exists.
+/// Looks up the consumer group `name` in a stream that is known to exist. Returns a NOGROUP error if the group
+/// is missing.
 pub(super) fn group_in(
     stream: StreamRef<'_>,
     key: &[u8],
@@ -85,12 +89,13 @@ pub(super) fn group_in(
     stream.group(name).ok_or_else(|| quoting(&parts, &[name, key]))
 }
 
-/// Fails if the key is missing.
+/// Returns `stream`, or the error "no such key" if its key does not exist.
 pub(super) fn existing(stream: StreamRef<'_>) -> Result<StreamRef<'_>, CommandError> {
     stream.exists().then_some(stream).ok_or(CommandError::Text("ERR no such key"))
 }
 
-/// Inserts what `write` appends at `start`: the head of an array whose length was not known.
+/// Calls `write`, and moves the bytes that it appends to the offset `start`. This inserts an array header after
+/// the elements have been written and counted.
 pub(super) fn prepend(out: &mut Vec<u8>, start: usize, write: impl FnOnce(&mut Vec<u8>)) {
     let end = out.len();
     write(out);
@@ -98,11 +103,13 @@ pub(super) fn prepend(out: &mut Vec<u8>, start: usize, write: impl FnOnce(&mut V
     out[start..].rotate_right(added);
 }
 
-/// The cost of showing `count` entries of the average length.
+/// Estimates the cost of writing `count` entries of the stream at `key` to a reply, assuming entries of average
+/// size.
 pub(super) fn showing(meter: &Meter<'_>, key: &[u8], count: usize) -> u64 {
     let entries = meter.elements(key);
     let (count, each) = (count.min(entries), meter.size(key).checked_div(entries).unwrap_or(0));
-    // Without data, `len` is that of the longest value.
+    // A worst-case meter has no data to compute an average from. Its `len` returns the maximum value size,
+    // which is then used as the size of each entry.
     let bytes = count.saturating_mul(each.max(meter.len(key)));
     walking(count.saturating_mul(3)).saturating_add(copying(bytes.min(MAX_REPLY)))
 }

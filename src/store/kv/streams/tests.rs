@@ -1,4 +1,6 @@
-//! Replies beside those of Redis, and what depends on time, size and the rest of the store.
+//! Tests of the stream commands. They compare replies with those recorded from Redis in `tests/replies.txt`,
+//! and cover timing, size limits and the interaction with the rest of the store. `tests/model.rs` has a
+//! randomized test against a reference model.
 
 mod model;
 
@@ -14,7 +16,8 @@ use crate::replica::{Answer, Context, MemoryLimit, StateMachine};
 
 const MOST_ENTRIES: usize = crate::kv::limits::old::STREAM_READ_ENTRIES;
 
-/// A store with the stream `s` of the entries 1-0 to `len`-0, and its group `g`, which has read none.
+/// Creates a store with a stream `s` that has the entries 1-0 to `len`-0, and a group `g` that has not read any
+/// of them.
 fn client(len: usize) -> Client {
     let mut client = Client::at_level(1);
     client.say("xgroup create s g 0 mkstream");
@@ -26,7 +29,7 @@ fn words(line: &str) -> Vec<Bytes> {
     line.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect()
 }
 
-/// Runs an encoded command as an entry.
+/// Applies an encoded command as a log entry, and returns the reply with each CRLF replaced by `|`.
 fn apply(client: &mut Client, call: Call) -> String {
     let (Call::Write(packed) | Call::Read(packed)) = call;
     let mut out = Vec::new();
@@ -35,7 +38,7 @@ fn apply(client: &mut Client, call: Call) -> String {
 }
 
 #[test]
-fn replies_are_those_of_redis() {
+fn stream_commands_give_the_replies_recorded_from_redis() {
     for block in include_str!("tests/replies.txt").split("\n\n").skip(1) {
         let mut client = Client::at_level(1);
         for (line, reply) in block.lines().map(|line| line.split_once(" => ").unwrap()) {
@@ -46,7 +49,7 @@ fn replies_are_those_of_redis() {
 }
 
 #[test]
-fn resp2_has_pairs_and_null_arrays() {
+fn stream_replies_in_resp2_use_arrays_for_maps_and_null_arrays_for_nulls() {
     let mut client = client(1);
     client.say("xadd s 2 f v");
     for (line, reply) in [
@@ -64,7 +67,7 @@ fn resp2_has_pairs_and_null_arrays() {
 }
 
 #[test]
-fn ids_and_idle_times_follow_unix_time_and_never_go_back() {
+fn stream_ids_and_idle_times_use_unix_time_and_tolerate_a_clock_going_back() {
     let mut client = client(0);
     client.store.correct_unix_time(500);
     client.check(&[("xadd s * f v", "$9|1000500-0|"), ("xadd s * f v", "$9|1000500-1|")]);
@@ -87,7 +90,7 @@ fn ids_and_idle_times_follow_unix_time_and_never_go_back() {
 }
 
 #[test]
-fn approximate_trimming_removes_whole_nodes_of_redis() {
+fn approximate_xtrim_removes_only_whole_nodes_like_redis() {
     let mut client = client(1_050);
     client.check(&[
         ("xtrim s maxlen ~ 951", ":0|"),
@@ -103,7 +106,7 @@ fn approximate_trimming_removes_whole_nodes_of_redis() {
 }
 
 #[test]
-fn events_are_those_of_redis_and_only_entries_end_a_watch() {
+fn stream_writes_publish_redis_events_and_group_changes_do_not_trigger_watch() {
     let mut client = Client::at_level(1);
     for (line, events, ends_watch) in [
         ("xgroup create s g 0 mkstream", "new xgroup-create", true),
@@ -128,7 +131,7 @@ fn events_are_those_of_redis_and_only_entries_end_a_watch() {
 }
 
 #[test]
-fn a_stream_is_a_key_like_any_other() {
+fn streams_support_generic_key_commands_expiry_and_maxmemory() {
     let mut client = client(100);
     client.say("xreadgroup group g a streams s >");
     let full = client.say("xinfo stream s full count 0");
@@ -153,7 +156,7 @@ fn a_stream_is_a_key_like_any_other() {
 }
 
 #[test]
-fn a_long_stream_is_read_in_parts_and_dropped_elsewhere() {
+fn long_stream_is_read_in_batches_and_freed_in_the_background() {
     let mut client = client(MOST_ENTRIES + 1);
     let range =
         client.store.query_in_pieces(Context::at(1, client.ms), &packed("xrange s - +"), &mut Vec::new());
@@ -161,7 +164,8 @@ fn a_long_stream_is_read_in_parts_and_dropped_elsewhere() {
     assert!(client.say("xread streams s s 0 0").starts_with("%1|$1|s|*100000|"));
     assert!(client.say("xreadgroup group g a streams s >").starts_with("%1|$1|s|*100000|"));
     assert!(client.say("xreadgroup group g a streams s >").starts_with("%1|$1|s|*1|"));
-    // Costs go by the range, not by the stream.
+    // The estimated cost depends on the requested range, not on the stream's length. A transaction of 500 small
+    // reads must therefore stay within the work limit.
     let few = [
         "xrange s 5 6",
         "xpending s g - + 3",
@@ -179,7 +183,7 @@ fn a_long_stream_is_read_in_parts_and_dropped_elsewhere() {
 }
 
 #[test]
-fn no_reply_of_a_write_is_too_long_to_relay() {
+fn stream_write_replies_stay_within_the_reply_size_limit() {
     let mut client = client(0);
     let add = |len| [&words("xadd s * f")[..], &[vec![b'v'; len].into()]].concat();
     assert_eq!(client.run(&add(MAX_VALUE - 32)), b"-ERR Elements are too large to be stored\r\n");
@@ -194,7 +198,7 @@ fn no_reply_of_a_write_is_too_long_to_relay() {
 }
 
 #[test]
-fn a_read_is_ready_unless_redis_would_block() {
+fn xread_and_xreadgroup_block_only_when_redis_would_block() {
     let mut client = client(1);
     client.say("set string v");
     client.say("xgroup create s late $");

@@ -1,9 +1,10 @@
-//! Level 2: what only Valkey has, and what older logs must not notice. `driver/tests/compare` has the rest.
+//! Tests of what feature level 2 adds: commands and options that only Valkey has, and changed behaviour that
+//! must not affect the replay of older logs. The other additions are tested in `driver/tests/compare`.
 
 use super::*;
 
 #[test]
-fn additions_of_valkey_answer_as_there() {
+fn valkey_only_commands_and_options_reply_as_in_valkey() {
     Client::at_level(2).check(&[
         ("set k v", "+OK|"),
         ("delifeq k w", ":0|"),
@@ -21,7 +22,7 @@ fn additions_of_valkey_answer_as_there() {
 }
 
 #[test]
-fn level_1_keeps_its_results() {
+fn behaviour_changes_of_feature_level_2_do_not_apply_at_level_1() {
     let mut clients = [1, 2].map(Client::at_level);
     for client in &mut clients {
         (1..=300).for_each(|id| _ = client.say(&format!("xadd s {id} f v")));
@@ -47,7 +48,7 @@ fn level_1_keeps_its_results() {
 }
 
 #[test]
-fn a_small_stream_counts_its_trees_from_level_2_on() {
+fn stream_memory_usage_includes_tree_overhead_from_feature_level_2() {
     let [old, new] = [1, 2].map(|level| {
         let mut client = Client::at_level(level);
         client.say("xadd s 1 f v");
@@ -61,7 +62,7 @@ fn a_small_stream_counts_its_trees_from_level_2_on() {
 }
 
 #[test]
-fn a_remembered_count_follows_each_change() {
+fn cached_pfcount_result_is_invalidated_by_every_write() {
     let mut client = Client::at_level(2);
     for round in 0..40 {
         let elements: Vec<_> = (0..100).map(|n| format!("{round}:{n}")).collect();

@@ -1,4 +1,5 @@
-//! Level 2: large commands run, and one that meets a ceiling has changed nothing.
+//! Tests of the configurable command limits of feature level 2. Large commands run if they are within the
+//! limits, and a command that exceeds a limit changes nothing.
 
 use super::*;
 use crate::kv::transaction;
@@ -6,7 +7,8 @@ use crate::replica::{Answer, MemoryLimit};
 
 const MIB: u64 = 1 << 20;
 
-/// With `proto-max-bulk-len`, `command-max-growth` and `command-max-work-ms`.
+/// Creates a client at feature level 2 with the given values for `proto-max-bulk-len`, `command-max-growth` and
+/// `command-max-work-ms`. A value of 0 selects the default.
 fn with(command_limits: [u64; 3]) -> Client {
     let (mut client, mut limit) = (Client::at_level(2), MemoryLimit::default());
     limit.command_limits[..3].copy_from_slice(&command_limits);
@@ -26,7 +28,7 @@ fn fill(client: &mut Client, command: &str, count: usize) {
 }
 
 #[test]
-fn cheap_commands_on_large_values_count_as_cheap() {
+fn cheap_commands_on_large_values_stay_within_the_work_limit() {
     let mut client = with([0, 0, 50]);
     client.check(&[("setbit bits 400000000 1", ":0|")]);
     fill(&mut client, "rpush queue", 100_000);
@@ -45,7 +47,7 @@ fn cheap_commands_on_large_values_count_as_cheap() {
 }
 
 #[test]
-fn a_transaction_beyond_a_ceiling_names_it_and_changes_nothing() {
+fn transaction_over_a_limit_is_rolled_back_and_its_error_names_the_setting() {
     let mut client = with([4 * MIB, 8 * MIB, 50]);
     client.say("setrange page 4000000 x");
     fill(&mut client, "rpush queue", 100_000);
@@ -64,7 +66,7 @@ fn a_transaction_beyond_a_ceiling_names_it_and_changes_nothing() {
 }
 
 #[test]
-fn a_command_beyond_a_ceiling_is_refused_before_its_work() {
+fn command_over_a_limit_changes_nothing_and_its_error_names_the_setting() {
     let mut client = with([MIB, MIB, 10]);
     fill(&mut client, "sadd set", 20_000);
     let before = client.store.digest();
@@ -80,16 +82,17 @@ fn a_command_beyond_a_ceiling_is_refused_before_its_work() {
 }
 
 #[test]
-fn a_session_runs_nothing_whose_reply_it_cannot_keep() {
+fn command_is_rejected_if_its_reply_is_too_large_for_a_session_to_store() {
     let mut client = with([0; 3]);
     client.say("setrange page 34000000 x");
     assert!(client.say("getdel page").contains("that ONCE can keep"));
     assert!(exec(&mut client, ["getdel page"]).starts_with("*1\r\n$34000001\r\n"));
 }
 
-/// A build without level 2 takes these for malformed, and all builds must agree.
+/// A build without feature level 2 treats these entries as malformed. Newer builds must do the same at level 1,
+/// or the replicas would diverge.
 #[test]
-fn level_1_runs_nothing_of_an_entry_with_a_longer_value_or_offset() {
+fn feature_level_1_rejects_the_whole_entry_if_a_value_or_offset_exceeds_8_mib() {
     let (mut client, long) = (Client::at_level(1), "x".repeat(8 << 20 | 1));
     for line in [
         "setbit k 67108864 1",
@@ -108,7 +111,7 @@ fn level_1_runs_nothing_of_an_entry_with_a_longer_value_or_offset() {
 }
 
 #[test]
-fn a_string_in_pages_behaves_as_one_without() {
+fn paged_string_gives_the_same_replies_and_digest_as_a_contiguous_string() {
     let mut paged = with([0; 3]);
     for line in [
         "setrange k 300000 abc",
@@ -139,14 +142,15 @@ fn a_string_in_pages_behaves_as_one_without() {
         "set k '' get",
         "getdel e",
     ] {
-        // A string of this length comes out of a snapshot without pages.
+        // Restoring from a snapshot stores a string of this length contiguously, which gives an unpaged copy to
+        // compare with.
         let mut flat = paged.restored();
         assert!(paged.say(line) == flat.say(line) && paged.store.digest() == flat.store.digest(), "{line}");
     }
 }
 
 #[test]
-fn long_strings_are_read_in_pieces_as_of_the_read() {
+fn long_string_reply_is_streamed_in_chunks_unaffected_by_later_writes() {
     let mut client = with([0; 3]);
     for line in ["get k", "getrange k 5 -2", "mget short k none k"] {
         client.check(&[("setrange k 9000000 abc", ":9000003|"), ("set short v", "+OK|")]);
@@ -167,7 +171,7 @@ fn long_strings_are_read_in_pieces_as_of_the_read() {
 }
 
 #[test]
-fn keys_and_streams_are_read_whole() {
+fn keys_and_stream_reads_have_no_fixed_count_limit_at_feature_level_2() {
     let mut client = with([0; 3]);
     fill(&mut client, "mset", 80_000);
     assert!(client.say("keys *").starts_with("*40000|"));
@@ -180,7 +184,7 @@ fn keys_and_streams_are_read_whole() {
 }
 
 #[test]
-fn a_long_element_among_short_ones_makes_its_commands_heavy() {
+fn one_large_list_element_increases_the_work_estimate_of_pop_and_lindex() {
     let mut client = with([0; 3]);
     fill(&mut client, "rpush queue", 10_000);
     exec(&mut client, [format!("rpush queue {}", "x".repeat(17 << 20))]);
@@ -196,7 +200,7 @@ fn a_long_element_among_short_ones_makes_its_commands_heavy() {
 }
 
 #[test]
-fn a_cache_takes_writes_behind_a_value_that_passes_its_overdraft() {
+fn evicting_store_accepts_writes_after_one_value_far_exceeds_maxmemory() {
     let (mut client, mut limit) = (Client::at_level(2), MemoryLimit::default());
     (limit.bytes, limit.evicts) = (MIB, true);
     client.store.limit_memory(limit);
@@ -207,9 +211,10 @@ fn a_cache_takes_writes_behind_a_value_that_passes_its_overdraft() {
 }
 
 #[test]
-fn a_consumer_in_a_transaction_gets_all_entries_or_the_transaction_fails() {
+fn group_read_in_a_transaction_returns_all_entries_or_aborts_from_level_3() {
     let entry = format!("xadd s * job {}", "x".repeat(MIB as usize - 100));
-    // A reply may have 16 MiB here. Alone, these commands stop at half of that.
+    // The reply limit is 16 MiB here. Outside a transaction, and at feature level 2, these commands stop at
+    // half of that limit, which is after 9 entries.
     for (level, entries, expected) in [(3, 12, "*12\r\n"), (3, 20, "-EXECABORT"), (2, 12, "*9\r\n")] {
         for read in [
             "xreadgroup group new c streams s >",

@@ -1,10 +1,11 @@
-//! What a client sees: every reply and error to the byte.
+//! Checks replies and errors byte for byte, mostly against the cases in `commands.txt`. Also pins the encoding
+//! of commands in the log.
 
 use super::*;
 use crate::kv::{COMMANDS, CommandError, transaction, versions};
 
 #[test]
-fn replies_are_redis_own_to_the_byte() {
+fn command_replies_match_those_recorded_from_redis_byte_for_byte() {
     let mut client = Client::new();
     let mut checked = 0;
     for (number, line) in include_str!("commands.txt").lines().enumerate() {
@@ -15,7 +16,8 @@ fn replies_are_redis_own_to_the_byte() {
             continue;
         }
         if let Some(ms) = line.strip_prefix("pass ") {
-            // Nothing is taken out: what is dead is dead before that.
+            // Advance the time without removing any keys. An expired key must be invisible even before it is
+            // removed.
             client.tick(ms.trim().parse().unwrap(), 0);
             continue;
         }
@@ -28,9 +30,10 @@ fn replies_are_redis_own_to_the_byte() {
     assert!(checked > 150);
 }
 
-/// The simulator's model replays this table too. Commands of later levels test their replies in their own files.
+/// The simulator's model replays `commands.txt` too. Commands of higher feature levels have reply tests in
+/// their own files.
 #[test]
-fn every_command_of_level_0_is_in_the_table_of_replies() {
+fn every_command_of_feature_level_0_has_a_case_in_commands_txt() {
     for command in COMMANDS.iter().filter(|command| command.level() == 0) {
         let begins =
             |line: &str| line.split(' ').next().is_some_and(|word| word.eq_ignore_ascii_case(command.name));
@@ -39,7 +42,7 @@ fn every_command_of_level_0_is_in_the_table_of_replies() {
 }
 
 #[test]
-fn trap_incr_takes_no_spaces_and_no_noise_around_a_number() {
+fn trap_incr_rejects_integers_with_spaces_or_in_non_canonical_form() {
     let mut client = Client::new();
     let error = b"-ERR value is not an integer or out of range\r\n";
     for bad in [" 1", "1 ", "+1", "01", "-0", "0x1", "1\n", "1\0", "-", "\u{661}"] {
@@ -57,7 +60,7 @@ fn trap_incr_takes_no_spaces_and_no_noise_around_a_number() {
 }
 
 #[test]
-fn values_and_keys_are_any_bytes() {
+fn keys_and_values_are_binary_safe() {
     let mut client = Client::new();
     let all: Bytes = (0..=255_u8).collect();
     assert_eq!(client.run(&[Bytes::from("SET"), all.clone(), all.clone()]), b"+OK\r\n");
@@ -66,7 +69,7 @@ fn values_and_keys_are_any_bytes() {
 }
 
 #[test]
-fn an_unknown_command_shows_the_beginning_of_its_arguments_on_one_line() {
+fn unknown_command_error_quotes_truncated_arguments_on_a_single_line() {
     let mut client = Client::new();
     let unknown = [Bytes::from("a\r\nb"), Bytes::from("x\ny\0z"), Bytes::from_static(b"\xff")];
     assert_eq!(
@@ -91,8 +94,8 @@ fn an_unknown_command_shows_the_beginning_of_its_arguments_on_one_line() {
 }
 
 #[test]
-fn packed_commands_stay_as_the_log_has_them() {
-    // A log is read by later builds: these bytes may never mean anything else.
+fn log_encoding_of_commands_matches_the_released_bytes() {
+    // Later releases replay logs that contain these bytes, so their meaning must never change.
     assert_eq!(&packed("set k val")[..], b"\x01\x00\x01k\x03val");
     assert_eq!(&packed("set k val nx get keepttl")[..], b"\x01\x0d\x01k\x03val");
     assert_eq!(&packed("set k val xx")[..], b"\x01\x02\x01k\x03val");
@@ -160,9 +163,9 @@ fn packed_commands_stay_as_the_log_has_them() {
     assert_eq!(transaction(&[], &[get]), Call::Read(Bytes::from_static(b"\xc0\x00\x03\x81\x01k")));
 }
 
-/// Counterexample: without a node, HSET was answered as an unknown opcode.
+/// Regression test: a store that was used without a node answered HSET with an "unknown opcode" error.
 #[test]
-fn a_store_and_a_log_at_the_newest_version_know_collections() {
+fn hset_works_on_a_new_store_and_a_replayed_log_at_the_newest_version() {
     use crate::kv::{Call, KvStore, parse};
     use crate::raft::{DiskId, Recovered, testing::configuration};
     use crate::replica::{Context, Replay, Replica, StateMachine};

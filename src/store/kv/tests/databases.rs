@@ -1,4 +1,5 @@
-//! Commands with a prefix, and the commands that name a database.
+//! Tests of multiple databases: the prefix that selects the database of an encoded command, and commands such
+//! as MOVE, COPY and SWAPDB that take a database number.
 
 use super::*;
 use crate::kv::{CommandInfo, Prefix, may_join, pipeline, transaction, versions};
@@ -8,7 +9,8 @@ fn database(number: &str) -> Prefix {
     Prefix::select(&words(&format!("select {number}"))).unwrap()
 }
 
-/// Encodes a line of the form `3 get k` for level 1, in the database that it begins with.
+/// Encodes a line such as `3 get k` for feature level 1. The first word is the number of the database in which
+/// the command runs.
 fn call(line: &str) -> Call {
     let (number, command) = line.split_once(' ').unwrap();
     let (argv, space) = (words(command), &mut BytesMut::new());
@@ -51,7 +53,7 @@ fn watch(client: &mut Client, number: &str, key: &'static str) -> (Bytes, u64) {
 const SAME: &str = "-ERR source and destination objects are the same|";
 
 #[test]
-fn a_prefix_has_two_bytes_and_database_0_has_none() {
+fn database_prefix_takes_two_bytes_and_is_omitted_for_database_0() {
     assert_eq!(bytes("0 get k"), packed("get k"));
     assert_eq!(&bytes("15 get k")[..], b"\xc7\x0f\x81\x01k");
     let for_resp2 = database("2").with_resp2(true).wrap(call("0 flushdb"), &mut BytesMut::new());
@@ -59,7 +61,7 @@ fn a_prefix_has_two_bytes_and_database_0_has_none() {
 }
 
 #[test]
-fn keys_move_between_databases_with_their_deadlines() {
+fn move_copy_and_swapdb_preserve_ttls_across_databases() {
     check(
         &mut Client::at_level(1),
         &[
@@ -90,7 +92,7 @@ fn keys_move_between_databases_with_their_deadlines() {
 }
 
 #[test]
-fn wrong_numbers_of_databases_get_the_errors_of_redis() {
+fn invalid_database_indexes_return_the_same_errors_as_redis() {
     Client::at_level(1).check(&[
         ("move k x", "-ERR value is not an integer or out of range|"),
         ("move k 16", "-ERR DB index is out of range|"),
@@ -103,7 +105,7 @@ fn wrong_numbers_of_databases_get_the_errors_of_redis() {
 }
 
 #[test]
-fn events_name_their_database() {
+fn keyspace_event_channels_contain_the_database_number() {
     let mut client = Client::at_level(1);
     client.store.keep_published(Some(b"AnE"));
     for line in ["1 set a 1", "1 move a 2", "2 copy a b db 3", "2 swapdb 2 3", "2 flushdb", "0 flushall"] {
@@ -116,7 +118,7 @@ fn events_name_their_database() {
 }
 
 #[test]
-fn below_level_1_a_prefix_is_an_unknown_opcode() {
+fn database_prefix_is_an_unknown_opcode_below_feature_level_1() {
     let unknown = |opcode| format!("-ERR no command of this version has the opcode {opcode}|");
     let mut client = Client::new();
     client.store.limit_memory(MemoryLimit::new(1, false));
@@ -135,7 +137,7 @@ fn below_level_1_a_prefix_is_an_unknown_opcode() {
 }
 
 #[test]
-fn a_malformed_prefix_runs_nothing() {
+fn command_with_a_malformed_database_prefix_fails_without_running() {
     let mut client = Client::at_level(1);
     let set = packed("set k v");
     let (joined, Call::Write(all) | Call::Read(all)) =
@@ -197,7 +199,7 @@ fn a_transaction_watches_keys_of_several_databases() {
         ("0 swapdb 1 3", false),
         ("0 swapdb 0 1", false),
     ] {
-        // One entry writes both keys, so only their databases tell them apart.
+        // A single log entry writes both keys, so they get the same version and differ only in their database.
         send(&mut client, exec(&[], &["0 flushall", "0 set k zero", "1 set k one"]));
         let watched = ["0", "1", "2"].map(|number| watch(&mut client, number, "k"));
         send(&mut client, call(change));
@@ -210,7 +212,7 @@ fn a_transaction_watches_keys_of_several_databases() {
 }
 
 #[test]
-fn costs_follow_a_value_through_the_databases() {
+fn transaction_cost_estimate_tracks_values_across_swapdb_move_and_copy() {
     let mut client = Client::at_level(1);
     check(&mut client, &[("1 setrange long 4000000 x", ":4000001|")]);
     assert!(
@@ -229,7 +231,7 @@ fn costs_follow_a_value_through_the_databases() {
 }
 
 #[test]
-fn questions_about_a_command_look_behind_its_prefix() {
+fn functions_that_inspect_an_encoded_command_skip_its_database_prefix() {
     assert!(!KvStore::prolongs(&bytes("1 del k")) && KvStore::prolongs(&bytes("1 persist k")));
     assert_eq!(KvStore::words(&bytes("1 copy a b replace db 2")), ["COPY", "a", "b", "DB", "2", "REPLACE"]);
     assert_eq!(crate::kv::table::first_key(&bytes("1 set k v")), Some(&b"k"[..]));

@@ -1,10 +1,14 @@
-//! Dates, and lifetimes beside them, from cluster version 3 on.
+//! Tests of absolute expiry times ("dates", as set by EXPIREAT) and relative TTLs when wall clocks change.
+//!
+//! From cluster version 3 on, the store distinguishes the two: a date follows Unix time, while a TTL follows
+//! log time, which ignores changes of the wall clocks.
 
 use super::*;
 use crate::kv::pipeline;
 use crate::replica::{RestoreError, Restorer};
 
-/// A client of a store that tells dates apart, at log time 1,000,000.
+/// Creates a client whose store distinguishes absolute expiry times from TTLs. Log time and Unix time both
+/// start at 1,000,000 ms.
 fn raised() -> Client {
     let mut client = Client::new();
     assert!(client.store.correct_unix_time(0));
@@ -12,13 +16,13 @@ fn raised() -> Client {
 }
 
 #[test]
-fn a_date_follows_the_clocks_and_a_lifetime_does_not() {
+fn clock_change_affects_absolute_expiry_times_but_not_relative_ttls() {
     let mut client = raised();
     client.say("SET date v PXAT 1005000");
     client.say("SET life v PX 5000");
     client.say("SET other v");
     assert_eq!(client.say("PEXPIREAT other 1005000"), ":1|");
-    // Clocks are set back by 2 s: Unix time is 998,000.
+    // The wall clocks move back by 2 s, so Unix time becomes 998,000 while log time stays at 1,000,000.
     assert!(client.store.correct_unix_time(-2_000));
     assert_eq!((client.say("PTTL date"), client.say("PTTL life")), (":7000|".into(), ":5000|".into()));
     assert_eq!(client.say("PEXPIRETIME date"), ":1005000|");
@@ -32,11 +36,12 @@ fn a_date_follows_the_clocks_and_a_lifetime_does_not() {
 }
 
 #[test]
-fn the_later_of_a_date_and_a_lifetime_is_known() {
+fn expire_gt_and_lt_compare_absolute_expiry_times_with_relative_ttls() {
     let mut client = raised();
     assert!(client.store.correct_unix_time(-2_000));
     client.say("SET k v PX 5000");
-    // In 4999 ms, and in 5001.
+    // Unix time is 998,000, so these expiry times are 4,999 ms and 5,001 ms away: just before and just after
+    // the TTL of 5,000 ms ends.
     assert_eq!(client.say("PEXPIREAT k 1002999 GT"), ":0|");
     assert_eq!(client.say("PEXPIREAT k 1003001 GT"), ":1|");
     assert_eq!(client.say("PEXPIRE k 5001 LT"), ":0|");
@@ -45,7 +50,8 @@ fn the_later_of_a_date_and_a_lifetime_is_known() {
     assert_eq!(client.store.len(), 0);
 }
 
-/// The clocks were ahead for a moment, and many keys died.
+/// The wall clocks briefly jump ahead, which expires many keys. Checks that these keys do not reappear when the
+/// clocks are corrected.
 pub(super) fn what_died_at_a_date_stays_dead_when_the_clocks_are_set_back() {
     let mut client = raised();
     for n in 0..20 {
@@ -64,7 +70,7 @@ pub(super) fn what_died_at_a_date_stays_dead_when_the_clocks_are_set_back() {
 }
 
 #[test]
-fn the_dead_stay_dead() {
+fn expired_keys_do_not_reappear_when_the_clock_moves_back() {
     what_died_at_a_date_stays_dead_when_the_clocks_are_set_back();
     quorate_core::planted::assert_fails(
         "dates-live-twice",
@@ -72,10 +78,10 @@ fn the_dead_stay_dead() {
     );
 }
 
-/// Seed 7 of the lifetimes: a node that had loaded a snapshot kept the offset 0, because some dates had
-/// come by that.
+/// Regression test, found by seed 7 of the TTL simulation. After loading a snapshot, a node refused its
+/// negative clock offset and kept the offset 0, because under the offset 0 some keys appeared to have expired.
 #[test]
-fn a_restored_store_takes_the_offset_that_it_had() -> Result<(), RestoreError> {
+fn restored_store_accepts_the_negative_clock_offset_of_the_original() -> Result<(), RestoreError> {
     let mut client = raised();
     assert!(client.store.correct_unix_time(-60_000));
     client.say("SET k v PXAT 950000");
@@ -90,9 +96,10 @@ fn a_restored_store_takes_the_offset_that_it_had() -> Result<(), RestoreError> {
     Ok(())
 }
 
-/// Data of release 0.1.0 has Unix times for deadlines, and log time was Unix time.
+/// In release 0.1.0, log time was Unix time, and all expiry times were stored alike. After the upgrade, such
+/// expiry times follow log time, so a clock change does not affect them.
 #[test]
-fn deadlines_from_before_the_raise_stay_what_they_were() {
+fn expiry_times_set_before_the_version_upgrade_ignore_clock_changes() {
     let mut client = Client::new();
     client.say("SET old v PXAT 1005000");
     client.say("SET life v PX 5000");
@@ -102,7 +109,7 @@ fn deadlines_from_before_the_raise_stay_what_they_were() {
 }
 
 #[test]
-fn only_what_asks_whether_a_key_lives_prolongs_its_life() {
+fn only_writes_that_depend_on_a_live_key_count_as_extending_its_ttl() {
     let prolongs = |line: &str| match parse(&words(line)) {
         Ok(Call::Write(packed)) => KvStore::prolongs(&packed),
         other => panic!("{line}: {other:?}"),

@@ -1,9 +1,9 @@
-//! The keyspace events of each kind of write.
+//! Tests of the keyspace notifications that each kind of write publishes.
 
 use super::*;
 
 #[test]
-fn writes_publish_the_events_of_redis_at_every_level() {
+fn writes_publish_the_same_keyspace_events_as_redis_at_every_feature_level() {
     let script: [(&str, &[&str]); 13] = [
         ("set a 1 ex 100", &["new a", "set a", "expire a"]),
         ("set a 1 nx", &[]),
@@ -28,7 +28,7 @@ fn writes_publish_the_events_of_redis_at_every_level() {
 }
 
 #[test]
-fn a_write_that_finds_an_expired_key_publishes_that_first() {
+fn write_to_an_expired_key_publishes_the_expired_event_first() {
     let mut client = Client::new();
     client.check(&[("set a 1 px 5", "+OK|"), ("set b 1 px 5", "+OK|")]);
     client.tick(5, 0);

@@ -1,4 +1,5 @@
-//! Keys that die: the index of deadlines, pieces, snapshots, and what reads see.
+//! Tests of key expiry: the index of expiry times, the removal of expired keys in batches, snapshots, and what
+//! reads see.
 
 use super::*;
 use crate::replica::Restorer;
@@ -25,8 +26,8 @@ fn random_command(rng: &mut Rng) -> String {
 }
 
 #[test]
-fn the_index_of_deadlines_is_that_of_the_records_whatever_happens() {
-    // Hashes of few bits: keys share places.
+fn expiry_index_matches_the_stored_keys_after_random_commands() {
+    // The smaller masks leave only a few bits of each key's hash, which forces hash collisions.
     for mask in [u64::MAX, 7, 0] {
         let mut client = Client::new();
         client.store.hasher.mask = mask;
@@ -48,7 +49,7 @@ fn the_index_of_deadlines_is_that_of_the_records_whatever_happens() {
 }
 
 #[test]
-fn dead_keys_are_taken_out_in_pieces_and_are_dead_before_that() {
+fn expired_keys_are_removed_in_batches_and_are_invisible_until_then() {
     let mut client = Client::new();
     for n in 0..100 {
         client.say(&format!("set k{n} v px {}", 10 + n % 3));
@@ -65,7 +66,7 @@ fn dead_keys_are_taken_out_in_pieces_and_are_dead_before_that() {
 }
 
 #[test]
-fn a_key_that_is_written_after_its_death_is_a_new_one() {
+fn writing_to_an_expired_key_creates_a_new_key_without_a_ttl() {
     for write in ["setnx k w", "set k w nx", "append k w", "msetex 1 k w nx", "set k w ifne v"] {
         let mut client = Client::new();
         client.say("set k v px 10");
@@ -79,7 +80,7 @@ fn a_key_that_is_written_after_its_death_is_a_new_one() {
 }
 
 #[test]
-fn deadlines_survive_a_snapshot() {
+fn expiry_times_survive_a_snapshot_and_restore() {
     let mut client = Client::new();
     for n in 0..200 {
         client.say(&format!("set k{n} v px {}", 1 + n));
@@ -90,7 +91,8 @@ fn deadlines_survive_a_snapshot() {
     let mut store = restorer.finish().unwrap();
     assert_eq!(store.deadlines(), client.store.deadlines());
     assert_eq!(store.digest(), client.store.digest());
-    // A replica tells it the time.
+    // A restored store does not know the current time. In a real node, the replica supplies the time through
+    // this call.
     store.expire(client.context(), 0);
     let mut again = Client { store, ..Client { store: KvStore::empty(0), ..client } };
     assert_eq!(again.say("exists k48 k49 k50"), ":1|");
@@ -99,7 +101,7 @@ fn deadlines_survive_a_snapshot() {
 }
 
 #[test]
-fn how_long_is_told_by_the_asked_node_and_whether_by_the_log() {
+fn pttl_uses_the_local_node_time_but_key_existence_uses_log_time() {
     let mut client = Client::new();
     client.say("set k v px 1000");
     let ask = |line: &str, now_ms: u64| {
@@ -114,9 +116,10 @@ fn how_long_is_told_by_the_asked_node_and_whether_by_the_log() {
     assert_eq!(ask("pexpiretime k", 1_005_000), ":1001000\r\n");
 }
 
-/// A read may not see a source expire while an earlier entry, which copies it, is not committed.
+/// A command that copies from a key must count as extending that key's life. Otherwise a read could see the
+/// source key as expired while an earlier, uncommitted entry still copies its value.
 #[test]
-fn each_command_that_copies_another_key_prolongs_it() {
+fn commands_that_copy_a_source_key_count_as_extending_its_ttl() {
     for line in [
         "pfmerge to from",
         "geosearchstore to from fromlonlat 0 0 byradius 1 km",

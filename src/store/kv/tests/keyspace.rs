@@ -1,4 +1,5 @@
-//! Commands about many keys: bounds, choices, and what FLUSHALL leaves behind.
+//! Tests of commands on the keyspace, such as RANDOMKEY, KEYS and FLUSHALL, and of commands that modify part of
+//! a string, such as SETRANGE and SETBIT.
 
 use super::*;
 use crate::kv::store::Garbage;
@@ -15,7 +16,7 @@ fn random_key(store: &KvStore, draw: u64) -> Vec<u8> {
 }
 
 #[test]
-fn a_random_key_is_any_and_the_same_for_the_same_number() {
+fn randomkey_covers_the_keyspace_and_is_deterministic_for_a_given_seed() {
     for keys in [1, 2, 50, 600] {
         let mut client = Client::new();
         (0..keys).for_each(|n| drop(client.say(&format!("set k{n} v"))));
@@ -25,7 +26,8 @@ fn a_random_key_is_any_and_the_same_for_the_same_number() {
             assert_eq!(key, random_key(&client.store, draw));
             *seen.entry(key).or_default() += 1;
         }
-        // With 30 draws a key even a chance of a third of the fair one leaves few out.
+        // There are 30 draws per key, so almost every key appears even if the sampling gives some keys only a
+        // third of the uniform probability.
         assert!(seen.len() as u64 >= keys - keys / 100, "{} of {keys}", seen.len());
         assert!(seen.values().all(|&times| times < 200));
     }
@@ -33,7 +35,7 @@ fn a_random_key_is_any_and_the_same_for_the_same_number() {
 }
 
 #[test]
-fn only_a_random_key_needs_a_number() {
+fn deterministic_commands_get_no_random_seed() {
     for line in ["get k", "dbsize", "set k v", "keys *"] {
         let call = parse(&words(line)).unwrap();
         assert_eq!(call.clone().drawing(|| 7), call);
@@ -41,7 +43,7 @@ fn only_a_random_key_needs_a_number() {
 }
 
 #[test]
-fn keys_are_listed_whole_or_not_at_all() {
+fn keys_command_returns_all_matches_or_fails_at_its_limits() {
     let mut client = Client::new();
     for n in 0..MAX_LISTED_KEYS {
         client.put(format!("key:{n}").as_bytes(), b"v", 0);
@@ -59,7 +61,7 @@ fn keys_are_listed_whole_or_not_at_all() {
 }
 
 #[test]
-fn keys_reply_is_bounded() {
+fn keys_command_fails_if_its_reply_exceeds_the_size_limit() {
     let mut client = Client::new();
     let mut last = Vec::new();
     for n in 0..256_u16 {
@@ -75,7 +77,7 @@ fn keys_reply_is_bounded() {
 }
 
 #[test]
-fn a_flushed_tree_is_handed_over_whole_and_once() {
+fn flushall_hands_the_old_keys_to_background_cleanup_exactly_once() {
     let mut client = Client::new();
     assert!(client.store.take_garbage().is_none());
     client.say("flushall");
@@ -93,7 +95,7 @@ fn a_flushed_tree_is_handed_over_whole_and_once() {
 }
 
 #[test]
-fn a_view_outlives_what_is_flushed() {
+fn snapshot_view_keeps_its_keys_after_flushall() {
     let mut client = Client::new();
     client.say("mset a 1 b 2");
     let (view, whole) = (client.store.view(), read_all(client.store.view(), 10));
@@ -103,7 +105,7 @@ fn a_view_outlives_what_is_flushed() {
 }
 
 #[test]
-fn what_is_renamed_and_copied_keeps_its_deadline() {
+fn rename_and_copy_preserve_the_expiry_time() {
     for (line, from) in [("rename k to", None), ("renamenx k to", None), ("copy k to", Some(9_999_999))] {
         let mut client = Client::new();
         client.put(b"k", b"1", 9_999_999);
@@ -114,14 +116,14 @@ fn what_is_renamed_and_copied_keeps_its_deadline() {
 }
 
 #[test]
-fn a_patched_value_is_what_an_array_would_be_and_its_digest_is_kept() {
+fn setrange_and_setbit_match_a_byte_array_model_and_keep_the_digest_correct() {
     let mut rng = Rng::new(17);
     for round in 0..40 {
         let mut client = Client::new();
         let mut expected: Vec<u8> = Vec::new();
         let mut views = Vec::new();
         for _ in 0..40 {
-            // Around the ends of the digest's blocks, too.
+            // Some offsets are chosen near multiples of 1,024, which are the boundaries of the digest's blocks.
             let at = match rng.below(3) {
                 0 => rng.below(6_000),
                 1 => (rng.below(5) * 1024).saturating_sub(rng.below(40)),
@@ -152,7 +154,7 @@ fn a_patched_value_is_what_an_array_would_be_and_its_digest_is_kept() {
 }
 
 #[test]
-fn a_value_is_made_no_longer_than_its_limit() {
+fn setrange_and_setbit_cannot_grow_a_value_beyond_the_size_limit() {
     let mut client = Client::new();
     let longest = MAX_VALUE - 1;
     assert_eq!(client.say(&format!("setrange k {longest} x")), ":8388608|");
@@ -164,7 +166,7 @@ fn a_value_is_made_no_longer_than_its_limit() {
     }
     assert_eq!(client.store.digest(), digest);
     assert_eq!(client.say("setbit k 67108863 1"), ":0|");
-    // A packed command that no parser wrote.
+    // The store must check the offset too. Build the encoded commands by hand to bypass the parser's check.
     for offset in [67_108_864_u64, u64::MAX] {
         use crate::kv::encoding::Packer;
         let mut out = Vec::new();
@@ -180,8 +182,8 @@ fn a_value_is_made_no_longer_than_its_limit() {
 }
 
 #[test]
-fn the_arguments_of_bit_commands_are_checked_whether_the_key_is_there_or_not() {
-    // Redis 7.0 answers as for any absent key; it does this from 7.2 on.
+fn bitcount_and_bitpos_validate_arguments_even_if_the_key_is_missing() {
+    // This matches Redis 7.2 and later. Redis 7.0 skips the validation if the key is missing.
     let mut client = Client::new();
     assert_eq!(client.say("bitcount none a b"), "-ERR value is not an integer or out of range|");
     assert_eq!(client.say("bitcount none 1"), "-ERR syntax error|");

@@ -1,4 +1,6 @@
-//! Long listings: their views, and where they have to be written at once.
+//! Tests of commands that list many elements, such as LRANGE and HGETALL. A long reply is streamed in chunks
+//! from a frozen view of the collection. Where streaming is impossible, as in a transaction, the size of the
+//! reply is limited.
 
 use super::*;
 use crate::codec::resp::{Downgrade, is_whole_reply};
@@ -8,7 +10,7 @@ use crate::replica::Answer;
 
 const LEN: usize = 10_000;
 
-/// A large collection of each type, under the first letter of its commands.
+/// Creates a store with a large list `l`, set `s`, hash `h` and sorted set `z`, each with `LEN` elements.
 fn filled() -> Client {
     let mut client = Client::at_level(1);
     let all = |each: fn(usize) -> String| (0..LEN).map(each).collect::<Vec<_>>().join(" ");
@@ -25,7 +27,8 @@ fn at_once(client: &Client, query: &[u8]) -> Vec<u8> {
     out
 }
 
-/// A short reply, or the view of a long one.
+/// Runs a query. Returns `Ok` with the reply if it is complete, or `Err` with the view from which a long reply
+/// is streamed.
 #[deny(clippy::wildcard_enum_match_arm)]
 fn ask(client: &Client, query: &[u8]) -> Result<Vec<u8>, Box<dyn View>> {
     let mut out = b"before".to_vec();
@@ -40,7 +43,8 @@ fn ask(client: &Client, query: &[u8]) -> Result<Vec<u8>, Box<dyn View>> {
     }
 }
 
-/// The pieces of a view. Each has about 1,000 bytes at most, and ends between elements.
+/// Reads all chunks of a streamed reply. Asserts that each chunk has at most about 1,000 bytes and ends at an
+/// element boundary.
 fn chunks(mut view: Box<dyn View>) -> Vec<Vec<u8>> {
     let (mut all, mut chunk) = (Vec::new(), Vec::new());
     while view.read(1_000, &mut chunk) {
@@ -52,7 +56,7 @@ fn chunks(mut view: Box<dyn View>) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn the_pieces_are_the_reply_as_of_the_query_whatever_is_written_meanwhile() {
+fn streamed_reply_reflects_the_state_at_query_time_despite_later_writes() {
     let mut client = filled();
     let lines = [
         "lrange l 0 -1",
@@ -79,7 +83,7 @@ fn the_pieces_are_the_reply_as_of_the_query_whatever_is_written_meanwhile() {
 }
 
 #[test]
-fn short_replies_and_errors_need_no_view() {
+fn short_replies_and_errors_are_not_streamed_in_chunks() {
     let client = filled();
     for line in ["lrange l 100 199", "lrange none 0 -1", "lrange s 0 -1", "zrange z 0 99", "get l", "llen l"]
     {
@@ -90,7 +94,7 @@ fn short_replies_and_errors_need_no_view() {
 }
 
 #[test]
-fn a_few_long_elements_come_one_by_one() {
+fn large_list_elements_are_streamed_one_per_chunk() {
     let mut client = Client::at_level(1);
     client.say(&format!("rpush l {}", format!("{} ", "x".repeat(30_000)).repeat(3)));
     let (mut view, mut chunk) = (ask(&client, &packed("lrange l 0 -1")).unwrap_err(), Vec::new());
@@ -99,7 +103,7 @@ fn a_few_long_elements_come_one_by_one() {
 }
 
 #[test]
-fn a_piece_passes_a_bounded_number_of_expired_fields() {
+fn streamed_hgetall_skips_a_bounded_number_of_expired_fields_per_chunk() {
     let mut client = filled();
     let fields: Vec<String> = (5..LEN).map(|n| format!("f{n}")).collect();
     client.say(&format!("hpexpire h 10 fields {} {}", fields.len(), fields.join(" ")));
@@ -113,7 +117,7 @@ fn a_piece_passes_a_bounded_number_of_expired_fields() {
 }
 
 #[test]
-fn a_long_listing_ends_a_pipeline_and_is_the_only_reply_when_it_is_first() {
+fn read_pipeline_stops_before_a_long_reply_which_is_then_answered_alone() {
     let client = filled();
     let reads = ["llen l", "lrange l 0 0", "lrange l 0 -1", "llen l"].map(packed);
     let all = pipeline(&reads, &mut BytesMut::new());
@@ -124,7 +128,7 @@ fn a_long_listing_ends_a_pipeline_and_is_the_only_reply_when_it_is_first() {
 }
 
 #[test]
-fn a_listing_above_16_mib_is_refused_unwritten_where_it_cannot_come_in_pieces() {
+fn lrange_over_16_mib_fails_without_allocating_if_it_cannot_be_streamed() {
     let mut client = Client::at_level(1);
     let element = Bytes::from(vec![b'x'; MAX_REPLY / 16]);
     (0..17).for_each(|_| _ = client.run(&["rpush".into(), "l".into(), element.clone()]));
@@ -140,9 +144,9 @@ fn a_listing_above_16_mib_is_refused_unwritten_where_it_cannot_come_in_pieces() 
     assert!(ask(&client, &query).is_err());
 }
 
-/// A follower could not relay the reply, and the elements would be lost.
+/// A follower could not relay such a long reply to its client, so the popped elements would be lost.
 #[test]
-fn no_pop_removes_more_than_a_reply_can_hold() {
+fn pop_fails_and_removes_nothing_if_its_reply_would_be_too_long() {
     for (add, pop) in [("rpush k", "lpop k 3"), ("sadd k", "spop k 3"), ("zadd k 0", "zpopmin k 3")] {
         let mut client = Client::at_level(1);
         ["a", "b", "c"].iter().for_each(|it| _ = client.say(&format!("{add} {}", it.repeat(6 << 20))));

@@ -1,4 +1,4 @@
-//! `maxmemory`, and the counters.
+//! Tests of `maxmemory`, the eviction policies, and the counters for memory use, hits, misses and removed keys.
 
 use super::*;
 use crate::kv::{pipeline, transaction};
@@ -14,7 +14,7 @@ fn applied(client: &mut Client, (Call::Write(packed) | Call::Read(packed)): Call
 }
 
 #[test]
-fn above_the_limit_only_what_adds_no_data_runs() {
+fn above_maxmemory_only_commands_that_add_no_data_are_accepted() {
     let mut client = Client::new();
     client.store.limit_memory(MemoryLimit::new(98, false));
     let replies =
@@ -39,7 +39,7 @@ fn above_the_limit_only_what_adds_no_data_runs() {
 }
 
 #[test]
-fn keys_that_expire_soonest_are_evicted_at_most_64_for_a_command() {
+fn eviction_removes_soonest_expiring_keys_first_and_at_most_64_per_command() {
     let mut client = Client::new();
     client.say("set stays 1");
     (100..200).for_each(|n| drop(client.say(&format!("set {n} v ex {n}"))));
@@ -52,7 +52,7 @@ fn keys_that_expire_soonest_are_evicted_at_most_64_for_a_command() {
 }
 
 #[test]
-fn the_counted_size_is_that_of_a_recount_and_of_a_restored_store() {
+fn tracked_memory_usage_matches_a_recount_and_a_restored_store() {
     let lines = [
         "set K V",
         "set K V px 5",
@@ -88,7 +88,8 @@ fn the_counted_size_is_that_of_a_recount_and_of_a_restored_store() {
     }
 }
 
-/// A full cache of so many keys with 100 bytes of value.
+/// Creates a store that is exactly at its `maxmemory` limit under the eviction policy `policy`. The store holds
+/// `keys` keys, each with a 100-byte value and a TTL.
 fn cache(policy: &str, keys: usize) -> Client {
     let mut client = Client::at_level(1);
     (0..keys).for_each(|n| drop(client.say(&format!("set {n} {n:0100} ex 1000"))));
@@ -97,7 +98,8 @@ fn cache(policy: &str, keys: usize) -> Client {
     client
 }
 
-/// Does a leader's part before writes of so many bytes. Returns whether that took an entry.
+/// Acts as the leader: chooses keys to evict ahead of writes that will add `coming` bytes, and applies the
+/// resulting log entry. Returns whether such an entry was needed.
 fn nominate(client: &mut Client, coming: i64) -> bool {
     let mut reads = Vec::new();
     client.store.take_reads(&mut reads);
@@ -109,7 +111,7 @@ fn nominate(client: &mut Client, coming: i64) -> bool {
 }
 
 #[test]
-fn a_cache_takes_writes_while_it_works_off_a_long_value_or_a_lower_limit() {
+fn writes_succeed_while_eviction_catches_up_with_a_large_value_or_lower_limit() {
     for policy in ["volatile-ttl", "allkeys-lru", "volatile-lfu", "allkeys-random"] {
         let mut client = cache(policy, 10_000);
         client.check(&[("setrange long 499999 x", ":500000|"), ("set short v ex 5000", "+OK|")]);
@@ -121,7 +123,7 @@ fn a_cache_takes_writes_while_it_works_off_a_long_value_or_a_lower_limit() {
 }
 
 #[test]
-fn writes_are_refused_when_evictions_fall_far_behind_or_nothing_may_go() {
+fn writes_fail_with_oom_if_eviction_lags_far_behind_or_no_key_is_evictable() {
     let mut client = cache("volatile-lru", 1_000);
     let taken = (0..9).filter(|n| client.say(&format!("setrange long:{n} 8000000 x")) != OOM).count();
     assert_eq!(taken, 5);
@@ -130,7 +132,7 @@ fn writes_are_refused_when_evictions_fall_far_behind_or_nothing_may_go() {
 }
 
 #[test]
-fn lru_keeps_what_was_read_last_and_lfu_what_was_read_often() {
+fn lru_keeps_recently_read_keys_and_lfu_keeps_frequently_read_keys() {
     let kept = ["allkeys-lru", "allkeys-lfu"].map(|policy| {
         let mut client = cache(policy, 1_000);
         (0..2_000).for_each(|n| drop(client.say(&format!("get {}", n % 100))));
@@ -146,7 +148,7 @@ fn lru_keeps_what_was_read_last_and_lfu_what_was_read_often() {
 }
 
 #[test]
-fn a_restored_store_evicts_the_same_keys_with_and_without_victims() {
+fn restored_store_evicts_the_same_keys_as_the_original() {
     let mut client = cache("allkeys-lru", 1_000);
     assert!(nominate(&mut client, 20_000));
     let mut restored = client.restored();
@@ -161,9 +163,10 @@ fn a_restored_store_evicts_the_same_keys_with_and_without_victims() {
     assert!(client.store.len() <= 1_001);
 }
 
-/// Counterexample: consumers change no version, so their stream was the idlest key.
+/// Regression test: reading through a consumer group does not change the key's version, so LRU took an actively
+/// consumed stream for the least recently used key.
 #[test]
-fn lru_keeps_a_stream_that_is_only_consumed() {
+fn lru_does_not_evict_a_stream_that_is_only_read_with_xreadgroup() {
     let mut client = cache("allkeys-lru", 1_000);
     client.check(&[("xadd jobs 1 f v", "$3|1-0|"), ("xgroup create jobs g 0", "+OK|")]);
     for n in 1_000..5_000 {

@@ -1,4 +1,5 @@
-//! Pipelines: several commands as one do what each does by itself.
+//! Tests of pipelines, which join several commands into one log entry or query. A pipeline must have the same
+//! effects and replies as its commands sent one by one.
 
 use bytes::{Bytes, BytesMut};
 
@@ -34,7 +35,7 @@ fn query(store: &KvStore, command: &[u8]) -> String {
 }
 
 #[test]
-fn what_is_little_work_and_answers_little_may_join() {
+fn only_cheap_commands_with_short_replies_may_join_a_pipeline() {
     for line in
         ["set k v", "set k v nx", "set k v px 9", "set k v keepttl", "setnx k v", "incr k", "decrby k 4"]
     {
@@ -60,7 +61,7 @@ fn what_is_little_work_and_answers_little_may_join() {
 }
 
 #[test]
-fn commands_do_together_what_they_do_one_by_one() {
+fn pipeline_gives_the_same_replies_and_state_as_separate_commands() {
     let mut rng = Rng::new(8);
     let (mut one, mut other) = (KvStore::empty(SEED), KvStore::empty(SEED));
     let mut replies = 0;
@@ -94,7 +95,7 @@ fn commands_do_together_what_they_do_one_by_one() {
 }
 
 #[test]
-fn the_dead_are_taken_out_before_each_command_as_before_an_entry() {
+fn pipeline_removes_a_batch_of_expired_keys_for_each_command() {
     let mut client = Client::new();
     for n in 0..30 {
         client.say(&format!("set k{n} v px 5"));
@@ -105,13 +106,13 @@ fn the_dead_are_taken_out_before_each_command_as_before_an_entry() {
     assert_eq!(client.store.len(), 30 - 3 * 8 + 1);
 }
 
-/// The reply of an empty store.
+/// Applies `packed` to an empty store, and returns the reply.
 fn malformed(packed: &[u8]) -> String {
     apply(&mut KvStore::empty(SEED), Context::at(1, 1), packed)
 }
 
 #[test]
-fn a_command_that_may_not_join_is_refused_and_those_beside_it_run() {
+fn invalid_command_in_a_pipeline_fails_while_the_other_commands_run() {
     let mut client = Client::new();
     let own = packed("incr n");
     let nested = join(&["incr n"]);
@@ -142,9 +143,10 @@ fn a_command_that_may_not_join_is_refused_and_those_beside_it_run() {
     assert_eq!(client.store.digest(), before, "nothing of what cannot be read runs");
 }
 
-/// Each may be answered by an error, which is longer than what it takes to ask for it.
+/// The number of commands must be limited, because each tiny command can produce an error reply that is much
+/// longer than the command itself.
 #[test]
-fn what_has_too_many_commands_is_no_pipeline() {
+fn pipeline_with_too_many_commands_is_rejected_as_malformed() {
     for (op, command) in [(WRITES, &b""[..]), (READS, b"\x86")] {
         for (count, fits) in [(MAX_PIPELINE, true), (MAX_PIPELINE + 1, false)] {
             let mut space = BytesMut::new();
@@ -155,7 +157,7 @@ fn what_has_too_many_commands_is_no_pipeline() {
 }
 
 #[test]
-fn a_transaction_holds_no_pipeline() {
+fn transaction_containing_a_pipeline_is_rejected_as_malformed() {
     for (op, inner) in [(0x40, join(&["incr n"])), (0xc0, join(&["get n"]))] {
         let exec = Packer::new(&mut BytesMut::new(), op, 0).varint(0).bytes(&inner).finish();
         assert_eq!(malformed(&exec), format!("-ERR malformed arguments of the opcode {op:#04x}|"));
@@ -163,7 +165,7 @@ fn a_transaction_holds_no_pipeline() {
 }
 
 #[test]
-fn reads_are_answered_until_it_is_enough_and_the_others_are_left() {
+fn read_pipeline_stops_after_1_mib_of_replies_and_leaves_the_rest_unanswered() {
     let mut client = Client::new();
     for key in ["a", "b", "c"] {
         client.run(&[Bytes::from_static(b"set"), key.into(), vec![b'x'; 600 << 10].into()]);
@@ -183,7 +185,7 @@ fn reads_are_answered_until_it_is_enough_and_the_others_are_left() {
 }
 
 #[test]
-fn a_pipeline_is_as_much_work_as_its_commands() {
+fn work_estimate_of_a_pipeline_is_the_sum_of_its_commands() {
     let client = Client::new();
     let sum = |lines: &[&str]| lines.iter().map(|line| client.store.work(&packed(line))).sum::<u64>();
     let writes = ["set k 0123456789", "incr n", "setnx m 1"];
@@ -192,7 +194,8 @@ fn a_pipeline_is_as_much_work_as_its_commands() {
     assert_eq!(client.store.work(&join(&reads)), sum(&reads));
 }
 
-/// Two stores at level 1, with a long string, a long list and a list of long elements.
+/// Creates two identical stores at feature level 1. Each has a long string `long`, a list `many` with many
+/// elements, and a list `heavy` with large elements.
 fn long_values() -> [KvStore; 2] {
     let mut store = KvStore::empty(SEED);
     store.raised(1);
@@ -212,7 +215,8 @@ fn mixed(lines: &[&str]) -> Bytes {
     super::super::join(&commands, true, &mut BytesMut::new())
 }
 
-/// The reply, and whether it came in pieces.
+/// Applies `command` as the node whose client waits for the reply. Returns the reply, and whether it was
+/// streamed in chunks.
 fn awaited(store: &mut KvStore, command: &[u8]) -> (String, bool) {
     let mut out = b"earlier".to_vec();
     let answer = store.apply_in_pieces(Context::at(2, 2), command, true, &mut out);
@@ -228,7 +232,7 @@ fn awaited(store: &mut KvStore, command: &[u8]) -> (String, bool) {
 }
 
 #[test]
-fn a_read_among_writes_sees_those_before_it_however_long_the_replies_are() {
+fn pipelined_read_sees_exactly_the_preceding_writes_even_with_long_replies() {
     for (lines, is_long) in [
         (&["get n", "incr n", "get n", "get long", "incr n", "lrange many 0 1"][..], false),
         (&["get long", "get long", "get long", "get later", "set long short", "get long", "incr n"], true),
@@ -243,9 +247,10 @@ fn a_read_among_writes_sees_those_before_it_however_long_the_replies_are() {
     }
 }
 
-/// Pops are refused once the replies are too long, and only some nodes have those of the reads.
+/// A pipeline refuses further pops once its replies are too long. The replies to reads must not count toward
+/// that limit, because only the node with the waiting client runs the reads.
 #[test]
-fn a_node_that_skips_the_reads_does_the_same_writes() {
+fn node_that_skips_the_reads_of_a_pipeline_applies_the_same_writes() {
     let command = mixed(&["lindex heavy 0", "lpop heavy", "lpop heavy", "lpop heavy", "lpop heavy"]);
     let [mut asked, mut other] = long_values();
     let (mut out, hits) = (Vec::new(), other.usage().hits);

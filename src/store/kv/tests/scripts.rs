@@ -1,4 +1,5 @@
-//! What cluster version 5 adds to the store: the order by slot, draws by rank, texts of scripts, and forks.
+//! Tests of what cluster version 5 adds to the store: keys ordered by hash slot, RANDOMKEY by rank, the script
+//! cache, and running scripts on a fork (a copy-on-write copy) of the state.
 
 use bytes::Bytes;
 
@@ -40,7 +41,7 @@ fn keys(store: &KvStore) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn randomkey_in_exec_answers_alike_on_a_restored_node() {
+fn randomkey_in_a_transaction_agrees_with_a_restored_node_from_version_5() {
     let differing = |store: &mut KvStore| {
         let mut other = restored(store);
         let exec = |draw| transaction(&[], &[call("SET x 1"), call("RANDOMKEY").drawing(|| draw)]);
@@ -54,7 +55,7 @@ fn randomkey_in_exec_answers_alike_on_a_restored_node() {
 }
 
 #[test]
-fn a_snapshot_and_a_fork_keep_the_level_with_and_without_scripts() {
+fn snapshot_and_fork_preserve_the_feature_level_and_script_support() {
     for (cluster, level) in [(4, 0), (4, 1), (5, 0), (5, 1)] {
         let mut store = KvStore::empty(7);
         store.raised(level);
@@ -65,9 +66,10 @@ fn a_snapshot_and_a_fork_keep_the_level_with_and_without_scripts() {
     }
 }
 
-/// An older build neither runs a part of such a transaction, nor evicts keys for such a command.
+/// An older build that does not know the operation runs no part of a transaction that contains it, and evicts
+/// no keys for it. A newer build must behave the same at the old feature level.
 #[test]
-fn an_operation_above_the_level_of_the_store_changes_nothing() {
+fn command_that_needs_a_higher_feature_level_changes_nothing() {
     let keys_after = |level, limit, command: &Call| {
         let mut store = KvStore::empty(7);
         store.raised(level);
@@ -83,7 +85,7 @@ fn an_operation_above_the_level_of_the_store_changes_nothing() {
 }
 
 #[test]
-fn only_an_empty_store_takes_the_order_by_slot_and_the_secret() {
+fn upgrade_enables_slot_ordering_and_the_hash_secret_only_if_the_store_is_empty() {
     let (new, mut old) = (keys(&restored(&filled(5, 1))), filled(4, 0));
     assert!(new.is_sorted_by_key(|key| crate::slot::of_key(key)));
     assert_ne!(filled(5, 1).hasher.place(b"k"), filled(5, 2).hasher.place(b"k"));
@@ -93,7 +95,7 @@ fn only_an_empty_store_takes_the_order_by_slot_and_the_secret() {
 }
 
 #[test]
-fn the_oldest_texts_of_eval_go_and_loaded_ones_stay() {
+fn script_cache_evicts_the_oldest_eval_scripts_and_keeps_loaded_scripts() {
     let mut store = filled(5, 1);
     let shelf = |n| if n == 1 { Shelf::Pinned } else { Shelf::Sent };
     (0..400).for_each(|n| store.sources.remember(format!("{n}").as_bytes(), shelf(n)));
@@ -110,7 +112,7 @@ fn the_oldest_texts_of_eval_go_and_loaded_ones_stay() {
 }
 
 #[test]
-fn effects_change_the_state_as_their_script_changed_the_fork() {
+fn applying_script_effects_reproduces_the_state_that_the_script_produced() {
     let (mut store, mut rng, mut effects) = (KvStore::empty(7), Rng::new(3), Effects::default());
     store.cluster_raised(5, 1);
     store.limit_memory(MemoryLimit::new(2_000, true));
@@ -138,7 +140,7 @@ fn effects_change_the_state_as_their_script_changed_the_fork() {
 }
 
 #[test]
-fn effects_are_unknown_before_version_5() {
+fn script_effects_are_an_unknown_opcode_before_cluster_version_5() {
     let reply = apply(&mut filled(4, 0), &Call::Write(Effects::default().finish(b":7\r\n")));
     assert_eq!(String::from_utf8_lossy(&reply), "-ERR no command of this version has the opcode 0x42\r\n");
 }

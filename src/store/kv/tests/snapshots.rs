@@ -1,4 +1,4 @@
-//! Views and restorers.
+//! Tests of snapshots: serializing the store through a view, restoring it, and rejecting corrupt input.
 
 use super::*;
 use crate::kv::MAX_VALUE;
@@ -22,7 +22,7 @@ fn restore<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Result<KvStore, Re
 }
 
 #[test]
-fn a_state_comes_back_from_pieces_of_any_length() {
+fn snapshot_round_trips_with_chunks_of_any_size() {
     let client = filled(2_000);
     let all = read_all(client.store.view(), 64 << 10);
     for target in [0, 1, 7, 100, 4_096, usize::MAX / 2] {
@@ -44,7 +44,7 @@ fn a_state_comes_back_from_pieces_of_any_length() {
 }
 
 #[test]
-fn a_restored_state_goes_on_like_the_original() {
+fn restored_store_handles_further_commands_like_the_original() {
     let mut client = filled(3_000);
     let all = read_all(client.store.view(), 10_000);
     let mut copy = Client { store: restore([&all[..]]).unwrap(), index: client.index, ms: client.ms };
@@ -58,7 +58,7 @@ fn a_restored_state_goes_on_like_the_original() {
 }
 
 #[test]
-fn an_empty_state_and_a_long_value_come_back() {
+fn snapshot_round_trips_an_empty_store_and_a_maximum_size_value() {
     let empty = Client::new();
     let all = read_all(empty.store.view(), 100);
     assert_eq!(restore([&all[..]]).unwrap().digest(), 0);
@@ -70,7 +70,7 @@ fn an_empty_state_and_a_long_value_come_back() {
 }
 
 #[test]
-fn keys_whose_hashes_collide_come_back_from_any_piece() {
+fn snapshot_round_trips_keys_with_colliding_hashes_at_any_chunk_size() {
     let mut client = Client::new();
     client.store.hasher.mask = 7;
     for n in 0..300 {
@@ -88,7 +88,7 @@ fn keys_whose_hashes_collide_come_back_from_any_piece() {
 }
 
 #[test]
-fn a_view_shows_its_moment_while_commands_go_on() {
+fn snapshot_view_is_unaffected_by_writes_made_while_it_is_read() {
     let mut client = filled(1_000);
     let expected = read_all(client.store.view(), 1_000);
     let mut view = client.store.view();
@@ -106,7 +106,7 @@ fn a_view_shows_its_moment_while_commands_go_on() {
 }
 
 #[test]
-fn a_view_can_be_read_and_dropped_on_another_thread() {
+fn snapshot_view_can_be_read_and_dropped_on_another_thread() {
     let client = filled(100);
     let expected = read_all(client.store.view(), 100);
     let view = client.store.view();
@@ -115,7 +115,7 @@ fn a_view_can_be_read_and_dropped_on_another_thread() {
 }
 
 #[test]
-fn cut_off_or_left_over_bytes_are_refused() {
+fn restore_rejects_a_truncated_snapshot_and_trailing_bytes() {
     let all = read_all(filled(50).store.view(), 1_000);
     for cut in 0..all.len() {
         assert_eq!(restore([&all[..cut]]).err(), Some(RestoreError::Length), "{cut}");
@@ -124,19 +124,20 @@ fn cut_off_or_left_over_bytes_are_refused() {
 }
 
 #[test]
-fn every_changed_byte_is_noticed() {
+fn restore_detects_a_flipped_bit_in_any_byte_of_a_snapshot() {
     let all = read_all(filled(50).store.view(), 1_000);
     let mut rng = Rng::new(9);
     for at in 0..all.len() {
         let mut bad = all.clone();
         bad[at] ^= 1 << rng.below(8);
-        // The seed alone decides nothing when no key tells: it is in the hashes of all fifty.
+        // A flipped bit in the hash seed is detected too, because the seed affects the hashes of all 50 keys.
+        // In an empty store, such a change could go unnoticed.
         assert!(restore(bad.chunks(1 + rng.below(100) as usize)).is_err(), "byte {at}");
     }
 }
 
 #[test]
-fn mutated_snapshots_never_panic() {
+fn restore_rejects_randomly_mutated_snapshots_without_panicking() {
     let all = read_all(filled(30).store.view(), 1_000);
     let mut rng = Rng::new(10);
     for _ in 0..20_000 {
@@ -158,7 +159,7 @@ fn mutated_snapshots_never_panic() {
 }
 
 #[test]
-fn an_error_stays_and_names_its_cause() {
+fn restore_errors_are_sticky_and_name_their_cause() {
     let mut all = read_all(filled(2).store.view(), 1_000);
     let mut restorer = KvStore::restorer();
     all[0] = 9;

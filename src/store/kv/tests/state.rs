@@ -1,4 +1,5 @@
-//! The digest, views, SCAN, and bytes that no parser wrote.
+//! Tests of the store's basic invariants: the state digest, determinism across nodes, size limits, SCAN, key
+//! versions, and the handling of malformed encoded commands.
 
 use super::*;
 use crate::codec::resp::reply_length;
@@ -20,7 +21,7 @@ fn random_command(rng: &mut Rng, keys: u64) -> Vec<Bytes> {
                  unlink touch type keys randomkey rename renamenx copy flushall";
     let names: Vec<&str> = names.split_whitespace().collect();
     let name = names[rng.below(names.len() as u64) as usize];
-    // Mostly not, so that there are keys.
+    // Replace most FLUSHALL commands with GET, so that keys can accumulate.
     let name = if name == "flushall" && rng.chance(24, 25) { "get" } else { name };
     let mut args = vec![Bytes::from_static(name.as_bytes())];
     let key = |rng: &mut Rng| Bytes::from(format!("k{}", rng.below(keys)));
@@ -62,14 +63,14 @@ fn random_command(rng: &mut Rng, keys: u64) -> Vec<Bytes> {
 }
 
 #[test]
-fn the_digest_kept_is_the_digest_computed_and_a_second_node_agrees_to_the_byte() {
+fn incremental_digest_matches_a_recomputation_and_two_nodes_stay_identical() {
     let mut rng = Rng::new(21);
     let (mut one, mut two) = (Client::new(), Client::new());
     let mut views = Vec::new();
     for step in 0..20_000 {
         let args = random_command(&mut rng, 200);
         if step % 500 == 0 {
-            // A view on one node only must change nothing.
+            // Holding a snapshot view on only one of the nodes must not make the nodes differ.
             views.push(one.store.view());
         }
         let reply = one.run(&args);
@@ -85,7 +86,7 @@ fn the_digest_kept_is_the_digest_computed_and_a_second_node_agrees_to_the_byte()
 }
 
 #[test]
-fn the_digest_tells_states_apart() {
+fn different_states_have_different_digests() {
     let digest = |script: &[&str]| {
         let mut client = Client::new();
         script.iter().for_each(|line| drop(client.say(line)));
@@ -107,7 +108,7 @@ fn the_digest_tells_states_apart() {
 }
 
 #[test]
-fn the_digest_of_a_long_value_is_kept_too() {
+fn incremental_digest_stays_correct_when_appending_to_a_long_value() {
     let mut client = Client::new();
     for len in [4_070, 20, 9_000, 1, 4_096, 0, 12_288, 3] {
         client.run(&[Bytes::from_static(b"append"), Bytes::from_static(b"k"), Bytes::from(vec![b'x'; len])]);
@@ -129,7 +130,7 @@ fn count_replies(mut replies: &[u8]) -> usize {
 }
 
 #[test]
-fn arbitrary_bytes_get_one_reply_and_do_the_same_everywhere() {
+fn random_bytes_as_a_command_get_well_formed_replies_and_apply_deterministically() {
     let mut rng = Rng::new(33);
     let (mut one, mut two) = (KvStore::empty(SEED), KvStore::empty(SEED));
     let writes = (1..=0x0d).chain(0x10..=0x16).chain([0x40, pipeline::WRITES]);
@@ -138,7 +139,8 @@ fn arbitrary_bytes_get_one_reply_and_do_the_same_everywhere() {
     let mut good = Vec::new();
     for step in 0..60_000_u64 {
         let mut bytes: Vec<u8> = match rng.below(3) {
-            // Noise, noise behind a known opcode, and a good command with a few bytes changed.
+            // The three cases are random bytes, random bytes after a valid opcode, and a valid command. Half of
+            // the inputs are then corrupted further below.
             0 => (0..rng.below(40)).map(|_| rng.next_u64() as u8).collect(),
             1 => {
                 let mut bytes = vec![opcodes[rng.below(opcodes.len() as u64) as usize]];
@@ -175,7 +177,7 @@ fn arbitrary_bytes_get_one_reply_and_do_the_same_everywhere() {
 }
 
 #[test]
-fn a_command_that_breaks_off_changes_nothing() {
+fn truncated_encoded_mset_is_never_partially_applied() {
     let mut client = Client::new();
     let whole =
         Packer::new(&mut BytesMut::new(), 0x06, 0).bytes(b"a").bytes(b"1").bytes(b"b").bytes(b"2").finish();
@@ -183,14 +185,15 @@ fn a_command_that_breaks_off_changes_nothing() {
         let mut out = Vec::new();
         client.store.apply(client.context(), &whole[..cut], &mut out);
         assert_one_value(&out);
-        // A cut between two pairs leaves a shorter command, and nothing else runs.
+        // Cutting after the first key-value pair leaves a valid, shorter MSET. Every other cut must fail
+        // without writing anything.
         assert_eq!(client.store.len(), usize::from(out.starts_with(b"+")));
         client.say("del a b");
     }
 }
 
 #[test]
-fn limits_hold_at_the_byte() {
+fn key_and_value_size_limits_are_exact_to_the_byte() {
     let mut client = Client::new();
     let of = |len: usize| Bytes::from(vec![b'x'; len]);
     let set = Bytes::from_static(b"set");
@@ -217,7 +220,8 @@ fn limits_hold_at_the_byte() {
     assert_eq!(three, b"-ERR reply exceeds maximum allowed size\r\n");
 }
 
-/// Scans to the end and returns how often each key came; `between` runs after each call.
+/// Runs a full SCAN iteration, and returns how many times each key was returned. Calls `between` between
+/// consecutive SCAN calls.
 fn scan_all(
     client: &mut Client,
     options: &str,
@@ -240,7 +244,7 @@ fn scan_all(
 }
 
 #[test]
-fn a_scan_returns_each_key_that_stays_exactly_once() {
+fn scan_returns_each_existing_key_exactly_once_despite_concurrent_writes() {
     for count in [1, 3, 10, 1_000_000] {
         let mut client = Client::new();
         for n in 0..2_000 {
@@ -261,7 +265,7 @@ fn a_scan_returns_each_key_that_stays_exactly_once() {
 }
 
 #[test]
-fn a_scan_goes_on_after_a_snapshot_and_on_another_node() {
+fn scan_cursor_stays_valid_on_a_store_restored_from_a_snapshot() {
     use crate::replica::Restorer;
     let mut client = Client::new();
     for n in 0..500 {
@@ -277,7 +281,7 @@ fn a_scan_goes_on_after_a_snapshot_and_on_another_node() {
 }
 
 #[test]
-fn keys_whose_hashes_collide_are_scanned_and_kept() {
+fn keys_with_colliding_hashes_can_be_read_scanned_and_deleted() {
     for mask in [0, 0xf << 60, 1 << 63, 7] {
         let mut client = Client::new();
         client.store.hasher.mask = mask;
@@ -296,10 +300,11 @@ fn keys_whose_hashes_collide_are_scanned_and_kept() {
 }
 
 #[test]
-fn a_cursor_survives_the_ends_of_the_hashes() {
+fn scan_accepts_huge_cursors_and_returns_cursors_that_fit_in_53_bits() {
     let mut client = Client::new();
     client.say("set a 1");
-    // Below, at and above the greatest cursor, and what a floating-point number can hold.
+    // Try cursors around 2^53 and around `u64::MAX`. SCAN only returns cursors below 2^53, so that a double can
+    // hold them exactly.
     for cursor in [(1_u64 << 53) - 1, 1 << 53, u64::MAX - 1, u64::MAX] {
         assert_eq!(client.say(&format!("scan {cursor}")), "*2|$1|0|*0|", "{cursor}");
     }
@@ -314,7 +319,7 @@ fn a_cursor_survives_the_ends_of_the_hashes() {
 }
 
 #[test]
-fn a_scan_is_bounded_in_keys_bytes_and_steps() {
+fn scan_limits_key_count_reply_size_and_pattern_matching_work_per_call() {
     let mut client = Client::new();
     for n in 0..12_000 {
         client.say(&format!("set k{n} v"));
@@ -331,7 +336,8 @@ fn a_scan_is_bounded_in_keys_bytes_and_steps() {
     let reply = client.run(&words("scan 0 count 40"));
     assert!(reply.len() > 1 << 20 && reply.len() < (1 << 20) + 2 * MAX_KEY);
 
-    // A key that needs few steps, then one that needs too many: the scan stops before it, and then says so.
+    // Matching the pattern is cheap for the short keys, but exceeds the step limit for the long key. The first
+    // SCAN stops before the long key, and the next SCAN reports the error.
     let mut client = Client::new();
     client.run(&[Bytes::from("set"), Bytes::from(vec![b'a'; MAX_KEY]), Bytes::new()]);
     for n in 0..100 {
@@ -346,11 +352,12 @@ fn a_scan_is_bounded_in_keys_bytes_and_steps() {
 }
 
 #[test]
-fn keys_of_one_cursor_come_together_or_not_at_all() {
+fn scan_returns_keys_with_the_same_hash_together_or_not_at_all() {
     let mut client = Client::new();
     client.store.hasher.mask = 1 << 63;
     let half = |client: &Client, key: &[u8]| client.store.hasher.place(key) >> 63;
-    // A key that fits and one that is too expensive, in this order and with one hash; and others before them.
+    // Set up two keys with the same hash, and therefore the same cursor: the first matches the pattern, and the
+    // second is too expensive to match. Other keys come before them in the scan order.
     let expensive = vec![b'c'; MAX_KEY];
     let hard = half(&client, &expensive);
     let fits: Vec<u8> = (b'A'..=b'Z')
@@ -371,7 +378,7 @@ fn keys_of_one_cursor_come_together_or_not_at_all() {
 }
 
 #[test]
-fn a_deadline_stays_and_goes_as_in_redis() {
+fn string_writes_keep_or_clear_the_ttl_as_in_redis() {
     let cases = [
         ("set k 2 keepttl", 9_999_999),
         ("set k 2 keepttl get", 9_999_999),
@@ -405,7 +412,7 @@ fn a_deadline_stays_and_goes_as_in_redis() {
 }
 
 #[test]
-fn every_record_has_its_entry_as_version() {
+fn key_version_is_the_log_index_of_the_last_write_that_changed_it() {
     let mut client = Client::new();
     let mut last = 0;
     for line in [

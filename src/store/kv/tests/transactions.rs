@@ -1,11 +1,12 @@
-//! EXEC: one entry, all or nothing, and only over the versions that were watched.
+//! Tests of MULTI, EXEC and WATCH. A transaction is applied atomically as a single log entry, and runs only if
+//! the watched keys still have the versions that WATCH saw.
 
 use super::*;
 use crate::kv::encoding::Packer;
 use crate::kv::transaction::{READS, WRITES};
 use crate::kv::{MAX_VALUE, transaction, versions};
 
-/// The versions of keys, as WATCH asks for them.
+/// Queries the current versions of the keys in `line`, as WATCH does, and returns each key with its version.
 fn watch(client: &Client, line: &str) -> Vec<(Bytes, u64)> {
     let keys = words(line);
     let newest = |query| if client.store.has_tombstones() { crate::kv::watch(&query) } else { query };
@@ -32,7 +33,7 @@ fn exec(client: &mut Client, watched: &[(Bytes, u64)], lines: &[&str]) -> String
 }
 
 #[test]
-fn commands_run_in_order_and_an_error_of_one_is_in_its_place() {
+fn exec_runs_commands_in_order_and_reports_errors_inline_without_rollback() {
     let mut client = Client::new();
     let reply = exec(&mut client, &[], &["set a x", "incr a", "append a y", "get a", "ttl a", "incr n"]);
     assert_eq!(
@@ -44,7 +45,7 @@ fn commands_run_in_order_and_an_error_of_one_is_in_its_place() {
 }
 
 #[test]
-fn a_changed_key_that_was_watched_lets_nothing_run() {
+fn exec_runs_nothing_if_a_watched_key_has_changed() {
     let changes = [
         "set k v",
         "append k x",
@@ -75,7 +76,7 @@ fn a_changed_key_that_was_watched_lets_nothing_run() {
 }
 
 #[test]
-fn what_changes_nothing_disturbs_no_watch() {
+fn commands_that_change_nothing_do_not_invalidate_a_watch() {
     let mut client = Client::new();
     client.say("set k v");
     let watched = watch(&client, "k none");
@@ -88,7 +89,7 @@ fn what_changes_nothing_disturbs_no_watch() {
 }
 
 #[test]
-fn a_watched_key_that_dies_has_changed_and_one_that_was_dead_has_not() {
+fn key_expiry_aborts_exec_only_if_the_key_was_live_at_watch() {
     let mut client = Client::new();
     client.say("set k v px 10");
     let living = watch(&client, "k");
@@ -101,7 +102,7 @@ fn a_watched_key_that_dies_has_changed_and_one_that_was_dead_has_not() {
 }
 
 #[test]
-fn only_reads_are_a_read_and_one_write_makes_all_a_write() {
+fn transaction_is_read_only_unless_it_contains_a_write() {
     let call = |line: &str| parse(&words(line)).unwrap();
     assert!(matches!(transaction(&[], &[call("get a"), call("ttl a")]), Call::Read(_)));
     assert!(matches!(transaction(&[], &[call("get a"), call("del a")]), Call::Write(_)));
@@ -115,7 +116,7 @@ fn only_reads_are_a_read_and_one_write_makes_all_a_write() {
 }
 
 #[test]
-fn a_transaction_holds_no_transaction_and_nothing_that_cannot_be_read() {
+fn transaction_with_a_nested_transaction_or_malformed_command_is_rejected() {
     let reply = |packed: &[u8]| {
         let mut out = Vec::new();
         Client::new().store.apply(Context::at(1, 1), packed, &mut out);
@@ -137,7 +138,7 @@ fn a_transaction_holds_no_transaction_and_nothing_that_cannot_be_read() {
 }
 
 #[test]
-fn replies_that_grow_too_long_say_that_the_command_ran() {
+fn oversized_reply_in_exec_becomes_an_error_saying_that_the_command_ran() {
     let mut client = Client::new();
     let value = Bytes::from(vec![b'x'; MAX_VALUE]);
     for key in ["a", "b", "c"] {
@@ -154,7 +155,7 @@ fn replies_that_grow_too_long_say_that_the_command_ran() {
     );
 }
 
-/// A store with 20 MB of jobs.
+/// Creates a store with a 20 MB list `jobs`, a 20 MB stream `stream`, and an 8 MiB string `long`.
 fn with_backlog(level: u64) -> Client {
     let (mut client, job) = (Client::at_level(level), "j".repeat(100_000));
     for _ in 0..200 {
@@ -165,9 +166,10 @@ fn with_backlog(level: u64) -> Client {
     client
 }
 
-/// Counterexample: the read failed, and the DEL ran.
+/// Regression test: a read failed at the reply size limit, but the following DEL still ran and deleted the
+/// unread data.
 #[test]
-fn a_transaction_that_meets_a_limit_changes_nothing() {
+fn transaction_that_exceeds_a_limit_is_rolled_back_completely() {
     let (mut client, mut limit) = (with_backlog(2), crate::replica::MemoryLimit::default());
     limit.command_limits[0] = 8 << 20;
     client.store.limit_memory(limit);
@@ -190,13 +192,14 @@ fn a_transaction_that_meets_a_limit_changes_nothing() {
         assert!(client.store.take_published().is_empty() && client.store.flushes().is_empty());
         client.store.take_invalidated(&mut |key, _| panic!("{key:?} has not changed"));
     }
-    // By itself, XREAD would leave some for its next call.
+    // Outside a transaction, this XREAD would return fewer than 100 entries, and leave the rest for the next
+    // call.
     assert!(exec(&mut client, &[], &["xread count 100 streams stream 0", "del stream"]).contains("|*100|"));
     assert!(exec(&mut client, &[], &["incr jobs", "del jobs"]).ends_with("kind of value|:1|"));
 }
 
 #[test]
-fn entries_of_level_1_replay_with_their_limits_midway() {
+fn transaction_at_feature_level_1_continues_after_a_command_exceeds_a_limit() {
     let mut client = with_backlog(1);
     assert_eq!(
         exec(&mut client, &[], &["lrange jobs 0 -1", "append long y", "del jobs"]),
@@ -207,9 +210,10 @@ fn entries_of_level_1_replay_with_their_limits_midway() {
     assert_eq!(exec(&mut client, &[("jobs".into(), 0)], &["incr n"]), "*1|:1|");
 }
 
-/// Counterexample: a queue was empty at WATCH and at EXEC, and its job was taken twice.
+/// Regression test: a job queue was empty both at WATCH and at EXEC, so the changes in between went unnoticed
+/// and a job was taken twice.
 #[test]
-fn a_watch_ends_if_its_key_came_and_went() {
+fn exec_aborts_if_a_watched_key_was_created_and_removed_again() {
     let many = (0..300).fold(String::from("mset"), |line, n| line + &format!(" {n} v"));
     for (lines, ends) in [
         (&["zadd q 1 job", "zrem q job"][..], true),
@@ -239,7 +243,7 @@ fn a_watch_ends_if_its_key_came_and_went() {
 }
 
 #[test]
-fn other_keys_hardly_ever_end_a_watch_and_never_hide_its_end() {
+fn deleting_other_keys_rarely_invalidates_a_watch_and_never_hides_a_change() {
     let mut client = Client::at_level(2);
     let watches: Vec<_> = (0..1_000).map(|n| watch(&client, &format!("q{n}"))).collect();
     let churn = |client: &mut Client, name: &str, count: usize| {

@@ -1,9 +1,10 @@
-//! How much work commands are: what a step counts, and what a transaction may not ask for.
+//! Tests of the work estimates of commands. The estimates limit how much a node does in one step of its event
+//! loop, and decide whether a transaction is too expensive to run.
 
 use super::*;
 use crate::kv::transaction;
 
-/// The most that a transaction may be.
+/// The maximum estimated work of a transaction below feature level 2, in nanoseconds.
 const MOST: u64 = 50_000_000;
 
 fn calls<'a>(lines: impl IntoIterator<Item = &'a str>) -> Vec<Call> {
@@ -31,7 +32,7 @@ const REFUSED: &str =
     "-ERR the transaction is too much work for one, and nothing of it was done: divide it\r\n";
 
 #[test]
-fn a_transaction_that_is_too_much_does_nothing_whether_it_writes_or_reads() {
+fn read_or_write_transaction_over_the_work_limit_is_refused_without_running() {
     let mut client = Client::new();
     client.say("setrange long 8388607 x");
     let digest = client.store.digest();
@@ -43,14 +44,15 @@ fn a_transaction_that_is_too_much_does_nothing_whether_it_writes_or_reads() {
     let reads = calls(core::iter::repeat_n("bitcount long", 40));
     assert_eq!(exec(&mut client, &reads), REFUSED);
     assert!(exec(&mut client, &reads[..5]).starts_with("*5\r\n:"));
-    // The same keys, when they are short, are nothing.
+    // Once the value is short, the same transaction is cheap and is accepted.
     client.say("set long short");
     assert!(exec(&mut client, &copies).starts_with("*41\r\n"));
 }
 
-/// What the page on compatibility gives as examples.
+/// Pins two examples of the work limit: 24 LCS calls on 1,000-byte strings or 5 copies of an 8 MiB string are
+/// accepted, and one more of either is refused.
 #[test]
-fn the_limit_of_a_transaction_is_where_it_is_said_to_be() {
+fn transaction_work_limit_allows_24_lcs_calls_or_5_copies_of_8_mib() {
     let mut client = Client::new();
     let value = "x".repeat(1_000);
     client.say(&format!("mset a {value} b {value}"));
@@ -63,7 +65,7 @@ fn the_limit_of_a_transaction_is_where_it_is_said_to_be() {
 }
 
 #[test]
-fn what_a_transaction_makes_long_itself_counts_for_what_follows() {
+fn work_estimate_includes_values_that_grow_earlier_in_the_transaction() {
     let makers: [&[&str]; 4] = [
         &["setrange long 8388607 x"],
         &["setbit long 67108863 1"],
@@ -83,8 +85,8 @@ fn what_a_transaction_makes_long_itself_counts_for_what_follows() {
 }
 
 #[test]
-fn numbers_and_keys_that_a_transaction_makes_count_for_what_follows() {
-    // Counterexample: both ran for minutes, and nobody was served.
+fn work_estimate_includes_keys_and_long_numbers_created_in_the_transaction() {
+    // Regression test: transactions like these ran for minutes and blocked all other clients.
     let numbers = ["incrbyfloat a 1e1400", "incrbyfloat b 1e1400"];
     let all = numbers.into_iter().chain(core::iter::repeat_n("lcs a b len", 1_000));
     assert_eq!(exec(&mut Client::new(), &calls(all)), REFUSED);
@@ -98,7 +100,7 @@ fn numbers_and_keys_that_a_transaction_makes_count_for_what_follows() {
 }
 
 #[test]
-fn as_many_ordinary_commands_as_a_transaction_may_have_are_not_too_much() {
+fn transaction_of_16384_ordinary_commands_stays_within_the_work_limit() {
     let mut client = Client::new();
     let lines = ["set a b", "get a", "incr n", "append s xyz", "del gone", "exists a", "expire a 100"];
     let all = calls(lines.into_iter().cycle().take(16_384));
@@ -109,7 +111,7 @@ fn as_many_ordinary_commands_as_a_transaction_may_have_are_not_too_much() {
 }
 
 #[test]
-fn work_is_counted_by_what_a_command_looks_at() {
+fn work_estimate_grows_with_the_data_that_a_command_accesses() {
     let mut client = Client::new();
     assert!(work(&client, "lcs a b") < 10_000 && work(&client, "bitcount a") < 10_000);
     let value = "x".repeat(1_000);
@@ -124,7 +126,8 @@ fn work_is_counted_by_what_a_command_looks_at() {
         client.say(&format!("set k{n} v"));
     }
     assert!((200_000..2_000_000).contains(&work(&client, "keys *")));
-    // What commands of every day are is known without a look at the data.
+    // Deleting a large value or changing its TTL is expensive. The common commands in the second loop stay
+    // cheap, even on a large value.
     for line in ["del long", "expire long 9", "persist long"] {
         assert!((1_000_000..MOST).contains(&work(&client, line)), "{line}");
     }
@@ -140,9 +143,10 @@ fn work_is_counted_by_what_a_command_looks_at() {
     assert!(work(&client, "randomkey") > 100_000, "it may have to look for one that lives");
 }
 
-/// A rate limiter trims a few members of a set of any size.
+/// A typical rate limiter removes a few members from a sorted set of any size, so the cost must depend on the
+/// range and not on the size of the set.
 #[test]
-fn a_range_of_a_sorted_set_costs_by_its_members() {
+fn sorted_set_range_removal_cost_depends_on_the_size_of_the_range() {
     let mut client = Client::at_level(1);
     client.say(&(0..2_000).fold(String::from("zadd z"), |line, n| line + &format!(" {n} {n}")));
     let mut repeated = |line| exec(&mut client, &calls(core::iter::repeat_n(line, 1_000)));
@@ -152,7 +156,7 @@ fn a_range_of_a_sorted_set_costs_by_its_members() {
 }
 
 #[test]
-fn a_transaction_stops_reading_one_long_element_among_short_ones() {
+fn repeated_hget_of_a_huge_field_in_a_transaction_fails_after_32_reads() {
     let mut client = Client::at_level(1);
     let fields = (0..2_000).fold(String::from("hset h"), |line, n| line + &format!(" {n} v"));
     client.say(&format!("{fields} long {}", "v".repeat(8 << 20)));

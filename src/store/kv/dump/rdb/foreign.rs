@@ -1,26 +1,28 @@
-//! What Quorate cannot keep. The reader must know its layout to find the next key.
+//! Skips RDB values of types that Quorate does not support, such as module values.
+//!
+//! An RDB value has no length prefix, so the reader must know the layout of the value to find the next key.
 
 use super::Result;
 use super::input::Reader;
 
-/// What the formats of other types are made of.
+/// A building block for describing the layout of RDB data that the reader skips.
 #[derive(Clone, Copy)]
 pub(super) enum Part {
     Number,
     Text,
     Raw(u64),
-    /// A count, and so many times these parts.
+    /// A count, followed by that number of repetitions of the given parts.
     Many(&'static [Part]),
-    /// The tagged fields of a module.
+    /// The data of a Redis module: a sequence of fields that each begin with a type tag, ended by the tag 0.
     Fields,
-    /// An array of Redis 8.8.
+    /// A value of the array type of Redis 8.8.
     Array,
 }
 
-/// What modules attach to a key.
+/// The layout of the metadata that Redis modules can attach to a key.
 pub(super) const KEY_META: &[Part] = &[Part::Many(&[Part::Raw(4), Part::Fields])];
 
-/// The name of a type in the plural, and the parts of its values.
+/// Returns the plural name and the layout of the unsupported type `code`, or `None` if the code is unknown.
 pub(super) fn layout(code: u8) -> Option<(&'static str, &'static [Part])> {
     use Part::{Array, Fields, Number};
     Some(match code {
@@ -52,7 +54,8 @@ impl Reader<'_> {
         })
     }
 
-    /// A count, the position of the next insertion if there is one, and elements with an index and a tag.
+    /// Skips an array value. The value consists of the element count, an optional next insertion position, and
+    /// the elements, each of which begins with an index and a type tag.
     fn pass_array(&mut self) -> Result<()> {
         let count = self.number()?;
         if self.number()? == 1 {

@@ -1,4 +1,5 @@
-//! The numbers and texts that an RDB file is made of, and its checksum.
+//! Reads the primitives of the RDB format (numbers, and strings that may be compressed), and computes the
+//! checksum of the input along the way.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -10,12 +11,13 @@ use super::{Result, Source};
 
 pub static CRC: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 
-/// How much a reader may still make of its bytes. Compression lets a few of them stand for many.
+/// The number of bytes that a reader may still produce, or `None` once the budget is exceeded. A budget is
+/// needed because a small compressed input can expand to a very large value.
 pub struct SizeBudget(pub Option<u64>);
 
 impl SizeBudget {
     pub const UNLIMITED: Self = Self(Some(u64::MAX));
-    /// What an element counts besides its bytes.
+    /// The fixed overhead in bytes that each decoded element is charged against the budget.
     pub const ELEMENT: u64 = 64;
 
     pub(super) fn spend(&mut self, bytes: u64) -> Option<()> {
@@ -36,7 +38,8 @@ impl<'a> Reader<'a> {
         Self { from, room, crc: CRC.digest(), offset: 0 }
     }
 
-    /// 0 stands for `rdbchecksum no`.
+    /// Reads the stored checksum, and compares it with the computed checksum. A stored 0 is accepted, because
+    /// Redis writes 0 when it runs with `rdbchecksum no`.
     pub(super) fn checksum(&mut self) -> Result<()> {
         let expected = [self.crc.clone().finalize(), 0];
         let is_right = expected.contains(&u64::from_le_bytes(self.array()?));
@@ -74,7 +77,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Memory grows with what is really there, whatever `len` claims.
+    /// Reads `len` bytes. The buffer grows in steps of 64 KiB as data arrives, so that a corrupt length cannot
+    /// cause a huge allocation.
     pub(super) fn bytes(&mut self, len: u64) -> Result<Vec<u8>> {
         let mut bytes = Vec::new();
         while (bytes.len() as u64) < len {
@@ -108,7 +112,8 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Decompresses LZF: runs of literal bytes, and references to earlier output.
+/// Decompresses LZF data, which consists of literal runs and back-references to earlier output. Returns `None`
+/// if the data is corrupt or does not expand to exactly `len` bytes.
 fn unpack(mut packed: &[u8], len: u64) -> Option<Vec<u8>> {
     let mut out = Vec::new();
     while let Some(&control) = packed.split_off_first().filter(|_| out.len() as u64 <= len) {
@@ -121,7 +126,7 @@ fn unpack(mut packed: &[u8], len: u64) -> Option<Vec<u8>> {
             count += usize::from(*packed.split_off_first()?);
         }
         let start = out.len().checked_sub((low << 8) + usize::from(*packed.split_off_first()?) + 1)?;
-        // A reference may overlap what it writes.
+        // Copy byte by byte, because a back-reference may overlap the bytes that it produces.
         (start..start + count + 2).for_each(|at| out.push(out[at]));
     }
     (out.len() as u64 == len).then_some(out)

@@ -1,16 +1,17 @@
-//! Redis's RDB format, and Valkey's, which differs from type 22 on.
+//! Reads and writes the RDB format of Redis and Valkey, both as whole files and as DUMP payloads. The two
+//! servers number their value types differently from type 22 on.
 //!
 //! ```text
-//! mod       the records of a file
-//! values    strings and collections, in each of their encodings
-//! packed    ziplists, listpacks, intsets and zipmaps
-//! streams   streams with their groups, read and written
-//! foreign   types that Quorate lacks, which are passed over
-//! input     numbers, texts and the checksum
-//! write     the export
+//! mod       the top-level records of a file, and DUMP payloads
+//! values    reads strings and collections, in each of their encodings
+//! packed    reads ziplists, listpacks, intsets and zipmaps
+//! streams   reads and writes streams with their consumer groups
+//! foreign   skips values of types that Quorate does not support
+//! input     reads numbers and strings, and verifies the checksum
+//! write     writes files and payloads
 //! ```
 //!
-//! The crate `rdb` verifies no checksum, and brings 33 crates.
+//! The `rdb` crate is not used, because it does not verify checksums and would add 33 crates to the build.
 
 mod foreign;
 mod input;
@@ -28,12 +29,14 @@ pub use self::input::{CRC, SizeBudget};
 pub use self::write::{Writer, write_payload};
 use super::{Entry, Value, Visit};
 
-/// An error says what is wrong with the bytes, such as "is cut short".
+/// The result of parsing. The error is a phrase that describes what is wrong with the input, such as "is cut
+/// short".
 type Result<T> = core::result::Result<T, String>;
-/// Fills a buffer with the next bytes. Returns whether there were enough.
+/// A callback that fills a buffer with the next bytes of the input. Returns `false` if too few bytes remain.
 pub type Source<'a> = &'a mut dyn FnMut(&mut [u8]) -> bool;
 
-/// The first byte of a record. Lower ones are types of values.
+/// This constant and those below are the opcodes that begin the special records of an RDB file. A lower first
+/// byte is the type code of a value.
 const KEY_META: u8 = 243;
 const SLOT_INFO: u8 = 244;
 const FUNCTION: u8 = 245;
@@ -47,13 +50,14 @@ const EXPIRY: u8 = 253;
 const SELECT: u8 = 254;
 const END: u8 = 255;
 
-/// The first version that ends with a checksum.
+/// The first RDB version whose files end with a checksum.
 const WITH_CHECKSUM: u32 = 5;
 
-/// The first of Valkey's own versions.
+/// The first RDB version that is specific to Valkey.
 const VALKEY_9: u32 = 80;
 
-/// Whose numbers the types have. The two also store the deadlines of fields in different ways.
+/// The variant of the RDB format. Redis and Valkey assign different meanings to some type codes, and store the
+/// expiry times of hash fields differently.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Dialect {
     Redis,
@@ -64,7 +68,8 @@ pub fn begins(first: &[u8]) -> bool {
     first.starts_with(b"REDIS") || first.starts_with(b"VALKEY")
 }
 
-/// Reads a dump up to its checksum, and no further. It needs memory for one key.
+/// Reads an RDB file, and calls `visit` for each key and function library. Holds only one key in memory at a
+/// time, and consumes no input after the checksum.
 pub fn read(from: Source<'_>, visit: Visit<'_>) -> Result<()> {
     let mut room = SizeBudget::UNLIMITED;
     let mut reader = Reader::new(from, &mut room);
@@ -96,7 +101,8 @@ pub fn read(from: Source<'_>, visit: Visit<'_>) -> Result<()> {
     }
 }
 
-/// Whether a node of a Redis Cluster has written the dump that begins so. Only those from Redis 7.4 on show it.
+/// Returns whether a Redis Cluster node wrote the RDB file that begins with `head`, or `None` if that cannot be
+/// determined. Redis records this information only from version 7.4 on.
 pub fn is_of_cluster(mut head: &[u8]) -> Option<bool> {
     let source =
         &mut |to: &mut [u8]| head.split_off(..to.len()).map(|bytes| to.copy_from_slice(bytes)).is_some();
@@ -116,7 +122,8 @@ pub fn is_of_cluster(mut head: &[u8]) -> Option<bool> {
     }
 }
 
-/// What DUMP returns and RESTORE takes: a type and a value. FUNCTION DUMP has libraries instead.
+/// A serialized value, as DUMP returns it and RESTORE accepts it: a type code followed by the value. The
+/// payload of FUNCTION DUMP contains function libraries instead.
 #[derive(Clone, Copy)]
 pub struct Payload<'a> {
     body: &'a [u8],
@@ -124,7 +131,8 @@ pub struct Payload<'a> {
 }
 
 impl<'a> Payload<'a> {
-    /// `None` unless the bytes end with a version and their checksum.
+    /// Parses the trailer of a payload. Returns `None` unless `bytes` ends with an RDB version and a valid
+    /// checksum.
     pub fn open(bytes: &'a [u8]) -> Option<Self> {
         let (checked, _) =
             bytes.split_last_chunk().filter(|(it, sum)| CRC.checksum(it).to_le_bytes() == **sum)?;
@@ -135,7 +143,8 @@ impl<'a> Payload<'a> {
         move |to| self.body.split_off(..to.len()).map(|bytes| to.copy_from_slice(bytes)).is_some()
     }
 
-    /// The texts of its libraries, up to 16 MiB.
+    /// Returns the source code of each function library in the payload. Decompression is limited to 16 MiB in
+    /// total.
     pub fn libraries(self) -> Result<Vec<Vec<u8>>> {
         let (source, room) = (&mut self.source(), &mut SizeBudget(Some(16 << 20)));
         let (mut reader, mut all) = (Reader::new(source, room), Vec::new());
@@ -148,7 +157,7 @@ impl<'a> Payload<'a> {
         Ok(all)
     }
 
-    /// Shows its value, unless that is an empty collection.
+    /// Decodes the payload's value and passes it to `visit`. An empty collection is skipped.
     pub fn value(self, room: &mut SizeBudget, visit: &mut dyn FnMut(Value<'_>)) -> Result<()> {
         let (source, version) = (&mut self.source(), self.version);
         let dialect = if version >= VALKEY_9 { Dialect::Valkey } else { Dialect::Redis };

@@ -1,13 +1,14 @@
-//! The forms that keep many short elements in one text. Each is a row of *words*: texts or integers.
+//! Decodes Redis's compact encodings, which pack many short elements into one RDB string. Each encoding is a
+//! sequence of items, and an item (`Word`) is a string or an integer.
 //!
 //! ```text
-//! ziplist  = bytes u32 · offset of the last u32 · words u16 · (length of the one before · word)* · 0xff
-//! listpack = bytes u32 · words u16 · (word · its length)* · 0xff
+//! ziplist  = bytes u32 · offset of last item u32 · items u16 · (length of previous item · item)* · 0xff
+//! listpack = bytes u32 · items u16 · (item · length of item)* · 0xff
 //! zipmap   = pairs u8 · (length · field · length · unused u8 · value · unused bytes)* · 0xff
-//! intset   = width u32 · words u32 · integer*
+//! intset   = width u32 · items u32 · integer*
 //! ```
 //!
-//! Every function returns `None` for damaged bytes.
+//! All decoding functions return `None` if the input is corrupt.
 
 use alloc::string::ToString;
 
@@ -19,7 +20,7 @@ use crate::kv::dump::{Collection, Element, Kind};
 
 const END: u8 = 0xff;
 
-/// In a ziplist or a zipmap, four bytes of length follow this one.
+/// In a ziplist or a zipmap, this marker byte means that a 4-byte length follows.
 const LONG: u8 = 0xfe;
 
 #[derive(Clone, Copy)]
@@ -32,7 +33,8 @@ pub(super) enum Packing {
 
 type Word<'a> = Cow<'a, [u8]>;
 
-/// Adds the elements of `bytes` to `all`.
+/// Decodes the packed elements in `bytes`, and appends them to the collection `all`. Returns `None` if the
+/// input is corrupt or exceeds the size budget.
 pub(super) fn read(
     packing: Packing,
     bytes: &[u8],
@@ -67,12 +69,12 @@ pub(super) fn parsed<T: FromStr>(text: &[u8]) -> Option<T> {
 pub(super) struct Elements<'a> {
     packing: Packing,
     pub(super) room: &'a mut SizeBudget,
-    /// Without the byte that ends them.
+    /// The bytes that have not been decoded yet, excluding the `END` terminator.
     rest: &'a [u8],
     count: usize,
-    /// How many there are, unless the head has too few bits to say it.
+    /// The number of items according to the header. `None` if the number is too large for the header field.
     announced: Option<usize>,
-    /// The bytes of an intset's integers.
+    /// The size in bytes of each integer of an intset.
     width: usize,
 }
 
@@ -133,7 +135,7 @@ impl<'a> Elements<'a> {
         let word = match self.byte()? {
             first @ 0..0x80 => decimal(first.into()),
             first @ 0x80..0xc0 => self.text((first & 0x3f).into())?,
-            // The shifts extend the sign of 13 bits.
+            // Shifting left and then right sign-extends the 13-bit integer.
             first @ 0xc0..0xe0 => decimal((i16::from_be_bytes([first, self.byte()?]) << 3 >> 3).into()),
             first @ 0xe0..0xf0 => {
                 self.byte().and_then(|low| self.text(u16::from_be_bytes([first & 0xf, low]).into()))?
@@ -143,7 +145,8 @@ impl<'a> Elements<'a> {
             0xf4 => self.integer(8)?,
             _ => return None,
         };
-        // The length follows in groups of seven bits. Redis begins some with a needless group of 0.
+        // Each listpack item is followed by its own length, at 7 bits per byte. For some lengths, Redis writes
+        // a redundant leading zero byte, which must be accepted.
         let len = (before - self.rest.len()) as u64;
         let groups = len.ilog2() as usize / 7 + 1 + usize::from(self.rest.first() == Some(&0));
         let stated = self.take(groups)?.iter().fold(0, |sum, group| sum << 7 | u64::from(group & 0x7f));
@@ -158,7 +161,7 @@ impl<'a> Elements<'a> {
         }
     }
 
-    /// A signed integer of `width` bytes, little-endian.
+    /// Reads a signed little-endian integer of `width` bytes, and returns it as decimal text.
     fn integer(&mut self, width: usize) -> Option<Word<'a>> {
         let mut bytes = [0; 8];
         bytes[8 - width..].copy_from_slice(self.take(width)?);

@@ -1,12 +1,16 @@
-//! Streams. Their entries are in nodes: an id, and a listpack whose ids count from that one.
+//! Reads and writes streams in the RDB format.
+//!
+//! The entries of a stream are stored in nodes. A node consists of a base ID and a listpack, in which entry IDs
+//! are stored as differences from the base ID.
 //!
 //! ```text
-//! listpack = entries · deleted entries · count · field* · 0 · entry*
-//! entry    = flags · ms · seq · (value* | count · (field · value)*) · number of its words
+//! listpack = live entry count · deleted entry count · field count · field* · 0 · entry*
+//! entry    = flags · ms · seq · (value* | field count · (field · value)*) · item count
 //! ```
 //!
-//! Type 19 adds counters to type 15, 21 a second time of each consumer, 26 the ids of producers, and 27
-//! pending entries without a consumer.
+//! There are five RDB type codes for streams. Type 15 is the original format. Type 19 adds counters, type 21
+//! adds each consumer's active time, type 26 adds producer IDs, and type 27 adds pending entries without a
+//! consumer.
 
 use alloc::vec::Vec;
 
@@ -21,17 +25,19 @@ use super::packed::{Elements, Packing, parsed};
 use super::write::Writer;
 use crate::kv::dump::stream::{Consumer, Group, Stream};
 
-/// The type of an export. Redis loads it from 7.0 on.
+/// The RDB type code with which streams are written. Redis 7.0 and later can load this type.
 pub(super) const STREAM: u8 = 19;
 
 const DELETED: i64 = 1;
 const SAME_FIELDS: i64 = 2;
 
-/// The entries and about the bytes of a node, as Redis makes it by default.
+/// The maximum number of entries in a written stream node. `NODE_BYTES` is the approximate maximum size of a
+/// node. Both values are Redis's defaults.
 const NODE_ENTRIES: usize = 100;
 const NODE_BYTES: usize = 4096;
 
-/// The most bytes of the names that a node's entries share, counted for each entry.
+/// The maximum number of bytes to which a node's shared field names may expand. The node stores these names
+/// once, but decoding copies them into every entry.
 const MOST_REPEATED: usize = 256 << 20;
 
 fn id_of(bytes: [u8; 16]) -> StreamId {
@@ -43,7 +49,8 @@ fn bytes_of(id: StreamId) -> [u8; 16] {
     (u128::from(id.ms) << 64 | u128::from(id.seq)).to_be_bytes()
 }
 
-/// Adds the entries of a node. `None` if it is damaged.
+/// Decodes one stream node, and appends its entries to `all`. Returns `None` if the node is corrupt or exceeds
+/// the size budget.
 fn read_node(base: &[u8], listpack: &[u8], room: &mut super::SizeBudget, all: &mut Stream) -> Option<()> {
     let (base, words) =
         (id_of(base.try_into().ok()?), &mut Elements::open(Packing::Listpack, listpack, room)?);
@@ -83,7 +90,9 @@ impl Reader<'_> {
         }
         (all.added, all.last) = (self.number()?, self.id()?);
         if all.added != all.len() as u64 && all.flaw.is_none() {
-            // Old servers have miscounted, and Valkey loads their files. RESTORE, whose room is limited, refuses that.
+            // Old servers sometimes stored a wrong stream length. Valkey loads such files, so a file import
+            // should use the actual length. RESTORE, which runs with a limited size budget, rejects the
+            // mismatch.
             if self.room.0.is_some() {
                 return Err(self.damaged("a stream's length is wrong"));
             }
@@ -145,7 +154,7 @@ impl Reader<'_> {
     }
 }
 
-/// The words of a listpack.
+/// A listpack that is being built: its encoded items and their number.
 #[derive(Default)]
 struct Listpack {
     bytes: Vec<u8>,
@@ -171,8 +180,9 @@ impl Listpack {
         let len = head.len() + body.len();
         self.bytes.extend_from_slice(head);
         self.bytes.extend_from_slice(body);
-        // The length again, in groups of seven bits. Redis 7.0 expects one more group for 2^14 - 1 and 2^21 - 1,
-        // and Redis 8.8 and Valkey 9 do not. No form suits both.
+        // A listpack item ends with its own length, at 7 bits per byte. For the lengths 2^14 - 1 and 2^21 - 1,
+        // Redis 7.0 expects one extra byte, while Redis 8.8 and Valkey 9 do not. No encoding suits both, so
+        // this code follows the newer servers.
         let groups = len.ilog2() as usize / 7 + 1;
         let group = |at: usize| (len >> (7 * at)) as u8 & 0x7f | u8::from(at + 1 < groups) << 7;
         self.bytes.extend((0..groups).rev().map(group));
@@ -201,7 +211,7 @@ impl Listpack {
     }
 }
 
-/// The entries of each node.
+/// Splits the entries of a stream into RDB nodes, and yields the entries of each node.
 fn nodes(all: &Stream) -> impl Iterator<Item = Vec<(StreamId, Vec<&[u8]>)>> {
     let mut entries = all.entries();
     core::iter::from_fn(move || {

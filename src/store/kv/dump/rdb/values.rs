@@ -1,4 +1,5 @@
-//! The encodings of strings and collections.
+//! Reads RDB values. Maps each type code to its layout, and decodes strings and collections in all their
+//! encodings.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -12,7 +13,8 @@ use super::input::Reader;
 use super::packed::{self, Packing};
 use crate::kv::dump::{Collection, Element, Kind, Value};
 
-/// The types that an export has. All others are compact forms of these.
+/// This constant and those below are the RDB type codes that the writer uses. The other codes for strings and
+/// collections are alternative encodings of the same data, and are only read.
 pub(super) const STRING: u8 = 0;
 pub(super) const LIST: u8 = 1;
 pub(super) const SET: u8 = 2;
@@ -21,39 +23,44 @@ pub(super) const HASH: u8 = 4;
 pub(super) const VALKEY_EXPIRING_HASH: u8 = 22;
 pub(super) const REDIS_EXPIRING_HASH: u8 = 24;
 
-/// In place of the length of a score's text.
+/// The length byte of a textual score has three special values: this one for NaN, and the next two for the
+/// infinities.
 const NOT_A_NUMBER: u8 = 253;
 pub(super) const INFINITY: u8 = 254;
 pub(super) const MINUS_INFINITY: u8 = 255;
 
-/// How the value of a type is laid out.
+/// The way in which a value of a given RDB type is encoded.
 #[derive(Clone, Copy)]
 pub(super) enum Layout {
     String,
     Collection(Kind, Form),
-    /// With its type.
+    /// A stream. The field is its RDB type code, which determines the format version.
     Stream(u8),
     Foreign(&'static str, &'static [Part]),
 }
 
 #[derive(Clone, Copy)]
 pub(super) enum Form {
-    /// A count, and so many elements. A score is text.
+    /// A count, followed by that number of elements. Scores are stored as text.
     Plain,
-    /// The same with scores of eight bytes.
+    /// Like `Plain`, but each score is an 8-byte floating-point number.
     BinaryScores,
-    /// The same with a deadline behind each value, or -1.
+    /// Like `Plain`, but each hash value is followed by the field's expiry time, or by -1 if the field has
+    /// none.
     DeadlinesBehind,
-    /// The same with a number before each field: 0, or its deadline. After a base of eight bytes, it is
-    /// 1 more than the distance from that.
+    /// Like `Plain`, but each hash field is preceded by its expiry time, or by 0 if it has none. With
+    /// `has_base`, the hash begins with an 8-byte base time, and each expiry time is stored as
+    /// `time - base + 1`.
     DeadlinesBefore { has_base: bool },
-    /// One text with all elements.
+    /// A single RDB string that contains all elements in a compact encoding.
     Packed(Packing),
-    /// A listpack with a deadline or 0 behind each value. The base is not needed to read it.
+    /// A listpack in which each hash value is followed by the field's expiry time, or by 0 if it has none. With
+    /// `has_base`, an 8-byte base time comes first, which the reader can ignore.
     PackedDeadlines { has_base: bool },
-    /// A count, and so many ziplists.
+    /// A count, followed by that number of ziplists.
     Ziplists,
-    /// A count, and so many nodes: a listpack, or one long element.
+    /// A count, followed by that number of list nodes. Each node is either a listpack or a single large
+    /// element.
     Nodes,
 }
 
@@ -85,7 +92,7 @@ impl Reader<'_> {
             VALKEY_EXPIRING_HASH if dialect == Dialect::Valkey => (Hash, Form::DeadlinesBehind),
             23..super::KEY_META if dialect == Dialect::Valkey => return Err(unknown()),
             15 | 19 | 21 | 26 | 27 => return Ok(Layout::Stream(code)),
-            // 22 and 23 are from the release candidates of Redis 7.4.
+            // The type codes 22 and 23 were written by the release candidates of Redis 7.4.
             22 | REDIS_EXPIRING_HASH => (Hash, DeadlinesBefore { has_base: code == REDIS_EXPIRING_HASH }),
             23 | 25 => (Hash, PackedDeadlines { has_base: code == 25 }),
             _ => {
@@ -96,7 +103,7 @@ impl Reader<'_> {
         Ok(Layout::Collection(kind, form))
     }
 
-    /// Reads a value, and shows it. Like Redis, it skips a collection without elements.
+    /// Reads a value and passes it to `visit`. An empty collection is skipped, as in Redis.
     pub(super) fn value(&mut self, layout: Layout, visit: &mut dyn FnMut(Value<'_>)) -> Result<()> {
         match layout {
             Layout::String => visit(Value::String(&self.text()?)),

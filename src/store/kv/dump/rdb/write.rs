@@ -1,4 +1,7 @@
-//! Writes an RDB file in the oldest and plainest encodings. A server converts them when it loads the file.
+//! Writes RDB files and DUMP payloads.
+//!
+//! The writer uses the oldest and simplest encodings. A Redis or Valkey server converts them to its own compact
+//! encodings when it loads the data.
 
 use alloc::format;
 
@@ -16,11 +19,13 @@ pub struct Writer<'a> {
     out: &'a mut dyn FnMut(&[u8]),
     crc: Digest<'static, u64, Table<16>>,
     dialect: Option<Dialect>,
-    /// `None` in a payload, which has no databases, keys or deadlines.
+    /// The currently selected database. `None` when writing a DUMP payload, which contains no database numbers,
+    /// key names or key expiry times.
     db: Option<u64>,
 }
 
-/// A [`Payload`](super::Payload) of one value, or of libraries. It names the oldest version that has them.
+/// Serializes one value, or a list of function libraries, as a [`Payload`](super::Payload). The payload is
+/// marked with the oldest RDB version that supports its contents.
 pub fn write_payload(values: &[Value<'_>]) -> alloc::vec::Vec<u8> {
     let version = |value: &Value<'_>| match value {
         Value::Collection(all) if all.iter().any(|field| field.expires_at.is_some()) => 12_u16,
@@ -36,9 +41,12 @@ pub fn write_payload(values: &[Value<'_>]) -> alloc::vec::Vec<u8> {
 }
 
 impl<'a> Writer<'a> {
-    /// Without a dialect it writes version 6, which every Redis since 2.6 and every Valkey loads. That version
-    /// has no deadlines of fields. A dialect has them, for Redis 7.4 or for Valkey 9 and their successors.
-    /// Servers know the type of a stream whatever the version, from Redis 7.0 on.
+    /// Starts an RDB file by writing its header to `out`.
+    ///
+    /// Without a `dialect`, the file has RDB version 6, which every Redis since 2.6 and every Valkey can load.
+    /// That version cannot store the expiry times of hash fields. With a `dialect`, the file includes them, and
+    /// requires at least Redis 7.4 or Valkey 9. Streams load in Redis 7.0 and later, regardless of the file's
+    /// version.
     pub fn begin(dialect: Option<Dialect>, out: &'a mut dyn FnMut(&[u8])) -> Self {
         let mut writer = Self { out, crc: CRC.digest(), dialect, db: Some(0) };
         writer.put(match dialect {
@@ -65,7 +73,7 @@ impl<'a> Writer<'a> {
                 self.put(&[FUNCTION]);
                 self.text(text);
             }
-            // A backup has none.
+            // There is nothing to write, because a Quorate backup contains no values of unsupported types.
             Value::Other(_) => {}
         }
     }
@@ -118,7 +126,8 @@ impl<'a> Writer<'a> {
                 Kind::List | Kind::Set => {}
                 Kind::SortedSet if element.score == f64::INFINITY => self.put(&[INFINITY]),
                 Kind::SortedSet if element.score == f64::NEG_INFINITY => self.put(&[MINUS_INFINITY]),
-                // The text is short enough for a length of one byte.
+                // The format allows only one length byte for a score. The formatted number is always short
+                // enough for that.
                 Kind::SortedSet => self.text(format!("{:?}", element.score).as_bytes()),
                 Kind::Hash => self.text(element.value),
             }

@@ -1,4 +1,5 @@
-//! A stream with groups against a plain model, beside a store that is replaced by its own snapshot.
+//! Runs random stream commands, and compares the replies with a simple reference model. A second store runs the
+//! same commands but is periodically restored from its own snapshot, and must keep the same digest.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +20,8 @@ struct Group {
     pending: BTreeMap<u64, Delivery>,
 }
 
-/// The stream `s`. Every id has the form `n-0`, and every entry one field `f`.
+/// A reference model of the stream `s` and its three groups. Every entry has an ID of the form `n-0` and a
+/// single field `f`.
 #[derive(Default)]
 struct Model {
     entries: BTreeMap<u64, String>,
@@ -45,7 +47,7 @@ fn entry((number, value): (&u64, &String)) -> String {
 }
 
 impl Model {
-    /// Draws a command and does it. Returns it with its reply.
+    /// Picks a random command and applies it to the model. Returns the command line and the expected reply.
     fn step(&mut self, rng: &mut Rng, now: u64) -> (String, String) {
         let (g, consumer) = (rng.below(3) as usize, format!("c{}", rng.below(4) * rng.below(20)));
         let (from, count) = (rng.below(self.last + 2), 1 + (rng.below(12) * rng.below(12)) as usize);
@@ -156,7 +158,7 @@ impl Group {
 }
 
 #[test]
-fn a_stream_is_its_model_and_its_snapshot_goes_on_alike() {
+fn random_stream_commands_match_the_model_across_snapshots_and_forks() {
     const STEPS: usize = 8_000;
     let (mut rng, mut model) = (Rng::new(1), Model::default());
     let (mut clients, mut forks) = ([Client::at_level(1), Client::at_level(1)], vec![]);
