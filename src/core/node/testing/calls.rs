@@ -1,4 +1,5 @@
-//! The clerks of a test cluster, and the methods that call through them.
+//! The client side of a test cluster. A clerk is the client that retries requests and finds the leader. This
+//! file holds the clerks, and the `Cluster` methods that send writes and reads through them.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -12,12 +13,13 @@ use crate::replica::{Outcome, StateMachine};
 use crate::time::Micros;
 use crate::typed::{self, TypedMachine};
 
-/// The requests of clerks have connections from this number on, far above those that a test chooses.
+/// The first connection id that is used for the requests of clerks. The id is far above any that a test would
+/// choose for its own requests, so the two kinds can be told apart.
 const FIRST_CONNECTION: u64 = 1 << 62;
 
 type CallId = u64;
 
-/// A call that has begun. [`Cluster::finish`] waits for its result, of the type `T`.
+/// A handle to a call that has been started. [`Cluster::finish`] waits for the call's result, of type `T`.
 #[derive(Debug)]
 pub struct Ticket<T> {
     id: CallId,
@@ -26,17 +28,18 @@ pub struct Ticket<T> {
 
 #[derive(Debug, Default)]
 pub(super) struct Callers {
-    /// Each clerk with the time of its timer, by the node with which it has begun.
+    /// Each clerk and the time of its next timer, keyed by the node that the clerk contacts first.
     clerks: BTreeMap<NodeId, (Clerk<CallId>, Option<Micros>)>,
-    /// The clerk of the next call. `None` for that of node 1.
+    /// The key of the clerk that makes the next call. `None` selects the clerk of node 1.
     current: Option<NodeId>,
     nodes: Vec<NodeId>,
     last_call: CallId,
-    /// The calls in progress, each with the index that had been acknowledged when it began.
+    /// The calls in progress. Each is stored with the highest log index that any caller had seen acknowledged
+    /// when the call began, which the linearizability check needs.
     pub(super) open: BTreeMap<CallId, (Call, LogIndex)>,
     results: BTreeMap<CallId, Result<Outcome, CallError>>,
     last_request: u64,
-    /// The attempts that nodes have received and not answered.
+    /// The clerk requests that a node has received but not yet answered, each with its sender and attempt id.
     received: BTreeMap<RequestId, (Party, AttemptId)>,
 }
 
@@ -50,7 +53,8 @@ impl Callers {
         self.clerks.iter().filter_map(|(&id, (_, at))| Some(((*at)?, Party::Clerk(id))))
     }
 
-    /// Sends a node's answer to its clerk. Returns `false` if the request is the test's own.
+    /// Sends a node's answer to the clerk that made the request. Returns `false` if the request did not come
+    /// from a clerk, but was passed to the node directly by the test.
     pub(super) fn send_answer(
         &mut self,
         node: NodeId,
@@ -74,13 +78,14 @@ impl Callers {
     }
 }
 
-/// Calls with bytes, for any state machine.
+/// Calls whose commands and replies are raw bytes. These methods work with any state machine.
 impl<S: StateMachine> Cluster<S> {
-    /// Makes a call through a [clerk], and runs the cluster until the call has ended.
+    /// Makes a call through a [clerk], and runs the cluster until the call has completed.
     ///
     /// # Errors
     ///
-    /// The clerk's. For example, a call fails after ten simulated seconds if no majority is up.
+    /// Returns the error that the clerk reports. For example, a call fails after ten simulated seconds if no
+    /// majority of the nodes is up.
     pub fn call(&mut self, call: Call) -> Result<Outcome, CallError> {
         let ticket = self.begin(call);
         self.finish(ticket)
@@ -102,25 +107,27 @@ impl<S: StateMachine> Cluster<S> {
         result.expect("the ticket is one of this cluster").and_then(ticket.decode)
     }
 
-    /// Whether the call of `ticket` has ended.
+    /// Returns whether the call that `ticket` refers to has completed, successfully or not.
     pub fn is_finished<T>(&self, ticket: &Ticket<T>) -> bool {
         !self.callers.open.contains_key(&ticket.id)
     }
 
-    /// Makes later calls through the clerk of node `id`, in place of that of node 1. Each clerk has its own
-    /// session. It begins with its node, and moves on to the others if that fails.
+    /// Routes later calls through the clerk of node `id`. By default, calls use the clerk of node 1.
+    ///
+    /// Each clerk has its own session. A clerk contacts its own node first, and tries the other nodes if that
+    /// fails.
     pub fn via(&mut self, id: NodeId) -> &mut Self {
         assert!(self.callers.nodes.contains(&id), "the cluster has no node {id}");
         self.callers.current = Some(id);
         self
     }
 
-    /// Runs the cluster until a state machine's reply is on its way to a clerk, and loses that message. The
-    /// command has then run, and its clerk does not know.
+    /// Runs the cluster until a state machine's reply is in flight to a clerk, and drops that message.
+    /// Afterwards the command has been executed, but the clerk does not know that.
     ///
     /// # Panics
     ///
-    /// If no such reply comes within a simulated minute.
+    /// If no such reply is sent within a simulated minute.
     #[track_caller]
     pub fn lose_next_reply(&mut self) {
         self.run_until(|cluster| cluster.next_reply().is_some());
@@ -217,19 +224,19 @@ impl<S: StateMachine> Cluster<S> {
     }
 }
 
-/// Calls with typed commands.
+/// Calls with typed commands, queries and replies, for state machines that implement `TypedMachine`.
 impl<S: TypedMachine> Cluster<S> {
     /// Runs a command exactly once, and returns its reply.
     ///
     /// # Errors
     ///
-    /// As for [`call`](Self::call), or the command does not survive serialization.
+    /// Fails like [`call`](Self::call), and also if the command cannot be serialized and deserialized again.
     pub fn write(&mut self, command: S::Command) -> Result<S::Reply, CallError> {
         let ticket = self.begin_write(command);
         self.finish(ticket)
     }
 
-    /// Answers a query from a state that has all acknowledged writes.
+    /// Runs a linearizable query, which sees every write that has been acknowledged, and returns its reply.
     ///
     /// # Errors
     ///
@@ -241,7 +248,8 @@ impl<S: TypedMachine> Cluster<S> {
 
     /// Begins a [`write`](Self::write), but does not run the cluster.
     pub fn begin_write(&mut self, command: S::Command) -> Ticket<S::Reply> {
-        // All nodes of a test cluster run one build, and a new cluster begins at that build's level.
+        // The cluster's feature level is always `S::LEVEL`: all nodes of a test cluster run the same build, and
+        // a new cluster starts at the level of that build.
         let call = match S::level(&command) {
             needed if needed > S::LEVEL => Err(CallError::NotUpgraded { needed, cluster: S::LEVEL }),
             _ => typed::encode_checked(&command).map(Call::Write),

@@ -1,4 +1,7 @@
-//! The nodes of a test cluster with their disks, and the clock.
+//! The `Cluster` type: the nodes of a test cluster, their in-memory disks and the simulated clock.
+//!
+//! The cluster acts as the driver of every node. It steps a node, checks the invariants, and queues the
+//! resulting disk writes and messages until the test lets them complete.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::format;
@@ -18,16 +21,16 @@ use crate::storage::testing::MemoryDisk;
 use crate::storage::{DiskBatch, DiskOp};
 use crate::time::{Micros, Millis, Now};
 
-/// The wall clock at the start of a test: 2024-01-01.
+/// The wall-clock time at the start of a test, in Unix milliseconds: 2024-01-01.
 const WALL: Millis = 1_704_067_200_000;
 
-/// The time that one message or fsync takes.
+/// The simulated time that one message delivery or one fsync takes, in microseconds.
 const TICK: Micros = 20;
 
-/// How long [`Cluster::run_until`] waits.
+/// The simulated time after which [`Cluster::run_until`] gives up: one minute.
 const PATIENCE: Micros = 60_000_000;
 
-/// A machine keeps its disk when its process ends.
+/// A simulated host. The disk and the configuration survive when the node's process ends.
 struct Machine<S: StateMachine> {
     config: Config,
     disk: MemoryDisk,
@@ -35,7 +38,7 @@ struct Machine<S: StateMachine> {
     process: Option<Process<S>>,
     fault: Option<Fault>,
     notes: Vec<String>,
-    /// The answers to the requests that the test has stepped itself.
+    /// The node's answers to the requests that the test has passed to it directly, without a clerk.
     outcomes: BTreeMap<RequestId, Outcome>,
 }
 
@@ -44,24 +47,25 @@ struct Process<S: StateMachine> {
     batches: Vec<DiskBatch>,
     jobs: Vec<Job<Recorded<S>>>,
     wake_at: Option<Micros>,
-    /// The index of the last command that its state machine has applied.
+    /// The log index of the last command that the node's state machine has applied.
     applied: LogIndex,
 }
 
-/// Whole nodes with their disks, their clerks and the network between them. See [the module](super).
+/// An in-memory cluster of complete nodes, with their disks, their clerks and the network between them. See
+/// [the module](super).
 ///
 /// All times are simulated, and in microseconds.
 ///
 /// # Panics
 ///
-/// Every step checks these properties, and panics with the name of one that is broken:
+/// Every step checks these properties. If a property is violated, the panic message names it:
 ///
 /// | name | what holds |
 /// | --- | --- |
-/// | Raft invariant | the core's own invariants, and equal [digests](StateMachine::digest) |
+/// | Raft invariant | the Raft core's own invariants, and equal [digests](StateMachine::digest) |
 /// | election safety | a term has at most one leader |
-/// | state machine safety | all nodes apply the same command at an index, also after a crash |
-/// | determinism | all nodes give the same reply to it, also after they have loaded a snapshot |
+/// | state machine safety | all nodes apply the same command at an index, even after a crash |
+/// | determinism | all nodes give the same reply to a command, even after they have loaded a snapshot |
 /// | exactly once | no command runs more often than it was called, and a refused call never runs |
 /// | linearizability | each call sees all calls that had ended before it began |
 ///
@@ -70,7 +74,8 @@ pub struct Cluster<S: StateMachine> {
     pub(super) now: Micros,
     machines: BTreeMap<NodeId, Machine<S>>,
     pub(super) network: Network,
-    /// News of links, which their nodes get right after the step that has caused it.
+    /// Queued connection events (opened, closed, dial failed). Each is delivered to its node right after the
+    /// step that caused it.
     notices: VecDeque<(NodeId, Event<Recorded<S>>)>,
     pub(super) callers: Callers,
     pub(super) history: History,
@@ -94,7 +99,8 @@ impl<S: StateMachine> fmt::Debug for Cluster<S> {
     }
 }
 
-/// A node warns of a name that is a small number.
+/// Returns the disk id of node `id`. The top bit is set because a node logs a warning if its disk id is a small
+/// number.
 fn disk(id: NodeId) -> DiskId {
     DiskId(1 << 127 | u128::from(id.0))
 }
@@ -104,7 +110,7 @@ fn addresses(id: NodeId) -> Addresses {
 }
 
 impl<S: StateMachine> Cluster<S> {
-    /// A new cluster of the nodes 1 to `size`. Node 1 leads, and no message is on its way.
+    /// Creates a cluster of the nodes 1 to `size`. On return, node 1 is the leader and no message is in flight.
     pub fn of(size: u64) -> Self {
         Self::with(size, |_| {})
     }
@@ -135,7 +141,8 @@ impl<S: StateMachine> Cluster<S> {
         cluster
     }
 
-    /// Only the timers of node 1 fire until it leads, so that tests can name the leader.
+    /// Runs the cluster until node 1 is the leader. Once the cluster has formed, only the timers of node 1
+    /// fire, so that no other node starts an election and tests can rely on who leads.
     fn elect_the_first_node(&mut self) {
         let first = NodeId(1);
         loop {
@@ -199,19 +206,19 @@ impl<S: StateMachine> Cluster<S> {
     }
 }
 
-/// Looking at the cluster.
+/// Methods that inspect the cluster without changing it.
 impl<S: StateMachine> Cluster<S> {
-    /// The monotonic clock of all nodes.
+    /// Returns the simulated monotonic time, which all nodes share.
     pub const fn now(&self) -> Micros {
         self.now
     }
 
-    /// The ids of all nodes, whether they run or not.
+    /// Returns the ids of all nodes, including those that are down.
     pub fn ids(&self) -> impl Iterator<Item = NodeId> + use<S> {
         self.machines.keys().copied().collect::<Vec<_>>().into_iter()
     }
 
-    /// The running leader with the highest term, if there is one.
+    /// Returns the running leader with the highest term, or `None` if no running node is a leader.
     pub fn leader(&self) -> Option<NodeId> {
         self.running()
             .filter(|node| node.leads())
@@ -219,19 +226,20 @@ impl<S: StateMachine> Cluster<S> {
             .map(|node| node.config.raft.id)
     }
 
-    /// Whether a node runs: it has not crashed, stopped or halted.
+    /// Returns whether the node is running, meaning that it has not crashed, stopped or halted.
     pub fn is_up(&self, id: NodeId) -> bool {
         self.machine(id).process.is_some()
     }
 
-    /// A node, which must be running.
+    /// Returns the node with this id. Panics if the node is not running.
     #[track_caller]
     pub fn node(&self, id: NodeId) -> &Node<Recorded<S>> {
         let process = self.machine(id).process.as_ref();
         &process.unwrap_or_else(|| panic!("node {id} is not running:\n{self:?}")).node
     }
 
-    /// The state of a node, which must be running and have read its disk. A follower may be behind the leader.
+    /// Returns the state machine of a node. A follower's state may lag behind the leader's. Panics if the node
+    /// is not running or has not yet recovered from its disk.
     #[track_caller]
     pub fn state(&self, id: NodeId) -> &S {
         self.node(id)
@@ -240,45 +248,50 @@ impl<S: StateMachine> Cluster<S> {
             .state()
     }
 
-    /// Why a node has halted since its last start.
+    /// Returns the fault that halted the node, or `None` if the node has not halted since its last start.
     pub fn fault(&self, id: NodeId) -> Option<&Fault> {
         self.machine(id).fault.as_ref()
     }
 
-    /// All lines that a node has logged.
+    /// Returns all log messages that the node has emitted.
     pub fn notes(&self, id: NodeId) -> &[String] {
         &self.machine(id).notes
     }
 
-    /// When a node wants its next [`Event::Wake`].
+    /// Returns the time at which the node has asked for its next [`Event::Wake`].
     pub fn wake_at(&self, id: NodeId) -> Option<Micros> {
         self.machine(id).process.as_ref()?.wake_at
     }
 
-    /// The answer to a request that the test has [stepped](Self::step) itself, once it is there.
+    /// Returns the node's answer to a request that the test submitted with [`step`](Self::step), or `None` if
+    /// the node has not answered yet.
     pub fn outcome(&self, id: NodeId, request: RequestId) -> Option<&Outcome> {
         self.machine(id).outcomes.get(&request)
     }
 
-    /// The messages on their way, the oldest first. Other methods name a message by its position here.
+    /// Returns the messages in flight, oldest first. Other methods identify a message by its position in this
+    /// slice.
     pub fn flights(&self) -> &[Flight] {
         &self.network.flights
     }
 }
 
-/// Faults.
+/// Methods that inject faults.
 impl<S: StateMachine> Cluster<S> {
-    /// Cuts the power of a node. Its disk keeps only what was synced. Messages that it has sent still arrive.
+    /// Simulates a power failure of a node. The node's disk keeps only the data that was fsynced. Messages that
+    /// the node has already sent still arrive.
     pub fn crash(&mut self, id: NodeId) {
         self.end_process(id);
         self.machine_mut(id).disk.lose_unsynced();
     }
 
-    /// Like [`crash`](Self::crash), but any parts of the writes that were not synced may reach the disk.
+    /// Like [`crash`](Self::crash), but with torn writes: random parts of the data that was not yet fsynced may
+    /// reach the disk.
     pub fn crash_torn(&mut self, id: NodeId, seed: u64) {
         let process = self.end_process(id);
         let disk = &mut self.machine_mut(id).disk;
-        // A later batch begins only after the fsync of the first.
+        // Only the first pending batch can be partly written, because a later batch begins only after the fsync
+        // of the first.
         let first = process.and_then(|it| it.batches.into_iter().next());
         let is_write = |op: &DiskOp| !matches!(op, DiskOp::Sync { .. } | DiskOp::SyncDirectory);
         for op in first.into_iter().flat_map(|batch| batch.ops).take_while(is_write) {
@@ -293,7 +306,8 @@ impl<S: StateMachine> Cluster<S> {
         self.machine_mut(id).process.take()
     }
 
-    /// Starts a node from its disk, unless it runs. It reads the disk at its next [`sync`](Self::sync).
+    /// Starts a node from its disk. Does nothing if the node is already running. The node reads its disk at the
+    /// next call of [`sync`](Self::sync).
     pub fn start(&mut self, id: NodeId) {
         let (now, mut actions) = (self.clock(), Actions::new());
         let machine = self.machine_mut(id);
@@ -320,20 +334,22 @@ impl<S: StateMachine> Cluster<S> {
         self.network.cut.extend(others.flat_map(|other| [(id, other), (other, id)]));
     }
 
-    /// Ends all partitions.
+    /// Ends all network partitions.
     pub fn heal(&mut self) {
         self.network.cut.clear();
     }
 
-    /// Lets the disk of a node hang, or continue. Only [`sync`](Self::sync) completes its work meanwhile.
+    /// Stalls the disk of a node, or lets it continue. While the disk is stalled, its pending work completes
+    /// only through an explicit call of [`sync`](Self::sync).
     pub fn stall_disk(&mut self, id: NodeId, is_stalled: bool) {
         self.machine_mut(id).is_stalled = is_stalled;
     }
 
-    /// Loses the message at this position of [`flights`](Self::flights).
+    /// Drops the message at this position of [`flights`](Self::flights).
     ///
-    /// Raft's messages and those of clerks can be lost one by one. All others rely on their connection, as
-    /// they would on TCP. Losing one of them breaks the connection, with all messages on it.
+    /// Raft messages and clerk messages can be lost individually. All other messages rely on their connection
+    /// being reliable, as TCP is, so dropping such a message resets the connection and loses everything in
+    /// flight on it.
     #[track_caller]
     pub fn lose(&mut self, position: usize) {
         let flight = self.network.flights.remove(position);
@@ -352,10 +368,11 @@ impl<S: StateMachine> Cluster<S> {
     }
 }
 
-/// Single steps. Each returns the actions of the node, and returns none if the node is down.
+/// Methods that step one node. Each returns the node's actions, or an empty list if the node is down.
 impl<S: StateMachine> Cluster<S> {
-    /// Steps one event at a node, such as a [request](Event::request), [`Event::TakeSnapshot`] or
-    /// [`Event::Stop`]. The messages and disk writes that result are queued, and wait for the test.
+    /// Passes one event to a node, such as a [request](Event::request), [`Event::TakeSnapshot`] or
+    /// [`Event::Stop`]. The resulting messages and disk writes stay queued until the test delivers or completes
+    /// them.
     pub fn step(&mut self, id: NodeId, event: Event<Recorded<S>>) -> Vec<Effect> {
         if let Event::Request { request, .. } = &event {
             self.history.note_request(request);
@@ -491,7 +508,8 @@ impl<S: StateMachine> Cluster<S> {
                 self.end_process(id);
                 Some(Effect::Halt(fault))
             }
-            // The nodes of a test cluster have no scripts, tasks or subscribers.
+            // The nodes of a test cluster have no scripts, tasks or subscribers, so the remaining actions need
+            // no handling.
             Action::Discard(_)
             | Action::RunScript(_)
             | Action::RunTask(_)
@@ -502,7 +520,7 @@ impl<S: StateMachine> Cluster<S> {
     }
 
     fn dial(&mut self, from: NodeId, peer: NodeId) {
-        // Like the ready drivers, a node accepts connections only after it has read its disk.
+        // As with the real drivers, a node accepts connections only after it has recovered from its disk.
         let process = self.machines.get(&peer).and_then(|machine| machine.process.as_ref());
         let listens = process.is_some_and(|it| !it.node.is_recovering());
         match listens.then(|| self.network.connect(from, peer)).flatten() {
@@ -515,14 +533,14 @@ impl<S: StateMachine> Cluster<S> {
     }
 }
 
-/// Letting the cluster run.
+/// Methods that run the whole cluster for many steps.
 impl<S: StateMachine> Cluster<S> {
     /// Completes disk work and delivers messages until none is left. No timer fires.
     pub fn settle(&mut self) {
         while self.do_some_work() {}
     }
 
-    /// Runs the cluster with its timers for `time`.
+    /// Runs the cluster for `time` simulated microseconds, firing timers as they become due.
     pub fn run_for(&mut self, time: Micros) {
         let end = self.now.saturating_add(time);
         while self.now < end {
@@ -530,11 +548,12 @@ impl<S: StateMachine> Cluster<S> {
         }
     }
 
-    /// Runs the cluster until `is_reached` returns true. It is asked before every step.
+    /// Runs the cluster until `is_reached` returns true. The predicate is evaluated before every step.
     ///
     /// # Panics
     ///
-    /// If that takes more than a simulated minute. The message has the last log lines of each node.
+    /// If the predicate is still false after a simulated minute. The panic message includes the last log lines
+    /// of each node.
     #[track_caller]
     pub fn run_until(&mut self, mut is_reached: impl FnMut(&Self) -> bool) {
         let end = self.now.saturating_add(PATIENCE);
@@ -544,7 +563,8 @@ impl<S: StateMachine> Cluster<S> {
         }
     }
 
-    /// Does the next thing that is due. If nothing is, moves the clock to the next timer, but not beyond `end`.
+    /// Performs the next due timer, disk write or message delivery. If nothing is due, advances the clock to
+    /// the next timer or the end of the next message delay, but not beyond `end`.
     pub(super) fn advance(&mut self, end: Micros) {
         let nodes = self
             .machines
@@ -557,7 +577,8 @@ impl<S: StateMachine> Cluster<S> {
                     Party::Node(id) => _ = self.wake(id),
                     Party::Clerk(id) => self.wake_clerk(id),
                 }
-                // A state machine with a deadline in the past would otherwise stop the clock.
+                // Always advance the clock. Otherwise a state machine whose next deadline stays in the past
+                // would be woken forever at the same instant.
                 self.now += 1;
                 self.do_some_work();
             }
@@ -569,7 +590,8 @@ impl<S: StateMachine> Cluster<S> {
         }
     }
 
-    /// Syncs one disk or delivers one message. Returns whether there was any.
+    /// Completes the pending work of one disk, or else delivers one message. Returns `false` if there was
+    /// nothing to do.
     fn do_some_work(&mut self) -> bool {
         let has_work = |process: &Process<S>| !process.batches.is_empty() || !process.jobs.is_empty();
         let is_busy =

@@ -8,14 +8,15 @@ use crate::node::{Fault, RequestId};
 use crate::raft::{self, LogIndex, NodeId, Term};
 use crate::replica::{Outcome, Request};
 
-/// An action of a node.
+/// A description of one action of a node, which tests can compare with `assert_eq!`.
 ///
-/// Timers and lines for the log change with almost every step, so they are left out.
-/// [`Cluster::wake_at`](super::Cluster::wake_at) and [`Cluster::notes`](super::Cluster::notes) have them.
+/// Timers and log messages are left out, because they change with almost every step.
+/// [`Cluster::wake_at`](super::Cluster::wake_at) and [`Cluster::notes`](super::Cluster::notes) return them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Effect {
-    /// Write entries or a vote to the log, and fsync. [`Cluster::sync`](super::Cluster::sync) completes it.
+    /// Write entries or a vote to the log, and fsync it. [`Cluster::sync`](super::Cluster::sync) completes the
+    /// write.
     WriteLog,
     /// Run the disk job with this [name](crate::node::Job::name), such as `"save snapshot"`.
     RunJob(&'static str),
@@ -27,13 +28,13 @@ pub enum Effect {
     Close(NodeId),
     /// Answer a request.
     Reply(RequestId, Outcome),
-    /// The node has stopped, as it was asked to.
+    /// The node has finished a requested shutdown.
     Stopped,
-    /// The node has halted.
+    /// The node has halted because of this fatal fault.
     Halt(Fault),
 }
 
-/// What travels between two nodes, or between a clerk and a node.
+/// A message between two nodes, or between a clerk and a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Message {
@@ -41,20 +42,21 @@ pub enum Message {
     Append {
         /// The leader's term.
         term: Term,
-        /// The index before the first entry.
+        /// The index of the log entry that precedes the new entries (`prevLogIndex`).
         previous: LogIndex,
         /// The number of entries.
         entries: usize,
         /// The leader's commit index.
         commit: LogIndex,
     },
-    /// Any other message of Raft.
+    /// Any Raft message other than AppendEntries.
     Raft(raft::Message),
-    /// Any other message between nodes, such as a handshake or forwarded requests.
+    /// A message between nodes that is not part of Raft, such as a handshake or forwarded requests.
     Peer(PeerMessage),
-    /// The end of a connection between nodes. It follows all that was sent on the connection.
+    /// The sender has closed the connection. Like a TCP FIN, this arrives after everything else that was sent
+    /// on the connection.
     Hangup,
-    /// A clerk's request.
+    /// A request from a clerk (a client) to a node.
     Request(Request),
     /// A node's answer to a clerk.
     Reply(Outcome),

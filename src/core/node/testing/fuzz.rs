@@ -12,24 +12,27 @@ use crate::replica::{Context, Replica, Request, StateMachine};
 use crate::time::Micros;
 use crate::typed::{self, TypedMachine};
 
-/// The most calls in progress. More would only slow the fuzzer down.
+/// The maximum number of concurrent calls. A higher limit would only slow the fuzzer down.
 const MAX_OPEN: usize = 32;
 
-/// The unit of delays and waits. Sixteen of them are several election timeouts.
+/// The unit of the fuzzer's delays and waits: 50 ms. The longest delay, 16 units, spans several election
+/// timeouts.
 const UNIT: Micros = 50_000;
 
 impl<S: StateMachine> Cluster<S> {
-    /// The body of a fuzz target: each byte of `moves` begins one of `calls`, lets the cluster run, or injects
-    /// a fault. The faults are lost and delayed messages, partitions, crashes with torn writes, hanging disks,
-    /// snapshots and transfers of leadership.
+    /// Runs one fuzz input. Each byte of `moves` begins one of `calls`, lets the cluster run, or injects a
+    /// fault. The faults are lost and delayed messages, partitions, crashes with torn writes, stalled disks,
+    /// snapshots and leadership transfers.
     ///
-    /// Afterwards all faults end. Every call must then end, the cluster must take each of `calls` once more,
-    /// and all nodes must catch up and answer the queries alike. Check your own invariants on any node's [`state`](Self::state) next.
+    /// After the last byte, all faults are lifted. Every pending call must then complete, the cluster must
+    /// accept each write and read in `calls` once more, and all nodes must catch up and give the same answers
+    /// to the queries. After this method returns, you can check your own invariants on any node's
+    /// [`state`](Self::state).
     ///
     /// # Panics
     ///
-    /// If one of [the cluster's checks](Self#panics) fails, a node halts, or the cluster does not recover.
-    /// All nodes must be members: a removed node halts.
+    /// If one of [the cluster's checks](Self#panics) fails, a node halts, or the cluster does not recover. All
+    /// nodes must be members of the cluster, because a removed node halts.
     pub fn play_calls(&mut self, moves: &[u8], calls: &[Call]) {
         let ids: Vec<_> = self.ids().collect();
         let mut moves = moves.iter().copied();
@@ -68,7 +71,8 @@ impl<S: StateMachine> Cluster<S> {
         }
     }
 
-    /// A lost reply is the fault that tests exactly-once, and a random message is seldom one.
+    /// Runs up to 64 steps until a reply to a clerk is in flight, and drops that reply. Lost replies are what
+    /// tests exactly-once execution, and dropping a random message would rarely hit a reply.
     fn lose_a_reply_soon(&mut self) {
         for _ in 0..64 {
             if let Some(position) = self.next_reply() {
@@ -95,7 +99,8 @@ impl<S: StateMachine> Cluster<S> {
     fn recover(&mut self, calls: &[Call]) {
         self.end_faults();
         self.run_until(|cluster| cluster.callers.open.is_empty());
-        // The last calls may overwrite a difference, so the states are also compared before them.
+        // Compare the states before the final calls as well as after them, because those calls could overwrite
+        // a value on which the nodes differ.
         self.compare_states(calls);
         for call in calls.iter().filter(|call| matches!(call, Call::Write(_) | Call::Read(_))) {
             let result = self.call(call.clone());
@@ -105,7 +110,8 @@ impl<S: StateMachine> Cluster<S> {
         self.compare_states(calls);
     }
 
-    /// Waits until all nodes have applied the whole log, and asks each of them the queries among `calls`.
+    /// Waits until all nodes have applied the whole log, then asserts that they have equal digests and give
+    /// equal answers to the queries in `calls`.
     fn compare_states(&mut self, calls: &[Call]) {
         self.run_until(|cluster| {
             cluster.assert_none_has_halted();
@@ -113,7 +119,8 @@ impl<S: StateMachine> Cluster<S> {
             last.is_some() && cluster.running().all(|node| node.replica().map(Replica::applied) == last)
         });
         let replicas: Vec<_> = self.running().filter_map(Node::replica).collect();
-        // A node's own time differs from that of the others, and a reply may depend on it.
+        // Query every node with the same timestamp. Each node's own time differs slightly, and a reply may
+        // depend on the time.
         let latest = replicas.iter().map(|it| it.context()).max_by_key(|it| it.now_ms).expect("a node leads");
         let context = Context::at(latest.index, latest.now_ms);
         let queries = calls.iter().filter_map(|call| if let Call::Read(it) = call { Some(it) } else { None });
@@ -140,7 +147,7 @@ impl<S: StateMachine> Cluster<S> {
 }
 
 impl<S: TypedMachine> Cluster<S> {
-    /// [`play_calls`](Self::play_calls) with typed commands and queries.
+    /// Like [`play_calls`](Self::play_calls), but with typed commands and queries.
     ///
     /// ```text
     /// fuzz_target!(|moves: &[u8]| {
@@ -151,7 +158,8 @@ impl<S: TypedMachine> Cluster<S> {
     ///
     /// # Panics
     ///
-    /// As `play_calls` does, or if a command or a query does not survive serialization.
+    /// In the same cases as `play_calls`, or if a command or a query cannot be serialized and deserialized
+    /// again.
     pub fn play(&mut self, moves: &[u8], commands: &[S::Command], queries: &[S::Query]) {
         let writes = commands.iter().map(|command| typed::encode_checked(command).map(Call::Write));
         let reads = queries.iter().map(|query| typed::encode_checked(query).map(Call::Read));

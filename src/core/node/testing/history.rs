@@ -1,10 +1,12 @@
-//! Compares what the state machines have done with what the callers were told.
+//! Checks exactly-once execution and linearizability, by comparing what the state machines have executed with
+//! the replies that the callers received.
 //!
-//! A state machine sees commands as bytes, and not who has sent them. So exactly-once is checked by counting:
-//! a command may run as often as it was called, and each reply must belong to a run of its own.
+//! A state machine sees a command as bytes and does not know its sender. Exactly-once execution is therefore
+//! checked by counting: a command may be executed at most as often as it was called, and each reply must match
+//! a separate execution (a `Run`).
 //!
-//! The log index orders all runs, so linearizability needs no search. A call must take effect at an index
-//! that is not below any index that had been acknowledged when the call began.
+//! The log index puts all executions in a total order, so the linearizability check needs no search. A call
+//! must not take effect below any index that had been acknowledged when the call began.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -15,7 +17,7 @@ use super::recorded::Record;
 use crate::raft::{LogIndex, NodeId, Term};
 use crate::replica::{Request, SessionId};
 
-/// What the first node has done at one index of the log.
+/// The execution of the command at one log index, as recorded on the first node that applied it.
 #[derive(Debug)]
 struct Run {
     node: NodeId,
@@ -23,13 +25,14 @@ struct Run {
     reply: Option<Bytes>,
 }
 
-/// The calls and runs of one command.
+/// Tracks how often one command was called and at which log indexes it was executed.
 #[derive(Debug, Default)]
 struct Tally {
-    /// Calls that have run or may still run.
+    /// The number of calls of this command that have been executed or may still be. Refused calls are
+    /// subtracted.
     calls: usize,
     runs: Vec<LogIndex>,
-    /// The runs whose reply no caller has got.
+    /// The log indexes of the executions that have not yet been matched to a caller's reply.
     unclaimed: BTreeSet<LogIndex>,
 }
 
@@ -38,11 +41,12 @@ pub(super) struct History {
     leaders: BTreeMap<Term, NodeId>,
     runs: BTreeMap<LogIndex, Run>,
     tallies: BTreeMap<Bytes, Tally>,
-    /// The numbers of sessions that the test keeps itself. Each counts as one call, however often it is sent.
+    /// The (session, sequence number) pairs of the `Request::Once` requests that the test has built itself.
+    /// Each pair counts as one call, however often it is resent.
     numbers: BTreeSet<(SessionId, u64)>,
-    /// For each query and reply: the applied indexes at which a node has answered so.
+    /// For each (query, reply) pair, the applied indexes at which some node gave that reply to that query.
     answers: BTreeMap<(Bytes, Bytes), BTreeSet<LogIndex>>,
-    /// The highest index whose effect a caller has seen.
+    /// The highest log index whose effect any caller has observed in a reply.
     pub(super) acknowledged: LogIndex,
 }
 
@@ -52,12 +56,13 @@ impl History {
         assert_eq!(first, node, "election safety: term {term} has two leaders");
     }
 
-    /// A caller wants `command` to run once.
+    /// Records a call of `command`, which permits one more execution of it.
     pub(super) fn note_write(&mut self, command: &Bytes) {
         self.tallies.entry(command.clone()).or_default().calls += 1;
     }
 
-    /// The same for a request that the test has made without the clerk's session.
+    /// Records the write inside a request that the test has built itself, outside a clerk's session. A resent
+    /// `Request::Once` is counted only once.
     pub(super) fn note_request(&mut self, request: &Request) {
         match request.bare() {
             Request::Once { session, seq, command, .. } if self.numbers.insert((*session, *seq)) => {
@@ -68,7 +73,8 @@ impl History {
         }
     }
 
-    /// Checks what the state machine of `node` has done. `applied` is the index of its last command.
+    /// Checks one recorded command of `node` against the history, or stores the answer to a query. `applied` is
+    /// the index of the last command that the node applied, and is updated.
     pub(super) fn check(&mut self, node: NodeId, applied: &mut LogIndex, record: Record) {
         match record {
             Record::Query { index, query, reply } => {
@@ -85,6 +91,9 @@ impl History {
         }
     }
 
+    /// Checks the execution of a command at log index `index`. The first node to apply an index defines its
+    /// command, which counts against the number of calls. Every later node must apply the same command there
+    /// and give the same reply.
     fn check_run(&mut self, index: LogIndex, run: Run) {
         let Some(first) = self.runs.get_mut(&index) else {
             let tally = self.tallies.entry(run.command.clone()).or_default();
@@ -111,17 +120,19 @@ impl History {
         first.reply = first.reply.take().or(run.reply);
     }
 
-    /// A caller was told that `command` has not run, and never will.
+    /// Records that a call of `command` was refused, and checks that the remaining calls still account for all
+    /// executions of the command.
     pub(super) fn check_refused_write(&mut self, command: &Bytes) {
         let tally = self.tallies.entry(command.clone()).or_default();
         tally.calls -= 1;
         tally.check(command);
     }
 
-    /// A caller has got `reply`. `floor` had been acknowledged when its call began.
+    /// Checks that the `reply` to a write matches an unclaimed execution of `command` after `floor`, the
+    /// highest index that had been acknowledged when the call began.
     pub(super) fn check_write(&mut self, command: &Bytes, reply: &Bytes, floor: LogIndex) {
         let tally = self.tallies.entry(command.clone()).or_default();
-        // If several runs fit, the earliest leaves the most choice to the other callers.
+        // If several executions match, claim the earliest, which leaves the most candidates for other callers.
         let fits = |index: &&LogIndex| self.runs[index].reply.as_ref() == Some(reply);
         let Some(&index) = tally.unclaimed.range(floor + 1..).find(fits) else {
             panic!(
@@ -132,7 +143,8 @@ impl History {
         self.acknowledged = self.acknowledged.max(index);
     }
 
-    /// The same for a query.
+    /// Checks that some node gave this `reply` to `query` at or after `floor`, the highest index that had been
+    /// acknowledged when the call began.
     pub(super) fn check_read(&mut self, query: &Bytes, reply: &Bytes, floor: LogIndex) {
         let indexes = self.answers.get(&(query.clone(), reply.clone()));
         let Some(&index) = indexes.and_then(|it| it.range(floor..).next()) else {

@@ -1,18 +1,20 @@
-//! A cluster of whole nodes in memory, for testing any state machine. It needs no feature, thread or clock.
+//! An in-memory cluster of complete nodes, for testing any state machine. Using it requires no Cargo feature,
+//! no threads and no real clock.
 //!
-//! A [`Cluster`] runs the same [`Node`](super::Node)s as a server does, with disks and a network in memory
-//! and a simulated clock. Nothing moves until the test says so, and every run of a test is the same. A test
-//! can work at three levels, and mix them:
+//! A [`Cluster`] runs the same [`Node`](super::Node)s as a server does, with in-memory disks, an in-memory
+//! network and a simulated clock. Nothing happens until the test calls a method, and every run of a test is
+//! identical. A test can work at three levels of detail, and mix them:
 //!
-//! * **Calls.** [`write`](Cluster::write) and [`read`](Cluster::read) go through a [clerk](crate::clerk), and
-//!   run the cluster until the reply is there. [`call`](Cluster::call) does the same with bytes.
+//! * **Calls.** [`write`](Cluster::write) and [`read`](Cluster::read) go through a [clerk](crate::clerk) (the
+//!   client that retries requests), and run the cluster until the reply arrives. [`call`](Cluster::call) does
+//!   the same with raw bytes.
 //! * **Faults.** Begin a call, then [`lose`](Cluster::lose) or [`delay`](Cluster::delay) a message,
 //!   [`crash`](Cluster::crash) or [`isolate`](Cluster::isolate) a node, and [`finish`](Cluster::finish) the
 //!   call. [`play`](Cluster::play) lets a fuzzer choose the faults.
 //! * **Single steps.** [`step`](Cluster::step), [`deliver`](Cluster::deliver) and [`sync`](Cluster::sync) step
 //!   one node once, and return its actions as a `Vec` of [`Effect`]s that `assert_eq!` can compare.
 //!
-//! One write, step by step:
+//! This example follows one write, step by step:
 //!
 //! ```
 //! use quorate_core::node::testing::{Cluster, Effect, Message};
@@ -46,11 +48,13 @@
 //! | file | job |
 //! | --- | --- |
 //! | `cluster` | the nodes with their disks, and the clock |
-//! | `network` | links, and the messages on their way |
+//! | `network` | the connections between nodes, and the messages in flight |
 //! | `effect` | actions and messages in a form that can be compared |
-//! | `calls` | the clerks, and the methods that call through them |
-//! | `recorded`, `history` | what each state machine has done; the checks of it |
-//! | `fuzz` | turns bytes into calls and faults |
+//! | `calls` | the clerks, and the methods that make calls through them |
+//! | `recorded` | records the commands and queries that each state machine runs |
+//! | `history` | checks those records against the replies that the callers received |
+//! | `fuzz` | turns a fuzzer's bytes into calls and faults |
+//! | `tests` | tests of the test cluster itself |
 
 mod calls;
 mod cluster;

@@ -1,7 +1,7 @@
-//! The links between nodes, and the messages on their way.
+//! The simulated network of a test cluster: the links (connections) between nodes, and the messages in flight.
 //!
-//! Links behave like TCP connections, as the I/O contract demands: messages on one link keep their order.
-//! A partition holds them back until it heals, or until the nodes give the silent link up.
+//! Links behave like TCP connections, as a node requires of its driver: messages on one link stay in order. A
+//! partition holds messages back until it heals, or until the nodes close the link because it is silent.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -19,13 +19,13 @@ use crate::time::Micros;
 /// The sender or the receiver of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Party {
-    /// A node.
+    /// The node with this id.
     Node(NodeId),
-    /// The clerk that [began with](super::Cluster::via) this node.
+    /// The clerk (client) that [contacts this node first](super::Cluster::via).
     Clerk(NodeId),
 }
 
-/// A message on its way.
+/// A message that has been sent but not yet delivered.
 #[derive(Debug, Clone)]
 pub struct Flight {
     /// The sender.
@@ -40,14 +40,15 @@ pub struct Flight {
 
 #[derive(Debug, Clone)]
 pub(super) enum Route {
-    /// Between two nodes, with the payload of the frame.
+    /// A connection between two nodes. Holds the link's id and the encoded payload of the frame.
     Link(LinkId, Bytes),
-    /// Between a clerk and a node, with the timeout of the attempt.
+    /// An exchange between a clerk and a node. Holds the id and the timeout of the clerk's attempt.
     Attempt(AttemptId, Micros),
 }
 
 impl Flight {
-    /// The link and its direction, within which messages keep their order.
+    /// Returns the link and the receiver, which together identify a stream of messages that stay in order.
+    /// Returns `None` for clerk messages, which may be reordered.
     pub(super) const fn stream(&self) -> Option<(LinkId, Party)> {
         match self.route {
             Route::Link(link, _) => Some((link, self.to)),
@@ -58,12 +59,13 @@ impl Flight {
 
 #[derive(Debug, Default)]
 pub(super) struct Network {
-    /// The oldest first.
+    /// The messages in flight, oldest first.
     pub(super) flights: Vec<Flight>,
-    /// The open ends of links, with the node at the other end. Both ends have the same id.
+    /// Maps each open end of a link, as (owner, link id), to the node at the other end. Both ends of a link use
+    /// the same link id.
     ends: BTreeMap<(NodeId, LinkId), NodeId>,
     last_link: LinkId,
-    /// Senders and receivers between which nothing passes.
+    /// The (sender, receiver) pairs whose messages a partition holds back.
     pub(super) cut: BTreeSet<(NodeId, NodeId)>,
 }
 
@@ -95,7 +97,8 @@ impl Network {
         Some((to, message))
     }
 
-    /// Closes one end of a link, and returns the peer if it was open. The peer learns of it after all that was sent.
+    /// Closes `node`'s end of a link. Returns the peer, or `None` if that end was already closed. The peer
+    /// receives a `Hangup` after the messages that are still in flight to it.
     pub(super) fn close(&mut self, node: NodeId, link: LinkId) -> Option<NodeId> {
         let peer = self.ends.remove(&(node, link))?;
         self.flights.retain(|flight| flight.stream() != Some((link, Party::Node(node))));
@@ -105,7 +108,7 @@ impl Network {
         Some(peer)
     }
 
-    /// Closes all ends that a node has open.
+    /// Closes `node`'s end of every link that it has open.
     pub(super) fn close_all(&mut self, node: NodeId) {
         let links: Vec<_> = self.ends.keys().filter(|(owner, _)| *owner == node).map(|end| end.1).collect();
         for link in links {
@@ -113,7 +116,8 @@ impl Network {
         }
     }
 
-    /// Ends a link at once and loses its messages. Returns the nodes that had it open.
+    /// Closes both ends of a link immediately and drops its messages, like a TCP reset. Returns the nodes whose
+    /// ends were open.
     pub(super) fn reset(&mut self, link: LinkId) -> Vec<NodeId> {
         let owners = self.ends.keys().filter(|(_, it)| *it == link).map(|end| end.0).collect();
         self.ends.retain(|(_, it), _| *it != link);
@@ -121,7 +125,8 @@ impl Network {
         owners
     }
 
-    /// The position of the oldest message that may arrive now.
+    /// Returns the position of the oldest message that can be delivered at `now`. Skips messages that are
+    /// delayed, queued behind a delayed message, or held back by a partition.
     pub(super) fn next(&self, now: Micros) -> Option<usize> {
         let mut delayed = BTreeSet::new();
         self.flights.iter().position(|flight| {
@@ -135,7 +140,7 @@ impl Network {
         })
     }
 
-    /// When the next delay ends.
+    /// Returns the earliest time after `now` at which a delayed message becomes deliverable.
     pub(super) fn next_release(&self, now: Micros) -> Option<Micros> {
         self.flights.iter().map(|flight| flight.not_before).filter(|&at| at > now).min()
     }

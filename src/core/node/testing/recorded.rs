@@ -1,7 +1,7 @@
-//! Wraps the state machine under test, and records what it is asked to do.
+//! Wraps the state machine under test, and records every command and query that it runs.
 //!
-//! The checks look at what the state machine has really applied, and not at the log or the sessions. So they
-//! also find a command that runs twice because of a bug in this library.
+//! The checks use these records instead of the log or the session table. They therefore also catch a command
+//! that is applied twice because of a bug in this library.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -18,10 +18,11 @@ use crate::replica::{
 };
 use crate::time::Millis;
 
-/// One call of a state machine.
+/// A command or query that the state machine has run, with its reply.
 #[derive(Debug)]
 pub(super) enum Record {
-    /// `reply` is `None` if the node had no use for it, so that the state machine may have skipped it.
+    /// An applied command. `reply` is `None` if the node did not ask for a complete reply, in which case the
+    /// state machine may not have produced it.
     Command {
         index: LogIndex,
         command: Bytes,
@@ -34,7 +35,8 @@ pub(super) enum Record {
     },
 }
 
-/// The state machine within the nodes of a [`Cluster`](super::Cluster). It dereferences to yours.
+/// The recording wrapper around your state machine in each node of a [`Cluster`](super::Cluster). Dereferences
+/// to the wrapped state machine.
 #[derive(Debug)]
 pub struct Recorded<S> {
     state: S,
@@ -69,7 +71,7 @@ impl<S> Deref for Recorded<S> {
     }
 }
 
-/// Passes methods on to the wrapped state machine.
+/// Generates trait methods that delegate to the wrapped state machine.
 macro_rules! forward {
     (& $($name:ident($($argument:ident: $type:ty),*) $(-> $result:ty)?;)*) => {$(
         fn $name(&self, $($argument: $type),*) $(-> $result)? { self.state.$name($($argument),*) }
@@ -82,7 +84,8 @@ macro_rules! forward {
     )*};
 }
 
-// `query_in_pieces` keeps its default, because the nodes of a test cluster take no replies in pieces.
+// `query_in_pieces` keeps its default implementation, because the nodes of a test cluster never stream replies
+// in chunks.
 impl<S: StateMachine> StateMachine for Recorded<S> {
     type View = S::View;
     type Restorer = RecordedRestorer<S::Restorer>;
@@ -98,7 +101,8 @@ impl<S: StateMachine> StateMachine for Recorded<S> {
         RecordedRestorer(S::restorer())
     }
 
-    /// Nobody takes the records of a fork: its commands are only tried, and never count as applied.
+    /// Forks the wrapped state. The fork's records are never checked, because commands on a fork are only trial
+    /// runs and do not count as applied.
     fn fork_state(&self) -> Option<Self> {
         self.state.fork_state().map(Self::new)
     }

@@ -1,4 +1,5 @@
-//! Tests of the test cluster: its faults take effect, and its checks find planted bugs.
+//! Tests of the test cluster itself: injected faults must take effect, and the checks must detect deliberately
+//! planted bugs.
 
 use std::panic::catch_unwind;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,7 +20,7 @@ type Stores = Cluster<Typed<Store>>;
 const FIRST: NodeId = NodeId(1);
 
 #[test]
-fn node_1_leads_a_new_cluster_of_any_size_and_nothing_is_under_way() {
+fn new_cluster_of_any_size_has_node_1_as_leader_and_no_messages_in_flight() {
     for size in 1..=5 {
         let mut cluster = Stores::of(size);
         assert_eq!((cluster.leader(), cluster.flights().len()), (Some(FIRST), 0));
@@ -41,7 +42,7 @@ fn a_write_runs_once_although_its_reply_is_lost_and_all_nodes_crash() {
 }
 
 #[test]
-fn the_clerk_finds_the_leader_of_nodes_that_do_not_forward() {
+fn clerk_finds_the_leader_when_request_forwarding_is_disabled() {
     let mut cluster = Stores::with(3, |config| config.forward = false);
     assert_eq!(cluster.via(NodeId(2)).write(put("k", "a")).unwrap(), "a");
     cluster.crash(FIRST);
@@ -61,7 +62,7 @@ fn without_a_majority_a_call_fails_and_says_whether_it_may_have_run() {
 }
 
 #[test]
-fn a_delayed_message_holds_back_its_connection_and_no_other() {
+fn delayed_message_blocks_only_its_own_connection() {
     let mut cluster = Stores::of(3);
     cluster.write(put("k", "a")).unwrap();
     let ticket = cluster.begin_write(put("k", "b"));
@@ -77,7 +78,7 @@ fn a_delayed_message_holds_back_its_connection_and_no_other() {
 }
 
 #[test]
-fn a_link_that_is_silent_for_five_seconds_is_replaced_and_an_idle_one_is_not() {
+fn nodes_reconnect_a_stalled_connection_but_keep_a_healthy_idle_connection() {
     let reconnects = |cluster: &Stores| {
         let notes = cluster.ids().flat_map(|id| cluster.notes(id));
         notes.filter(|note| note.ends_with("connecting again")).count()
@@ -86,7 +87,7 @@ fn a_link_that_is_silent_for_five_seconds_is_replaced_and_an_idle_one_is_not() {
     cluster.run_for(20_000_000);
     assert_eq!(reconnects(&cluster), 0);
 
-    // The heartbeat never arrives, and nothing behind it.
+    // Delay the next heartbeat to node 3 forever, which also blocks all later messages on that connection.
     let to_third = |it: &Flight| (it.from, it.to) == (Party::Node(FIRST), Party::Node(NodeId(3)));
     cluster.run_until(|cluster| cluster.flights().iter().any(to_third));
     cluster.delay(cluster.flights().iter().position(to_third).unwrap(), u64::MAX);
@@ -96,14 +97,15 @@ fn a_link_that_is_silent_for_five_seconds_is_replaced_and_an_idle_one_is_not() {
     assert_eq!(cluster.state(NodeId(3)).0["k"], "a");
 }
 
-/// The replies to these writes are twenty times what a session keeps.
+/// Begins 256 writes with replies of 20 kB each. Together the replies are twenty times as large as a session's
+/// reply cache.
 fn begin_writes_with_long_replies(cluster: &mut Stores) -> Vec<Ticket<String>> {
     cluster.write(put("session", "open")).unwrap();
     (0..256).map(|key| cluster.begin_write(append(&key.to_string(), &"v".repeat(20_000)))).collect()
 }
 
 #[test]
-fn writes_with_long_replies_are_seldom_refused_twice() {
+fn writes_that_overflow_the_session_reply_cache_need_few_retries() {
     let mut cluster = Stores::of(1);
     let tickets = begin_writes_with_long_replies(&mut cluster);
     assert!(tickets.into_iter().all(|ticket| cluster.finish(ticket).unwrap().len() == 20_000));
@@ -112,7 +114,7 @@ fn writes_with_long_replies_are_seldom_refused_twice() {
 }
 
 #[test]
-fn writes_with_long_replies_all_succeed_through_a_failover() {
+fn writes_with_large_replies_all_succeed_across_a_failover() {
     let mut cluster = Stores::of(3);
     let tickets = begin_writes_with_long_replies(&mut cluster);
     while let Some(position) =
@@ -125,7 +127,7 @@ fn writes_with_long_replies_all_succeed_through_a_failover() {
 }
 
 #[test]
-fn an_idle_clerk_opens_a_new_session() {
+fn clerk_opens_a_new_session_after_its_session_has_expired() {
     let mut cluster = Stores::with(3, |config| config.session_ttl_ms = 1_000);
     cluster.write(append("k", "a")).unwrap();
     cluster.run_for(3_000_000);
@@ -159,7 +161,7 @@ fn play(seed: u64) -> Stores {
 }
 
 #[test]
-fn random_faults_raise_no_alarm_and_reach_elections_and_snapshots() {
+fn random_faults_raise_no_check_failure_and_cover_elections_and_snapshots() {
     let seeds = std::env::var("QUORATE_SEEDS").map_or(100, |it| it.parse().unwrap());
     let (mut terms, mut installed) = (0, 0);
     for cluster in (0..seeds).map(play) {
@@ -169,14 +171,14 @@ fn random_faults_raise_no_alarm_and_reach_elections_and_snapshots() {
     assert!(terms > 3 * seeds && installed > seeds / 20, "{terms} terms, {installed} snapshots");
 }
 
-/// The message of the first alarm within 100 seeds.
+/// Runs `play` with up to 100 seeds, and returns the message of the first panic.
 fn first_alarm(play: fn(u64)) -> String {
     let alarm = (0..100).find_map(|seed| catch_unwind(|| play(seed)).err()).expect("an alarm");
     *alarm.downcast().expect("a message")
 }
 
 #[test]
-fn random_faults_find_planted_bugs() {
+fn fuzzing_with_random_faults_detects_deliberately_planted_bugs() {
     for (bug, check) in [
         ("kept-reply-is-ignored", "exactly once"),
         ("clerk-renumbers-a-lost-write", "exactly once"),
@@ -188,9 +190,9 @@ fn random_faults_find_planted_bugs() {
 }
 
 #[test]
-fn a_stale_read_is_found() {
+fn linearizability_check_detects_a_stale_read_at_a_deposed_leader() {
     fn read_at_a_deposed_leader() {
-        // Without this, the leader would step down before the next one is elected.
+        // Disable `check_quorum`, or the isolated leader would step down before a new leader is elected.
         let mut cluster = Stores::with(3, |config| config.raft.check_quorum = false);
         cluster.isolate(FIRST);
         cluster.via(NodeId(2)).write(put("k", "new")).unwrap();
@@ -234,7 +236,7 @@ impl Model for Careless {
 }
 
 #[test]
-fn mistakes_in_a_model_are_found() {
+fn fuzzing_detects_a_nondeterministic_state_machine() {
     fn play(seed: u64, mistake: Mistake) {
         Cluster::<Typed<Careless>>::of(3).play(&moves(seed), &[mistake], &[()]);
     }

@@ -1,4 +1,5 @@
-//! When a blocked request ends with an error.
+//! Tests of blocking requests (waiters, such as BLPOP): when they survive a failover or a lost connection, and
+//! when they end with an error.
 
 use super::failovers::cluster;
 use super::*;
@@ -15,7 +16,7 @@ fn outcomes(world: &World, node: u64, request: RequestId) -> &[Outcome] {
 }
 
 #[test]
-fn a_waiter_outlasts_a_failover_but_not_the_loss_of_the_majority() {
+fn blocked_request_survives_a_failover_but_not_the_loss_of_the_majority() {
     let (mut world, leader, follower) = cluster();
     let waiter = block(&mut world, follower, 1, &"never".into());
     world.run_for(SECOND / 10);
@@ -30,7 +31,7 @@ fn a_waiter_outlasts_a_failover_but_not_the_loss_of_the_majority() {
 }
 
 #[test]
-fn a_waiter_is_undetermined_if_a_snapshot_may_have_skipped_its_entry() {
+fn blocked_request_is_undetermined_if_a_snapshot_may_cover_its_entry() {
     let mut world = World::new(3);
     (1..=3).for_each(|id| world.machine(id).config.raft.trailing_bytes = 0);
     (1..=3).for_each(|id| world.start(id));
@@ -49,7 +50,7 @@ fn a_waiter_is_undetermined_if_a_snapshot_may_have_skipped_its_entry() {
 }
 
 #[test]
-fn waiters_above_64_mib_are_refused() {
+fn blocking_requests_are_refused_once_they_total_64_mib() {
     let mut world = World::running(1);
     world.run_for(SECOND / 10);
     let command = Bytes::from([&b"never"[..], &vec![0; 1 << 20]].concat());
@@ -66,7 +67,9 @@ fn waiters_above_64_mib_are_refused() {
     );
 }
 
-/// A follower with a full disk, whose waiter has lost its link. Its next write does not wait for the log.
+/// Sets up a follower with a full disk, whose blocking `command` was forwarded on a connection that then broke.
+/// Asserts that a later write succeeds although the follower cannot apply the log. Returns the cluster, the
+/// follower and the blocked request.
 fn with_stray(command: &'static str) -> (World, u64, RequestId) {
     let (mut world, leader, follower) = cluster();
     fill_disk(&mut world, leader, follower);
@@ -81,7 +84,7 @@ fn with_stray(command: &'static str) -> (World, u64, RequestId) {
 }
 
 #[test]
-fn a_waiter_at_a_full_follower_holds_back_no_other_write() {
+fn blocked_request_at_a_follower_with_a_full_disk_delays_no_other_write() {
     holds_only_without("waiter-holds-back-its-node", || {
         let (mut world, follower, waiter) = with_stray("never");
         assert_eq!(world.answer(follower, waiter), Outcome::Undetermined);
@@ -89,7 +92,7 @@ fn a_waiter_at_a_full_follower_holds_back_no_other_write() {
 }
 
 #[test]
-fn a_waiter_that_was_set_aside_learns_from_the_log_whether_it_has_run() {
+fn blocked_request_gets_its_outcome_from_the_log_after_a_lost_connection() {
     for (command, has_run) in [("never", false), ("ready", true)] {
         let (mut world, follower, waiter) = with_stray(command);
         world.machine(follower).disk.full = false;
@@ -98,9 +101,10 @@ fn a_waiter_that_was_set_aside_learns_from_the_log_whether_it_has_run() {
     }
 }
 
-/// Counterexample: a write had been lost with its link, and later ones waited until its time was up.
+/// Regression test: after a broken connection, a follower waits for its marker entry to learn which writes
+/// arrived. A snapshot covered that entry, so later writes waited until the lost write timed out.
 #[test]
-fn a_marker_that_a_snapshot_covers_is_sent_again() {
+fn follower_resends_its_reconnect_marker_if_a_snapshot_covers_the_entry() {
     holds_only_without("covered-marker-is-awaited", || {
         let mut world = World::new(3);
         (1..=3).for_each(|id| world.machine(id).config.raft.trailing_bytes = 0);

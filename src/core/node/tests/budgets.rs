@@ -1,9 +1,11 @@
-//! Work that a node does in pieces, and writers that wait for it.
+//! Tests that a node splits large amounts of work over several steps, and that writes wait when a snapshot
+//! cannot keep up with them.
 
 use super::*;
 use crate::pubsub::{Scope, Topic};
 
-/// Runs until a node knows so many channels. Returns the greatest change of their number within a step.
+/// Runs until `node` knows exactly `wanted` pub/sub channels. Returns the largest change of that number in a
+/// single step.
 fn greatest_change(world: &mut World, node: u64, wanted: usize) -> usize {
     let known = |world: &World| world.node(node).audience().topics(Scope::Channel);
     let (mut most, end) = (0, world.now + 5_000_000);
@@ -17,7 +19,7 @@ fn greatest_change(world: &mut World, node: u64, wanted: usize) -> usize {
 }
 
 #[test]
-fn many_topics_are_reported_and_forgotten_in_pieces() {
+fn pubsub_channels_are_propagated_and_removed_in_batches_of_1024() {
     let mut world = World::running(3);
     for n in 0..5_000_u32 {
         let topic = Topic::new(Scope::Channel, &n.to_be_bytes());
@@ -35,7 +37,7 @@ fn many_topics_are_reported_and_forgotten_in_pieces() {
 }
 
 #[test]
-fn the_log_waits_for_a_snapshot_that_does_not_keep_up() {
+fn writes_wait_when_the_log_grows_faster_than_the_snapshot_is_saved() {
     for is_leader in [true, false] {
         let mut world = World::new(3);
         for id in 1..=3 {
@@ -51,7 +53,8 @@ fn the_log_waits_for_a_snapshot_that_does_not_keep_up() {
             world.write(leader, &[b'a'; 8 << 10])
         };
         let writes: Vec<_> = (0..30).map(write).collect();
-        // The threshold before the snapshot, once more until it hurries, and a segment.
+        // In units of 8 KiB: the threshold that starts the snapshot (2), the threshold again until the next
+        // snapshot is due (2), and one segment of tolerated growth (16).
         assert_eq!(world.node(slow).status().counters.log_bytes / (8 << 10), 2 + 2 + 16);
         world.machine(slow).jobs_stall = false;
         for (n, write) in (1..).zip(writes) {
@@ -64,6 +67,6 @@ fn the_log_waits_for_a_snapshot_that_does_not_keep_up() {
 }
 
 #[test]
-fn a_log_that_does_not_wait_is_noticed() {
-    crate::planted::assert_fails("writers-never-wait", the_log_waits_for_a_snapshot_that_does_not_keep_up);
+fn snapshot_backpressure_test_fails_if_writes_never_wait() {
+    crate::planted::assert_fails("writers-never-wait", writes_wait_when_the_log_grows_faster_than_the_snapshot_is_saved);
 }

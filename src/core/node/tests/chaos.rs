@@ -1,4 +1,5 @@
-//! Seeded runs with crashes, partitions, stalled disks and pipelines: what clients are told is the truth.
+//! Seeded random runs with crashes, partitions, stalled disks and pipelined writes. The outcomes that clients
+//! receive must agree with what the log contains.
 
 use alloc::collections::BTreeMap;
 
@@ -9,7 +10,8 @@ use crate::node::RequestId;
 use crate::replica::{Outcome, Request};
 use crate::rng::Rng;
 
-/// A client's connection to one process: pipelines writes, and begins a new epoch when it learns of a refusal.
+/// A simulated client connection to one node. The client pipelines writes, and increments its epoch when it
+/// sees a refusal, so that its later writes are accepted again.
 struct Client {
     connection: u64,
     machine: u64,
@@ -61,7 +63,8 @@ impl Run {
             config.raft.max_uncommitted_bytes = 2 << 10;
             config.raft.trailing_bytes = 512;
             if seed % 2 == 1 {
-                // Snapshots are loaded while they come.
+                // Use small chunks, so that a snapshot is loaded incrementally while it is still being
+                // received.
                 config.raft.snapshot_chunk_bytes = 256;
             }
             config.snapshot_log_bytes = Some(8 << 10);
@@ -136,6 +139,9 @@ impl Run {
         places
     }
 
+    /// Compares the outcome of every client write with the final state. An acknowledged write must have been
+    /// applied exactly once and in pipeline order, and a refused write must not have been applied. Returns the
+    /// numbers of acknowledged, refused, undetermined and unanswered writes.
     fn check(&mut self, seed: u64) -> [usize; 4] {
         let places = self.tape();
         let digests: Vec<u128> = (1..=3).map(|id| self.world.node(id).status().digest).collect();
@@ -179,7 +185,7 @@ impl Run {
 }
 
 #[test]
-fn outcomes_match_the_log_under_faults() {
+fn client_replies_agree_with_the_log_under_random_faults() {
     let mut total = [0; 4];
     for seed in 0..40 {
         let mut run = Run::new(seed);
@@ -188,12 +194,12 @@ fn outcomes_match_the_log_under_faults() {
         let seen = run.check(seed);
         total.iter_mut().zip(seen).for_each(|(total, seen)| *total += seen);
     }
-    // The run is worth something only if everything happened.
+    // Make sure that the runs produced enough acknowledged, refused and undetermined writes to be meaningful.
     assert!(total[0] > 2_000 && total[1] > 200 && total[2] > 20, "{total:?}");
 }
 
 #[test]
-fn a_process_that_lives_answers_everything_exactly_once() {
+fn node_that_does_not_crash_answers_every_request_exactly_once() {
     for seed in 100..120 {
         let mut run = Run::new(seed);
         for _ in 0..100 {
@@ -229,7 +235,7 @@ fn a_process_that_lives_answers_everything_exactly_once() {
 }
 
 #[test]
-fn the_same_events_give_the_same_actions_to_the_byte() {
+fn runs_with_the_same_seed_produce_identical_actions() {
     let trace = |seed| {
         let mut run = Run::new(seed);
         run.world.trace = Some(0);

@@ -1,11 +1,13 @@
-//! Long replies: in pieces, from a view, at the client's speed, and without leaks.
+//! Tests of large replies that are streamed in chunks. The chunks come from a point-in-time view of the state,
+//! the client pulls them at its own pace, and the view is always freed in the end.
 
 use super::*;
 use crate::node::RequestId;
 
 const LONG: Bytes = Bytes::from_static(b"long");
 
-/// A cluster whose query `long` has a reply of some pieces, and that reply.
+/// Writes enough data that the reply to the query `long` spans several chunks. Returns the cluster and the
+/// complete expected reply.
 fn filled(mut world: World) -> (World, Bytes) {
     let leader = world.leader();
     for item in [&[b'a'; 100 << 10], &[b'b'; 100 << 10]].repeat(3) {
@@ -16,7 +18,8 @@ fn filled(mut world: World) -> (World, Bytes) {
     (world, all)
 }
 
-/// Sends a request under the id of a read, and waits for its outcome.
+/// Sends a follow-up `request` (such as `NextPiece`) under the id of the request that began the streamed reply,
+/// and waits for its outcome.
 fn follow(world: &mut World, node: u64, id: RequestId, request: Request) -> Outcome {
     world.machine(node).replies.remove(&id);
     world.tell(node, Event::Request { id, epoch: 0, deadline: None, request });
@@ -29,7 +32,8 @@ fn begin(world: &mut World, node: u64, request: Request) -> RequestId {
     id
 }
 
-/// Reads all pieces, with a write after each.
+/// Reads and concatenates all remaining chunks of a reply, and commits an unrelated write between every two
+/// chunks.
 fn finish(world: &mut World, node: u64, id: RequestId) -> Vec<u8> {
     let mut all = Vec::new();
     loop {
@@ -43,7 +47,8 @@ fn finish(world: &mut World, node: u64, id: RequestId) -> Vec<u8> {
     }
 }
 
-/// Fills the disk of a follower, so that it forwards reads.
+/// Fills the disk of a follower so that it lags and forwards its reads to the leader. Returns the follower's
+/// id.
 fn slow_follower(world: &mut World) -> u64 {
     let (leader, follower) = (world.leader(), world.follower());
     world.machine(follower).disk.full = true;
@@ -56,7 +61,7 @@ fn slow_follower(world: &mut World) -> u64 {
 }
 
 #[test]
-fn writes_do_not_change_a_reply_that_has_begun() {
+fn streamed_reply_is_unaffected_by_later_writes() {
     for (is_leader, request) in [true, false]
         .into_iter()
         .flat_map(|is_leader| [(is_leader, Request::Read(LONG)), (is_leader, Request::ReadLocal(LONG))])
@@ -71,7 +76,7 @@ fn writes_do_not_change_a_reply_that_has_begun() {
 }
 
 #[test]
-fn a_step_reads_two_pieces_and_the_others_follow_at_once_in_order() {
+fn node_serves_two_reply_chunks_per_step_in_request_order() {
     let (mut world, _) = filled(World::running(1));
     let ids = [(); 5].map(|()| begin(&mut world, 1, Request::Read(LONG)));
     world.machine(1).replies.clear();
@@ -85,7 +90,7 @@ fn a_step_reads_two_pieces_and_the_others_follow_at_once_in_order() {
 }
 
 #[test]
-fn a_closed_connection_frees_its_views_and_no_others() {
+fn closing_a_connection_frees_only_its_own_streamed_replies() {
     let (mut world, all) = filled(World::running(1));
     let ids = [(); 3].map(|()| begin(&mut world, 1, Request::Read(LONG)));
     let other = world.ask_in(1, 2, 0, Request::Read(LONG));
@@ -99,7 +104,7 @@ fn a_closed_connection_frees_its_views_and_no_others() {
 }
 
 #[test]
-fn a_follower_that_forwards_a_read_forwards_its_pieces() {
+fn follower_relays_the_reply_chunks_of_a_forwarded_read() {
     let mut world = World::running(3);
     let (leader, follower) = (world.leader(), slow_follower(&mut world));
     let Outcome::Reply(all) = world.query(leader, b"all") else { panic!("it is answered") };
@@ -110,7 +115,7 @@ fn a_follower_that_forwards_a_read_forwards_its_pieces() {
 }
 
 #[test]
-fn the_leader_frees_a_view_when_its_client_or_its_link_is_gone() {
+fn leader_frees_a_streamed_reply_when_the_client_or_follower_disconnects() {
     let mut world = World::running(3);
     let (leader, follower) = (world.leader(), slow_follower(&mut world));
     begin(&mut world, follower, Request::Read(LONG));
@@ -124,7 +129,7 @@ fn the_leader_frees_a_view_when_its_client_or_its_link_is_gone() {
 }
 
 #[test]
-fn the_leader_frees_the_view_of_a_read_that_the_follower_has_given_up() {
+fn leader_frees_the_streamed_reply_of_a_read_that_timed_out_at_the_follower() {
     let mut world = World::running(3);
     let (leader, follower) = (world.leader(), slow_follower(&mut world));
     world.query(follower, b"size");
@@ -139,7 +144,7 @@ fn the_leader_frees_the_view_of_a_read_that_the_follower_has_given_up() {
 }
 
 #[test]
-fn a_driver_that_has_not_asked_for_pieces_gets_none() {
+fn large_reply_is_sent_whole_unless_the_driver_enables_chunks() {
     let mut world = World::new(1);
     world.machine(1).takes_chunks = false;
     world.start(1);
@@ -149,7 +154,7 @@ fn a_driver_that_has_not_asked_for_pieces_gets_none() {
 }
 
 #[test]
-fn a_node_that_stops_answers_every_request_for_a_piece() {
+fn stopping_node_answers_all_pending_requests_for_reply_chunks() {
     let (mut world, _) = filled(World::running(1));
     let ids = [(); 5].map(|()| begin(&mut world, 1, Request::Read(LONG)));
     world.machine(1).replies.clear();
@@ -163,7 +168,7 @@ fn a_node_that_stops_answers_every_request_for_a_piece() {
 }
 
 #[test]
-fn the_long_reply_to_a_write_comes_from_the_node_of_its_client_and_outlives_the_leader() {
+fn follower_streams_a_write_reply_itself_even_after_the_leader_crashes() {
     let (mut world, leader, follower) = failovers::cluster();
     let own = begin(&mut world, leader, Request::Write(LONG));
     assert_eq!(finish(&mut world, leader, own), b"1");

@@ -1,8 +1,8 @@
-//! Leaders whose disk fails them.
+//! Tests of leaders and followers whose disk stalls or is full.
 
 use super::*;
 
-/// Writes to `id` for a while; how many were answered, and how many were refused.
+/// Sends `times` writes to node `id`, 200 ms apart. Returns how many succeeded and how many did not.
 fn write_for(world: &mut World, id: u64, times: u32) -> (u32, u32) {
     let (mut done, mut refused) = (0, 0);
     for _ in 0..times {
@@ -16,7 +16,7 @@ fn write_for(world: &mut World, id: u64, times: u32) -> (u32, u32) {
 }
 
 #[test]
-fn a_leader_whose_disk_hangs_hands_over_and_says_why() {
+fn leader_with_a_stalled_disk_transfers_leadership_and_logs_the_reason() {
     let mut world = World::new(3);
     for id in 1..=3 {
         world.machine(id).config.raft.max_uncommitted_bytes = 4096;
@@ -34,7 +34,8 @@ fn a_leader_whose_disk_hangs_hands_over_and_says_why() {
     assert!(world.machines[&leader].notes.contains(&note), "{:?}", world.machines[&leader].notes);
 }
 
-/// Each on a connection of its own: behind a refused write of one connection the next ones are refused too.
+/// Writes 16 KiB and waits for the outcome. Each call uses a new connection, because a refused write also
+/// causes the later writes of its connection to be refused.
 fn write_16_kib(world: &mut World, id: u64) -> Outcome {
     let request = Request::Write(Bytes::from(vec![b'x'; 16 << 10]));
     let write = world.ask_in(id, 2 + world.now, 0, request);
@@ -51,7 +52,7 @@ fn fill(world: &mut World, leader: u64) {
 }
 
 #[test]
-fn a_leader_whose_disk_is_full_hands_over_and_is_a_successor_when_it_has_room() {
+fn leader_with_a_full_disk_hands_over_and_can_lead_again_once_it_has_space() {
     let mut world = World::running(3);
     let leader = world.leader();
     world.machine(leader).disk.full = true;
@@ -76,7 +77,7 @@ fn a_leader_whose_disk_is_full_hands_over_and_is_a_successor_when_it_has_room() 
 }
 
 #[test]
-fn leadership_does_not_wander_when_all_disks_are_full() {
+fn leader_keeps_the_leadership_when_all_disks_are_full() {
     let mut world = World::running(3);
     let leader = world.leader();
     (1..=3).for_each(|id| world.machine(id).disk.full = true);
@@ -87,9 +88,10 @@ fn leadership_does_not_wander_when_all_disks_are_full() {
     assert_eq!(write_16_kib(&mut world, leader), Outcome::Refused(Refused::DiskFull));
 }
 
-/// Counterexample: a second after each refused long write, the disk was reported to have space again.
+/// Regression test: one second after each refused large write, the health report wrongly said that the disk had
+/// free space again.
 #[test]
-fn a_disk_without_space_for_a_segment_is_reported_while_short_writes_fit() {
+fn health_report_shows_no_space_for_a_segment_even_while_small_writes_succeed() {
     let mut world = World::running(1);
     let is_reported = |world: &mut World| {
         world.run_for(3_000_000);
@@ -107,9 +109,10 @@ fn a_disk_without_space_for_a_segment_is_reported_while_short_writes_fit() {
     assert!(!is_reported(&mut world));
 }
 
-/// A log that is filled faster than its next segment is made is no full disk: clients wait as for any slow disk.
+/// If the log fills up before its next segment has been created, the disk is slow but not full. Writes must
+/// wait for the segment, and are refused as busy only after the request timeout.
 #[test]
-fn writes_wait_for_the_next_segment_and_not_for_ever() {
+fn writes_wait_for_a_new_log_segment_until_the_request_timeout() {
     let mut world = World::new(3);
     (1..=3).for_each(|id| world.machine(id).config.raft.max_uncommitted_bytes = 64 << 20);
     (1..=3).for_each(|id| world.start(id));
@@ -145,14 +148,15 @@ fn writes_wait_for_the_next_segment_and_not_for_ever() {
     assert!(late.count() > 10);
 }
 
-/// Counterexample: each read through a follower whose disk was full took five seconds, and was refused then.
+/// The planted bug keeps reads at a follower whose disk is full. Each read then took five seconds and was
+/// refused.
 #[test]
-fn tests_fail_without_each_guard() {
-    crate::planted::assert_fails("slow-reads-stay", a_node_that_cannot_answer_reads_sends_them_on);
+fn tests_of_this_module_detect_their_planted_bugs() {
+    crate::planted::assert_fails("slow-reads-stay", follower_with_a_full_disk_forwards_reads_to_the_leader);
 }
 
 #[test]
-fn a_node_that_cannot_answer_reads_sends_them_on() {
+fn follower_with_a_full_disk_forwards_reads_to_the_leader() {
     let mut world = World::running(3);
     let (leader, follower) = (world.leader(), world.follower());
     world.machine(follower).disk.full = true;
@@ -168,7 +172,7 @@ fn a_node_that_cannot_answer_reads_sends_them_on() {
     }
     let timeout = world.machines[&follower].config.raft.election_timeout;
     assert!(longest < timeout, "a read took {longest} µs");
-    // One with room again answers by itself.
+    // Once the follower has free space again, it serves reads itself instead of forwarding them.
     world.machine(follower).disk.full = false;
     world.run_for(10_000_000);
     let before = world.node(follower).status().counters.forwarded;
@@ -176,10 +180,10 @@ fn a_node_that_cannot_answer_reads_sends_them_on() {
     assert_eq!(world.node(follower).status().counters.forwarded, before);
 }
 
-/// A follower refuses entries only after it has failed to make a spare segment. A record that outgrows its
-/// segment comes without that warning.
+/// A follower normally learns of a full disk in advance, when it fails to create a spare segment. A record that
+/// is larger than its segment runs out of space without that warning.
 #[test]
-fn a_follower_whose_record_outgrows_its_segment_on_a_full_disk_waits_and_catches_up() {
+fn follower_recovers_after_an_entry_larger_than_a_segment_hits_a_full_disk() {
     let mut world = World::running(3);
     let (leader, follower) = (world.leader(), world.follower());
     world.run_for(1_000_000);
@@ -193,13 +197,13 @@ fn a_follower_whose_record_outgrows_its_segment_on_a_full_disk_waits_and_catches
 
     world.machine(follower).disk.full = false;
     world.run_for(5_000_000);
-    // The next write needs this follower's disk.
+    // Crash the other follower, so that the next write can commit only if this follower has recovered.
     world.crash(6 - leader - follower);
     assert!(matches!(world.write_through(leader, b"next"), Outcome::Reply(_)));
 }
 
 #[test]
-fn a_write_that_waits_for_a_segment_does_not_pass_one_that_has_waited_too_long() {
+fn pipelined_write_is_refused_after_an_earlier_write_timed_out_waiting_for_disk() {
     fn scenario() {
         let mut world = World::new(1);
         world.machine(1).config.raft.max_uncommitted_bytes = 64 << 20;
@@ -224,7 +228,7 @@ fn a_write_that_waits_for_a_segment_does_not_pass_one_that_has_waited_too_long()
 }
 
 #[test]
-fn a_follower_whose_disk_is_full_dismisses_its_subscribers() {
+fn follower_with_a_full_disk_disconnects_its_pubsub_subscribers() {
     let mut world = World::running(3);
     let follower = world.follower();
     let topic = crate::pubsub::Topic::new(crate::pubsub::Scope::Channel, b"news");
@@ -238,10 +242,11 @@ fn a_follower_whose_disk_is_full_dismisses_its_subscribers() {
 
 /// Counterexample: writes were refused for up to a second after a snapshot had made the log obsolete.
 #[test]
-fn a_full_log_gets_its_old_segments_as_soon_as_a_snapshot_is_saved() {
+fn full_log_reuses_old_segments_as_soon_as_a_snapshot_is_saved() {
     let mut world = World::running(1);
     world.machine(1).disk.nearly_full = true;
-    // Together the rounds take less time than lies between two housekeepings.
+    // All three rounds together are shorter than the housekeeping interval, so periodic housekeeping cannot be
+    // what frees the segments.
     for round in 0..3 {
         fill(&mut world, 1);
         world.tell(1, Event::TakeSnapshot);
@@ -251,9 +256,10 @@ fn a_full_log_gets_its_old_segments_as_soon_as_a_snapshot_is_saved() {
     }
 }
 
-/// Counterexample: the replica got both changes in reverse order, and refused writes for good.
+/// Regression test: the replica received "disk full" and "disk has space" in reverse order, and then refused
+/// writes forever.
 #[test]
-fn a_disk_that_is_full_and_has_room_again_within_one_step_takes_writes() {
+fn node_accepts_writes_after_its_disk_fills_and_frees_up_within_one_step() {
     fn test() {
         let mut world = World::running(1);
         world.tell(1, Event::DiskRoom(false));

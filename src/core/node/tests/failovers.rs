@@ -1,4 +1,5 @@
-//! What clients notice when the leader or the way to it fails: only a pause.
+//! Tests of client requests while the leader, or the connection to it, fails. Clients should normally see only
+//! a delay, and no write may run twice or out of order.
 
 use super::*;
 use crate::node::RequestId;
@@ -6,7 +7,8 @@ use crate::time::Micros;
 
 const TIMEOUT: Micros = 300_000;
 
-/// A cluster at the newest version, with its leader and a follower.
+/// Returns a running cluster of three at the newest cluster version, with the ids of its leader and of a
+/// follower.
 pub(super) fn cluster() -> (World, u64, u64) {
     let mut world = World::running(3);
     world.run_for(100_000);
@@ -14,7 +16,8 @@ pub(super) fn cluster() -> (World, u64, u64) {
     (world, leader, follower)
 }
 
-/// A write of `follower` is committed without it, and the reply does not reach it.
+/// Sends a write through `follower` while messages from the leader to it are dropped. The write commits, but
+/// the follower receives neither the entry nor the reply.
 fn commit_unseen(world: &mut World, leader: u64, follower: u64) -> RequestId {
     world.cut.insert((leader, follower));
     let write = world.write(follower, b"a");
@@ -29,7 +32,7 @@ fn assert_ran_in_order(world: &mut World, node: u64, [a, b]: [RequestId; 2]) {
 }
 
 #[test]
-fn a_write_whose_reply_is_lost_with_the_leader_gets_it_from_the_log() {
+fn follower_answers_a_committed_write_from_the_log_after_the_leader_crashes() {
     let (mut world, leader, follower) = cluster();
     let a = commit_unseen(&mut world, leader, follower);
     world.crash(leader);
@@ -39,7 +42,7 @@ fn a_write_whose_reply_is_lost_with_the_leader_gets_it_from_the_log() {
 }
 
 #[test]
-fn a_write_that_is_lost_with_the_leader_is_sent_again_before_later_ones() {
+fn write_lost_in_a_leader_crash_is_resent_before_later_writes() {
     let (mut world, leader, follower) = cluster();
     world.cut.insert((follower, leader));
     let a = world.write(follower, b"a");
@@ -51,7 +54,7 @@ fn a_write_that_is_lost_with_the_leader_is_sent_again_before_later_ones() {
 }
 
 #[test]
-fn a_deposed_leader_passes_on_the_writes_and_reads_of_its_own_clients() {
+fn deposed_leader_forwards_its_pending_writes_and_reads_to_the_new_leader() {
     let (mut world, leader, _) = cluster();
     (1..=3).for_each(|other| world.cut.extend([(leader, other), (other, leader)]));
     let (a, read) = (world.write(leader, b"a"), world.ask_in(leader, 2, 0, Request::Read("size".into())));
@@ -63,7 +66,7 @@ fn a_deposed_leader_passes_on_the_writes_and_reads_of_its_own_clients() {
 }
 
 #[test]
-fn after_a_broken_link_a_marker_shows_which_writes_have_arrived() {
+fn after_reconnecting_a_follower_resends_only_writes_the_leader_did_not_get() {
     let (mut world, leader, follower) = cluster();
     let term = world.node(leader).term;
     let a = commit_unseen(&mut world, leader, follower);
@@ -77,7 +80,7 @@ fn after_a_broken_link_a_marker_shows_which_writes_have_arrived() {
 }
 
 #[test]
-fn a_leader_drops_a_write_that_a_later_one_of_its_origin_has_overtaken() {
+fn leader_drops_a_forwarded_write_that_arrives_out_of_order() {
     let (mut world, leader, follower) = cluster();
     let (term, link) = (world.node(leader).term, world.link(leader, follower));
     for (id, command) in [(8, "later"), (7, "earlier")] {
@@ -94,10 +97,10 @@ fn a_leader_drops_a_write_that_a_later_one_of_its_origin_has_overtaken() {
     assert_eq!(world.query(leader, b"all"), reply("later,"));
 }
 
-/// Counterexample: a node came back with an empty disk and the same seed. It took the entries of its former life for
-/// those of its new writes, and gave their replies to other clients.
+/// Regression test: a node came back with an empty disk and the same random seed. It mistook the log entries of
+/// its previous incarnation for its new writes, and gave their replies to the wrong clients.
 #[test]
-fn a_node_with_a_new_disk_is_another_origin_whatever_its_seed() {
+fn nodes_with_the_same_seed_but_different_disks_get_different_process_numbers() {
     let origins = [7, 8].map(|disk| {
         let mut world = World::new(1);
         world.machine(1).config.fresh_disk = DiskId(disk);
@@ -109,7 +112,7 @@ fn a_node_with_a_new_disk_is_another_origin_whatever_its_seed() {
 }
 
 #[test]
-fn a_write_that_a_snapshot_skips_is_undetermined() {
+fn forwarded_write_is_undetermined_if_a_snapshot_covers_its_entry() {
     let mut world = World::new(3);
     (1..=3).for_each(|id| world.machine(id).config.raft.trailing_bytes = 0);
     (1..=3).for_each(|id| world.start(id));
@@ -126,7 +129,7 @@ fn a_write_that_a_snapshot_skips_is_undetermined() {
 }
 
 #[test]
-fn before_version_6_a_forwarded_write_that_loses_its_leader_is_undetermined() {
+fn before_cluster_version_6_a_leader_crash_leaves_forwarded_writes_undetermined() {
     let mut world = upgrade::first_version();
     world.run_for(100_000);
     let (leader, follower) = (world.leader(), world.follower());
@@ -137,12 +140,13 @@ fn before_version_6_a_forwarded_write_that_loses_its_leader_is_undetermined() {
 }
 
 #[test]
-fn writes_above_the_limit_of_uncommitted_bytes_wait_their_turn_in_order() {
+fn writes_beyond_max_uncommitted_bytes_are_queued_and_run_in_order() {
     let mut world = World::new(3);
     (1..=3).for_each(|id| world.machine(id).config.raft.max_uncommitted_bytes = 8 << 10);
     (1..=3).for_each(|id| world.start(id));
     world.settle();
-    // Each node may have one open, and no two fit.
+    // Every second write has 5 KiB, so no two of the large writes fit into the limit of 8 KiB together, even if
+    // they come from different nodes.
     let commands =
         |node| (0..20).map(move |n| (node, Bytes::from(vec![b'x'; if n % 2 == 0 { 5 << 10 } else { 1 }])));
     let writes: Vec<_> =
@@ -156,7 +160,7 @@ fn writes_above_the_limit_of_uncommitted_bytes_wait_their_turn_in_order() {
 }
 
 #[test]
-fn requests_outlast_a_slow_election_but_not_the_loss_of_the_majority() {
+fn requests_survive_a_slow_election_but_are_refused_without_a_majority() {
     let (mut world, leader, follower) = cluster();
     world.crash(leader);
     (1..=3).for_each(|id| world.machine(id).disk_stalls = true);
@@ -173,7 +177,7 @@ fn requests_outlast_a_slow_election_but_not_the_loss_of_the_majority() {
 }
 
 #[test]
-fn a_node_that_alone_cannot_reach_the_leader_refuses_at_once() {
+fn follower_partitioned_from_only_the_leader_refuses_writes_immediately() {
     let (mut world, leader, follower) = cluster();
     world.cut.extend([(leader, follower), (follower, leader)]);
     world.run_until(8 * TIMEOUT, |world| world.node(follower).is_stranded());
@@ -192,7 +196,7 @@ fn a_node_that_alone_cannot_reach_the_leader_refuses_at_once() {
 }
 
 #[test]
-fn the_clients_of_a_follower_whose_disk_hangs_are_served() {
+fn follower_with_a_stalled_disk_still_serves_its_clients() {
     let (mut world, _, follower) = cluster();
     world.machine(follower).disk_stalls = true;
     let writes = [b"a", b"b"].map(|command| world.write(follower, command));
@@ -210,8 +214,9 @@ fn process_stall_is_logged_once() {
     assert_eq!((notes.count(), world.node(leader).status().counters.stalls), (1, 1));
 }
 
-/// What these nodes send each other takes ten election timeouts. Its bytes arrive all the time, but for a stall of
-/// three timeouts.
+/// Simulates a slow transfer in each (from, to) direction of `directions`, and asserts that no election
+/// happens. The messages take ten election timeouts to arrive. Bytes keep trickling in, except during a stall
+/// of three timeouts.
 fn trickle(world: &mut World, directions: &[(u64, u64)]) {
     let term = world.node(1).term;
     let ends: Vec<_> = directions.iter().map(|&(from, to)| (to, world.link(to, from))).collect();
@@ -229,7 +234,7 @@ fn trickle(world: &mut World, directions: &[(u64, u64)]) {
 }
 
 #[test]
-fn a_long_message_of_the_leader_costs_no_election() {
+fn slow_large_message_from_the_leader_causes_no_election() {
     let (mut world, leader, _) = cluster();
     let write = world.write(leader, b"a");
     trickle(&mut world, &[leader % 3 + 1, (leader + 1) % 3 + 1].map(|follower| (leader, follower)));
@@ -237,38 +242,38 @@ fn a_long_message_of_the_leader_costs_no_election() {
 }
 
 #[test]
-fn long_messages_of_the_followers_cost_no_election() {
+fn slow_large_messages_from_the_followers_cause_no_election() {
     let (mut world, leader, _) = cluster();
     trickle(&mut world, &[leader % 3 + 1, (leader + 1) % 3 + 1].map(|follower| (follower, leader)));
 }
 
 #[test]
-fn tests_fail_with_each_failover_bug() {
+fn failover_tests_detect_each_planted_failover_bug() {
     let tests: [(&str, fn()); 9] = [
         (
             "write-is-sent-again-before-the-new-term",
-            a_write_whose_reply_is_lost_with_the_leader_gets_it_from_the_log,
+            follower_answers_a_committed_write_from_the_log_after_the_leader_crashes,
         ),
-        ("later-writes-do-not-wait", a_write_that_is_lost_with_the_leader_is_sent_again_before_later_ones),
+        ("later-writes-do-not-wait", write_lost_in_a_leader_crash_is_resent_before_later_writes),
         (
             "write-is-sent-again-without-a-marker",
-            after_a_broken_link_a_marker_shows_which_writes_have_arrived,
+            after_reconnecting_a_follower_resends_only_writes_the_leader_did_not_get,
         ),
-        ("overtaken-write-is-taken", a_leader_drops_a_write_that_a_later_one_of_its_origin_has_overtaken),
-        ("covered-write-is-sent-again", a_write_that_a_snapshot_skips_is_undetermined),
+        ("overtaken-write-is-taken", leader_drops_a_forwarded_write_that_arrives_out_of_order),
+        ("covered-write-is-sent-again", forwarded_write_is_undetermined_if_a_snapshot_covers_its_entry),
         (
             "lost-forward-is-sent-again",
-            before_version_6_a_forwarded_write_that_loses_its_leader_is_undetermined,
+            before_cluster_version_6_a_leader_crash_leaves_forwarded_writes_undetermined,
         ),
-        ("receiver-is-silent", a_long_message_of_the_leader_costs_no_election),
-        ("slow-link-gets-no-patience", a_long_message_of_the_leader_costs_no_election),
-        ("sender-is-silent", long_messages_of_the_followers_cost_no_election),
+        ("receiver-is-silent", slow_large_message_from_the_leader_causes_no_election),
+        ("slow-link-gets-no-patience", slow_large_message_from_the_leader_causes_no_election),
+        ("sender-is-silent", slow_large_messages_from_the_followers_cause_no_election),
     ];
     tests.into_iter().for_each(|(bug, test)| crate::planted::assert_fails(bug, test));
 }
 
 #[test]
-fn a_draining_leader_hands_over_each_time_and_refuses_nothing() {
+fn draining_node_always_transfers_leadership_away_and_refuses_no_write() {
     let (mut world, leader, _) = cluster();
     world.tell(leader, Event::Drain);
     let a = world.write(leader, b"a");
@@ -283,7 +288,7 @@ fn a_draining_leader_hands_over_each_time_and_refuses_nothing() {
 }
 
 #[test]
-fn a_node_is_cut_off_after_a_request_timeout_without_a_leader() {
+fn node_reports_being_cut_off_after_a_request_timeout_without_a_leader() {
     let (mut world, leader, follower) = cluster();
     let mut states_after = |is_isolated, time| {
         world.isolate(leader, is_isolated);
@@ -296,9 +301,10 @@ fn a_node_is_cut_off_after_a_request_timeout_without_a_leader() {
     assert_eq!(states_after(false, 5_000_000), (true, false));
 }
 
-/// Counterexample: nodes that were stopped together passed the leadership around until they ended.
+/// Regression test: nodes that were all shutting down kept transferring the leadership to each other until they
+/// exited.
 #[test]
-fn nodes_that_all_drain_settle_on_a_leader() {
+fn leadership_transfers_stop_when_all_nodes_are_draining() {
     let mut world = World::running(3);
     let before = world.node(1).term;
     (1..=3).for_each(|id| world.tell(id, Event::Drain));

@@ -1,4 +1,4 @@
-//! Members come and go, and leaders make way.
+//! Tests of complete nodes that join or leave a cluster, are replaced or moved, or transfer the leadership.
 
 use alloc::collections::BTreeMap;
 
@@ -20,7 +20,8 @@ fn add(id: u64, disk: u128) -> MemberChange {
     MemberChange::AddLearner { id: NodeId(id), member }
 }
 
-/// A machine that is to join a cluster of these, with an empty disk of this name.
+/// Returns the settings of a new node `id` that has an empty disk with the id `disk`, and joins the cluster of
+/// `members`.
 fn joiner(id: u64, disk: u128, members: &[u64]) -> crate::node::Config {
     let founders: BTreeMap<_, _> = members.iter().map(|&id| (NodeId(id), addresses(id))).collect();
     crate::node::Config { founders, fresh_disk: DiskId(disk), ..config(id, 3) }
@@ -42,7 +43,7 @@ pub(super) fn stopping_leader_transfers_and_answers_pending_requests() {
     world.run_for(1_000_000);
     let names: Vec<_> = (0..3).map(|_| world.write(leader, b"a")).collect();
     world.tell(leader, Event::Stop);
-    // No more than a few messages and syncs later another one leads: no election timeout has passed.
+    // 20 ms is far less than an election timeout, so the new leader must come from a leadership transfer.
     world.run_for(20_000);
     assert!(world.machines[&leader].stopped);
     for (name, number) in names.into_iter().zip(["1", "2", "3"]) {
@@ -55,7 +56,7 @@ pub(super) fn stopping_leader_transfers_and_answers_pending_requests() {
 }
 
 #[test]
-fn leader_without_a_successor_still_stops() {
+fn leader_shuts_down_even_if_no_node_can_take_over() {
     let mut world = World::running(3);
     let leader = world.leader();
     (1..=3).filter(|id| *id != leader).for_each(|id| world.crash(id));
@@ -73,7 +74,7 @@ fn leader_without_a_successor_still_stops() {
 }
 
 #[test]
-fn a_node_is_added_catches_up_is_promoted_and_the_leader_is_removed() {
+fn learner_can_be_added_and_promoted_and_the_leader_can_then_be_removed() {
     let mut world = World::running(3);
     let leader = world.leader();
     assert_eq!(world.write_through(leader, b"a"), reply("1"));
@@ -90,7 +91,7 @@ fn a_node_is_added_catches_up_is_promoted_and_the_leader_is_removed() {
     assert_eq!(voters(&world), [1, 2, 3]);
     assert!(changed(&change(&mut world, vec![MemberChange::Promote(NodeId(4))])));
     assert_eq!(voters(&world), [1, 2, 3, 4]);
-    // The leader goes: it hands over, and its process ends with a reason.
+    // Remove the leader. It must transfer the leadership, and then halt with a message that says why.
     assert!(changed(&change(&mut world, vec![MemberChange::Remove(NodeId(leader))])));
     world.run_until(20_000_000, |world| world.machines[&leader].halted.is_some());
     let Some(Fault::Fenced(text)) = &world.machines[&leader].halted else { panic!("it is not fenced") };
@@ -100,7 +101,7 @@ fn a_node_is_added_catches_up_is_promoted_and_the_leader_is_removed() {
     assert_eq!(voters(&world).len(), 3);
     let next = world.leader();
     assert_eq!(world.write_through(next, b"b"), reply("2"));
-    // Started again it ends again, and says why.
+    // If the removed node is restarted, it must halt again with the same message.
     world.start(leader);
     world.run_until(20_000_000, |world| world.machines[&leader].halted.is_some());
     let Some(Fault::Fenced(text)) = &world.machines[&leader].halted else { panic!("it is not fenced") };
@@ -110,7 +111,8 @@ fn a_node_is_added_catches_up_is_promoted_and_the_leader_is_removed() {
 
 #[test]
 fn a_wiped_node_is_removed_and_added_again_with_its_new_disk() {
-    // Counterexample: with the settings of its first start, by which it is a founder, it waited to found the cluster for ever.
+    // Regression test: a wiped node that kept its original settings, which list it as a founder, waited forever
+    // to form a new cluster.
     for keeps_its_settings in [false, true] {
         is_wiped_and_added_again(keeps_its_settings);
     }
@@ -138,7 +140,8 @@ fn is_wiped_and_added_again(keeps_its_settings: bool) {
     assert_eq!(world.write_through(away, b"b"), reply("2"));
 }
 
-/// Counterexample: nobody ever called it a stranger, so it waited to found the cluster.
+/// Regression test: the node was added again before it restarted, so no peer ever rejected it as a non-member.
+/// It therefore kept waiting to form a new cluster instead of joining.
 #[test]
 fn wiped_founder_that_was_replaced_while_it_was_down_joins() {
     for (away, leader) in [(1, 2), (3, 2), (1, 4), (3, 4)] {
@@ -162,7 +165,7 @@ fn wiped_founder_that_was_replaced_while_it_was_down_joins() {
     }
 }
 
-/// Starts all nodes again, with settings that name other addresses than their logs.
+/// Restarts all nodes with new peer addresses in their settings. Their logs still contain the old addresses.
 fn move_all(world: &mut World) {
     (1..=3).for_each(|id| world.crash(id));
     for id in 1..=3 {
@@ -173,9 +176,10 @@ fn move_all(world: &mut World) {
     }
 }
 
-/// Counterexample: two groups swapped their addresses. Each node dialled those of its log first, and halted.
+/// Regression test: two Raft groups swapped their addresses. Each node first dialled the old addresses in its
+/// log, reached the other group, and halted.
 #[test]
-fn another_cluster_at_the_former_addresses_halts_no_node() {
+fn moved_nodes_keep_running_if_another_cluster_uses_their_old_addresses() {
     let mut world = World::running(3);
     assert_eq!(world.write_through(1, b"a"), reply("1"));
     world.foreign = (1..=3).map(|id| addresses(id).peer).collect();
@@ -188,7 +192,7 @@ fn another_cluster_at_the_former_addresses_halts_no_node() {
 }
 
 #[test]
-fn another_cluster_at_the_addresses_of_the_settings_halts_a_node() {
+fn node_halts_if_its_configured_peer_addresses_belong_to_another_cluster() {
     let mut world = World::running(3);
     world.foreign = (1..=3).flat_map(|id| [addresses(id).peer, format!("new:{id}")]).collect();
     move_all(&mut world);
@@ -196,9 +200,9 @@ fn another_cluster_at_the_addresses_of_the_settings_halts_a_node() {
 }
 
 #[test]
-fn joining_node_dials_regardless_of_its_id() {
-    // Counterexample: a replacement for node 1 waited for a second, as the lower of two ids does, for members that did not
-    // know of it.
+fn joining_node_dials_the_members_immediately_even_with_the_lowest_id() {
+    // Regression test: of two peers, the node with the lower id waits a second for the other to dial. A
+    // replacement for node 1 waited too, although the members did not know it and would never dial.
     let mut world = World::running(3);
     world.crash(1);
     world.settle();
@@ -235,7 +239,7 @@ fn follower_redirects_membership_changes() {
 }
 
 #[test]
-fn leadership_is_transferred_and_writes_wait_for_it() {
+fn write_during_a_leadership_transfer_waits_and_then_succeeds() {
     let mut world = World::running(3);
     let (leader, to) = (world.leader(), world.follower());
     world.run_for(1_000_000);
@@ -247,9 +251,10 @@ fn leadership_is_transferred_and_writes_wait_for_it() {
     assert_eq!(world.leader(), to);
 }
 
-/// Found with real processes: the entry that removed a slow node, or the word that it was committed, never reached it.
+/// Regression test, found with real processes: a slow node never received the entry that removed it, or never
+/// learned that this entry was committed.
 #[test]
-fn node_removed_while_down_learns_it_from_any_member() {
+fn node_removed_while_down_learns_of_its_removal_at_restart_and_halts() {
     let mut world = World::running(3);
     let away = world.follower();
     world.crash(away);
@@ -261,9 +266,10 @@ fn node_removed_while_down_learns_it_from_any_member() {
     assert!(text.starts_with(&format!("node {away} was removed from the cluster")), "{text}");
 }
 
-/// Found by the simulator: peers that were behind knew the disk that a member had before, and stopped it.
+/// Regression test, found by the simulator: lagging peers still knew a member by its previous disk id, rejected
+/// it, and so made it halt.
 #[test]
-fn stale_peer_cannot_halt_a_member() {
+fn member_ignores_a_rejection_that_is_based_on_an_outdated_membership() {
     let mut world = World::running(3);
     let (leader, node) = (world.leader(), world.follower());
     world.write_through(leader, b"a");
@@ -284,9 +290,10 @@ fn stale_peer_cannot_halt_a_member() {
     assert_eq!(world.machines[&node].halted, Some(Fault::Fenced("replaced".into())));
 }
 
-/// Found by the simulator: a node that was removed and added again was stopped by a peer that knew only of the removal.
+/// Regression test, found by the simulator: a node that had been removed and added again was halted by a
+/// lagging peer that knew only of the removal.
 #[test]
-fn a_leader_has_time_to_tell_a_node_that_it_was_added_again() {
+fn node_rejected_as_a_non_member_waits_for_a_leader_before_halting() {
     let mut world = World::running(3);
     let (leader, node) = (world.leader(), world.follower());
     let peer = (1..=3).find(|id| *id != leader && *id != node).expect("three");
@@ -305,7 +312,8 @@ fn a_leader_has_time_to_tell_a_node_that_it_was_added_again() {
     world.run_for(4 * timeout);
     refuse(&mut world);
     assert_eq!(world.machines[&node].halted, None, "a leader speaks to it");
-    // Nobody leads: no vote gets onto a disk.
+    // Crash the leader and stall the other disks. No vote can be persisted, so the cluster stays without a
+    // leader.
     world.crash(leader);
     [node, peer].into_iter().for_each(|id| world.machine(id).disk_stalls = true);
     world.run_for(4 * timeout);
@@ -336,8 +344,11 @@ fn one_lagging_peer_does_not_halt_a_member_that_others_accept() {
     crate::planted::assert_fails("lagging-peer-halts-a-member", test);
 }
 
-/// Node 1 is set back to before it added node 2 with its present disk. It outgrows its promises and
-/// is restarted, so it cannot tell. Node 2 greets it before it has committed its log again, and later.
+/// Checks that a rolled-back node does not halt a valid member.
+///
+/// The disk of node 1 is rolled back to before it added node 2 with its current disk. Node 1 then writes past
+/// everything it had acknowledged and restarts, so it cannot detect the rollback. Node 2 connects to it twice:
+/// before node 1 has committed its log again, and afterwards.
 fn a_forgotten_member_keeps_running(had_another_disk: bool) {
     let mut world = World::running(1);
     if had_another_disk {
@@ -357,7 +368,7 @@ fn a_forgotten_member_keeps_running(had_another_disk: bool) {
     world.machine(1).disk = copy;
     world.start(1);
     world.run_until(3_000_000, |world| world.node(1).leads());
-    // These writes share a record, so the disk does not know that they are committed.
+    // The following writes go into one log record, so the commit index on disk does not cover them.
     (0..20).for_each(|_| _ = world.write(1, b"a"));
     world.write_through(1, b"a");
     world.crash(1);
@@ -374,19 +385,19 @@ fn a_forgotten_member_keeps_running(had_another_disk: bool) {
     assert!(world.machines[&2].notes.iter().any(|note| note.starts_with("node 1 refuses this node")));
 }
 
-/// Found by the simulator (seed 74 of the whole server).
+/// Regression test for a bug that the simulator found with seed 74 of the whole-server simulation.
 #[test]
-fn a_sole_voter_that_was_set_back_halts_no_member_that_was_its_guest() {
+fn rolled_back_sole_voter_does_not_halt_a_member_it_has_forgotten() {
     a_forgotten_member_keeps_running(false);
 }
 
 #[test]
-fn a_sole_voter_that_was_set_back_halts_no_member_whose_former_disk_it_knows() {
+fn rolled_back_sole_voter_does_not_halt_a_member_it_knows_by_an_old_disk_id() {
     a_forgotten_member_keeps_running(true);
 }
 
 #[test]
-fn a_sole_voter_halts_a_member_that_it_has_met_and_removed() {
+fn learner_removed_by_a_sole_voter_halts_when_it_reconnects() {
     let mut world = World::running(1);
     world.add(2, joiner(2, 77, &[1]));
     world.start(2);
@@ -407,7 +418,8 @@ pub(super) fn trap_25_messages_from_another_disk_do_not_count() {
         panic!()
     };
     world.crash(one);
-    // Its connection is, as far as the leader knows, another disk's under the same id.
+    // Make the leader believe that the remaining follower's connection comes from a different disk with the
+    // same node id.
     let node = world.machine(leader).node.as_mut().expect("it runs");
     let incarnation = node.links.incarnation(NodeId(other)).expect("they are connected");
     node.links.set_incarnation(NodeId(other), Incarnation { disk: DiskId(99), ..incarnation });
@@ -419,20 +431,22 @@ pub(super) fn trap_25_messages_from_another_disk_do_not_count() {
 }
 
 #[test]
-fn trap_25_test_fails_without_its_guard() {
+fn trap_25_test_fails_if_the_disk_id_check_is_disabled() {
     crate::planted::assert_fails("stranger-counts", trap_25_messages_from_another_disk_do_not_count);
 }
 
-/// Found by the simulator (seed 489): a newcomer that had met a lost member's new disk before it knew the members' disks
-/// spoke to that disk ever after, which took the newcomer's campaign for a proof that it was a member itself.
+/// Regression test, found by the simulator (seed 489). A joining node connected to a lost member's new disk
+/// before it knew the members' disk ids, and kept that connection afterwards. The node on the new disk then
+/// took the joining node's vote requests as proof that it was a member itself.
 #[test]
-fn a_newcomer_parts_with_another_disk_than_the_members_once_it_knows() {
+fn new_member_rejects_a_peer_with_a_wrong_disk_id_once_it_has_the_membership() {
     let mut world = World::running(3);
     let (leader, lost) = (world.leader(), world.follower());
     assert_eq!(world.write_through(leader, b"a"), reply("1"));
     world.crash(lost);
     world.machines.remove(&lost);
-    // Two of the five whom it was told of are there to refuse it, and that is not enough.
+    // List five peers in the settings, most of which do not exist. The rejections that this node gets are then
+    // too few to halt it.
     world.add(lost, joiner(lost, 2000, &[4, 6, 7, 8, 9]));
     world.start(lost);
     world.add(4, joiner(4, 1004, &[1, 2, 3]));

@@ -1,4 +1,5 @@
-//! What a node keeps of its log, at a restart and at rest, and what it does near its limit of memory.
+//! Tests of how much log a node keeps in memory, after a restart and while idle, and of how it handles writes
+//! near its memory limit.
 
 use super::*;
 use crate::budget::{MemoryBudget, Pressure};
@@ -7,7 +8,8 @@ fn log_bytes(world: &World, id: u64) -> usize {
     world.node(id).status().raft.unwrap().log_bytes
 }
 
-/// A cluster that keeps 4 KiB at a restart, has 10 KiB of log, and no snapshot.
+/// Returns a cluster with 10 KiB of log and no snapshot, whose nodes keep only 4 KiB of log in memory after a
+/// restart.
 fn with_a_long_log() -> World {
     let mut world = World::new(3);
     for id in 1..=3 {
@@ -23,7 +25,7 @@ fn with_a_long_log() -> World {
 }
 
 #[test]
-fn a_restart_keeps_only_the_end_of_the_log() {
+fn restarted_node_keeps_only_the_log_tail_in_memory() {
     let mut world = with_a_long_log();
     let digest = world.node(1).status().digest;
     (1..=3).for_each(|id| world.crash(id));
@@ -35,7 +37,7 @@ fn a_restart_keeps_only_the_end_of_the_log() {
 }
 
 #[test]
-fn a_restart_keeps_all_that_is_not_committed() {
+fn restarted_node_does_not_apply_uncommitted_entries() {
     holds_only_without("restart-applies-what-is-not-committed", || {
         let mut world = with_a_long_log();
         let (old, other) = (world.leader(), world.follower());
@@ -52,7 +54,7 @@ fn a_restart_keeps_all_that_is_not_committed() {
 }
 
 #[test]
-fn memory_drops_the_log_once_all_members_report_it() {
+fn log_is_dropped_from_memory_only_once_all_members_report_having_it() {
     let mut world = with_a_long_log();
     let held = [1..=2, 1..=3].map(|reporters| {
         for _ in 0..3 {
@@ -65,7 +67,7 @@ fn memory_drops_the_log_once_all_members_report_it() {
 }
 
 #[test]
-fn at_the_limit_writes_wait_for_the_snapshot() {
+fn writes_wait_for_the_running_snapshot_under_critical_memory_pressure() {
     let mut world = compacting();
     let leader = world.leader();
     world.machine(leader).jobs_stall = true;
@@ -81,7 +83,7 @@ fn at_the_limit_writes_wait_for_the_snapshot() {
 }
 
 #[test]
-fn writes_gather_during_a_sync_but_do_not_wait_for_a_stalled_disk() {
+fn writes_are_batched_during_an_fsync_but_not_held_by_a_stalled_leader_disk() {
     let mut world = World::running(3);
     let leader = world.leader();
     world.write_through(leader, b"a");

@@ -1,4 +1,27 @@
-//! Whole nodes in memory: formation, requests, restarts, refusals.
+//! Tests of complete nodes on an in-memory driver. This file holds shared helpers, and the tests of cluster
+//! formation, request routing, restarts, snapshot catch-up and rejected peers.
+//!
+//! A test whose name starts with `row_NN` covers case NN of `docs/running/disk_faults.md`. A test whose name
+//! starts with `trap_NN` covers trap NN of `docs/internals/raft.md`.
+//!
+//! | file | what it tests |
+//! | --- | --- |
+//! | `blocked` | blocking requests during failovers, and their memory limit |
+//! | `budgets` | work that is split over several steps, and backpressure on writes |
+//! | `chaos` | replies and the log under random faults |
+//! | `chunks` | large replies that are streamed in chunks |
+//! | `disks` | stalled and full disks |
+//! | `failovers` | client requests while the leader or a connection to it fails |
+//! | `membership` | adding and removing members, and leadership transfers |
+//! | `memory` | how much log stays in memory, and memory pressure |
+//! | `priorities` | election priorities |
+//! | `promises` | detection of rolled-back and copied data directories |
+//! | `reads` | the order of a connection's reads, and read forwarding |
+//! | `receipts` | flow control for the replies to forwarded requests |
+//! | `scripts` | long-running scripts |
+//! | `snapshots` | corrupt, missing and superseded snapshot files |
+//! | `upgrade` | upgrades of the cluster version |
+//! | `world` | no tests: the in-memory driver that all of them use |
 
 mod blocked;
 mod budgets;
@@ -27,13 +50,13 @@ use crate::raft::{DiskId, LogId, Message, NodeId, Role, SnapshotId, SnapshotProg
 use crate::replica::{Garbage, Outcome, Refused, Request};
 use crate::storage::FileName;
 
-/// Runs a test, which must fail with this bug.
+/// Runs `test` twice: it must pass normally, and fail while the planted bug named `bug` is enabled.
 fn holds_only_without(bug: &'static str, test: fn()) {
     test();
     crate::planted::assert_fails(bug, test);
 }
 
-/// Leaves a follower behind, with a full disk.
+/// Fills the disk of `follower`, then commits more writes so that the follower lags behind the leader.
 fn fill_disk(world: &mut World, leader: u64, follower: u64) {
     world.machine(follower).disk.full = true;
     while !world.node(follower).is_disk_full() {
@@ -48,7 +71,7 @@ fn reply(text: &str) -> Outcome {
 }
 
 #[test]
-fn a_cluster_forms_in_every_order_of_starting_and_only_with_everyone() {
+fn cluster_forms_in_any_start_order_but_only_once_all_founders_are_up() {
     for order in [[1, 2, 3], [1, 3, 2], [2, 1, 3], [2, 3, 1], [3, 1, 2], [3, 2, 1]] {
         let mut world = World::new(3);
         world.start(order[0]);
@@ -67,7 +90,8 @@ fn a_cluster_forms_in_every_order_of_starting_and_only_with_everyone() {
     }
 }
 
-/// Two of three disks are a majority, but the third has not named itself in writing: it could still forget.
+/// Two of the three founders are a majority, but they must not start an election yet. The third founder has not
+/// persisted its disk id, so a crash could still make it forget that id.
 #[test]
 pub(super) fn trap_25_nobody_campaigns_before_every_founder_is_formed() {
     let mut world = World::new(3);
@@ -80,7 +104,7 @@ pub(super) fn trap_25_nobody_campaigns_before_every_founder_is_formed() {
     assert!(
         (1..=2).all(|id| world.node(id).term == 0 && world.machines[&id].phase() == Some(Phase::Forming))
     );
-    // A restart in between changes nothing.
+    // Restarting a node while it waits for the third founder must not start an election either.
     world.crash(1);
     world.start(1);
     world.run_for(5_000_000);
@@ -92,9 +116,10 @@ pub(super) fn trap_25_nobody_campaigns_before_every_founder_is_formed() {
     assert_eq!(world.write_through(1, b"a"), reply("1"));
 }
 
-/// Whoever moves a node by changing its settings has to learn why nobody hears it at the new address.
+/// An operator who changes a node's address only in its settings must be told why the peers do not use it. The
+/// log shows the address that the cluster knows and the command that changes it.
 #[test]
-fn an_address_that_the_cluster_knows_otherwise_is_named_with_both_words() {
+fn node_logs_both_addresses_if_its_settings_disagree_with_the_membership() {
     let mut world = World::running(3);
     world.crash(2);
     world.machine(2).config.founders.insert(NodeId(2), world::addresses(7));
@@ -107,7 +132,7 @@ fn an_address_that_the_cluster_knows_otherwise_is_named_with_both_words() {
 }
 
 #[test]
-fn row_20_a_single_node_commits_only_after_its_own_sync() {
+fn row_20_single_node_commits_a_write_only_after_its_fsync() {
     let mut world = World::running(1);
     world.machine(1).disk_stalls = true;
     let name = world.write(1, b"a");
@@ -118,7 +143,7 @@ fn row_20_a_single_node_commits_only_after_its_own_sync() {
 }
 
 #[test]
-fn writes_and_reads_at_the_leader_and_through_followers() {
+fn writes_and_reads_succeed_at_the_leader_and_through_followers() {
     let mut world = World::running(3);
     let leader = world.leader();
     assert_eq!(world.write_through(leader, b"a"), reply("1"));
@@ -144,7 +169,7 @@ fn follower_serves_reads_after_read_index() {
 }
 
 #[test]
-fn a_read_whose_leader_is_gone_waits_for_the_next_one() {
+fn follower_read_waits_for_a_new_leader_if_the_leader_is_partitioned() {
     let mut world = World::running(3);
     let (leader, follower) = (world.leader(), world.follower());
     assert_eq!(world.write_through(leader, b"a"), reply("1"));
@@ -155,7 +180,7 @@ fn a_read_whose_leader_is_gone_waits_for_the_next_one() {
 }
 
 #[test]
-fn a_follower_that_does_not_forward_names_the_leader() {
+fn follower_with_forwarding_disabled_redirects_to_the_leader() {
     let mut world = World::new(3);
     (1..=3).for_each(|id| world.machine(id).config.forward = false);
     (1..=3).for_each(|id| world.start(id));
@@ -169,7 +194,7 @@ fn a_follower_that_does_not_forward_names_the_leader() {
 }
 
 #[test]
-fn everything_acknowledged_is_there_after_a_restart_of_all() {
+fn acknowledged_writes_survive_a_crash_of_all_nodes() {
     let mut world = World::running(3);
     let leader = world.leader();
     for n in 1..=20 {
@@ -177,7 +202,7 @@ fn everything_acknowledged_is_there_after_a_restart_of_all() {
     }
     (1..=3).for_each(|id| world.crash(id));
     world.run_for(100_000);
-    // Two are enough from now on.
+    // Formation needed all three nodes, but after a restart a majority is enough.
     world.start(1);
     world.start(3);
     world.settle();
@@ -187,7 +212,7 @@ fn everything_acknowledged_is_there_after_a_restart_of_all() {
     assert_eq!(world.write_through(2, b"y"), reply("21"));
 }
 
-/// A cluster of three that compacts its log often and sends snapshots in small pieces.
+/// Returns a cluster of three that compacts its log after 4 KiB and sends snapshots in chunks of 256 bytes.
 fn compacting() -> World {
     let mut world = World::new(3);
     for id in 1..=3 {
@@ -201,7 +226,8 @@ fn compacting() -> World {
     world
 }
 
-/// A cluster of three that limits what a restart takes, so its log may grow to eight times 4 KiB.
+/// Returns a cluster of three whose snapshot threshold of 4 KiB limits replay time instead of log size. The log
+/// on disk may therefore grow to eight times 4 KiB.
 fn compacting_by_restart() -> World {
     let mut world = World::new(3);
     for id in 1..=3 {
@@ -221,7 +247,8 @@ fn grow(world: &mut World, leader: u64) {
     assert!(world.node(leader).status().counters.snapshots_saved > 0);
 }
 
-/// Such a cluster that has compacted its logs, its leader, and a follower.
+/// Returns a cluster that has saved snapshots and compacted its logs, with the ids of its leader and of a
+/// follower.
 fn compacted() -> (World, u64, u64) {
     let mut world = compacting();
     let leader = world.leader();
@@ -235,7 +262,7 @@ fn run_until_alike(world: &mut World, a: u64, b: u64) {
     world.run_until(20_000_000, |world| world.node(a).status().digest == world.node(b).status().digest);
 }
 
-/// Such a cluster, its leader, and a follower that is off and has missed so much that it needs a snapshot.
+/// Returns a cluster, its leader, and a crashed follower that lags so far behind that it needs a snapshot.
 fn left_behind() -> (World, u64, u64) {
     let mut world = compacting();
     let away = world.follower();
@@ -246,7 +273,7 @@ fn left_behind() -> (World, u64, u64) {
     (world, leader, away)
 }
 
-/// The same, the follower just started.
+/// Like `left_behind`, but the lagging follower has just been restarted and is about to receive a snapshot.
 fn catching_up() -> (World, u64, u64) {
     let (mut world, leader, away) = left_behind();
     world.start(away);
@@ -254,13 +281,13 @@ fn catching_up() -> (World, u64, u64) {
 }
 
 #[test]
-fn a_follower_that_was_away_is_caught_up_by_a_snapshot() {
+fn restarted_follower_catches_up_from_a_snapshot() {
     let (mut world, leader, away) = catching_up();
     world.run_until(20_000_000, |world| {
         let status = world.node(away).status();
         status.counters.snapshots_installed > 0 && status.digest == world.node(leader).status().digest
     });
-    // And what was installed is what a restart finds.
+    // The installed snapshot must survive a restart of the follower.
     world.crash(away);
     world.start(away);
     run_until_alike(&mut world, away, leader);
@@ -269,7 +296,7 @@ fn a_follower_that_was_away_is_caught_up_by_a_snapshot() {
 }
 
 #[test]
-fn a_snapshot_is_taken_for_a_follower_that_needs_more_of_the_log_than_memory_has() {
+fn leader_takes_a_snapshot_if_a_follower_needs_entries_dropped_from_memory() {
     let mut world = compacting_by_restart();
     let (leader, away) = (world.leader(), world.follower());
     world.crash(away);
@@ -286,7 +313,7 @@ fn a_snapshot_is_taken_for_a_follower_that_needs_more_of_the_log_than_memory_has
     run_until_alike(&mut world, away, leader);
     assert_eq!(world.node(leader).status().counters.snapshots_saved, 1);
     assert_eq!(world.node(away).status().counters.snapshots_installed, 1);
-    // What memory has let go of is on the disk.
+    // The entries that the leader dropped from memory must still be recoverable from its disk.
     world.crash(leader);
     world.start(leader);
     run_until_alike(&mut world, away, leader);
@@ -295,7 +322,7 @@ fn a_snapshot_is_taken_for_a_follower_that_needs_more_of_the_log_than_memory_has
 }
 
 #[test]
-fn a_node_whose_disk_is_short_saves_a_snapshot_before_a_restart_needs_it() {
+fn node_with_little_free_disk_space_saves_a_snapshot_early() {
     let mut world = compacting_by_restart();
     world.tell(1, Event::DiskFree(1 << 20));
     world.tell(2, Event::DiskFree(10 << 10));
@@ -311,7 +338,7 @@ fn count_of(world: &mut World, id: u64, job: &str) -> usize {
 }
 
 #[test]
-fn the_state_of_a_snapshot_is_loaded_while_its_pieces_come() {
+fn snapshot_is_loaded_incrementally_while_its_chunks_arrive() {
     for from_the_end in [false, true] {
         let (mut world, leader, away) = catching_up();
         world.machine(away).jobs_from_the_end = from_the_end;
@@ -322,9 +349,10 @@ fn the_state_of_a_snapshot_is_loaded_while_its_pieces_come() {
     }
 }
 
-/// Counterexample: a job that had all of the file gave it its own name, though the core might have dropped it meanwhile.
+/// Regression test: the incremental load job that read the last chunk renamed the file to its final name,
+/// although the Raft core might have discarded the snapshot in the meantime.
 #[test]
-fn the_last_of_a_snapshot_is_loaded_by_its_installation() {
+fn final_snapshot_chunk_does_not_start_an_incremental_load_job() {
     let (mut world, _, away) = catching_up();
     world.run_until(20_000_000, |world| world.machines[&away].jobs_done.contains(&"load on"));
     let node = world.machine(away).node.as_mut().expect("it runs");
@@ -336,7 +364,7 @@ fn the_last_of_a_snapshot_is_loaded_by_its_installation() {
 }
 
 #[test]
-fn restarted_transfer_discards_the_partial_load() {
+fn restarted_snapshot_transfer_discards_the_partially_loaded_state() {
     let (mut world, leader, away) = catching_up();
     world.run_until(20_000_000, |world| world.machines[&away].jobs_done.contains(&"load on"));
     let node = world.machine(away).node.as_mut().expect("it runs");
@@ -346,18 +374,20 @@ fn restarted_transfer_discards_the_partial_load() {
     assert!(matches!(out.iter().next(), Some(Action::Discard(Garbage::Leftovers(_)))));
     let receiving = node.transfers.receiving.as_ref().expect("anew");
     assert_eq!((receiving.written, receiving.number), (0, 2));
-    // The writing of pieces of the file before says nothing of this one.
+    // A late write completion from the abandoned transfer (number 1) must not count as progress of the new
+    // transfer.
     node.chunk_written(1, 2048, &mut Actions::new());
     assert_eq!(node.transfers.receiving.as_ref().map(|receiving| receiving.written), Some(0));
     run_until_alike(&mut world, away, leader);
 }
 
-/// Counterexample: a piece found no space and the one behind it did. What was loaded of the gap was zeros, and the whole
-/// snapshot had to be sent again.
+/// Regression test: one snapshot chunk failed with a full disk, but the next chunk was written. The gap was
+/// loaded as zeros, and the whole snapshot had to be sent again.
 #[test]
-fn row_07_chunk_without_space_leaves_no_gap() {
+fn row_07_snapshot_chunk_that_hits_a_full_disk_leaves_no_gap_in_the_file() {
     let (mut world, leader, away) = catching_up();
-    // Five pieces are written and not loaded, and four more wait to be.
+    // Stop at a point where five chunks are written but not yet loaded, and four more are waiting to be
+    // written.
     let written = |world: &World| {
         world.node(away).transfers.receiving.as_ref().map_or(0, |receiving| receiving.written)
     };
@@ -375,9 +405,9 @@ fn row_07_chunk_without_space_leaves_no_gap() {
     assert_eq!(count_of(&mut world, away, "install snapshot"), 1);
 }
 
-/// Rot in the part that is not loaded yet.
+/// Flips a bit in the part of the incoming snapshot that has been written but not yet loaded.
 #[test]
-fn row_14_a_snapshot_that_is_spoiled_while_its_pieces_come_is_refused_and_sent_again() {
+fn row_14_snapshot_corrupted_during_transfer_is_rejected_and_resent() {
     let (mut world, leader, away) = catching_up();
     let is_received = |file: &FileName| matches!(file, FileName::Incoming { .. });
     world.run_until(20_000_000, |world| {
@@ -393,7 +423,7 @@ fn row_14_a_snapshot_that_is_spoiled_while_its_pieces_come_is_refused_and_sent_a
 }
 
 #[test]
-fn the_snapshot_of_a_restart_is_loaded_once_whether_before_the_verdict_or_after_it() {
+fn restart_loads_the_snapshot_once_whether_before_or_after_log_recovery() {
     let (mut world, leader, again) = compacted();
     for from_the_end in [false, true] {
         world.crash(again);
@@ -407,9 +437,10 @@ fn the_snapshot_of_a_restart_is_loaded_once_whether_before_the_verdict_or_after_
     }
 }
 
-/// A crash between the saving of a snapshot and the switch to it, or rot in the file.
+/// The newest snapshot file is not the snapshot that the log refers to. This can follow a crash between saving
+/// a snapshot and recording it in the log, or corruption of the file.
 #[test]
-fn a_newest_snapshot_that_the_log_does_not_name_delays_a_restart_and_no_more() {
+fn restart_deletes_a_newer_snapshot_file_that_the_log_does_not_refer_to() {
     let (mut world, leader, again) = compacted();
     world.crash(again);
     let files = &mut world.machine(again).disk.files;
@@ -426,20 +457,21 @@ fn a_newest_snapshot_that_the_log_does_not_name_delays_a_restart_and_no_more() {
 }
 
 #[test]
-fn row_07_a_snapshot_that_found_no_space_is_received_when_there_is_room() {
+fn row_07_snapshot_transfer_resumes_once_the_full_disk_has_free_space() {
     let (mut world, leader, away) = left_behind();
     world.machine(away).disk.full = true;
     world.start(away);
     world.run_for(5_000_000);
     assert!(world.machines[&away].notes.iter().any(|note| note.contains("could not write a part")));
     world.machine(away).disk.full = false;
-    // Nothing new happens in the cluster that could start the transfer anew.
+    // The transfer must resume by itself: no new write arrives that could trigger it.
     run_until_alike(&mut world, away, leader);
 }
 
 #[test]
-fn row_07_a_follower_whose_disk_is_full_waits_for_room() {
-    // Counterexample: followers, whom nobody asks for admission, wrote on until the disk refused, and halted.
+fn row_07_follower_with_a_full_disk_waits_for_space_instead_of_halting() {
+    // Regression test: only client writes were checked for disk space, so a follower kept appending replicated
+    // entries until a write failed, and then halted.
     for is_thrifty in [false, true] {
         let mut world = World::running(3);
         let (leader, full) = (world.leader(), world.follower());
@@ -460,7 +492,7 @@ fn row_07_a_follower_whose_disk_is_full_waits_for_room() {
 }
 
 #[test]
-fn snapshot_in_transfer_outlives_another_transfer() {
+fn reply_about_another_snapshot_does_not_end_the_current_snapshot_transfer() {
     let (mut world, leader, away) = catching_up();
     world.run_until(20_000_000, |world| !world.node(leader).transfers.sending.is_empty());
     world.machine(away).jobs_stall = true;
@@ -476,10 +508,11 @@ fn snapshot_in_transfer_outlives_another_transfer() {
     assert!(world.node(leader).transfers.sending.is_empty(), "and the end of this one does");
 }
 
-/// Counterexample: while the switch to a snapshot is on its way to the disk, what the log before it held is not counted as
-/// this log's. A peer that remembers more took the disk for one that was set back.
+/// Regression test: while the switch to a received snapshot was not yet durable, the node did not report the
+/// entries of its previous log. A peer that remembered those acknowledgements concluded that the node's disk
+/// had been rolled back.
 #[test]
-fn row_19_a_node_that_is_switching_to_a_snapshot_is_not_fenced() {
+fn row_19_node_installing_a_snapshot_is_not_mistaken_for_a_disk_rollback() {
     let mut world = compacting();
     let old = world.leader();
     let behind = world.follower();
@@ -487,7 +520,7 @@ fn row_19_a_node_that_is_switching_to_a_snapshot_is_not_fenced() {
     let last = |world: &World, id| world.node(id).status().raft.map_or(0, |raft| raft.last.index);
     let commit = |world: &World, id| world.node(id).status().raft.map_or(0, |raft| raft.commit);
     world.run_for(1_000_000);
-    // One follower acknowledges an entry and does not learn that it is committed.
+    // Let a follower acknowledge an entry, then cut it off before it learns that the entry is committed.
     let before = last(&world, behind);
     world.write(old, b"acknowledged");
     world.run_until(1_000_000, |world| last(world, behind) > before);
@@ -499,7 +532,7 @@ fn row_19_a_node_that_is_switching_to_a_snapshot_is_not_fenced() {
     });
     assert!(commit(&world, behind) < acknowledged);
     grow(&mut world, old);
-    // The next leader knows nothing of that, and has to send a snapshot.
+    // The next leader does not know about that acknowledgement, and has to send the follower a snapshot.
     world.isolate(old, true);
     world.run_until(10_000_000, |world| world.node(next).role == Role::Leader);
     world.machine(behind).disk_stalls = true;
@@ -512,7 +545,7 @@ fn row_19_a_node_that_is_switching_to_a_snapshot_is_not_fenced() {
 }
 
 #[test]
-fn row_19_a_wiped_disk_is_refused_with_the_cure_and_cannot_vote_itself_back() {
+fn row_19_node_with_a_wiped_disk_halts_with_instructions_for_rejoining() {
     let mut world = World::running(3);
     let (leader, wiped) = (world.leader(), world.follower());
     world.write_through(leader, b"a");
@@ -529,7 +562,7 @@ fn row_19_a_wiped_disk_is_refused_with_the_cure_and_cannot_vote_itself_back() {
 }
 
 #[test]
-fn row_18_a_directory_of_another_cluster_is_refused_by_name() {
+fn row_18_node_with_another_clusters_directory_halts_and_prints_the_cluster_id() {
     let mut other = World::new(3);
     (1..=3).for_each(|id| other.machine(id).config.fresh_disk = DiskId(5000 + u128::from(id)));
     (1..=3).for_each(|id| other.start(id));
@@ -544,9 +577,10 @@ fn row_18_a_directory_of_another_cluster_is_refused_by_name() {
     assert!(text.contains(&format!("cluster {foreign:032x}")), "{text}");
 }
 
-/// A machine of the cluster's former life is switched on again, after its id was given to another one.
+/// A machine from an earlier cluster is switched on again, and connects with a node id that now belongs to a
+/// member of this cluster.
 #[test]
-fn row_18_foreign_cluster_with_a_member_id_halts_no_node() {
+fn row_18_handshake_from_another_cluster_is_rejected_without_halting_a_member() {
     let mut world = World::running(2);
     for (id, other) in [(1, 2), (2, 1)] {
         let stranger = world.connect(id);
@@ -570,7 +604,7 @@ fn row_18_foreign_cluster_with_a_member_id_halts_no_node() {
 }
 
 #[test]
-fn a_malformed_frame_closes_its_connection_and_harms_nobody() {
+fn malformed_frame_closes_its_connection_and_the_cluster_keeps_working() {
     let mut world = World::running(3);
     let (leader, follower) = (world.leader(), world.follower());
     let stranger = world.connect(leader);
@@ -589,7 +623,7 @@ fn a_malformed_frame_closes_its_connection_and_harms_nobody() {
 }
 
 #[test]
-fn nothing_is_heard_before_the_handshake() {
+fn raft_message_before_the_handshake_is_rejected() {
     let mut world = World::running(3);
     let leader = world.leader();
     let term = world.node(leader).term;
@@ -607,10 +641,10 @@ fn nothing_is_heard_before_the_handshake() {
 }
 
 #[test]
-fn a_lost_link_makes_a_forwarded_write_undetermined_and_a_read_is_asked_again() {
+fn lost_connection_leaves_a_forwarded_write_undetermined_and_retries_a_read() {
     let mut world = World::running(3);
     let (leader, follower) = (world.leader(), world.follower());
-    // The leader's disk does not answer, so that the write stays under way.
+    // Stall all disks, so that the write stays uncommitted.
     world.machine(leader).disk_stalls = true;
     (1..=3).filter(|id| *id != leader).for_each(|id| world.machine(id).disk_stalls = true);
     let write = world.write(follower, b"a");
@@ -623,13 +657,13 @@ fn a_lost_link_makes_a_forwarded_write_undetermined_and_a_read_is_asked_again() 
     world.break_links(follower, leader);
     assert_eq!(world.answer(follower, write), Outcome::Undetermined);
     (1..=3).for_each(|id| world.machine(id).disk_stalls = false);
-    // The write was at the leader already: the read that is asked again sees it, once.
+    // The write had already reached the leader, so the retried read sees it, applied exactly once.
     assert_eq!(world.answer(follower, read), reply("1"));
     assert_eq!(world.node(follower).status().counters.undetermined, 1);
 }
 
 #[test]
-fn request_to_a_former_leader_is_not_resent() {
+fn write_forwarded_to_a_partitioned_leader_is_applied_at_most_once() {
     let mut world = World::running(3);
     let (leader, follower) = (world.leader(), world.follower());
     world.machine(leader).disk_stalls = true;
@@ -652,11 +686,12 @@ fn request_to_a_former_leader_is_not_resent() {
 }
 
 #[test]
-fn requests_wait_for_an_election_and_are_refused_after_it_takes_too_long() {
+fn requests_wait_for_an_election_but_are_refused_if_it_takes_too_long() {
     let mut world = World::running(3);
     let (leader, follower) = (world.leader(), world.follower());
     world.crash(leader);
-    // The follower does not know yet: the link is gone, so the request waits, and the next leader takes it.
+    // The follower has lost its connection but does not know yet that the leader is dead. It holds the request,
+    // and forwards it to the next leader.
     let held = world.write(follower, b"a");
     assert_eq!(world.answer(follower, held), reply("1"));
     let other = (1..=3).find(|id| *id != leader && *id != follower).expect("three");
@@ -666,7 +701,8 @@ fn requests_wait_for_an_election_and_are_refused_after_it_takes_too_long() {
     let first = world.ask_in(follower, 5, 0, Request::Write(Bytes::from_static(b"b")));
     assert_eq!(world.answer(follower, first), Outcome::Refused(Refused::NoLeader));
     assert!(world.now - start <= 4 * 300_000 + 1000, "{}", world.now - start);
-    // The epoch rule: the rest of the pipeline is refused at once, the next epoch waits anew.
+    // After a refusal, the remaining requests of the same pipeline (same epoch) are refused immediately. A
+    // request with the next epoch waits for a leader again.
     let rest = world.ask_in(follower, 5, 0, Request::Write(Bytes::from_static(b"c")));
     world.round();
     assert_eq!(world.machines[&follower].replies[&rest], [Outcome::Refused(Refused::AfterRefusal)]);
@@ -676,10 +712,10 @@ fn requests_wait_for_an_election_and_are_refused_after_it_takes_too_long() {
 }
 
 #[test]
-fn after_a_refused_write_the_rest_of_its_pipeline_is_refused_here_and_at_the_leader() {
+fn refused_write_fails_the_rest_of_its_pipeline_at_leader_and_follower() {
     let mut world = World::running(3);
     let (leader, follower) = (world.leader(), world.follower());
-    // Only the leader finds the first one too long.
+    // Lower the entry size limit only on the leader, so that the follower forwards the oversized write.
     world.machine(leader).node.as_mut().unwrap().config.raft.max_entry_bytes = 2 << 10;
     for id in [leader, follower] {
         let first = world.ask_in(id, 7, 0, Request::Write(Bytes::from(vec![b'x'; 3 << 10])));
@@ -692,7 +728,7 @@ fn after_a_refused_write_the_rest_of_its_pipeline_is_refused_here_and_at_the_lea
 }
 
 #[test]
-fn row_04_a_failed_sync_halts_and_acknowledges_nothing() {
+fn row_04_failed_fsync_halts_the_node_without_acknowledging_the_write() {
     let mut world = World::running(1);
     world.machine(1).disk_stalls = true;
     let name = world.write(1, b"a");
@@ -708,7 +744,19 @@ fn row_04_a_failed_sync_halts_and_acknowledges_nothing() {
 }
 
 #[test]
-fn stop_answers_pending_requests_first() {
+fn halted_node_does_not_answer_a_request_again_when_it_is_unblocked() {
+    let mut world = World::running(1);
+    let error = crate::storage::DiskError::Io(None, 5);
+    world.tell(1, Event::DiskDone { batch: u64::MAX, result: Err(error) });
+    let id = world.write(1, b"a");
+    world.run_for(1_000);
+    world.tell(1, Event::Request { id, epoch: 0, deadline: None, request: Request::Unblock });
+    world.run_for(1_000);
+    assert_eq!(world.machines[&1].replies[&id], [Outcome::Refused(Refused::Stopping)]);
+}
+
+#[test]
+fn node_answers_pending_requests_before_it_shuts_down() {
     let mut world = World::running(3);
     let leader = world.leader();
     (1..=3).for_each(|id| world.machine(id).disk_stalls = true);
@@ -728,9 +776,9 @@ fn stop_answers_pending_requests_first() {
 }
 
 #[test]
-fn one_batch_of_requests_is_one_write_to_the_log() {
+fn requests_in_one_step_are_batched_into_one_log_write() {
     let mut world = World::running(3);
-    // The raise of a new cluster is a write of its own.
+    // A new cluster first appends an upgrade entry. Let that finish, so that it is not counted below.
     world.run_for(10_000);
     let leader = world.leader();
     let before = world.node(leader).status().counters;
@@ -744,7 +792,7 @@ fn one_batch_of_requests_is_one_write_to_the_log() {
 }
 
 #[test]
-fn row_21_a_state_that_differs_from_the_majority_halts_its_node() {
+fn row_21_node_halts_if_its_state_digest_differs_from_the_majority() {
     let mut world = World::running(3);
     let (leader, odd) = (world.leader(), world.follower());
     world.write_through(leader, b"a");
@@ -762,7 +810,7 @@ fn row_21_a_state_that_differs_from_the_majority_halts_its_node() {
 }
 
 #[test]
-fn a_forward_of_another_term_is_refused() {
+fn leader_refuses_a_write_that_was_forwarded_in_an_earlier_term() {
     let mut world = World::running(3);
     let (leader, follower) = (world.leader(), world.follower());
     let (term, link) = (world.node(leader).term, world.link(leader, follower));
@@ -777,7 +825,7 @@ fn a_forward_of_another_term_is_refused() {
 }
 
 #[test]
-fn unknown_node_is_rejected_and_stays_unformed() {
+fn node_that_is_not_a_member_is_rejected_and_keeps_waiting_to_join() {
     let mut world = World::running(3);
     let mut config = world::config(4, 3);
     config.founders.remove(&NodeId(4));
@@ -792,7 +840,7 @@ fn unknown_node_is_rejected_and_stays_unformed() {
 }
 
 #[test]
-fn a_leader_remembers_a_refusal_until_the_next_epoch_of_the_stream() {
+fn after_a_refusal_the_leader_refuses_forwarded_writes_until_the_epoch_changes() {
     let mut world = World::new(3);
     (1..=3).for_each(|id| world.machine(id).config.raft.max_entry_bytes = 4 << 10);
     (1..=3).for_each(|id| world.start(id));
@@ -812,7 +860,7 @@ fn a_leader_remembers_a_refusal_until_the_next_epoch_of_the_stream() {
 }
 
 #[test]
-fn one_member_that_may_be_behind_cannot_fence_a_node() {
+fn wiped_node_halts_only_after_more_than_one_member_has_rejected_it() {
     let mut world = World::running(3);
     let (leader, wiped) = (world.leader(), world.follower());
     let other = (1..=3).find(|id| *id != leader && *id != wiped).expect("three");
@@ -830,7 +878,7 @@ fn one_member_that_may_be_behind_cannot_fence_a_node() {
 }
 
 #[test]
-fn deadlines_fire_without_writes() {
+fn state_machine_timers_fire_without_client_writes() {
     let mut world = World::running(3);
     let leader = world.leader();
     let at = 1_700_000_000_000 + world.now / 1000 + 500;

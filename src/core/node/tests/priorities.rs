@@ -1,4 +1,5 @@
-//! Where the leader lives. An election timeout is 0.3 s here, so a voter's probation takes 6 s.
+//! Tests of election priorities, which decide which voter should be the leader. The election timeout is 0.3 s
+//! here, so a preferred voter must be healthy for 6 s before it is given the leadership.
 
 use super::*;
 use crate::replica::{Amendment, Catalog};
@@ -6,7 +7,8 @@ use crate::time::Micros;
 
 const SECOND: Micros = 1_000_000;
 
-/// A cluster whose nodes 1, 2 and 3 have these priorities, and in which the first of them leads.
+/// Returns a cluster whose nodes 1, 2 and 3 have the given election priorities, and in which node 1 is the
+/// leader.
 fn led_by_first(priorities: [u8; 3]) -> World {
     let (mut world, leader, _) = failovers::cluster();
     let mut amendment = Amendment::default();
@@ -20,7 +22,7 @@ fn led_by_first(priorities: [u8; 3]) -> World {
     world
 }
 
-/// Returns how long it took.
+/// Runs until node `id` is the leader, and returns the elapsed time. Panics if that takes longer than `within`.
 #[track_caller]
 fn until_leads(world: &mut World, id: u64, within: Micros) -> Micros {
     let began = world.now;
@@ -30,7 +32,7 @@ fn until_leads(world: &mut World, id: u64, within: Micros) -> Micros {
 }
 
 #[test]
-fn the_leadership_returns_to_the_highest_voter_after_its_restart_and_stays() {
+fn leadership_returns_to_the_highest_priority_voter_after_its_restart() {
     let mut world = led_by_first([2, 1, 0]);
     let term = world.node(1).term;
     world.crash(1);
@@ -44,7 +46,7 @@ fn the_leadership_returns_to_the_highest_voter_after_its_restart_and_stays() {
 }
 
 #[test]
-fn priorities_outlast_a_snapshot_and_a_restart_of_all_nodes() {
+fn election_priorities_survive_a_snapshot_and_a_restart_of_all_nodes() {
     let mut world = led_by_first([2, 1, 1]);
     (1..=3).for_each(|id| world.tell(id, Event::TakeSnapshot));
     world.run_for(SECOND);
@@ -56,7 +58,7 @@ fn priorities_outlast_a_snapshot_and_a_restart_of_all_nodes() {
 }
 
 #[test]
-fn a_voter_that_is_cut_off_now_and_then_or_does_not_keep_up_is_not_asked() {
+fn leadership_is_not_transferred_to_a_flaky_or_lagging_preferred_voter() {
     let mut world = led_by_first([2, 1, 0]);
     for _ in 0..5 {
         world.isolate(1, true);
@@ -75,9 +77,9 @@ fn a_voter_that_is_cut_off_now_and_then_or_does_not_keep_up_is_not_asked() {
 }
 
 #[test]
-fn priority_0_leads_only_until_another_voter_has_caught_up() {
+fn node_with_priority_0_leads_only_until_another_voter_has_caught_up() {
     let mut world = led_by_first([2, 1, 0]);
-    // Only node 3 has the last write, so no other can win.
+    // Only node 3 receives the last write, so node 2 cannot win the next election despite its higher priority.
     world.cut.insert((1, 2));
     world.write_through(1, b"a");
     world.crash(1);
@@ -87,7 +89,7 @@ fn priority_0_leads_only_until_another_voter_has_caught_up() {
 }
 
 #[test]
-fn a_preferred_node_that_keeps_crashing_waits_twice_as_long_each_time() {
+fn delay_before_a_preferred_node_regains_leadership_doubles_with_each_crash() {
     let mut world = led_by_first([2, 1, 0]);
     for seconds in [6, 12, 24, 48] {
         world.crash(1);
@@ -101,9 +103,9 @@ fn a_preferred_node_that_keeps_crashing_waits_twice_as_long_each_time() {
 }
 
 #[test]
-fn test_fails_without_backoff_for_flapping() {
+fn crashing_preferred_node_test_fails_if_the_backoff_is_disabled() {
     crate::planted::assert_fails(
         "preferred-node-flaps",
-        a_preferred_node_that_keeps_crashing_waits_twice_as_long_each_time,
+        delay_before_a_preferred_node_regains_leadership_doubles_with_each_crash,
     );
 }

@@ -1,4 +1,6 @@
-//! Disks that were set back to an earlier state, or copied while their node runs.
+//! Tests that the cluster detects a data directory that was rolled back to an earlier state, or that was copied
+//! while its node is running. Such a node must halt (be fenced), because it may have lost votes or entries that
+//! it had acknowledged.
 
 use super::world::{Disk, World};
 use super::*;
@@ -7,7 +9,8 @@ use crate::node::{Event, Fault, LinkId};
 use crate::raft::{Entries, Entry, EntryKind, LogId, Message, NodeId, Stamp};
 use crate::storage::FileName;
 
-/// Why a node has halted.
+/// Returns the message with which node `id` was fenced, or `None` if it has not halted. Panics on any other
+/// fault.
 fn fence(world: &World, id: u64) -> Option<&str> {
     match &world.machines[&id].halted {
         Some(Fault::Fenced(text)) => Some(text),
@@ -16,7 +19,7 @@ fn fence(world: &World, id: u64) -> Option<&str> {
     }
 }
 
-/// Writes a while, with time for everybody to hear what others have promised.
+/// Commits ten writes, then waits until every node has learned what the other nodes have acknowledged.
 fn write_on(world: &mut World, id: u64) {
     for _ in 0..10 {
         world.write_through(id, b"a");
@@ -24,7 +27,7 @@ fn write_on(world: &mut World, id: u64) {
     world.run_for(2_500_000);
 }
 
-/// Sets the disk of a node that is off back to `disk`, and starts it.
+/// Replaces the disk of the stopped node `id` with `disk`, and starts the node.
 fn restore(world: &mut World, id: u64, disk: Disk) {
     world.machine(id).disk = disk;
     world.start(id);
@@ -36,7 +39,7 @@ fn others(id: u64) -> [u64; 2] {
 }
 
 #[test]
-fn row_19_a_follower_and_a_leader_that_were_set_back_are_fenced() {
+fn row_19_follower_or_leader_with_a_rolled_back_disk_is_fenced() {
     for leads in [false, true] {
         let mut world = World::running(3);
         let back = if leads { world.leader() } else { world.follower() };
@@ -56,7 +59,9 @@ fn row_19_a_follower_and_a_leader_that_were_set_back_are_fenced() {
     }
 }
 
-/// All lose power, and who was set back starts with the one that has not got what the two others had committed.
+/// All nodes lose power. One follower is rolled back and restarts together with a lagging follower, so neither
+/// has the latest committed writes. The rolled-back node must be fenced before the two can elect a leader and
+/// lose those writes.
 pub(in crate::node) fn nothing_is_lost_with_who_was_away() {
     let mut world = World::running(3);
     let leader = world.leader();
@@ -78,12 +83,12 @@ pub(in crate::node) fn nothing_is_lost_with_who_was_away() {
 }
 
 #[test]
-fn row_19_acknowledged_writes_survive_a_disk_that_was_set_back_while_all_were_down() {
+fn row_19_acknowledged_writes_survive_a_disk_rollback_while_all_nodes_are_down() {
     nothing_is_lost_with_who_was_away();
 }
 
 #[test]
-fn row_19_detected_rollback_stays_fenced() {
+fn row_19_node_fenced_for_a_disk_rollback_stays_fenced_after_a_restart() {
     let mut world = World::running(3);
     let leader = world.leader();
     let [back, other] = others(leader);
@@ -92,7 +97,8 @@ fn row_19_detected_rollback_stays_fenced() {
     world.crash(back);
     restore(&mut world, back, copy);
     world.run_until(10_000_000, |world| world.machines[&back].halted.is_some());
-    // The others have forgotten, and are not there.
+    // Stop the other nodes and delete their records of acknowledged state, so that only the fenced node's own
+    // directory remembers the rollback.
     for id in [leader, other] {
         world.crash(id);
         world.machine(id).disk.remove(FileName::Promises);
@@ -104,7 +110,7 @@ fn row_19_detected_rollback_stays_fenced() {
 }
 
 #[test]
-fn row_19_stop_persists_the_last_promises() {
+fn row_19_rollback_of_the_last_write_before_a_clean_shutdown_is_detected() {
     let mut world = World::running(3);
     let leader = world.leader();
     write_on(&mut world, leader);
@@ -124,7 +130,7 @@ fn row_19_stop_persists_the_last_promises() {
 }
 
 #[test]
-fn row_19_promises_that_cannot_be_read_stop_nobody() {
+fn row_19_corrupt_rollback_detection_file_does_not_halt_any_node() {
     let mut world = World::running(3);
     let leader = world.leader();
     write_on(&mut world, leader);
@@ -141,7 +147,8 @@ fn row_19_promises_that_cannot_be_read_stop_nobody() {
     assert!((1..=3).all(|id| fence(&world, id).is_none()));
 }
 
-/// A copy of the directory of `original` is started at another address; its name among the machines.
+/// Starts a second machine from a copy of the data directory of `original`. Returns the new machine's key in
+/// `world.machines`.
 fn copy(world: &mut World, original: u64) -> u64 {
     let (id, machine) = (100 + original, &world.machines[&original]);
     let (disk, mut config) = (machine.disk.clone(), machine.config.clone());
@@ -169,7 +176,7 @@ pub(in crate::node) fn the_copy_ends_and_its_original_never_notices() {
 }
 
 #[test]
-fn a_copy_beside_its_living_original_is_refused() {
+fn node_started_from_a_copy_of_a_running_nodes_directory_is_fenced() {
     the_copy_ends_and_its_original_never_notices();
 }
 
@@ -179,7 +186,8 @@ fn restarted_peer_replaces_its_dead_connection() {
     let leader = world.leader();
     let dead = world.follower();
     write_on(&mut world, leader);
-    // Nobody is told that the machine lost power: its connections look open.
+    // Simulate a power loss that the peers do not notice: the node is gone, but its connections still look
+    // open.
     let disk = world.machines[&dead].disk.clone();
     let config = world.machines[&dead].config.clone();
     world.machine(dead).node = None;
@@ -190,9 +198,11 @@ fn restarted_peer_replaces_its_dead_connection() {
     assert_eq!(world.node(50).leader, Some(NodeId(leader)), "it follows");
 }
 
-/// Two nodes dial each other at the same time. One hello is late, as after a lost packet, and the other connection is used meanwhile.
+/// Two nodes dial each other at the same time. One handshake is delayed, as after a lost packet, while the log
+/// advances over the other connection. The outdated log position in the delayed handshake must not be taken for
+/// a rollback.
 #[test]
-fn a_late_hello_is_no_proof_of_a_disk_that_was_set_back() {
+fn delayed_handshake_is_not_mistaken_for_a_disk_rollback() {
     let mut world = World::running(3);
     let (leader, follower) = (world.leader(), world.follower());
     world.write_through(leader, b"a");
@@ -218,9 +228,10 @@ fn a_late_hello_is_no_proof_of_a_disk_that_was_set_back() {
     assert_eq!(fence(&world, follower), None);
 }
 
-/// The same with a peer of release 0.1.0, which cannot convict itself: asked again, it shows the log that it has.
+/// A delayed handshake from a peer of release 0.1.0, which cannot check for a rollback itself. The leader
+/// rejects the outdated handshake, but accepts the peer when it reconnects with its current log position.
 #[test]
-fn a_late_hello_of_the_first_release_is_asked_again() {
+fn first_release_peer_may_reconnect_after_its_stale_handshake_is_rejected() {
     let mut world = super::upgrade::first_version();
     let (leader, follower) = (world.leader(), world.follower());
     let (now, early) = (world.now, world.node(follower).facts().unwrap());
@@ -241,8 +252,9 @@ fn a_late_hello_of_the_first_release_is_asked_again() {
     assert_eq!(world.node(leader).links.peer_of(link), Some(NodeId(follower)));
 }
 
-/// The follower that was set back and the one that was away elect a leader in a term that was used already. When the old leader
-/// returns, its log and theirs have different entries at one position of one term.
+/// A rolled-back follower and a lagging follower can elect a leader in a term that was already used. When the
+/// old leader returns, the logs have different entries with the same index and term. A node must detect this
+/// from the entries' timestamps, and halt.
 pub(in crate::node) fn two_leaders_of_one_term_are_found_out() {
     let mut world = World::running(3);
     let leader = world.leader();
@@ -263,11 +275,11 @@ pub(in crate::node) fn two_leaders_of_one_term_are_found_out() {
 }
 
 #[test]
-fn two_entries_of_one_position_are_told_apart_by_their_clocks() {
+fn node_halts_if_entries_with_equal_index_and_term_have_different_timestamps() {
     two_leaders_of_one_term_are_found_out();
 }
 
-/// A leader of a later release has appended an entry of a kind that this build does not know.
+/// Simulates a leader of a later release that sends an entry of a kind that this build does not know.
 #[test]
 fn an_entry_of_an_unknown_kind_does_not_close_the_connection() {
     let mut world = World::running(3);
@@ -301,7 +313,7 @@ fn an_entry_of_an_unknown_kind_does_not_close_the_connection() {
 }
 
 #[test]
-fn tests_fail_without_each_guard() {
+fn tests_of_this_module_detect_their_planted_bugs() {
     let cases: [(&str, fn()); 4] = [
         ("promises-are-not-given-back", nothing_is_lost_with_who_was_away),
         ("rolled-back-disk-is-welcome", nothing_is_lost_with_who_was_away),

@@ -1,11 +1,12 @@
-//! The reads of a connection see states in order, whichever node answers them.
+//! Tests that the reads of one connection never see the state go backwards, whether the follower serves them or
+//! forwards them to the leader.
 
 use super::*;
 use crate::codec::forward::Answered;
 use crate::node::RequestId;
 
-/// A follower whose reads are on their way to a leader that does not hear it: the first of them has
-/// waited for so long that all were sent.
+/// Returns a cluster, a follower, and three reads that the follower has forwarded but the leader has not
+/// received. The first read waited so long for a read index that the follower forwarded all three.
 fn reads_that_were_sent() -> (World, u64, [RequestId; 3]) {
     let mut world = World::running(3);
     let (leader, follower) = (world.leader(), world.follower());
@@ -21,19 +22,19 @@ fn reads_that_were_sent() -> (World, u64, [RequestId; 3]) {
     (world, follower, reads)
 }
 
-/// Counterexample: a read stayed at the follower, the next one of its connection was sent to the
-/// leader, and the first one saw the newer state.
+/// Regression test: one read stayed at the follower while the next read of the same connection was forwarded to
+/// the leader. The earlier read then saw a newer state than the later read.
 #[test]
-fn when_a_node_gives_up_answering_reads_all_that_wait_are_sent() {
+fn follower_forwards_all_pending_reads_once_the_oldest_has_waited_too_long() {
     let (world, follower, reads) = reads_that_were_sent();
     let sent: Vec<_> = world.node(follower).requests.reads.sent.values().map(|sent| sent.asked.id).collect();
     assert_eq!(sent, reads);
 }
 
-/// Counterexample: a leader that stepped down refused a read, and answered the next one of its
-/// connection. The first one was asked again, and saw a newer state.
+/// Regression test: a leader that stepped down refused one read, but answered the next read of the same
+/// connection. The earlier read was retried, and saw a newer state than the later read.
 #[test]
-fn after_a_read_that_is_asked_again_later_ones_are_asked_again() {
+fn retrying_a_forwarded_read_also_retries_later_reads_of_its_connection() {
     let (mut world, follower, [_, first, second]) = reads_that_were_sent();
     let tags: Vec<u64> = world.node(follower).requests.reads.sent.keys().copied().collect();
     let refused = Answered { id: tags[1], outcome: Outcome::Refused(Refused::NoLeader) };
@@ -49,7 +50,7 @@ fn after_a_read_that_is_asked_again_later_ones_are_asked_again() {
 }
 
 #[test]
-fn a_follower_that_cannot_apply_the_log_gets_the_read_index() {
+fn read_index_request_succeeds_at_a_follower_that_cannot_apply_the_log() {
     let mut world = World::running(3);
     let (leader, follower) = (world.leader(), world.follower());
     fill_disk(&mut world, leader, follower);
@@ -59,9 +60,10 @@ fn a_follower_that_cannot_apply_the_log_gets_the_read_index() {
     assert_eq!(world.answer(follower, index), Outcome::ReadIndex(commit));
 }
 
-/// Counterexample: one heavy read made the others late, and the leader had to run them.
+/// Regression test: one expensive read delayed the other reads, so the follower forwarded them and the leader
+/// had to run them.
 #[test]
-fn a_follower_keeps_the_reads_that_wait_behind_heavy_ones() {
+fn follower_does_not_forward_reads_that_are_delayed_by_expensive_reads() {
     fn test() {
         let (mut world, _, follower) = super::failovers::cluster();
         let reads = [1, 2, 3, 4]

@@ -1,6 +1,8 @@
-//! Long replies for a follower that reads its link slowly.
+//! Tests of flow control for the replies that a leader sends to a follower that reads its connection slowly.
+//! The leader limits the reply bytes whose receipt the follower has not yet confirmed.
 //!
-//! Counterexample: 200 short commands had replies of 1 MiB. The driver closed the link, and the leader lost its majority.
+//! Without the limit, 200 short commands with replies of 1 MiB each made the driver close the connection, and
+//! the leader lost its majority.
 
 use super::*;
 use crate::budget::UNREAD_REPLIES;
@@ -8,7 +10,8 @@ use crate::node::RequestId;
 
 const ITEM: usize = 100 << 10;
 
-/// Asks for twice the budget while the follower reads nothing. Returns the requests.
+/// Sends enough copies of `request` through `follower` that the replies total twice `UNREAD_REPLIES`, while the
+/// follower receives nothing. Asserts that the leader stops sending at that limit. Returns the request ids.
 fn flood(world: &mut World, leader: u64, follower: u64, request: &Request) -> Vec<RequestId> {
     let Outcome::Reply(all) = world.query(leader, b"all") else { panic!("it is answered") };
     world.held.insert(world.link(leader, follower));
@@ -25,7 +28,7 @@ fn flood(world: &mut World, leader: u64, follower: u64, request: &Request) -> Ve
 }
 
 #[test]
-fn writes_beyond_the_budget_get_their_replies_from_the_log_until_receipts_arrive() {
+fn forwarded_writes_over_the_unread_reply_limit_are_answered_from_the_log() {
     let (mut world, leader, follower) = failovers::cluster();
     world.write_through(leader, &[b'a'; ITEM]);
     let mut all = [&[b'a'; ITEM][..], b","].concat();
@@ -38,7 +41,7 @@ fn writes_beyond_the_budget_get_their_replies_from_the_log_until_receipts_arrive
 }
 
 #[test]
-fn reads_beyond_the_budget_are_asked_again_even_with_a_full_disk() {
+fn forwarded_reads_over_the_unread_reply_limit_are_retried_despite_a_full_disk() {
     let (mut world, leader, follower) = failovers::cluster();
     fill_disk(&mut world, leader, follower);
     let all = world.query(follower, b"all");

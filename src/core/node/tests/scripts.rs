@@ -1,4 +1,5 @@
-//! Long scripts: what goes on meanwhile, what waits, and what is left of one that does not finish.
+//! Tests of long-running scripts, which run outside the event loop: which requests continue in the meantime,
+//! which requests wait, and what happens if a script is killed, times out or loses its leader.
 
 use super::*;
 use crate::node::RequestId;
@@ -9,8 +10,9 @@ use crate::replica::{Context, Kill, LongScript, Ran, Runner, StateMachine};
 
 const SECOND: u64 = 1_000_000;
 
-/// The script `script NAME` appends `NAME` and the number of items that it has seen. It uses up its step, and is long
-/// if its name begins with `L`.
+/// A minimal script runner. The script `script NAME` appends `NAME` followed by the number of items that it
+/// saw. Every script uses up the work budget of a step. A script whose name begins with `L` is long-running,
+/// and does not finish within a step.
 struct Toy {
     is_in_step: bool,
     needs_more_time: bool,
@@ -38,7 +40,7 @@ impl Runner<Tape> for Toy {
     }
 }
 
-/// A cluster with its leader and a follower.
+/// Returns a cluster of three that runs scripts with `Toy`, with the ids of its leader and of a follower.
 fn cluster() -> (World, u64, u64) {
     let mut world = World::new(3);
     for id in 1..=3 {
@@ -60,7 +62,7 @@ fn read(world: &mut World, node: u64, connection: u64, query: &'static str) -> R
     world.ask_in(node, connection, 0, Request::Read(query.into()))
 }
 
-/// Waits for the one script that a node gives to its driver.
+/// Runs until `node` has handed exactly one long script to its driver, and returns that script.
 fn started(world: &mut World, node: u64) -> LongScript<Tape> {
     world.run_until(5 * SECOND, |world| !world.machines[&node].scripts.is_empty());
     assert_eq!(world.machine(node).scripts.len(), 1);
@@ -102,7 +104,7 @@ fn reads_and_heartbeats_go_on_while_writes_wait_for_a_long_script() {
 }
 
 #[test]
-fn time_stands_still_for_ticks_reads_and_the_entry_of_a_long_script_but_not_for_the_next() {
+fn log_time_is_frozen_during_a_long_script_and_catches_up_afterwards() {
     let (mut world, leader, _) = cluster();
     let times = |world: &World| {
         let replica = world.node(leader).replica().unwrap();
@@ -124,7 +126,7 @@ fn time_stands_still_for_ticks_reads_and_the_entry_of_a_long_script_but_not_for_
 }
 
 #[test]
-fn a_long_script_runs_again_after_an_entry_of_the_core_and_its_first_result_is_ignored() {
+fn membership_change_restarts_a_long_script_and_discards_its_first_result() {
     let (mut world, leader, follower) = cluster();
     let long = write(&mut world, leader, 1, "script L");
     let first = started(&mut world, leader);
@@ -142,7 +144,7 @@ fn a_long_script_runs_again_after_an_entry_of_the_core_and_its_first_result_is_i
 }
 
 #[test]
-fn a_long_script_that_loses_its_leader_runs_once_at_the_next() {
+fn long_script_interrupted_by_a_leader_change_is_applied_once_by_the_new_leader() {
     for (is_transfer, is_own) in [(false, false), (true, false), (true, true)] {
         let (mut world, old, follower) = cluster();
         let node = if is_own { old } else { follower };
@@ -166,7 +168,7 @@ fn a_long_script_that_loses_its_leader_runs_once_at_the_next() {
 }
 
 #[test]
-fn a_kill_from_any_node_wins_over_a_result_and_is_answered_when_it_is_final() {
+fn script_kill_from_any_node_overrides_the_result_and_replies_after_commit() {
     for is_at_leader in [true, false] {
         let (mut world, leader, follower) = cluster();
         let long = write(&mut world, follower, 1, "script L");
@@ -184,7 +186,7 @@ fn a_kill_from_any_node_wins_over_a_result_and_is_answered_when_it_is_final() {
 }
 
 #[test]
-fn a_long_script_that_never_returns_is_refused_at_its_deadline_and_frees_the_queue() {
+fn endless_script_is_refused_at_its_deadline_and_unblocks_later_writes() {
     let (mut world, leader, _) = cluster();
     let long = write(&mut world, leader, 1, "script L");
     let script = started(&mut world, leader);
@@ -196,7 +198,7 @@ fn a_long_script_that_never_returns_is_refused_at_its_deadline_and_frees_the_que
 }
 
 #[test]
-fn the_write_behind_a_result_that_comes_too_late_has_its_own_time() {
+fn write_queued_behind_a_timed_out_script_gets_a_current_timestamp() {
     let (mut world, leader, _) = cluster();
     let time = |world: &World| world.node(leader).replica().unwrap().context().unix_ms;
     world.write_through(leader, b"a");
@@ -213,7 +215,7 @@ fn the_write_behind_a_result_that_comes_too_late_has_its_own_time() {
 }
 
 #[test]
-fn a_write_waits_for_one_long_script_at_most_and_clients_take_turns() {
+fn write_waits_for_at_most_one_long_script_and_clients_take_turns() {
     let (mut world, leader, _) = cluster();
     for (connection, command) in [(1, "script La"), (1, "script La"), (2, "script Lb"), (3, "script Lc")] {
         write(&mut world, leader, connection, command);
@@ -227,7 +229,7 @@ fn a_write_waits_for_one_long_script_at_most_and_clients_take_turns() {
 }
 
 #[test]
-fn pipelined_scripts_yield_after_each_step() {
+fn pipelined_scripts_let_writes_of_other_clients_run_in_between() {
     let (mut world, leader, _) = cluster();
     (0..3).for_each(|_| _ = write(&mut world, leader, 1, "script s"));
     write(&mut world, leader, 2, "w");
@@ -236,7 +238,7 @@ fn pipelined_scripts_yield_after_each_step() {
 }
 
 #[test]
-fn the_marker_of_a_broken_link_does_not_overtake_the_scripts_before_it() {
+fn forwarded_scripts_queued_at_the_leader_are_not_resent_after_a_reconnect() {
     let (mut world, leader, follower) = cluster();
     let both = ["script La", "script Lb"].map(|script| write(&mut world, follower, 1, script));
     let script = started(&mut world, leader);
@@ -251,7 +253,7 @@ fn the_marker_of_a_broken_link_does_not_overtake_the_scripts_before_it() {
 }
 
 #[test]
-fn a_long_read_stays_at_its_follower_and_delays_only_its_own_client() {
+fn long_read_only_script_runs_on_the_follower_without_blocking_other_clients() {
     let (mut world, leader, follower) = cluster();
     let (long, behind) = (read(&mut world, follower, 1, "script L"), read(&mut world, follower, 1, "all"));
     let script = started(&mut world, follower);
@@ -267,7 +269,7 @@ fn a_long_read_stays_at_its_follower_and_delays_only_its_own_client() {
 }
 
 #[test]
-fn a_long_read_ends_by_a_kill_at_its_node_or_at_its_deadline() {
+fn long_read_only_script_is_stopped_by_script_kill_or_by_its_deadline() {
     let (mut world, _, follower) = cluster();
     let [first, second] = [1, 2].map(|connection| read(&mut world, follower, connection, "script L"));
     let script = started(&mut world, follower);

@@ -1,4 +1,5 @@
-//! Snapshots of whole nodes whose files rot, are lost or have no room.
+//! Tests of complete nodes whose snapshot files are corrupt or missing, do not fit on the disk, or are
+//! superseded during a transfer.
 
 use bytes::Bytes;
 
@@ -12,7 +13,9 @@ fn newest(world: &World, id: u64) -> SnapshotId {
     world.node(id).status().raft.unwrap().snapshot.expect("it has one")
 }
 
-/// A follower that needs a snapshot, whose leader has spoiled the file of it; `idle` if nothing was applied since that was saved.
+/// Starts a follower that needs a snapshot, after `spoil` has damaged the leader's snapshot file. If `idle` is
+/// true, the leader has applied nothing since it saved that snapshot. Returns the cluster, the leader and the
+/// follower.
 fn with_a_spoiled_file(idle: bool, spoil: impl Fn(&mut World, u64, FileName)) -> (World, u64, u64) {
     let (mut world, leader, away) = left_behind();
     if idle {
@@ -28,9 +31,9 @@ fn with_a_spoiled_file(idle: bool, spoil: impl Fn(&mut World, u64, FileName)) ->
     (world, leader, away)
 }
 
-/// Counterexample: the follower refused it, and the leader sent it again, for ever.
+/// Regression test: the follower rejected the corrupt snapshot, and the leader resent the same file forever.
 #[test]
-fn row_14_a_rotten_snapshot_of_the_leader_is_replaced() {
+fn row_14_leader_replaces_its_corrupt_snapshot_file() {
     for idle in [false, true] {
         let (mut world, leader, away) = with_a_spoiled_file(idle, |world, leader, file| {
             world.machine(leader).disk.files.spoil(file, |bytes| {
@@ -42,7 +45,7 @@ fn row_14_a_rotten_snapshot_of_the_leader_is_replaced() {
         assert_eq!(notes(&world, leader, "is corrupt"), 1, "people are told");
         assert_eq!(count_of(&mut world, leader, "check snapshot"), 1);
         assert_eq!(notes(&world, away, "could not use a snapshot"), 1);
-        // The leader can be started from what it has saved.
+        // The leader must be able to restart from the replacement snapshot.
         world.crash(leader);
         world.start(leader);
         world.settle();
@@ -50,10 +53,10 @@ fn row_14_a_rotten_snapshot_of_the_leader_is_replaced() {
     }
 }
 
-/// Counterexample: a leader whose file was shorter than it should be took its disk for failed; without the file it asked for it again
-/// and again.
+/// Regression test: a leader treated a truncated snapshot file as a failed disk, and retried reading a missing
+/// snapshot file forever.
 #[test]
-fn row_14_a_snapshot_of_the_leader_that_is_gone_is_replaced() {
+fn row_14_leader_replaces_its_missing_or_truncated_snapshot_file() {
     for cut in [0, 1000] {
         let (mut world, leader, away) = with_a_spoiled_file(true, |world, leader, file| {
             let disk = &mut world.machine(leader).disk;
@@ -70,7 +73,7 @@ fn row_14_a_snapshot_of_the_leader_that_is_gone_is_replaced() {
 }
 
 #[test]
-fn follower_that_rejects_a_valid_snapshot_is_logged() {
+fn leader_logs_when_a_follower_rejects_a_valid_snapshot() {
     let (mut world, leader, away) = catching_up();
     world.run_until(20_000_000, |world| !world.node(leader).transfers.sending.is_empty());
     let (term, link, snapshot) = (world.node(leader).term, world.link(leader, away), newest(&world, leader));
@@ -81,16 +84,16 @@ fn follower_that_rejects_a_valid_snapshot_is_logged() {
     assert_eq!(newest(&world, leader), snapshot, "there is no need of another one");
 }
 
-/// Counterexample: a sync found no space for 896 KiB of a received snapshot. They were not written again; the next sync had nothing
-/// to write, and the snapshot was acknowledged.
+/// Regression test: an fsync failed for lack of space and lost 896 KiB of a received snapshot. The data was not
+/// written again, so the next fsync succeeded and the incomplete snapshot was acknowledged.
 #[test]
-fn row_07_pieces_that_a_full_disk_has_lost_are_written_again() {
+fn row_07_snapshot_chunks_lost_in_an_fsync_on_a_full_disk_are_rewritten() {
     let mut world = compacting();
     for id in 1..=3 {
         world.machine(id).config.raft.snapshot_chunk_bytes = 128 << 10;
     }
     let away = world.follower();
-    // It needs the received one at its next start.
+    // Disable the follower's own snapshots, so that its next restart depends on the received snapshot.
     world.machine(away).config.snapshot_log_bytes = None;
     let others: Vec<u64> = (1..=3).filter(|id| *id != away).collect();
     world.crash(away);
@@ -110,7 +113,7 @@ fn row_07_pieces_that_a_full_disk_has_lost_are_written_again() {
     run_until_alike(&mut world, away, leader);
     assert!(!world.machines[&away].disk.full_in_sync && notes(&world, away, "durable") == 1);
     assert_eq!(count_of(&mut world, away, "install snapshot"), 1);
-    // Its log names it.
+    // The follower's log now refers to the received snapshot, so a restart fails if that file is incomplete.
     world.run_for(1_000_000);
     world.crash(away);
     world.start(away);
@@ -119,7 +122,8 @@ fn row_07_pieces_that_a_full_disk_has_lost_are_written_again() {
     run_until_alike(&mut world, away, leader);
 }
 
-/// The leader saves another snapshot while one is being sent to `away`, which takes none of it any more.
+/// Makes the leader save a newer snapshot while the transfer of an older snapshot to a follower is stalled.
+/// Returns the cluster, the leader, the follower and the older snapshot.
 fn overtaken() -> (World, u64, u64, SnapshotId) {
     let (mut world, leader, away) = catching_up();
     let written = |world: &World| {
@@ -135,7 +139,7 @@ fn overtaken() -> (World, u64, u64, SnapshotId) {
 }
 
 #[test]
-fn snapshot_in_transfer_is_kept() {
+fn leader_keeps_an_old_snapshot_file_until_its_transfer_ends() {
     let (mut world, leader, away, sent) = overtaken();
     world.machine(away).jobs_stall = false;
     run_until_alike(&mut world, away, leader);
@@ -144,9 +148,10 @@ fn snapshot_in_transfer_is_kept() {
     assert!(!world.machine(leader).disk.has(FileName::snapshot(sent.last)));
 }
 
-/// There is no room for a third snapshot. Without it the log would grow until nothing can be written.
+/// The leader's disk has no space for a third snapshot, so the old snapshot that is being sent must be deleted.
+/// Without a new snapshot, the log would grow until no write fits.
 #[test]
-fn row_07_a_snapshot_on_its_way_makes_room_for_the_next_one() {
+fn row_07_leader_with_a_full_disk_deletes_an_old_snapshot_that_is_being_sent() {
     let (mut world, leader, away, sent) = overtaken();
     world.machine(leader).disk.full = true;
     world.tell(leader, Event::TakeSnapshot);
@@ -160,9 +165,9 @@ fn row_07_a_snapshot_on_its_way_makes_room_for_the_next_one() {
     run_until_alike(&mut world, away, leader);
 }
 
-/// Two followers, each with a snapshot of its own on its way.
+/// Two followers receive different snapshots at the same time, and each must complete its own transfer.
 #[test]
-fn two_followers_are_sent_different_snapshots() {
+fn leader_can_send_different_snapshots_to_two_followers_concurrently() {
     let mut world = World::new(5);
     for id in 1..=5 {
         let config = &mut world.machine(id).config;
@@ -199,21 +204,23 @@ fn two_followers_are_sent_different_snapshots() {
 }
 
 #[test]
-fn tests_fail_without_each_snapshot_guard() {
-    let test: fn() = row_07_pieces_that_a_full_disk_has_lost_are_written_again;
+fn lost_snapshot_chunks_test_detects_each_planted_bug() {
+    let test: fn() = row_07_snapshot_chunks_lost_in_an_fsync_on_a_full_disk_are_rewritten;
     for guard in ["unsynced-pieces-count", "transfer-never-starts-over"] {
         crate::planted::assert_fails(guard, test);
     }
 }
 
-/// A snapshot does not say which keys have changed.
+/// A snapshot does not say which keys have changed, so clients with client-side caching must invalidate all
+/// keys.
 #[test]
-fn an_installed_snapshot_empties_the_caches_of_clients() {
+fn installing_a_snapshot_invalidates_all_client_side_caches() {
     let (mut world, leader, away) = catching_up();
     world.run_until(20_000_000, |world| !world.node(leader).transfers.sending.is_empty());
     let interest = crate::pubsub::Interest::Track { prefixes: Vec::new(), skips_own: false };
     world.tell(away, Event::Observe { connection: 7, interest });
-    // A node that lags for longer empties them anyway.
+    // Allow only one election timeout. A node that lags for longer invalidates all caches anyway, which would
+    // hide a bug.
     let within = world.machines[&away].config.raft.election_timeout;
     world.run_until(within, |world| world.node(away).status().digest == world.node(leader).status().digest);
     assert_eq!(world.machines[&away].invalidated, [(7, None)]);

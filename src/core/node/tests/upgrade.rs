@@ -1,4 +1,5 @@
-//! The cluster's version: who raises it, who is refused, and what keeps earlier builds out.
+//! Tests of the cluster version: when it can be upgraded, and how an upgraded cluster, log or data directory
+//! keeps older builds out.
 
 use super::world::World;
 use super::*;
@@ -12,7 +13,8 @@ use crate::storage::FileName;
 
 const NEWEST: Version = Version::new(CLUSTER_VERSION, 0);
 
-/// The members run a build that announces nothing, as far as they know of each other.
+/// Makes every node believe that its peers run the first release, which announces no supported version in its
+/// handshake.
 fn all_old(world: &mut World) {
     for id in 1..=3 {
         let node = world.machine(id).node.as_mut().unwrap();
@@ -25,7 +27,7 @@ fn all_old(world: &mut World) {
     }
 }
 
-/// A formed cluster at version 1, as release 0.1.0 founds it.
+/// Returns a running cluster at cluster version 1, as release 0.1.0 would create it.
 pub(super) fn first_version() -> World {
     let mut world = World::new(3);
     (1..=3).for_each(|id| world.start(id));
@@ -43,7 +45,7 @@ fn upgrade(world: &mut World) -> Outcome {
 }
 
 #[test]
-fn a_new_cluster_begins_with_the_newest_version() {
+fn new_cluster_starts_at_the_newest_cluster_version() {
     for members in [1, 3] {
         let mut world = World::running(members);
         world.run_until(1_000_000, |world| (1..=members).all(|id| world.node(id).version() == NEWEST));
@@ -52,7 +54,7 @@ fn a_new_cluster_begins_with_the_newest_version() {
 }
 
 #[test]
-fn a_cluster_is_raised_when_every_member_can_do_it() {
+fn cluster_version_upgrade_needs_all_members_connected_and_up_to_date() {
     let mut world = first_version();
     let leader = world.leader();
     let old = NodeId(world.follower());
@@ -80,7 +82,7 @@ fn a_cluster_is_raised_when_every_member_can_do_it() {
 }
 
 #[test]
-fn an_earlier_build_is_refused_by_a_raised_cluster() {
+fn upgraded_cluster_rejects_the_handshake_of_an_older_build() {
     let mut world = World::running(3);
     let leader = world.leader();
     world.run_for(1_000_000);
@@ -99,7 +101,7 @@ fn an_earlier_build_is_refused_by_a_raised_cluster() {
 }
 
 #[test]
-fn a_log_that_was_raised_above_this_build_is_not_taken() {
+fn follower_halts_without_writing_on_an_upgrade_to_an_unsupported_version() {
     let mut world = World::running(3);
     world.run_for(1_000_000);
     let (leader, follower) = (world.leader(), world.follower());
@@ -128,7 +130,8 @@ fn a_log_that_was_raised_above_this_build_is_not_taken() {
     assert!(world.machines[&follower].disk.contents() == before, "nothing was written");
 }
 
-/// The version of the identity's blocks: release 0.1.0 refuses any but 1.
+/// Returns the format version in the identity file of node `id`. Release 0.1.0 refuses to open any version
+/// but 1.
 fn identity_version(world: &World, id: u64) -> [u8; 2] {
     let file = &world.machines[&id].disk.files.bytes(FileName::Identity);
     assert_eq!(file[4..6], file[4096 + 4..4096 + 6]);
@@ -136,7 +139,7 @@ fn identity_version(world: &World, id: u64) -> [u8; 2] {
 }
 
 #[test]
-fn the_directory_is_raised_before_a_snapshot_takes_the_place_of_the_raise() {
+fn directory_format_is_upgraded_when_a_snapshot_replaces_the_upgrade_entry() {
     for raised in [false, true] {
         let mut world = first_version();
         if raised {
@@ -164,7 +167,7 @@ fn the_directory_is_raised_before_a_snapshot_takes_the_place_of_the_raise() {
 }
 
 #[test]
-fn members_of_the_first_release_keep_the_cluster_at_its_version() {
+fn new_cluster_stays_at_version_1_if_members_run_the_first_release() {
     let mut world = World::new(3);
     (1..=3).for_each(|id| world.start(id));
     world.run_until(30_000_000, |world| (1..=3).all(|id| world.node(id).links.open().count() == 2));

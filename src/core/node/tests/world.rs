@@ -1,4 +1,5 @@
-//! A driver in memory: nodes on disks of vectors, connections that are queues, a clock that jumps to the next wake-up.
+//! An in-memory driver for the node tests. Disks are byte vectors, connections are queues, and the simulated
+//! clock jumps to the next timer whenever all nodes are idle.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -16,15 +17,15 @@ use crate::storage::testing::MemoryDisk;
 use crate::storage::{DiskBatch, DiskError, DiskJob, DiskOp, DiskResult, FileName};
 use crate::time::{Micros, Now};
 
-/// A disk that can run out of space.
+/// An in-memory disk that can simulate running out of space.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Disk {
     pub(super) files: MemoryDisk,
-    /// There is no space for anything that is not allocated.
+    /// Whether the disk is full: only writes into space that is already allocated succeed.
     pub(super) full: bool,
-    /// There is no space for a new segment, but still for a snapshot.
+    /// Whether the disk is too full for a new log segment, but still has space for a snapshot.
     pub(super) nearly_full: bool,
-    /// The next sync of a snapshot that is being received finds no space.
+    /// Whether the next fsync of an incoming snapshot file fails for lack of space.
     pub(super) full_in_sync: bool,
 }
 
@@ -62,7 +63,7 @@ impl Disk {
     }
 }
 
-/// One machine: its disk stays, its process comes and goes.
+/// A simulated host. Its disk survives crashes and restarts of the node.
 pub(super) struct Machine {
     pub(super) node: Option<Node<Tape>>,
     pub(super) disk: Disk,
@@ -73,21 +74,22 @@ pub(super) struct Machine {
     pub(super) notes: Vec<String>,
     pub(super) dismissed: Vec<u64>,
     pub(super) invalidated: Vec<(u64, Option<Vec<Bytes>>)>,
-    /// Whether its driver asks for replies in pieces when it starts.
+    /// Whether the node is told at startup to stream large replies in chunks.
     pub(super) takes_chunks: bool,
-    /// The views of long replies that it was given to drop.
+    /// The number of state views (the sources of streamed replies) that the node has handed to the driver to be
+    /// freed.
     pub(super) discarded_views: usize,
-    /// The log lane does not move while this is set.
+    /// While this is set, no log write completes.
     pub(super) disk_stalls: bool,
-    /// A write of the log has found no space, and is repeated.
+    /// Whether a log write has failed for lack of space and is being retried.
     pub(super) log_waits: bool,
-    /// Jobs do not move while this is set.
+    /// While this is set, no background disk job (such as saving a snapshot) runs.
     pub(super) jobs_stall: bool,
-    /// The last job is done first.
+    /// Whether background jobs run newest first instead of oldest first.
     pub(super) jobs_from_the_end: bool,
-    /// The names of the jobs that were done.
+    /// The names of the completed background jobs, in order of completion.
     pub(super) jobs_done: Vec<&'static str>,
-    /// The long scripts that it was given to run.
+    /// The long-running scripts that the node has handed to the driver. The test decides when they run.
     pub(super) scripts: Vec<crate::replica::LongScript<Tape>>,
     log: VecDeque<DiskBatch>,
     jobs: VecDeque<Job<Tape>>,
@@ -95,7 +97,7 @@ pub(super) struct Machine {
     wake: Option<Micros>,
 }
 
-/// One end of a connection.
+/// An endpoint of a connection between two machines.
 struct End {
     owner: u64,
     other: LinkId,
@@ -107,17 +109,18 @@ pub(super) struct World {
     pub(super) machines: BTreeMap<u64, Machine>,
     ends: BTreeMap<LinkId, End>,
     next_link: LinkId,
-    /// Pairs that cannot reach each other: dials fail, frames vanish.
+    /// The (sender, receiver) pairs that are partitioned: dials fail, and frames are dropped.
     pub(super) cut: BTreeSet<(u64, u64)>,
-    /// Addresses at which a node of another cluster answers, and refuses.
+    /// The addresses that belong to a different cluster. A node that dials such an address has its handshake
+    /// rejected.
     pub(super) foreign: BTreeSet<String>,
     next_request: u64,
-    /// What is sent on these connections is on its way until it is [released](Self::release).
+    /// The connections whose outgoing frames are held back in `kept` until they are [released](Self::release).
     pub(super) held: BTreeSet<LinkId>,
     pub(super) kept: Vec<(u64, Event<Tape>)>,
-    /// Delivers in another order when set.
+    /// If set, randomizes the order in which the machines are stepped in each round.
     pub(super) rng: Option<Rng>,
-    /// A hash of everything that any node decided, when it is wanted.
+    /// If set, a running hash of all actions of all nodes, for checking that runs are deterministic.
     pub(super) trace: Option<u64>,
 }
 
@@ -140,7 +143,7 @@ pub(super) fn config(id: u64, members: u64) -> Config {
 }
 
 impl World {
-    /// Machines that are all off.
+    /// Creates the machines 1 to `members`, without starting their nodes.
     pub(super) fn new(members: u64) -> Self {
         let machines = (1..=members).map(|id| (id, Machine::new(config(id, members)))).collect();
         let (ends, cut, foreign) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
@@ -149,12 +152,12 @@ impl World {
         Self { now, machines, ends, next_link, cut, foreign, next_request, held, kept, rng, trace }
     }
 
-    /// One more machine, off.
+    /// Adds a machine, without starting its node.
     pub(super) fn add(&mut self, id: u64, config: Config) {
         self.machines.insert(id, Machine::new(config));
     }
 
-    /// A formed cluster with a leader.
+    /// Creates and starts a cluster, and runs it until all nodes agree on a leader.
     pub(super) fn running(members: u64) -> Self {
         let mut world = Self::new(members);
         (1..=members).for_each(|id| world.start(id));
@@ -182,7 +185,7 @@ impl World {
         assert!(machine.node.is_none(), "it runs already");
         let mut out = Actions::new();
         let mut node = Node::new(machine.config.clone(), now, &mut out).expect("the settings work");
-        // As in a server.
+        // Enable thrifty replication, as the real server does.
         node.set_thrifty(true);
         if machine.takes_chunks {
             node.reply_in_pieces();
@@ -191,7 +194,7 @@ impl World {
         self.perform(id, out);
     }
 
-    /// The power fails: what was not synced is lost.
+    /// Simulates a power failure: the node stops, its connections close, and data that was not fsynced is lost.
     pub(super) fn crash(&mut self, id: u64) {
         let machine = self.machines.get_mut(&id).expect("it exists");
         let config = machine.config.clone();
@@ -227,7 +230,7 @@ impl World {
         self.machine(id).inbox.push(event);
     }
 
-    /// A request of connection 1; its name.
+    /// Submits `request` to node `id` on client connection 1, and returns the request's id.
     pub(super) fn ask(&mut self, id: u64, request: Request) -> RequestId {
         self.ask_in(id, 1, 0, request)
     }
@@ -243,13 +246,13 @@ impl World {
         self.ask(id, Request::Write(Bytes::from_static(command)))
     }
 
-    /// Writes and waits for the answer.
+    /// Submits a write to node `id`, runs the cluster until the write is answered, and returns the outcome.
     pub(super) fn write_through(&mut self, id: u64, command: &'static [u8]) -> Outcome {
         let name = self.write(id, command);
         self.answer(id, name)
     }
 
-    /// Runs until the request is answered.
+    /// Runs the cluster until node `id` has answered the request `name`, and returns the outcome.
     pub(super) fn answer(&mut self, id: u64, name: RequestId) -> Outcome {
         self.run_until(20_000_000, |world| world.machines[&id].replies.contains_key(&name));
         self.machines[&id].replies[&name][0].clone()
@@ -269,7 +272,7 @@ impl World {
         links.into_iter().for_each(|link| self.close(link));
     }
 
-    /// Cuts a machine off from all others, or joins it again.
+    /// Partitions machine `id` from all others if `cut` is true, and ends that partition otherwise.
     pub(super) fn isolate(&mut self, id: u64, cut: bool) {
         for other in self.machines.keys().copied().filter(|other| *other != id).collect::<Vec<_>>() {
             for pair in [(id, other), (other, id)] {
@@ -285,7 +288,8 @@ impl World {
         }
     }
 
-    /// A connection from outside to `id`; its name there.
+    /// Opens an inbound connection to node `id` that belongs to no machine, and returns its link id. Tests send
+    /// frames on it with `inject`.
     pub(super) fn connect(&mut self, id: u64) -> LinkId {
         let link = self.next_link;
         self.next_link += 1;
@@ -293,21 +297,21 @@ impl World {
         link
     }
 
-    /// A frame of `message` arrives at `id` on `link`.
+    /// Encodes `message` and delivers it to node `id`, as if it had arrived on `link`.
     pub(super) fn inject(&mut self, id: u64, link: LinkId, message: &PeerMessage) {
         let frame = message.seal(|_| Bytes::new());
         let bytes: Vec<u8> = frame.0.iter().flatten().copied().skip(8).collect();
         self.tell(id, Event::LinkFrame { link, frame: Bytes::from(bytes) });
     }
 
-    /// The link that `id` has to `peer`.
+    /// Returns the id of the connection that node `id` uses to reach `peer`.
     pub(super) fn link(&self, id: u64, peer: u64) -> LinkId {
         self.node(id).links.link_of(NodeId(peer)).expect("they are connected")
     }
 
-    /// The connections that `from` has dialled and that lead to `to`.
+    /// Returns the open connections that `from` has dialled to `to`.
     pub(super) fn dialled(&self, from: u64, to: u64) -> Vec<LinkId> {
-        // Who dials has the smaller of the two names.
+        // `dial` gives the dialling end the smaller of a connection's two link ids.
         let leads = |end: &End| end.owner == from && self.ends.get(&end.other).is_some_and(|e| e.owner == to);
         self.ends
             .iter()
@@ -316,7 +320,7 @@ impl World {
             .collect()
     }
 
-    /// What was held arrives.
+    /// Delivers all frames that were held back, and stops holding frames.
     pub(super) fn release(&mut self) {
         self.held.clear();
         for (id, event) in core::mem::take(&mut self.kept) {
@@ -409,7 +413,8 @@ impl World {
         }
     }
 
-    /// One turn of one machine; whether anything happened.
+    /// Completes the pending log writes and one background job of machine `id`, then steps its node with all
+    /// queued events. Returns whether the node was stepped.
     fn turn(&mut self, id: u64) -> bool {
         let clock = self.clock();
         let machine = self.machine(id);
@@ -422,7 +427,8 @@ impl World {
             && let Some(mut job) =
                 if machine.jobs_from_the_end { machine.jobs.pop_back() } else { machine.jobs.pop_front() }
         {
-            // What is known of others' disks is read and written beside everything else.
+            // Do not record the jobs that read and write the peers' acknowledged state. They run independently
+            // of the jobs whose order the tests check.
             if !job.name().ends_with("promises") {
                 machine.jobs_done.push(job.name());
             }
@@ -446,7 +452,8 @@ impl World {
         true
     }
 
-    /// One turn of every machine. Time passes a little, or jumps to the next wake-up when nothing else happens.
+    /// Gives every machine one turn. The clock then advances by 20 µs, or jumps to the next timer if all
+    /// machines were idle.
     pub(super) fn round(&mut self) {
         let mut ids: Vec<u64> = self.machines.keys().copied().collect();
         if let Some(rng) = &mut self.rng {
@@ -520,8 +527,8 @@ impl Machine {
         }
     }
 
-    /// Performs the batches of the log. Like the driver, it repeats a write that finds no space, and
-    /// notifies the node meanwhile.
+    /// Performs the pending log writes. Like the real driver, this retries a write that fails for lack of
+    /// space, and tells the node when the disk becomes full and when it has space again.
     fn write_log(&mut self) {
         while let Some(batch) = self.log.front_mut().filter(|_| !self.disk_stalls) {
             let mut result = Ok(());

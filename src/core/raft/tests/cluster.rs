@@ -1,4 +1,5 @@
-//! What only our own tests need of a cluster: traces, counts, and a second core that checks batches.
+//! Additions to the public test cluster that only this crate's tests need: a trace of actions, counts of what a
+//! run has covered, and a shadow core that checks that batching events does not change the result.
 
 use std::collections::BTreeMap;
 
@@ -11,18 +12,20 @@ pub(super) use crate::raft::testing::{Cluster, Flight, WALL, configuration, memb
 
 #[derive(Debug, Default)]
 pub(crate) struct Observer {
-    /// With `Some`, each member that starts gets a shadow.
+    /// The shadow core of each member, created when the member starts. `None` disables the shadow check.
     pub(super) shadows: Option<BTreeMap<NodeId, Shadow>>,
-    /// How often each of the [`KINDS`] has happened.
+    /// The number of times that each of the [`KINDS`] of action has occurred.
     pub(super) counts: BTreeMap<&'static str, usize>,
-    /// A line for each action, while `tracing`.
+    /// A line of text for each action, recorded while `tracing` is set.
     pub(super) trace: Vec<String>,
     pub(super) tracing: bool,
     last_read: ReadId,
     last_transfer: TransferId,
 }
 
-/// The same core, stepped one event at a time. Its writes and rounds have other numbers.
+/// A second core that receives the same events as a member, but one at a time instead of in batches. Both cores
+/// must reach the same state. The shadow numbers its disk writes, heartbeat rounds and read queries
+/// differently, so the maps translate these ids.
 #[derive(Debug)]
 pub(super) struct Shadow {
     raft: Raft,
@@ -62,7 +65,8 @@ impl Observer {
     }
 }
 
-/// Requests with unused ids, for batches.
+/// Constructors for request events with fresh ids. The caller passes the events to `step`, possibly several in
+/// one batch.
 impl Cluster {
     pub(super) fn proposal(&mut self, data: Bytes) -> Event {
         self.last_proposal += 1;
@@ -84,7 +88,7 @@ impl Cluster {
         Event::Read { read: self.observer.last_read }
     }
 
-    /// What `id` has received of a snapshot is not what was sent.
+    /// Corrupts the snapshot data that member `id` has received so far.
     pub(super) fn spoil(&mut self, id: NodeId) {
         for file in self.members.get_mut(&id).unwrap().temporary.values_mut() {
             file.iter_mut().for_each(|byte| *byte ^= 1);
@@ -92,7 +96,7 @@ impl Cluster {
     }
 }
 
-/// The kinds of action that a random run is meant to reach.
+/// The kinds of action that the random runs must cover. The random test fails if any kind never occurs.
 pub(super) const KINDS: [&str; 25] = [
     "leader",
     "rejection",
@@ -165,13 +169,17 @@ fn kind(action: &Action) -> Option<&'static str> {
 }
 
 impl Shadow {
-    /// What the shadow calls a round of the main core. Of rounds that leave within a batch the last is known; before it the two
-    /// count alike.
+    /// Translates a heartbeat round number of the main core into the shadow's numbering. Only the last round of
+    /// each batch is recorded, so other rounds are computed as an offset from the latest recorded round before
+    /// them.
     fn round(&self, term: Term, round: Round) -> Round {
         let known = self.rounds.range(..=(term, round)).next_back().filter(|(key, _)| key.0 == term);
         known.map_or(round, |(&(_, main), &shadow)| shadow + (round - main))
     }
 
+    /// Replays a batch of `events` on the shadow one event at a time, translating the ids of writes, rounds and
+    /// queries. Asserts that the shadow ends with the same notifications, term, vote, status, configuration and
+    /// log as `main`, which processed the whole batch in one step and produced `out`.
     fn follow(&mut self, main: &Raft, now: Now, events: &[Event], out: &Actions) {
         let mut answers = Vec::new();
         let step = |raft: &mut Raft, event: Option<Event>, answers: &mut Vec<String>| {
@@ -220,7 +228,8 @@ impl Shadow {
     }
 }
 
-/// The core's notifications to its caller, without entries.
+/// Formats `action` for comparison between a core and its shadow, if it is a notification to the core's caller.
+/// Returns `None` for the other actions, such as log writes, messages and applied entries.
 fn answer(action: &Action) -> Option<String> {
     match action {
         Action::Proposed { .. }

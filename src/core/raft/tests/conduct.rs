@@ -1,4 +1,5 @@
-//! What one core does and does not do, beside the traps.
+//! Tests of a single Raft core that belong to no numbered trap: voting, replication, memory limits, invalid
+//! input and snapshot chunks.
 
 use bytes::Bytes;
 
@@ -8,7 +9,7 @@ use super::one::*;
 use crate::time::Now;
 
 #[test]
-fn a_vote_is_given_only_to_a_log_that_is_not_behind() {
+fn vote_is_granted_only_if_the_candidates_log_is_up_to_date() {
     for (last, expected) in [(at(1, 9), None), (at(2, 2), None), (at(2, 3), Some(N2)), (at(3, 1), Some(N2))] {
         let mut one = One::of(&[1, 2, 3], &[], 3, &[1, 2]);
         one.now = ET;
@@ -18,12 +19,14 @@ fn a_vote_is_given_only_to_a_log_that_is_not_behind() {
 }
 
 #[test]
-fn a_hint_skips_a_term_on_both_sides() {
-    // Follower: after the founding entry terms 1 1 2 2 2; the leader, of term 3, probes at 6@1.
+fn append_rejection_hint_skips_a_whole_term_on_follower_and_leader() {
+    // Follower side: entries 2 to 6 have the terms 1 1 2 2 2. The leader of term 3 probes index 6 with term 1,
+    // so the hint skips all entries of term 2.
     let mut follower = One::of(&[1, 2, 3], &[], 2, &[1, 1, 2, 2, 2]);
     let out = sent(&follower.receive(2, append(3, at(1, 6), &[], 0)));
     assert_eq!(out, [(N2, Message::AppendRejected { term: 3, probed: 6, hint: at(1, 3) })]);
-    // Leader: terms 1 1 4 4 4; the follower's log may agree up to 5@2, so ours up to 3@1.
+    // Leader side: entries 2 to 6 have the terms 1 1 4 4 4. The follower hints at index 5 with term 2, so the
+    // leader skips its entries of term 4 and probes index 3.
     let mut leader = One::of(&[1, 2, 3], &[], 4, &[1, 1, 4, 4, 4]);
     leader.lead();
     let out = sent(&leader.receive(2, Message::AppendRejected { term: 5, probed: 6, hint: at(2, 5) }));
@@ -31,7 +34,7 @@ fn a_hint_skips_a_term_on_both_sides() {
 }
 
 #[test]
-fn a_peer_past_the_leaders_log_is_a_disk_that_forgot() {
+fn leader_halts_if_a_follower_acknowledges_an_index_beyond_its_log() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     one.lead();
     let out = one.receive(2, Message::AppendAccepted { term: 1, matched: 3 });
@@ -39,7 +42,7 @@ fn a_peer_past_the_leaders_log_is_a_disk_that_forgot() {
 }
 
 #[test]
-fn commit_index_leaves_with_the_next_append_or_after_its_delay() {
+fn commit_index_is_sent_with_the_next_append_or_after_the_commit_delay() {
     let told = |out: &[Action]| {
         let commit = |(to, message): &(NodeId, Message)| match message {
             Message::Append { entries, commit, .. } => Some((*to, entries.len(), *commit)),
@@ -70,7 +73,7 @@ fn commit_index_leaves_with_the_next_append_or_after_its_delay() {
     one.receive(3, Message::AppendAccepted { term: 1, matched: 3 });
     assert_eq!(told(&one.pass(2_000)), [(N3, 0, 3)]);
     assert_eq!(told(&one.pass(2_000)), [], "once");
-    // Without a delay at once.
+    // With `commit_delay` set to 0, the leader sends the new commit index immediately.
     let config = Config { commit_delay: 0, ..Config::new(ME, 1) };
     let mut one = One::with(config, &[1, 2, 3], &[], 0, &[]);
     one.lead();
@@ -78,7 +81,7 @@ fn commit_index_leaves_with_the_next_append_or_after_its_delay() {
 }
 
 #[test]
-fn commit_notice_is_applied_without_a_reply() {
+fn follower_does_not_reply_to_a_heartbeat_that_only_updates_the_commit_index() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     one.receive(2, append(1, at(0, 1), &[1], 1));
     one.sync();
@@ -90,7 +93,7 @@ fn commit_notice_is_applied_without_a_reply() {
 }
 
 #[test]
-fn a_batch_is_one_write_and_one_append_per_peer() {
+fn batch_of_proposals_causes_one_log_write_and_one_append_per_peer() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     one.lead();
     for peer in [N2, N3] {
@@ -102,7 +105,7 @@ fn a_batch_is_one_write_and_one_append_per_peer() {
         one.out.iter().filter(|a| matches!(a, Action::Persist(p) if p.entries.len() == 64)).collect();
     let appends = sent(&one.out);
     assert_eq!((writes.len(), appends.len()), (1, 2));
-    // All three share one run of entries.
+    // The log write and the append share one allocation of entries instead of copying it.
     let (Action::Persist(write), (_, Message::Append { entries, .. })) = (writes[0], &appends[0]) else {
         panic!()
     };
@@ -124,8 +127,8 @@ fn unsynced_bytes_of_a_follower_are_bounded() {
 
 #[test]
 fn unsynced_bytes_of_a_leader_are_bounded() {
-    // Counterexample: the leader's disk stalled, the followers' did not. Everything was committed, so that nothing was ever
-    // refused, and what waited for the leader's disk filled its memory.
+    // Regression test: the leader's disk stalled while the followers' disks worked. Every entry was committed,
+    // so no proposal was refused, and the entries waiting for the leader's disk filled its memory.
     let config = Config { max_uncommitted_bytes: 2 * (PACKED_HEADER + 8), ..Config::new(ME, 1) };
     let mut one = One::with(config, &[1, 2, 3], &[], 0, &[]);
     one.lead();
@@ -145,7 +148,7 @@ fn unsynced_bytes_of_a_leader_are_bounded() {
 }
 
 #[test]
-fn nonsense_from_a_peer_is_not_read() {
+fn invalid_messages_from_a_peer_are_ignored_without_a_panic() {
     let wild = Stamp { unix_ms: 5, cluster_ms: 5 };
     let runs: [Vec<Entry>; 5] = [
         vec![entry(3, 1)],
@@ -165,7 +168,7 @@ fn nonsense_from_a_peer_is_not_read() {
     let entries = [bad].into_iter().collect();
     one.receive(2, Message::Append { term: 1, previous: at(0, 1), entries, commit: 1 });
     assert_eq!(one.raft.status().last, at(0, 1));
-    // The ends of the number range.
+    // Terms, indexes and offsets of `u64::MAX` must not cause an overflow.
     let (previous, entries) = (at(u64::MAX, u64::MAX), Entries::empty());
     one.receive(2, Message::Append { term: u64::MAX, previous, entries, commit: u64::MAX });
     one.receive(2, Message::Heartbeat { term: u64::MAX, round: u64::MAX, commit: 0 });
@@ -180,16 +183,17 @@ fn nonsense_from_a_peer_is_not_read() {
 }
 
 #[test]
-fn first_entry_has_the_majority_time() {
+fn new_leader_timestamps_entries_with_the_wall_clock_of_the_majority() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     one.pass(2 * ET);
     one.receive(2, Message::PreVoteReply { term: 1, granted: true });
     one.sync();
-    // Our clock shows WALL and a little; the voter's is far behind: of two clocks the lower one counts.
+    // Our wall clock is just past `WALL`, but the voter's is far behind. With only two clocks known, the leader
+    // uses the earlier time.
     one.receive(2, Message::VoteReply { term: 1, granted: true, wall: 1000 });
     let first = one.raft.log.last_stamp();
     assert_eq!(first.unix_ms, 1000);
-    // The third clock agrees with ours.
+    // The third node's clock agrees with ours, so the majority's time is now ours.
     one.receive(3, Message::HeartbeatReply { term: 1, round: 0, wall: WALL + 600 });
     one.step(Event::Propose { proposal: 1, data: Bytes::new() });
     assert_eq!(one.raft.log.last_stamp().unix_ms, WALL + 600);
@@ -197,7 +201,7 @@ fn first_entry_has_the_majority_time() {
 }
 
 #[test]
-fn an_early_wake_is_harmless_and_the_timer_is_set_again() {
+fn early_wake_up_only_rearms_the_timer() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     let out = one.pass(1);
     assert!(matches!(out[..], [Action::WakeAt(at)] if at == one.raft.election_at));
@@ -205,7 +209,7 @@ fn an_early_wake_is_harmless_and_the_timer_is_set_again() {
 }
 
 #[test]
-fn bytes_of_a_leader_that_has_stepped_down_do_not_keep_its_follower_from_campaigning() {
+fn traffic_from_a_leader_that_stepped_down_does_not_reset_the_election_timer() {
     for has_stepped_down in [false, true] {
         let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
         one.receive(2, Message::Heartbeat { term: 1, round: 1, commit: 0 });
@@ -222,7 +226,7 @@ fn bytes_of_a_leader_that_has_stepped_down_do_not_keep_its_follower_from_campaig
 }
 
 #[test]
-fn deposed_leader_applies_its_commits_first() {
+fn deposed_leader_applies_committed_entries_before_reporting_the_role_change() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     one.lead();
     one.out.clear();
@@ -237,11 +241,11 @@ fn deposed_leader_applies_its_commits_first() {
 }
 
 #[test]
-fn a_lost_campaign_is_given_up_at_once() {
+fn candidate_becomes_follower_as_soon_as_a_majority_rejects_it() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     one.pass(2 * ET);
     one.receive(2, Message::PreVoteReply { term: 0, granted: false });
-    // Strangers have no say, nor have answers to another question.
+    // A reply for a different term and a reply from a non-member must both be ignored.
     one.receive(3, Message::PreVoteReply { term: 5, granted: true });
     one.receive(9, Message::PreVoteReply { term: 1, granted: true });
     assert_eq!(one.raft.status().role, Role::PreCandidate);
@@ -259,8 +263,8 @@ fn a_lost_campaign_is_given_up_at_once() {
 }
 
 #[test]
-fn a_transfer_is_given_up_when_the_log_suffices() {
-    // Two entries stay in memory before the snapshot.
+fn leader_abandons_a_snapshot_transfer_if_the_log_can_catch_the_follower_up() {
+    // Keep two entries from before the snapshot in memory.
     let two = 2 * (PACKED_HEADER + 8);
     let config = Config { trailing_bytes: two, ..Config::new(ME, 1) };
     let mut one = One::with(config, &[1, 2, 3], &[], 1, &[1, 1, 1]);
@@ -277,7 +281,7 @@ fn a_transfer_is_given_up_when_the_log_suffices() {
 }
 
 #[test]
-fn a_term_has_one_leader() {
+fn follower_ignores_a_second_leader_in_the_same_term() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
     one.receive(2, Message::Heartbeat { term: 1, round: 1, commit: 0 });
     assert_eq!(one.receive(3, Message::Heartbeat { term: 1, round: 1, commit: 0 }), []);
@@ -286,7 +290,7 @@ fn a_term_has_one_leader() {
 }
 
 #[test]
-fn committed_prefix_is_always_acknowledged() {
+fn append_below_the_commit_index_is_acknowledged_up_to_the_commit_index() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[1, 1, 1]);
     one.receive(2, append(1, at(1, 4), &[], 4));
     one.receive(3, append(2, at(0, 1), &[1], 4));
@@ -294,7 +298,7 @@ fn committed_prefix_is_always_acknowledged() {
 }
 
 #[test]
-fn entries_are_handed_out_in_order_and_in_pieces() {
+fn committed_entries_are_applied_in_order_in_batches_of_limited_size() {
     let mut one = One::of(&[1], &[], 0, &[]);
     one.pass(2 * ET);
     one.sync();
@@ -309,7 +313,7 @@ fn entries_are_handed_out_in_order_and_in_pieces() {
 }
 
 #[test]
-fn a_vote_that_is_in_no_write_yet_is_not_durable() {
+fn candidate_sends_no_vote_requests_when_only_an_earlier_write_is_persisted() {
     let config = Config { pre_vote: false, ..Config::new(ME, 1) };
     let mut one = One::with(config, &[1, 2, 3], &[], 0, &[]);
     one.now = 2 * ET;
@@ -318,7 +322,7 @@ fn a_vote_that_is_in_no_write_yet_is_not_durable() {
 }
 
 #[test]
-fn known_leader_prevents_a_vote_and_a_vote_resets_the_timer() {
+fn vote_is_refused_in_a_term_with_a_leader_and_voting_resets_the_timer() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
     one.receive(2, Message::Heartbeat { term: 1, round: 1, commit: 0 });
     one.now = ET;
@@ -329,7 +333,7 @@ fn known_leader_prevents_a_vote_and_a_vote_resets_the_timer() {
 }
 
 #[test]
-fn without_a_majoritys_clocks_log_time_goes_on_by_itself() {
+fn log_time_follows_the_monotonic_clock_if_peer_wall_clocks_are_unknown() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     one.lead();
     let first = one.raft.log.last_stamp();
@@ -346,7 +350,7 @@ fn without_a_majoritys_clocks_log_time_goes_on_by_itself() {
 }
 
 #[test]
-fn chunks_are_resent_only_to_a_reachable_peer() {
+fn snapshot_chunks_are_resent_only_to_a_reachable_peer() {
     let config = Config { trailing_bytes: 0, ..Config::new(ME, 1) };
     let mut one = One::with(config, &[1, 2, 3], &[], 1, &[1, 1, 1]);
     one.lead();
@@ -366,7 +370,7 @@ fn chunks_are_resent_only_to_a_reachable_peer() {
 }
 
 #[test]
-fn chunks_that_wait_for_the_disk_are_bounded() {
+fn follower_limits_the_snapshot_chunks_waiting_for_its_disk() {
     let config = Config { snapshot_chunk_bytes: 2, max_inflight_chunks: 1, ..Config::new(ME, 1) };
     let mut one = One::with(config, &[1, 2, 3], &[], 1, &[]);
     let snapshot = meta(at(1, 5), &[1, 2, 3]);
@@ -379,7 +383,7 @@ fn chunks_that_wait_for_the_disk_are_bounded() {
 }
 
 #[test]
-fn contract_violation_halts() {
+fn core_halts_on_an_invalid_event_from_its_driver() {
     let halts = |event: fn() -> Event| {
         let mut one = One::of(&[1, 2, 3], &[], 1, &[1, 1, 1]);
         one.receive(2, append(1, at(1, 4), &[], 3));
@@ -394,7 +398,7 @@ fn contract_violation_halts() {
 }
 
 #[test]
-fn a_halt_aborts_the_reads_that_wait() {
+fn halting_core_aborts_its_pending_reads() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     one.lead();
     one.step(Event::Read { read: 1 });
@@ -403,7 +407,7 @@ fn a_halt_aborts_the_reads_that_wait() {
 }
 
 #[test]
-fn a_clock_that_steps_back_is_taken_to_stand_still() {
+fn core_ignores_a_monotonic_clock_that_goes_backwards() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     one.pass(ET);
     one.now = 0;
@@ -412,7 +416,7 @@ fn a_clock_that_steps_back_is_taken_to_stand_still() {
 }
 
 #[test]
-fn a_snapshot_that_the_log_caught_up_with_is_dropped() {
+fn follower_discards_a_partial_snapshot_once_its_log_has_caught_up() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
     let snapshot = meta(at(1, 3), &[1, 2, 3]);
     one.receive(2, chunk(1, &snapshot, 0, b"ab"));
@@ -422,8 +426,9 @@ fn a_snapshot_that_the_log_caught_up_with_is_dropped() {
 }
 
 #[test]
-fn a_long_log_is_not_dropped_in_the_step_that_replaces_it() {
-    // Counterexample: a snapshot replaced a log of a million entries, and dropping them held up every heartbeat.
+fn compacted_entries_are_handed_to_the_driver_to_be_freed_incrementally() {
+    // Regression test: a snapshot replaced a log of a million entries, and freeing them in one step delayed all
+    // heartbeats.
     let config = Config { trailing_bytes: 0, ..Config::new(ME, 1) };
     let mut one = One::with(config, &[1, 2, 3], &[], 1, &[1; 3000]);
     one.receive(2, append(1, at(1, 3001), &[], 3001));
@@ -439,8 +444,9 @@ fn a_long_log_is_not_dropped_in_the_step_that_replaces_it() {
     assert_eq!(status.log_bytes, 101 * (PACKED_HEADER + 8));
 }
 
-/// What a leader sends of which snapshot to a peer that had `written` bytes of the older one, was away while the newer one
-/// was saved, and is back.
+/// Returns the (snapshot, offset) of the chunks that a leader sends to a peer that reconnects. The peer had
+/// written `written` bytes of an older snapshot, and the leader saved a newer snapshot while the peer was
+/// unreachable.
 fn sent_after_an_absence(written: u64) -> Vec<(SnapshotId, u64)> {
     let config = Config {
         trailing_bytes: PACKED_HEADER + 8,
@@ -471,7 +477,8 @@ fn sent_after_an_absence(written: u64) -> Vec<(SnapshotId, u64)> {
     one.step(Event::Unreachable { peer: N3 });
     one.now += ET + 1;
     one.step(beat(N2));
-    // The log still goes on from the older one: by itself that transfer is as good as the newer one's.
+    // The log still continues from the older snapshot, so the newer snapshot alone is no reason to abandon the
+    // transfer.
     let newer = one.step(Event::Snapshotted { snapshot: Box::new(meta(at(2, 5), &[1, 2, 3])) });
     assert_eq!((chunks(&newer), one.raft.status().first_index), (vec![], 5));
     assert_eq!(chunks(&one.step(Event::Wake)), [], "nothing is asked for while nobody is there");
@@ -480,18 +487,19 @@ fn sent_after_an_absence(written: u64) -> Vec<(SnapshotId, u64)> {
 }
 
 #[test]
-fn returning_peer_gets_the_newest_snapshot() {
-    // Counterexample: nobody keeps the older one's file for a peer that is not connected. Once it was gone, the leader asked
-    // for a piece of it for ever.
+fn reconnected_peer_gets_the_newest_snapshot_unless_it_has_part_of_an_older() {
+    // Regression test: the older snapshot's file is not kept for a disconnected peer. After the file had been
+    // deleted, the leader tried forever to read a chunk from it.
     assert_eq!(sent_after_an_absence(0), [(meta(at(2, 5), &[1, 2, 3]).id, 0)]);
-    // What is written of the older one was read from a file that has been kept since: it goes on.
+    // If the peer has already written part of the older snapshot, the file has been kept for it, and that
+    // transfer resumes.
     assert_eq!(sent_after_an_absence(2), [(meta(at(1, 4), &[1, 2, 3]).id, 2)]);
 }
 
 #[test]
-fn a_piece_that_could_not_be_written_is_taken_again() {
-    // Counterexample: the disk was full for a moment; the receiver waited for the piece after the one that was lost, and the
-    // sender sent the lost one for ever.
+fn follower_accepts_a_snapshot_chunk_again_after_its_write_failed() {
+    // Regression test: the disk was briefly full and one chunk was lost. The receiver then waited for the
+    // following chunk, while the sender resent the lost chunk forever.
     let config = Config { snapshot_chunk_bytes: 2, max_inflight_chunks: 2, ..Config::new(ME, 1) };
     let mut one = One::with(config, &[1, 2, 3], &[], 1, &[]);
     let snapshot = meta(at(1, 5), &[1, 2, 3]);
@@ -501,7 +509,8 @@ fn a_piece_that_could_not_be_written_is_taken_again() {
     assert!(asks(&one.receive(2, chunk(1, &snapshot, 0, b"ab")), 0));
     assert!(asks(&one.receive(2, chunk(1, &snapshot, 2, b"cd")), 2));
     one.step(Event::SnapshotFailed { snapshot: snapshot.id });
-    // The piece behind the lost one says nothing about it.
+    // The second chunk's write completes, but that must not count as progress, because the first chunk is
+    // missing.
     assert_eq!(one.step(Event::SnapshotChunkWritten { snapshot: snapshot.id, written: 4 }), []);
     assert!(asks(&one.receive(2, chunk(1, &snapshot, 0, b"ab")), 0));
     one.step(Event::SnapshotChunkWritten { snapshot: snapshot.id, written: 2 });

@@ -1,11 +1,11 @@
-//! Leaders whose own disk hangs or is full.
+//! Tests that a leader whose own disk stalls or is full transfers the leadership to a node with a working disk.
 
 use bytes::Bytes;
 
 use super::super::*;
 use super::one::*;
 
-/// Leads, and has just appended entry 3 of term 1.
+/// Returns a leader of three nodes that has just appended entry 3 in term 1. The entry is not yet on any disk.
 fn leader() -> One {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     one.lead();
@@ -16,7 +16,8 @@ fn leader() -> One {
     one
 }
 
-/// Lets so many election timeouts pass, in which everybody answers; whom the leader hands over to, and why.
+/// Lets `timeouts` election timeouts pass while both followers answer heartbeats. Returns the target and the
+/// reason of each leadership transfer that the leader starts.
 fn rest(one: &mut One, timeouts: Micros) -> Vec<(NodeId, DiskTrouble)> {
     let mut found = Vec::new();
     for _ in 0..timeouts * ET / 50_000 {
@@ -41,13 +42,14 @@ pub(super) fn a_leader_whose_disk_hangs_hands_over_to_one_that_has_more_on_disk(
     let out = one.pass(50_000);
     assert!(out.contains(&Action::HandingOver { to: N2, trouble: DiskTrouble::Hangs }), "{out:?}");
     assert!(sent(&out).contains(&(N2, Message::TimeoutNow { term: 1 })), "{out:?}");
-    // The other one is asked when this one does not take over, and not before it has rested.
+    // Node 2 does not take over, so the leader tries node 3, but only after a backoff of about ten election
+    // timeouts.
     assert_eq!(rest(&mut one, 9), []);
     assert_eq!(rest(&mut one, 2), [(N3, DiskTrouble::Hangs)]);
 }
 
 #[test]
-fn a_slow_write_is_no_hung_disk_and_a_leader_with_the_best_disk_stays() {
+fn leader_keeps_the_leadership_if_its_slow_write_completes_in_time() {
     let mut one = leader();
     for from in [N2, N3] {
         one.receive(from.0, Message::AppendAccepted { term: 1, matched: 3 });
@@ -82,7 +84,7 @@ pub(super) fn a_node_whose_disk_is_full_does_not_take_over() {
 }
 
 #[test]
-fn a_full_disk_hands_over_with_the_next_heartbeat() {
+fn leader_with_a_full_disk_starts_a_transfer_at_the_next_heartbeat() {
     let mut one = leader();
     one.sync();
     for from in [N2, N3] {

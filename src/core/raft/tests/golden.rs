@@ -1,34 +1,35 @@
-//! Golden scenarios: a script and what comes of it, in one file under `testdata`, with one door: [`check`].
+//! Golden tests of the Raft core. Each file in `testdata` holds a script together with its expected output, and
+//! [`check`] runs it.
 //!
-//! A line `> command` is carried out; the lines below it say what the members did. `UPDATE_GOLDEN=1 cargo test` writes
-//! down what happens now. Commands:
+//! A line `> command` is executed, and the lines below it list the members' resulting actions.
+//! `UPDATE_GOLDEN=1 cargo test` rewrites the files with the current output. The commands are:
 //!
 //! ```text
-//! nodes 3 [learners=1] [setting=value ...]    form a cluster and start everybody
+//! nodes 3 [learners=1] [setting=value ...]    form a cluster and start all members
 //! run MS            let time pass: timers fire, messages arrive, disks sync (but see cut and hold)
-//! settle            the same without time
-//! pass MS           let time pass and nothing happen
-//! wake n1           go on to n1's next deadline and wake it
-//! propose n1 a b    propose, in one batch
-//! read n1 [COUNT]   ask to read, in one batch
-//! join n4           start a node that nobody has told anything
+//! settle            deliver messages and sync disks, without advancing the clock
+//! pass MS           advance the clock and do nothing else
+//! wake n1           advance the clock to n1's next timer and wake n1
+//! propose n1 a b    propose the commands a and b, in one batch
+//! read n1 [COUNT]   request COUNT reads, in one batch
+//! join n4           start a new node that is not yet a member
 //! change n1 +4 ^4 v3 -2 [explicit] [force]    add a learner, promote, demote, remove, in one change
 //! leave n1          leave a joint configuration that was entered explicitly
-//! transfer n1 [n2]  hand leadership over
-//! deliver [n1 n2]   deliver what is on its way now (from n1 to n2)
-//! drop [n1 n2]      lose what is on its way now (from n1 to n2)
-//! double            what is on its way now comes twice
-//! cut n1 n2, cut-one-way n1 n2, isolate n1, heal
-//! hold n1, release n1         keep n1's disk from syncing in run and settle
-//! sync n1 [COUNT]             n1's first writes become durable
-//! jobs n1                     n1's snapshot jobs complete
-//! save n1 [INDEX]             n1 has saved a snapshot
-//! spoil n1                    what n1 has received of a snapshot is damaged
+//! transfer n1 [n2]  transfer the leadership
+//! deliver [n1 n2]   deliver the messages now in flight (from n1 to n2)
+//! drop [n1 n2]      drop the messages now in flight (from n1 to n2)
+//! double            duplicate the messages now in flight
+//! cut n1 n2, cut-one-way n1 n2, isolate n1, heal    begin or end partitions
+//! hold n1, release n1         keep n1's disk from syncing in run and settle, or allow it again
+//! sync n1 [COUNT]             make n1's oldest pending writes durable
+//! jobs n1                     complete n1's snapshot jobs
+//! save n1 [INDEX]             report that n1 has saved a snapshot
+//! spoil n1                    corrupt the snapshot data that n1 has received
 //! crash n1 [SURVIVING], start n1
-//! unreachable n1 n2 n1's connection to n2 broke
-//! probe n1 n2 INDEX an append of n1's entry at INDEX alone is on its way to n2
-//! watch WORD ...    leave out all but roles, halts and lines with one of the words; watch alone leaves out nothing
-//! show              where everybody is
+//! unreachable n1 n2 report that n1's connection to n2 broke
+//! probe n1 n2 INDEX send n2 an append that holds only n1's entry at INDEX
+//! watch WORD ...    print only role changes, halts and lines with one of the words; watch alone prints everything
+//! show              print the role, term and log position of every member
 //! ```
 
 use super::super::*;
@@ -40,7 +41,7 @@ struct Script {
     watched: Vec<String>,
 }
 
-/// Carries out the script `name` and compares.
+/// Runs the script `testdata/<name>.txt`, and asserts that its output equals the output recorded in that file.
 fn check(name: &str) {
     let path = format!("{}/raft/testdata/{name}.txt", env!("CARGO_MANIFEST_DIR"));
     let expected = std::fs::read_to_string(&path).unwrap();
@@ -184,7 +185,7 @@ impl Script {
                 cluster.step(id, [Event::Unreachable { peer }].into());
             }
             "probe" => {
-                // Only the log up to an index: as if the leader's append had been cut short.
+                // Send only the entry at the given index, as if the leader's append had ended there.
                 let (id, to, upto) = (node(words[1]), node(words[2]), number(words[3]));
                 let raft = cluster.raft(id);
                 let previous = LogId::new(raft.log.term(upto - 1).unwrap(), upto - 1);
@@ -277,7 +278,7 @@ macro_rules! scenarios {
         $(#[test] fn $name() { check(stringify!($name)); })*
 
         #[test]
-        fn every_scenario_is_run() {
+        fn every_file_in_testdata_has_a_golden_test() {
             let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/raft/testdata");
             let mut files: Vec<String> = std::fs::read_dir(folder)
                 .unwrap()

@@ -1,10 +1,11 @@
-//! Tests of the tests: each trap of `docs/internals/raft.md` with its guard taken out of the code. Its test has to fail.
+//! Mutation tests for the Raft core. `docs/internals/raft.md` lists known Raft pitfalls (traps). For each, a
+//! planted bug disables the code that avoids it, and the trap's tests must then fail.
 
 use super::{
     disk_health as a, leases as l, log_time as c, membership as m, restarts as r, slow_disks as s, traps as t,
 };
 
-/// Asserts that the tests behind the name of a bug fail with it.
+/// For each planted bug, asserts that every test listed after its name fails while the bug is enabled.
 macro_rules! assert_each_fails {
     ($($bug:literal: $($module:ident::$test:ident)+;)*) => {
         $($(crate::planted::assert_fails($bug, $module::$test);)+)*
@@ -12,7 +13,7 @@ macro_rules! assert_each_fails {
 }
 
 #[test]
-fn trap_tests_fail_without_their_guards() {
+fn raft_safety_tests_fail_when_their_planted_bugs_are_enabled() {
     assert_each_fails! {
         "vote-leaves-before-sync":
             t::trap_01_a_vote_leaves_only_when_it_is_on_disk

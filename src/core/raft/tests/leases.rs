@@ -1,11 +1,12 @@
-//! Read leases (dissertation §6.4.1).
+//! Tests of read leases, which let a leader serve reads without a heartbeat round (Raft dissertation §6.4.1).
 
 use super::super::*;
 use super::cluster::{Cluster, WALL, configuration};
 use super::membership::{N4, acknowledge, add, change, leader};
 use super::one::*;
 
-/// A leader with a lease of 200 ms, whose round has left now and is answered.
+/// Returns a leader that holds a fresh lease of 200 ms: node 2 has just granted the lease for the current
+/// heartbeat round.
 fn leased() -> One {
     let mut one = One::with(Config { lease: Some(200_000), ..Config::new(ME, 1) }, &[1, 2, 3], &[], 0, &[]);
     one.lead();
@@ -46,7 +47,8 @@ pub(super) fn a_lease_is_lost_when_a_transfer_begins_and_does_not_come_back() {
         one.receive(3, Message::HeartbeatReply { term: 1, round, wall: WALL });
         one.receive(3, Message::LeaseGranted { term: 1, round });
     }
-    // The transfer is given up, but the word that n2 may campaign can still come.
+    // The transfer has timed out, but its `TimeoutNow` may still reach node 2 and start an election, so the
+    // lease must stay disabled.
     assert!(!is_served_at_once(&mut one));
 }
 
@@ -57,9 +59,9 @@ pub(super) fn a_lease_is_lost_when_another_majority_decides() {
     assert!(!is_served_at_once(&mut one));
 }
 
-/// Its process may have ended, and have forgotten what it promised.
+/// An unreachable voter may have restarted, and forgotten that it granted a lease.
 #[test]
-fn a_lease_is_lost_when_a_voter_that_granted_it_is_out_of_reach() {
+fn lease_is_revoked_when_a_voter_that_granted_it_becomes_unreachable() {
     let mut one = leased();
     one.step(Event::Unreachable { peer: N3 });
     assert!(is_served_at_once(&mut one), "that one had promised nothing");
@@ -68,7 +70,7 @@ fn a_lease_is_lost_when_a_voter_that_granted_it_is_out_of_reach() {
 }
 
 #[test]
-fn lease_grant_is_bounded_by_the_voters_timeout() {
+fn voter_grants_only_leases_shorter_than_its_election_timeout() {
     for (length, check_quorum, grants) in [(ET - 1, true, true), (ET, true, false), (1, false, false)] {
         let mut one = One::with(Config { check_quorum, ..Config::new(ME, 1) }, &[1, 2, 3], &[], 1, &[]);
         let out = sent(&one.receive(2, Message::Lease { term: 1, round: 4, length }));
@@ -79,7 +81,8 @@ fn lease_grant_is_bounded_by_the_voters_timeout() {
     }
 }
 
-/// One node was restarted with a longer timeout and a lease that fits it, as one does when settings are changed node by node.
+/// Node 1 has a longer election timeout than the others, and a lease that fits only its own timeout. This
+/// happens while settings are changed node by node.
 #[test]
 pub(super) fn a_lease_is_safe_whatever_timeouts_the_others_have() {
     for seed in 0..50 {
@@ -103,7 +106,8 @@ pub(super) fn a_lease_is_safe_whatever_timeouts_the_others_have() {
                 let event = cluster.proposal("new".into());
                 cluster.step(next, vec![event]);
                 cluster.settle();
-                // The harness holds each answer against what is committed anywhere.
+                // Read at the old leader. The test cluster panics if the read index is below what any node has
+                // committed.
                 let event = cluster.read();
                 cluster.step(ME, vec![event]);
             }
@@ -112,7 +116,7 @@ pub(super) fn a_lease_is_safe_whatever_timeouts_the_others_have() {
 }
 
 #[test]
-fn a_lease_that_clocks_cannot_bear_is_no_setting() {
+fn config_rejects_a_lease_that_is_zero_too_long_or_without_check_quorum() {
     for (lease, check_quorum) in [(0, true), (300_000, true), (200_000, false)] {
         let config = Config { lease: Some(lease), check_quorum, ..Config::new(ME, 1) };
         assert!(config.validate().is_err());

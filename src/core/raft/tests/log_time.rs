@@ -1,4 +1,5 @@
-//! Steady log time, from cluster version 3 on.
+//! Tests of log time, the replicated clock that the leader stamps on entries. From cluster version 3 on, log
+//! time advances steadily, and differences from the wall clocks are recorded as a separate offset.
 
 use bytes::Bytes;
 
@@ -9,7 +10,8 @@ use super::membership::acknowledge;
 use super::one::*;
 use crate::time::{Micros, Millis, Now};
 
-/// A leader of three whose log is raised, and whose first entries are committed.
+/// Returns a leader of three nodes that uses steady log time (cluster version 3), and has committed its first
+/// entries.
 fn steady() -> One {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     one.raft.settle_offset(1, 0);
@@ -22,7 +24,7 @@ fn time(one: &One) -> Millis {
     one.raft.reading(one.clock()).unwrap().1.unix_ms
 }
 
-/// The round of heartbeats that was sent last, with its time.
+/// Returns the round number and the log time of the last heartbeat in `out`.
 fn beat(out: &[Action]) -> (Round, Millis) {
     let timed = |message: &Message| match message {
         Message::TimedHeartbeat { round, time, .. } => Some((*round, *time)),
@@ -40,7 +42,7 @@ pub(super) fn vote_carries_the_last_log_time_and_its_age() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     one.receive(2, Message::TimedHeartbeat { term: 1, round: 1, commit: 0, time: 9_000, read: 0 });
     one.now += 10_000;
-    // A late one says nothing new, and takes nothing back.
+    // A delayed heartbeat with an older time must not move the follower's time backwards.
     one.receive(2, Message::TimedHeartbeat { term: 1, round: 2, commit: 0, time: 9_010, read: 0 });
     one.receive(2, Message::TimedHeartbeat { term: 1, round: 1, commit: 0, time: 9_000, read: 0 });
     one.now += 2 * ET;
@@ -50,7 +52,8 @@ pub(super) fn vote_carries_the_last_log_time_and_its_age() {
     assert_eq!(sent(&one.sync()), [(N3, granted)]);
 }
 
-/// A leader may fail before its first heartbeat.
+/// Followers must learn the time from a leader's first entries, because the leader may fail before it sends a
+/// heartbeat.
 #[test]
 pub(super) fn the_first_entries_of_a_leader_tell_its_time() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
@@ -64,7 +67,8 @@ pub(super) fn the_first_entries_of_a_leader_tell_its_time() {
     one.receive(2, told(1, at(0, 1), 2, 9_000));
     one.now += 5_000;
     assert_eq!(heard(&one), 9_005);
-    // What the next leader sends first was appended before.
+    // The next leader's first append carries an older timestamp, which must not move the follower's time
+    // backwards.
     one.receive(3, told(2, at(1, 2), 3, 9_001));
     assert_eq!(heard(&one), 9_005);
     one.receive(3, told(2, at(2, 3), 4, 9_300));
@@ -88,9 +92,11 @@ pub(super) fn a_new_leader_goes_on_from_the_latest_time_that_was_heard() {
     };
     let heard = WALL + 50_000;
     assert_eq!(elected(&[(heard, 7_000), (heard - 100, 0)]), heard + 7);
-    // Who heard something long ago adds nothing: its clock does not run like the leader's.
+    // The second voter last heard a leader long ago. Its report is ignored, because its clock may have drifted
+    // from the leader's over so long a time.
     assert_eq!(elected(&[(heard, 7_000), (5, 36_000_000_000_000)]), heard + 7);
-    // The first voter was paused for 8 s, and has read the last heartbeat just now.
+    // The first voter was stalled for 8 s and has only just read the last heartbeat, so its reported age is too
+    // low. The second voter's age gives the right time.
     assert_eq!(elected(&[(heard, 0), (heard - 100, 8_100_000)]), heard + 8_000);
 }
 
@@ -106,10 +112,10 @@ pub(super) fn wall_clocks_measure_the_downtime_of_a_full_restart() {
     assert_eq!(time(&one), WALL + 3_600_040);
 }
 
-/// Counterexample: all nodes lost power just after a read had seen a key dead. The next majority had slower clocks, so
-/// time went on from the last entry, and the key was alive again.
+/// Regression test: all nodes lost power just after a read had seen a key as expired. The next majority had
+/// slower wall clocks, so log time resumed from the last entry and the expired key reappeared.
 #[test]
-fn uptime_after_a_full_restart_counts_despite_wall_clocks() {
+fn log_time_advances_by_the_uptime_after_a_restart_with_slow_wall_clocks() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     // The wall clocks are two seconds behind the last entry.
     one.raft.settle_offset(1, WALL as i64 + 2_000);
@@ -124,7 +130,7 @@ pub(super) fn a_read_is_judged_by_the_time_of_its_round() {
     let out = one.step(Event::Read { read: 1 });
     let (round, left) = beat(&out);
     assert_eq!(left, time(&one));
-    // While it was on its way, an entry was committed.
+    // Commit another entry while the read's heartbeat round is still in flight.
     one.step(Event::Propose { proposal: 1, data: Bytes::new() });
     one.sync();
     one.receive(2, Message::AppendAccepted { term: 1, matched: 3 });
@@ -134,7 +140,8 @@ pub(super) fn a_read_is_judged_by_the_time_of_its_round() {
     assert_eq!(one.raft.read_time(), ReadTime { index: 2, time: left });
 }
 
-/// What is prolonged behind a read's back must not have been dead to the read.
+/// An uncommitted command such as PERSIST may extend a key's TTL. Until it commits, reads must not use a later
+/// time than that command's, or they could see the key expire and then reappear.
 #[test]
 pub(super) fn pending_prolongation_bounds_the_read_time() {
     let mut one = steady();
@@ -156,12 +163,14 @@ pub(super) fn pending_prolongation_bounds_the_read_time() {
     assert_eq!(one.raft.read_time().index, 4);
 }
 
-/// Clocks that part a little while the followers' disks are full must not keep dead keys readable.
+/// Full follower disks can keep a clock correction from committing. A pending correction that moves Unix time
+/// forwards must not hold back the read time, or expired keys would stay readable.
 #[test]
-fn only_a_correction_that_sets_unix_time_back_may_prolong_a_life() {
+fn only_a_backward_clock_correction_holds_back_the_read_time_until_committed() {
     let judged_late = |ahead: i64| {
         let mut one = steady();
-        // The vote came with a clock that was behind.
+        // The vote that elected this leader carried a wall clock that was behind, which causes one initial
+        // correction.
         assert_eq!(corrections(&mut one, 40, 0).len(), 1);
         acknowledge(&mut one);
         assert_eq!(corrections(&mut one, 60, ahead).len(), 1);
@@ -174,7 +183,8 @@ fn only_a_correction_that_sets_unix_time_back_may_prolong_a_life() {
     assert!(judged_late(-8_000) > 1_000);
 }
 
-/// The commit index when a read arrives, and that when its round leaves, may differ.
+/// The commit index can advance between the arrival of a read and the sending of its heartbeat round. The read
+/// must use the later index, which matches its time.
 #[test]
 pub(super) fn the_time_of_a_read_belongs_to_the_commit_index_of_its_round() {
     let mut one = steady();
@@ -189,7 +199,8 @@ pub(super) fn the_time_of_a_read_belongs_to_the_commit_index_of_its_round() {
     assert!(answer(&mut one, round).contains(&Action::ReadReady { read: 1, index: 3 }));
 }
 
-/// The offsets that were appended within so many beats.
+/// Runs `beats` heartbeat rounds with the wall clocks `ahead` milliseconds ahead. Returns the offsets of the
+/// clock corrections that the leader appended in that time.
 fn corrections(one: &mut One, beats: usize, ahead: i64) -> Vec<i64> {
     let last = one.raft.log.last().index;
     for _ in 0..beats {
@@ -207,9 +218,10 @@ fn corrections(one: &mut One, beats: usize, ahead: i64) -> Vec<i64> {
 }
 
 #[test]
-fn unix_time_is_corrected_when_it_has_been_wrong_for_a_second() {
+fn leader_corrects_unix_time_only_after_it_has_been_wrong_for_a_second() {
     let mut one = steady();
-    // The vote came with a clock that was behind.
+    // The vote that elected this leader carried a wall clock that was behind, which causes one initial
+    // correction.
     assert_eq!(corrections(&mut one, 40, 0).len(), 1);
     acknowledge(&mut one);
     let offset = one.raft.offsets.latest();
@@ -222,7 +234,7 @@ fn unix_time_is_corrected_when_it_has_been_wrong_for_a_second() {
 }
 
 #[test]
-fn a_clock_entry_that_is_cut_counts_for_nothing() {
+fn truncating_a_clock_correction_entry_restores_the_previous_offset() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
     one.raft.settle_offset(1, 5);
     let clock = |term, offset: i64| Entry {
@@ -241,7 +253,7 @@ fn a_clock_entry_that_is_cut_counts_for_nothing() {
 }
 
 #[test]
-fn single_node_keeps_log_time() {
+fn single_node_corrects_its_clock_offset_and_reads_at_the_current_log_time() {
     let mut one = One::of(&[1], &[], 0, &[]);
     one.raft.settle_offset(1, 0);
     one.pass(2 * ET);

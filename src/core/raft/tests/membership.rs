@@ -1,4 +1,5 @@
-//! Changes of the membership and transfers of leadership, each rule against one core.
+//! Tests of membership changes, leadership transfers and follower reads. Each test checks one rule on a single
+//! Raft core.
 
 use bytes::Bytes;
 
@@ -20,7 +21,8 @@ fn forced(steps: Vec<MemberChange>) -> Event {
     Event::Reconfigure { proposal: 1, change: Change { force: true, ..Change::all(steps) } }
 }
 
-/// How the change was answered.
+/// Returns the result of the proposal in `out`: its log index if it was accepted, or the reason for the
+/// refusal.
 fn answer(out: &[Action]) -> Result<LogIndex, Refusal> {
     let answer = |action: &Action| match action {
         Action::Proposed { index, .. } => Some(Ok(*index)),
@@ -30,7 +32,8 @@ fn answer(out: &[Action]) -> Result<LogIndex, Refusal> {
     out.iter().find_map(answer).expect("every change is answered in its step")
 }
 
-/// A leader of `voters` and `learners`, nodes 1 to 4, all of whose log is committed and acknowledged.
+/// Returns node 1 as the leader of `voters` and `learners`, with its whole log committed and acknowledged by
+/// every peer.
 pub(super) fn leader(voters: &[u64], learners: &[u64]) -> One {
     let mut one = One::of(voters, learners, 0, &[]);
     one.lead();
@@ -39,7 +42,8 @@ pub(super) fn leader(voters: &[u64], learners: &[u64]) -> One {
     one
 }
 
-/// Everybody has the leader's whole log, and so has its own disk.
+/// Completes the leader's own log writes, and has every peer acknowledge the whole log. Returns the actions
+/// that the acknowledgements cause.
 pub(super) fn acknowledge(one: &mut One) -> Vec<Action> {
     one.sync();
     let (term, matched) = (one.raft.status().term, one.raft.status().last.index);
@@ -51,7 +55,8 @@ fn voters(one: &One) -> Vec<u64> {
     one.raft.configuration().voters.iter().map(|id| id.0).collect()
 }
 
-/// Follows n2 in term 1; after the founding entry its log holds `changed`, which is on disk and not known to be committed.
+/// Returns a follower of node 2 in term 1 whose last entry is the configuration `changed`. That entry is on
+/// disk, but not known to be committed.
 fn with_uncommitted(founders: &[u64], changed: &Configuration) -> One {
     let mut one = One::of(founders, &[], 1, &[]);
     let entry = Entry { kind: EntryKind::Configuration, data: changed.to_cbor(), ..entry(2, 1) };
@@ -77,7 +82,8 @@ pub(super) fn trap_15_one_change_at_a_time() {
     let under_way = |index| Err(Refusal::Change(ChangeRefused::UnderWay { index }));
     assert_eq!(answer(&one.step(change(vec![MemberChange::Remove(N3)]))), under_way(3));
     acknowledge(&mut one);
-    // Promoted and removed at once: both halves decide until the change is left, and that is a second entry.
+    // Promoting one node and removing another needs joint consensus. Leaving the joint configuration takes a
+    // second entry, and other changes are refused until that has committed.
     let steps = vec![MemberChange::Promote(N4), MemberChange::Remove(N3)];
     assert_eq!(answer(&one.step(change(steps))), Ok(4));
     assert!(one.raft.configuration().is_joint());
@@ -90,7 +96,7 @@ pub(super) fn trap_15_one_change_at_a_time() {
 }
 
 #[test]
-fn follower_refuses_changes_and_transfers() {
+fn follower_refuses_membership_changes_and_leadership_transfers() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
     one.receive(2, append(1, at(0, 1), &[], 1));
     assert_eq!(answer(&one.step(change(vec![add(N4)]))), Err(Refusal::NotLeader(Some(N2))));
@@ -131,7 +137,7 @@ pub(super) fn trap_17_a_new_leader_leaves_the_joint_configuration_that_it_finds(
     let mut one = One { raft, now: 0, out: vec![] };
     assert_eq!(one.raft.configuration(), &joint);
     one.lead();
-    // A majority of the new half alone decides nothing.
+    // Nodes 1 and 4 are a majority of the new voters but not of the old voters, so nothing commits yet.
     one.receive(4, Message::AppendAccepted { term: 2, matched: 3 });
     assert_eq!(one.raft.status().commit, 1);
     one.receive(2, Message::AppendAccepted { term: 2, matched: 3 });
@@ -140,7 +146,7 @@ pub(super) fn trap_17_a_new_leader_leaves_the_joint_configuration_that_it_finds(
 }
 
 #[test]
-fn an_explicit_joint_configuration_is_left_when_told() {
+fn joint_configuration_without_auto_leave_ends_only_on_request() {
     let mut one = leader(&[1, 2, 3], &[4]);
     let steps = vec![MemberChange::Promote(N4), MemberChange::Remove(N3)];
     acknowledge(&mut one);
@@ -186,7 +192,7 @@ pub(super) fn trap_18_outgoing_voter_is_no_transfer_target() {
     one.step(change(steps));
     let out = one.step(Event::Transfer { transfer: 7, to: Some(N3) });
     assert!(out.contains(&Action::TransferEnded { transfer: 7, outcome: Err(TransferFailed::NotVoter(N3)) }));
-    // And while it is on its way to somebody, nobody is removed.
+    // While a leadership transfer is in progress, membership changes are refused.
     one.step(Event::Transfer { transfer: 8, to: Some(N2) });
     assert_eq!(answer(&one.step(change(vec![MemberChange::Remove(N2)]))), Err(Refusal::Transferring(N2)));
 }
@@ -196,7 +202,7 @@ pub(super) fn trap_19_a_removed_node_campaigns_while_its_removal_may_be_undone()
     let mut one = with_uncommitted(&[1, 2, 3], &configuration(&[2, 3], &[]));
     let out = sent(&one.pass(2 * ET));
     assert_eq!(out.iter().map(|(to, _)| *to).collect::<Vec<_>>(), [N2, N3]);
-    // It does not count itself: one of the two is no majority of them.
+    // The removed node does not count its own vote, so it needs the votes of both remaining members.
     one.receive(2, Message::PreVoteReply { term: 2, granted: true });
     assert_eq!(one.raft.status().role, Role::PreCandidate);
     one.receive(3, Message::PreVoteReply { term: 2, granted: true });
@@ -214,8 +220,8 @@ pub(super) fn trap_19_a_node_whose_removal_is_committed_campaigns_for_nothing() 
     assert!(one.raft.is_removed());
 }
 
-/// Found by the simulator: a node that was removed while it was away, and added again with the disk that it had, learnt of its
-/// removal first, and stopped for good.
+/// Regression test, found by the simulator: a node was removed while it was down, and added again with the same
+/// disk. While catching up it saw the removal first, and halted permanently.
 #[test]
 fn readded_node_ignores_its_earlier_removal() {
     let mut one = with_uncommitted(&[1, 2, 3], &configuration(&[2, 3], &[]));
@@ -229,7 +235,8 @@ fn readded_node_ignores_its_earlier_removal() {
     assert!(!one.raft.is_removed());
 }
 
-/// The entry that adds it again was on its way when its leader died.
+/// The leader dies after the node has received its removal, but before the node receives the entry that adds it
+/// again.
 #[test]
 pub(super) fn trap_19_a_node_that_was_added_again_is_not_removed_because_its_leader_died() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
@@ -240,7 +247,8 @@ pub(super) fn trap_19_a_node_that_was_added_again_is_not_removed_because_its_lea
     one.sync();
     one.pass(3 * ET);
     assert!(!one.raft.is_removed());
-    // A probe that says that more is committed than is here is no last word either.
+    // This append has a commit index beyond the node's log. The missing entry might add the node again, so the
+    // removal is still not final.
     one.receive(2, Message::Append { term: 1, previous: at(1, 3), entries: Entries::empty(), commit: 4 });
     one.pass(3 * ET);
     assert!(!one.raft.is_removed());
@@ -262,8 +270,8 @@ fn a_node_that_starts_with_its_removal_committed_waits_to_be_added_again() {
     assert!(!raft.is_removed(), "it was no member in this life");
 }
 
-/// Found by the simulator: on its way to the entry that adds it, a node with a new disk read how its old disk had been the only
-/// voter, lost its leader there, and elected itself.
+/// Regression test, found by the simulator: a node with a new disk was catching up on old entries, in which its
+/// previous disk was the only voter. It lost contact with the leader at that point, and elected itself.
 #[test]
 pub(super) fn trap_25_a_fresh_disk_has_no_vote_of_its_predecessors() {
     let history = |disk, length| {
@@ -282,8 +290,9 @@ pub(super) fn trap_25_a_fresh_disk_has_no_vote_of_its_predecessors() {
         let raft = Raft::new(Config::new(ME, 1), recovered, Now::new(0, WALL)).unwrap();
         One { raft, now: 0, out: vec![] }
     };
-    // The new disk, whose log has come to where the old one was the only voter, or was removed by an entry that is not
-    // known to be committed; and the old one, which has seen all.
+    // Three cases must not campaign: the new disk (77) while its log ends where the old disk is the only voter;
+    // the new disk while its log ends at the old disk's uncommitted removal; and the old disk (1) with the
+    // whole log.
     for (disk, length) in [(DiskId(77), 1), (DiskId(77), 2), (DiskId(1), 3)] {
         let mut one = history(disk, length);
         one.pass(9 * ET);
@@ -314,7 +323,7 @@ pub(super) fn trap_19_a_leader_that_removes_itself_leads_on_without_its_own_vote
 }
 
 #[test]
-fn a_removed_leader_whose_successor_does_not_take_over_follows() {
+fn removed_leader_steps_down_even_if_the_leadership_transfer_times_out() {
     let mut one = leader(&[1, 2, 3], &[]);
     one.step(change(vec![MemberChange::Remove(ME)]));
     acknowledge(&mut one);
@@ -344,7 +353,7 @@ pub(super) fn trap_20_a_change_that_could_never_commit_is_refused_unless_forced(
     let mut one = leader(&[1, 2, 3], &[]);
     one.now += ET;
     one.receive(2, Message::AppendAccepted { term: 1, matched: 2 });
-    // Nothing was heard of node 3 for long: without node 2, nothing would commit.
+    // Node 3 has been silent for an election timeout, so removing node 2 would leave no reachable majority.
     let refused = Err(Refusal::Change(ChangeRefused::CouldNotCommit { reachable: 1, needed: 2 }));
     assert_eq!(answer(&one.step(change(vec![MemberChange::Remove(N2)]))), refused);
     assert_eq!(voters(&one), [1, 2, 3]);
@@ -353,7 +362,7 @@ pub(super) fn trap_20_a_change_that_could_never_commit_is_refused_unless_forced(
 }
 
 #[test]
-fn a_new_member_gets_a_vote_when_it_has_answered() {
+fn learner_can_be_promoted_only_if_it_has_responded_recently() {
     let mut one = leader(&[1, 2, 3], &[]);
     one.step(change(vec![add(N4)]));
     acknowledge(&mut one);
@@ -366,10 +375,10 @@ fn a_new_member_gets_a_vote_when_it_has_answered() {
     assert_eq!(answer(&one.step(promote())), Ok(4));
 }
 
-/// Found by the simulator: a leader that was alone had just been elected, and gave a vote to a learner that had never been
-/// there: nothing was ever committed again.
+/// Regression test, found by the simulator: a newly elected sole voter promoted a learner that had never been
+/// online. The cluster could never commit again.
 #[test]
-fn peer_is_unreachable_until_heard_in_this_term() {
+fn new_leader_refuses_to_promote_a_learner_it_has_not_heard_from() {
     let mut one = One::of(&[1], &[2, 3], 0, &[]);
     one.pass(2 * ET);
     one.sync();
@@ -433,7 +442,7 @@ pub(super) fn a_transfer_that_takes_an_election_timeout_is_given_up() {
 }
 
 #[test]
-fn lost_timeout_now_is_repeated() {
+fn leader_resends_timeout_now_with_the_next_heartbeat() {
     let mut one = leader(&[1, 2, 3], &[]);
     let now = (N2, Message::TimeoutNow { term: 1 });
     assert_eq!(sent(&one.step(Event::Transfer { transfer: 7, to: Some(N2) })), std::slice::from_ref(&now));
@@ -441,7 +450,7 @@ fn lost_timeout_now_is_repeated() {
 }
 
 #[test]
-fn a_transfer_that_cannot_succeed_is_refused_at_once() {
+fn leadership_transfer_that_cannot_succeed_is_refused_immediately() {
     let mut one = leader(&[1, 2, 3], &[4]);
     let mut ask = |to, passed: Micros| {
         one.now += passed;
@@ -518,7 +527,7 @@ pub(super) fn trap_21_a_query_whose_leader_is_gone_is_aborted() {
 }
 
 #[test]
-fn a_query_that_is_lost_is_asked_again_with_a_heartbeat() {
+fn follower_resends_an_unanswered_read_index_request_on_a_later_heartbeat() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
     one.receive(2, append(1, at(0, 1), &[], 1));
     let asks = |out: &[Action]| sent(out).iter().any(|(_, m)| matches!(m, Message::ReadIndex { .. }));
@@ -535,7 +544,7 @@ fn a_query_that_is_lost_is_asked_again_with_a_heartbeat() {
 }
 
 #[test]
-fn a_leader_answers_a_followers_query_like_a_read_of_its_own() {
+fn leader_answers_read_index_only_after_a_commit_and_a_heartbeat_round() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     one.lead();
     let query = QueryId { life: 3, number: 8 };
@@ -550,13 +559,14 @@ fn a_leader_answers_a_followers_query_like_a_read_of_its_own() {
         _ => None,
     });
     let out = one.receive(2, Message::HeartbeatReply { term: 1, round: round.unwrap(), wall: WALL });
-    // It can answer its clients when it knows that so much is committed, and is told at once.
+    // The follower can serve the read only once it knows that the read index is committed, so the leader sends
+    // the commit index immediately.
     let told = Message::Heartbeat { term: 1, round: 0, commit: 2 };
     assert_eq!(sent(&out), [(N3, Message::ReadIndexReply { term: 1, query, index: 2 }), (N3, told)]);
 }
 
 #[test]
-fn read_uses_capacity_freed_in_its_batch() {
+fn read_is_accepted_if_an_earlier_event_in_its_batch_frees_a_pending_read_slot() {
     let config = Config { max_pending_reads: 1, ..Config::new(ME, 1) };
     let mut one = One::with(config, &[1, 2, 3, 4], &[], 0, &[]);
     one.lead();

@@ -1,4 +1,27 @@
-//! Tests of the whole core.
+//! Tests of the Raft core through its events and actions. Most tests drive a single core by hand, and the
+//! others run an in-memory cluster of cores.
+//!
+//! Node 1 is the core under test. In comments, `n2` means node 2, and `5@2` means the entry with index 5 and
+//! term 2.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | `cluster` | helpers for clusters of cores: traces, coverage counts and a check of event batching |
+//! | `one` | constants and helpers for tests of a single core |
+//! | `text` | formats actions as text for the golden tests |
+//! | `conduct` | elections, replication, limits and invalid input |
+//! | `disk_health` | leadership transfer when the leader's disk stalls or is full |
+//! | `golden` | scripted scenarios with their expected traces |
+//! | `guards` | checks that the tests fail when a bug is planted |
+//! | `leases` | read leases |
+//! | `log_time` | the replicated clock |
+//! | `membership` | membership changes, leadership transfers and follower reads |
+//! | `random` | Raft's safety properties under random faults |
+//! | `restarts` | restarts, including followers that lost acknowledged entries |
+//! | `slow_disks` | elections with very slow disks |
+//! | `snapshots` | snapshot transfers and log compaction |
+//! | `thrift` | thrifty replication |
+//! | `traps` | the known Raft pitfalls that `docs/internals/raft.md` numbers |
 
 pub(crate) mod cluster;
 mod conduct;

@@ -1,4 +1,5 @@
-//! Short names for what is said to one core.
+//! Constants and helper functions for the tests that drive a single Raft core by hand. `ME` is the core under
+//! test, and `ET` is its election timeout in microseconds.
 
 use bytes::Bytes;
 
@@ -24,7 +25,8 @@ pub(super) fn chunk(term: Term, meta: &SnapshotMeta, offset: u64, data: &'static
     Message::SnapshotChunk { term, snapshot: Box::new(meta.clone()), offset, data: Bytes::from_static(data) }
 }
 
-/// The snapshot is received and being installed.
+/// Delivers the whole snapshot `meta` from node 2, and asserts that the core asks to install it. The
+/// installation is left pending.
 pub(super) fn installing(one: &mut One, term: Term, meta: &SnapshotMeta) {
     one.receive(2, chunk(term, meta, 0, b"abcd"));
     let out = one.step(Event::SnapshotChunkWritten { snapshot: meta.id, written: 4 });

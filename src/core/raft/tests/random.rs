@@ -1,5 +1,6 @@
-//! Short runs under a network that loses, doubles and reorders, disks that take their time, and crashes: the properties
-//! of figure 3 hold after every step, and when the faults end, the cluster goes on.
+//! Short random runs of a cluster of Raft cores, with lost, duplicated and reordered messages, slow disks and
+//! crashes. The safety properties of figure 3 of the Raft paper must hold after every step, and the cluster
+//! must make progress once the faults end.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,7 @@ use crate::rng::Rng;
 struct Run {
     rng: Rng,
     cluster: Cluster,
-    /// Members from the start, and others that may become members.
+    /// The ids of all nodes: the initial members, and spare nodes that a membership change may add.
     ids: Vec<NodeId>,
 }
 
@@ -30,7 +31,8 @@ impl Run {
         let tight = rng.chance(1, 3);
         let mut configuration = configuration(voters, learners);
         if rng.chance(1, 6) {
-            // As if a change was under way since the formation: both halves decide.
+            // Start in a joint configuration, as if a membership change had been in progress since the cluster
+            // was formed.
             configuration.outgoing = configuration.members.keys().copied().filter(|id| id.0 != 2).collect();
         }
         let lease = (check_quorum && rng.chance(1, 3)).then_some(250_000);
@@ -65,7 +67,7 @@ impl Run {
         self.ids[self.rng.below(self.ids.len() as u64) as usize]
     }
 
-    /// A few things happen to one member, in one batch.
+    /// Picks a random member, and steps it with one batch of random events.
     fn turn(&mut self) {
         let id = self.any();
         let mut batch = Vec::new();
@@ -123,7 +125,7 @@ impl Run {
         self.cluster.step(id, batch);
     }
 
-    /// Some change of the membership, whether it makes sense or not.
+    /// Returns a random membership change, which may be invalid.
     fn change(&mut self) -> Change {
         let mut steps = Vec::new();
         for _ in 0..=self.rng.below(3) {
@@ -150,7 +152,8 @@ impl Run {
             if bound.is_empty() {
                 return;
             }
-            // Mostly in order, sometimes any.
+            // Usually deliver the oldest message, but one time in four pick a random message, to simulate
+            // reordering.
             let pick = if self.rng.chance(1, 4) { self.rng.below(bound.len() as u64) as usize } else { 0 };
             let doubled = self.rng.chance(1, 15);
             let flight = match doubled {
@@ -180,13 +183,13 @@ impl Run {
         if self.rng.chance(1, 150) {
             self.cluster.cut.clear();
         }
-        // Old messages may come late, but not all of them.
+        // Bound the backlog of delayed messages by dropping the oldest 100.
         if self.cluster.flights.len() > 200 {
             self.cluster.flights.drain(..100);
         }
     }
 
-    /// Where everybody is.
+    /// Formats the role, term, log position and configurations of every running member, for failure messages.
     fn show(&self) -> String {
         let mut text = String::new();
         for raft in self.cluster.members.values().filter_map(|member| member.raft.as_ref()) {
@@ -212,7 +215,8 @@ impl Run {
         text
     }
 
-    /// No more faults: everybody is up, everything arrives.
+    /// Ends all faults and restarts crashed nodes, then asserts that a new entry commits and reaches every
+    /// member.
     fn recover(&mut self, context: &str) {
         self.cluster.cut.clear();
         for id in self.ids.clone() {
@@ -222,7 +226,9 @@ impl Run {
         }
         self.cluster.run_for(10_000_000);
         if !self.cluster.members.values().all(|member| member.config.check_quorum) {
-            // Nobody is loyal to a leader: then who was removed and does not know it may disturb the rest for ever.
+            // Without `check_quorum`, followers do not ignore vote requests while they have a leader. A node
+            // that does not know of its removal could then disrupt the cluster forever, so stop the removed
+            // nodes.
             let committed =
                 self.cluster.history.iter().rev().find(|(entry, _)| entry.kind == EntryKind::Configuration);
             let members = Configuration::from_cbor(&committed.unwrap().0.data).unwrap().members;
@@ -264,8 +270,8 @@ fn run(seed: u64, turns: usize) -> Run {
 }
 
 #[test]
-fn the_properties_of_figure_3_hold_under_faults_and_the_cluster_goes_on_after_them() {
-    // One seed by `SEED=n`, more of them by `RUNS=n`.
+fn raft_safety_properties_hold_under_random_faults_and_the_cluster_recovers() {
+    // Set `SEED=n` to run only seed n, or `RUNS=n` to run the first n seeds.
     let number = |name| std::env::var(name).ok().and_then(|n| n.parse::<u64>().ok());
     let seeds = match number("SEED") {
         Some(seed) => seed..seed + 1,

@@ -1,10 +1,11 @@
-//! A member that comes back with less than it had acknowledged. No disk may do that, and some do.
+//! Tests of restarts, in particular of a follower that comes back without entries that it had acknowledged. A
+//! correct disk never loses fsynced data, but some real disks do.
 
 use super::super::*;
 use super::cluster::configuration;
 use super::one::*;
 
-/// The positions that the leader takes for those at which `to`'s log agrees.
+/// Returns the previous-entry index (`prevLogIndex`) of each append that `actions` sends to `to`.
 fn probes(actions: &[Action], to: NodeId) -> Vec<LogIndex> {
     let previous = |(peer, message): (NodeId, Message)| match message {
         Message::Append { previous, .. } if peer == to => Some(previous.index),
@@ -38,7 +39,7 @@ fn a_follower_that_lost_acknowledged_entries_gets_them_again() {
 }
 
 #[test]
-fn a_start_asks_for_the_first_timer_and_applies_what_is_committed() {
+fn starting_a_core_sets_a_timer_and_applies_the_committed_entries() {
     let recovered = Recovered::formed(DiskId(1), &configuration(&[1, 2, 3], &[]));
     let mut raft = Raft::new(Config::new(ME, 1), recovered, Now::new(0, 0)).unwrap();
     let out: Vec<Action> = raft.start(Now::new(0, 0)).into_iter().collect();

@@ -1,4 +1,4 @@
-//! Elections where a write to disk takes as long as an election timeout, or longer.
+//! Tests that elections succeed even if an fsync takes as long as an election timeout, or longer.
 
 use std::collections::BTreeMap;
 
@@ -6,11 +6,12 @@ use super::super::*;
 use super::cluster::{Cluster, configuration};
 use super::one::*;
 
-/// A cluster whose network takes no time. A sync takes `latency` of its node, and covers all writes that wait when it begins.
+/// A cluster with an instant network and slow disks. An fsync takes the time that `latency` gives for its node,
+/// and covers all writes that are pending when it begins.
 struct Slow {
     cluster: Cluster,
     latency: fn(NodeId) -> Micros,
-    /// When the sync under way ends at each node, and how many writes it covers.
+    /// The fsync in progress at each node: the time at which it ends, and the number of writes that it covers.
     syncs: BTreeMap<NodeId, (Micros, usize)>,
 }
 
@@ -21,7 +22,8 @@ impl Slow {
         Self { cluster, latency, syncs: BTreeMap::new() }
     }
 
-    /// Delivers what is under way, and begins a sync at each node that has something to write and no sync under way.
+    /// Delivers all messages in flight, and starts an fsync at each node that has pending writes and no fsync
+    /// in progress.
     fn deliver(&mut self) {
         while !self.cluster.flights.is_empty() {
             let flight = self.cluster.flights.remove(0);
@@ -37,12 +39,13 @@ impl Slow {
         }
     }
 
-    /// The next sync ends, or the next timer fires.
+    /// Advances the clock to the next fsync completion or timer, whichever comes first, and steps that node.
     fn advance(&mut self) {
         let sync = self.syncs.iter().map(|(id, (at, _))| (*at, *id)).min();
         let wake = self.cluster.members.values().filter_map(|m| Some((m.wake?, m.config.id))).min();
         match (sync, wake) {
-            // What is durable is reported before a timer fires, as the contract wants it.
+            // If both are due at the same time, report the fsync before the timer fires, as the core requires
+            // of its driver.
             (Some((at, id)), wake) if wake.is_none_or(|(wake, _)| at <= wake) => {
                 self.cluster.now = self.cluster.now.max(at);
                 let (_, count) = self.syncs.remove(&id).unwrap();
@@ -58,7 +61,7 @@ impl Slow {
         }
     }
 
-    /// Runs until somebody leads; the time. `None` if nobody does by `until`.
+    /// Runs until a node is the leader, and returns the time. Returns `None` if there is no leader by `until`.
     fn elect(&mut self, until: Micros) -> Option<Micros> {
         while self.cluster.now < until {
             self.deliver();
@@ -71,7 +74,8 @@ impl Slow {
     }
 }
 
-/// The times, in election timeouts, at which 20 clusters have a leader, ascending.
+/// Runs an election with each of 20 seeds. Returns the times until a leader was elected, in election timeouts,
+/// sorted in ascending order.
 fn elections(voters: &[u64], change: fn(&mut Config), latency: fn(NodeId) -> Micros) -> Vec<Micros> {
     let led = |seed| {
         let configure = |id| {
@@ -93,7 +97,8 @@ pub(super) fn a_single_node_whose_disk_is_slower_than_an_election_timeout_leads(
     assert!(elections(&[1], |_| {}, |_| 9 * ET).iter().all(|&at| at <= 10));
 }
 
-/// A vote takes one sync at the candidate, and up to two at a voter whose disk is busy with its term.
+/// An election takes one fsync at the candidate, and up to two at a voter, whose disk may still be busy
+/// persisting the new term.
 #[test]
 pub(super) fn nodes_whose_disks_take_an_election_timeout_elect() {
     for voters in [&[1, 2, 3][..], &[1, 2, 3, 4, 5]] {
@@ -105,7 +110,7 @@ pub(super) fn nodes_whose_disks_take_an_election_timeout_elect() {
 }
 
 #[test]
-fn election_succeeds_with_any_one_slow_disk() {
+fn election_succeeds_when_the_nodes_have_different_disk_latencies() {
     for voters in [&[1, 2, 3][..], &[1, 2, 3, 4, 5]] {
         let slowest = |latency| *elections(voters, |_| {}, latency).last().unwrap();
         assert!(
@@ -117,9 +122,10 @@ fn election_succeeds_with_any_one_slow_disk() {
     }
 }
 
-/// Without pre-votes a timeout begins a new term. Candidates give the others as long as their own disks take.
+/// Without PreVote, every election timeout starts a new term. A candidate therefore extends its timeout by the
+/// time that its own fsync took, so that the voters can finish theirs.
 #[test]
-fn slow_disks_elect_without_pre_votes() {
+fn nodes_with_slow_disks_elect_a_leader_with_pre_vote_disabled() {
     for voters in [&[1, 2, 3][..], &[1, 2, 3, 4, 5]] {
         let median = |latency| elections(voters, |config| config.pre_vote = false, latency)[10];
         assert!(median(|_| ET) <= 10);
@@ -128,7 +134,7 @@ fn slow_disks_elect_without_pre_votes() {
 }
 
 #[test]
-fn a_leader_whose_followers_have_slow_disks_stays_and_commits() {
+fn leader_keeps_its_term_and_commits_when_all_disks_are_slow() {
     let mut slow = Slow::new(&[1, 2, 3], |id| Config::new(id, 1), |_| 3 * ET);
     let elected = slow.elect(100 * ET).expect("somebody leads");
     let leader = slow.cluster.leader();
@@ -142,9 +148,10 @@ fn a_leader_whose_followers_have_slow_disks_stays_and_commits() {
     assert_eq!((status.term, status.commit), (term, status.last.index));
 }
 
-/// A successor that takes longer to vote for itself than the others wait is overtaken by one of them.
+/// If the transfer target needs longer than an election timeout to persist its own vote, another node starts an
+/// election and wins.
 #[test]
-fn a_transfer_to_a_node_with_a_slow_disk_leaves_nobody_waiting_for_it() {
+fn cluster_soon_elects_a_leader_if_the_transfer_target_has_a_slow_disk() {
     let mut slow = Slow::new(&[1, 2, 3], |id| Config::new(id, 1), |id| if id == N3 { 3 * ET } else { 1_000 });
     slow.elect(100 * ET).expect("somebody leads");
     for _ in 0..100 {

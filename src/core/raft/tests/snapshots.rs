@@ -1,10 +1,12 @@
-//! Snapshots on their way: transfers that end, files that cannot be read, what an installation leads to.
+//! Tests of snapshots in the Raft core: transfers must finish despite newer snapshots, unreadable files must be
+//! replaced, and the log must be compacted correctly.
 
 use super::super::*;
 use super::cluster::{Cluster, Flight, configuration};
 use super::one::*;
 
-/// Member 3 of three is away while the leader takes its first snapshot, of four chunks, and is then started.
+/// Returns a cluster of three and its leader. Member 3 was down while the leader took its first snapshot, which
+/// has four chunks, and has just been started.
 fn left_behind(config: impl Fn(Config) -> Config) -> (Cluster, NodeId) {
     let mut cluster = Cluster::new(&configuration(&[1, 2, 3], &[]), |id| {
         let small = Config {
@@ -23,7 +25,8 @@ fn left_behind(config: impl Fn(Config) -> Config) -> (Cluster, NodeId) {
     (cluster, leader)
 }
 
-/// Five more entries are committed by the two others, and the leader saves a snapshot; messages of member 3 wait.
+/// Commits five more entries on members 1 and 2, and has the leader save a snapshot. Messages to and from
+/// member 3 stay in flight.
 fn take_snapshot(cluster: &mut Cluster, leader: NodeId) {
     let mut waiting = Vec::new();
     for _ in 0..5 {
@@ -58,8 +61,9 @@ fn deliver(cluster: &mut Cluster, flight: Flight) {
     cluster.step(flight.to, [event].into());
 }
 
-/// Runs until `done`, one message of member 3 at a time. Whenever so many chunks have come, the leader saves the next snapshot.
-/// How many chunks it took; `None` if it does not come to that.
+/// Runs the cluster until `done` returns true, delivering member 3's messages one at a time. After each `every`
+/// chunks, the leader saves a new snapshot. Returns the number of chunks delivered, or `None` if `done` never
+/// became true.
 fn chunks_until(
     cluster: &mut Cluster,
     leader: NodeId,
@@ -101,18 +105,19 @@ fn chunks_until(
     None
 }
 
-/// Counterexample: each new snapshot compacted the log past the one that was being sent, and the transfer began anew: 643 chunks
-/// came, and nothing was ever installed.
+/// Regression test: each new snapshot compacted the log past the snapshot that was being sent, which restarted
+/// the transfer. 643 chunks arrived, and no snapshot was ever installed.
 #[test]
-fn a_transfer_ends_although_its_leader_goes_on_taking_snapshots() {
+fn snapshot_transfer_completes_while_the_leader_keeps_taking_snapshots() {
     let (mut cluster, leader) = left_behind(|config| config);
     let installed = |cluster: &Cluster| cluster.raft(N3).status().applied > 5;
     assert_eq!(chunks_until(&mut cluster, leader, 3, installed), Some(4));
 }
 
-/// The log that follows the snapshot is there when it is installed, though a later snapshot covers it.
+/// The leader must keep the entries that follow the snapshot it is sending, even if a newer snapshot covers
+/// them, because the follower needs them next.
 #[test]
-fn entries_after_a_snapshot_in_transfer_are_kept() {
+fn leader_keeps_the_entries_that_follow_a_snapshot_it_is_sending() {
     let (mut cluster, leader) = left_behind(|config| config);
     let is_up_to_date =
         |cluster: &Cluster| cluster.raft(N3).status().applied == cluster.raft(leader).status().applied;
@@ -124,9 +129,10 @@ fn entries_after_a_snapshot_in_transfer_are_kept() {
     assert_eq!(status.first_index, status.snapshot.unwrap().last.index + 1, "and goes when nobody needs it");
 }
 
-/// Past its bound the log is let go; the next snapshot follows the one that has arrived.
+/// If the entries kept for a transfer exceed their size limit, the leader drops them. The follower finishes its
+/// current snapshot and is then sent the next.
 #[test]
-fn a_follower_that_writes_outrun_is_brought_forward_by_one_snapshot_after_the_other() {
+fn follower_that_cannot_keep_up_with_writes_installs_successive_snapshots() {
     let (mut cluster, leader) = left_behind(|config| Config { max_uncommitted_bytes: 1, ..config });
     for (snapshots, chunks) in [(1, 4), (2, 4), (3, 4)] {
         let installed = |cluster: &Cluster| {
@@ -136,9 +142,10 @@ fn a_follower_that_writes_outrun_is_brought_forward_by_one_snapshot_after_the_ot
     }
 }
 
-/// Counterexample: the receiver was of a version that could not read the file, and got it again and again at full speed.
+/// Regression test: a follower ran a version that could not read the snapshot file, and the leader kept
+/// resending the file at full speed.
 #[test]
-fn a_snapshot_that_a_receiver_cannot_read_is_sent_less_and_less_often() {
+fn leader_backs_off_when_a_follower_keeps_rejecting_a_snapshot_as_corrupt() {
     let mut leader = One::of(&[1, 2, 3], &[], 0, &[]);
     leader.lead();
     leader.receive(2, Message::AppendAccepted { term: 1, matched: 2 });
@@ -168,7 +175,7 @@ fn a_snapshot_that_a_receiver_cannot_read_is_sent_less_and_less_often() {
     assert!((3..10).contains(&times), "in a minute it was sent {times} times in vain");
 }
 
-/// What a leader has saved of its state at `index`: a megabyte.
+/// Returns the metadata of a 1 MiB snapshot of the core's state at `index`.
 fn saved(one: &One, index: LogIndex, checksum: u64) -> SnapshotMeta {
     let SnapshotPoint { last, stamp, configuration } = one.raft.snapshot_point(index).unwrap();
     SnapshotMeta { id: SnapshotId { last, checksum }, len: 1 << 20, stamp, configuration }
@@ -182,9 +189,10 @@ fn chunk_len(action: &Action) -> Option<u64> {
     if let Action::SendSnapshotChunk { len, .. } = action { Some(*len) } else { None }
 }
 
-/// A snapshot is installed when the log has caught up with it, over an entry that removes a member.
+/// The log catches up while a snapshot is being installed. The installation then commits an entry that removes
+/// a member, and the core must report that configuration change.
 #[test]
-fn commit_by_a_snapshot_install_is_reported() {
+fn membership_change_committed_by_installing_a_snapshot_is_reported() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
     let snapshot = meta(at(1, 3), &[1, 2]);
     installing(&mut one, 1, &snapshot);
@@ -200,7 +208,7 @@ fn commit_by_a_snapshot_install_is_reported() {
     assert!(one.raft.configuration_changes() > changes, "who is known has changed, and nobody is told");
 }
 
-/// A leader whose third member has half of its snapshot at 2.
+/// Returns a leader and its snapshot at index 2, of which member 3 has received the first half.
 fn sending() -> (One, SnapshotMeta) {
     let config = Config { trailing_bytes: 0, max_inflight_chunks: 1, ..Config::new(ME, 1) };
     let mut leader = One::with(config, &[1, 2, 3], &[], 0, &[]);
@@ -225,7 +233,8 @@ fn chunks(out: &[Action]) -> Vec<(SnapshotId, u64)> {
 
 #[test]
 fn an_unreadable_snapshot_is_replaced_at_the_same_index() {
-    // By the same bytes, or by others: a state machine may write the same state in many ways.
+    // The replacement may have the same checksum or a different checksum, because a state machine can serialize
+    // the same state in several ways.
     for checksum in [1, 2] {
         let (mut leader, bad) = sending();
         assert_eq!(leader.step(Event::SnapshotUnreadable { snapshot: bad.id }), []);
@@ -250,7 +259,7 @@ fn an_unreadable_snapshot_is_replaced_at_the_same_index() {
 }
 
 #[test]
-fn missing_old_snapshot_is_replaced_by_the_newest() {
+fn leader_sends_the_newest_snapshot_if_the_older_file_is_unreadable() {
     let (mut leader, older) = sending();
     leader.step(Event::Propose { proposal: 1, data: "x".into() });
     leader.sync();
@@ -263,9 +272,10 @@ fn missing_old_snapshot_is_replaced_by_the_newest() {
     assert!(!leader.raft.needs_snapshot());
 }
 
-/// A receiver whose disk is full takes nothing: neither the leader's disk nor its log has to keep the past for it.
+/// A follower with a full disk makes no progress on its transfer. The leader must not keep the old snapshot and
+/// the log after it for that follower forever.
 #[test]
-fn stalled_transfer_switches_to_a_newer_snapshot() {
+fn stalled_snapshot_transfer_switches_to_a_newer_snapshot() {
     let (mut leader, older) = sending();
     leader.step(Event::Propose { proposal: 1, data: "x".into() });
     leader.sync();
@@ -284,7 +294,7 @@ fn stalled_transfer_switches_to_a_newer_snapshot() {
 }
 
 #[test]
-fn snapshot_lost_to_a_full_disk_restarts_at_offset_0() {
+fn snapshot_transfer_restarts_at_offset_0_if_the_follower_loses_its_data() {
     let config = Config { snapshot_chunk_bytes: 2, max_inflight_chunks: 2, ..Config::new(ME, 1) };
     let mut one = One::with(config, &[1, 2, 3], &[], 1, &[]);
     let snapshot = meta(at(1, 5), &[1, 2, 3]);
@@ -299,9 +309,10 @@ fn snapshot_lost_to_a_full_disk_restarts_at_offset_0() {
     assert!(out.iter().any(|a| matches!(a, Action::WriteSnapshotChunk { offset: 0, .. })));
 }
 
-/// A leader's log on disk may be longer than what memory has of it.
+/// The leader may drop entries from memory that no snapshot covers yet. A follower that needs those entries
+/// makes the leader ask for a snapshot.
 #[test]
-fn follower_behind_the_memory_log_triggers_a_snapshot() {
+fn leader_requests_a_snapshot_if_a_follower_needs_entries_not_in_memory() {
     let config = Config { trailing_bytes: 0, max_uncommitted_bytes: 1 << 20, ..Config::new(ME, 1) };
     let mut leader = One::with(config, &[1, 2, 3], &[], 0, &[]);
     leader.lead();
@@ -331,7 +342,8 @@ fn follower_behind_the_memory_log_triggers_a_snapshot() {
     assert_eq!(leader.raft.broken_invariant(), None);
 }
 
-/// Counterexample: with values of 8 MiB, a follower that was a few of them behind got one snapshot after the other.
+/// Regression test: with values of 8 MiB, a follower that lagged by only a few entries was sent one snapshot
+/// after another.
 #[test]
 fn entries_for_a_slow_follower_are_kept_within_a_limit() {
     let mut leader = One::of(&[1, 2, 3], &[], 0, &[]);
@@ -349,9 +361,10 @@ fn entries_for_a_slow_follower_are_kept_within_a_limit() {
     assert_eq!(leader.raft.status().first_index, 21, "a snapshot is quicker");
 }
 
-/// Memory let go of entries after the position of a snapshot while that was being saved.
+/// While a snapshot is being saved, entries beyond its index are dropped from memory. The finished snapshot
+/// must still be recorded in the log on disk.
 #[test]
-fn snapshot_before_the_memory_log_compacts_the_disk() {
+fn snapshot_older_than_the_in_memory_log_still_compacts_the_log_on_disk() {
     let mut one = One::of(&[1], &[], 0, &[]);
     one.pass(2 * ET);
     one.sync();
@@ -368,15 +381,15 @@ fn snapshot_before_the_memory_log_compacts_the_disk() {
 }
 
 #[test]
-fn tests_fail_without_each_transfer_guard() {
+fn snapshot_transfer_tests_detect_each_planted_bug() {
     let tests: [(&str, fn()); 4] = [
-        ("newer-snapshot-ends-a-transfer", a_transfer_ends_although_its_leader_goes_on_taking_snapshots),
-        ("log-behind-a-transfer-goes", entries_after_a_snapshot_in_transfer_are_kept),
+        ("newer-snapshot-ends-a-transfer", snapshot_transfer_completes_while_the_leader_keeps_taking_snapshots),
+        ("log-behind-a-transfer-goes", leader_keeps_the_entries_that_follow_a_snapshot_it_is_sending),
         (
             "refused-snapshot-is-sent-at-once",
-            a_snapshot_that_a_receiver_cannot_read_is_sent_less_and_less_often,
+            leader_backs_off_when_a_follower_keeps_rejecting_a_snapshot_as_corrupt,
         ),
-        ("installation-commits-in-silence", commit_by_a_snapshot_install_is_reported),
+        ("installation-commits-in-silence", membership_change_committed_by_installing_a_snapshot_is_reported),
     ];
     for (guard, test) in tests {
         crate::planted::assert_fails(guard, test);

@@ -1,4 +1,4 @@
-//! Actions as terse text, for golden scenarios.
+//! Formats Raft messages and actions as short lines of text, for the golden tests and for traces.
 
 use super::super::*;
 
@@ -13,7 +13,9 @@ fn entries(run: &Entries) -> String {
     format!("[{}]", run.iter().map(entry).collect::<Vec<_>>().join(" "))
 }
 
-/// `{1,2,3}`, `{1,2+3}` with a learner, `{2,3|1,2}` when joint, `*` for an outgoing voter that stays as a learner.
+/// Formats an encoded configuration: `{1,2,3}` for three voters, `{1,2+3}` if node 3 is a learner, and
+/// `{2,3|1,2}` for a joint configuration (new voters first). Ids after `*` are outgoing voters that will stay
+/// as learners.
 pub(super) fn configuration(data: &[u8]) -> String {
     let Ok(configuration) = Configuration::from_cbor(data) else { return "nonsense".to_string() };
     let list = |ids: &[NodeId]| ids.iter().map(|id| id.0.to_string()).collect::<Vec<_>>().join(",");
@@ -83,7 +85,8 @@ pub(super) fn message(message: &Message) -> String {
     }
 }
 
-/// One line, or none for what only the harness needs.
+/// Formats `action` as one line. Returns `None` for timers and discarded entries, which matter only to the test
+/// driver.
 pub(super) fn action(action: &Action) -> Option<String> {
     Some(match action {
         Action::Persist(p) => {

@@ -1,9 +1,11 @@
-//! Thrifty replication: who gets which entries at once.
+//! Tests of thrifty replication. The leader sends sequential writes immediately only to the fastest majority,
+//! and holds them back for the other followers, which get them later in batches.
 
 use super::super::*;
 use super::one::*;
 
-/// A thrifty leader whose entry 2 was committed by node 3, before node 2 answered.
+/// Returns a leader with thrifty replication that considers node 3 its fastest follower, because node 3
+/// acknowledged entry 2 first.
 fn leader(config: Config) -> One {
     let mut one = One::with(config, &[1, 2, 3], &[], 0, &[]);
     one.raft.set_thrifty(true);
@@ -13,7 +15,7 @@ fn leader(config: Config) -> One {
     one
 }
 
-/// The same, after entry 3 went to node 3 alone.
+/// Like `leader`, but entry 3 has been sent to node 3 and is being held back for node 2.
 fn holding(config: Config) -> One {
     let mut one = leader(config);
     assert_eq!(propose(&mut one, 1), [(N3, 1)]);
@@ -28,14 +30,14 @@ fn accept(one: &mut One, from: NodeId) {
     one.receive(from.0, Message::AppendAccepted { term: 1, matched: one.raft.status().last.index });
 }
 
-/// Commits the last entry with the own disk and one peer.
+/// Commits the last entry by completing the leader's own fsync and delivering an acknowledgement from `with`.
 fn commit(one: &mut One, with: NodeId) {
     one.sync();
     accept(one, with);
     assert_eq!(one.raft.status().commit, one.raft.status().last.index);
 }
 
-/// Who is sent how many entries.
+/// Returns the receiver and the number of entries of each append in `out`.
 fn appends(out: &[Action]) -> Vec<(NodeId, usize)> {
     let count = |(to, message)| match message {
         Message::Append { entries, .. } => Some((to, entries.len())),
@@ -44,7 +46,8 @@ fn appends(out: &[Action]) -> Vec<(NodeId, usize)> {
     sent(out).into_iter().filter_map(count).collect()
 }
 
-/// Proposes `len` bytes, a millisecond later.
+/// Advances the clock by 1 ms and proposes a command of `len` bytes. Returns the receiver and entry count of
+/// each resulting append.
 fn propose(one: &mut One, len: usize) -> Vec<(NodeId, usize)> {
     one.now += 1_000;
     appends(&one.step(Event::Propose { proposal: one.now, data: vec![0; len].into() }))
@@ -63,7 +66,7 @@ fn sequential_writes_go_to_the_fastest_majority_and_to_the_rest_in_batches() {
 }
 
 #[test]
-fn a_majority_that_stalls_costs_one_commit_delay() {
+fn held_entries_are_sent_after_the_commit_delay_if_the_fast_follower_stalls() {
     let mut one = holding(usual());
     let due = one.now + 2_000;
     assert_eq!(one.pass(1_999), [Action::WakeAt(due)]);
@@ -72,14 +75,14 @@ fn a_majority_that_stalls_costs_one_commit_delay() {
 }
 
 #[test]
-fn the_last_writes_of_a_client_reach_everybody() {
+fn held_entries_are_sent_to_the_remaining_follower_once_writes_stop() {
     let mut one = holding(usual());
     commit(&mut one, N3);
     assert_eq!(appends(&one.pass(2_000)), [(N2, 1)]);
 }
 
 #[test]
-fn concurrent_and_rare_writes_go_to_everybody() {
+fn concurrent_or_infrequent_writes_are_sent_to_all_followers_immediately() {
     assert_eq!(propose(&mut holding(usual()), 1), [(N2, 2), (N3, 1)]);
     for commit_delay in [0, 1_000] {
         assert_eq!(propose(&mut leader(Config { commit_delay, ..usual() }), 1), [(N2, 1), (N3, 1)]);
@@ -87,7 +90,7 @@ fn concurrent_and_rare_writes_go_to_everybody() {
 }
 
 #[test]
-fn a_leader_with_the_slowest_disk_holds_nothing() {
+fn leader_with_the_slowest_disk_sends_entries_to_all_followers_immediately() {
     let mut one = holding(usual());
     propose(&mut one, 1);
     accept(&mut one, N2);
@@ -97,14 +100,14 @@ fn a_leader_with_the_slowest_disk_holds_nothing() {
 }
 
 #[test]
-fn no_more_is_held_than_compaction_keeps() {
+fn thrifty_leader_holds_back_at_most_trailing_bytes_of_entries() {
     let mut one = holding(Config { trailing_bytes: 100, ..usual() });
     commit(&mut one, N3);
     assert_eq!(propose(&mut one, 50), [(N2, 2), (N3, 1)]);
 }
 
 #[test]
-fn a_batch_above_128_kib_leaves_while_the_leader_waits_for_a_peer() {
+fn held_entries_over_128_kib_are_sent_while_the_leader_awaits_an_ack() {
     for (len, batch) in [(12 << 10, 11), (100 << 10, 2), (200 << 10, 1)] {
         let mut one = leader(usual());
         for _ in 0..2 {
@@ -119,7 +122,7 @@ fn a_batch_above_128_kib_leaves_while_the_leader_waits_for_a_peer() {
 }
 
 #[test]
-fn a_batch_that_the_leaders_disk_commits_leaves_after_the_reply() {
+fn held_batch_is_sent_after_the_client_reply_if_the_leaders_fsync_commits_it() {
     for (len, batch) in [(12 << 10, 11), (100 << 10, 2), (200 << 10, 1)] {
         let mut one = leader(usual());
         for _ in 0..2 {
@@ -135,7 +138,7 @@ fn a_batch_that_the_leaders_disk_commits_leaves_after_the_reply() {
 }
 
 #[test]
-fn a_write_that_overtakes_a_full_batch_leaves_with_it() {
+fn new_write_is_sent_together_with_a_full_batch_of_held_entries() {
     let mut one = leader(usual());
     propose(&mut one, 200 << 10);
     accept(&mut one, N3);
@@ -146,7 +149,7 @@ fn a_write_that_overtakes_a_full_batch_leaves_with_it() {
 }
 
 #[test]
-fn between_full_batches_the_majority_is_chosen_again() {
+fn thrifty_leader_reselects_the_fastest_majority_even_with_large_writes() {
     let mut one = leader(usual());
     for _ in 0..25 {
         assert_eq!(propose(&mut one, 200 << 10), [(N3, 1)]);
@@ -158,7 +161,7 @@ fn between_full_batches_the_majority_is_chosen_again() {
 }
 
 #[test]
-fn a_peer_that_serves_reads_gets_entries_at_once() {
+fn thrifty_leader_sends_entries_immediately_to_a_follower_that_serves_reads() {
     let mut one = holding(usual());
     let query = QueryId { life: 1, number: 1 };
     assert_eq!(appends(&one.receive(2, Message::ReadIndex { term: 1, query })), [(N2, 1)]);
@@ -167,14 +170,14 @@ fn a_peer_that_serves_reads_gets_entries_at_once() {
 }
 
 #[test]
-fn switching_it_off_releases_the_held_entries() {
+fn disabling_thrifty_replication_sends_the_held_entries() {
     let mut one = holding(usual());
     one.raft.set_thrifty(false);
     assert_eq!(appends(&one.pass(0)), [(N2, 1)]);
 }
 
 #[test]
-fn neither_a_transfer_nor_a_probe_waits() {
+fn held_entries_are_sent_immediately_for_a_leadership_transfer_or_a_probe() {
     for event in [Event::Transfer { transfer: 1, to: Some(N2) }, Event::Unreachable { peer: N2 }] {
         assert_eq!(appends(&holding(usual()).step(event)), [(N2, 1)]);
     }

@@ -1,4 +1,5 @@
-//! The numbered traps, each against one core.
+//! Tests for the traps (known mistakes of Raft implementations) that `docs/internals/raft.md` lists. A test
+//! named `trap_NN_...` checks the rule of trap NN on a single core.
 
 use bytes::Bytes;
 
@@ -16,7 +17,8 @@ pub(super) fn trap_01_a_vote_leaves_only_when_it_is_on_disk() {
     assert!(out.iter().any(|a| matches!(a, Action::Persist(p) if p.vote == vote)));
     let wall = WALL + ET / 1000;
     assert_eq!(sent(&one.sync()), [(N2, Message::VoteReply { term: 1, granted: true, wall })]);
-    // In the same term nobody else gets it, and the same candidate gets it again.
+    // In the same term, a different candidate is refused, but a repeated request from the same candidate is
+    // granted again.
     let refused = Message::VoteReply { term: 1, granted: false, wall };
     assert_eq!(
         sent(&one.receive(3, Message::Vote { term: 1, last: at(0, 1), transfer: false })),
@@ -35,7 +37,8 @@ pub(super) fn trap_01_a_candidate_asks_and_counts_itself_only_when_its_vote_is_o
     one.pass(2 * ET);
     let out = one.receive(2, Message::PreVoteReply { term: 1, granted: true });
     assert_eq!((sent(&out), one.raft.status().role), (vec![], Role::Candidate));
-    // A vote that comes before our own counts, but is no majority without it.
+    // A peer's vote that arrives before our own vote is on disk is counted, but does not make a majority by
+    // itself.
     one.receive(2, Message::VoteReply { term: 1, granted: true, wall: WALL });
     assert_eq!(one.raft.status().role, Role::Candidate);
     one.sync();
@@ -66,7 +69,7 @@ pub(super) fn trap_01_a_single_node_leads_and_commits_only_after_its_own_disk() 
 
 #[test]
 pub(super) fn trap_01_an_acknowledgement_waits_for_the_term_too() {
-    // The entries are on disk already; the term in which they are acknowledged is not.
+    // The entries are already on disk, but the new term is not, so the follower must not reply yet.
     let mut one = One::of(&[1, 2, 3], &[], 1, &[1]);
     let out = one.receive(2, append(2, at(1, 2), &[], 0));
     assert_eq!(sent(&out), []);
@@ -188,7 +191,8 @@ pub(super) fn trap_07_the_time_in_which_a_leader_was_held_up_is_not_the_others_s
     assert!(!sent(&one.pass(10 * ET)).is_empty(), "nobody was asked meanwhile");
     one.receive(2, Message::HeartbeatReply { term: 1, round: 2, wall: WALL });
     assert!(!sent(&one.pass(50_000)).is_empty());
-    // Who was asked before has had the time to answer: its answer would have been taken before this wake-up.
+    // The followers have had a whole election timeout to answer the last heartbeat. Any answer would have been
+    // processed before this wake-up, so the leader steps down.
     assert_eq!(sent(&one.pass(ET)), []);
     assert_eq!(one.raft.status().role, Role::Follower);
 }
@@ -241,7 +245,8 @@ pub(super) fn trap_09_only_an_entry_of_the_own_term_commits_by_counting() {
 #[test]
 pub(super) fn trap_10_follower_commits_only_matched_entries() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[1, 1, 1]);
-    // Our log goes on with 3@1 and 4@1, which this leader may not have.
+    // Our log also has entries 3 and 4 of term 1. This append does not confirm them, so they must not be
+    // committed.
     one.receive(2, append(2, at(1, 2), &[], 4));
     assert_eq!(one.raft.status().commit, 2);
 }
@@ -272,7 +277,7 @@ pub(super) fn trap_10_a_heartbeat_past_the_log_is_a_disk_that_forgot() {
 #[test]
 pub(super) fn trap_11_only_conflicting_entries_are_truncated() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[1, 1, 1]);
-    // A delayed, shorter append of the same entries cuts nothing.
+    // A delayed, shorter append of entries that the follower already has must not truncate the log.
     one.receive(2, append(1, at(0, 1), &[1], 1));
     assert_eq!(one.raft.status().last, at(1, 4));
     one.receive(2, append(2, at(1, 2), &[2], 1));
@@ -286,12 +291,12 @@ pub(super) fn trap_11_a_conflict_with_what_is_committed_is_a_fault() {
     let fault = Fault::CommittedConflict { leader: N3, ours: at(1, 3), theirs: at(2, 3) };
     let out = one.receive(3, append(2, at(1, 2), &[2], 1));
     assert!(out.contains(&Action::Halt(fault.clone())));
-    // Also when it is the position before the entries that contradicts.
+    // The follower also halts if it is the append's previous entry that conflicts with a committed entry.
     let mut one = One::of(&[1, 2, 3], &[], 1, &[1, 1]);
     one.receive(2, append(1, at(1, 3), &[], 3));
     let out = one.receive(3, append(2, at(2, 3), &[2], 1));
     assert!(out.contains(&Action::Halt(fault)));
-    // From then on everybody is told so, and nothing else is done.
+    // A halted core refuses all proposals and reads, and does nothing else.
     let refused = Action::ProposalRefused { proposal: 9, reason: Refusal::Halted };
     assert_eq!(one.step(Event::Propose { proposal: 9, data: Bytes::new() }), [refused]);
     let aborted = Action::ReadAborted { read: 9, reason: Refusal::Halted };
@@ -299,7 +304,8 @@ pub(super) fn trap_11_a_conflict_with_what_is_committed_is_a_fault() {
     assert_eq!(one.pass(9 * ET), []);
 }
 
-/// An entry of ours is later, by its clock, than what the leader has after the entry that it conflicts with.
+/// The follower's conflicting entry may have a later timestamp than the leader's next entry. The follower must
+/// still answer with a rejection, instead of ignoring the append as invalid.
 #[test]
 pub(super) fn trap_11_a_conflict_is_refused_whatever_its_clock() {
     let stamped =
@@ -309,7 +315,7 @@ pub(super) fn trap_11_a_conflict_is_refused_whatever_its_clock() {
         let ours = [stamped(2, 1, 500), stamped(3, 1, 900)].into_iter().collect();
         one.receive(2, Message::Append { term: 1, previous: at(0, 1), entries: ours, commit: 1 });
         one.sync();
-        // The leader of term 3 has 3@3 there, and 4@3 after it.
+        // The leader of term 3 has a different entry at index 3, and sends entry 4.
         let theirs = [stamped(4, 3, ms)].into_iter().collect();
         let out = sent(
             &one.receive(3, Message::Append { term: 3, previous: at(3, 3), entries: theirs, commit: 1 }),
@@ -323,11 +329,12 @@ pub(super) fn trap_12_stale_rejection_is_ignored() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[1, 1, 1]);
     one.lead();
     one.receive(2, Message::AppendAccepted { term: 2, matched: 5 });
-    // An entry is on its way to n2: were it set back, it would be sent again.
+    // Put an entry in flight to node 2. If the stale rejection reset the peer's next index, the leader would
+    // resend that entry.
     one.step(Event::Propose { proposal: 1, data: Bytes::new() });
     let stale = Message::AppendRejected { term: 2, probed: 4, hint: at(0, 1) };
     assert_eq!(sent(&one.receive(2, stale)), []);
-    // Probing n3: an answer to another probe than the last does not count.
+    // The leader is still probing node 3, and must ignore a rejection that does not answer its latest probe.
     let other = Message::AppendRejected { term: 2, probed: 3, hint: at(0, 1) };
     assert_eq!(sent(&one.receive(3, other)), []);
     let answer = Message::AppendRejected { term: 2, probed: 4, hint: at(0, 1) };
@@ -341,7 +348,8 @@ pub(super) fn trap_13_a_write_that_a_truncation_overtook_acknowledges_nothing_pa
     one.receive(2, append(1, at(0, 1), &[1, 1], 1));
     one.receive(3, Message::Heartbeat { term: 2, round: 1, commit: 0 });
     one.receive(3, append(2, at(0, 1), &[2, 2], 1));
-    // The term is on disk, and so is what was cut off.
+    // Write 2 makes the new term and the truncated entries durable, but not their replacements. The follower
+    // may answer the heartbeat, but must not acknowledge entries.
     let beat = Message::HeartbeatReply { term: 2, round: 1, wall: WALL };
     assert_eq!(sent(&one.step(Event::Persisted { id: 2 })), [(N3, beat)]);
     let out = sent(&one.step(Event::Persisted { id: 3 }));
@@ -382,7 +390,8 @@ pub(super) fn trap_21_no_read_before_the_first_commit_of_the_term() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[1]);
     one.lead();
     assert_eq!(sent(&one.step(Event::Read { read: 1 })), []);
-    // A round of heartbeats that leaves meanwhile proves leadership, but the commit index is not known yet.
+    // A heartbeat round confirms the leadership, but the read must still wait, because the new leader does not
+    // know the commit index yet.
     one.pass(50_000);
     let reply = |round| Message::HeartbeatReply { term: 2, round, wall: WALL };
     let out = one.receive(2, reply(1));
@@ -401,7 +410,7 @@ pub(super) fn trap_21_reads_pending_at_a_role_change_are_aborted() {
     let out = one.receive(3, Message::Heartbeat { term: 9, round: 1, commit: 0 });
     let aborted: Vec<_> = out.iter().filter(|a| matches!(a, Action::ReadAborted { .. })).collect();
     assert_eq!(aborted.len(), 2);
-    // An answer to the old term's round is nothing to the follower that it is now.
+    // The node is now a follower, and must ignore a late reply to a heartbeat from its old term.
     assert_eq!(one.receive(2, Message::HeartbeatReply { term: 1, round: 1, wall: WALL }), []);
 }
 
@@ -419,7 +428,8 @@ pub(super) fn trap_22_a_snapshot_at_or_below_the_commit_index_is_not_needed() {
             message: Message::SnapshotReply { term: 1, snapshot: snapshot.id, progress }
         }]
     );
-    // In the log, but not known to be committed: now it is.
+    // This snapshot's last entry is in the log but not known to be committed. The follower commits the entry
+    // instead of downloading the snapshot.
     let snapshot = meta(at(1, 4), &[1, 2, 3]);
     let out = one.receive(2, chunk(1, &snapshot, 0, b"abcd"));
     assert!(out.contains(&Action::Apply(entries(4, &[1]))));
@@ -428,8 +438,9 @@ pub(super) fn trap_22_a_snapshot_at_or_below_the_commit_index_is_not_needed() {
 
 #[test]
 pub(super) fn trap_22_a_snapshot_without_this_node_is_installed_and_means_no_removal() {
-    // The design notes say to reject it. Counterexample: {2} adds this node and gives it a vote in one change. The change
-    // commits only with this node's acknowledgement, and no snapshot can name this node before the change is committed.
+    // Rejecting a snapshot whose configuration lacks this node could deadlock the cluster. Suppose that the
+    // sole voter, node 2, adds this node as a voter in one change. The change commits only with this node's
+    // acknowledgement, and no snapshot can list this node before the change is committed.
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
     let snapshot = meta(at(1, 9), &[2, 3]);
     installing(&mut one, 1, &snapshot);
@@ -442,7 +453,7 @@ pub(super) fn trap_22_a_snapshot_without_this_node_is_installed_and_means_no_rem
     assert!(one.raft.configuration().is_voter(ME));
 }
 
-/// An entry that makes nodes 1 to 3 voters.
+/// Returns a configuration entry that makes nodes 1 to 3 voters.
 fn added(index: LogIndex, term: Term) -> Entries {
     let data = configuration(&[1, 2, 3], &[]).to_cbor();
     [Entry { kind: EntryKind::Configuration, data, ..entry(index, term) }].into_iter().collect()
@@ -480,7 +491,7 @@ pub(super) fn trap_22_a_log_that_caught_up_meanwhile_keeps_its_suffix() {
         out.iter().any(|a| matches!(a, Action::Persist(p) if p.snapshot == Some(Box::new(switch.clone()))))
     );
     assert_eq!((one.raft.status().last, one.raft.status().applied), (at(1, 4), 3));
-    // Or it is not needed at all.
+    // If the commit index passes the snapshot during the installation, the snapshot is discarded.
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
     installing(&mut one, 1, &snapshot);
     one.receive(2, append(1, at(0, 1), &[1, 1, 1], 4));
@@ -495,10 +506,10 @@ pub(super) fn trap_22_a_second_snapshot_during_the_first() {
     one.receive(2, chunk(1, &first, 0, b"ab"));
     let out = one.receive(2, chunk(1, &second, 0, b"ab"));
     assert!(out.contains(&Action::DropSnapshot { snapshot: first.id }));
-    // Delayed chunks and completions of the first change nothing.
+    // Delayed chunks and write completions of the first snapshot are ignored.
     assert_eq!(one.receive(2, chunk(1, &first, 0, b"ab")), []);
     assert_eq!(one.step(Event::SnapshotChunkWritten { snapshot: first.id, written: 2 }), []);
-    // One that is being installed is not given up for another.
+    // Once a snapshot is being installed, it is not abandoned for a newer snapshot.
     one.receive(2, chunk(1, &second, 2, b"cd"));
     one.step(Event::SnapshotChunkWritten { snapshot: second.id, written: 4 });
     assert_eq!(one.receive(2, chunk(1, &meta(at(1, 12), &[1, 2, 3]), 0, b"ab")), []);
@@ -559,7 +570,7 @@ pub(super) fn trap_22_a_new_leader_needs_nobodys_snapshot() {
     one.sync();
     let out = one.receive(2, Message::VoteReply { term: 1, granted: true, wall: WALL });
     assert!(out.contains(&Action::DropSnapshot { snapshot: snapshot.id }));
-    // Also one that is being installed is no leader's business.
+    // A node that becomes leader also discards a snapshot that it was already installing.
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     one.receive(2, chunk(0, &snapshot, 0, b"abcd"));
     one.pass(2 * ET);
@@ -581,8 +592,8 @@ pub(super) fn trap_21_an_answer_to_a_round_that_never_left_confirms_nothing() {
     assert!(!out.iter().any(|a| matches!(a, Action::ReadReady { .. })));
 }
 
-/// A member leads term 1, sends round 1, leads again in term 2. Its first heartbeat was on its way all the time: the answer
-/// carries term 2, but says nothing of the round 1 of that term, which leaves later.
+/// A node leads term 1, sends heartbeat round 1, and later leads term 2. The old heartbeat is delivered only
+/// then, so the reply carries term 2. That reply must not confirm round 1 of term 2, which was sent later.
 #[test]
 pub(super) fn trap_21_an_answer_to_a_heartbeat_of_an_earlier_term_confirms_no_round_of_this_one() {
     let mut follower = One::of(&[1, 2, 3], &[], 2, &[1]);
