@@ -109,6 +109,10 @@ fn ask(nodes: &mut [Process], line: &str) -> Result<String> {
     for attempt in 0..1000 {
         let index = attempt % nodes.len();
         let answer = nodes[index].ask(line)?;
+        if answer.starts_with("not known") {
+            // Bare Raft has no sessions, so a retry could count the word twice.
+            return Err(format!("the leader changed, and the outcome is {answer}").into());
+        }
         if !answer.starts_with("not") {
             // Move the leader to the front, so that the next request tries it first.
             nodes.swap(0, index);

@@ -28,8 +28,8 @@ static TABLES: [[u32; 256]; 8] = {
 #[inline(always)]
 fn scan(bytes: &[u8]) -> (u16, bool) {
     let of = |zeros: usize, byte: u8| TABLES[zeros][usize::from(byte)];
-    let ((argv, rest), mut crc, mut braces) = (bytes.as_chunks::<8>(), 0, 0);
-    for word in argv {
+    let ((words, rest), mut crc, mut braces) = (bytes.as_chunks::<8>(), 0, 0);
+    for word in words {
         let own = (0..8).fold(0, |sum, at| sum ^ of(7 - at, word[at]));
         (crc, braces) = (own ^ of(7, (crc >> 8) as u8) ^ of(6, crc as u8), braces | own);
     }

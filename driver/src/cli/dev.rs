@@ -25,7 +25,7 @@ usage: quorate dev [--nodes N] [--groups N] [--data-dir DIR] [--base-port PORT] 
 Runs a local cluster of N nodes, each in its own process, until Ctrl-C.
 
   --nodes N         number of nodes (3)
-  --groups N        run so many such clusters, as the groups of one Redis Cluster
+  --groups N        run N such clusters, as the groups of one Redis Cluster
   --data-dir DIR    directory for their data, which the next start uses again. Without it, the data is
                     in a temporary directory and is removed at the end
   --base-port PORT  clients connect to PORT, PORT+1, …, browsers to PORT+200, …,

@@ -128,7 +128,7 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
                 let ((sender, letters), name, settings, mailbox) =
                     (channel(), (post.since, line), self.settings.clone(), self.mailbox.clone());
                 _ = thread::Builder::new()
-                    .name("courier".into())
+                    .name("gossip".into())
                     .spawn(move || carry(letters, name, &settings, &mailbox));
                 sender
             });

@@ -41,7 +41,7 @@
 //! | `resolver` | resolves the host names of other nodes, if there are any | a slow name server stalls nothing |
 //! | `handshakes` | performs TLS handshakes; one thread for clients and one for peers | thousands of new clients do not delay heartbeats |
 //! | `certificates` | reloads certificates that have changed | the loop never opens these files |
-//! | `courier` | sends a leader's gossip messages to one other group, or migrating keys to their target | a dead group delays nothing else |
+//! | `gossip` | sends a leader's gossip messages to one other group, or migrating keys to their target | a dead group delays nothing else |
 //! | `backup` | serializes a view of the state for `SNAPSHOT READ` | the loop only copies the chunks |
 //! | `script` | runs one long script on a fork (copy) of the state | reads and heartbeats continue |
 //! | `task`, `encode` | runs one heavy entry or query; encodes one long command | heartbeats continue |

@@ -97,7 +97,7 @@ fn client_port(settings: &TlsSettings, files: &Files) -> Result<Port, Usage> {
     });
     let requires_tls = settings.requires(Side::Clients);
     Ok(Port {
-        certificate: Some(rejections(file, &own, error)),
+        certificate: Some(describe_own(file, &own, error)),
         for_probes: Some(server(own.clone(), WebPkiClientVerifier::no_client_auth(), ALL_VERSIONS)?),
         accept: Some(server(own, verifier, ALL_VERSIONS)?),
         dial: (requires_tls && files.ca.is_some()).then(|| dialler(files)).transpose()?,
@@ -125,7 +125,7 @@ fn peer_port(
     };
     let dials = settings.peer_mode() != Some(PeerTlsMode::Accept);
     Ok(Port {
-        certificate: Some(rejections(file, &own, as_others_see_it().err())),
+        certificate: Some(describe_own(file, &own, as_others_see_it().err())),
         for_probes: None,
         accept: Some(server(own.clone(), Arc::new(members), PEER_VERSIONS)?),
         dial: dials.then(|| client(Some(own), roots, Vec::new(), PEER_VERSIONS)).transpose()?,
@@ -220,7 +220,7 @@ fn as_server(own: &CertifiedKey, roots: &RootCertStore, now: UnixTime) -> Result
     verify_server_cert_signed_by_trust_anchor(&parsed, roots, &own.cert[1..], now, algorithms)
 }
 
-fn rejections(file: &File, own: &CertifiedKey, error: Option<Error>) -> OwnCertificate {
+fn describe_own(file: &File, own: &CertifiedKey, error: Option<Error>) -> OwnCertificate {
     // To learn the expiry time, verify the certificate at a time in the far future. The resulting "expired"
     // error contains `not_after`.
     let not_after = match as_server(own, &RootCertStore::empty(), UnixTime::since_unix_epoch(Duration::MAX)) {

@@ -53,7 +53,7 @@ const GRAMMAR: &[(&str, &str)] = &[
     ("small", "0 ¦ 1 ¦ 2 ¦ 3 ¦ -2 ¦ 20"),
     ("number", "@small@ ¦ 0.1 ¦ -3.75 ¦ 1e15 ¦ 1e17 ¦ 2^53 ¦ 1e-5 ¦ 1/3 ¦ 1700000000123 ¦ 300 ¦ -70000"),
     ("text", "ARGV[1] ¦ '' ¦ '@chunk@' ¦ '@chunk@@chunk@@chunk@' ¦ '@chunk@@chunk@@chunk@@chunk@@chunk@'"),
-    ("piece", "a ¦ ab ¦ aab ¦ 12 ¦ B ¦ (a) ¦ ( ¦ a b ¦ - ¦ ] ¦ \\n ¦ é/\""),
+    ("chunk", "a ¦ ab ¦ aab ¦ 12 ¦ B ¦ (a) ¦ ( ¦ a b ¦ - ¦ ] ¦ \\n ¦ é/\""),
     (
         "search",
         "string.find(@text@, @pattern@) ¦ string.find(@text@, @pattern@, @small@) ¦ \

@@ -197,8 +197,8 @@ DAMAGE = {
     "ZINCRBY zset:huge 1e-9 77777": "has other contents",
     "HSET hash:huge 77777 x": "has other contents",
     "SREM set:short 1": "has contents of another length",
-    f"PEXPIREAT set:small {DATE + 1}": "has another deadline",
-    "HPERSIST expiring:short FIELDS 1 1": "has other deadlines of fields",
+    f"PEXPIREAT set:small {DATE + 1}": "has another expiry time",
+    "HPERSIST expiring:short FIELDS 1 1": "has other expiry times of fields",
     "XACK stream:large g 2222-0": "has other pending entries",
     "PFADD seen other": "has other contents",
 }

@@ -159,7 +159,7 @@ def test_a_released_cluster_grows_and_shrinks_without_an_error_and_then_through_
             shard("create", at(first), "--yes")
             shard("add", at(second))
             shard("add", at(third))
-            assert "longest expected pause" in shard("balance")
+            assert "longest expected wait" in shard("balance")
             sizes = [it.metric(it.leader(), "quorate_data_bytes") for it in (first, second, third)]
             assert max(sizes) < 1.1 * min(sizes) or keys < 1_000_000
             assert "--long-pause" in shard("move", client.keyslot("k:large"), "--to=1", code=2)

@@ -206,10 +206,7 @@ fn a_closed_clerk_waits_for_its_writes_and_then_closes_the_session() {
 
 #[test]
 fn clerk_tests_fail_when_the_planted_bugs_are_enabled() {
-    assert_fails(
-        "clerk-forgets-its-doubt",
-        write_that_is_refused_after_a_lost_answer_fails_as_undetermined,
-    );
+    assert_fails("clerk-forgets-its-doubt", write_that_is_refused_after_a_lost_answer_fails_as_undetermined);
     assert_fails(
         "clerk-repeats-in-a-new-session",
         after_session_expiry_only_writes_that_never_ran_are_retried,

@@ -210,7 +210,8 @@ mod tests {
     #[test]
     fn trap_25_formation_tests_fail_when_their_safety_checks_are_disabled() {
         let founds: fn() = trap_25_no_new_cluster_forms_if_a_founder_belongs_to_another_cluster;
-        let campaigns: fn() = super::super::tests::trap_25_nobody_campaigns_before_every_founder_is_formed;
+        let campaigns: fn() =
+            super::super::tests::trap_25_no_election_starts_until_every_founder_has_persisted_its_identity;
         for (guard, test) in
             [("founding-ignores-another-cluster", founds), ("unformed-founder-counts-as-formed", campaigns)]
         {

@@ -368,7 +368,9 @@ impl<S: StateMachine> Node<S> {
     /// reports that, and what the operator should do (disk fault test `storage_rows` 19).
     fn rollback_fault(&self, witness: &str, what: Forgotten) -> Fault {
         let what = match what {
-            Forgotten::Entries { held: NEVER_KEPT, .. } => "has broken a promise to another member".into(),
+            Forgotten::Entries { held: NEVER_KEPT, .. } => {
+                "has lost what it had acknowledged to another member".into()
+            }
             Forgotten::Entries { held, last } => {
                 format!("had the log up to index {held}, which now ends at {last}")
             }

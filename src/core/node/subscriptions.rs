@@ -70,7 +70,7 @@ pub(super) struct Subscriptions {
     introduced: BTreeMap<NodeId, Option<Topic>>,
     /// The rate limit of the background cleanup: the number of topics that it may still handle, and the time at
     /// which that number is refilled.
-    memory_budget: (usize, Micros),
+    cleanup_budget: (usize, Micros),
     /// Whether `tend_subscriptions` has anything to do: the replica's copy of the subscriber counts is
     /// outdated, or cleanup or undelivered messages remain.
     has_work: bool,
@@ -217,10 +217,10 @@ impl Subscriptions {
     /// Returns a newly connected peer and the next batch of subscriber counts to send to it. Returns `None` if
     /// no peer needs any, or if the cleanup's rate limit is used up.
     fn next_introduction(&mut self) -> Option<(NodeId, Vec<PeerMessage>)> {
-        let (peer, last) = (self.memory_budget.0 > 0).then(|| self.introduced.pop_first())??;
+        let (peer, last) = (self.cleanup_budget.0 > 0).then(|| self.introduced.pop_first())??;
         let all = core::iter::successors(self.topic_behind(last.as_ref()), |it| self.topic_behind(Some(it)));
-        let topics: Vec<_> = all.take(self.memory_budget.0).collect();
-        self.memory_budget.0 -= topics.len();
+        let topics: Vec<_> = all.take(self.cleanup_budget.0).collect();
+        self.cleanup_budget.0 -= topics.len();
         self.introduced.extend(topics.last().map(|last| (peer, Some(last.clone()))));
         Some((peer, reports(topics.iter().map(|it| (it.clone(), self.count(it))))))
     }
@@ -287,17 +287,17 @@ impl<S: StateMachine> Node<S> {
     #[inline(never)]
     fn clean_up_subscriptions(&mut self, out: &mut Actions<S>) {
         let (now, it) = (self.now.mono, &mut self.subscriptions);
-        if now >= it.memory_budget.1 {
-            it.memory_budget = (CLEANUP_BATCH, now.saturating_add(CLEANUP_INTERVAL));
+        if now >= it.cleanup_budget.1 {
+            it.cleanup_budget = (CLEANUP_BATCH, now.saturating_add(CLEANUP_INTERVAL));
         }
-        while it.memory_budget.0 > 0 && it.forget_one() {
-            it.memory_budget.0 -= 1;
+        while it.cleanup_budget.0 > 0 && it.forget_one() {
+            it.cleanup_budget.0 -= 1;
         }
         while let Some((peer, reports)) = self.subscriptions.next_introduction() {
             reports.iter().for_each(|report| self.send(peer, report, out));
         }
         let it = &mut self.subscriptions;
-        let next_cleanup = (it.memory_budget.0 == 0).then_some(it.memory_budget.1);
+        let next_cleanup = (it.cleanup_budget.0 == 0).then_some(it.cleanup_budget.1);
         self.timers.cleanup_at = if it.undelivered.is_empty() { next_cleanup } else { Some(now) };
         it.has_work = self.timers.cleanup_at.is_some() || self.member.is_none();
     }

@@ -64,7 +64,7 @@ impl<S: StateMachine> Node<S> {
             self.counters.stalls += 1;
             self.watch.stall = self.watch.stall.max(late);
             out.warn(format!(
-                "this process stood still for at least {} ms: it was paused, or busy with one command; if that is \
+                "this process stood still for at least {} ms: it was suspended, or busy with one command; if that is \
                  usual here, use a longer election timeout",
                 late / 1000
             ));

@@ -206,7 +206,7 @@ impl<S: StateMachine> Node<S> {
             Ok(()) => format!(
                 "node {peer} could not use the snapshot up to {:?}, although the file here is \
                  intact; see the log of that node. The snapshot is sent again with increasing \
-                 pauses",
+                 delays",
                 snapshot.last
             ),
             Err(LoadError::Disk(error @ DiskError::Io(_, 1..))) => {

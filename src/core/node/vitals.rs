@@ -166,8 +166,11 @@ impl<S: StateMachine> Node<S> {
             return;
         }
         if new.stall_us > 0 {
-            let cause =
-                if new.cpu_us >= new.stall_us { "it was busy" } else { "it was paused, or got no processor" };
+            let cause = if new.cpu_us >= new.stall_us {
+                "it was busy"
+            } else {
+                "it was suspended, or got no processor"
+            };
             self.note_incident(format!("node {id} stood still for {} ms: {cause}", new.stall_us / 1000));
         }
         let has_stalled = |it: &Vitals| it.sync_us >= self.config.raft.election_timeout;

@@ -112,7 +112,7 @@ impl VoteReader {
     /// The number of bytes of the vote file to read at once.
     pub(super) const CHUNK: u64 = 64 * PAGE;
 
-    /// Scans the chunk of the file that starts at `offset`, which must be a multiple of [`CHUNK`](Self::PIECE).
+    /// Scans the chunk of the file that starts at `offset`, which must be a multiple of [`CHUNK`](Self::CHUNK).
     pub(super) fn push(&mut self, owner: &Owner, offset: u64, chunk: &[u8]) -> Result<(), OpenError> {
         for (page, bytes) in (offset / PAGE..).zip(chunk.chunks(PAGE as usize)) {
             let mut fields = match block::open(bytes, MAGIC, 0) {

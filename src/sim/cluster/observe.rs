@@ -131,7 +131,7 @@ pub(super) fn written_bytes(batch: &DiskBatch) -> usize {
 /// Describes a request for the trace, as the name of its kind followed by its payload.
 #[deny(clippy::wildcard_enum_match_arm)]
 fn request_in_words(request: &Request) -> Vec<Bytes> {
-    let argv;
+    let details;
     let (kind, bytes): (&'static str, &[u8]) = match request {
         Request::Write(command) => ("write", command),
         Request::Once { command, .. } => ("once", command),
@@ -149,12 +149,12 @@ fn request_in_words(request: &Request) -> Vec<Bytes> {
         Request::Read(query) => ("read", query),
         Request::ReadLocal(query) => ("read-local", query),
         Request::Reconfigure(change) => {
-            argv = format!("{:?}", change.steps);
-            ("reconfigure", argv.as_bytes())
+            details = format!("{:?}", change.steps);
+            ("reconfigure", details.as_bytes())
         }
         Request::Transfer(to) => {
-            argv = to.map_or_else(String::new, |to| format!("{to:?}"));
-            ("transfer", argv.as_bytes())
+            details = to.map_or_else(String::new, |to| format!("{to:?}"));
+            ("transfer", details.as_bytes())
         }
         Request::Raise(_) => ("raise", b""),
         Request::Part { .. } | _ => unreachable!(),
@@ -182,8 +182,8 @@ fn value_in_words(value: &Value) -> String {
         Value::Null => "nothing".into(),
         Value::Integer(number) => format!("{number}"),
         Value::Array(values) => {
-            let argv: Vec<String> = values.iter().map(value_in_words).collect();
-            format!("[{}]", argv.join(", "))
+            let items: Vec<String> = values.iter().map(value_in_words).collect();
+            format!("[{}]", items.join(", "))
         }
         _ => value.text().map_or_else(|| format!("{value:?}"), |text| in_text(text)),
     }

@@ -172,8 +172,8 @@ impl<S: StateMachine> Cluster<S> {
                 None => self.end(node, super::Crash::Process),
             },
             Action::Halt(fault) => {
-                let argv = format!("halted: {fault}");
-                self.trace.record(self.now, node, "halt", &[argv.as_bytes()], || argv.clone());
+                let halt_text = format!("halted: {fault}");
+                self.trace.record(self.now, node, "halt", &[halt_text.as_bytes()], || halt_text.clone());
                 self.trace.event(self.now, node, || What::Halt { fault: format!("{fault}") });
                 let is_so = self.count_halt(node, &fault);
                 self.crash(node, super::Crash::Process);
@@ -189,7 +189,7 @@ impl<S: StateMachine> Cluster<S> {
                     || !super::watch::counts(&fault);
                 self.machine(node).fault = Some(fault);
                 if !tolerated || !is_so {
-                    return Err(self.violation(node, argv));
+                    return Err(self.violation(node, halt_text));
                 }
             }
             _ => unreachable!(),

@@ -155,7 +155,7 @@ fn model_checker_detects_a_disk_that_acknowledges_writes_early() {
     let (broken, path) = found_out(Flaw::DiskReportsEarly, Budget { timeouts: 1, ..NONE });
     assert_eq!(broken, "persistence: n1 asks for votes before its own is on its disk");
     let expected = [
-        "n1 hears nothing for two election timeouts; candidate@1 vote=n1 log=1@0 on disk=1 commit=1",
+        "n1 hears nothing for many election timeouts; candidate@1 vote=n1 log=1@0 on disk=1 commit=1",
         "n1's oldest write is on disk; candidate@1 vote=n1 log=1@0 on disk=1 commit=1; → n2 Vote@1 last=1@0; \
          → n3 Vote@1 last=1@0",
     ];

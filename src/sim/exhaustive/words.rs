@@ -29,7 +29,7 @@ fn cause(member: MemberId, step: Move, cast: &Cast) -> String {
         }
         Stimulus::Synced => format!("{name}'s oldest write is on disk"),
         Stimulus::JobDone => format!("{name}'s oldest snapshot job is done"),
-        Stimulus::Silence => format!("{name} hears nothing for two election timeouts"),
+        Stimulus::Silence => format!("{name} hears nothing for many election timeouts"),
         Stimulus::Lapse => format!("{name} waits no more for the leader before"),
         Stimulus::Beat => format!("{name}'s heartbeat is due"),
         Stimulus::Propose => format!("{name} is proposed a command"),

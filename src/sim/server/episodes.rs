@@ -64,7 +64,7 @@ impl Run {
         nemesis.end(&mut self.cluster)?;
         operator.end(&mut self.cluster);
         self.pass(100 * MS)?;
-        self.until("the end of the operator's operator actions", |run| {
+        self.until("the end of the operator's actions", |run| {
             nemesis.act(&mut run.cluster)?;
             operator.act(&mut run.cluster, &mut nemesis)?;
             Ok((operator.is_idle() && run.is_settled()).then_some(()))

@@ -50,7 +50,7 @@ impl Health {
                 let seconds = (silence + 500_000) / 1_000_000;
                 health
                     .warnings
-                    .push(format!("node {id} has been silent for {seconds} s: it is paused, or cut off"));
+                    .push(format!("node {id} has been silent for {seconds} s: it is stalled, or cut off"));
             } else {
                 health.heard.push(id);
             }

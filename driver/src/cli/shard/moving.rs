@@ -135,7 +135,7 @@ pub(super) fn propose(
     if let Some((slot, &bytes)) = largest {
         let pause = BLOCKED_MS + ((bytes.max(256 << 10) * BLOCKED_MS_PER_MIB) >> 20);
         say(format_args!(
-            "longest expected pause: about {pause} ms, for slot {slot} with {}",
+            "longest expected wait: about {pause} ms, for slot {slot} with {}",
             HumanBytes(bytes)
         ));
         if bytes > LARGE && !terms.takes_long_pauses {

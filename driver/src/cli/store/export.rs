@@ -14,12 +14,12 @@ use crate::flags::{Choice, Usage};
 const HELP: &str = "\
 usage: quorate export SNAPSHOT --format rdb|json FILE [--field-deadlines redis|valkey|drop]
 
-Writes the keys and functions of a backup ('quorate snapshot save'), with deadlines: as an RDB file
+Writes the keys and functions of a backup ('quorate snapshot save'), with TTLs: as an RDB file
 that redis-server loads, or as one JSON object per line. Users and sessions are left out. SNAPSHOT and
 FILE may be - for standard input and output.
 
   --field-deadlines redis|valkey|drop  needed for an RDB file if fields of hashes expire: write their
-                                       deadlines for Redis 7.4 and later, for Valkey 9, or not at all
+                                       TTLs for Redis 7.4 and later, for Valkey 9, or not at all
 
 Exit codes: 0 done; 2 a flag or a file cannot be used, also a damaged file; 3 writing failed.
 ";
@@ -86,7 +86,7 @@ pub(super) fn run(parser: Parser) -> Result<(), Failure> {
         // server will load it.
         if dropped > 0 && choice.is_none() {
             return Err(Usage(format!(
-                "{} has {dropped} fields of hashes with deadlines, which Redis and Valkey store in different ways: \
+                "{} has {dropped} fields of hashes with TTLs, which Redis and Valkey store in different ways: \
                  add --field-deadlines redis (7.4 and later), valkey (9 and later) or drop",
                 from.display()
             ))
@@ -97,7 +97,7 @@ pub(super) fn run(parser: Parser) -> Result<(), Failure> {
     let report = if output.is_file() { say } else { complain };
     output.commit()?;
     if dropped > 0 {
-        report(format!("left out: the deadlines of {dropped} fields"));
+        report(format!("left out: the TTLs of {dropped} fields"));
     }
     report(format!("exported {keys} keys to {}", to.display()));
     Ok(())

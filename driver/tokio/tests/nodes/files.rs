@@ -8,7 +8,7 @@ use quorate_tokio::{Failure, Files, Tcp, memory, spawn};
 use crate::store::{Command, Node, append, config, value};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_was_shut_down_starts_again_at_once_and_catches_up() {
+async fn node_restarts_immediately_after_shutdown_and_catches_up() {
     let root = tempfile::tempdir().unwrap();
     let mut transports = Vec::new();
     for _ in 0..3 {
@@ -44,7 +44,7 @@ fn alone(id: u64, directory: &Path) -> Node {
 }
 
 #[tokio::test]
-async fn the_directory_of_another_node_halts_this_one_with_the_reason() {
+async fn node_halts_when_started_on_another_nodes_directory() {
     let directory = tempfile::tempdir().unwrap();
     let first = alone(1, directory.path());
     first.write(append("a")).await.unwrap();

@@ -50,7 +50,7 @@ async fn a_thousand_concurrent_writes_run_once_each_although_the_leader_stops() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_shutdown_hands_over_without_an_election_timeout_and_closes_the_session() {
+async fn shutdown_transfers_leadership_and_closes_the_session() {
     let (_site, mut nodes) = Site::of(3);
     let old = nodes.remove(leader(&nodes).await);
     old.write(append("a")).await.unwrap();
@@ -77,7 +77,7 @@ async fn a_node_stops_when_its_last_handle_is_dropped() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_a_majority_a_write_is_not_done_and_the_local_state_stays_readable() {
+async fn write_fails_without_a_majority_but_local_state_stays_readable() {
     let (site, nodes) = Site::of(3);
     nodes[0].write(append("a")).await.unwrap();
     assert_eq!(nodes[0].inspect(|store| store.values.len()).await, Ok(1));
@@ -92,7 +92,7 @@ async fn without_a_majority_a_write_is_not_done_and_the_local_state_stays_readab
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_remote_client_repeats_a_number_at_another_node() {
+async fn write_once_deduplicates_a_retry_sent_to_another_node() {
     let (_site, nodes) = Site::of(3);
     let session = nodes[0].open_session().await.unwrap();
     for node in &nodes {
@@ -112,7 +112,7 @@ async fn a_remote_client_repeats_a_number_at_another_node() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_node_replaces_the_leader() {
+async fn membership_changes_replace_the_leader_with_a_new_node() {
     let (site, nodes) = Site::of(3);
     nodes[0].write(append(&"a".repeat(20_000))).await.unwrap();
     let position = leader(&nodes).await;
@@ -135,7 +135,7 @@ async fn a_new_node_replaces_the_leader() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_with_an_emptied_disk_is_told_what_to_do_and_that_works() {
+async fn node_with_wiped_disk_halts_and_can_be_removed_and_added_again() {
     let (mut site, nodes) = Site::of(3);
     nodes[2].write(append("a")).await.unwrap();
     nodes[2].shutdown().await.unwrap();
@@ -188,7 +188,7 @@ async fn a_panic_in_apply_is_reported_with_its_message() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_panic_in_a_closure_ends_its_caller_and_not_the_node() {
+async fn panic_in_an_inspect_closure_reaches_the_caller_and_spares_the_node() {
     let (_site, nodes) = Site::of(1);
     let node = nodes[0].clone();
     let caller = tokio::spawn(async move { node.inspect(|store| store.values["missing"].len()).await });
@@ -206,7 +206,7 @@ async fn a_command_that_is_too_long_is_refused_and_later_ones_run() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stranger_that_is_silent_or_sends_garbage_is_disconnected() {
+async fn unknown_peer_that_is_silent_or_sends_garbage_is_disconnected() {
     use quorate_tokio::Transport;
     let (site, nodes) = Site::of(1);
     nodes[0].write(append("a")).await.unwrap();
@@ -222,7 +222,7 @@ async fn a_stranger_that_is_silent_or_sends_garbage_is_disconnected() {
 }
 
 #[tokio::test]
-async fn settings_that_cannot_work_start_nothing() {
+async fn spawn_rejects_invalid_settings() {
     let mut slow = Config::new(1, [(1, "a")]);
     slow.node.raft.heartbeat_interval = 1_000_000;
     for config in [slow, Config::new(0, [(0, "a")]), Config::new(1, [(1, "a"); 0])] {

@@ -79,7 +79,7 @@ async fn transport(id: u64, trusted: &Authority, issuer: &Authority) -> Tls {
 }
 
 #[tokio::test]
-async fn nodes_replicate_over_mutual_tls_and_keep_strangers_out() {
+async fn nodes_replicate_over_mutual_tls_and_reject_untrusted_peers() {
     let (ours, mut transports) = (authority(), Vec::new());
     for id in 1..=3 {
         transports.push(transport(id, &ours, &ours).await);

@@ -37,7 +37,7 @@ fn changed(outcome: &Outcome) -> bool {
 }
 
 #[test]
-pub(super) fn stopping_leader_transfers_and_answers_pending_requests() {
+pub(super) fn stopping_leader_transfers_leadership_and_answers_pending_requests() {
     let mut world = World::running(3);
     let leader = world.leader();
     world.run_for(1_000_000);
@@ -411,7 +411,7 @@ fn learner_removed_by_a_sole_voter_halts_when_it_reconnects() {
 }
 
 #[test]
-pub(super) fn trap_25_messages_from_another_disk_do_not_count() {
+pub(super) fn trap_25_leader_ignores_acknowledgements_from_a_peer_with_the_wrong_disk_id() {
     let mut world = World::running(3);
     let leader = world.leader();
     let [one, other] = [1, 2, 3].into_iter().filter(|id| *id != leader).collect::<Vec<_>>()[..] else {
@@ -432,7 +432,10 @@ pub(super) fn trap_25_messages_from_another_disk_do_not_count() {
 
 #[test]
 fn trap_25_test_fails_if_the_disk_id_check_is_disabled() {
-    crate::planted::assert_fails("stranger-counts", trap_25_messages_from_another_disk_do_not_count);
+    crate::planted::assert_fails(
+        "stranger-counts",
+        trap_25_leader_ignores_acknowledgements_from_a_peer_with_the_wrong_disk_id,
+    );
 }
 
 /// Regression test, found by the simulator (seed 489). A joining node connected to a lost member's new disk

@@ -93,7 +93,7 @@ fn cluster_forms_in_any_start_order_but_only_once_all_founders_are_up() {
 /// Two of the three founders are a majority, but they must not start an election yet. The third founder has not
 /// persisted its disk id, so a crash could still make it forget that id.
 #[test]
-pub(super) fn trap_25_nobody_campaigns_before_every_founder_is_formed() {
+pub(super) fn trap_25_no_election_starts_until_every_founder_has_persisted_its_identity() {
     let mut world = World::new(3);
     (1..=3).for_each(|id| world.start(id));
     world.run_until(10_000_000, |world| world.machines[&3].phase() == Some(Phase::Forming));

@@ -23,7 +23,7 @@ fn is_served_at_once(one: &mut One) -> bool {
 }
 
 #[test]
-pub(super) fn a_lease_answers_reads_until_it_ends() {
+pub(super) fn leader_serves_reads_immediately_until_its_lease_expires() {
     let mut one = leased();
     one.now += 199_999;
     assert!(is_served_at_once(&mut one));
@@ -36,7 +36,7 @@ pub(super) fn a_lease_answers_reads_until_it_ends() {
 }
 
 #[test]
-pub(super) fn a_lease_is_lost_when_a_transfer_begins_and_does_not_come_back() {
+pub(super) fn leadership_transfer_revokes_the_lease_even_if_the_transfer_fails() {
     let mut one = leased();
     one.step(Event::Transfer { transfer: 7, to: Some(N2) });
     assert!(!is_served_at_once(&mut one));
@@ -53,7 +53,7 @@ pub(super) fn a_lease_is_lost_when_a_transfer_begins_and_does_not_come_back() {
 }
 
 #[test]
-pub(super) fn a_lease_is_lost_when_another_majority_decides() {
+pub(super) fn membership_change_revokes_the_read_lease() {
     let mut one = leased();
     one.step(change(vec![add(N4)]));
     assert!(!is_served_at_once(&mut one));
@@ -84,7 +84,7 @@ fn voter_grants_only_leases_shorter_than_its_election_timeout() {
 /// Node 1 has a longer election timeout than the others, and a lease that fits only its own timeout. This
 /// happens while settings are changed node by node.
 #[test]
-pub(super) fn a_lease_is_safe_whatever_timeouts_the_others_have() {
+pub(super) fn lease_reads_are_not_stale_if_peers_have_shorter_election_timeouts() {
     for seed in 0..50 {
         let mut cluster = Cluster::new(&configuration(&[1, 2, 3], &[]), |id| match id {
             NodeId(1) => Config { lease: Some(250_000), ..Config::new(id, seed) },

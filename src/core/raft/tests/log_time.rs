@@ -55,7 +55,7 @@ pub(super) fn vote_carries_the_last_log_time_and_its_age() {
 /// Followers must learn the time from a leader's first entries, because the leader may fail before it sends a
 /// heartbeat.
 #[test]
-pub(super) fn the_first_entries_of_a_leader_tell_its_time() {
+pub(super) fn follower_learns_the_log_time_from_a_new_leaders_first_entries() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     one.raft.settle_offset(1, 0);
     let told = |term, previous, index, time| {
@@ -76,7 +76,7 @@ pub(super) fn the_first_entries_of_a_leader_tell_its_time() {
 }
 
 #[test]
-pub(super) fn a_new_leader_goes_on_from_the_latest_time_that_was_heard() {
+pub(super) fn new_leader_resumes_log_time_from_the_latest_time_its_voters_report() {
     let elected = |votes: &[(Millis, Micros)]| {
         let mut one = One::of(&[1, 2, 3, 4, 5], &[], 0, &[]);
         one.raft.settle_offset(1, 0);
@@ -124,7 +124,7 @@ fn log_time_advances_by_the_uptime_after_a_restart_with_slow_wall_clocks() {
 }
 
 #[test]
-pub(super) fn a_read_is_judged_by_the_time_of_its_round() {
+pub(super) fn read_uses_the_log_time_at_which_its_heartbeat_round_was_sent() {
     let mut one = steady();
     one.now += 7_000;
     let out = one.step(Event::Read { read: 1 });
@@ -143,7 +143,7 @@ pub(super) fn a_read_is_judged_by_the_time_of_its_round() {
 /// An uncommitted command such as PERSIST may extend a key's TTL. Until it commits, reads must not use a later
 /// time than that command's, or they could see the key expire and then reappear.
 #[test]
-pub(super) fn pending_prolongation_bounds_the_read_time() {
+pub(super) fn read_time_does_not_pass_an_uncommitted_ttl_extension() {
     let mut one = steady();
     one.raft.set_prolongs(|data| data == b"persist");
     one.step(Event::Propose { proposal: 1, data: Bytes::from_static(b"set") });
@@ -186,7 +186,7 @@ fn only_a_backward_clock_correction_holds_back_the_read_time_until_committed() {
 /// The commit index can advance between the arrival of a read and the sending of its heartbeat round. The read
 /// must use the later index, which matches its time.
 #[test]
-pub(super) fn the_time_of_a_read_belongs_to_the_commit_index_of_its_round() {
+pub(super) fn read_uses_the_commit_index_at_which_its_heartbeat_round_was_sent() {
     let mut one = steady();
     one.step(Event::Propose { proposal: 1, data: Bytes::new() });
     one.sync();

@@ -67,7 +67,7 @@ fn with_uncommitted(founders: &[u64], changed: &Configuration) -> One {
 }
 
 #[test]
-pub(super) fn trap_15_no_change_before_an_entry_of_the_own_term_is_committed() {
+pub(super) fn trap_15_leader_refuses_membership_changes_until_it_commits_in_its_term() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     one.lead();
     assert_eq!(answer(&one.step(change(vec![add(N4)]))), Err(Refusal::Change(ChangeRefused::TooEarly)));
@@ -76,7 +76,7 @@ pub(super) fn trap_15_no_change_before_an_entry_of_the_own_term_is_committed() {
 }
 
 #[test]
-pub(super) fn trap_15_one_change_at_a_time() {
+pub(super) fn trap_15_leader_allows_only_one_membership_change_at_a_time() {
     let mut one = leader(&[1, 2, 3], &[]);
     assert_eq!(answer(&one.step(change(vec![add(N4)]))), Ok(3));
     let under_way = |index| Err(Refusal::Change(ChangeRefused::UnderWay { index }));
@@ -106,7 +106,7 @@ fn follower_refuses_membership_changes_and_leadership_transfers() {
 }
 
 #[test]
-pub(super) fn trap_16_a_new_member_gets_the_log_from_where_it_is_appended() {
+pub(super) fn trap_16_leader_replicates_to_a_new_member_before_the_change_commits() {
     let mut one = leader(&[1, 2, 3], &[]);
     let out = sent(&one.step(change(vec![add(N4)])));
     assert!(out.iter().any(|(to, message)| *to == N4 && matches!(message, Message::Append { .. })));
@@ -123,7 +123,7 @@ pub(super) fn trap_16_snapshot_has_the_committed_configuration() {
 }
 
 #[test]
-pub(super) fn trap_17_a_new_leader_leaves_the_joint_configuration_that_it_finds() {
+pub(super) fn trap_17_new_leader_completes_an_inherited_joint_configuration_change() {
     let mut joint = configuration(&[1, 2, 3], &[4]);
     joint.voters = [1, 2, 4].map(NodeId).into();
     joint.outgoing = [1, 2, 3].map(NodeId).into();
@@ -186,7 +186,7 @@ pub(super) fn trap_18_new_configuration_rechecks_pending_reads() {
 }
 
 #[test]
-pub(super) fn trap_18_outgoing_voter_is_no_transfer_target() {
+pub(super) fn trap_18_leadership_cannot_be_transferred_to_an_outgoing_voter() {
     let mut one = leader(&[1, 2, 3], &[4]);
     let steps = vec![MemberChange::Promote(N4), MemberChange::Remove(N3)];
     one.step(change(steps));
@@ -198,7 +198,7 @@ pub(super) fn trap_18_outgoing_voter_is_no_transfer_target() {
 }
 
 #[test]
-pub(super) fn trap_19_a_removed_node_campaigns_while_its_removal_may_be_undone() {
+pub(super) fn trap_19_removed_node_still_campaigns_while_its_removal_is_uncommitted() {
     let mut one = with_uncommitted(&[1, 2, 3], &configuration(&[2, 3], &[]));
     let out = sent(&one.pass(2 * ET));
     assert_eq!(out.iter().map(|(to, _)| *to).collect::<Vec<_>>(), [N2, N3]);
@@ -210,7 +210,7 @@ pub(super) fn trap_19_a_removed_node_campaigns_while_its_removal_may_be_undone()
 }
 
 #[test]
-pub(super) fn trap_19_a_node_whose_removal_is_committed_campaigns_for_nothing() {
+pub(super) fn trap_19_node_does_not_campaign_once_its_removal_is_committed() {
     let mut one = with_uncommitted(&[1, 2, 3], &configuration(&[2, 3], &[]));
     assert!(!one.raft.is_removed());
     one.receive(2, Message::Append { term: 1, previous: at(1, 2), entries: Entries::empty(), commit: 2 });
@@ -238,7 +238,7 @@ fn readded_node_ignores_its_earlier_removal() {
 /// The leader dies after the node has received its removal, but before the node receives the entry that adds it
 /// again.
 #[test]
-pub(super) fn trap_19_a_node_that_was_added_again_is_not_removed_because_its_leader_died() {
+pub(super) fn trap_19_removal_is_not_final_until_the_node_has_caught_up_with_the_leader() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
     let removal =
         Entry { kind: EntryKind::Configuration, data: configuration(&[2, 3], &[]).to_cbor(), ..entry(2, 1) };
@@ -273,7 +273,7 @@ fn a_node_that_starts_with_its_removal_committed_waits_to_be_added_again() {
 /// Regression test, found by the simulator: a node with a new disk was catching up on old entries, in which its
 /// previous disk was the only voter. It lost contact with the leader at that point, and elected itself.
 #[test]
-pub(super) fn trap_25_a_fresh_disk_has_no_vote_of_its_predecessors() {
+pub(super) fn trap_25_node_with_a_new_disk_does_not_inherit_its_old_disks_voter_status() {
     let history = |disk, length| {
         let alone = configuration(&[1], &[]);
         let mut again = configuration(&[1, 2], &[]);
@@ -307,7 +307,7 @@ pub(super) fn trap_25_a_fresh_disk_has_no_vote_of_its_predecessors() {
 }
 
 #[test]
-pub(super) fn trap_19_a_leader_that_removes_itself_leads_on_without_its_own_vote_and_hands_over() {
+pub(super) fn trap_19_leader_commits_its_own_removal_without_its_vote_then_hands_over() {
     let mut one = leader(&[1, 2, 3], &[]);
     assert_eq!(answer(&one.step(change(vec![MemberChange::Remove(ME)]))), Ok(3));
     one.sync();
@@ -338,7 +338,7 @@ fn removed_leader_steps_down_even_if_the_leadership_transfer_times_out() {
 }
 
 #[test]
-pub(super) fn removed_node_learns_of_the_commit() {
+pub(super) fn leader_tells_a_removed_node_that_its_removal_is_committed() {
     let mut one = leader(&[1, 2, 3], &[]);
     one.step(change(vec![MemberChange::Remove(N3)]));
     one.sync();
@@ -349,7 +349,7 @@ pub(super) fn removed_node_learns_of_the_commit() {
 }
 
 #[test]
-pub(super) fn trap_20_a_change_that_could_never_commit_is_refused_unless_forced() {
+pub(super) fn trap_20_membership_change_that_loses_the_quorum_is_refused_unless_forced() {
     let mut one = leader(&[1, 2, 3], &[]);
     one.now += ET;
     one.receive(2, Message::AppendAccepted { term: 1, matched: 2 });
@@ -412,7 +412,7 @@ pub(super) fn promotion_needs_a_caught_up_learner_and_reports_its_lag() {
 }
 
 #[test]
-pub(super) fn leadership_is_handed_over_when_the_successor_has_the_whole_log() {
+pub(super) fn leader_sends_timeout_now_only_once_the_target_has_the_whole_log() {
     let mut one = leader(&[1, 2, 3], &[]);
     one.step(Event::Propose { proposal: 1, data: Bytes::new() });
     let out = one.step(Event::Transfer { transfer: 7, to: Some(N3) });
@@ -428,7 +428,7 @@ pub(super) fn leadership_is_handed_over_when_the_successor_has_the_whole_log() {
 }
 
 #[test]
-pub(super) fn a_transfer_that_takes_an_election_timeout_is_given_up() {
+pub(super) fn leadership_transfer_is_aborted_after_an_election_timeout() {
     let mut one = leader(&[1, 2, 3], &[]);
     one.step(Event::Transfer { transfer: 7, to: None });
     let mut ended = vec![];
@@ -470,7 +470,7 @@ fn leadership_transfer_that_cannot_succeed_is_refused_immediately() {
 }
 
 #[test]
-pub(super) fn transfer_target_campaigns_at_once_and_overrides_stickiness() {
+pub(super) fn transfer_target_campaigns_at_once_and_gets_votes_despite_a_live_leader() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
     one.receive(2, append(1, at(0, 1), &[], 1));
     assert_eq!(sent(&one.receive(3, Message::TimeoutNow { term: 1 })), [], "n3 does not lead");
@@ -492,7 +492,7 @@ pub(super) fn learner_ignores_timeout_now() {
 }
 
 #[test]
-pub(super) fn a_follower_asks_the_leader_from_where_it_may_read() {
+pub(super) fn follower_sends_one_read_index_request_for_a_batch_of_reads() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
     one.receive(2, append(1, at(0, 1), &[], 1));
     one.batch(vec![Event::Read { read: 5 }, Event::Read { read: 6 }]);
@@ -504,7 +504,7 @@ pub(super) fn a_follower_asks_the_leader_from_where_it_may_read() {
 }
 
 #[test]
-pub(super) fn trap_21_reply_for_an_earlier_incarnation_is_ignored() {
+pub(super) fn trap_21_follower_ignores_a_read_index_reply_from_before_its_restart() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
     one.receive(2, append(1, at(0, 1), &[], 1));
     one.step(Event::Read { read: 5 });
@@ -513,7 +513,7 @@ pub(super) fn trap_21_reply_for_an_earlier_incarnation_is_ignored() {
 }
 
 #[test]
-pub(super) fn trap_21_a_query_whose_leader_is_gone_is_aborted() {
+pub(super) fn trap_21_follower_aborts_pending_reads_when_it_loses_its_leader() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
     one.receive(2, append(1, at(0, 1), &[], 1));
     one.step(Event::Read { read: 5 });

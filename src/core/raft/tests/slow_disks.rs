@@ -92,7 +92,7 @@ fn elections(voters: &[u64], change: fn(&mut Config), latency: fn(NodeId) -> Mic
 }
 
 #[test]
-pub(super) fn a_single_node_whose_disk_is_slower_than_an_election_timeout_leads() {
+pub(super) fn single_node_becomes_leader_even_if_fsync_exceeds_the_election_timeout() {
     assert!(elections(&[1], |_| {}, |_| 2 * ET).iter().all(|&at| at <= 3));
     assert!(elections(&[1], |_| {}, |_| 9 * ET).iter().all(|&at| at <= 10));
 }
@@ -100,7 +100,7 @@ pub(super) fn a_single_node_whose_disk_is_slower_than_an_election_timeout_leads(
 /// An election takes one fsync at the candidate, and up to two at a voter, whose disk may still be busy
 /// persisting the new term.
 #[test]
-pub(super) fn nodes_whose_disks_take_an_election_timeout_elect() {
+pub(super) fn cluster_elects_a_leader_even_if_fsync_takes_an_election_timeout() {
     for voters in [&[1, 2, 3][..], &[1, 2, 3, 4, 5]] {
         let slowest = |latency| *elections(voters, |_| {}, latency).last().unwrap();
         assert!(slowest(|_| ET / 2) <= 3);

@@ -383,7 +383,10 @@ fn snapshot_older_than_the_in_memory_log_still_compacts_the_log_on_disk() {
 #[test]
 fn snapshot_transfer_tests_detect_each_planted_bug() {
     let tests: [(&str, fn()); 4] = [
-        ("newer-snapshot-ends-a-transfer", snapshot_transfer_completes_while_the_leader_keeps_taking_snapshots),
+        (
+            "newer-snapshot-ends-a-transfer",
+            snapshot_transfer_completes_while_the_leader_keeps_taking_snapshots,
+        ),
         ("log-behind-a-transfer-goes", leader_keeps_the_entries_that_follow_a_snapshot_it_is_sending),
         (
             "refused-snapshot-is-sent-at-once",

@@ -8,7 +8,7 @@ use super::cluster::{WALL, configuration};
 use super::one::*;
 
 #[test]
-pub(super) fn trap_01_a_vote_leaves_only_when_it_is_on_disk() {
+pub(super) fn trap_01_vote_reply_is_sent_only_after_the_vote_is_persisted() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     one.now = ET;
     let out = one.receive(2, Message::Vote { term: 1, last: at(0, 1), transfer: false });
@@ -32,7 +32,7 @@ pub(super) fn trap_01_a_vote_leaves_only_when_it_is_on_disk() {
 }
 
 #[test]
-pub(super) fn trap_01_a_candidate_asks_and_counts_itself_only_when_its_vote_is_on_disk() {
+pub(super) fn trap_01_candidate_persists_its_own_vote_before_requesting_votes_or_winning() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     one.pass(2 * ET);
     let out = one.receive(2, Message::PreVoteReply { term: 1, granted: true });
@@ -46,7 +46,7 @@ pub(super) fn trap_01_a_candidate_asks_and_counts_itself_only_when_its_vote_is_o
 }
 
 #[test]
-pub(super) fn trap_01_earlier_write_does_not_release_the_vote() {
+pub(super) fn trap_01_vote_requests_are_not_sent_when_only_an_earlier_write_is_persisted() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
     one.receive(2, append(1, at(0, 1), &[1], 1));
     one.pass(2 * ET);
@@ -57,7 +57,7 @@ pub(super) fn trap_01_earlier_write_does_not_release_the_vote() {
 }
 
 #[test]
-pub(super) fn trap_01_a_single_node_leads_and_commits_only_after_its_own_disk() {
+pub(super) fn trap_01_single_node_becomes_leader_and_commits_only_after_its_fsync() {
     let mut one = One::of(&[1], &[], 0, &[]);
     one.pass(2 * ET);
     assert_eq!(one.raft.status().role, Role::Candidate);
@@ -68,7 +68,7 @@ pub(super) fn trap_01_a_single_node_leads_and_commits_only_after_its_own_disk() 
 }
 
 #[test]
-pub(super) fn trap_01_an_acknowledgement_waits_for_the_term_too() {
+pub(super) fn trap_01_follower_acknowledges_an_append_only_after_persisting_the_new_term() {
     // The entries are already on disk, but the new term is not, so the follower must not reply yet.
     let mut one = One::of(&[1, 2, 3], &[], 1, &[1]);
     let out = one.receive(2, append(2, at(1, 2), &[], 0));
@@ -81,7 +81,7 @@ pub(super) fn trap_01_an_acknowledgement_waits_for_the_term_too() {
 }
 
 #[test]
-pub(super) fn trap_02_a_learner_votes_when_asked_and_never_asks() {
+pub(super) fn trap_02_learner_grants_votes_but_never_campaigns() {
     let mut one = One::of(&[2, 3], &[1], 0, &[]);
     assert_eq!(sent(&one.pass(2 * ET)), []);
     assert_eq!(one.raft.status().role, Role::Follower);
@@ -143,7 +143,7 @@ pub(super) fn trap_05_no_campaign_while_a_snapshot_is_being_installed() {
 }
 
 #[test]
-pub(super) fn trap_06_stickiness_survives_a_restart() {
+pub(super) fn trap_06_restarted_node_grants_no_votes_for_one_election_timeout() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
     one.now = ET - 1;
     let out = one.receive(2, Message::PreVote { term: 2, last: at(9, 9) });
@@ -183,7 +183,7 @@ pub(super) fn trap_07_leader_without_a_majority_steps_down() {
 }
 
 #[test]
-pub(super) fn trap_07_the_time_in_which_a_leader_was_held_up_is_not_the_others_silence() {
+pub(super) fn trap_07_check_quorum_does_not_count_time_in_which_the_leader_was_stalled() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     one.lead();
     one.pass(50_000);
@@ -198,7 +198,7 @@ pub(super) fn trap_07_the_time_in_which_a_leader_was_held_up_is_not_the_others_s
 }
 
 #[test]
-pub(super) fn trap_08_the_election_timeout_is_drawn_anew_for_each_campaign() {
+pub(super) fn trap_08_election_timeout_is_randomized_again_for_each_campaign() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     let mut draws = vec![];
     for _ in 0..8 {
@@ -215,7 +215,7 @@ pub(super) fn trap_08_the_election_timeout_is_drawn_anew_for_each_campaign() {
 }
 
 #[test]
-pub(super) fn trap_08_the_election_timeout_is_drawn_anew_for_each_leader() {
+pub(super) fn trap_08_election_timeout_is_randomized_again_for_each_new_leader() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     let mut draws = vec![];
     for term in 1..=8 {
@@ -233,7 +233,7 @@ pub(super) fn trap_08_the_election_timeout_is_drawn_anew_for_each_leader() {
 }
 
 #[test]
-pub(super) fn trap_09_only_an_entry_of_the_own_term_commits_by_counting() {
+pub(super) fn trap_09_leader_commits_by_counting_replicas_only_in_its_current_term() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[1]);
     one.lead();
     one.receive(2, Message::AppendAccepted { term: 2, matched: 2 });
@@ -268,7 +268,7 @@ pub(super) fn trap_10_heartbeat_commit_is_capped_by_the_match_index() {
 }
 
 #[test]
-pub(super) fn trap_10_a_heartbeat_past_the_log_is_a_disk_that_forgot() {
+pub(super) fn trap_10_follower_halts_if_a_heartbeat_commits_beyond_its_log() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
     let out = one.receive(2, Message::Heartbeat { term: 1, round: 1, commit: 5 });
     assert!(out.contains(&Action::Halt(Fault::CommitBeyondLog { leader: N2, commit: 5, last: 1 })));
@@ -285,7 +285,7 @@ pub(super) fn trap_11_only_conflicting_entries_are_truncated() {
 }
 
 #[test]
-pub(super) fn trap_11_a_conflict_with_what_is_committed_is_a_fault() {
+pub(super) fn trap_11_follower_halts_if_an_append_conflicts_with_a_committed_entry() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[1, 1]);
     one.receive(2, append(1, at(1, 3), &[], 3));
     let fault = Fault::CommittedConflict { leader: N3, ours: at(1, 3), theirs: at(2, 3) };
@@ -307,7 +307,7 @@ pub(super) fn trap_11_a_conflict_with_what_is_committed_is_a_fault() {
 /// The follower's conflicting entry may have a later timestamp than the leader's next entry. The follower must
 /// still answer with a rejection, instead of ignoring the append as invalid.
 #[test]
-pub(super) fn trap_11_a_conflict_is_refused_whatever_its_clock() {
+pub(super) fn trap_11_conflicting_append_is_rejected_regardless_of_its_timestamps() {
     let stamped =
         |index, term, ms| Entry { stamp: Stamp { unix_ms: ms, cluster_ms: ms }, ..entry(index, term) };
     for ms in [500, 700, 900] {
@@ -343,7 +343,7 @@ pub(super) fn trap_12_stale_rejection_is_ignored() {
 }
 
 #[test]
-pub(super) fn trap_13_a_write_that_a_truncation_overtook_acknowledges_nothing_past_it() {
+pub(super) fn trap_13_fsync_of_truncated_entries_does_not_acknowledge_their_replacements() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
     one.receive(2, append(1, at(0, 1), &[1, 1], 1));
     one.receive(3, Message::Heartbeat { term: 2, round: 1, commit: 0 });
@@ -357,7 +357,7 @@ pub(super) fn trap_13_a_write_that_a_truncation_overtook_acknowledges_nothing_pa
 }
 
 #[test]
-pub(super) fn trap_14_a_lagging_commit_index_is_tolerated() {
+pub(super) fn trap_14_recovered_commit_index_is_clamped_between_snapshot_and_log_end() {
     let recovered = |commit| Recovered {
         disk: DiskId(1),
         life: 1,
@@ -373,7 +373,7 @@ pub(super) fn trap_14_a_lagging_commit_index_is_tolerated() {
 }
 
 #[test]
-pub(super) fn trap_16_a_cut_restores_the_earlier_configuration() {
+pub(super) fn trap_16_log_truncation_restores_the_previous_configuration() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
     let grown = configuration(&[1, 2, 3, 4], &[]);
     let change = Entry { kind: EntryKind::Configuration, data: grown.to_cbor(), ..entry(2, 1) };
@@ -415,7 +415,7 @@ pub(super) fn trap_21_reads_pending_at_a_role_change_are_aborted() {
 }
 
 #[test]
-pub(super) fn trap_22_a_snapshot_at_or_below_the_commit_index_is_not_needed() {
+pub(super) fn trap_22_follower_skips_a_snapshot_that_its_log_already_covers() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[1, 1, 1]);
     one.receive(2, append(1, at(1, 4), &[], 3));
     let snapshot = meta(at(1, 3), &[1, 2, 3]);
@@ -437,7 +437,7 @@ pub(super) fn trap_22_a_snapshot_at_or_below_the_commit_index_is_not_needed() {
 }
 
 #[test]
-pub(super) fn trap_22_a_snapshot_without_this_node_is_installed_and_means_no_removal() {
+pub(super) fn trap_22_node_installs_a_snapshot_that_omits_it_without_being_removed() {
     // Rejecting a snapshot whose configuration lacks this node could deadlock the cluster. Suppose that the
     // sole voter, node 2, adds this node as a voter in one change. The change commits only with this node's
     // acknowledgement, and no snapshot can list this node before the change is committed.
@@ -460,7 +460,7 @@ fn added(index: LogIndex, term: Term) -> Entries {
 }
 
 #[test]
-pub(super) fn trap_22_a_snapshot_replaces_a_log_that_lacks_it() {
+pub(super) fn trap_22_snapshot_replaces_a_conflicting_log_and_is_acked_after_fsync() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[1, 1]);
     let snapshot = meta(at(2, 3), &[1, 2, 3]);
     installing(&mut one, 2, &snapshot);
@@ -480,7 +480,7 @@ pub(super) fn trap_22_a_snapshot_replaces_a_log_that_lacks_it() {
 }
 
 #[test]
-pub(super) fn trap_22_a_log_that_caught_up_meanwhile_keeps_its_suffix() {
+pub(super) fn trap_22_installing_a_snapshot_keeps_the_matching_entries_after_it() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
     let snapshot = meta(at(1, 3), &[1, 2, 3]);
     installing(&mut one, 1, &snapshot);
@@ -500,7 +500,7 @@ pub(super) fn trap_22_a_log_that_caught_up_meanwhile_keeps_its_suffix() {
 }
 
 #[test]
-pub(super) fn trap_22_a_second_snapshot_during_the_first() {
+pub(super) fn trap_22_newer_snapshot_replaces_a_download_but_not_a_running_installation() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
     let (first, second) = (meta(at(1, 5), &[1, 2, 3]), meta(at(1, 9), &[1, 2, 3]));
     one.receive(2, chunk(1, &first, 0, b"ab"));
@@ -518,7 +518,7 @@ pub(super) fn trap_22_a_second_snapshot_during_the_first() {
 }
 
 #[test]
-pub(super) fn trap_22_chunks_are_taken_in_order() {
+pub(super) fn trap_22_follower_accepts_snapshot_chunks_only_in_order() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
     let snapshot = meta(at(1, 5), &[1, 2, 3]);
     let reply = |offset| {
@@ -534,7 +534,7 @@ pub(super) fn trap_22_chunks_are_taken_in_order() {
 }
 
 #[test]
-pub(super) fn trap_24_snapshot_is_of_an_applied_index_and_taken_once() {
+pub(super) fn trap_24_core_ignores_a_stale_snapshot_and_halts_on_an_unapplied_index() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[1, 1, 1]);
     one.receive(2, append(1, at(1, 4), &[], 3));
     let out = one.step(Event::Snapshotted { snapshot: Box::new(meta(at(1, 3), &[1, 2, 3])) });
@@ -546,7 +546,7 @@ pub(super) fn trap_24_snapshot_is_of_an_applied_index_and_taken_once() {
 }
 
 #[test]
-pub(super) fn trap_22_entries_before_a_switch_are_a_separate_write() {
+pub(super) fn trap_22_appended_entries_are_persisted_separately_before_a_snapshot_switch() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
     let snapshot = meta(at(1, 3), &[1, 2, 3]);
     installing(&mut one, 1, &snapshot);
@@ -561,7 +561,7 @@ pub(super) fn trap_22_entries_before_a_switch_are_a_separate_write() {
 }
 
 #[test]
-pub(super) fn trap_22_a_new_leader_needs_nobodys_snapshot() {
+pub(super) fn trap_22_new_leader_discards_a_snapshot_it_was_receiving() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     let snapshot = meta(at(0, 9), &[1, 2, 3]);
     one.receive(2, chunk(0, &snapshot, 0, b"ab"));
@@ -583,7 +583,7 @@ pub(super) fn trap_22_a_new_leader_needs_nobodys_snapshot() {
 }
 
 #[test]
-pub(super) fn trap_21_an_answer_to_a_round_that_never_left_confirms_nothing() {
+pub(super) fn trap_21_reply_to_a_heartbeat_round_that_was_never_sent_confirms_no_read() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     one.lead();
     one.receive(2, Message::AppendAccepted { term: 1, matched: 2 });
@@ -595,7 +595,7 @@ pub(super) fn trap_21_an_answer_to_a_round_that_never_left_confirms_nothing() {
 /// A node leads term 1, sends heartbeat round 1, and later leads term 2. The old heartbeat is delivered only
 /// then, so the reply carries term 2. That reply must not confirm round 1 of term 2, which was sent later.
 #[test]
-pub(super) fn trap_21_an_answer_to_a_heartbeat_of_an_earlier_term_confirms_no_round_of_this_one() {
+pub(super) fn trap_21_reply_to_a_heartbeat_from_an_earlier_term_confirms_no_read() {
     let mut follower = One::of(&[1, 2, 3], &[], 2, &[1]);
     let answers = sent(&follower.receive(2, Message::Heartbeat { term: 1, round: 1, commit: 1 }));
     let [(N2, answer)] = &answers[..] else { panic!("{answers:?}") };

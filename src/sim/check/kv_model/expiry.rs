@@ -24,7 +24,7 @@ pub(super) struct Until {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Deadline {
     /// The key expires at this log time, in milliseconds.
-    TtlChange(i64),
+    LogTime(i64),
     /// The key expires at this Unix time, in milliseconds. Unix time is log time plus an offset.
     Date(i64),
 }
@@ -199,7 +199,7 @@ impl Until {
             return Ok(Deadline::Date(self.ms));
         }
         let base = if self.is_relative { keys.now() } else { 0 };
-        self.ms.checked_add(base).map(Deadline::TtlChange).ok_or_else(|| self.error())
+        self.ms.checked_add(base).map(Deadline::LogTime).ok_or_else(|| self.error())
     }
 }
 

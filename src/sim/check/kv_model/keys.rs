@@ -48,7 +48,7 @@ impl Keys<'_> {
     /// Converts an expiry time to log time.
     pub(super) fn ends_at(&self, deadline: Deadline) -> i64 {
         match deadline {
-            Deadline::TtlChange(ms) => ms,
+            Deadline::LogTime(ms) => ms,
             Deadline::Date(ms) => ms.saturating_sub(self.offset.unwrap_or(0)),
         }
     }

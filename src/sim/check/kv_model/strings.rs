@@ -149,8 +149,8 @@ impl<'a> Options<'a> {
 
 fn msetex<'a>(number_of_keys: &Bytes, rest: &'a [Bytes]) -> Result<MSetEx<'a>, Refusal> {
     let keys = number(number_of_keys).filter(|keys| (1..=i64::from(i32::MAX)).contains(keys));
-    let argv = 2 * keys.ok_or("ERR invalid numkeys value")? as usize;
-    let (pairs, options) = rest.split_at_checked(argv).ok_or("ERR wrong number of key-value pairs")?;
+    let pair_args = 2 * keys.ok_or("ERR invalid numkeys value")? as usize;
+    let (pairs, options) = rest.split_at_checked(pair_args).ok_or("ERR wrong number of key-value pairs")?;
     let options = Options::of(options)?;
     if options.get || options.condition.is_some_and(|condition| condition.operand().is_some()) {
         return Err(SYNTAX.into());

@@ -495,9 +495,9 @@ impl Connection {
 
     /// Completes the command `number` with its final outcome, and stores the reply in the queue.
     ///
-    /// If the node refused a write or a WATCH, the rest of the pipeline is refused too. If a read failed, only
-    /// the writes that have already arrived are affected (see `Refusals::read_up_to`). An outcome for a command
-    /// that is not pending is ignored.
+    /// If the node refused a write or a WATCH, the rest of the pipeline is refused too. If a read failed, the
+    /// refusal begins at the next write that has already arrived (see `Refusals::read_up_to`). An outcome for a
+    /// command that is not pending is ignored.
     pub(super) fn on_reply(&mut self, number: u64, mut outcome: Outcome, step: &Step<'_>) {
         let Some(waiting) = self.queue.waiting(number) else { return };
         let continuation =

@@ -59,7 +59,7 @@ pub(super) fn take_scripts(store: &mut KvStore, scripts: &Scripts) -> Receipt {
     Ok(None)
 }
 
-/// Handles one chunk of migrating keys (SHARD PIECE), and records the progress in `table`.
+/// Handles one chunk of migrating keys (`SHARD PIECE`), and records the progress in `table`.
 ///
 /// The chunk is accepted only if it is at the target's cursor. Otherwise the reply tells the source where to
 /// continue. A chunk of a migration that has already ended is ignored, because clients may have changed the

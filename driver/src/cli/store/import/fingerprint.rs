@@ -152,9 +152,9 @@ pub(super) fn difference(
         Type::Stream if theirs.extras != ours.extras => {
             "has other pending entries, groups or last ids".into()
         }
-        _ if theirs.extras != ours.extras => "has other deadlines of fields".into(),
+        _ if theirs.extras != ours.extras => "has other expiry times of fields".into(),
         _ if their_end.abs_diff(our_end) > slack => {
-            other("another deadline", &|it| it.expires_at.map_or("none".into(), |at| at.to_string()))
+            other("another expiry time", &|it| it.expires_at.map_or("none".into(), |at| at.to_string()))
         }
         _ => return None,
     })

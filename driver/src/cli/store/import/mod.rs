@@ -71,7 +71,7 @@ usage: quorate import FILE [FLAGS]
        quorate import [--follow] redis://[USER:PASSWORD@]HOST:PORT [--partial] [--overwrite] [FLAGS]
 
 Writes strings, lists, sets, sorted sets, hashes and streams to the cluster, with their databases and
-deadlines, and functions. An import can be repeated, and 'quorate verify' checks its result.
+TTLs, and functions. An import can be repeated, and 'quorate verify' checks its result.
 
 FILE is an RDB file (from a running Redis: redis-cli --rdb FILE), an AOF file or directory, JSON as
 'quorate export' writes it, a backup, or - for standard input. All of it is checked before anything is

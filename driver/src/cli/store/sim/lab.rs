@@ -57,7 +57,7 @@ fn run_all(tests: &[&'static LabTest], options: &Options, seeds: u64) -> Vec<Opt
     let mut sums = vec![LabReport::default(); tests.len()];
     let failed: Vec<AtomicBool> = tests.iter().map(|_| AtomicBool::new(false)).collect();
     let order = heaviest_first(tests);
-    let job = |number: u64| (order[(number / seeds) as usize], options.seed + number % seeds);
+    let job = |number: u64| (order[(number / seeds) as usize], options.seed.wrapping_add(number % seeds));
     let count = seeds * tests.len() as u64;
     let bar = bar(count, "runs");
     work(

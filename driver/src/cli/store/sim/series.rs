@@ -22,13 +22,16 @@ pub(super) fn run<E: std::fmt::Display + Send>(
     work(
         options.jobs,
         seeds,
-        |number| scenario(options.seed + number),
+        |number| scenario(options.seed.wrapping_add(number)),
         |number, result| {
             match result {
                 Ok(tally) => sum.merge(&tally),
                 Err(broken) => {
                     failed += 1;
-                    let replay = format!("quorate sim --{flag} --seed {} --seeds 1", options.seed + number);
+                    let replay = format!(
+                        "quorate sim --{flag} --seed {} --seeds 1",
+                        options.seed.wrapping_add(number)
+                    );
                     bar.suspend(|| say(format_args!("{broken}\n  to replay: {replay}")));
                 }
             }

@@ -22,7 +22,7 @@ use crate::time::{Micros, Now};
 
 /// The number of bytes per connection that do not count towards the budget, so that an idle connection is never
 /// evicted. `max-clients` bounds their total.
-const MEMORY_BUDGET: usize = 16 << 10;
+const UNCOUNTED_BYTES: usize = 16 << 10;
 
 /// The interval between two searches for clients that have stopped reading.
 const SEARCH_INTERVAL: Micros = 250_000;
@@ -162,11 +162,11 @@ impl ClientMemory {
     /// and fits. Call [`Connection::wake_at`] afterwards, because a granted reservation needs a step.
     pub fn count(&mut self, connection: &mut Connection) {
         let all =
-            if connection.modes.is_exempt { 0 } else { connection.memory().saturating_sub(MEMORY_BUDGET) };
+            if connection.modes.is_exempt { 0 } else { connection.memory().saturating_sub(UNCOUNTED_BYTES) };
         let owed = match connection.phase {
             _ if all == 0 || connection.reservations.is_none() || !connection.owes_reply() => 0,
             Phase::Open => {
-                (connection.output.memory() + connection.queue.reply_bytes()).saturating_sub(MEMORY_BUDGET)
+                (connection.output.memory() + connection.queue.reply_bytes()).saturating_sub(UNCOUNTED_BYTES)
             }
             Phase::Closing | Phase::Closed => all,
         };
@@ -187,7 +187,7 @@ impl ClientMemory {
         // to writes is used up, lower the output limit of a connection that has unread replies.
         let is_throttled = connection.counted.owed > 0 && self.committed >= self.room();
         connection.output_limit =
-            connection.usual_output_limit().min(if is_throttled { MEMORY_BUDGET } else { usize::MAX });
+            connection.usual_output_limit().min(if is_throttled { UNCOUNTED_BYTES } else { usize::MAX });
         let Connection { reservations: Some(reservations), counted: share, queue, id, modes, client, .. } =
             connection
         else {

@@ -44,29 +44,29 @@ fn typed(entry: Option<Entry<'_>>, kind: Kind) -> Result<Collection<'_>, Command
 /// Defines the collection getters for both `Db` and `DbMut`. This is a macro because the two handles return
 /// borrows with different lifetimes.
 macro_rules! readers {
-    ($ttl_change:lifetime) => {
+    ($lifetime:lifetime) => {
         #[inline]
         pub(crate) fn collection(
             &self,
             key: &[u8],
             kind: Kind,
-        ) -> Result<Collection<$ttl_change>, CommandError> {
+        ) -> Result<Collection<$lifetime>, CommandError> {
             Ok(typed(self.get(key), kind)?.at(self.time()))
         }
 
-        pub(crate) fn list(&self, key: &[u8]) -> Result<ListRef<$ttl_change>, CommandError> {
+        pub(crate) fn list(&self, key: &[u8]) -> Result<ListRef<$lifetime>, CommandError> {
             self.collection(key, Kind::List).map(ListRef)
         }
 
-        pub(crate) fn set(&self, key: &[u8]) -> Result<SetRef<$ttl_change>, CommandError> {
+        pub(crate) fn set(&self, key: &[u8]) -> Result<SetRef<$lifetime>, CommandError> {
             Ok(SetRef(self.collection(key, Kind::Set)?, &self.store.hasher))
         }
 
-        pub(crate) fn sorted_set(&self, key: &[u8]) -> Result<SortedSetRef<$ttl_change>, CommandError> {
+        pub(crate) fn sorted_set(&self, key: &[u8]) -> Result<SortedSetRef<$lifetime>, CommandError> {
             Ok(SortedSetRef(self.collection(key, Kind::SortedSet)?, &self.store.hasher))
         }
 
-        pub(crate) fn hash(&self, key: &[u8]) -> Result<HashRef<$ttl_change>, CommandError> {
+        pub(crate) fn hash(&self, key: &[u8]) -> Result<HashRef<$lifetime>, CommandError> {
             Ok(HashRef(self.collection(key, Kind::Hash)?, &self.store.hasher))
         }
     };

@@ -119,9 +119,9 @@ impl Deadlines {
     /// Returns the earliest expiry time according to the clock `time`, with the hash of its key.
     #[inline]
     pub(crate) fn first(&self, time: Time) -> Option<(Millis, u64)> {
-        let ttl_change = self.first[0];
-        let Some(date) = self.first[1] else { return ttl_change };
-        ttl_change.into_iter().chain(Some(date)).min_by_key(|(deadline, _)| time.end(*deadline))
+        let by_ttl = self.first[0];
+        let Some(date) = self.first[1] else { return by_ttl };
+        by_ttl.into_iter().chain(Some(date)).min_by_key(|(deadline, _)| time.end(*deadline))
     }
 
     /// Returns a random expiry time, with the hash of its key. Different nodes may get different results, even

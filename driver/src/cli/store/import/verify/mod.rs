@@ -28,7 +28,7 @@ usage: quorate verify FILE [FLAGS]
        quorate verify redis://[USER:PASSWORD@]HOST:PORT [FLAGS]
 
 Compares the cluster with a dump, or with a running Redis, Valkey or Redis Cluster: keys, types,
-contents, deadlines, the groups of streams, and functions. It writes nothing, looks again at keys that
+contents, TTLs, the groups of streams, and functions. It writes nothing, looks again at keys that
 differ, and lists those that still do. The source and its flags are as for 'quorate import'.
 
   --ignore-surplus  allow keys and functions that only the cluster has
