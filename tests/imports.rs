@@ -46,7 +46,8 @@ fn walk(folder: &Path, parent: &[String], visit: &mut impl FnMut(&[String], &Pat
     for entry in fs::read_dir(folder).expect("the folder exists") {
         let path = entry.expect("an entry").path();
         let name = path.file_stem().expect("a name").to_string_lossy().into_owned();
-        let module = if name == "mod" { parent.to_vec() } else { [parent, &[name.clone()]].concat() };
+        let module =
+            if name == "mod" { parent.to_vec() } else { [parent, std::slice::from_ref(&name)].concat() };
         if name.ends_with("tests") || (parent.is_empty() && ["lib", "main"].contains(&name.as_str())) {
             continue;
         } else if path.is_dir() {
@@ -115,7 +116,7 @@ fn an_added_import_from_kv_to_gateway_is_reported_as_a_cycle() {
 }
 
 #[test]
-fn grouped_imports_count_only_their_first_segments() {
+fn import_checker_finds_the_top_level_modules_in_a_grouped_use() {
     let code = product_code("use crate::{a::B, c::{D, e}, f,};\nlet x = crate::g::h(1, i); // crate::j");
     assert_eq!(Vec::from_iter(names_after(&code, "crate::")), ["a", "c", "f", "g"]);
 }

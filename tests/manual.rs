@@ -57,7 +57,7 @@ fn anchors(text: &str) -> Vec<String> {
 }
 
 #[test]
-fn every_link_works_on_a_git_host() {
+fn relative_links_in_the_manual_point_to_existing_files() {
     for page in pages().into_iter().chain(front_pages()) {
         let (name, text) = (page.display(), read(&page));
         let defined = definitions(&text);
@@ -77,7 +77,7 @@ fn every_link_works_on_a_git_host() {
 
 /// Rustdoc itself warns of a path in `links.md` that names no item.
 #[test]
-fn every_link_has_a_target_in_rustdoc() {
+fn every_link_in_the_manual_has_a_target_in_rustdoc() {
     let table = definitions(include_str!("../src/docs/links.md"));
     let mut unused = table.clone();
     for page in pages() {
@@ -100,7 +100,7 @@ fn every_link_has_a_target_in_rustdoc() {
 }
 
 #[test]
-fn a_link_to_an_item_opens_the_file_that_defines_it() {
+fn api_links_in_the_manual_point_to_the_defining_source_file() {
     for page in pages() {
         for (label, target) in definitions(&read(&page)) {
             let Some((_, item)) = label.rsplit_once("::") else { continue };
@@ -167,7 +167,7 @@ fn sources(folder: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
-fn the_manual_and_the_comments_use_no_retired_word() {
+fn manual_and_comments_contain_no_banned_words() {
     assert_eq!(retired_word("`Piece` has two pieces").as_deref(), Some("write 'chunk' for 'pieces'"));
     let comments = |path: PathBuf| {
         let text = read(&path);
@@ -183,7 +183,7 @@ fn the_manual_and_the_comments_use_no_retired_word() {
 }
 
 #[test]
-fn no_example_has_a_line_that_only_rustdoc_hides() {
+fn examples_in_the_manual_have_no_hidden_rustdoc_lines() {
     for page in pages() {
         for block in read(&page).split("```").skip(1).step_by(2).filter(|block| block.starts_with("rust")) {
             let hidden = block.lines().find(|line| line.split_whitespace().next() == Some("#"));
@@ -193,7 +193,7 @@ fn no_example_has_a_line_that_only_rustdoc_hides() {
 }
 
 #[test]
-fn the_page_on_exactly_once_shows_the_example_that_ci_runs() {
+fn exactly_once_example_in_the_manual_matches_the_example_file() {
     let example = include_str!("../examples/exactly_once.py");
     assert!(include_str!("../src/docs/using/exactly_once.md").contains(example.trim_end()));
 }

@@ -368,7 +368,7 @@ mod tests {
     /// If the wrapper failed to forward a trait method that has a default, it would silently use the default.
     /// The compiler cannot catch that.
     #[test]
-    fn timed_forwards_optional_trait_methods_to_the_inner_state_machine() {
+    fn timing_wrapper_forwards_optional_methods_to_the_state_machine() {
         let mut timed = Timed::<SleepTimer>::empty(1);
         assert_eq!((timed.next_deadline(), timed.work(b"four")), (Some(7), 4));
         assert_eq!(timed.size(), StateSize { keys: 3, mortal: 2 });
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_are_timed_unless_their_estimated_work_is_small() {
+    fn execution_time_is_not_measured_for_cheap_commands() {
         let mut timed = Timed::<SleepTimer>::empty(1);
         let mut out = Vec::new();
         let mut run = |timed: &mut Timed<SleepTimer>| {

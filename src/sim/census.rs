@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn expected_events_cover_all_faults_partitions_quirks_and_storage_rows() {
+    fn simulator_coverage_checklist_includes_every_kind_of_fault() {
         let expected = expected();
         let has = |prefix: &str| expected.iter().filter(|name| name.starts_with(prefix)).count();
         assert_eq!((has("partition: "), has("quirk: "), has("runs: ")), (7, Quirk::ALL.len(), 5));

@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn when_returns_the_earliest_time_at_which_the_clock_reaches_a_value() {
+    fn simulated_clock_predicts_when_it_will_reach_a_given_time() {
         for drift_ppm in [-500, 0, 1, 200, 333_333] {
             let clock = Clock { origin: 77, drift_ppm, ..Clock::default() };
             for mono in [0, 77, 78, 1_000, 999_999, 123_456_789] {

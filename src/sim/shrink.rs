@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn shrink_skips_passing_runs_and_stops_when_its_callback_returns_false() {
+    fn shrinking_stops_early_if_the_run_passes_or_the_caller_cancels() {
         assert!(shrink(&plan(), || KvWorkload::draw(1), || true).is_none());
         let shrunk = shrink(&plan(), || Picky(KvWorkload::draw(1)), || false).expect("it fails");
         assert_eq!((shrunk.tried, shrunk.plan.nodes), (1, 5));

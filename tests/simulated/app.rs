@@ -82,7 +82,7 @@ fn invalid_app_argument_returns_an_error_and_leaves_the_state_unchanged() {
 }
 
 #[test]
-fn app_rejects_unknown_commands_and_derives_its_level_from_its_commands() {
+fn custom_state_machine_recognizes_only_its_declared_commands() {
     let state = AppState::<Notes>::empty(0);
     assert!(state.understands(&request("FORGET")));
     assert!(!state.understands(b"\x05BURN!"));

@@ -308,7 +308,7 @@ fn users_and_maxmemory_stay_consistent_across_crashes_partitions_and_snapshots()
 }
 
 #[test]
-fn writes_accepted_by_a_node_with_outdated_acl_users_are_not_executed() {
+fn node_with_outdated_acl_users_cannot_execute_writes() {
     with_seeds(0..8, |seed, slot| {
         let sim = formed(Settings::new(seed, 3), slot)?;
         sim.run_for(SECOND)?;

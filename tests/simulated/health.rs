@@ -25,7 +25,7 @@ fn judged(sim: &mut Sim, nodes: &[(NodeId, u64)]) -> Health {
 }
 
 #[test]
-fn follower_health_reports_a_slow_peer_disk_a_lost_leader_and_a_lost_majority() {
+fn follower_health_check_reports_slow_disks_and_unreachable_nodes() {
     let mut slot = None;
     let sim = formed(Settings::new(1, 3), &mut slot).unwrap();
     let leader = sim.leader().unwrap();

@@ -16,7 +16,7 @@ const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/runs.txt");
 const SECONDS: u64 = 20;
 
 #[test]
-fn random_simulations_violate_no_invariant_and_match_the_stored_hashes() {
+fn seeded_simulations_reproduce_their_recorded_trace_hashes() {
     let mut lines = String::new();
     for seed in 1..=12 {
         let report = run(&Plan::draw(seed, None, None, SECONDS), KvWorkload::draw(seed));

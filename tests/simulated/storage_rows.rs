@@ -142,7 +142,7 @@ fn lose_power(sim: &mut Sim, node: NodeId, clients: &mut [Appender]) -> Checked<
 }
 
 #[test]
-fn row_01_torn_log_tail_is_truncated_saved_to_a_file_and_reported() {
+fn row_01_recovery_truncates_a_torn_log_tail_and_keeps_a_copy() {
     let cuts = Cell::new(0);
     with_seeds(1000..1004, |seed, slot| {
         let sim = formed(Settings::new(seed, 3), slot)?;
@@ -225,7 +225,7 @@ fn row_04_failed_fsync_halts_the_node() {
 /// node reads that data, and must write it again before relying on it. The test cuts the power soon after the
 /// restart to check this.
 #[test]
-fn row_05_restart_after_a_failed_fsync_rewrites_data_from_the_page_cache() {
+fn row_05_node_rewrites_unsynced_data_after_a_failed_fsync() {
     let only_cached = Cell::new(0);
     with_seeds(1050..1058, |seed, slot| {
         let sim = formed(tolerant(seed), slot)?;
@@ -527,7 +527,7 @@ fn row_12_node_recovers_when_a_crash_loses_directory_entries() {
 /// The power fails after a snapshot file has been renamed into place, but before the log records the switch to
 /// that snapshot.
 #[test]
-fn row_13_snapshot_file_that_the_log_does_not_reference_is_harmless() {
+fn row_13_node_starts_despite_an_orphaned_snapshot_file() {
     with_seeds(1140..1144, |seed, slot| {
         let sim = formed(tiny(Settings::new(seed, 3)), slot)?;
         let mut clients = appenders(seed);
@@ -737,7 +737,7 @@ fn row_18_node_with_a_directory_from_another_cluster_is_refused() {
 }
 
 #[test]
-fn row_18_node_starts_with_one_corrupt_identity_copy_but_not_with_two() {
+fn row_18_node_starts_only_if_one_copy_of_its_identity_is_intact() {
     for fault in [DiskFault::RottenIdentityCopy, DiskFault::RottenIdentity] {
         with_seeds(1210..1213, |seed, slot| struck_while_down(seed, slot, tolerant(seed), fault));
     }

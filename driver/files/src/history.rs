@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn history_budget_is_limited_by_settings_and_free_disk_space() {
+    fn retained_log_files_are_limited_by_settings_and_free_space() {
         let gib = |bytes: u64, maxmemory: u64, room: u64| {
             Retention { time: None, bytes: bytes << 30, maxmemory: maxmemory << 30 }
                 .budget(&[1 << 30, 2 << 30], room << 30)

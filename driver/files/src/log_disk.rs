@@ -182,7 +182,7 @@ mod tests {
 
     #[test]
     #[cfg(target_os = "linux")]
-    fn short_record_in_reserved_space_zero_fills_a_whole_chunk() {
+    fn log_writer_fills_preallocated_space_with_zeros_in_whole_chunks() {
         let dir = tempfile::tempdir().unwrap();
         let disk = Files::open(dir.path()).unwrap();
         disk.perform(&DiskOp::Create { file: FILE }).unwrap();

@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn fsync_is_not_deferred_past_later_writes_of_the_same_batch() {
+    fn group_commit_keeps_an_fsync_between_two_writes_of_one_batch() {
         let (_dir, mut writer) = writer();
         let ordered = [write(LOG, 0, "a"), sync(LOG), write(LOG, 1, "b"), sync(LOG)];
         assert_eq!(perform(&mut writer, &[batch(1, ordered)]), vec![Ok(())]);
@@ -462,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn perform_here_does_not_overtake_batches_queued_for_the_log_thread() {
+    fn inline_log_write_does_not_overtake_queued_log_writes() {
         let dir = tempfile::tempdir().unwrap();
         let disk = Files::open(dir.path()).unwrap();
         disk.perform(&DiskOp::Create { file: LOG }).unwrap();

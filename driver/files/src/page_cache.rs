@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cached_range_tracks_writes_and_restarts_when_the_file_changes() {
+    fn page_cache_eviction_tracks_the_written_range_of_the_current_file() {
         let dir = tempfile::tempdir().unwrap();
         let disk = Files::open(dir.path()).unwrap();
         let (one, other) = (FileName::Segment(1), FileName::Segment(2));

@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn empty_nodes_and_other_shard_groups_are_not_reported_as_a_split() {
+    fn empty_nodes_and_other_shards_are_not_reported_as_a_second_cluster() {
         assert_eq!(split(&[(1, "a", ""), (2, "00", "")]), None);
         let first = (1, "a", "shard_group:0\ngroup0:\ngroup1:");
         assert_eq!(split(&[first, (1, "b", "shard_group:1\ngroup0:\ngroup1:")]), None);

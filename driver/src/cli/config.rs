@@ -126,7 +126,7 @@ fn warnings(maxmemory: u64, policy: &str, nodes: &[Memory]) -> Vec<String> {
 }
 
 #[test]
-fn warns_if_maxmemory_exceeds_node_memory_or_is_below_data_size() {
+fn config_command_warns_when_maxmemory_is_too_high_or_too_low() {
     let nodes =
         [(1, 64), (2, 24)].map(|(node, gib)| Memory { node, data: 5 << 20, available: Some(gib << 30) });
     let said = |maxmemory| warnings(maxmemory, "noeviction", &nodes).concat();

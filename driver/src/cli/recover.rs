@@ -487,7 +487,7 @@ mod tests {
     }
 
     #[test]
-    fn printed_commands_shell_quote_stored_addresses() {
+    fn recover_quotes_addresses_in_the_shell_commands_that_it_prints() {
         let odd =
             Member { disk: DiskId(2), peer_address: "h:1\nreboot".into(), client_address: "$(id):2".into() };
         let at = Addresses { peer: "[::1]:1".into(), client: "p:2".into() };

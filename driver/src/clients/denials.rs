@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn flood_of_denials_is_summarized_but_allowed_commands_are_still_logged() {
+    fn audit_log_summarizes_a_flood_of_denied_commands() {
         let mut denials = Denials::default();
         let logged = (0..50_000).filter_map(|n| denials.admit(n, format!("audit: denied addr={n}"))).count();
         assert_eq!((logged, denials.summary(PERIOD - 1)), (100, None));

@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn adding_a_lingering_socket_does_not_postpone_the_next_read() {
+    fn closing_another_socket_does_not_delay_draining_earlier_sockets() {
         let ((_one, first), (_other, second)) = (pair(), pair());
         let mut lingering = Lingering::default();
         lingering.add(0, first, LONG, true);
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn lingering_socket_of_a_silent_client_closes_after_the_timeout() {
+    fn closing_socket_is_dropped_after_a_timeout_if_the_client_is_silent() {
         let (_silent, server) = pair();
         let mut lingering = Lingering::default();
         lingering.add(0, server, LONG, false);
@@ -211,7 +211,7 @@ mod tests {
 
     #[test]
     #[cfg(target_os = "linux")]
-    fn lingering_socket_stays_open_until_write_replies_are_delivered() {
+    fn socket_is_not_closed_until_replies_to_writes_are_delivered() {
         let (mut client, mut server) = pair();
         let written: usize = std::iter::from_fn(|| server.write(&[7; 64 << 10]).ok()).sum();
         let mut lingering = Lingering::default();

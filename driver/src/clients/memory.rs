@@ -172,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn upload_turn_ends_when_the_command_completes_or_input_is_too_slow() {
+    fn large_upload_loses_its_turn_when_it_finishes_or_is_too_slow() {
         let goes_on = |now, input| Turn { key: 0, input: LONG_INPUT, ends_at: PATIENCE }.renew(now, input);
         assert!(goes_on(1, LONG_INPUT) && goes_on(PATIENCE, 2 * LONG_INPUT));
         assert!(!goes_on(1, 0) && !goes_on(PATIENCE, LONG_INPUT + 1));

@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn alarm_that_expires_during_a_poll_fires_only_after_the_next_poll() {
+    fn event_loop_polls_its_sockets_before_firing_an_expired_timer() {
         let mut alarm = Alarm::default();
         alarm.set(1_000);
         alarm.begin_poll(900);
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn alarm_waits_for_one_more_poll_after_the_loop_was_stalled() {
+    fn stalled_event_loop_polls_once_more_before_firing_its_timer() {
         let mut alarm = Alarm::default();
         alarm.set(1_000);
         alarm.begin_poll(1_000);
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn alarm_is_never_postponed_twice_in_a_row() {
+    fn event_loop_never_postpones_its_timer_twice_in_a_row() {
         let mut alarm = Alarm::default();
         alarm.set(0);
         let rung = (1..=10).filter(|turn| {

@@ -237,7 +237,7 @@ mod tests {
     use crate::handle::{outcome, pending, value};
 
     #[test]
-    fn call_needing_a_higher_feature_level_waits_for_the_upgrade_until_timeout() {
+    fn command_that_needs_a_cluster_upgrade_waits_until_its_timeout() {
         for level_later in [0, 1] {
             let (inbox, under_way) = (Arc::<Inbox>::default(), BTreeMap::new());
             let mut calls = Calls {

@@ -44,7 +44,7 @@ mod tests {
     }
 
     #[test]
-    fn predicted_read_size_covers_a_split_message_up_to_a_limit() {
+    fn predicted_read_size_grows_to_fit_a_message_that_took_two_reads() {
         let mut read_size = ReadSize::default();
         read_size.record_continued(0, 65_536);
         read_size.record_continued(65_536, 36_944);

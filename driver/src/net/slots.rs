@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slab_reuses_indexes_but_never_keys() {
+    fn slab_gives_a_new_key_to_a_reused_slot() {
         let mut slots = Slots::new();
         let first = slots.insert_with(|_, _| Some('a')).unwrap();
         assert_eq!(slots.remove(first), Some('a'));

@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn work_list_defers_keys_pushed_during_a_pass_and_reuses_its_buffers() {
+    fn items_added_while_a_work_list_is_processed_wait_for_the_next_pass() {
         let mut list = WorkList::default();
         let mut memory = std::collections::BTreeSet::new();
         for turn in 0..10 {

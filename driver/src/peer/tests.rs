@@ -171,7 +171,7 @@ fn frames_of_any_length_arrive_intact_and_in_order() {
 /// Regression test: a slow follower completed some frames in every turn, none of them a heartbeat. It reported
 /// no progress, so it sent nothing to its leader.
 #[test]
-fn partial_frame_reports_link_progress_even_after_a_complete_frame() {
+fn partly_received_frame_is_reported_as_progress_on_the_connection() {
     let (mut client, link, mut server, _) = connected(PeerLimits::new(1 << 20));
     let bytes = Bytes::from(frame(vec![1; 100]).0.concat().repeat(3));
     let greeting = bytes.len() / 3;

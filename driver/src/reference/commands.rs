@@ -80,7 +80,7 @@ fn item(command: &CommandInfo, usage: &str) -> String {
 }
 
 #[test]
-fn the_page_lists_every_command() {
+fn documentation_lists_every_command() {
     let mut all = Commands::KEY_VALUE.usages();
     all.retain(|(command, _)| !command.name.ends_with("|help"));
     all.sort_by(|(_, left), (_, right)| left.cmp(right));

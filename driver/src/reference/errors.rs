@@ -32,7 +32,7 @@ fn leading_word<'a>(text: &'a str, ends: &[char]) -> Option<&'a str> {
 }
 
 #[test]
-fn the_page_lists_every_error_code() {
+fn documentation_lists_every_error_code() {
     let mut codes = BTreeSet::new();
     for (folder, ends) in FOLDERS {
         for file in sources(&in_repository(folder)) {

@@ -11,7 +11,7 @@ fn described() -> BTreeSet<(String, u8)> {
 }
 
 #[test]
-fn the_page_agrees_with_the_constants() {
+fn documented_exit_codes_match_the_constants_in_the_code() {
     use quorate::node::Fault;
 
     use crate::cli::{NO_SUCH_KEY, NOT_DONE, NOT_KNOWN};
@@ -24,7 +24,7 @@ fn the_page_agrees_with_the_constants() {
 }
 
 #[test]
-fn the_page_agrees_with_the_help_texts() {
+fn documented_exit_codes_match_the_help_texts() {
     let mut in_help = BTreeSet::new();
     for file in sources(&in_repository("driver/src/cli")) {
         for help in file.split("usage: quorate ").skip(1) {

@@ -38,7 +38,7 @@ fn fields_in_source() -> BTreeSet<String> {
 }
 
 #[test]
-fn the_page_lists_every_field() {
+fn documentation_lists_every_field_of_the_info_command() {
     let cluster = Cluster::start();
     let mut sections = eventually("the fields of a leader and of a follower", || {
         let mut all = BTreeMap::<_, BTreeSet<_>>::new();

@@ -36,7 +36,7 @@ fn scrape(node: &Node) -> BTreeMap<String, Metric> {
 }
 
 #[test]
-fn the_page_lists_every_metric() {
+fn documentation_lists_every_metric() {
     let cluster = Cluster::start();
     let all = eventually("a leader with a sample of each metric", || {
         let all = scrape(cluster.nodes.iter().find(|node| node.leads())?);

@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn every_setting_parses_identically_from_flag_variable_and_file() {
+    fn flags_environment_and_config_file_parse_every_setting_alike() {
         for row in ROWS {
             let takes = |value: &&str| {
                 row.set(&mut Chosen::default(), value.into()).is_ok()

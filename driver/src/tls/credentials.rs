@@ -306,7 +306,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn wildcard_in_peer_names_or_certificate_matches_exactly_one_label() {
+    fn wildcard_in_a_tls_name_matches_exactly_one_dns_label() {
         for (wanted, presented, fits) in [
             ("*.q.svc", "Q-0.Q.svc", true),
             ("*.q.svc", "*.q.svc", true),

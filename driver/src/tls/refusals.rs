@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refusal_log_is_deduplicated_and_capped_per_minute() {
+    fn log_messages_about_refused_tls_connections_are_rate_limited() {
         let (to, lines) = std::sync::mpsc::channel();
         let (stderr, _) = Stderr::to(Box::new(move |note| to.send(note.0.clone()).unwrap())).unwrap();
         let mut refusals = Refusals::new(stderr);

@@ -239,20 +239,20 @@ mod tests {
     }
 
     #[test]
-    fn crawl_yields_nodes_with_the_same_id_from_different_clusters() {
+    fn node_discovery_distinguishes_equal_ids_in_different_clusters() {
         assert_eq!(clusters(crawl(&[node("a", 1, ""), node("b", 1, "")])), [0xa, 0xb].into());
         assert_eq!(crawl(&[node("a", 1, ""), node("a", 1, "")]).count(), 1, "one node at two addresses");
     }
 
     #[test]
-    fn crawl_skips_a_foreign_node_at_a_member_address_unless_asked_to_include_it() {
+    fn node_discovery_skips_nodes_of_other_clusters_by_default() {
         let old = || [node("a", 1, &format!("3={}", node("b", 3, "")))];
         assert_eq!(clusters(crawl(&old())), [0xa].into());
         assert_eq!(clusters(crawl(&old()).with_other_clusters()), [0xa, 0xb].into());
     }
 
     #[test]
-    fn crawl_deduplicates_addresses_and_stops_at_max_nodes() {
+    fn node_discovery_skips_duplicate_addresses_and_stops_at_its_limit() {
         let addresses: Vec<_> = (100..200).flat_map(|port| vec![format!("127.0.0.1:{port}"); 2]).collect();
         // With a timeout of zero, every address fails before a connection is attempted.
         let asked: Vec<_> =

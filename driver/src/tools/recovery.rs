@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn recovery_fills_an_existing_volume_in_place_and_keeps_lost_and_found() {
+    fn recovery_can_write_into_a_volume_that_has_a_lost_found_directory() {
         let (root, path) = old();
         let (volume, link) = (root.path().join("volume"), root.path().join("link"));
         fs::create_dir_all(volume.join("lost+found")).unwrap();
@@ -425,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn interrupted_recovery_is_rejected_by_nodes_and_replaced_by_a_retry() {
+    fn directory_of_an_interrupted_recovery_is_unusable_until_a_retry() {
         let (root, path) = old();
         let source = SourceDisk::<KvStore>::read(&path).unwrap();
         let founder = Founder { node: NodeId(1), term: 0, replay: &source.replay };

@@ -49,7 +49,7 @@ impl From<ServerError> for io::Error {
 }
 
 #[test]
-fn server_error_is_permanent_only_by_its_code_not_by_other_text() {
+fn error_code_alone_decides_whether_a_server_error_is_permanent() {
     let is_final = |error| ServerError::within(&error).is_some_and(ServerError::is_final);
     assert!(is_final(ServerError::new("OOM command not allowed").into()));
     assert!(!is_final(ServerError::new("TRYAGAIN the key 'ROOM 1' is busy").into()));

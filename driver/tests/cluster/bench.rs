@@ -95,7 +95,7 @@ fn bench_follows_moved_redirects_and_counts_them_as_errors() {
 }
 
 #[test]
-fn bench_prefills_collections_and_stops_when_lpop_finds_an_empty_list() {
+fn bench_fills_collections_before_it_measures_their_commands() {
     let cluster = Cluster::start(1, &[]);
     let run = |line: &str| {
         let line = format!("--keys 2 --elements 300 --connections 1 --pipeline 8 --command {line}");
@@ -180,7 +180,7 @@ fn bench_exits_with_an_error_when_every_command_fails() {
 }
 
 #[test]
-fn bench_with_wait_counts_a_write_only_if_the_write_and_its_wait_succeed() {
+fn bench_counts_a_write_only_if_its_wait_command_also_succeeds() {
     let directory = Alone::new();
     // Each case lists the mock server's replies to two writes, each followed by a `WAIT`. The benchmark never
     // reads past the last reply that it expects on a connection.

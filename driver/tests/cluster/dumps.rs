@@ -140,7 +140,7 @@ fn import_does_not_duplicate_elements_when_it_resends_a_chunk() {
 }
 
 #[test]
-fn import_fails_without_creating_the_key_if_earlier_chunks_were_deleted() {
+fn import_fails_if_a_partly_imported_key_is_deleted() {
     let cluster = Cluster::start(1, &[]);
     let output = import_with_a_lost_reply(&cluster, || drop(ask(&mut cluster.connection(1), &["FLUSHALL"])));
     assert!(said(output, 3).contains("the first part of \"large\" was"));

@@ -76,7 +76,7 @@ fn the_leadership_moves_to_the_member_with_the_highest_priority() {
 
 /// Regression test: a node that was shutting down answered `CLUSTERDOWN`, an error that makes job workers exit.
 #[test]
-fn stopping_leader_finishes_an_open_transaction_before_closing_the_connection() {
+fn leader_finishes_an_open_transaction_during_graceful_shutdown() {
     let mut cluster = Cluster::start(3, &["--drain-ms=600000", "--election-timeout-ms=1000"]);
     let leader = cluster.leader();
     let (connection, operator) = (&mut cluster.connection(leader), &mut cluster.connection(leader));

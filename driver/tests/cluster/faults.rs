@@ -447,7 +447,7 @@ fn follower_in_redirect_mode_answers_writes_with_moved() {
 }
 
 #[test]
-fn cli_key_commands_and_status_give_the_expected_output_and_exit_codes() {
+fn cli_commands_give_the_expected_output_and_exit_codes() {
     let cluster = Cluster::start(3, &[]);
     let run = |words: &[&str]| {
         let output = cluster.run(words);

@@ -12,7 +12,7 @@ use crate::server::members;
 use crate::support::{Alone, Cluster, PATIENCE, places};
 
 #[test]
-fn large_values_transactions_and_scripts_work_via_a_follower_and_survive_restart() {
+fn very_large_requests_succeed_through_a_follower() {
     let mut cluster = Cluster::start(3, &["--election-timeout-ms=1000"]);
     let follower = cluster.follower();
     let (client, long) = (&mut cluster.redis(follower), b"0123456789a".repeat(1_600_000));

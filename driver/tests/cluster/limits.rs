@@ -64,7 +64,7 @@ fn bytes_after_a_protocol_error_do_not_keep_the_socket_open() {
 }
 
 #[test]
-fn oldest_slow_reader_is_closed_when_readers_retain_too_many_deleted_lists() {
+fn slow_client_is_disconnected_when_too_much_deleted_data_is_pinned() {
     let cluster = Cluster::start(1, &[]);
     let element = "x".repeat(4_000_000);
     let readers = [(); 5].map(|()| {
@@ -79,7 +79,7 @@ fn oldest_slow_reader_is_closed_when_readers_retain_too_many_deleted_lists() {
 }
 
 #[test]
-fn acl_deluser_and_session_kill_remove_sessions() {
+fn deleting_a_user_or_killing_sessions_frees_the_sessions() {
     let cluster = Cluster::start(1, &[]);
     let mut last = Value::Null;
     for user in ["ann", "bob", "eve"] {

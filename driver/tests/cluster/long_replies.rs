@@ -29,7 +29,7 @@ fn expect(socket: &mut TcpStream, expected: &[u8]) {
 }
 
 #[test]
-fn follower_streams_a_70_mb_list_in_resp2_and_resp3_while_the_key_is_deleted() {
+fn follower_finishes_a_large_reply_after_its_key_is_deleted() {
     const LEN: usize = 70_000;
     let cluster = Cluster::start(3, &["--election-timeout-ms=2000"]);
     let (follower, mut client) = (cluster.follower(), cluster.client());

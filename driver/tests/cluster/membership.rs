@@ -200,7 +200,7 @@ fn cluster_restarted_at_new_addresses_reconnects_and_updates_its_member_list() {
 }
 
 #[test]
-fn wiped_node_is_refused_and_rejoins_after_member_remove_and_add() {
+fn wiped_node_can_rejoin_after_it_is_removed_and_added_again() {
     let mut cluster = Cluster::start(3, &[]);
     let mut client = cluster.client();
     client.write(&["SET", "k", "v"]).unwrap();
@@ -280,7 +280,7 @@ fn transfer_command_moves_leadership_to_the_given_voter() {
 /// --test cluster membership:: -- --ignored --nocapture`.
 #[test]
 #[ignore = "measures"]
-fn pauses_of_writes_when_the_leader_stops_and_when_it_is_killed() {
+fn benchmark_measures_how_long_writes_stall_during_a_failover() {
     const TRIALS: usize = 10;
     let mut cluster = Cluster::start(3, &[]);
     for (how, stops) in [("SIGTERM", true), ("kill -9", false)] {

@@ -28,7 +28,7 @@ fn soon() -> Instant {
 }
 
 #[test]
-fn standalone_node_poses_as_master_and_its_sentinel_port_acts_only_as_sentinel() {
+fn standalone_mode_emulates_a_redis_master_and_a_sentinel() {
     let mut cluster = Cluster::planned(3, &["--redis-mode=standalone", "--election-timeout-ms=1000"]);
     let free = [(); 3].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
     let sentinels = free.map(|it| it.local_addr().unwrap().to_string());

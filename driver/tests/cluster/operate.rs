@@ -113,7 +113,7 @@ fn setting(cluster: &Cluster, name: &str) -> Value {
 }
 
 #[test]
-fn replication_setting_defaults_to_eager_and_writes_work_in_both_modes() {
+fn writes_are_replicated_in_both_replication_modes() {
     for (flags, expected) in [(&[][..], "eager"), (&["--replication=thrifty"], "thrifty")] {
         let cluster = Cluster::start(3, flags);
         assert_eq!(setting(&cluster, "replication"), Value::from(expected));

@@ -45,7 +45,7 @@ fn fleet(places: Vec<Place>) -> Fleet {
 }
 
 #[test]
-fn recover_builds_a_new_cluster_from_one_disk_and_rejects_old_nodes() {
+fn recover_builds_a_new_cluster_from_one_surviving_disk() {
     // Take snapshots very often, so that the recovered state comes partly from a snapshot and partly from the
     // log after it.
     let mut cluster = Cluster::start(3, &["--snapshot-log-bytes=4k", "--trailing-log-bytes=0"]);

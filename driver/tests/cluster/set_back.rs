@@ -103,7 +103,7 @@ fn names_the_cure(log: &str) -> bool {
 
 #[test]
 #[ignore = "slow; see .ci/release set-back"]
-fn after_a_power_cut_a_node_that_was_set_back_is_refused_and_nothing_is_lost() {
+fn node_restored_from_an_old_backup_is_refused_after_a_power_cut() {
     runs(|_| {
         let mut cluster = Cluster::start(3, &[]);
         let mut diary = Diary::new(&cluster);
@@ -216,7 +216,7 @@ fn clone_of_a_running_leader_is_refused_without_disturbing_the_original() {
 /// Regression test: the cluster had a leader but made no progress, and logged nothing.
 #[test]
 #[ignore = "slow; see .ci/release set-back"]
-fn two_nodes_one_of_which_was_set_back_serve_or_say_what_is_wrong() {
+fn cluster_with_a_rolled_back_node_serves_writes_or_logs_the_problem() {
     runs(|_| {
         let mut cluster = Cluster::start(3, &["--request-timeout-ms=1000"]);
         let mut diary = Diary::new(&cluster);

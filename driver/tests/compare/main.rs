@@ -312,7 +312,7 @@ fn creating_and_deleting_a_watched_key_aborts_the_transaction() {
 /// Checks commands that are newer than the redis-server used for comparison, against test vectors from Redis's
 /// documentation.
 #[test]
-fn set_ifeq_delex_and_msetex_reply_as_redis_documents() {
+fn newer_string_commands_match_the_examples_in_the_redis_docs() {
     let cluster = cluster_of(1);
     let mut wire = Wire::connect(cluster.address(1)).unwrap();
     for Script { name, lines } in SCRIPTS {

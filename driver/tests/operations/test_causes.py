@@ -173,11 +173,11 @@ def test_a_slow_link(nodes):
 
 def test_a_paused_leader(nodes):
     nodes.processes[1].send_signal(signal.SIGSTOP)
-    nodes.named("node 1 has been silent .* paused")
+    nodes.named("node 1 has been silent .* suspended")
     nodes.named("leads in term .* node 1 fell silent")
     quorate("health", f"--connect=127.0.0.1:{nodes.client[1]},127.0.0.1:{nodes.client[2]}")
     nodes.processes[1].send_signal(signal.SIGCONT)
-    nodes.named("node 1 stood still .* paused")
+    nodes.named("node 1 stood still .* suspended")
     nodes.are_well()
 
 

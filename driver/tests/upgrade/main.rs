@@ -228,7 +228,7 @@ fn settled(cluster: &Cluster, connection: &mut BlockingConnection, command: &[&s
 }
 
 #[test]
-fn rolling_upgrade_downgrade_and_version_upgrade_under_load_lose_no_data() {
+fn rolling_upgrades_and_downgrades_under_load_lose_no_data() {
     let (released, has_collections) = (released(), released_level() >= 1);
     for order in orders() {
         let mut cluster = released_cluster(&["--snapshot-log-bytes=256KiB"]);
@@ -298,7 +298,7 @@ fn bytes(directory: &Path) -> BTreeMap<String, Vec<u8>> {
 }
 
 #[test]
-fn released_build_cannot_join_an_upgraded_cluster_or_open_its_data() {
+fn older_release_cannot_join_an_upgraded_cluster_or_open_its_data() {
     let (released, old) = (released(), released_version());
     if old == CLUSTER_VERSION {
         return eprintln!("not tested: this build adds no cluster version");

@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn maxmemory_without_a_process_limit_shrinks_only_soft_budgets() {
+    fn low_maxmemory_shrinks_soft_memory_limits_but_not_hard_limits() {
         let all = [of(0, None), of(64, None), of(48, Some(256)), of(64, Some(4096)), of(999, Some(64))];
         let derived = all.map(|it| (it.soft(64), it.hard(64), it.clients() >> 20));
         assert_eq!(derived, [(64, 64, 256), (16, 64, 256), (13, 16, 40), (16, 64, 256), (8, 8, 8)]);
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn deleting_keys_ends_critical_pressure_even_if_process_size_is_unchanged() {
+    fn deleting_keys_lowers_memory_pressure_even_if_rss_stays_high() {
         let mut it = of(0, Some(256));
         let pressures =
             [(190, 9), (200, 9), (225, 160), (225, 100), (241, 100), (225, 155)].map(|(used, data)| {

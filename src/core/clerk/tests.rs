@@ -54,7 +54,7 @@ fn failed(tag: u64, error: CallError) -> Action<u64> {
 }
 
 #[test]
-fn write_acknowledges_only_sequence_numbers_below_the_oldest_unanswered_write() {
+fn client_never_acknowledges_past_its_oldest_unanswered_write() {
     let mut clerk = opened();
     assert_eq!(writes(&write(&mut clerk, 1)), [(1, SESSION, 2, 2)]);
     assert_eq!(writes(&write(&mut clerk, 2)), [(1, SESSION, 3, 2)]);
@@ -65,7 +65,7 @@ fn write_acknowledges_only_sequence_numbers_below_the_oldest_unanswered_write() 
 }
 
 #[test]
-fn writes_beyond_the_session_window_wait_until_the_oldest_write_is_answered() {
+fn client_delays_new_writes_while_too_many_are_unacknowledged() {
     let mut clerk = opened();
     let sent: usize = (0..300).map(|tag| writes(&write(&mut clerk, tag)).len()).sum();
     assert_eq!(sent, 256);
@@ -84,7 +84,7 @@ fn clerk_follows_a_redirect_and_tries_the_next_node_after_a_timeout() {
 }
 
 #[test]
-fn write_that_is_refused_after_a_lost_answer_fails_as_undetermined() {
+fn write_outcome_is_unknown_if_a_retry_is_refused_after_a_lost_reply() {
     let refuse = |clerk: &mut Clerk, attempt| answer(clerk, attempt, Outcome::Refused(Refused::DiskFull));
     let mut clerk = opened();
     write(&mut clerk, 1);
@@ -108,7 +108,7 @@ fn after_session_expiry_only_writes_that_never_ran_are_retried() {
 }
 
 #[test]
-fn write_refused_by_a_full_session_is_renumbered_unless_it_may_have_run() {
+fn client_resends_a_write_with_a_new_number_if_the_reply_cache_is_full() {
     let full = Outcome::Session(SessionError::RepliesFull);
     let mut clerk = opened();
     write(&mut clerk, 1);
@@ -120,7 +120,7 @@ fn write_refused_by_a_full_session_is_renumbered_unless_it_may_have_run() {
 }
 
 #[test]
-fn retry_refused_by_a_full_session_waits_for_older_writes_and_blocks_newer_writes() {
+fn client_holds_back_writes_while_the_reply_cache_is_full() {
     let mut clerk = opened();
     write(&mut clerk, 1);
     write(&mut clerk, 2);
@@ -141,7 +141,7 @@ fn non_idempotent_request_is_not_retried_after_a_lost_answer() {
 }
 
 #[test]
-fn write_that_times_out_waiting_for_a_session_reports_the_last_refusal() {
+fn timeout_while_opening_a_session_reports_the_last_server_error() {
     let mut clerk = clerk();
     let mut actions = VecDeque::from(write(&mut clerk, 1));
     let done = loop {
@@ -205,8 +205,11 @@ fn a_closed_clerk_waits_for_its_writes_and_then_closes_the_session() {
 }
 
 #[test]
-fn clerk_tests_fail_when_the_planted_bugs_are_enabled() {
-    assert_fails("clerk-forgets-its-doubt", write_that_is_refused_after_a_lost_answer_fails_as_undetermined);
+fn client_tests_detect_planted_bugs_in_the_retry_logic() {
+    assert_fails(
+        "clerk-forgets-its-doubt",
+        write_outcome_is_unknown_if_a_retry_is_refused_after_a_lost_reply,
+    );
     assert_fails(
         "clerk-repeats-in-a-new-session",
         after_session_expiry_only_writes_that_never_ran_are_retried,

@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn retry_keeps_its_sequence_number_while_the_ack_advances() {
+    fn retried_write_keeps_its_original_sequence_number() {
         let mut calls = Calls::default();
         let ids: Vec<_> = (0..3).map(|_| calls.add(CallKind::Write, &["INCR", "n"], 9)).collect();
         assert_eq!(numbers(calls.once(ids[0], 70)), [70, 1, 1]);
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn writes_beyond_the_session_window_are_not_sent() {
+    fn client_limits_the_number_of_unacknowledged_writes() {
         let mut calls = Calls::default();
         let ids: Vec<_> = (0..300).map(|_| calls.add(CallKind::Write, &["INCR", "n"], 9)).collect();
         let sent = ids.iter().filter(|&&id| calls.once(id, 1).is_some()).count();

@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn endpoints_are_tried_in_shuffled_order_and_a_redirect_target_comes_first() {
+    fn client_tries_a_redirect_target_before_its_other_endpoints() {
         let mut e = endpoints(3);
         let round: Vec<String> = (0..3).filter_map(|_| e.pick()).collect();
         let mut sorted = round.clone();

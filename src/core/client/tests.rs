@@ -152,7 +152,7 @@ fn write_is_retried_with_the_same_sequence_number_after_a_lost_reply() {
 }
 
 #[test]
-fn refused_retry_does_not_fail_a_write_whose_first_attempt_may_have_run() {
+fn client_keeps_retrying_a_refused_write_that_may_have_run() {
     // Regression test: the first attempt was appended to the log but its reply was lost, the retry was refused
     // with a full disk, and the clerk wrongly reported that the write had not run.
     let mut s = Script::new(true);
@@ -177,7 +177,7 @@ fn refused_retry_does_not_fail_a_write_whose_first_attempt_may_have_run() {
 }
 
 #[test]
-fn tls_or_denied_error_does_not_fail_a_write_that_may_have_run() {
+fn tls_error_on_a_retry_does_not_fail_a_write_that_may_have_run() {
     for refusal in ["-ERR this port speaks TLS only", "-DENIED clients need a certificate"] {
         let mut s = Script::new(true);
         s.write("INCR n");
@@ -248,7 +248,7 @@ fn without_a_session_a_refused_write_is_sent_again() {
 /// Regression test for a bug that the simulator found: a member that could not forward to the leader kept
 /// answering `TRYAGAIN`, and the clerk kept retrying at that member forever.
 #[test]
-fn endless_tryagain_moves_to_another_member() {
+fn client_switches_to_another_node_after_repeated_tryagain_errors() {
     let mut s = Script::new(false);
     s.read("GET n");
     s.connect();
@@ -265,7 +265,7 @@ fn endless_tryagain_moves_to_another_member() {
 }
 
 #[test]
-fn redirect_is_followed_without_backoff_once_all_replies_have_arrived() {
+fn client_waits_for_pending_replies_before_following_a_redirect() {
     let mut s = Script::new(false);
     let (first, second) = (s.write("INCR n"), s.write("INCR m"));
     s.connect();
@@ -302,7 +302,7 @@ fn clerk_backs_off_after_more_than_three_consecutive_redirects() {
 }
 
 #[test]
-fn session_expiry_fails_only_sent_calls() {
+fn session_expiry_fails_the_writes_that_are_in_flight() {
     let mut s = Script::new(true);
     let (first, second) = (s.write("INCR n"), s.write("INCR m"));
     s.open_session();
@@ -330,7 +330,7 @@ fn session_expiry_fails_only_sent_calls() {
 }
 
 #[test]
-fn unsent_and_refused_writes_move_to_a_new_session_after_session_expiry() {
+fn writes_that_never_ran_move_to_a_new_session_when_the_old_expires() {
     let mut s = Script::new(true);
     let (refused, sent) = (s.write("INCR n"), s.write("INCR m"));
     s.open_session();
@@ -385,7 +385,7 @@ fn close_session_closes_the_session_only_if_no_write_is_pending() {
 }
 
 #[test]
-fn timed_out_write_is_undetermined_only_if_it_may_have_run() {
+fn timed_out_write_has_an_unknown_outcome_only_if_it_may_have_run() {
     for (sent, replies, expected) in [
         (false, None, ClerkError::TimedOut),
         (true, None, ClerkError::Undetermined),
@@ -426,7 +426,7 @@ fn timed_out_write_is_undetermined_only_if_it_may_have_run() {
 }
 
 #[test]
-fn timed_out_write_is_acknowledged_and_its_late_reply_is_ignored() {
+fn client_ignores_a_late_reply_to_a_write_that_timed_out() {
     let endpoints = vec!["a:1".to_string()];
     let mut s = Script::with(Config { call_timeout: 1_000, ..Config::new(endpoints, 7) });
     s.write("INCR n");
@@ -443,7 +443,7 @@ fn timed_out_write_is_acknowledged_and_its_late_reply_is_ignored() {
 }
 
 #[test]
-fn early_wake_event_only_sets_the_timer_again() {
+fn client_rearms_its_timer_when_it_is_woken_too_early() {
     let mut s = Script::new(true);
     s.write("INCR n");
     s.connect();
@@ -481,7 +481,7 @@ fn clerk_reconnects_after_a_connect_timeout_or_a_reply_timeout() {
 /// Regression test for a bug that the simulator found: if calls timed out before a partitioned member sent its
 /// refusal, the clerk ignored the refusal and used that member forever.
 #[test]
-fn clerk_switches_members_when_a_refusal_arrives_after_the_call_timed_out() {
+fn client_switches_to_another_node_after_a_late_error_reply() {
     let endpoints = vec!["a:1".to_string(), "b:2".to_string()];
     for (reply, next) in [("-CLUSTERDOWN no leader", "close"), ("-MOVED 0 b:2", "close; connect b")] {
         let mut s = Script::with(Config { call_timeout: 1_000, ..Config::new(endpoints.clone(), 1) });
@@ -520,7 +520,7 @@ fn malformed_or_unsolicited_reply_closes_the_connection() {
 }
 
 #[test]
-fn call_fails_immediately_at_max_calls_or_without_endpoints() {
+fn call_fails_at_once_if_the_client_is_full_or_has_no_addresses() {
     let mut s = Script::with(Config { max_calls: 1, ..Config::new(vec!["a:1".into()], 1) });
     s.read("GET a");
     let second = s.read("GET b");

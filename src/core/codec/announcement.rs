@@ -117,7 +117,7 @@ mod tests {
     /// `PeerMessage::open` decodes handshakes the same way as in release 0.1.0, so this test shows that the
     /// release accepts handshakes with an announcement.
     #[test]
-    fn announcement_round_trips_and_does_not_change_the_decoded_handshake() {
+    fn version_information_in_a_handshake_is_backward_compatible() {
         for process in [None, Some(0), Some(7), Some(u64::MAX)] {
             let machine = process.map_or(0, |process| process / 2);
             let said = Announcement {
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn handshake_without_announcement_tags_yields_the_first_release_defaults() {
+    fn handshake_without_version_information_implies_the_first_release() {
         for message in greetings() {
             let payload = payload(&message.seal(|_| Bytes::new()));
             assert_eq!(Announcement::read(&payload), Announcement::SILENT);

@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn forwarded_read_local_request_is_rejected_as_malformed() {
+    fn decoder_rejects_a_forwarded_request_for_a_local_read() {
         let mut all = requests();
         all[0].request = Request::ReadLocal(Bytes::new());
         let mut out = BytesMut::new();

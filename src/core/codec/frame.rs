@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn seal_gives_the_same_bytes_for_any_split_and_does_not_copy_long_parts() {
+    fn frame_encoding_does_not_depend_on_how_the_payload_is_split() {
         let whole: Bytes = (0..5000u32).map(|i| i as u8).collect::<Vec<_>>().into();
         let one = wire(&Frame::seal([whole.clone()]));
         for cut in [0, 1, INLINE, INLINE + 1, 4999, 5000] {

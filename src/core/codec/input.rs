@@ -182,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn taken_bytes_stay_valid_when_the_allocation_moves_to_another_buffer() {
+    fn parsed_bytes_stay_valid_when_the_read_buffer_is_reused() {
         let (mut one, mut other) = (Input::new(64), Input::new(64));
         let mut spares = Vec::new();
         fill(&mut one, b"helloyou");
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn give_adopts_an_unshared_buffer_without_copying_if_the_input_is_empty() {
+    fn empty_read_buffer_takes_ownership_of_bytes_without_copying() {
         let mut input = Input::new(8);
         input.give(Bytes::from(b"alone".to_vec()));
         input.give(Bytes::from_static(b", shared"));
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn take_does_not_copy_and_the_allocation_is_reused() {
+    fn taking_bytes_from_the_read_buffer_does_not_copy_them() {
         let mut input = Input::new(64);
         fill(&mut input, b"abcdef");
         let at = input.filled().as_ptr();
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn buffer_grows_by_received_not_announced_bytes() {
+    fn read_buffer_does_not_preallocate_a_huge_declared_length() {
         let mut input = Input::new(64);
         assert!(input.space(1, 1 << 30).len() <= 64);
         fill(&mut input, &[b'x'; 1000]);
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn advance_is_clamped_to_the_available_space() {
+    fn read_buffer_never_advances_past_its_available_space() {
         let mut input = Input::new(8);
         let n = input.space(1, 0).len();
         input.advance(n + 100);
@@ -339,7 +339,7 @@ mod tests {
 
     /// Regression test: a message between one and two chunks long was read in many reads of the minimum size.
     #[test]
-    fn rest_of_a_message_fits_in_one_read_without_another_reallocation() {
+    fn read_buffer_grows_enough_to_fit_the_rest_of_a_message() {
         for len in (1_100..8_000).step_by(100) {
             let mut input = Input::new(1_000);
             let first = input.space(64, 0).len();

@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn take_all_rejects_truncated_input_and_other_cbor_types() {
+    fn integer_array_decoder_rejects_truncated_or_mistyped_cbor() {
         for image in [
             &b""[..],
             b"\x80",

@@ -558,7 +558,7 @@ mod tests {
     }
 
     #[test]
-    fn raft_messages_round_trip_and_from_bytes_rejects_other_peer_messages() {
+    fn raft_message_decoder_accepts_only_raft_messages() {
         for message in all() {
             let image = payload(&message);
             match message {

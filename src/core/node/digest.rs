@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn row_21_node_whose_digest_differs_from_the_majority_has_diverged() {
+    fn row_21_node_detects_that_its_state_hash_differs_from_the_majority() {
         let mut digests = Digests::default();
         digests.sample(10, 7);
         assert_eq!(digests.claim(NodeId(1), 10, 8), Some((10, 7)));
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn peer_digest_is_answered_only_after_its_index_is_applied() {
+    fn node_answers_a_state_hash_only_after_applying_the_same_index() {
         let mut digests = Digests::default();
         digests.sample(9, 1);
         assert_eq!(digests.claim(NodeId(1), 10, 5), None);
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn leader_announces_its_digest_periodically_and_when_idle() {
+    fn leader_broadcasts_its_state_hash_periodically_and_when_idle() {
         let mut digests = Digests::default();
         digests.sample(5, 1);
         assert_eq!(digests.due(false), None);
@@ -214,7 +214,7 @@ mod tests {
     /// recorded. Every such digest then looked like the first for its index and triggered a broadcast, which
     /// the peers answered in turn. Three restarted nodes sent nothing but digests.
     #[test]
-    fn peer_digest_for_an_evicted_index_triggers_no_broadcast() {
+    fn outdated_state_hash_from_a_peer_triggers_no_broadcast() {
         let mut digests = Digests::default();
         for index in 1..=1 + CLAIMS as LogIndex {
             digests.sample(index, 7);

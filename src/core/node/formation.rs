@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn founders_derive_the_same_cluster_id_in_any_handshake_order() {
+    fn initial_members_derive_the_same_cluster_id_in_any_handshake_order() {
         let (mut a, mut b) = (Founding::new(NodeId(1), &founders(3)), Founding::new(NodeId(1), &founders(3)));
         for i in [1, 2, 3] {
             assert_eq!(a.first_configuration(), None);
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn cluster_id_changes_with_a_founders_disk_id_or_address() {
+    fn cluster_id_depends_on_the_disks_and_addresses_of_initial_members() {
         let charter = |n: &BTreeMap<NodeId, Addresses>, last: u128| {
             let mut f = Founding::new(NodeId(1), n);
             (1..=3).for_each(|i| f.learn(NodeId(i), DiskId(if i == 3 { last } else { 1 }), None));
@@ -186,7 +186,7 @@ mod tests {
     /// If one founder already belongs to a cluster that was formed with other disk ids, the founders must not
     /// form a second cluster (trap 25).
     #[test]
-    fn trap_25_no_new_cluster_forms_if_a_founder_belongs_to_another_cluster() {
+    fn trap_25_bootstrap_stops_if_a_node_belongs_to_another_cluster() {
         let mut f = Founding::new(NodeId(1), &founders(3));
         f.learn(NodeId(1), DiskId(1), Some(99));
         f.learn(NodeId(2), DiskId(2), None);
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn formation_completes_only_when_all_founders_report_the_same_cluster() {
+    fn bootstrap_completes_only_when_all_nodes_report_the_same_cluster() {
         let mut f = Founding::new(NodeId(1), &founders(2));
         f.learn(NodeId(1), DiskId(1), None);
         f.learn(NodeId(2), DiskId(2), None);
@@ -208,10 +208,10 @@ mod tests {
     }
 
     #[test]
-    fn trap_25_formation_tests_fail_when_their_safety_checks_are_disabled() {
-        let founds: fn() = trap_25_no_new_cluster_forms_if_a_founder_belongs_to_another_cluster;
+    fn trap_25_tests_detect_planted_bugs_in_cluster_bootstrap() {
+        let founds: fn() = trap_25_bootstrap_stops_if_a_node_belongs_to_another_cluster;
         let campaigns: fn() =
-            super::super::tests::trap_25_no_election_starts_until_every_founder_has_persisted_its_identity;
+            super::super::tests::trap_25_first_election_waits_until_all_nodes_persist_their_identity;
         for (guard, test) in
             [("founding-ignores-another-cluster", founds), ("unformed-founder-counts-as-formed", campaigns)]
         {

@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn rejection_sent_by_a_removed_node_is_only_retryable() {
+    fn removed_node_never_rejects_a_peer_permanently() {
         let removed = Known { is_authoritative: false, ..known() };
         assert_eq!(rejected(&Known { member: None, ..removed }, &facts()).0, Severity::Retry);
         let removed = Known { is_authoritative: false, ..known() };
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn non_member_duplicate_id_and_founder_mismatch_get_retryable_rejections() {
+    fn handshake_rejection_is_not_fatal_for_a_misconfigured_peer() {
         let stranger = Known { member: None, ..known() };
         assert_eq!(rejected(&stranger, &facts()).0, Severity::Stranger(60));
         assert_eq!(rejected(&Known { own: NodeId(3), ..known() }, &facts()).0, Severity::Retry);

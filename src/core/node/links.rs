@@ -468,7 +468,7 @@ mod tests {
     }
 
     #[test]
-    fn node_dials_lower_ids_at_once_and_higher_ids_after_a_delay() {
+    fn node_delays_connecting_to_peers_with_higher_ids() {
         assert_eq!(dialled(&mut links(2, &[1, 2, 3]), 0), [1]);
         let mut lowest = links(1, &[2, 3]);
         assert_eq!(dialled(&mut lowest, LOWER_ID_DELAY - 1), []);
@@ -476,7 +476,7 @@ mod tests {
     }
 
     #[test]
-    fn non_member_peers_are_limited_and_removed_when_they_disconnect() {
+    fn node_limits_the_number_of_connections_from_non_members() {
         let mut links = links(1, &[2]);
         assert!((10..10 + MAX_GUESTS as u64).all(|id| links.admit_guest(NodeId(id))));
         assert!(!links.admit_guest(NodeId(99)) && links.admit_guest(NodeId(2)));

@@ -63,6 +63,7 @@
 //! | file | purpose |
 //! | --- | --- |
 //! | `event.rs`, `action.rs` | the input and the output of a step |
+//! | `config.rs` | the settings |
 //! | `status.rs`, `fault.rs` | what a node reports about itself, and why it halts |
 //! | `step.rs` | dispatches every event, and every action of the replica |
 //! | `timers.rs` | merges all timers into one wake-up time, and runs the housekeeping |
@@ -95,6 +96,7 @@
 
 mod action;
 mod catalog;
+mod config;
 mod digest;
 mod disk;
 mod duplicates;
@@ -132,6 +134,7 @@ mod vitals;
 pub use crate::codec::vitals::Vitals;
 pub use crate::replica::Garbage;
 pub use action::{Action, Actions, Note};
+pub use config::{Addresses, Config};
 pub use event::{Event, LinkId, RequestId};
 pub use fault::Fault;
 pub use job::{Job, Pace};
@@ -141,18 +144,15 @@ pub use vitals::Reports;
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
-use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
 
-use crate::codec::forward::{ANSWERED_HEADER, FORWARDED_HEADER};
-use crate::codec::peer::MAX_HEADER;
-use crate::raft::{DiskId, NodeId, PACKED_HEADER, Role, Term};
+use crate::raft::{NodeId, Role, Term};
 use crate::replica::{self, Replica, ReplicaRestorer, Saves, StateMachine, StateSize};
 use crate::rng::Rng;
-use crate::storage::{Backup, EarlyLoad, Identity, LogWriter, ReadPromises, Recovery, Settings};
-use crate::time::{Micros, Now};
+use crate::storage::{Backup, EarlyLoad, Identity, LogWriter, ReadPromises, Recovery};
+use crate::time::Now;
 use digest::Digests;
 use disk::DiskWork;
 use duplicates::Duplicates;
@@ -171,131 +171,6 @@ use stop::Stopping;
 use subscriptions::Subscriptions;
 use timers::Timers;
 use transfers::Transfers;
-
-/// The network addresses of a cluster member.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Addresses {
-    /// The address to which other nodes connect, as `host:port`.
-    pub peer: String,
-    /// The address to which clients connect, as `host:port`.
-    pub client: String,
-}
-
-/// Settings of one node.
-#[derive(Debug, Clone)]
-pub struct Config {
-    /// The settings of the Raft core.
-    pub raft: crate::raft::Config,
-    /// The founders: the initial members from which a new cluster is formed.
-    ///
-    /// Once the cluster is formed, the membership in the log applies instead. The addresses here remain a
-    /// fallback, which is dialled if a member cannot be reached at its address in the log.
-    pub founders: BTreeMap<NodeId, Addresses>,
-    /// A random id for this node's disk. Only used if the data directory is empty.
-    pub fresh_disk: DiskId,
-    /// The default timeout of a request, in microseconds. The reply to a request that times out says whether it
-    /// certainly did not run, or whether its outcome is unknown.
-    pub request_timeout: Micros,
-    /// Whether a follower forwards client requests to the leader. If `false`, it refuses them.
-    pub forward: bool,
-    /// The length of a log segment in bytes.
-    pub segment_bytes: u64,
-    /// The number of bytes by which the log must grow before the next snapshot is saved. `None` disables
-    /// automatic snapshots.
-    pub snapshot_log_bytes: Option<u64>,
-    /// The log growth that a snapshot needs in addition to `snapshot_log_bytes`, as a percentage of the last
-    /// snapshot's size. With 50, a snapshot of 1 GiB is followed by the next after at least 512 MiB of log.
-    pub snapshot_growth_percent: u32,
-    /// The maximum number of client sessions that may be open at the same time.
-    pub max_sessions: usize,
-    /// The maximum number of replies that are kept for one session. This also limits how many commands the
-    /// session may have in progress.
-    pub session_window: u64,
-    /// The maximum total size of the replies that are kept for one session, in bytes. The reply that crosses
-    /// the limit is still kept. Must be at most 1 GiB.
-    pub session_reply_bytes: usize,
-    /// The idle time after which a session expires, in milliseconds. Only time during which the cluster has a
-    /// leader counts.
-    pub session_ttl_ms: u64,
-    /// The work budget of one step, roughly in nanoseconds. Commands and queries each get a budget of this
-    /// size.
-    pub step_work: u64,
-}
-
-impl Config {
-    /// Returns the default settings for node `id` of a cluster with the given `founders`. `fresh_disk` and
-    /// `seed` must be random.
-    ///
-    /// The defaults are:
-    ///
-    /// * The default settings of the Raft core.
-    /// * A request timeout of 5 s, and forwarding to the leader.
-    /// * Log segments of 64 MiB.
-    /// * A snapshot once the log has grown by 64 MiB and by half of the last snapshot's size.
-    /// * Up to 16,384 sessions. Each keeps up to 256 replies or 256 KiB, and expires after an idle hour.
-    /// * 2 ms of work in each step.
-    pub const fn new(
-        id: NodeId,
-        founders: BTreeMap<NodeId, Addresses>,
-        fresh_disk: DiskId,
-        seed: u64,
-    ) -> Self {
-        Self {
-            raft: crate::raft::Config::new(id, seed),
-            founders,
-            fresh_disk,
-            request_timeout: 5_000_000,
-            forward: true,
-            segment_bytes: 64 << 20,
-            snapshot_log_bytes: Some(64 << 20),
-            snapshot_growth_percent: 50,
-            max_sessions: 16 << 10,
-            session_window: 256,
-            session_reply_bytes: 256 << 10,
-            session_ttl_ms: 3_600_000,
-            step_work: 2_000_000,
-        }
-    }
-
-    /// Returns the size in bytes of the largest frame payload that a node with these settings sends. Use it as
-    /// the limit of [`frame::Decoder`](crate::codec::frame::Decoder).
-    pub const fn max_frame_bytes(&self) -> usize {
-        let entry = self.raft.max_entry_bytes + PACKED_HEADER + FORWARDED_HEADER + ANSWERED_HEADER;
-        let append = if self.raft.max_append_bytes > entry { self.raft.max_append_bytes } else { entry };
-        let forward = requests::BATCH_BYTES + entry;
-        let chunk = self.raft.snapshot_chunk_bytes as usize;
-        let packed = if append > forward { append } else { forward };
-        MAX_HEADER + if packed > chunk { packed } else { chunk }
-    }
-
-    #[doc(hidden)]
-    pub fn replica(&self) -> replica::Config {
-        replica::Config {
-            snapshot_log_bytes: self.snapshot_log_bytes,
-            snapshot_growth_percent: self.snapshot_growth_percent,
-            max_sessions: self.max_sessions,
-            session_window: self.session_window,
-            session_reply_bytes: self.session_reply_bytes,
-            session_ttl_ms: self.session_ttl_ms,
-            step_work: self.step_work,
-            ..replica::Config::new(self.raft.clone())
-        }
-    }
-
-    /// Returns the storage settings for the data directory.
-    #[doc(hidden)]
-    pub fn storage(&self) -> Settings {
-        // A single log record holds all entries that a step proposes or receives. Proposals are bounded by the
-        // limit on uncommitted bytes, and received entries by the limit on bytes in flight.
-        let batch = self.raft.max_uncommitted_bytes.max(self.raft.max_inflight_bytes);
-        Settings {
-            node: self.raft.id,
-            fresh_disk: self.fresh_disk,
-            segment_bytes: self.segment_bytes,
-            max_record_bytes: batch + self.raft.max_entry_bytes + PACKED_HEADER,
-        }
-    }
-}
 
 /// A member of the cluster, as a state machine without I/O. A node can start from an empty data directory or
 /// from an existing directory.

@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_with_another_term_or_a_wider_range_are_encoded_again() {
+    fn encoding_cache_misses_when_the_term_or_entry_range_differs() {
         let mut packing = Packing::default();
         packing.pack(&run(1, 5..=9));
         for other in [run(2, 5..=9), run(1, 5..=10), run(1, 4..=9)] {

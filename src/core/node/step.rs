@@ -24,16 +24,13 @@ impl<S: StateMachine> Node<S> {
     /// everything else.
     pub(super) fn handle_event(&mut self, event: Event<S>, out: &mut Actions<S>) {
         if self.phase == Phase::Halted || self.fault.is_some() {
-            if let Event::Request { id, .. } = event {
-                out.push(Action::Reply { request: id, outcome: Outcome::Refused(Refused::Stopping) });
-            }
-            return;
+            return refuse_while_halted(&event, out);
         }
         if self.promises.is_halting() {
             if let Event::JobDone(job) = event {
                 self.job_done(job, out);
-            } else if let Event::Request { id, .. } = event {
-                out.push(Action::Reply { request: id, outcome: Outcome::Refused(Refused::Stopping) });
+            } else {
+                refuse_while_halted(&event, out);
             }
             return;
         }
@@ -334,5 +331,16 @@ impl<S: StateMachine> Node<S> {
         self.end_requests(true, out);
         self.flush_answers(out);
         out.push(Action::Halt(fault));
+    }
+}
+
+/// Refuses `event` if it is a request. `Request::Unblock` gets no reply, because it carries the id of the blocked
+/// request, which the halt itself answers.
+#[cold]
+fn refuse_while_halted<S: StateMachine>(event: &Event<S>, out: &mut Actions<S>) {
+    if let Event::Request { id, request, .. } = event
+        && !matches!(request, replica::Request::Unblock)
+    {
+        out.push(Action::Reply { request: *id, outcome: Outcome::Refused(Refused::Stopping) });
     }
 }

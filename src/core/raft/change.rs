@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn readdress_changes_only_the_members_address() {
+    fn changing_a_members_address_changes_nothing_else() {
         let moved = Readdress { id: NodeId(2), peer_address: "new".into(), client_address: "c".into() };
         let mut expected = of(&[1, 2, 3], &[]);
         expected.members.get_mut(&NodeId(2)).unwrap().peer_address = "new".into();

@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn lease_stores_a_bounded_number_of_unconfirmed_rounds() {
+    fn read_lease_tracks_a_bounded_number_of_unanswered_heartbeats() {
         let mut lease = Lease::default();
         (1..1000).for_each(|round| lease.depart(round, round));
         assert_eq!(lease.departed.len(), ROUNDS);

@@ -621,7 +621,7 @@ mod tests {
     }
 
     #[test]
-    fn compaction_keeps_trailing_bytes_and_all_later_entries() {
+    fn log_compaction_keeps_the_configured_amount_of_recent_entries() {
         let mut log = log(&[2, 2, 3, 3]);
         log.compact(13, BYTES);
         assert_eq!(log.base(), LogId::new(2, 12));

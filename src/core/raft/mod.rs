@@ -65,7 +65,8 @@
 //! | --- | --- |
 //! | `event.rs`, `action.rs` | the input and the output of a step |
 //! | `message.rs` | the messages between nodes |
-//! | `config.rs` | the settings |
+//! | `config.rs`, `recovered.rs` | the settings, and the durable state from which a node starts |
+//! | `status.rs` | what an embedder can read between two steps |
 //! | `entry.rs`, `packed.rs` | log entries and their encoding; encoding without copying large payloads |
 //! | `membership.rs`, `change.rs` | configurations; requested membership changes |
 //! | `version.rs` | the cluster version, for rolling upgrades |
@@ -137,11 +138,13 @@ mod queries;
 mod quorum;
 mod reads;
 mod reconfigure;
+mod recovered;
 mod replication;
 mod role;
 mod slow_link;
 mod snapshot;
 mod stamp;
+mod status;
 mod step;
 pub mod testing;
 #[cfg(test)]
@@ -175,6 +178,8 @@ pub use priority::{DEFAULT_PRIORITY, Priority};
 pub(crate) use promise::Forgotten;
 pub use promise::Promise;
 pub(crate) use quorum::is_majority;
+pub use recovered::Recovered;
+pub use status::{SnapshotPoint, Status};
 pub use transfer::{TransferFailed, TransferId};
 pub use version::{CLUSTER_VERSION, Version};
 
@@ -184,77 +189,12 @@ use core::borrow::BorrowMut;
 use log::Log;
 use log_time::{Heard, Offsets};
 use membership::Membership;
-use peers::Peers;
 use queries::Queries;
 use role::{Incoming, PendingReplies, State};
 use writes::Writes;
 
 use crate::rng::Rng;
 use crate::time::{Micros, Now};
-
-/// The durable state from which a Raft node starts: the contents of its disk, or [`Recovered::formed`] on the
-/// first start.
-#[derive(Debug, Clone)]
-pub struct Recovered {
-    /// The id of this node's disk. A member with this node's id but a different disk id is treated as a
-    /// different node.
-    pub disk: DiskId,
-    /// The stored term and vote.
-    pub vote: HardState,
-    /// The snapshot that precedes the log, if any. The embedder must already have loaded the snapshot's state.
-    pub snapshot: Option<SnapshotMeta>,
-    /// The consecutive log entries after the snapshot, or from index 1 if there is no snapshot.
-    pub entries: Entries,
-    /// The last commit index that was stored. On startup the value is clamped to the range of the log.
-    pub commit: LogIndex,
-    /// The incarnation number: a value that differs for every start on this disk, such as a counter of starts.
-    /// The node uses it to ignore late replies to `ReadIndex` requests that it sent before a restart.
-    pub life: u64,
-}
-
-impl Recovered {
-    /// Returns the initial state for a founding member of a new cluster: one committed entry at index 1 and
-    /// term 0, which contains `configuration`. Every member must have this entry on disk before any member
-    /// votes.
-    ///
-    /// The cluster has the [first version](Version::FIRST) until it is upgraded. To start at a later version,
-    /// use [`formed_at`](Self::formed_at).
-    pub fn formed(disk: DiskId, configuration: &Configuration) -> Self {
-        let entry = Entry {
-            id: LogId::new(0, 1),
-            kind: EntryKind::Configuration,
-            stamp: Stamp::default(),
-            data: configuration.to_cbor(),
-        };
-        Self {
-            disk,
-            vote: HardState::default(),
-            snapshot: None,
-            entries: [entry].into_iter().collect(),
-            commit: 1,
-            life: 1,
-        }
-    }
-
-    /// Like [`formed`](Self::formed), but adds a second entry that upgrades the cluster to `version`, so that
-    /// all commands of that version work from the start.
-    ///
-    /// `secret` is the key for the state machine's hash functions. Generate it randomly, and pass the same
-    /// value to all members.
-    pub fn formed_at(disk: DiskId, configuration: &Configuration, version: Version, secret: u128) -> Self {
-        let (formed, mut data) = (Self::formed(disk, configuration), version.to_cbor());
-        if version.has_secret() {
-            data.extend(secret.to_le_bytes());
-        }
-        let raise = Entry {
-            id: LogId::new(0, 2),
-            kind: EntryKind::Version,
-            stamp: Stamp::default(),
-            data: data.into(),
-        };
-        Self { entries: formed.entries.iter().cloned().chain([raise]).collect(), commit: 2, ..formed }
-    }
-}
 
 /// The Raft state machine of one cluster member.
 ///
@@ -378,46 +318,6 @@ pub struct Raft {
     /// The time requested by the last `WakeAt` action. Cleared when a `Wake` event arrives.
     armed: Option<Micros>,
     halted: bool,
-}
-
-/// The Raft metadata that must be stored with a snapshot of the state at an applied index.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SnapshotPoint {
-    /// The last entry that the snapshot covers.
-    pub last: LogId,
-    /// The timestamps of the entry at `last`.
-    pub stamp: Stamp,
-    /// The configuration in effect at `last`.
-    pub configuration: Configuration,
-}
-
-/// A summary of a Raft node's state, cheap enough to fetch after every step.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Status {
-    /// The id of this node.
-    pub id: NodeId,
-    /// The current role of this node.
-    pub role: Role,
-    /// The current term of this node.
-    pub term: Term,
-    /// The candidate that this node voted for in the current term. The vote may not be durable yet.
-    pub vote: Option<NodeId>,
-    /// The leader, if known.
-    pub leader: Option<NodeId>,
-    /// The index of the first entry that is still in memory.
-    pub first_index: LogIndex,
-    /// The term and index of the last entry in the log.
-    pub last: LogId,
-    /// The highest index known to be committed.
-    pub commit: LogIndex,
-    /// The last index that was passed to the embedder in an `Apply`, or covered by a snapshot.
-    pub applied: LogIndex,
-    /// The last index that is durable on this node's own disk.
-    pub persisted: LogIndex,
-    /// The id of the latest snapshot, if any.
-    pub snapshot: Option<SnapshotId>,
-    /// The encoded size, in bytes, of the entries in memory.
-    pub log_bytes: usize,
 }
 
 impl Raft {
@@ -593,148 +493,10 @@ impl Raft {
         }
     }
 
-    /// Returns the metadata to store with a snapshot of the state at `index`. Returns `None` unless `index` is
-    /// applied and is either still in the log or the position just before the log's first entry.
-    pub fn snapshot_point(&self, index: LogIndex) -> Option<SnapshotPoint> {
-        self.point_at(index)
-    }
-
-    /// Returns whether the embedder should save a new snapshot, because it has reported the file of the latest
-    /// snapshot with [`Event::SnapshotUnreadable`].
-    pub fn needs_snapshot(&self) -> bool {
-        self.unreadable.is_some()
-    }
-
-    /// Returns the configuration in effect, which is the latest configuration in the log, whether committed or
-    /// not.
-    pub fn configuration(&self) -> &Configuration {
-        self.membership.latest()
-    }
-
     /// Declares the highest feature level that the embedder's state machine supports. The node halts instead of
     /// accepting an entry that upgrades the cluster beyond `level`. By default every level is accepted.
     pub fn limit_machine(&mut self, level: u64) {
         self.can_do.machine = level;
-    }
-
-    /// Returns the version in the last upgrade entry in memory, whether committed or not. May scan the whole
-    /// log.
-    pub fn raised(&self) -> Option<Version> {
-        let raise =
-            self.log.between(0, LogIndex::MAX).rev().find(|entry| entry.kind == EntryKind::Version)?;
-        Version::from_cbor(&raise.data)
-    }
-
-    /// Returns the id of this node's disk.
-    pub fn disk(&self) -> DiskId {
-        self.disk
-    }
-
-    /// Returns the configuration in effect at `index`, followed by all later configurations in the log, oldest
-    /// first.
-    pub fn configurations(&self, index: LogIndex) -> impl DoubleEndedIterator<Item = &Configuration> {
-        self.membership.since(index)
-    }
-
-    /// Returns a counter that increases whenever [`configuration`](Self::configuration) may have changed.
-    /// Checking the counter after every step is cheaper than comparing configurations.
-    pub(crate) fn configuration_changes(&self) -> u64 {
-        self.membership.changes()
-    }
-
-    /// Returns the entries with indexes in `from..=to` that are in memory, in ascending order.
-    pub fn entries(&self, from: LogIndex, to: LogIndex) -> impl DoubleEndedIterator<Item = &Entry> {
-        self.log.between(from, to)
-    }
-
-    /// Returns the timestamps of the entry at `at`, if the log in memory has an entry with that index and term.
-    pub(crate) fn stamp_of(&self, at: LogId) -> Option<Stamp> {
-        self.log.stamp(at.index).filter(|_| self.log.holds(at))
-    }
-
-    /// Returns the encoded size, in bytes, of the entries that are not yet durable on this node. The node stops
-    /// accepting entries when the size reaches [`max_uncommitted_bytes`](Config::max_uncommitted_bytes).
-    pub fn unwritten_bytes(&self) -> usize {
-        self.writes.bytes().saturating_add(self.staged_bytes)
-    }
-
-    /// Returns the encoded size, in bytes, of the entries that the next [`Persist`] will contain.
-    pub(crate) fn staged_bytes(&self) -> usize {
-        self.staged_bytes
-    }
-
-    /// Returns a summary of this node's role, term and log positions.
-    pub fn status(&self) -> Status {
-        Status {
-            id: self.config.id,
-            role: self.state.role(),
-            term: self.hard.term,
-            vote: self.hard.vote,
-            leader: self.leader,
-            first_index: self.log.base().index + 1,
-            last: self.log.last(),
-            commit: self.commit,
-            applied: self.applied,
-            persisted: self.writes.persisted(),
-            snapshot: self.snapshot.as_ref().map(|s| s.id),
-            log_bytes: self.log.bytes(),
-        }
-    }
-
-    /// Returns the id and match index of each peer, in ascending order of id. The match index is the last index
-    /// at which the peer's durable log is known to match the leader's log. The iterator is empty unless this
-    /// node is the leader.
-    pub fn matched(&self) -> impl Iterator<Item = (NodeId, LogIndex)> + '_ {
-        let peers = match &self.state {
-            State::Leader(lead) => Some(&lead.peers),
-            State::Follower | State::PreCandidate(_) | State::Candidate(_) => None,
-        };
-        peers.into_iter().flat_map(Peers::iter).map(|(id, peer)| (id, peer.matched))
-    }
-
-    /// Returns the peers that have left a heartbeat unanswered for at least an election timeout. The iterator
-    /// is empty unless this node is the leader.
-    pub(crate) fn silent_peers(&self, now: Micros) -> impl Iterator<Item = NodeId> + '_ {
-        let peers = if let State::Leader(lead) = &self.state { Some(&lead.peers) } else { None };
-        let is_long = move |since| now.saturating_sub(since) >= self.config.election_timeout;
-        let peers = peers.into_iter().flat_map(Peers::iter);
-        peers.filter(move |(_, peer)| peer.silent_since().is_some_and(is_long)).map(|(id, _)| id)
-    }
-
-    /// Returns the current term, and the timestamps that an entry appended at `now` would get. Returns `None`
-    /// unless this node is the leader.
-    pub fn reading(&self, now: Now) -> Option<(Term, Stamp)> {
-        let State::Leader(lead) = &self.state else { return None };
-        Some((self.hard.term, lead.reading(self.config.id, now, self.membership.latest())))
-    }
-
-    /// Returns the exact position and timestamps that the next proposal in this batch will get. Returns `None`
-    /// unless this node is the leader.
-    pub(crate) fn next_entry(&self) -> Option<(LogId, Stamp)> {
-        let State::Leader(lead) = &self.state else { return None };
-        let stamp = match lead.stamp {
-            Some((at, stamp)) if at == self.now => stamp,
-            _ => lead.reading(self.config.id, self.now, self.membership.latest()),
-        };
-        Some((LogId::new(self.hard.term, self.log.last().index + 1), stamp))
-    }
-
-    /// Returns the encoded size, in bytes, of all uncommitted entries in the leader's log, including those that
-    /// no client request has produced. Returns 0 unless this node is the leader.
-    pub(crate) fn uncommitted_bytes(&self) -> usize {
-        planted!("only-requests-count-as-uncommitted" => return 0);
-        if let State::Leader(lead) = &self.state { lead.uncommitted } else { 0 }
-    }
-
-    /// Returns whether this node is the leader, or has heard from its leader within one election timeout before
-    /// `now`.
-    pub(crate) fn hears_leader(&self, now: Micros) -> bool {
-        matches!(self.state, State::Leader(_)) || (self.leader.is_some() && now < self.sticky_until)
-    }
-
-    #[doc(hidden)]
-    pub fn last_id(&self) -> LogId {
-        self.log.last()
     }
 
     /// Sets [`Config::commit_delay`] on a running node.

@@ -63,7 +63,7 @@ mod tests {
     use crate::raft::{EntryKind, LogId, Stamp};
 
     #[test]
-    fn packed_chunks_equal_pack_output_and_do_not_copy_large_payloads() {
+    fn entry_encoding_does_not_copy_large_payloads() {
         const LONG: usize = Packed::LONG;
         for (lengths, chunks) in
             [(&[][..], 0), (&[0, LONG - 1], 1), (&[LONG], 2), (&[7, LONG, 3 * LONG, 0, 9], 5)]

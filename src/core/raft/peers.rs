@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn retain_removes_peers_that_fail_the_predicate() {
+    fn peer_list_retains_only_peers_that_match_a_predicate() {
         let mut peers = peers(&[2, 7, 9]);
         peers.retain(|id| id != NodeId(7));
         assert!(!peers.contains(NodeId(7)) && peers.contains(NodeId(2)) && !peers.is_empty());

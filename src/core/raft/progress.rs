@@ -424,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn peer_with_overdue_reply_or_missing_entries_is_not_chosen_for_reads() {
+    fn slow_or_lagging_peer_is_not_chosen_to_confirm_reads() {
         let mut peer = replicating(10);
         assert_eq!(peer.distance(10, 100, 0), Some(8), "nothing is known against it");
         assert_eq!(peer.distance(11, 100, 0), None, "it has an entry to write");
@@ -437,7 +437,7 @@ mod tests {
     }
 
     #[test]
-    fn round_trips_are_measured_one_at_a_time_and_averaged() {
+    fn leader_averages_the_round_trip_times_of_a_peer() {
         let mut peer = replicating(10);
         peer.ask(1, 1000);
         peer.ask(2, 1900);
@@ -495,7 +495,7 @@ mod tests {
     }
 
     #[test]
-    fn appends_unacknowledged_for_an_election_timeout_trigger_a_probe() {
+    fn leader_probes_a_peer_whose_appends_stay_unacknowledged() {
         let config = config();
         let mut peer = replicating(10);
         window(&mut peer).push(11, 1, 1000);

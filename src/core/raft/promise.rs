@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn merging_acknowledged_state_gives_the_same_result_in_any_order() {
+    fn records_of_a_peers_acknowledgements_merge_in_any_order() {
         let said = [promise(3, 0, 10), promise(3, 2, 5), promise(2, 1, 12), promise(1, 3, 0)];
         for first in 0..said.len() {
             let mut known = Promise::default();
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn lost_entries_term_or_vote_are_detected_and_later_state_is_accepted() {
+    fn rollback_check_detects_a_lost_entry_term_or_vote() {
         let now = |term, vote: u64| HardState { term, vote: Some(NodeId(vote)).filter(|id| id.0 > 0) };
         let made = promise(5, 2, 100);
         for (vote, last) in [(now(5, 2), 100), (now(6, 0), 100), (now(6, 1), 900)] {
@@ -130,8 +130,8 @@ mod tests {
     }
 
     #[test]
-    fn disabling_any_lost_state_check_makes_the_detection_test_fail() {
-        let test: fn() = lost_entries_term_or_vote_are_detected_and_later_state_is_accepted;
+    fn tests_detect_planted_bugs_in_the_check_for_lost_raft_state() {
+        let test: fn() = rollback_check_detects_a_lost_entry_term_or_vote;
         for guard in
             ["forgotten-entries-are-forgiven", "forgotten-term-is-forgiven", "forgotten-vote-is-forgiven"]
         {

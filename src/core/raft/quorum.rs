@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn nearest_returns_a_minimal_quorum_of_the_closest_voters() {
+    fn nearest_quorum_contains_only_the_closest_voters_needed() {
         for voters in subsets(5) {
             let configuration = Configuration { voters, ..Configuration::default() };
             for distances in assignments(5, 3) {
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn agreed_is_the_largest_value_that_a_quorum_has_reached() {
+    fn quorum_value_is_the_largest_value_reached_by_a_majority() {
         for n in 0..=4 {
             for configuration in configurations(n) {
                 for values in assignments(n, 4) {

@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn read_index_is_updated_together_with_the_read_timestamp() {
+    fn pending_read_takes_its_index_and_time_from_its_heartbeat_round() {
         let mut reads = PendingReads::default();
         reads.push(Asker::Own(1), Some(5));
         reads.depart(1, Some(ReadTime { index: 8, time: 100 }));

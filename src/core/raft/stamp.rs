@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn log_time_follows_the_median_wall_clock_not_the_local_clock() {
+    fn log_clock_follows_the_median_wall_clock_of_the_cluster() {
         for own in [0, 2_000_000, u64::MAX] {
             let mut clock = Clock::new(BASE, at(0, 0));
             let stamp = Stamp { unix_ms: 2_003_000, cluster_ms: 520 };
@@ -158,7 +158,7 @@ mod tests {
 
     /// The wall clocks were an hour ahead, and are then set to the correct time.
     #[test]
-    fn log_time_runs_at_half_speed_while_ahead_of_the_wall_clocks() {
+    fn log_clock_runs_at_half_speed_while_ahead_of_the_wall_clocks() {
         let (ahead, right) = (5_600_000, 2_000_000);
         for step in [100, 1_000, 7_000] {
             let mut clock = Clock::new(BASE, at(0, 0));
@@ -182,7 +182,7 @@ mod tests {
     /// Regression test. While log time was ahead of the wall clocks, their median was briefly unknown. Log time
     /// then jumped forwards, as if it had been running at full speed all along.
     #[test]
-    fn slowed_log_time_does_not_jump_when_the_median_clock_is_unknown() {
+    fn log_clock_does_not_jump_when_peer_clocks_become_unknown() {
         let mut clock = Clock::new(BASE, at(0, 0));
         for ms in 0..=1_000 {
             clock.stamp(at(ms, 0), Some(500_000 + ms));
@@ -204,10 +204,10 @@ mod tests {
     }
 
     #[test]
-    fn half_speed_test_catches_a_log_time_that_stands_still() {
+    fn tests_detect_a_planted_bug_that_stops_the_log_clock() {
         crate::planted::assert_fails(
             "log-time-waits-for-clocks",
-            log_time_runs_at_half_speed_while_ahead_of_the_wall_clocks,
+            log_clock_runs_at_half_speed_while_ahead_of_the_wall_clocks,
         );
     }
 
@@ -220,13 +220,13 @@ mod tests {
     }
 
     #[test]
-    fn log_time_continues_from_last_entry_when_median_clock_is_unknown() {
+    fn log_clock_continues_from_the_last_entry_if_peer_clocks_are_unknown() {
         let mut clock = Clock::new(BASE, at(0, 0));
         assert_eq!(clock.stamp(at(7, u64::MAX), None), Stamp { unix_ms: 1_000_007, cluster_ms: 507 });
     }
 
     #[test]
-    fn clock_median_picks_lower_middle_value_and_adds_the_age_of_reports() {
+    fn median_wall_clock_accounts_for_the_age_of_each_reading() {
         let report = |wall, at| Report { wall, at };
         let now = at(10, 0);
         assert_eq!(median([], now), None);

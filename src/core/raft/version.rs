@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn version_round_trips_and_rejects_other_bytes() {
+    fn cluster_version_decodes_only_from_its_exact_encoding() {
         for version in [Version::FIRST, Version::new(2, 0), Version::new(u16::MAX, u64::MAX)] {
             assert_eq!(Version::from_cbor(&version.to_cbor()), Some(version));
         }
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn version_covers_lower_versions() {
+    fn newer_cluster_version_supports_older_versions() {
         let (newer, other) = (Version::new(3, 1), Version::new(2, 5));
         assert!(newer.covers(&Version::FIRST) && newer.covers(&newer));
         assert!(!newer.covers(&other) && !other.covers(&newer));

@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn trap_13_write_issued_before_truncation_does_not_confirm_replaced_entries() {
+    fn trap_13_old_disk_write_does_not_mark_replacement_entries_durable() {
         let mut writes = Writes::new(5);
         let old = writes.issue(9, 1, 0);
         writes.clamp(6);

@@ -758,7 +758,7 @@ mod tests {
     }
 
     #[test]
-    fn session_survives_upgrade_to_v6_and_then_rejects_user_with_colliding_hash() {
+    fn upgraded_session_rejects_another_user_with_the_same_name_hash() {
         let mut log = Log::new();
         log.machine.version = Version::new(Catalog::SINCE, 0);
         let before = Owner::named(b"app172");

@@ -466,7 +466,7 @@ mod tests {
     }
 
     #[test]
-    fn long_command_is_wrapped_in_place_if_unshared_with_headroom() {
+    fn long_command_is_encoded_in_place_when_its_buffer_allows() {
         let text: Vec<u8> = (0..5_000).map(|i| (i % 251) as u8).collect();
         let once = |command| Request::Once { session: 1, seq: 2, ack: 3, command };
         for ask in [Request::Write, once] {

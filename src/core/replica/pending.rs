@@ -398,7 +398,7 @@ mod tests {
     const TIMED_OUT: Outcome = Outcome::Refused(Refused::TimedOut);
 
     #[test]
-    fn write_gets_the_reply_only_if_both_index_and_term_match() {
+    fn pending_write_gets_a_reply_only_from_its_own_log_entry() {
         let mut pending = Pending::default();
         append(&mut pending, 1, 100, 5, 2);
         append(&mut pending, 2, 100, 6, 2);
@@ -466,7 +466,7 @@ mod tests {
     }
 
     #[test]
-    fn queries_are_prefetched_in_answer_order() {
+    fn reads_are_prefetched_in_the_order_they_are_answered() {
         let mut pending = Pending::default();
         for (tag, index) in [(1, 7), (2, 9), (3, 7)] {
             let round = pending.open_round();
@@ -497,7 +497,7 @@ mod tests {
     }
 
     #[test]
-    fn timed_out_writes_are_undetermined_and_timed_out_reads_are_refused() {
+    fn timeout_fails_reads_but_leaves_write_outcomes_unknown() {
         let mut pending = Pending::default();
         assert_eq!(pending.wake_at(), None);
         append(&mut pending, 1, 5_000, 5, 2);
@@ -531,7 +531,7 @@ mod tests {
     }
 
     #[test]
-    fn stop_ends_writes_as_undetermined_and_refuses_reads() {
+    fn shutdown_fails_reads_but_leaves_write_outcomes_unknown() {
         let mut pending = Pending::default();
         append(&mut pending, 1, 100, 5, 2);
         let round = pending.open_round();

@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn trap_24_snapshot_waits_for_log_growth_proportional_to_last_snapshot_size() {
+    fn trap_24_snapshot_interval_grows_with_the_snapshot_size() {
         let mut policy = SnapshotPolicy::new(Some(100), 50, 1000);
         policy.applied(499);
         assert!(!policy.is_due());
@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn restart_cost_limit_allows_a_longer_log_when_entries_are_large() {
+    fn log_grows_longer_between_snapshots_when_entries_are_large() {
         let grown = |entry: usize, entry_cost: Option<u64>| {
             let mut policy = SnapshotPolicy::new(Some(1 << 20), 0, 0);
             entry_cost.into_iter().for_each(|cost| policy.measure_by_restart(cost));
@@ -378,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn state_shrinking_below_a_quarter_triggers_one_snapshot() {
+    fn snapshot_is_due_when_the_state_shrinks_below_a_quarter() {
         let mut policy = SnapshotPolicy::new(Some(100), 50, 4_000);
         policy.applied(1);
         let due = [4_000, 1_000, 999].map(|size| {
@@ -407,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn snapshot_growth_percent_also_applies_when_measuring_restart_cost() {
+    fn snapshot_policy_based_on_restart_time_respects_the_growth_percentage() {
         let mut policy = SnapshotPolicy::new(Some(100), 50, 10_000);
         policy.measure_by_restart(0);
         policy.applied(4_999);
@@ -485,7 +485,7 @@ mod tests {
     }
 
     #[test]
-    fn installed_snapshot_resets_the_policy_during_a_save() {
+    fn installing_a_snapshot_resets_the_log_growth_counter() {
         let mut policy = SnapshotPolicy::new(Some(100), 100, 0);
         policy.applied(100);
         policy.taken();
@@ -498,10 +498,10 @@ mod tests {
     }
 
     #[test]
-    fn trap_24_snapshot_growth_test_fails_when_its_bug_is_planted() {
+    fn trap_24_tests_detect_a_planted_bug_in_the_snapshot_interval() {
         crate::planted::assert_fails(
             "snapshots-ignore-their-size",
-            trap_24_snapshot_waits_for_log_growth_proportional_to_last_snapshot_size,
+            trap_24_snapshot_interval_grows_with_the_snapshot_size,
         );
     }
 }

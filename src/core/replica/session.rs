@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn session_id_is_its_log_index_and_the_same_nonce_returns_the_same_session() {
+    fn opening_a_session_with_the_same_nonce_returns_the_same_session() {
         let (mut sessions, id) = one(LIMITS);
         assert_eq!(id, 7);
         assert_eq!(sessions.open(8, 10, LIMITS, b"nonce", 0), Ok(7));
@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn command_can_free_a_full_session_window_with_its_own_ack() {
+    fn full_session_accepts_a_command_that_acknowledges_earlier_replies() {
         let (mut sessions, id) = one(LIMITS);
         for seq in 0..4 {
             assert_eq!(send(&mut sessions, id, seq, 0, b""), Admission::Run);
@@ -421,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn command_that_acks_its_own_sequence_number_runs_once_and_is_then_stale() {
+    fn command_that_acknowledges_its_own_reply_runs_only_once() {
         let (mut sessions, id) = one(LIMITS);
         assert_eq!(send(&mut sessions, id, 1, 9, b"a"), Admission::Run);
         let session = &sessions.view()[0].1;
@@ -431,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn retry_of_oldest_unacked_command_is_deduplicated_after_six_later_commands() {
+    fn session_deduplicates_a_retry_even_after_several_later_commands() {
         let limits = Limits { window: 256, reply_bytes: 1 << 20, ttl_ms: 1000 };
         let (mut sessions, id) = one(limits);
         let mut runs = [0; 8];
@@ -493,7 +493,7 @@ mod tests {
     }
 
     #[test]
-    fn snapshot_view_of_sessions_is_unaffected_by_later_commands() {
+    fn snapshot_of_sessions_is_unaffected_by_later_commands() {
         let (mut sessions, id) = one(LIMITS);
         send(&mut sessions, id, 1, 0, b"a");
         let view = sessions.view();

@@ -582,7 +582,7 @@ mod tests {
     }
 
     #[test]
-    fn row_15_snapshot_restores_state_and_sessions_from_any_chunking() {
+    fn row_15_snapshot_restores_correctly_with_any_chunk_size() {
         let machine = machine();
         assert_eq!(machine.sessions.len(), 2);
         let whole = written(&machine, 1 << 20);

@@ -628,7 +628,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn vec_view_round_trips_through_its_restorer_with_any_chunk_size() {
+    fn byte_vector_snapshot_round_trips_with_any_chunk_size() {
         #[derive(Debug, PartialEq)]
         struct Three([u8; 3]);
         impl TryFrom<Vec<u8>> for Three {

@@ -317,7 +317,7 @@ fn row_02_bit_rot_in_synced_data_never_silently_shortens_the_log() {
 }
 
 #[test]
-fn trap_23_crash_test_fails_if_files_are_removed_before_the_snapshot_switch() {
+fn trap_23_crash_test_detects_files_that_are_deleted_too_early() {
     crate::planted::assert_fails(
         "removal-before-the-switch",
         trap_23_and_rows_01_05_09_12_13_16_random_crashes_never_lose_durable_data,

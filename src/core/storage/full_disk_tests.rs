@@ -120,7 +120,7 @@ fn row_05_repair_rewrites_the_data_that_a_failed_fsync_has_lost() {
 }
 
 #[test]
-fn no_space_error_from_an_fsync_is_converted_to_not_synced() {
+fn full_disk_during_fsync_is_reported_as_a_failed_sync() {
     let file = FileName::Vote;
     assert_eq!(DiskError::NoSpace(file).of_sync(), DiskError::NotSynced(file));
     assert_eq!(DiskError::Io(None, 5).of_sync(), DiskError::Io(None, 5));

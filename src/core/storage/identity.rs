@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn identity_is_read_from_the_newest_valid_copy_and_fails_if_both_are_corrupt() {
+    fn node_identity_is_read_from_the_newest_valid_copy() {
         let identity = Identity { node: NodeId(1), disk: DiskId(2), cluster: None, boots: 1 };
         let mut stored = Stored { identity, generation: 1, version: 1, sound: CopyOf::Second };
         let mut bytes = file(&stored.writes(FileName::Identity));

@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn promises_are_read_from_both_halves_and_a_missing_file_reads_as_empty() {
+    fn peer_acknowledgements_are_read_from_both_halves_of_their_file() {
         let mut disk = MemoryDisk::default();
         let nothing = found(&mut disk);
         assert!(!nothing.is_whole() && nothing.open(&identity(1)).is_empty());
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_block_in_the_promises_file_is_ignored() {
+    fn damaged_block_in_the_peer_acknowledgements_file_is_ignored() {
         let mut disk = MemoryDisk::default();
         write(&mut disk, 10, 0, false);
         let FoundPromises(bytes) = found(&mut disk);

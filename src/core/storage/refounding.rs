@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn refounded_cluster_has_all_the_data_and_a_single_voter() {
+    fn cluster_rebuilt_from_one_node_has_all_its_data_and_one_voter() {
         let replay = everything(&mut old());
         assert_eq!(replay.applied(), LogId::new(3, 9));
         // The state includes every write after the cluster's initial entry, even the uncommitted writes 8
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn refounded_node_becomes_leader_and_continues_the_log_after_the_snapshot() {
+    fn only_node_of_a_rebuilt_cluster_becomes_leader() {
         use crate::raft::{Action, Config, Event, Raft, Role};
         use crate::time::Now;
         let mut disk = MemoryDisk::default();
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn crash_during_refounding_leaves_either_no_cluster_or_the_complete_state() {
+    fn crash_during_a_cluster_rebuild_leaves_no_partial_state() {
         let replay = everything(&mut old());
         let mut whole = 0;
         for seed in 0..20 {
@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn refounding_fails_on_a_disk_error_or_in_a_directory_that_is_in_use() {
+    fn cluster_rebuild_fails_on_a_disk_error_or_an_occupied_directory() {
         let replay = everything(&mut old());
         for (full, fail_syncs) in [(true, false), (false, true)] {
             let mut disk = MemoryDisk::default();

@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn row_13_replay_drops_entries_covered_by_the_snapshot_and_rejects_a_gap() {
+    fn row_13_log_replay_drops_entries_covered_by_the_snapshot() {
         let mut replay = Replay::new();
         replay.append(&entries(1, 1..=5)).unwrap();
         replay.switch(switch(3, true));
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn row_13_gap_after_a_snapshot_is_accepted_only_if_a_later_snapshot_covers_it() {
+    fn row_13_log_gap_is_accepted_only_if_a_snapshot_covers_it() {
         let mut replay = Replay::new();
         replay.switch(switch(3, true));
         replay.append(&entries(1, 7..=9)).unwrap();

@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn segments_are_freed_oldest_first_below_a_durable_snapshot() {
+    fn segments_covered_by_a_durable_snapshot_are_freed_oldest_first() {
         let mut segments = segments();
         assert_eq!(segments.removable(49, 30), None);
         assert_eq!(segments.removable(50, 9), None);

@@ -213,7 +213,7 @@ fn records(disk: &mut MemoryDisk, file: FileName) -> Vec<usize> {
 }
 
 #[test]
-fn new_directory_opens_with_its_initial_entry_and_increments_the_boot_counter() {
+fn new_data_directory_opens_with_its_initial_log_entry() {
     let (mut disk, _) = formed();
     let first = reopen(&mut disk);
     assert_eq!((first.identity.boots, first.identity.cluster), (2, Some(CLUSTER)));
@@ -238,7 +238,7 @@ fn a_node_that_joins_starts_with_an_empty_log() {
 }
 
 #[test]
-fn batches_are_numbered_from_one_and_do_not_copy_entries() {
+fn log_write_batch_does_not_copy_its_entries() {
     let (_, mut log) = formed();
     let entries = run_of(1, 2..=3, 100);
     let packed = pack(&entries);
@@ -259,7 +259,7 @@ fn batches_are_numbered_from_one_and_do_not_copy_entries() {
 }
 
 #[test]
-fn row_01_torn_log_tail_is_truncated_saved_to_a_file_and_reported() {
+fn row_01_recovery_truncates_a_torn_log_tail_and_keeps_a_copy() {
     let (mut disk, mut log) = formed();
     log.write(&mut disk, run_of(1, 2..=3, 100));
     let batch = log.plan(None, None, run_of(1, 4..=5, 200));
@@ -336,7 +336,7 @@ fn row_02_hole_among_unsynced_records_is_treated_as_a_torn_write() {
 }
 
 #[test]
-fn row_03_idle_mark_is_written_once_and_exposes_corruption_of_the_last_record() {
+fn row_03_corruption_of_the_last_record_of_an_idle_log_is_detected() {
     let (mut disk, mut log) = formed();
     log.write(&mut disk, run_of(1, 2..=3, 100));
     let outstanding = log.plan(None, None, run_of(1, 4..=4, 10));
@@ -358,7 +358,7 @@ fn row_03_idle_mark_is_written_once_and_exposes_corruption_of_the_last_record() 
 }
 
 #[test]
-fn row_03_every_segment_reserves_space_for_the_idle_mark() {
+fn row_03_every_log_segment_reserves_space_for_a_sync_marker() {
     let (mut disk, mut log) = formed();
     for index in 2..200 {
         log.write(&mut disk, run_of(1, index..=index, (index as usize * 37) % 900));
@@ -438,7 +438,7 @@ fn row_08_read_error_fails_recovery_instead_of_yielding_an_empty_log() {
 }
 
 #[test]
-fn row_09_stale_records_of_an_earlier_boot_are_not_replayed_after_new_records() {
+fn row_09_recovery_ignores_stale_records_from_an_earlier_boot() {
     let (mut disk, mut log) = formed();
     log.write(&mut disk, run_of(1, 2..=2, 60));
     for index in 3..6 {
@@ -478,7 +478,7 @@ fn row_09_recycled_segment_recovers_cleanly_without_being_zeroed() {
 }
 
 #[test]
-fn number_of_spare_segments_follows_the_log_length_between_snapshots() {
+fn number_of_spare_segments_adapts_to_log_growth() {
     let (mut disk, mut log) = formed();
     let mut index = 1;
     let mut spares_after = |entries: u64| {
@@ -616,7 +616,7 @@ fn row_13_missing_segment_fails_recovery() {
 }
 
 #[test]
-fn row_13_unreferenced_snapshot_is_ignored_and_missing_snapshot_fails_recovery() {
+fn row_13_recovery_uses_only_the_snapshot_that_the_log_refers_to() {
     let (mut disk, mut log) = formed();
     log.write(&mut disk, run_of(1, 2..=9, 10));
     let snapshot = save(&mut disk, LogId::new(1, 6), 100);
@@ -665,7 +665,7 @@ fn row_14_any_flipped_bit_or_truncation_of_a_snapshot_is_detected() {
 }
 
 #[test]
-fn row_14_early_load_returns_a_state_only_if_it_matches_the_requested_snapshot() {
+fn row_14_preloaded_snapshot_is_used_only_if_its_metadata_matches() {
     fn early(disk: &mut MemoryDisk, identity: &Identity, snapshot: &SnapshotMeta) -> Option<Vec<u8>> {
         disk.finish(EarlyLoad::new(Collect::default())).take(identity, snapshot)
     }
@@ -726,7 +726,7 @@ fn repair_and_count(disk: &mut MemoryDisk, mend: Mend) -> u64 {
 }
 
 #[test]
-fn row_14_received_snapshot_is_durable_under_its_final_name_once_loaded() {
+fn row_14_loading_a_received_snapshot_makes_it_durable() {
     let mut sender = MemoryDisk::default();
     let meta = save(&mut sender, LogId::new(3, 60), 2_500_000);
     let mut disk = MemoryDisk::default();
@@ -789,7 +789,7 @@ fn incoming_snapshot_is_loaded_and_verified_while_its_chunks_arrive() {
 }
 
 #[test]
-fn row_14_old_snapshot_is_kept_while_pinned_or_until_its_replacement_is_durable() {
+fn row_14_old_snapshot_is_deleted_only_when_it_is_no_longer_needed() {
     let (mut disk, mut log) = formed();
     log.write(&mut disk, run_of(1, 2..=9, 10));
     let mut metas = Vec::new();
@@ -843,7 +843,7 @@ fn new_snapshot_reuses_the_file_of_an_obsolete_snapshot() {
 }
 
 #[test]
-fn creating_a_spare_segment_becomes_urgent_before_the_current_segment_is_full() {
+fn spare_segment_is_requested_before_the_current_one_is_full() {
     let (mut disk, mut log) = formed();
     assert!(!log.is_spare_pressing(), "one is there, and the segment is nearly empty");
     log.write(&mut disk, run_of(1, 2..=2, 1500));
@@ -853,7 +853,7 @@ fn creating_a_spare_segment_becomes_urgent_before_the_current_segment_is_full() 
 }
 
 #[test]
-fn row_07_spare_snapshot_file_is_removed_when_the_disk_is_too_full_for_a_segment() {
+fn row_07_spare_snapshot_file_is_removed_when_the_disk_is_full() {
     let (mut disk, mut log) = formed();
     log.maintain(&mut disk);
     disk.perform(DiskOp::Create { file: FileName::SpareSnapshot }).unwrap();
@@ -885,7 +885,7 @@ fn unreferenced_snapshot_is_removed_once_a_later_snapshot_is_durable() {
 }
 
 #[test]
-fn segments_are_freed_once_a_snapshot_that_replaces_the_log_is_durable() {
+fn installing_a_snapshot_frees_old_segments_once_it_is_durable() {
     let (mut disk, mut log) = formed();
     for index in 2..40 {
         log.write(&mut disk, run_of(1, index..=index, 300));
@@ -903,7 +903,7 @@ fn segments_are_freed_once_a_snapshot_that_replaces_the_log_is_durable() {
 }
 
 #[test]
-fn row_14_snapshot_is_fsynced_incrementally_and_a_failed_save_leaves_no_file() {
+fn row_14_snapshot_is_fsynced_incrementally_while_it_is_saved() {
     let mut disk = MemoryDisk::default();
     let mut job = save_job(LogId::new(1, 6), 5 << 20);
     let (mut last, mut unsynced, mut most) = (None, 0, 0);
@@ -984,7 +984,7 @@ fn row_16_lost_vote_is_detected_if_a_synced_log_record_depends_on_it() {
 }
 
 #[test]
-fn row_16_corrupt_log_record_is_detected_if_a_later_vote_marks_it_as_synced() {
+fn row_16_vote_file_lets_recovery_detect_the_loss_of_a_synced_record() {
     let (mut disk, mut log) = formed();
     log.write(&mut disk, run_of(1, 2..=2, 10));
     let batch = log.plan(Some(vote(3)), None, Entries::empty());
@@ -1005,7 +1005,7 @@ fn row_03_corruption_of_the_last_record_is_detected_after_a_restart() {
 }
 
 #[test]
-fn row_18_file_of_another_node_disk_or_cluster_is_rejected_with_its_owner_id() {
+fn row_18_recovery_rejects_files_of_another_node_disk_or_cluster() {
     let (disk, _) = formed();
     let other = Settings { node: NodeId(2), ..settings() };
     let error = disk.clone().finish(Recovery::new(other)).take().unwrap_err();

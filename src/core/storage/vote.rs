@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn row_16_vote_survives_one_corrupt_copy_and_an_empty_vote_file_is_an_error() {
+    fn row_16_vote_survives_the_corruption_of_one_copy() {
         let owner = Owner { cluster: 1, node: NodeId(1), disk: DiskId(3) };
         let mut file = vec![0u8; VOTE_LEN as usize];
         let put = |file: &mut Vec<u8>, generation: u64, slot| {

@@ -87,7 +87,7 @@ fn encode_checked_rejects_a_value_that_cannot_be_deserialized() {
 }
 
 #[test]
-fn encode_rejects_a_nested_some_that_would_decode_as_none() {
+fn encoding_rejects_an_option_that_would_wrongly_decode_as_none() {
     #[derive(Serialize, Deserialize)]
     struct Wrapper(Option<u8>);
     #[derive(Serialize, Deserialize)]
@@ -190,7 +190,7 @@ fn taking_a_snapshot_panics_if_the_state_cannot_be_deserialized() {
 }
 
 #[test]
-fn next_deadline_expires_a_lease_on_all_nodes_without_a_command() {
+fn lease_expires_on_all_nodes_without_a_client_command() {
     #[derive(Default, Clone, Serialize, Deserialize)]
     struct Lease(Option<Millis>);
     impl Model for Lease {

@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn halt_with_a_disk_fault_is_rejected_unless_a_disk_operation_failed() {
+    fn checker_rejects_a_disk_fault_report_if_no_disk_operation_failed() {
         let mut cluster: Cluster<KvStore> = Cluster::new(Settings::new(3, 1));
         cluster.start_all().expect("starts");
         let fault = Fault::Disk(crate::storage::DiskError::NotFound(FileName::Vote));

@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn log_queue_performs_nothing_after_the_first_disk_error() {
+    fn log_writer_stops_after_the_first_disk_error() {
         let mut lane = LogLane::default();
         lane.push(batch(1));
         lane.push(batch(2));

@@ -499,7 +499,7 @@ mod tests {
     const BEHIND: &str = "-TRYAGAIN an earlier command of this pipeline was refused\r\n";
 
     #[test]
-    fn pipeline_sends_a_batch_in_one_write_and_orders_each_call_after_the_previous() {
+    fn simulated_client_sends_a_pipeline_in_one_socket_write() {
         let mut scene = Scene::connected(&[get("a"), del("a")]);
         let sent = scene.1.iter().filter(|action| matches!(action, Action::Send { .. })).count();
         assert_eq!(sent, 1);
@@ -509,7 +509,7 @@ mod tests {
     }
 
     #[test]
-    fn executing_a_command_after_a_refused_write_in_its_batch_is_a_violation() {
+    fn checker_detects_a_pipeline_that_continues_after_a_refused_write() {
         let mut scene = Scene::connected(&[del("a"), del("b"), del("c")]);
         assert_eq!(scene.broken(REFUSED), [None]);
         assert_eq!(scene.broken(BEHIND), [None]);
@@ -519,7 +519,7 @@ mod tests {
     /// Regression test: the refusal of a write was still in transit when the leader was lost. Found by seed 7
     /// of the planted-bug scenario in which leaders are re-elected.
     #[test]
-    fn undetermined_reply_after_a_refused_write_in_its_batch_counts_as_refused() {
+    fn checker_counts_an_unknown_outcome_after_a_refusal_as_not_executed() {
         let mut scene = Scene::connected(&[del("a"), del("b"), del("c")]);
         let ended = scene.hears("-TRYAGAIN x\r\n-UNDETERMINED x\r\n");
         assert!(
@@ -529,7 +529,7 @@ mod tests {
     }
 
     #[test]
-    fn refusing_a_new_batch_because_of_an_already_reported_refusal_is_a_violation() {
+    fn checker_detects_a_refusal_that_carries_over_to_the_next_pipeline() {
         let mut scene = Scene::connected(&[del("a")]);
         assert_eq!(scene.broken(REFUSED), [None]);
         scene.0.send(3, &[del("b"), del("c")], &mut scene.1);
@@ -538,7 +538,7 @@ mod tests {
     }
 
     #[test]
-    fn acknowledged_write_finalizes_earlier_undetermined_writes_of_its_connection() {
+    fn checker_assumes_earlier_writes_cannot_run_after_a_confirmed_write() {
         let mut scene = Scene::connected(&[del("a"), get("a"), del("b")]);
         let ended = scene.hears("-UNDETERMINED x\r\n$-1\r\n:1\r\n");
         let settles: Vec<_> = ended.iter().map(|ended| &ended.settles[..]).collect();
@@ -567,7 +567,7 @@ mod tests {
     }
 
     #[test]
-    fn transaction_is_one_call_whose_result_is_the_exec_reply() {
+    fn simulated_client_records_a_transaction_as_one_operation() {
         let (mut scene, _) = transaction(&["EXEC"]);
         assert!(scene.hears("+OK\r\n+QUEUED\r\n+QUEUED\r\n").is_empty());
         let ended = scene.hears("*2\r\n:1\r\n:0\r\n:1\r\n");
@@ -576,7 +576,7 @@ mod tests {
     }
 
     #[test]
-    fn discarded_or_invalid_transaction_counts_as_not_executed_even_after_disconnect() {
+    fn checker_counts_a_discarded_or_invalid_transaction_as_not_executed() {
         for end in [&["DISCARD"][..], &["GET", "EXEC"]] {
             let (mut scene, _) = transaction(end);
             let ended = scene.0.step(2, Event::Disconnected { link: 1 }, &mut scene.1);
@@ -624,7 +624,7 @@ mod tests {
     }
 
     #[test]
-    fn client_sends_exec_after_queued_replies_but_discard_if_watch_was_refused() {
+    fn simulated_client_discards_its_transaction_if_watch_is_refused() {
         let watch = Ask::Command(CallKind::Read, words("WATCH a"));
         let batch = [watch, Ask::Transaction(CallKind::Write, vec![words("DEL a")])];
         let ends = end_of(&batch, "+OK\r\n+OK\r\n+QUEUED\r\n");
@@ -658,7 +658,7 @@ mod tests {
     }
 
     #[test]
-    fn executing_a_command_pipelined_after_a_redirected_transaction_is_a_violation() {
+    fn checker_detects_a_pipeline_that_continues_after_a_redirect() {
         let (mut scene, _) = transaction(&["EXEC"]);
         scene.hears("+OK\r\n-MOVED 1 n2:1\r\n-MOVED 1 n2:1\r\n");
         assert_eq!(scene.broken("-EXECABORT x\r\n"), [None]);
@@ -666,7 +666,7 @@ mod tests {
     }
 
     #[test]
-    fn executing_a_command_pipelined_after_a_refused_watch_is_a_violation() {
+    fn checker_detects_a_pipeline_that_continues_after_a_refused_watch() {
         let watch = Ask::Command(CallKind::Read, words("WATCH a"));
         for refusal in [REFUSED, "-UNDETERMINED x\r\n"] {
             let mut scene = Scene::connected(&[watch.clone(), del("a"), del("b")]);
@@ -679,7 +679,7 @@ mod tests {
     }
 
     #[test]
-    fn disconnect_makes_sent_writes_undetermined_and_unsent_writes_time_out() {
+    fn disconnect_leaves_the_outcome_unknown_only_for_sent_writes() {
         let mut scene = Scene::connected(&[del("a")]);
         let ended = scene.0.step(3, Event::Disconnected { link: 1 }, &mut scene.1);
         assert_eq!(ended[0].result, Err(ClerkError::Undetermined));

@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn heartbeat_reply_requires_a_durable_term_unless_its_round_is_zero() {
+    fn checker_requires_a_durable_term_before_a_heartbeat_reply() {
         let (mut promises, log, ledger) = (Promises::default(), Log::default(), Ledger::default());
         let mut leaves = |round| {
             let message = PeerMessage::Raft(Message::HeartbeatReply { term: 3, round, wall: 0 });
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn frame_filter_selects_exactly_the_messages_that_require_durable_state() {
+    fn checker_knows_which_raft_messages_require_durable_state() {
         let (mut promises, log, ledger) = (Promises::default(), Log::default(), Ledger::default());
         let (term, last, entries) = (1, LogId::ZERO, Entries::empty());
         let snapshot = SnapshotId { last, checksum: 0 };

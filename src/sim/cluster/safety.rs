@@ -416,7 +416,7 @@ mod tests {
     /// Regression test for an entry that is larger than the limit of the in-memory log, and so is dropped as
     /// soon as it commits. Found by seed 758 of the ten-minute runs.
     #[test]
-    fn entry_committed_and_dropped_from_memory_in_one_step_is_still_checked() {
+    fn safety_checks_cover_entries_evicted_from_memory_at_commit() {
         let has_it = |id| shown(id, &[(1, "a")], |_| ());
         for entries in [&[(1, "a")][..], &[(1, "a"), (1, "b")]] {
             let another = shown(3, &[(2, "c")], committed(2));

@@ -186,7 +186,7 @@ fn ask(rng: &mut Rng) -> Request {
 }
 
 #[test]
-fn check_machine_accepts_correct_state_machines() {
+fn conformance_check_accepts_correct_state_machines() {
     check_machine::<Stock>(ask);
     check_machine::<crate::kv::KvStore>(lines::<crate::kv::KvStore>(|rng| {
         let key = rng.below(500);
@@ -202,7 +202,7 @@ fn check_machine_accepts_correct_state_machines() {
 }
 
 #[test]
-fn check_machine_detects_each_bug_and_suggests_a_fix() {
+fn conformance_check_suggests_a_fix_for_each_state_machine_bug() {
     for (mistake, expected) in [
         (READS_A_CLOCK, "use no clock but Context"),
         (LEAVES_HOLDS_OUT, "The view leaves something out"),
@@ -218,7 +218,7 @@ fn check_machine_detects_each_bug_and_suggests_a_fix() {
 }
 
 #[test]
-fn hunt_reports_a_violation_with_the_seed_that_reproduces_it() {
+fn bug_search_reports_the_seed_that_reproduces_a_violation() {
     hunt(2, || requests::<Stock>(ask));
     for mistake in [READS_A_CLOCK, HAS_A_HASH_ORDER, LEAVES_HOLDS_OUT] {
         MISTAKE.set(mistake);
@@ -230,7 +230,7 @@ fn hunt_reports_a_violation_with_the_seed_that_reproduces_it() {
 }
 
 #[test]
-fn hunt_reports_when_a_failure_is_not_reproducible() {
+fn bug_search_reports_when_a_failure_is_not_reproducible() {
     MISTAKE.set(IS_WRONG_ONCE);
     let text = said(|| hunt(1, || requests::<Stock>(ask)));
     for expected in ["VIOLATION", "wrong reply", "did not fail again", "QUORATE_SEED=1"] {
@@ -253,7 +253,7 @@ fn disk(mistake: impl Fn(&DiskOp, &mut Disk) -> Option<DiskResult>) -> String {
 type DiskResult = Result<DiskReply, DiskError>;
 
 #[test]
-fn check_disk_detects_each_bug_and_states_the_broken_rule() {
+fn conformance_check_names_the_rule_that_a_faulty_disk_breaks() {
     assert_eq!(disk(|_, _| None), "");
     let perform = |disk: &mut Disk, op: DiskOp| disk.perform(&op, &mut Rng::new(0));
     // A disk that writes only the first 64 chunks, as a single vectored write may do.

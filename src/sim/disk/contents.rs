@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn overwriting_a_lost_write_cancels_its_pending_damage() {
+    fn simulated_disk_forgets_a_lost_write_once_it_is_overwritten() {
         let mut file = Contents::durable(vec![0; 1000]);
         let astray = Astray { fault: DiskFault::StaleWrite, offset: 100, bytes: vec![9; 50] };
         file.leads_astray(astray.clone());

@@ -102,7 +102,7 @@ fn write_to_a_full_disk_stores_what_fits_and_returns_no_space() {
 }
 
 #[test]
-fn fail_after_fails_only_the_scheduled_operation() {
+fn injected_disk_error_hits_only_the_scheduled_operation() {
     let mut disk = Disk::with_files([(FILE, b"x".to_vec())]);
     disk.fail_after(OpKind::Read, 1);
     let results: Vec<bool> = (0..3).map(|_| disk.perform(&DiskOp::List, &mut Rng::new(0)).is_ok()).collect();
@@ -126,7 +126,7 @@ fn row_04_retrying_a_failed_fsync_does_not_make_the_data_durable() {
 }
 
 #[test]
-fn row_07_fsync_without_space_can_lose_data_unless_the_file_is_rewritten() {
+fn row_07_failed_fsync_on_a_full_disk_can_lose_written_data() {
     let lost = |again: bool, seed| {
         let mut rng = Rng::new(seed);
         let mut disk = Disk::new();
@@ -244,7 +244,7 @@ fn node_reacts_as_expected_to_each_kind_of_damaged_data_at_startup() {
 /// After a lost or misdirected write, the next start fails if and only if other data on the disk proves that
 /// the write was synced. The cluster's safety checks verify that the node keeps its guarantees in both cases.
 #[test]
-fn row_11_lost_or_misdirected_write_fails_startup_if_provably_synced() {
+fn row_11_startup_fails_if_a_write_known_to_be_synced_is_lost() {
     let mut wounded = Counts::default();
     let mut sound = 0;
     for seed in 0..30 {
@@ -329,7 +329,7 @@ impl DiskJob for Does {
 }
 
 #[test]
-fn run_on_durable_gives_the_same_results_as_a_copy_without_unsynced_data() {
+fn durable_view_of_a_simulated_disk_excludes_unsynced_data() {
     let mut disk = Disk::with_files([(FileName::Vote, b"synced".to_vec())]);
     let mut rng = Rng::new(1);
     let read = |file| DiskOp::ReadAt { file, offset: 1, len: 100 };

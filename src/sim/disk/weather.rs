@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn slow_disk_has_higher_latency_and_hanging_disk_has_a_long_tail() {
+    fn simulated_disk_latency_follows_its_slowness_and_hang_settings() {
         let brisk = durations(Pace::BRISK);
         assert!((100..300).contains(&brisk[0]) && brisk[19_999] < 300);
         let slow = durations(Pace { percent: 1000, ..Pace::BRISK });

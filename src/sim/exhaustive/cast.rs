@@ -355,7 +355,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn permutations_are_complete_and_start_with_the_identity() {
+    fn every_permutation_of_node_ids_is_generated() {
         let all = permutations(4);
         assert_eq!(all[0], [1, 2, 3, 4]);
         assert_eq!(all.iter().collect::<BTreeSet<_>>().len(), 24);

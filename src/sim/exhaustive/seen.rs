@@ -57,7 +57,7 @@ mod tests {
     use crate::rng::Rng;
 
     #[test]
-    fn insert_returns_true_only_the_first_time_for_each_fingerprint() {
+    fn set_of_visited_states_recognizes_repeated_fingerprints() {
         let mut seen = Seen::new();
         let mut rng = Rng::new(1);
         // All fingerprints in this test hash to the first 64 slots, which exercises linear probing.

@@ -308,7 +308,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nemesis_wipes_at_most_a_minority_of_disks() {
+    fn fault_injector_wipes_at_most_a_minority_of_disks() {
         for (nodes, most) in [(1, 0), (3, 1), (5, 2)] {
             let mut cluster = formed(nodes);
             let faults: Vec<_> = (0..nodes).map(|n| Fault::Wipe { who: Who::Node(n) }).collect();

@@ -480,7 +480,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn nemesis_still_restarts_crashed_nodes_after_faults_have_ended() {
+    fn fault_injector_still_restarts_crashed_nodes_after_faults_end() {
         let mut cluster = formed(3);
         let kill = Fault::Kill { who: Who::Node(0), crash: Crash::Process, down: 100 * SECOND };
         let mut nemesis = befalls(&mut cluster, 1, &[kill]);

@@ -84,7 +84,7 @@ mod tests {
     /// Regression test for seed 310 (a ten-minute run): the new voter's restart waited for a leader, but no
     /// leader could be elected without that voter.
     #[test]
-    fn replacement_restarts_a_crashed_new_voter_even_without_a_leader() {
+    fn simulator_restarts_a_crashed_replacement_node_without_a_leader() {
         let (mut cluster, mut replacement) = (formed(2), Replacement::default());
         let node = cluster.nodes().into_iter().find(|node| Some(*node) != cluster.leader()).unwrap();
         let mut has_crashed = false;

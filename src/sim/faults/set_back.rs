@@ -452,7 +452,7 @@ mod tests {
     use bytes::Bytes;
 
     #[test]
-    fn rolled_back_nodes_are_replaced_and_copies_are_rejected() {
+    fn cluster_stays_safe_when_disks_are_rolled_back_or_cloned() {
         let mut tally = Tally::default();
         for seed in 0..12 {
             let report = run(&Plan::set_back(seed, Some(3), 60), KvWorkload::draw(seed));
@@ -483,7 +483,7 @@ mod tests {
     }
 
     #[test]
-    fn rollback_excuses_only_violations_in_the_lost_terms_and_indexes() {
+    fn checker_tolerates_only_violations_that_a_disk_rollback_explains() {
         let word = |term, held| Word { term, vote: None, held };
         let suspect = Suspect { since: 0, before: word(7, 900), now: word(5, 850), exposed: 0 };
         let excused = |breach| suspect.had_promised(breach);

@@ -200,7 +200,7 @@ mod tests {
     const B: Option<NodeId> = Some(NodeId(2));
 
     #[test]
-    fn lower_term_different_vote_or_shorter_log_violates_acknowledged_state() {
+    fn checker_detects_a_node_that_forgets_its_term_vote_or_entries() {
         let promise = Word { term: 5, vote: A, held: 90 };
         let keeps = |term, vote, held| promise.is_kept_by(&Word { term, vote, held });
         assert!(keeps(5, A, 90) && keeps(6, None, 91));

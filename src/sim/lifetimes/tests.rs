@@ -26,6 +26,6 @@ fn expiry_test_detects_planted_log_time_bugs() {
 /// Regression test for a false alarm: the checker allowed only 100 ms for a commit, even if the only node was
 /// suspended for seconds during that commit.
 #[test]
-fn keys_may_outlive_their_ttl_while_a_suspended_leader_commits_persist() {
+fn expiry_check_tolerates_delays_caused_by_a_suspended_leader() {
     run(262).unwrap();
 }

@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn peer_messages_are_classified_and_only_raft_messages_may_be_reordered() {
+    fn simulated_network_may_reorder_only_raft_messages() {
         let facts = Facts {
             node: NodeId(1),
             disk: DiskId(1),
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn unrecognized_frame_has_kind_unknown_and_needs_ordered_delivery() {
+    fn simulated_network_treats_unrecognized_frames_as_ordered() {
         for payload in
             [&b""[..], b"\x83", b"\x83\x02\x10", b"\x83\x01\x0c", b"\x83\x01\x18\x23", b"\x82\x01\x10"]
         {

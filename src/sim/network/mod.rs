@@ -38,6 +38,9 @@ pub enum Care {
     Loose,
 }
 
+/// The earlier name of [`Packet`].
+pub use self::Packet as Parcel;
+
 /// The properties of a frame that the simulated network needs to decide on its delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Packet {
@@ -480,7 +483,7 @@ mod tests {
     }
 
     #[test]
-    fn broken_by_cuts_controls_whether_a_partition_breaks_connections() {
+    fn partition_breaks_connections_only_if_configured_to() {
         for (broken_by_cuts, breaks) in [(0, false), (1000, true)] {
             let (mut network, a, _) = network_in(Weather::FAIR);
             network.broken_by_cuts = broken_by_cuts;
@@ -594,7 +597,7 @@ mod tests {
     }
 
     #[test]
-    fn ordered_frame_breaks_the_connection_only_in_the_cut_direction() {
+    fn one_way_partition_breaks_a_connection_only_when_data_crosses_it() {
         let (mut network, a, b) = network_in(Weather::FAIR);
         network.cut(A, B);
         assert_eq!(arrivals(network.send(0, b, ORDERED)).len(), 1);
@@ -622,7 +625,7 @@ mod tests {
     }
 
     #[test]
-    fn acceptors_first_frame_does_not_arrive_before_the_connection_is_open() {
+    fn no_frame_arrives_before_its_connection_is_open() {
         let mut network = Network::new(1);
         network.set_weather(Weather::FOUL);
         for _ in 0..100 {

@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn majority_ring_connects_each_node_to_a_different_majority() {
+    fn ring_partition_connects_each_node_to_a_different_majority() {
         for n in 3..=9 {
             let mut majorities = BTreeSet::new();
             for (listener, mut heard) in (1..).zip(heard(Shape::MajorityRing, n)) {

@@ -162,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn most_recently_set_matching_region_determines_network_conditions() {
+    fn latest_matching_rule_determines_network_conditions() {
         let (a, b) = (NodeId(1), NodeId(2));
         let slow = Weather { max_delay: 9_000, ..Weather::FAIR };
         let mut climate = Climate::new(Weather::FAIR);

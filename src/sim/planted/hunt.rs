@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn hunt_stops_at_the_first_seed_and_profile_that_expose_the_bug() {
+    fn bug_search_stops_at_the_first_run_that_exposes_the_bug() {
         let bug = find("vote-twice").expect("is planted");
         let calm = |_| outcome(None);
         let wild = |seed| match seed {
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn hunt_does_not_count_a_panic_and_reports_the_bug_as_survived() {
+    fn bug_search_does_not_count_a_panic_as_a_detection() {
         let bug = find("vote-twice").expect("is planted");
         let run = |seed| if seed == 0 { panic!("a debug assertion") } else { outcome(None) };
         let hunted = hunt(bug, &[Profile { name: "calm", run: &run }], 3, || true);

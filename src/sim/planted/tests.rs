@@ -110,7 +110,7 @@ fn simulator_finds_planted_bugs_that_cause_wrong_replies() {
 /// Ordinary random runs rarely expose these bugs, so finding them relies on the specialized scenarios.
 #[test]
 #[ignore = "slow; see .ci/release rules"]
-fn bugs_are_found_where_they_are_hunted() {
+fn specialized_scenarios_detect_rarely_triggered_planted_bugs() {
     are_found(&[
         ("rolled-back-disk-is-welcome", &["rolled back"]),
         ("promises-are-not-given-back", &["rolled back"]),
@@ -129,7 +129,7 @@ fn rare_planted_bug_is_searched_for_only_in_its_assigned_scenario() {
 
 #[test]
 #[ignore = "slow; see .ci/release rules"]
-fn without_a_bug_nothing_is_found() {
+fn simulator_reports_no_violation_when_no_bug_is_planted() {
     for ground in random() {
         for seed in 0..2 {
             assert_eq!((ground.run)(seed).violation, None, "seed {seed} of {}", ground.name);

@@ -4,7 +4,7 @@ use super::*;
 use crate::sim::planted::{find, with};
 
 #[test]
-fn server_simulation_finds_no_violation_and_covers_all_situations() {
+fn server_simulation_passes_with_the_expected_coverage() {
     let mut tally = Tally::default();
     (0..14).for_each(|seed| tally.merge(&run(seed).unwrap()));
     // This seed covers blocked workers that disconnect, and pushes that are heavy entries.
@@ -31,7 +31,7 @@ fn are_found(expected: &[(&str, &str, u64)]) {
 
 #[test]
 #[ignore = "slow; see .ci/release rules"]
-fn each_rule_of_scripts_is_needed() {
+fn simulator_detects_planted_bugs_in_scripts() {
     are_found(&[
         ("script-overlooks-its-step", "model", 0),
         ("fork-keeps-a-refused-script", "model", 0),
@@ -46,7 +46,7 @@ fn each_rule_of_scripts_is_needed() {
 
 #[test]
 #[ignore = "slow; see .ci/release rules"]
-fn each_rule_of_failovers_is_needed() {
+fn simulator_detects_planted_bugs_in_failovers() {
     are_found(&[
         ("forward-of-an-earlier-term-is-taken", "exactly once", 26),
         ("waiting-write-outlives-its-term", "exactly once", 8),
@@ -60,7 +60,7 @@ fn each_rule_of_failovers_is_needed() {
 
 #[test]
 #[ignore = "slow; see .ci/release rules"]
-fn each_rule_of_blocking_commands_is_needed() {
+fn simulator_detects_planted_bugs_in_blocking_commands() {
     for (name, checker, first) in [
         ("timeout-does-not-await-the-leader", "jobs", 1),
         ("blocked-command-outlives-its-term", "jobs", 2),
@@ -75,7 +75,7 @@ fn each_rule_of_blocking_commands_is_needed() {
 
 #[test]
 #[ignore = "slow; see .ci/release rules"]
-fn each_rule_of_queues_under_pressure_is_needed() {
+fn simulator_detects_planted_bugs_in_command_limits_and_job_queues() {
     for (name, checker) in [
         ("limit-strikes-midway", "limits"),
         ("script-goes-on-after-a-limit", "limits"),
@@ -94,7 +94,7 @@ fn each_rule_of_queues_under_pressure_is_needed() {
 
 #[test]
 #[ignore = "slow; see .ci/release rules"]
-fn each_rule_of_pauses_is_needed() {
+fn simulator_detects_planted_bugs_in_long_running_commands() {
     for (name, checker) in [
         ("read-overtakes-a-task", "pauses"),
         ("fork-runs-a-heavy-entry", "pauses"),
@@ -111,7 +111,7 @@ fn each_rule_of_pauses_is_needed() {
 
 #[test]
 #[ignore = "slow; see .ci/release rules"]
-fn each_rule_of_large_commands_under_faults_is_needed() {
+fn simulator_detects_planted_bugs_in_large_commands_under_faults() {
     for (name, checker, first) in [
         ("snapshot-of-a-lent-state", "state digest", 2),
         ("snapshot-without-parts", "liveness", 0),
@@ -123,7 +123,7 @@ fn each_rule_of_large_commands_under_faults_is_needed() {
 
 #[test]
 #[ignore = "slow; see .ci/release rules"]
-fn each_rule_of_users_and_subscribers_is_needed() {
+fn simulator_detects_planted_bugs_in_acl_users_and_pubsub() {
     are_found(&[
         ("subscriber-outlives-a-gap", "messages", 0),
         ("subscription-begins-at-own-commit", "messages", 2),
@@ -135,7 +135,7 @@ fn each_rule_of_users_and_subscribers_is_needed() {
 
 #[test]
 #[ignore = "slow; see .ci/release rules"]
-fn each_rule_of_pauses_and_second_lives_is_needed() {
+fn simulator_detects_planted_bugs_in_expiry_backups_and_rollbacks() {
     are_found(&[
         ("latest-heartbeat-tells-the-time", "lifetimes", 33),
         ("amendment-of-another-cluster-is-awaited", "liveness", 24),
@@ -148,7 +148,7 @@ fn each_rule_of_pauses_and_second_lives_is_needed() {
 
 #[test]
 #[ignore = "slow; see .ci/release rules"]
-fn each_budget_and_each_rule_of_caches_is_needed() {
+fn simulator_detects_planted_bugs_in_resource_limits_and_eviction() {
     is_found(play_greed, "sessions-keep-all-replies", "bounds", 0);
     is_found(play_greed, "messages-are-delivered-at-once", "bounds", 0);
     is_found(play_greed, "each-part-of-a-step-has-its-own-work", "bounds", 4);
@@ -158,14 +158,14 @@ fn each_budget_and_each_rule_of_caches_is_needed() {
 
 #[test]
 #[ignore = "slow; see .ci/release rules"]
-fn each_rule_of_caches_at_clients_is_needed() {
+fn simulator_detects_planted_bugs_in_client_side_caching() {
     is_found(play_tracking, "invalidation-overtakes-its-reply", "stale cache", 0);
     is_found(play_tracking, "silent-node-keeps-its-caches", "stale cache", 0);
 }
 
 #[test]
 #[ignore = "slow; see .ci/release rules"]
-fn each_rule_of_replies_retries_and_silence_is_needed() {
+fn simulator_detects_planted_bugs_in_replies_retries_and_timeouts() {
     for (name, checker) in [
         ("eviction-drops-owed-replies", "replies"),
         ("kill-drops-owed-replies", "replies"),
@@ -196,6 +196,6 @@ fn free_space_is_checked_for_each_write_of_a_split_batch() {
 /// Regression test: the judge missed a timeout between MULTI and EXEC, after which the server refuses the rest
 /// of the pipeline.
 #[test]
-fn judge_accepts_refusals_after_a_timeout_between_multi_and_exec() {
+fn checker_accepts_refused_commands_after_a_transaction_times_out() {
     play(240, false).unwrap();
 }

@@ -150,7 +150,7 @@ mod tests {
     /// Regression test: a new leader migrated keys with the log time from before an outage, so their TTLs grew
     /// by the length of the outage.
     #[test]
-    fn migration_resumes_only_after_the_new_leader_applies_an_entry_of_its_term() {
+    fn new_leader_resumes_migration_only_after_applying_its_own_entry() {
         use crate::sim::{Cluster, Crash, Settings};
         use crate::{kv::KvStore, shard::Mover};
         let mut cluster = Cluster::<KvStore>::new(Settings::new(1, 3));
@@ -177,7 +177,7 @@ mod tests {
     /// Regression test: while one operator was adding a cluster as a group, another operator added and removed
     /// the same cluster.
     #[test]
-    fn repair_removes_a_group_whose_cluster_joined_under_another_group_id() {
+    fn repair_removes_a_duplicate_registration_of_a_shard() {
         assert!(super::run(489).unwrap().of("repairs") > 0);
     }
 }

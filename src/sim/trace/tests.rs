@@ -185,7 +185,7 @@ fn every_receive_event_matches_a_send_and_all_event_kinds_occur() {
 }
 
 #[test]
-fn trace_hash_depends_on_time_kind_and_data_but_not_on_kept_lines() {
+fn trace_hash_depends_only_on_the_recorded_events() {
     let run = |at, kind, bytes: &[&[u8]], lines: bool| {
         let mut trace = Trace::default();
         if lines {

@@ -240,7 +240,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn in_text_escapes_backslashes_control_characters_and_invalid_utf8() {
+    fn trace_text_escapes_backslashes_and_unprintable_bytes() {
         assert_eq!(in_text("grün".as_bytes()), "grün");
         assert_eq!(in_text(b"a\\xff\xff\n"), "a\\\\xff\\xff\\x0a");
     }

@@ -398,7 +398,7 @@ mod tests {
     /// The reply to EXEC must be consistent with the version that its WATCH saw, and that version must have
     /// been current at the time of the WATCH.
     #[test]
-    fn exec_is_checked_against_the_watched_versions_in_its_log_entry() {
+    fn replay_checks_the_exec_reply_against_the_watched_key_versions() {
         let limits = SessionLimits { max_sessions: 1, window: 1, reply_bytes: 1, ttl_ms: 1 };
         let judge = |seen, reply: &Value| {
             let (history, log) = watches(seen, reply, 2);

@@ -50,7 +50,7 @@ impl Health {
                 let seconds = (silence + 500_000) / 1_000_000;
                 health
                     .warnings
-                    .push(format!("node {id} has been silent for {seconds} s: it is stalled, or cut off"));
+                    .push(format!("node {id} has been silent for {seconds} s: it is suspended, or cut off"));
             } else {
                 health.heard.push(id);
             }
@@ -63,6 +63,13 @@ impl Health {
         health.warnings.extend(full.iter().map(|id| format!("the disk of node {id} is full")));
         health.warn_of_space(node.id, process, &full);
         health.warn_of_delays(process);
+        if process.lacks_replicas(&node, reports.made_at) {
+            health.warnings.push(format!(
+                "node {} hears fewer nodes than min-replicas-to-write, and refuses writes; start the others, \
+                 or lower that setting",
+                node.id
+            ));
+        }
         health.warnings.extend(process.sharding.table.iter().flat_map(|it| it.warnings()));
         health.warnings.extend(process.stranger_warning());
         health.refusal = health.find_refusal(node, process, &full);

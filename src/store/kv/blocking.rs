@@ -177,7 +177,7 @@ mod tests {
     /// A blocked pop can be committed together with the push that wakes it only if both commands name the same
     /// topic.
     #[test]
-    fn push_reports_the_same_topic_that_its_blocking_pop_waits_on() {
+    fn push_and_blocking_pop_agree_on_the_key_to_wake() {
         for (push, pop) in [
             ("RPUSH q a", "BLPOP q 0"),
             ("LMOVE other q LEFT RIGHT", "BRPOP q 0"),
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn readiness_probe_costs_one_lookup_per_key() {
+    fn checking_a_blocked_pop_costs_one_lookup_per_key() {
         assert_eq!(KvStore::new(1).work(&probe(&packed("BLPOP a b c 0"))), 3 * meter::FIND);
     }
 }

@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn writes_are_classified_by_the_data_in_their_replies() {
+    fn write_commands_are_classified_by_how_much_data_they_return() {
         let status = ["SET k v", "DEL a b", "FLUSHALL", "LTRIM k 1 -1", "PUBLISH news hi", "XADD k * a b"];
         let element =
             ["SET k v GET", "GETDEL k", "GETEX k EX 1", "LPOP k", "BLPOP k 0", "BZPOPMIN k 0", "SPOP k"];

@@ -432,7 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn command_and_operation_specs_agree_on_denyoom_and_feature_level() {
+    fn command_flags_match_those_of_the_encoded_operation() {
         for (info, line, Call::Write(packed) | Call::Read(packed)) in examples() {
             let (operation, _) = split(&packed).expect(line);
             let is_called = |row: &&CommandInfo| row.names().1 == line.split(' ').nth(1);

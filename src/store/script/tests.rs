@@ -129,7 +129,7 @@ fn by_sha(store: &mut KvStore, text: &str) -> String {
 }
 
 #[test]
-fn script_load_into_a_full_cache_keeps_pinned_and_recently_used_scripts() {
+fn full_script_cache_evicts_idle_scripts_first() {
     let store = &mut store_at(1);
     let first = large(0);
     (0..16).for_each(|number| load(store, &large(number)));
@@ -154,7 +154,7 @@ fn script_load_into_a_full_cache_keeps_pinned_and_recently_used_scripts() {
 }
 
 #[test]
-fn eval_script_stays_cached_while_in_use_from_feature_level_1() {
+fn script_stays_cached_while_clients_keep_calling_it() {
     let survives = |level| {
         let store = &mut store_at(level);
         ask(store, "EVAL used 0 PING");
@@ -167,7 +167,7 @@ fn eval_script_stays_cached_while_in_use_from_feature_level_1() {
 }
 
 #[test]
-fn script_load_into_a_full_cache_caches_like_eval_below_feature_level_1() {
+fn script_load_acts_like_eval_on_a_full_cache_at_feature_level_0() {
     let (loaded, sent) = (&mut store_at(0), &mut store_at(0));
     for store in [&mut *loaded, sent] {
         (0..16).for_each(|number| load(store, &large(number)));
@@ -196,7 +196,7 @@ fn engine() -> Engine<CallsItsArguments> {
 }
 
 #[test]
-fn keys_command_exceeds_its_scan_limit_only_on_the_long_script_thread() {
+fn only_long_running_scripts_may_exceed_the_keys_command_limit() {
     let store = &mut store_at(1);
     let pairs: String = (0..=kv::MAX_LISTED_KEYS / 4).map(|n| format!(" #{n} v")).collect();
     for part in ["a", "b", "c", "d"] {
@@ -212,7 +212,7 @@ fn keys_command_exceeds_its_scan_limit_only_on_the_long_script_thread() {
 }
 
 #[test]
-fn long_script_write_cost_is_the_minimum_of_estimated_and_measured_time() {
+fn long_script_fails_only_if_its_writes_are_too_slow_to_apply() {
     use core::sync::atomic::{AtomicU64, Ordering};
     static TIME: AtomicU64 = AtomicU64::new(0);
     let [quick, paused]: [fn() -> u64; 2] = [|| 0, || TIME.fetch_add(1 << 30, Ordering::Relaxed)];

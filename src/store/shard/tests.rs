@@ -186,7 +186,7 @@ impl World {
 }
 
 #[test]
-fn gossip_announces_a_new_leader_to_100_groups_with_one_log_entry_each() {
+fn gossip_about_a_new_leader_costs_one_log_entry_per_shard() {
     let mut world = World::new(100);
     assert_eq!((world.run_for(2 * STEP), world.agrees(), world.run_for(1_500_000)), (100 * 100, true, 0));
     (world.sites[42].row, world.sites[42].gossip) = (row(42, 2), Gossip::default());
@@ -219,7 +219,7 @@ fn relayed_pubsub_messages_arrive_once_and_in_order_despite_loss_and_failover() 
 }
 
 #[test]
-fn group_replaced_by_a_restored_copy_stops_serving_its_slots() {
+fn shard_stops_serving_once_a_restored_copy_replaces_it() {
     let mut world = World::new(2);
     let original = world.sites[1].store.fork_state().unwrap();
     world.sites[1].row.cluster = 99;
@@ -230,7 +230,7 @@ fn group_replaced_by_a_restored_copy_stops_serving_its_slots() {
 }
 
 #[test]
-fn two_groups_that_change_addresses_together_learn_them_from_a_third_group() {
+fn shards_learn_each_others_new_addresses_through_a_third_shard() {
     let mut world = World::new(3);
     world.run_for(2 * STEP);
     for site in &mut world.sites[1..] {
@@ -243,7 +243,7 @@ fn two_groups_that_change_addresses_together_learn_them_from_a_third_group() {
 }
 
 #[test]
-fn gossip_reports_an_overrun_when_publishing_outpaces_relaying() {
+fn pubsub_relay_between_shards_reports_when_it_cannot_keep_up() {
     let mut world = World::new(2);
     let mut publish = |count: usize| {
         for _ in 0..count {
@@ -277,7 +277,7 @@ fn invalid_shard_setup_is_rejected_and_leaves_the_store_unchanged() {
 }
 
 #[test]
-fn bit_flips_in_shard_setup_or_gossip_never_panic_or_invalidate_the_table() {
+fn corrupt_shard_messages_never_make_the_shard_table_invalid() {
     let mut world = World::new(2);
     world.run_for(STEP);
     let gossip_message = Gossip::default().letters(0, &world.sites[1].store).remove(0);

@@ -87,7 +87,7 @@ fn zero_operation_overwrites_exactly_the_requested_range() {
 }
 
 #[test]
-fn operations_on_a_missing_file_return_not_found_except_remove() {
+fn all_disk_operations_except_remove_fail_on_a_missing_file() {
     let (_dir, disk) = disk();
     assert_eq!(read(&disk, FILE, 0, 1), Err(DiskError::NotFound(FILE)));
     assert_eq!(disk.perform(&write(0, &[b"x"])), Err(DiskError::NotFound(FILE)));
@@ -133,7 +133,7 @@ fn removed_or_replaced_file_is_queued_for_background_freeing() {
 }
 
 #[test]
-fn recycle_reuses_a_file_unless_it_has_another_hard_link() {
+fn log_file_is_not_recycled_while_it_has_another_hard_link() {
     let (dir, disk) = disk();
     let to = FileName::Temporary(1);
     let recycle = || disk.perform(&DiskOp::Recycle { from: FILE, to });

@@ -404,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn job_thread_stops_throttling_when_urgent_or_when_work_is_queued() {
+    fn background_jobs_are_not_throttled_when_urgent_or_backlogged() {
         let dir = tempfile::tempdir().unwrap();
         let waker = Waker::noop().clone();
         let (disk, work, report) = (Files::open(dir.path()).unwrap(), channel().1, channel().0);
@@ -419,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn log_growth_is_counted_only_while_the_snapshot_is_urgent() {
+    fn log_growth_is_tracked_only_while_a_snapshot_runs_unthrottled() {
         let dir = tempfile::tempdir().unwrap();
         let waker = Waker::noop().clone();
         let lanes: JobLanes<quorate_core::replica::testing::Tape> =
@@ -434,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn background_zero_fill_fsyncs_each_chunk_and_only_reserves_once_urgent() {
+    fn file_preallocation_stops_writing_zeros_when_it_becomes_urgent() {
         let file = FileName::Temporary(1);
         let chunks = |hurry_from: usize| {
             let ops = std::cell::RefCell::new(Vec::new());
@@ -476,7 +476,7 @@ mod tests {
 
     /// Regression test: on btrfs, a node that started on a full disk exited, and could not be restarted.
     #[test]
-    fn row_07_startup_job_retries_overwrites_until_the_disk_has_space() {
+    fn row_07_startup_retries_disk_writes_until_the_disk_has_space() {
         let done = std::cell::RefCell::new(Vec::new());
         let (full, waits) = (std::cell::Cell::new(2), AtomicBool::new(false));
         let perform = |op: &DiskOp| {
@@ -496,7 +496,7 @@ mod tests {
     }
 
     #[test]
-    fn run_job_passes_the_result_of_each_operation_to_the_job() {
+    fn background_job_receives_the_result_of_each_disk_operation() {
         let dir = tempfile::tempdir().unwrap();
         let mut job = Script::default();
         run_job(&Files::open(dir.path()).unwrap(), &mut job);

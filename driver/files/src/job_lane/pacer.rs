@@ -83,7 +83,7 @@ mod tests {
     const HOUR: Duration = Duration::from_secs(3600);
 
     #[test]
-    fn pacer_stops_sleeping_when_the_node_is_idle() {
+    fn background_work_is_not_throttled_while_the_node_is_idle() {
         let served = Arc::default();
         let mut pacer = Pacer { quiet: IDLE_AFTER - NAP, ..Pacer::new(&served) };
         pacer.rest_for(HOUR, || false);
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn pacer_does_not_sleep_when_the_work_is_urgent() {
+    fn urgent_background_work_is_not_throttled() {
         let mut pacer = Pacer::new(&Arc::default());
         pacer.rest_for(HOUR, || true);
         assert_eq!(pacer.quiet, Duration::ZERO);

@@ -554,7 +554,7 @@ mod tests {
     }
 
     #[test]
-    fn upgrade_counts_as_done_only_at_the_cluster_version_of_this_build() {
+    fn upgrade_is_complete_only_at_the_newest_cluster_version() {
         use quorate::raft::Version;
         use quorate::replica::RaiseRefused;
         let newest = |cluster, level| RaiseRefused::Newest(Version::new(cluster, level)).to_string();

@@ -250,7 +250,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn replace_rejects_addresses_of_another_group_or_a_live_member_elsewhere() {
+    fn member_replace_rejects_addresses_that_conflict_with_the_cluster() {
         let pair = |host: &str| vec![format!("{host}:7201"), format!("{host}:7101")];
         let mut sight =
             Sight { foreign: vec![("b:7101".into(), 1)], addresses: pair("a"), ..Sight::default() };
@@ -271,14 +271,14 @@ mod tests {
     /// Regression test: the command waited 5 s before the removal, so a node started during that time was
     /// rejected and exited again.
     #[test]
-    fn replace_removes_old_member_immediately_when_a_new_disk_asks_to_join() {
+    fn member_replace_removes_the_old_node_once_its_replacement_appears() {
         assert_eq!(next_step(&absent(Some("old"), &["new"]), false, false), Step::Remove);
         assert_eq!(next_step(&absent(Some("old"), &[]), false, false), Step::AwaitReturn);
         assert_eq!(next_step(&absent(Some("old"), &[]), false, true), Step::Remove);
     }
 
     #[test]
-    fn replace_never_removes_a_connected_member() {
+    fn member_replace_never_removes_a_connected_member() {
         let sight = Sight { is_connected: true, ..absent(Some("old"), &["new"]) };
         assert_eq!(next_step(&sight, false, true), Step::Promote);
     }
@@ -286,7 +286,7 @@ mod tests {
     /// Regression test: the command removed the node that it had just added, because that node had not started
     /// yet.
     #[test]
-    fn replace_keeps_an_added_node_unless_it_returns_with_a_different_disk() {
+    fn member_replace_does_not_remove_the_node_that_it_just_added() {
         assert_eq!(next_step(&absent(None, &[]), false, true), Step::AwaitGreeting);
         assert_eq!(next_step(&absent(None, &["new", "newer"]), false, true), Step::AwaitGreeting);
         assert_eq!(next_step(&absent(None, &["new"]), false, true), Step::Add);
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn replace_error_after_removal_does_not_claim_nothing_was_done() {
+    fn failed_member_replace_reports_that_it_already_removed_the_node() {
         let why = "node 3 is away; nothing was done";
         assert_eq!(Changes::default().explain("3", why), why);
         assert_eq!(
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn replace_message_sums_the_keys_of_all_databases() {
+    fn member_replace_counts_the_keys_of_all_databases() {
         let keyspace = NodeInfo::parse("db0:keys=7,expires=1\ndb2:keys=3,expires=0\n");
         assert!(what_is_lost("3", &keyspace, Some(2)).ends_with("all data of group 2 (10 keys)"));
     }

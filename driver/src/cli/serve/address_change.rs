@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn address_change_is_detected_only_when_addresses_differ_from_last_start() {
+    fn node_detects_that_its_address_changed_since_the_last_start() {
         let directory = tempfile::tempdir().unwrap();
         let find = |peer: &str| {
             let here = Addresses { peer: peer.into(), client: "h:2".into() };

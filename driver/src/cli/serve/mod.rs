@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn join_requires_listen_addresses_and_must_not_list_the_node_itself() {
+    fn join_flag_is_rejected_with_missing_or_conflicting_settings() {
         let line = "--id 4 --data-dir d --join CLUSTER --listen-client 127.0.0.1:9 --listen-peer 127.0.0.1:8";
         let options = parsed(line).unwrap().unwrap();
         assert_eq!(options.site.members.len(), 2);

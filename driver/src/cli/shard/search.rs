@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn probe_does_not_treat_a_refusing_or_busy_node_as_absent() {
+    fn node_that_replies_with_an_error_is_not_considered_absent() {
         let of_error = |error: io::Error, takes_connections| sighting(Err(error), || takes_connections);
         for text in ["WRONGPASS invalid username-password pair", "ERR max number of clients reached"] {
             assert_eq!(of_error(ServerError::new(text).into(), true), Sighting::Refusing(text.into()));

@@ -145,7 +145,7 @@ pub(super) fn sync(
 }
 
 #[test]
-fn sync_deletes_then_loads_libraries_and_changes_users_last() {
+fn shard_sync_updates_function_libraries_before_acl_users() {
     let records = |all: &[(Kind, &'static str, &'static str)]| -> Records {
         all.iter().map(|&(kind, name, value)| ((kind, name.into()), value.into())).collect()
     };

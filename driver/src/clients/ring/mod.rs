@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn ring_receive_returns_a_non_blocking_read_result_for_each_socket() {
+    fn io_uring_reads_a_batch_of_sockets_without_blocking() {
         let Some(mut ring) = Ring::new() else { return };
         let (own, mut other) = pairs(4);
         other[0].write_all(b"short").unwrap();
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn ring_skips_sockets_beyond_the_batch_size() {
+    fn io_uring_sends_to_at_most_one_batch_of_sockets_per_call() {
         let Some(mut ring) = Ring::new() else { return };
         let (own, other) = pairs(BATCH + 1);
         assert_eq!(send(&mut ring, &own, b"x"), [Ok(1); BATCH]);

@@ -59,7 +59,7 @@ impl Load {
 
 #[test]
 #[ignore = "slow; see .ci/release tls"]
-fn a_cluster_under_load_moves_to_tls_and_to_new_cas_without_an_election() {
+fn cluster_enables_tls_and_rotates_certificates_without_an_election() {
     let nodes = Secured::planned(3, &[&election_timeout()]);
     (1..=3).for_each(|id| nodes.configure(id, ""));
     let mut nodes = nodes.start();
@@ -117,7 +117,7 @@ fn ping(client: &mut (impl Read + Write)) -> std::io::Result<[u8; 7]> {
 
 #[test]
 #[ignore = "slow; see .ci/release tls"]
-fn the_leader_stays_while_two_thousand_clients_reconnect_at_once() {
+fn two_thousand_simultaneous_tls_handshakes_cause_no_election() {
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: limit.current.map(|now| now.max(4096)), ..limit }).unwrap();
     let nodes = Secured::planned(3, &[&election_timeout(), "--tls-auth-clients=optional"]).start();
@@ -147,7 +147,7 @@ fn the_leader_stays_while_two_thousand_clients_reconnect_at_once() {
 
 #[test]
 #[ignore = "slow; see .ci/release tls"]
-fn wrong_files_and_settings_leave_the_old_ones_in_force() {
+fn failed_tls_reload_keeps_the_previous_certificates_and_settings() {
     let nodes = Secured::planned(1, &[]).start();
     let expired = settings(&nodes.client_ca.issue("old", Some(Flaw::Expired)), &nodes.peer);
     let foreign = settings(&nodes.server, &nodes.peer_ca.issue("foreign", Some(Flaw::WrongCa)));

@@ -124,7 +124,7 @@ impl Read for Trickle {
 }
 
 #[test]
-fn tls_port_serves_tls_and_rejects_plain_text_sent_one_byte_at_a_time() {
+fn tls_port_detects_the_protocol_when_bytes_arrive_one_at_a_time() {
     let nodes = Secured::planned(1, &["--tls-auth-clients=no"]).start();
     for version in rustls::ALL_VERSIONS {
         let StreamOwned { conn, sock } = open(&config(&nodes.client_ca, version), nodes.cluster.address(1));
@@ -138,7 +138,7 @@ fn tls_port_serves_tls_and_rejects_plain_text_sent_one_byte_at_a_time() {
 }
 
 #[test]
-fn partial_command_is_never_executed_however_the_tls_connection_ends() {
+fn command_cut_off_by_a_closed_tls_connection_is_never_executed() {
     let nodes = Secured::planned(1, &["--tls-auth-clients=no"]).start();
     nodes.office();
     for end in ["close_notify", "between records", "within a record", "a changed record"] {

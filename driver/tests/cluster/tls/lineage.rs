@@ -12,7 +12,7 @@ fn with_chain(files: TlsFiles, cas: &[&Ca]) -> TlsFiles {
 }
 
 #[test]
-fn client_ca_signed_by_the_peer_ca_is_rejected_but_unrelated_cas_are_accepted() {
+fn node_rejects_a_client_ca_that_is_signed_by_the_peer_ca() {
     let nodes = Secured::planned(1, &[]);
     let check = |server: &TlsFiles, peer: &TlsFiles, more: &str| {
         nodes.configure(1, &(settings(server, peer) + more));

@@ -39,7 +39,7 @@ fn peer_port_rejects_client_certificates_and_anonymous_connections() {
 }
 
 #[test]
-fn peer_tls_names_rejects_certificates_without_a_matching_name() {
+fn peer_certificate_without_an_allowed_name_is_rejected() {
     let nodes = Secured::planned(2, &[]);
     (1..=2).for_each(|id| nodes.configure(id, &nodes.settings("peer-tls-names = '*.other.test'")));
     let nodes = nodes.start();

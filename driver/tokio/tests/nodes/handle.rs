@@ -35,7 +35,7 @@ impl Site {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_thousand_concurrent_writes_run_once_each_although_the_leader_stops() {
+async fn concurrent_writes_run_exactly_once_across_a_leader_change() {
     let (_site, nodes) = Site::of(3);
     let old = leader(&nodes).await;
     let (node, mut calls) = (&nodes[(old + 1) % 3], JoinSet::new());
@@ -153,7 +153,7 @@ async fn node_with_wiped_disk_halts_and_can_be_removed_and_added_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_command_is_refused_until_all_members_have_the_new_build_and_are_upgraded() {
+async fn new_command_is_refused_until_the_whole_cluster_is_upgraded() {
     let (site, old) = Site::of(3);
     old[0].write(append("a")).await.unwrap();
     let mut new = Vec::new();

@@ -472,7 +472,7 @@ mod tests {
     }
 
     #[test]
-    fn arrays_below_and_above_the_fast_path_limit_are_parsed_for_any_read_size() {
+    fn requests_with_few_or_many_arguments_are_parsed_correctly() {
         for count in 1..=FEW + 2 {
             let mut bytes = format!("*{count}\r\n").into_bytes();
             (0..count).for_each(|n| bytes.extend_from_slice(format!("$2\r\n{n:02}\r\n").as_bytes()));
@@ -535,7 +535,7 @@ mod tests {
     }
 
     #[test]
-    fn needed_of_predicts_the_input_length_of_an_unparsed_request() {
+    fn parser_predicts_how_many_bytes_an_incomplete_request_needs() {
         let needed = |bytes: &[u8]| {
             let mut input = Input::new(1 << 10);
             input.push(bytes);
@@ -550,7 +550,7 @@ mod tests {
     }
 
     #[test]
-    fn large_argument_is_parsed_across_many_reads_and_arguments_are_not_copied() {
+    fn parser_assembles_a_large_argument_from_many_reads() {
         let value = vec![b'v'; 1_000_000];
         let mut bytes = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1000000\r\n".to_vec();
         bytes.extend_from_slice(&value);

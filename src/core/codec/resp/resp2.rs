@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn downgrade_rejects_an_invalid_reply_and_leaves_the_output_unchanged() {
+    fn conversion_to_resp2_writes_nothing_for_an_invalid_reply() {
         for bad in [
             "",
             "*1\r\n",
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn chunkwise_downgrade_equals_whole_downgrade() {
+    fn conversion_to_resp2_gives_the_same_result_for_split_input() {
         let elements = ["%3\r\n", "$1\r\na\r\n", "$0\r\n\r\n", "$1\r\nb\r\n", ",1.5\r\n", "_\r\n", "~0\r\n"];
         let mut whole = Vec::new();
         assert_eq!(downgrade(elements.concat().as_bytes(), &mut whole), Ok(()));
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn downgrade_survives_random_input_and_very_deep_nesting() {
+    fn conversion_to_resp2_survives_random_input_and_deep_nesting() {
         const ALPHABET: &[u8] = b"+-:$*%~>|_#,(=!0123t\r\n\r\n\r\n";
         for seed in 0..2000 {
             let mut rng = Rng::new(seed);

@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn batches_keep_order_and_size_limit_and_isolate_oversized_items() {
+    fn forwarded_requests_are_split_in_order_into_size_limited_batches() {
         let sizes = vec![10, BATCH_BYTES - 10, 1, BATCH_BYTES * 3, 5];
         let got = batches(sizes, |size| *size);
         let expected: [&[usize]; 4] = [&[10, BATCH_BYTES - 10], &[1], &[BATCH_BYTES * 3], &[5]];

@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refused_write_blocks_later_writes_of_its_epoch_but_not_the_next_epoch() {
+    fn refused_write_blocks_only_later_writes_of_the_same_pipeline() {
         let mut refusals = Refusals::default();
         assert!(!refusals.contain(1, 0, 6));
         refusals.note(1, 0, 5);
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn table_size_stays_at_its_limit_after_many_inserts() {
+    fn table_of_refused_writes_does_not_grow_beyond_its_limit() {
         let mut refusals = Refusals::default();
         (0..MAX_CONNECTIONS as u64 * 2).for_each(|connection| refusals.note(connection, 0, 0));
         assert_eq!(refusals.0.len(), MAX_CONNECTIONS);

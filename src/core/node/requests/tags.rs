@@ -138,7 +138,7 @@ mod tests {
     use crate::rng::Rng;
 
     #[test]
-    fn tag_map_matches_a_btreemap_and_keeps_its_buffer_bounded() {
+    fn request_tag_map_behaves_like_a_btreemap() {
         let mut rng = Rng::new(3);
         let (mut tagged, mut map) = (Tagged::default(), BTreeMap::new());
         let (mut tag, mut retired) = (0, 0);

@@ -20,7 +20,7 @@ type Stores = Cluster<Typed<Store>>;
 const FIRST: NodeId = NodeId(1);
 
 #[test]
-fn new_cluster_of_any_size_has_node_1_as_leader_and_no_messages_in_flight() {
+fn test_cluster_of_any_size_starts_with_node_1_as_leader() {
     for size in 1..=5 {
         let mut cluster = Stores::of(size);
         assert_eq!((cluster.leader(), cluster.flights().len()), (Some(FIRST), 0));
@@ -29,7 +29,7 @@ fn new_cluster_of_any_size_has_node_1_as_leader_and_no_messages_in_flight() {
 }
 
 #[test]
-fn a_write_runs_once_although_its_reply_is_lost_and_all_nodes_crash() {
+fn write_runs_exactly_once_despite_a_lost_reply_and_a_cluster_crash() {
     let mut cluster = Stores::of(3);
     let ticket = cluster.begin_write(append("k", "a"));
     cluster.lose_next_reply();
@@ -42,7 +42,7 @@ fn a_write_runs_once_although_its_reply_is_lost_and_all_nodes_crash() {
 }
 
 #[test]
-fn clerk_finds_the_leader_when_request_forwarding_is_disabled() {
+fn client_finds_the_leader_when_request_forwarding_is_disabled() {
     let mut cluster = Stores::with(3, |config| config.forward = false);
     assert_eq!(cluster.via(NodeId(2)).write(put("k", "a")).unwrap(), "a");
     cluster.crash(FIRST);
@@ -50,7 +50,7 @@ fn clerk_finds_the_leader_when_request_forwarding_is_disabled() {
 }
 
 #[test]
-fn without_a_majority_a_call_fails_and_says_whether_it_may_have_run() {
+fn write_error_without_a_majority_says_if_the_write_may_have_run() {
     let mut cluster = Stores::of(3);
     cluster.write(put("k", "a")).unwrap();
     cluster.crash(NodeId(2));
@@ -78,7 +78,7 @@ fn delayed_message_blocks_only_its_own_connection() {
 }
 
 #[test]
-fn nodes_reconnect_a_stalled_connection_but_keep_a_healthy_idle_connection() {
+fn nodes_replace_a_stalled_connection_but_not_an_idle_one() {
     let reconnects = |cluster: &Stores| {
         let notes = cluster.ids().flat_map(|id| cluster.notes(id));
         notes.filter(|note| note.ends_with("connecting again")).count()
@@ -105,7 +105,7 @@ fn begin_writes_with_long_replies(cluster: &mut Stores) -> Vec<Ticket<String>> {
 }
 
 #[test]
-fn writes_that_overflow_the_session_reply_cache_need_few_retries() {
+fn client_retries_little_when_its_session_reply_cache_overflows() {
     let mut cluster = Stores::of(1);
     let tickets = begin_writes_with_long_replies(&mut cluster);
     assert!(tickets.into_iter().all(|ticket| cluster.finish(ticket).unwrap().len() == 20_000));
@@ -127,7 +127,7 @@ fn writes_with_large_replies_all_succeed_across_a_failover() {
 }
 
 #[test]
-fn clerk_opens_a_new_session_after_its_session_has_expired() {
+fn client_opens_a_new_session_after_its_session_expires() {
     let mut cluster = Stores::with(3, |config| config.session_ttl_ms = 1_000);
     cluster.write(append("k", "a")).unwrap();
     cluster.run_for(3_000_000);
@@ -161,7 +161,7 @@ fn play(seed: u64) -> Stores {
 }
 
 #[test]
-fn random_faults_raise_no_check_failure_and_cover_elections_and_snapshots() {
+fn random_faults_raise_no_false_alarms_in_the_test_cluster() {
     let seeds = std::env::var("QUORATE_SEEDS").map_or(100, |it| it.parse().unwrap());
     let (mut terms, mut installed) = (0, 0);
     for cluster in (0..seeds).map(play) {

@@ -31,7 +31,7 @@ fn blocked_request_survives_a_failover_but_not_the_loss_of_the_majority() {
 }
 
 #[test]
-fn blocked_request_is_undetermined_if_a_snapshot_may_cover_its_entry() {
+fn blocked_request_has_an_unknown_outcome_after_a_snapshot_install() {
     let mut world = World::new(3);
     (1..=3).for_each(|id| world.machine(id).config.raft.trailing_bytes = 0);
     (1..=3).for_each(|id| world.start(id));
@@ -84,7 +84,7 @@ fn with_stray(command: &'static str) -> (World, u64, RequestId) {
 }
 
 #[test]
-fn blocked_request_at_a_follower_with_a_full_disk_delays_no_other_write() {
+fn blocked_request_does_not_delay_writes_at_a_follower_with_a_full_disk() {
     holds_only_without("waiter-holds-back-its-node", || {
         let (mut world, follower, waiter) = with_stray("never");
         assert_eq!(world.answer(follower, waiter), Outcome::Undetermined);
@@ -104,7 +104,7 @@ fn blocked_request_gets_its_outcome_from_the_log_after_a_lost_connection() {
 /// Regression test: after a broken connection, a follower waits for its marker entry to learn which writes
 /// arrived. A snapshot covered that entry, so later writes waited until the lost write timed out.
 #[test]
-fn follower_resends_its_reconnect_marker_if_a_snapshot_covers_the_entry() {
+fn follower_answers_a_lost_write_after_catching_up_from_a_snapshot() {
     holds_only_without("covered-marker-is-awaited", || {
         let mut world = World::new(3);
         (1..=3).for_each(|id| world.machine(id).config.raft.trailing_bytes = 0);

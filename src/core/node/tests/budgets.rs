@@ -67,7 +67,7 @@ fn writes_wait_when_the_log_grows_faster_than_the_snapshot_is_saved() {
 }
 
 #[test]
-fn snapshot_backpressure_test_fails_if_writes_never_wait() {
+fn tests_detect_a_planted_bug_in_snapshot_backpressure() {
     crate::planted::assert_fails(
         "writers-never-wait",
         writes_wait_when_the_log_grows_faster_than_the_snapshot_is_saved,

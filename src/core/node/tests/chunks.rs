@@ -76,7 +76,7 @@ fn streamed_reply_is_unaffected_by_later_writes() {
 }
 
 #[test]
-fn node_serves_two_reply_chunks_per_step_in_request_order() {
+fn node_serves_reply_chunks_two_at_a_time_in_request_order() {
     let (mut world, _) = filled(World::running(1));
     let ids = [(); 5].map(|()| begin(&mut world, 1, Request::Read(LONG)));
     world.machine(1).replies.clear();
@@ -129,7 +129,7 @@ fn leader_frees_a_streamed_reply_when_the_client_or_follower_disconnects() {
 }
 
 #[test]
-fn leader_frees_the_streamed_reply_of_a_read_that_timed_out_at_the_follower() {
+fn leader_frees_a_streamed_reply_when_the_forwarded_read_times_out() {
     let mut world = World::running(3);
     let (leader, follower) = (world.leader(), slow_follower(&mut world));
     world.query(follower, b"size");
@@ -144,7 +144,7 @@ fn leader_frees_the_streamed_reply_of_a_read_that_timed_out_at_the_follower() {
 }
 
 #[test]
-fn large_reply_is_sent_whole_unless_the_driver_enables_chunks() {
+fn large_reply_is_sent_whole_when_streaming_is_disabled() {
     let mut world = World::new(1);
     world.machine(1).takes_chunks = false;
     world.start(1);
@@ -168,7 +168,7 @@ fn stopping_node_answers_all_pending_requests_for_reply_chunks() {
 }
 
 #[test]
-fn follower_streams_a_write_reply_itself_even_after_the_leader_crashes() {
+fn follower_keeps_streaming_a_write_reply_after_the_leader_crashes() {
     let (mut world, leader, follower) = failovers::cluster();
     let own = begin(&mut world, leader, Request::Write(LONG));
     assert_eq!(finish(&mut world, leader, own), b"1");

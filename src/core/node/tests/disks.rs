@@ -52,7 +52,7 @@ fn fill(world: &mut World, leader: u64) {
 }
 
 #[test]
-fn leader_with_a_full_disk_hands_over_and_can_lead_again_once_it_has_space() {
+fn leader_with_a_full_disk_gives_up_leadership_until_it_has_space() {
     let mut world = World::running(3);
     let leader = world.leader();
     world.machine(leader).disk.full = true;
@@ -91,7 +91,7 @@ fn leader_keeps_the_leadership_when_all_disks_are_full() {
 /// Regression test: one second after each refused large write, the health report wrongly said that the disk had
 /// free space again.
 #[test]
-fn health_report_shows_no_space_for_a_segment_even_while_small_writes_succeed() {
+fn health_report_shows_a_full_disk_even_while_small_writes_succeed() {
     let mut world = World::running(1);
     let is_reported = |world: &mut World| {
         world.run_for(3_000_000);
@@ -151,7 +151,7 @@ fn writes_wait_for_a_new_log_segment_until_the_request_timeout() {
 /// The planted bug keeps reads at a follower whose disk is full. Each read then took five seconds and was
 /// refused.
 #[test]
-fn tests_of_this_module_detect_their_planted_bugs() {
+fn tests_detect_a_planted_bug_in_read_forwarding_on_a_full_disk() {
     crate::planted::assert_fails("slow-reads-stay", follower_with_a_full_disk_forwards_reads_to_the_leader);
 }
 
@@ -183,7 +183,7 @@ fn follower_with_a_full_disk_forwards_reads_to_the_leader() {
 /// A follower normally learns of a full disk in advance, when it fails to create a spare segment. A record that
 /// is larger than its segment runs out of space without that warning.
 #[test]
-fn follower_recovers_after_an_entry_larger_than_a_segment_hits_a_full_disk() {
+fn follower_recovers_after_a_very_large_entry_fills_its_disk() {
     let mut world = World::running(3);
     let (leader, follower) = (world.leader(), world.follower());
     world.run_for(1_000_000);
@@ -203,7 +203,7 @@ fn follower_recovers_after_an_entry_larger_than_a_segment_hits_a_full_disk() {
 }
 
 #[test]
-fn pipelined_write_is_refused_after_an_earlier_write_timed_out_waiting_for_disk() {
+fn pipelined_write_is_refused_after_an_earlier_write_times_out() {
     fn scenario() {
         let mut world = World::new(1);
         world.machine(1).config.raft.max_uncommitted_bytes = 64 << 20;
@@ -259,7 +259,7 @@ fn full_log_reuses_old_segments_as_soon_as_a_snapshot_is_saved() {
 /// Regression test: the replica received "disk full" and "disk has space" in reverse order, and then refused
 /// writes forever.
 #[test]
-fn node_accepts_writes_after_its_disk_fills_and_frees_up_within_one_step() {
+fn node_accepts_writes_after_its_disk_was_briefly_full() {
     fn test() {
         let mut world = World::running(1);
         world.tell(1, Event::DiskRoom(false));

@@ -100,7 +100,7 @@ fn leader_drops_a_forwarded_write_that_arrives_out_of_order() {
 /// Regression test: a node came back with an empty disk and the same random seed. It mistook the log entries of
 /// its previous incarnation for its new writes, and gave their replies to the wrong clients.
 #[test]
-fn nodes_with_the_same_seed_but_different_disks_get_different_process_numbers() {
+fn nodes_with_different_disks_get_different_process_ids() {
     let origins = [7, 8].map(|disk| {
         let mut world = World::new(1);
         world.machine(1).config.fresh_disk = DiskId(disk);
@@ -112,7 +112,7 @@ fn nodes_with_the_same_seed_but_different_disks_get_different_process_numbers() 
 }
 
 #[test]
-fn forwarded_write_is_undetermined_if_a_snapshot_covers_its_entry() {
+fn forwarded_write_has_an_unknown_outcome_after_a_snapshot_install() {
     let mut world = World::new(3);
     (1..=3).for_each(|id| world.machine(id).config.raft.trailing_bytes = 0);
     (1..=3).for_each(|id| world.start(id));
@@ -129,7 +129,7 @@ fn forwarded_write_is_undetermined_if_a_snapshot_covers_its_entry() {
 }
 
 #[test]
-fn before_cluster_version_6_a_leader_crash_leaves_forwarded_writes_undetermined() {
+fn leader_crash_leaves_write_outcomes_unknown_in_old_cluster_versions() {
     let mut world = upgrade::first_version();
     world.run_for(100_000);
     let (leader, follower) = (world.leader(), world.follower());
@@ -248,7 +248,7 @@ fn slow_large_messages_from_the_followers_cause_no_election() {
 }
 
 #[test]
-fn failover_tests_detect_each_planted_failover_bug() {
+fn tests_detect_planted_bugs_in_failover() {
     let tests: [(&str, fn()); 9] = [
         (
             "write-is-sent-again-before-the-new-term",
@@ -260,11 +260,8 @@ fn failover_tests_detect_each_planted_failover_bug() {
             after_reconnecting_a_follower_resends_only_writes_the_leader_did_not_get,
         ),
         ("overtaken-write-is-taken", leader_drops_a_forwarded_write_that_arrives_out_of_order),
-        ("covered-write-is-sent-again", forwarded_write_is_undetermined_if_a_snapshot_covers_its_entry),
-        (
-            "lost-forward-is-sent-again",
-            before_cluster_version_6_a_leader_crash_leaves_forwarded_writes_undetermined,
-        ),
+        ("covered-write-is-sent-again", forwarded_write_has_an_unknown_outcome_after_a_snapshot_install),
+        ("lost-forward-is-sent-again", leader_crash_leaves_write_outcomes_unknown_in_old_cluster_versions),
         ("receiver-is-silent", slow_large_message_from_the_leader_causes_no_election),
         ("slow-link-gets-no-patience", slow_large_message_from_the_leader_causes_no_election),
         ("sender-is-silent", slow_large_messages_from_the_followers_cause_no_election),
@@ -273,7 +270,7 @@ fn failover_tests_detect_each_planted_failover_bug() {
 }
 
 #[test]
-fn draining_node_always_transfers_leadership_away_and_refuses_no_write() {
+fn draining_node_gives_up_leadership_without_refusing_writes() {
     let (mut world, leader, _) = cluster();
     world.tell(leader, Event::Drain);
     let a = world.write(leader, b"a");
@@ -288,7 +285,7 @@ fn draining_node_always_transfers_leadership_away_and_refuses_no_write() {
 }
 
 #[test]
-fn node_reports_being_cut_off_after_a_request_timeout_without_a_leader() {
+fn node_reports_isolation_when_it_has_no_leader_for_too_long() {
     let (mut world, leader, follower) = cluster();
     let mut states_after = |is_isolated, time| {
         world.isolate(leader, is_isolated);

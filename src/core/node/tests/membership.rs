@@ -74,7 +74,7 @@ fn leader_shuts_down_even_if_no_node_can_take_over() {
 }
 
 #[test]
-fn learner_can_be_added_and_promoted_and_the_leader_can_then_be_removed() {
+fn cluster_can_replace_its_leader_with_a_newly_added_node() {
     let mut world = World::running(3);
     let leader = world.leader();
     assert_eq!(world.write_through(leader, b"a"), reply("1"));
@@ -143,7 +143,7 @@ fn is_wiped_and_added_again(keeps_its_settings: bool) {
 /// Regression test: the node was added again before it restarted, so no peer ever rejected it as a non-member.
 /// It therefore kept waiting to form a new cluster instead of joining.
 #[test]
-fn wiped_founder_that_was_replaced_while_it_was_down_joins() {
+fn wiped_founding_member_rejoins_after_being_added_again() {
     for (away, leader) in [(1, 2), (3, 2), (1, 4), (3, 4)] {
         let mut world = World::running(3);
         world.add(4, joiner(4, 1004, &[1, 2, 3]));
@@ -179,7 +179,7 @@ fn move_all(world: &mut World) {
 /// Regression test: two Raft groups swapped their addresses. Each node first dialled the old addresses in its
 /// log, reached the other group, and halted.
 #[test]
-fn moved_nodes_keep_running_if_another_cluster_uses_their_old_addresses() {
+fn nodes_keep_running_when_another_cluster_takes_their_old_addresses() {
     let mut world = World::running(3);
     assert_eq!(world.write_through(1, b"a"), reply("1"));
     world.foreign = (1..=3).map(|id| addresses(id).peer).collect();
@@ -254,7 +254,7 @@ fn write_during_a_leadership_transfer_waits_and_then_succeeds() {
 /// Regression test, found with real processes: a slow node never received the entry that removed it, or never
 /// learned that this entry was committed.
 #[test]
-fn node_removed_while_down_learns_of_its_removal_at_restart_and_halts() {
+fn node_halts_at_restart_if_it_was_removed_while_down() {
     let mut world = World::running(3);
     let away = world.follower();
     world.crash(away);
@@ -293,7 +293,7 @@ fn member_ignores_a_rejection_that_is_based_on_an_outdated_membership() {
 /// Regression test, found by the simulator: a node that had been removed and added again was halted by a
 /// lagging peer that knew only of the removal.
 #[test]
-fn node_rejected_as_a_non_member_waits_for_a_leader_before_halting() {
+fn node_waits_for_a_leader_before_trusting_a_peers_rejection() {
     let mut world = World::running(3);
     let (leader, node) = (world.leader(), world.follower());
     let peer = (1..=3).find(|id| *id != leader && *id != node).expect("three");
@@ -325,7 +325,7 @@ fn node_rejected_as_a_non_member_waits_for_a_leader_before_halting() {
 }
 
 #[test]
-fn one_lagging_peer_does_not_halt_a_member_that_others_accept() {
+fn member_keeps_running_when_only_one_lagging_peer_rejects_it() {
     let test = || {
         let mut world = World::running(5);
         let leader = world.leader();
@@ -387,12 +387,12 @@ fn a_forgotten_member_keeps_running(had_another_disk: bool) {
 
 /// Regression test for a bug that the simulator found with seed 74 of the whole-server simulation.
 #[test]
-fn rolled_back_sole_voter_does_not_halt_a_member_it_has_forgotten() {
+fn member_keeps_running_when_a_rolled_back_peer_has_forgotten_it() {
     a_forgotten_member_keeps_running(false);
 }
 
 #[test]
-fn rolled_back_sole_voter_does_not_halt_a_member_it_knows_by_an_old_disk_id() {
+fn member_keeps_running_when_a_rolled_back_peer_expects_its_old_disk() {
     a_forgotten_member_keeps_running(true);
 }
 
@@ -431,7 +431,7 @@ pub(super) fn trap_25_leader_ignores_acknowledgements_from_a_peer_with_the_wrong
 }
 
 #[test]
-fn trap_25_test_fails_if_the_disk_id_check_is_disabled() {
+fn trap_25_tests_detect_a_planted_bug_in_the_disk_id_check() {
     crate::planted::assert_fails(
         "stranger-counts",
         trap_25_leader_ignores_acknowledgements_from_a_peer_with_the_wrong_disk_id,
@@ -442,7 +442,7 @@ fn trap_25_test_fails_if_the_disk_id_check_is_disabled() {
 /// before it knew the members' disk ids, and kept that connection afterwards. The node on the new disk then
 /// took the joining node's vote requests as proof that it was a member itself.
 #[test]
-fn new_member_rejects_a_peer_with_a_wrong_disk_id_once_it_has_the_membership() {
+fn newly_joined_node_rejects_a_peer_with_the_wrong_disk_id() {
     let mut world = World::running(3);
     let (leader, lost) = (world.leader(), world.follower());
     assert_eq!(world.write_through(leader, b"a"), reply("1"));

@@ -54,7 +54,7 @@ fn restarted_node_does_not_apply_uncommitted_entries() {
 }
 
 #[test]
-fn log_is_dropped_from_memory_only_once_all_members_report_having_it() {
+fn log_entries_stay_in_memory_until_all_members_have_them() {
     let mut world = with_a_long_log();
     let held = [1..=2, 1..=3].map(|reporters| {
         for _ in 0..3 {
@@ -83,7 +83,7 @@ fn writes_wait_for_the_running_snapshot_under_critical_memory_pressure() {
 }
 
 #[test]
-fn writes_are_batched_during_an_fsync_but_not_held_by_a_stalled_leader_disk() {
+fn write_batching_does_not_wait_for_a_stalled_leader_disk() {
     let mut world = World::running(3);
     let leader = world.leader();
     world.write_through(leader, b"a");

@@ -71,7 +71,7 @@ fn reply(text: &str) -> Outcome {
 }
 
 #[test]
-fn cluster_forms_in_any_start_order_but_only_once_all_founders_are_up() {
+fn cluster_forms_only_once_all_founding_members_are_up() {
     for order in [[1, 2, 3], [1, 3, 2], [2, 1, 3], [2, 3, 1], [3, 1, 2], [3, 2, 1]] {
         let mut world = World::new(3);
         world.start(order[0]);
@@ -93,7 +93,7 @@ fn cluster_forms_in_any_start_order_but_only_once_all_founders_are_up() {
 /// Two of the three founders are a majority, but they must not start an election yet. The third founder has not
 /// persisted its disk id, so a crash could still make it forget that id.
 #[test]
-pub(super) fn trap_25_no_election_starts_until_every_founder_has_persisted_its_identity() {
+pub(super) fn trap_25_first_election_waits_until_all_nodes_persist_their_identity() {
     let mut world = World::new(3);
     (1..=3).for_each(|id| world.start(id));
     world.run_until(10_000_000, |world| world.machines[&3].phase() == Some(Phase::Forming));
@@ -384,7 +384,7 @@ fn restarted_snapshot_transfer_discards_the_partially_loaded_state() {
 /// Regression test: one snapshot chunk failed with a full disk, but the next chunk was written. The gap was
 /// loaded as zeros, and the whole snapshot had to be sent again.
 #[test]
-fn row_07_snapshot_chunk_that_hits_a_full_disk_leaves_no_gap_in_the_file() {
+fn row_07_full_disk_leaves_no_gap_in_a_received_snapshot_file() {
     let (mut world, leader, away) = catching_up();
     // Stop at a point where five chunks are written but not yet loaded, and four more are waiting to be
     // written.
@@ -423,7 +423,7 @@ fn row_14_snapshot_corrupted_during_transfer_is_rejected_and_resent() {
 }
 
 #[test]
-fn restart_loads_the_snapshot_once_whether_before_or_after_log_recovery() {
+fn restarted_node_loads_its_snapshot_only_once() {
     let (mut world, leader, again) = compacted();
     for from_the_end in [false, true] {
         world.crash(again);
@@ -492,7 +492,7 @@ fn row_07_follower_with_a_full_disk_waits_for_space_instead_of_halting() {
 }
 
 #[test]
-fn reply_about_another_snapshot_does_not_end_the_current_snapshot_transfer() {
+fn snapshot_transfer_ignores_a_reply_about_another_snapshot() {
     let (mut world, leader, away) = catching_up();
     world.run_until(20_000_000, |world| !world.node(leader).transfers.sending.is_empty());
     world.machine(away).jobs_stall = true;
@@ -512,7 +512,7 @@ fn reply_about_another_snapshot_does_not_end_the_current_snapshot_transfer() {
 /// entries of its previous log. A peer that remembered those acknowledgements concluded that the node's disk
 /// had been rolled back.
 #[test]
-fn row_19_node_installing_a_snapshot_is_not_mistaken_for_a_disk_rollback() {
+fn row_19_snapshot_installation_is_not_mistaken_for_a_disk_rollback() {
     let mut world = compacting();
     let old = world.leader();
     let behind = world.follower();
@@ -562,7 +562,7 @@ fn row_19_node_with_a_wiped_disk_halts_with_instructions_for_rejoining() {
 }
 
 #[test]
-fn row_18_node_with_another_clusters_directory_halts_and_prints_the_cluster_id() {
+fn row_18_node_halts_if_its_data_directory_belongs_to_another_cluster() {
     let mut other = World::new(3);
     (1..=3).for_each(|id| other.machine(id).config.fresh_disk = DiskId(5000 + u128::from(id)));
     (1..=3).for_each(|id| other.start(id));
@@ -641,7 +641,7 @@ fn raft_message_before_the_handshake_is_rejected() {
 }
 
 #[test]
-fn lost_connection_leaves_a_forwarded_write_undetermined_and_retries_a_read() {
+fn follower_retries_reads_but_not_writes_after_a_lost_connection() {
     let mut world = World::running(3);
     let (leader, follower) = (world.leader(), world.follower());
     // Stall all disks, so that the write stays uncommitted.
@@ -712,7 +712,7 @@ fn requests_wait_for_an_election_but_are_refused_if_it_takes_too_long() {
 }
 
 #[test]
-fn refused_write_fails_the_rest_of_its_pipeline_at_leader_and_follower() {
+fn refused_write_makes_the_rest_of_its_pipeline_fail() {
     let mut world = World::running(3);
     let (leader, follower) = (world.leader(), world.follower());
     // Lower the entry size limit only on the leader, so that the follower forwards the oversized write.
@@ -744,7 +744,7 @@ fn row_04_failed_fsync_halts_the_node_without_acknowledging_the_write() {
 }
 
 #[test]
-fn halted_node_does_not_answer_a_request_again_when_it_is_unblocked() {
+fn halted_node_does_not_answer_the_same_request_twice() {
     let mut world = World::running(1);
     let error = crate::storage::DiskError::Io(None, 5);
     world.tell(1, Event::DiskDone { batch: u64::MAX, result: Err(error) });
@@ -840,7 +840,7 @@ fn node_that_is_not_a_member_is_rejected_and_keeps_waiting_to_join() {
 }
 
 #[test]
-fn after_a_refusal_the_leader_refuses_forwarded_writes_until_the_epoch_changes() {
+fn leader_refuses_the_rest_of_a_forwarded_pipeline_after_one_refusal() {
     let mut world = World::new(3);
     (1..=3).for_each(|id| world.machine(id).config.raft.max_entry_bytes = 4 << 10);
     (1..=3).for_each(|id| world.start(id));

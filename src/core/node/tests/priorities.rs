@@ -89,7 +89,7 @@ fn node_with_priority_0_leads_only_until_another_voter_has_caught_up() {
 }
 
 #[test]
-fn delay_before_a_preferred_node_regains_leadership_doubles_with_each_crash() {
+fn preferred_leader_waits_twice_as_long_to_lead_after_each_crash() {
     let mut world = led_by_first([2, 1, 0]);
     for seconds in [6, 12, 24, 48] {
         world.crash(1);
@@ -103,9 +103,9 @@ fn delay_before_a_preferred_node_regains_leadership_doubles_with_each_crash() {
 }
 
 #[test]
-fn crashing_preferred_node_test_fails_if_the_backoff_is_disabled() {
+fn tests_detect_a_planted_bug_in_the_preferred_leader_backoff() {
     crate::planted::assert_fails(
         "preferred-node-flaps",
-        delay_before_a_preferred_node_regains_leadership_doubles_with_each_crash,
+        preferred_leader_waits_twice_as_long_to_lead_after_each_crash,
     );
 }

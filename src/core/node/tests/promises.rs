@@ -176,7 +176,7 @@ pub(in crate::node) fn the_copy_ends_and_its_original_never_notices() {
 }
 
 #[test]
-fn node_started_from_a_copy_of_a_running_nodes_directory_is_fenced() {
+fn node_halts_if_its_data_directory_is_a_copy_of_a_running_node() {
     the_copy_ends_and_its_original_never_notices();
 }
 
@@ -231,7 +231,7 @@ fn delayed_handshake_is_not_mistaken_for_a_disk_rollback() {
 /// A delayed handshake from a peer of release 0.1.0, which cannot check for a rollback itself. The leader
 /// rejects the outdated handshake, but accepts the peer when it reconnects with its current log position.
 #[test]
-fn first_release_peer_may_reconnect_after_its_stale_handshake_is_rejected() {
+fn peer_on_an_old_release_can_reconnect_after_a_stale_handshake() {
     let mut world = super::upgrade::first_version();
     let (leader, follower) = (world.leader(), world.follower());
     let (now, early) = (world.now, world.node(follower).facts().unwrap());
@@ -275,7 +275,7 @@ pub(in crate::node) fn two_leaders_of_one_term_are_found_out() {
 }
 
 #[test]
-fn node_halts_if_entries_with_equal_index_and_term_have_different_timestamps() {
+fn node_halts_when_it_detects_two_leaders_of_the_same_term() {
     two_leaders_of_one_term_are_found_out();
 }
 
@@ -313,7 +313,7 @@ fn an_entry_of_an_unknown_kind_does_not_close_the_connection() {
 }
 
 #[test]
-fn tests_of_this_module_detect_their_planted_bugs() {
+fn tests_detect_planted_bugs_in_disk_rollback_detection() {
     let cases: [(&str, fn()); 4] = [
         ("promises-are-not-given-back", nothing_is_lost_with_who_was_away),
         ("rolled-back-disk-is-welcome", nothing_is_lost_with_who_was_away),

@@ -63,7 +63,7 @@ fn read_index_request_succeeds_at_a_follower_that_cannot_apply_the_log() {
 /// Regression test: one expensive read delayed the other reads, so the follower forwarded them and the leader
 /// had to run them.
 #[test]
-fn follower_does_not_forward_reads_that_are_delayed_by_expensive_reads() {
+fn follower_does_not_forward_reads_just_because_it_is_busy() {
     fn test() {
         let (mut world, _, follower) = super::failovers::cluster();
         let reads = [1, 2, 3, 4]

@@ -28,7 +28,7 @@ fn flood(world: &mut World, leader: u64, follower: u64, request: &Request) -> Ve
 }
 
 #[test]
-fn forwarded_writes_over_the_unread_reply_limit_are_answered_from_the_log() {
+fn slow_follower_answers_a_flood_of_forwarded_writes_correctly() {
     let (mut world, leader, follower) = failovers::cluster();
     world.write_through(leader, &[b'a'; ITEM]);
     let mut all = [&[b'a'; ITEM][..], b","].concat();
@@ -41,7 +41,7 @@ fn forwarded_writes_over_the_unread_reply_limit_are_answered_from_the_log() {
 }
 
 #[test]
-fn forwarded_reads_over_the_unread_reply_limit_are_retried_despite_a_full_disk() {
+fn slow_follower_with_a_full_disk_answers_a_flood_of_reads() {
     let (mut world, leader, follower) = failovers::cluster();
     fill_disk(&mut world, leader, follower);
     let all = world.query(follower, b"all");

@@ -104,7 +104,7 @@ fn reads_and_heartbeats_go_on_while_writes_wait_for_a_long_script() {
 }
 
 #[test]
-fn log_time_is_frozen_during_a_long_script_and_catches_up_afterwards() {
+fn log_clock_stands_still_until_a_long_script_finishes() {
     let (mut world, leader, _) = cluster();
     let times = |world: &World| {
         let replica = world.node(leader).replica().unwrap();
@@ -126,7 +126,7 @@ fn log_time_is_frozen_during_a_long_script_and_catches_up_afterwards() {
 }
 
 #[test]
-fn membership_change_restarts_a_long_script_and_discards_its_first_result() {
+fn membership_change_restarts_a_long_running_script() {
     let (mut world, leader, follower) = cluster();
     let long = write(&mut world, leader, 1, "script L");
     let first = started(&mut world, leader);
@@ -144,7 +144,7 @@ fn membership_change_restarts_a_long_script_and_discards_its_first_result() {
 }
 
 #[test]
-fn long_script_interrupted_by_a_leader_change_is_applied_once_by_the_new_leader() {
+fn long_script_is_applied_exactly_once_across_a_leader_change() {
     for (is_transfer, is_own) in [(false, false), (true, false), (true, true)] {
         let (mut world, old, follower) = cluster();
         let node = if is_own { old } else { follower };
@@ -168,7 +168,7 @@ fn long_script_interrupted_by_a_leader_change_is_applied_once_by_the_new_leader(
 }
 
 #[test]
-fn script_kill_from_any_node_overrides_the_result_and_replies_after_commit() {
+fn script_kill_stops_a_long_script_from_leader_or_follower() {
     for is_at_leader in [true, false] {
         let (mut world, leader, follower) = cluster();
         let long = write(&mut world, follower, 1, "script L");
@@ -186,7 +186,7 @@ fn script_kill_from_any_node_overrides_the_result_and_replies_after_commit() {
 }
 
 #[test]
-fn endless_script_is_refused_at_its_deadline_and_unblocks_later_writes() {
+fn endless_script_times_out_so_that_later_writes_can_run() {
     let (mut world, leader, _) = cluster();
     let long = write(&mut world, leader, 1, "script L");
     let script = started(&mut world, leader);
@@ -215,7 +215,7 @@ fn write_queued_behind_a_timed_out_script_gets_a_current_timestamp() {
 }
 
 #[test]
-fn write_waits_for_at_most_one_long_script_and_clients_take_turns() {
+fn write_waits_for_at_most_one_long_script() {
     let (mut world, leader, _) = cluster();
     for (connection, command) in [(1, "script La"), (1, "script La"), (2, "script Lb"), (3, "script Lc")] {
         write(&mut world, leader, connection, command);
@@ -238,7 +238,7 @@ fn pipelined_scripts_let_writes_of_other_clients_run_in_between() {
 }
 
 #[test]
-fn forwarded_scripts_queued_at_the_leader_are_not_resent_after_a_reconnect() {
+fn follower_does_not_resend_queued_scripts_after_a_reconnect() {
     let (mut world, leader, follower) = cluster();
     let both = ["script La", "script Lb"].map(|script| write(&mut world, follower, 1, script));
     let script = started(&mut world, leader);

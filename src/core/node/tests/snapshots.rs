@@ -87,7 +87,7 @@ fn leader_logs_when_a_follower_rejects_a_valid_snapshot() {
 /// Regression test: an fsync failed for lack of space and lost 896 KiB of a received snapshot. The data was not
 /// written again, so the next fsync succeeded and the incomplete snapshot was acknowledged.
 #[test]
-fn row_07_snapshot_chunks_lost_in_an_fsync_on_a_full_disk_are_rewritten() {
+fn row_07_follower_rewrites_snapshot_chunks_after_a_failed_fsync() {
     let mut world = compacting();
     for id in 1..=3 {
         world.machine(id).config.raft.snapshot_chunk_bytes = 128 << 10;
@@ -151,7 +151,7 @@ fn leader_keeps_an_old_snapshot_file_until_its_transfer_ends() {
 /// The leader's disk has no space for a third snapshot, so the old snapshot that is being sent must be deleted.
 /// Without a new snapshot, the log would grow until no write fits.
 #[test]
-fn row_07_leader_with_a_full_disk_deletes_an_old_snapshot_that_is_being_sent() {
+fn row_07_leader_deletes_a_snapshot_in_transfer_when_its_disk_is_full() {
     let (mut world, leader, away, sent) = overtaken();
     world.machine(leader).disk.full = true;
     world.tell(leader, Event::TakeSnapshot);
@@ -204,8 +204,8 @@ fn leader_can_send_different_snapshots_to_two_followers_concurrently() {
 }
 
 #[test]
-fn lost_snapshot_chunks_test_detects_each_planted_bug() {
-    let test: fn() = row_07_snapshot_chunks_lost_in_an_fsync_on_a_full_disk_are_rewritten;
+fn tests_detect_planted_bugs_in_rewriting_lost_snapshot_chunks() {
+    let test: fn() = row_07_follower_rewrites_snapshot_chunks_after_a_failed_fsync;
     for guard in ["unsynced-pieces-count", "transfer-never-starts-over"] {
         crate::planted::assert_fails(guard, test);
     }

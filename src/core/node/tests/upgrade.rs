@@ -101,7 +101,7 @@ fn upgraded_cluster_rejects_the_handshake_of_an_older_build() {
 }
 
 #[test]
-fn follower_halts_without_writing_on_an_upgrade_to_an_unsupported_version() {
+fn follower_halts_before_storing_an_unsupported_cluster_version() {
     let mut world = World::running(3);
     world.run_for(1_000_000);
     let (leader, follower) = (world.leader(), world.follower());
@@ -139,7 +139,7 @@ fn identity_version(world: &World, id: u64) -> [u8; 2] {
 }
 
 #[test]
-fn directory_format_is_upgraded_when_a_snapshot_replaces_the_upgrade_entry() {
+fn data_directory_format_is_upgraded_at_the_next_snapshot() {
     for raised in [false, true] {
         let mut world = first_version();
         if raised {

@@ -19,7 +19,7 @@ fn vote_is_granted_only_if_the_candidates_log_is_up_to_date() {
 }
 
 #[test]
-fn append_rejection_hint_skips_a_whole_term_on_follower_and_leader() {
+fn log_backtracking_skips_a_whole_conflicting_term_at_once() {
     // Follower side: entries 2 to 6 have the terms 1 1 2 2 2. The leader of term 3 probes index 6 with term 1,
     // so the hint skips all entries of term 2.
     let mut follower = One::of(&[1, 2, 3], &[], 2, &[1, 1, 2, 2, 2]);
@@ -209,7 +209,7 @@ fn early_wake_up_only_rearms_the_timer() {
 }
 
 #[test]
-fn traffic_from_a_leader_that_stepped_down_does_not_reset_the_election_timer() {
+fn messages_from_a_former_leader_do_not_reset_the_election_timer() {
     for has_stepped_down in [false, true] {
         let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
         one.receive(2, Message::Heartbeat { term: 1, round: 1, commit: 0 });
@@ -263,7 +263,7 @@ fn candidate_becomes_follower_as_soon_as_a_majority_rejects_it() {
 }
 
 #[test]
-fn leader_abandons_a_snapshot_transfer_if_the_log_can_catch_the_follower_up() {
+fn leader_cancels_a_snapshot_transfer_when_log_entries_suffice() {
     // Keep two entries from before the snapshot in memory.
     let two = 2 * (PACKED_HEADER + 8);
     let config = Config { trailing_bytes: two, ..Config::new(ME, 1) };
@@ -290,7 +290,7 @@ fn follower_ignores_a_second_leader_in_the_same_term() {
 }
 
 #[test]
-fn append_below_the_commit_index_is_acknowledged_up_to_the_commit_index() {
+fn follower_answers_an_outdated_append_with_its_commit_index() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[1, 1, 1]);
     one.receive(2, append(1, at(1, 4), &[], 4));
     one.receive(3, append(2, at(0, 1), &[1], 4));
@@ -313,7 +313,7 @@ fn committed_entries_are_applied_in_order_in_batches_of_limited_size() {
 }
 
 #[test]
-fn candidate_sends_no_vote_requests_when_only_an_earlier_write_is_persisted() {
+fn candidate_requests_no_votes_before_its_own_vote_is_durable() {
     let config = Config { pre_vote: false, ..Config::new(ME, 1) };
     let mut one = One::with(config, &[1, 2, 3], &[], 0, &[]);
     one.now = 2 * ET;
@@ -322,7 +322,7 @@ fn candidate_sends_no_vote_requests_when_only_an_earlier_write_is_persisted() {
 }
 
 #[test]
-fn vote_is_refused_in_a_term_with_a_leader_and_voting_resets_the_timer() {
+fn follower_refuses_to_vote_in_a_term_that_already_has_a_leader() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
     one.receive(2, Message::Heartbeat { term: 1, round: 1, commit: 0 });
     one.now = ET;
@@ -333,7 +333,7 @@ fn vote_is_refused_in_a_term_with_a_leader_and_voting_resets_the_timer() {
 }
 
 #[test]
-fn log_time_follows_the_monotonic_clock_if_peer_wall_clocks_are_unknown() {
+fn log_clock_follows_the_monotonic_clock_if_peer_clocks_are_unknown() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     one.lead();
     let first = one.raft.log.last_stamp();
@@ -426,7 +426,7 @@ fn follower_discards_a_partial_snapshot_once_its_log_has_caught_up() {
 }
 
 #[test]
-fn compacted_entries_are_handed_to_the_driver_to_be_freed_incrementally() {
+fn compacted_log_entries_are_freed_incrementally() {
     // Regression test: a snapshot replaced a log of a million entries, and freeing them in one step delayed all
     // heartbeats.
     let config = Config { trailing_bytes: 0, ..Config::new(ME, 1) };
@@ -487,7 +487,7 @@ fn sent_after_an_absence(written: u64) -> Vec<(SnapshotId, u64)> {
 }
 
 #[test]
-fn reconnected_peer_gets_the_newest_snapshot_unless_it_has_part_of_an_older() {
+fn reconnected_peer_resumes_its_partial_snapshot_or_gets_the_newest() {
     // Regression test: the older snapshot's file is not kept for a disconnected peer. After the file had been
     // deleted, the leader tried forever to read a chunk from it.
     assert_eq!(sent_after_an_absence(0), [(meta(at(2, 5), &[1, 2, 3]).id, 0)]);

@@ -34,7 +34,7 @@ fn rest(one: &mut One, timeouts: Micros) -> Vec<(NodeId, DiskTrouble)> {
 }
 
 #[test]
-pub(super) fn leader_with_a_stalled_disk_hands_over_to_a_follower_that_persisted_more() {
+pub(super) fn leader_with_a_stalled_disk_transfers_leadership_to_a_faster_node() {
     let mut one = leader();
     one.receive(3, Message::AppendAccepted { term: 1, matched: 3 });
     assert_eq!(rest(&mut one, 12), [], "one other disk is no majority");
@@ -60,7 +60,7 @@ fn leader_keeps_the_leadership_if_its_slow_write_completes_in_time() {
 }
 
 #[test]
-pub(super) fn leader_with_a_full_disk_hands_over_once_the_followers_have_its_whole_log() {
+pub(super) fn leader_with_a_full_disk_transfers_leadership_once_followers_catch_up() {
     let mut one = leader();
     one.sync();
     one.receive(2, Message::AppendAccepted { term: 1, matched: 3 });
@@ -74,7 +74,7 @@ pub(super) fn leader_with_a_full_disk_hands_over_once_the_followers_have_its_who
 }
 
 #[test]
-pub(super) fn node_with_a_full_disk_ignores_timeout_now() {
+pub(super) fn node_with_a_full_disk_ignores_a_leadership_transfer() {
     for room in [true, false] {
         let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
         one.step(Event::DiskRoom(room));

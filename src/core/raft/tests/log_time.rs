@@ -38,7 +38,7 @@ fn answer(one: &mut One, round: Round) -> Vec<Action> {
 }
 
 #[test]
-pub(super) fn vote_carries_the_last_log_time_and_its_age() {
+pub(super) fn vote_reply_reports_the_last_timestamp_heard_from_a_leader() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     one.receive(2, Message::TimedHeartbeat { term: 1, round: 1, commit: 0, time: 9_000, read: 0 });
     one.now += 10_000;
@@ -55,7 +55,7 @@ pub(super) fn vote_carries_the_last_log_time_and_its_age() {
 /// Followers must learn the time from a leader's first entries, because the leader may fail before it sends a
 /// heartbeat.
 #[test]
-pub(super) fn follower_learns_the_log_time_from_a_new_leaders_first_entries() {
+pub(super) fn follower_learns_the_time_from_a_new_leaders_first_entries() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     one.raft.settle_offset(1, 0);
     let told = |term, previous, index, time| {
@@ -76,7 +76,7 @@ pub(super) fn follower_learns_the_log_time_from_a_new_leaders_first_entries() {
 }
 
 #[test]
-pub(super) fn new_leader_resumes_log_time_from_the_latest_time_its_voters_report() {
+pub(super) fn new_leader_resumes_the_log_clock_from_its_voters_latest_time() {
     let elected = |votes: &[(Millis, Micros)]| {
         let mut one = One::of(&[1, 2, 3, 4, 5], &[], 0, &[]);
         one.raft.settle_offset(1, 0);
@@ -101,7 +101,7 @@ pub(super) fn new_leader_resumes_log_time_from_the_latest_time_its_voters_report
 }
 
 #[test]
-pub(super) fn wall_clocks_measure_the_downtime_of_a_full_restart() {
+pub(super) fn log_clock_includes_the_downtime_after_a_full_cluster_restart() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     // Unix time is an hour behind log time.
     one.raft.settle_offset(1, -3_600_000);
@@ -115,7 +115,7 @@ pub(super) fn wall_clocks_measure_the_downtime_of_a_full_restart() {
 /// Regression test: all nodes lost power just after a read had seen a key as expired. The next majority had
 /// slower wall clocks, so log time resumed from the last entry and the expired key reappeared.
 #[test]
-fn log_time_advances_by_the_uptime_after_a_restart_with_slow_wall_clocks() {
+fn log_clock_advances_after_a_restart_even_if_wall_clocks_are_behind() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     // The wall clocks are two seconds behind the last entry.
     one.raft.settle_offset(1, WALL as i64 + 2_000);
@@ -124,7 +124,7 @@ fn log_time_advances_by_the_uptime_after_a_restart_with_slow_wall_clocks() {
 }
 
 #[test]
-pub(super) fn read_uses_the_log_time_at_which_its_heartbeat_round_was_sent() {
+pub(super) fn read_is_timestamped_when_its_heartbeat_round_is_sent() {
     let mut one = steady();
     one.now += 7_000;
     let out = one.step(Event::Read { read: 1 });
@@ -143,7 +143,7 @@ pub(super) fn read_uses_the_log_time_at_which_its_heartbeat_round_was_sent() {
 /// An uncommitted command such as PERSIST may extend a key's TTL. Until it commits, reads must not use a later
 /// time than that command's, or they could see the key expire and then reappear.
 #[test]
-pub(super) fn read_time_does_not_pass_an_uncommitted_ttl_extension() {
+pub(super) fn uncommitted_ttl_extension_holds_back_read_timestamps() {
     let mut one = steady();
     one.raft.set_prolongs(|data| data == b"persist");
     one.step(Event::Propose { proposal: 1, data: Bytes::from_static(b"set") });
@@ -166,7 +166,7 @@ pub(super) fn read_time_does_not_pass_an_uncommitted_ttl_extension() {
 /// Full follower disks can keep a clock correction from committing. A pending correction that moves Unix time
 /// forwards must not hold back the read time, or expired keys would stay readable.
 #[test]
-fn only_a_backward_clock_correction_holds_back_the_read_time_until_committed() {
+fn only_a_backward_clock_correction_holds_back_read_timestamps() {
     let judged_late = |ahead: i64| {
         let mut one = steady();
         // The vote that elected this leader carried a wall clock that was behind, which causes one initial
@@ -186,7 +186,7 @@ fn only_a_backward_clock_correction_holds_back_the_read_time_until_committed() {
 /// The commit index can advance between the arrival of a read and the sending of its heartbeat round. The read
 /// must use the later index, which matches its time.
 #[test]
-pub(super) fn read_uses_the_commit_index_at_which_its_heartbeat_round_was_sent() {
+pub(super) fn read_index_is_chosen_when_the_heartbeat_round_is_sent() {
     let mut one = steady();
     one.step(Event::Propose { proposal: 1, data: Bytes::new() });
     one.sync();
@@ -218,7 +218,7 @@ fn corrections(one: &mut One, beats: usize, ahead: i64) -> Vec<i64> {
 }
 
 #[test]
-fn leader_corrects_unix_time_only_after_it_has_been_wrong_for_a_second() {
+fn leader_corrects_clock_drift_only_after_it_lasts_a_second() {
     let mut one = steady();
     // The vote that elected this leader carried a wall clock that was behind, which causes one initial
     // correction.
@@ -253,7 +253,7 @@ fn truncating_a_clock_correction_entry_restores_the_previous_offset() {
 }
 
 #[test]
-fn single_node_corrects_its_clock_offset_and_reads_at_the_current_log_time() {
+fn single_node_cluster_corrects_its_own_clock_drift() {
     let mut one = One::of(&[1], &[], 0, &[]);
     one.raft.settle_offset(1, 0);
     one.pass(2 * ET);

@@ -238,7 +238,7 @@ fn readded_node_ignores_its_earlier_removal() {
 /// The leader dies after the node has received its removal, but before the node receives the entry that adds it
 /// again.
 #[test]
-pub(super) fn trap_19_removal_is_not_final_until_the_node_has_caught_up_with_the_leader() {
+pub(super) fn trap_19_lagging_node_does_not_treat_its_removal_as_final() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
     let removal =
         Entry { kind: EntryKind::Configuration, data: configuration(&[2, 3], &[]).to_cbor(), ..entry(2, 1) };
@@ -258,7 +258,7 @@ pub(super) fn trap_19_removal_is_not_final_until_the_node_has_caught_up_with_the
 }
 
 #[test]
-fn a_node_that_starts_with_its_removal_committed_waits_to_be_added_again() {
+fn node_that_starts_as_a_removed_member_waits_to_be_added_again() {
     let mut recovered = Recovered::formed(DiskId(1), &configuration(&[1, 2, 3], &[]));
     let removal =
         Entry { kind: EntryKind::Configuration, data: configuration(&[2, 3], &[]).to_cbor(), ..entry(2, 1) };
@@ -273,7 +273,7 @@ fn a_node_that_starts_with_its_removal_committed_waits_to_be_added_again() {
 /// Regression test, found by the simulator: a node with a new disk was catching up on old entries, in which its
 /// previous disk was the only voter. It lost contact with the leader at that point, and elected itself.
 #[test]
-pub(super) fn trap_25_node_with_a_new_disk_does_not_inherit_its_old_disks_voter_status() {
+pub(super) fn trap_25_node_does_not_inherit_voting_rights_from_its_old_disk() {
     let history = |disk, length| {
         let alone = configuration(&[1], &[]);
         let mut again = configuration(&[1, 2], &[]);
@@ -307,7 +307,7 @@ pub(super) fn trap_25_node_with_a_new_disk_does_not_inherit_its_old_disks_voter_
 }
 
 #[test]
-pub(super) fn trap_19_leader_commits_its_own_removal_without_its_vote_then_hands_over() {
+pub(super) fn trap_19_leader_transfers_leadership_after_its_own_removal_commits() {
     let mut one = leader(&[1, 2, 3], &[]);
     assert_eq!(answer(&one.step(change(vec![MemberChange::Remove(ME)]))), Ok(3));
     one.sync();
@@ -470,7 +470,7 @@ fn leadership_transfer_that_cannot_succeed_is_refused_immediately() {
 }
 
 #[test]
-pub(super) fn transfer_target_campaigns_at_once_and_gets_votes_despite_a_live_leader() {
+pub(super) fn leadership_transfer_starts_an_election_despite_a_live_leader() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
     one.receive(2, append(1, at(0, 1), &[], 1));
     assert_eq!(sent(&one.receive(3, Message::TimeoutNow { term: 1 })), [], "n3 does not lead");
@@ -484,7 +484,7 @@ pub(super) fn transfer_target_campaigns_at_once_and_gets_votes_despite_a_live_le
 }
 
 #[test]
-pub(super) fn learner_ignores_timeout_now() {
+pub(super) fn learner_ignores_a_leadership_transfer() {
     let mut one = One::of(&[2, 3], &[1], 1, &[]);
     one.receive(2, append(1, at(0, 1), &[], 1));
     one.receive(2, Message::TimeoutNow { term: 1 });
@@ -566,7 +566,7 @@ fn leader_answers_read_index_only_after_a_commit_and_a_heartbeat_round() {
 }
 
 #[test]
-fn read_is_accepted_if_an_earlier_event_in_its_batch_frees_a_pending_read_slot() {
+fn pending_read_limit_does_not_count_reads_that_just_completed() {
     let config = Config { max_pending_reads: 1, ..Config::new(ME, 1) };
     let mut one = One::with(config, &[1, 2, 3, 4], &[], 0, &[]);
     one.lead();

@@ -132,7 +132,7 @@ fn leader_keeps_the_entries_that_follow_a_snapshot_it_is_sending() {
 /// If the entries kept for a transfer exceed their size limit, the leader drops them. The follower finishes its
 /// current snapshot and is then sent the next.
 #[test]
-fn follower_that_cannot_keep_up_with_writes_installs_successive_snapshots() {
+fn follower_installs_repeated_snapshots_when_it_cannot_keep_up() {
     let (mut cluster, leader) = left_behind(|config| Config { max_uncommitted_bytes: 1, ..config });
     for (snapshots, chunks) in [(1, 4), (2, 4), (3, 4)] {
         let installed = |cluster: &Cluster| {
@@ -192,7 +192,7 @@ fn chunk_len(action: &Action) -> Option<u64> {
 /// The log catches up while a snapshot is being installed. The installation then commits an entry that removes
 /// a member, and the core must report that configuration change.
 #[test]
-fn membership_change_committed_by_installing_a_snapshot_is_reported() {
+fn snapshot_installation_reports_the_membership_change_it_commits() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
     let snapshot = meta(at(1, 3), &[1, 2]);
     installing(&mut one, 1, &snapshot);
@@ -364,7 +364,7 @@ fn entries_for_a_slow_follower_are_kept_within_a_limit() {
 /// While a snapshot is being saved, entries beyond its index are dropped from memory. The finished snapshot
 /// must still be recorded in the log on disk.
 #[test]
-fn snapshot_older_than_the_in_memory_log_still_compacts_the_log_on_disk() {
+fn snapshot_is_recorded_on_disk_even_if_its_entries_have_left_memory() {
     let mut one = One::of(&[1], &[], 0, &[]);
     one.pass(2 * ET);
     one.sync();
@@ -381,7 +381,7 @@ fn snapshot_older_than_the_in_memory_log_still_compacts_the_log_on_disk() {
 }
 
 #[test]
-fn snapshot_transfer_tests_detect_each_planted_bug() {
+fn tests_detect_planted_bugs_in_snapshot_transfer() {
     let tests: [(&str, fn()); 4] = [
         (
             "newer-snapshot-ends-a-transfer",
@@ -392,7 +392,7 @@ fn snapshot_transfer_tests_detect_each_planted_bug() {
             "refused-snapshot-is-sent-at-once",
             leader_backs_off_when_a_follower_keeps_rejecting_a_snapshot_as_corrupt,
         ),
-        ("installation-commits-in-silence", membership_change_committed_by_installing_a_snapshot_is_reported),
+        ("installation-commits-in-silence", snapshot_installation_reports_the_membership_change_it_commits),
     ];
     for (guard, test) in tests {
         crate::planted::assert_fails(guard, test);

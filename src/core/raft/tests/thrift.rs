@@ -54,7 +54,7 @@ fn propose(one: &mut One, len: usize) -> Vec<(NodeId, usize)> {
 }
 
 #[test]
-fn sequential_writes_go_to_the_fastest_majority_and_to_the_rest_in_batches() {
+fn leader_replicates_sequential_writes_to_the_fastest_majority_first() {
     let mut one = leader(usual());
     for _ in 0..25 {
         assert_eq!(propose(&mut one, 1), [(N3, 1)]);
@@ -66,7 +66,7 @@ fn sequential_writes_go_to_the_fastest_majority_and_to_the_rest_in_batches() {
 }
 
 #[test]
-fn held_entries_are_sent_after_the_commit_delay_if_the_fast_follower_stalls() {
+fn leader_falls_back_to_the_slow_follower_when_the_fast_one_stalls() {
     let mut one = holding(usual());
     let due = one.now + 2_000;
     assert_eq!(one.pass(1_999), [Action::WakeAt(due)]);
@@ -75,7 +75,7 @@ fn held_entries_are_sent_after_the_commit_delay_if_the_fast_follower_stalls() {
 }
 
 #[test]
-fn held_entries_are_sent_to_the_remaining_follower_once_writes_stop() {
+fn slow_follower_receives_the_remaining_entries_once_writes_stop() {
     let mut one = holding(usual());
     commit(&mut one, N3);
     assert_eq!(appends(&one.pass(2_000)), [(N2, 1)]);
@@ -100,14 +100,14 @@ fn leader_with_the_slowest_disk_sends_entries_to_all_followers_immediately() {
 }
 
 #[test]
-fn thrifty_leader_holds_back_at_most_trailing_bytes_of_entries() {
+fn leader_limits_the_bytes_it_defers_for_the_slow_follower() {
     let mut one = holding(Config { trailing_bytes: 100, ..usual() });
     commit(&mut one, N3);
     assert_eq!(propose(&mut one, 50), [(N2, 2), (N3, 1)]);
 }
 
 #[test]
-fn held_entries_over_128_kib_are_sent_while_the_leader_awaits_an_ack() {
+fn leader_sends_the_slow_follower_a_batch_once_128_kib_accumulate() {
     for (len, batch) in [(12 << 10, 11), (100 << 10, 2), (200 << 10, 1)] {
         let mut one = leader(usual());
         for _ in 0..2 {
@@ -122,7 +122,7 @@ fn held_entries_over_128_kib_are_sent_while_the_leader_awaits_an_ack() {
 }
 
 #[test]
-fn held_batch_is_sent_after_the_client_reply_if_the_leaders_fsync_commits_it() {
+fn leader_answers_the_client_before_sending_to_the_slow_follower() {
     for (len, batch) in [(12 << 10, 11), (100 << 10, 2), (200 << 10, 1)] {
         let mut one = leader(usual());
         for _ in 0..2 {
@@ -138,7 +138,7 @@ fn held_batch_is_sent_after_the_client_reply_if_the_leaders_fsync_commits_it() {
 }
 
 #[test]
-fn new_write_is_sent_together_with_a_full_batch_of_held_entries() {
+fn slow_follower_gets_a_full_batch_together_with_the_next_write() {
     let mut one = leader(usual());
     propose(&mut one, 200 << 10);
     accept(&mut one, N3);
@@ -149,7 +149,7 @@ fn new_write_is_sent_together_with_a_full_batch_of_held_entries() {
 }
 
 #[test]
-fn thrifty_leader_reselects_the_fastest_majority_even_with_large_writes() {
+fn leader_reselects_the_fastest_majority_even_with_large_writes() {
     let mut one = leader(usual());
     for _ in 0..25 {
         assert_eq!(propose(&mut one, 200 << 10), [(N3, 1)]);
@@ -161,7 +161,7 @@ fn thrifty_leader_reselects_the_fastest_majority_even_with_large_writes() {
 }
 
 #[test]
-fn thrifty_leader_sends_entries_immediately_to_a_follower_that_serves_reads() {
+fn leader_sends_entries_immediately_to_a_follower_that_serves_reads() {
     let mut one = holding(usual());
     let query = QueryId { life: 1, number: 1 };
     assert_eq!(appends(&one.receive(2, Message::ReadIndex { term: 1, query })), [(N2, 1)]);
@@ -170,14 +170,14 @@ fn thrifty_leader_sends_entries_immediately_to_a_follower_that_serves_reads() {
 }
 
 #[test]
-fn disabling_thrifty_replication_sends_the_held_entries() {
+fn disabling_deferred_replication_sends_the_waiting_entries() {
     let mut one = holding(usual());
     one.raft.set_thrifty(false);
     assert_eq!(appends(&one.pass(0)), [(N2, 1)]);
 }
 
 #[test]
-fn held_entries_are_sent_immediately_for_a_leadership_transfer_or_a_probe() {
+fn leadership_transfer_or_lost_connection_flushes_deferred_entries() {
     for event in [Event::Transfer { transfer: 1, to: Some(N2) }, Event::Unreachable { peer: N2 }] {
         assert_eq!(appends(&holding(usual()).step(event)), [(N2, 1)]);
     }

@@ -46,7 +46,7 @@ pub(super) fn trap_01_candidate_persists_its_own_vote_before_requesting_votes_or
 }
 
 #[test]
-pub(super) fn trap_01_vote_requests_are_not_sent_when_only_an_earlier_write_is_persisted() {
+pub(super) fn trap_01_vote_requests_wait_for_the_fsync_of_the_candidates_own_vote() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
     one.receive(2, append(1, at(0, 1), &[1], 1));
     one.pass(2 * ET);
@@ -129,7 +129,7 @@ pub(super) fn trap_04_stale_leader_is_answered_and_steps_down() {
 }
 
 #[test]
-pub(super) fn trap_05_no_campaign_while_a_snapshot_is_being_installed() {
+pub(super) fn trap_05_node_does_not_campaign_while_installing_a_snapshot() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
     let snapshot = meta(at(1, 9), &[1, 2, 3]);
     installing(&mut one, 1, &snapshot);
@@ -343,7 +343,7 @@ pub(super) fn trap_12_stale_rejection_is_ignored() {
 }
 
 #[test]
-pub(super) fn trap_13_fsync_of_truncated_entries_does_not_acknowledge_their_replacements() {
+pub(super) fn trap_13_follower_acknowledges_overwritten_entries_only_after_a_new_fsync() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
     one.receive(2, append(1, at(0, 1), &[1, 1], 1));
     one.receive(3, Message::Heartbeat { term: 2, round: 1, commit: 0 });
@@ -386,7 +386,7 @@ pub(super) fn trap_16_log_truncation_restores_the_previous_configuration() {
 }
 
 #[test]
-pub(super) fn trap_21_no_read_before_the_first_commit_of_the_term() {
+pub(super) fn trap_21_leader_serves_no_reads_before_its_first_commit() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[1]);
     one.lead();
     assert_eq!(sent(&one.step(Event::Read { read: 1 })), []);
@@ -437,7 +437,7 @@ pub(super) fn trap_22_follower_skips_a_snapshot_that_its_log_already_covers() {
 }
 
 #[test]
-pub(super) fn trap_22_node_installs_a_snapshot_that_omits_it_without_being_removed() {
+pub(super) fn trap_22_node_accepts_a_snapshot_that_does_not_list_it_as_a_member() {
     // Rejecting a snapshot whose configuration lacks this node could deadlock the cluster. Suppose that the
     // sole voter, node 2, adds this node as a voter in one change. The change commits only with this node's
     // acknowledgement, and no snapshot can list this node before the change is committed.
@@ -460,7 +460,7 @@ fn added(index: LogIndex, term: Term) -> Entries {
 }
 
 #[test]
-pub(super) fn trap_22_snapshot_replaces_a_conflicting_log_and_is_acked_after_fsync() {
+pub(super) fn trap_22_installed_snapshot_replaces_a_conflicting_log() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[1, 1]);
     let snapshot = meta(at(2, 3), &[1, 2, 3]);
     installing(&mut one, 2, &snapshot);
@@ -500,7 +500,7 @@ pub(super) fn trap_22_installing_a_snapshot_keeps_the_matching_entries_after_it(
 }
 
 #[test]
-pub(super) fn trap_22_newer_snapshot_replaces_a_download_but_not_a_running_installation() {
+pub(super) fn trap_22_newer_snapshot_cancels_a_download_but_not_an_installation() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
     let (first, second) = (meta(at(1, 5), &[1, 2, 3]), meta(at(1, 9), &[1, 2, 3]));
     one.receive(2, chunk(1, &first, 0, b"ab"));
@@ -534,7 +534,7 @@ pub(super) fn trap_22_follower_accepts_snapshot_chunks_only_in_order() {
 }
 
 #[test]
-pub(super) fn trap_24_core_ignores_a_stale_snapshot_and_halts_on_an_unapplied_index() {
+pub(super) fn trap_24_raft_rejects_a_local_snapshot_with_a_stale_or_unapplied_index() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[1, 1, 1]);
     one.receive(2, append(1, at(1, 4), &[], 3));
     let out = one.step(Event::Snapshotted { snapshot: Box::new(meta(at(1, 3), &[1, 2, 3])) });
@@ -546,7 +546,7 @@ pub(super) fn trap_24_core_ignores_a_stale_snapshot_and_halts_on_an_unapplied_in
 }
 
 #[test]
-pub(super) fn trap_22_appended_entries_are_persisted_separately_before_a_snapshot_switch() {
+pub(super) fn trap_22_follower_persists_new_entries_before_switching_to_a_snapshot() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
     let snapshot = meta(at(1, 3), &[1, 2, 3]);
     installing(&mut one, 1, &snapshot);
@@ -583,7 +583,7 @@ pub(super) fn trap_22_new_leader_discards_a_snapshot_it_was_receiving() {
 }
 
 #[test]
-pub(super) fn trap_21_reply_to_a_heartbeat_round_that_was_never_sent_confirms_no_read() {
+pub(super) fn trap_21_bogus_heartbeat_reply_does_not_confirm_a_read() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     one.lead();
     one.receive(2, Message::AppendAccepted { term: 1, matched: 2 });

@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn changed_key_checks_each_wait_queue_oldest_first_until_one_is_not_ready() {
+    fn blocked_commands_are_woken_oldest_first_when_their_key_changes() {
         let mut lines = Lines::default();
         add(&mut lines, (5, 1), &[("a", 0), ("b", 0), ("a", 0)]);
         add(&mut lines, (5, 2), &[("a", 0)]);

@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn reply_budget_drops_old_long_replies_without_rerunning_their_commands() {
+    fn sessions_drop_old_large_replies_without_rerunning_their_commands() {
         let long = vec![7; 1 << 20];
         for has_budget in [false, true] {
             let mut sessions = opened(70, has_budget);

@@ -46,7 +46,7 @@ fn assert_fresh_after(pauses: usize, cluster: &mut Cluster, leader: u64, tag: Ta
 }
 
 #[test]
-fn write_arriving_during_a_heavy_entry_is_timestamped_after_it_finishes() {
+fn write_is_timestamped_after_a_running_slow_command_finishes() {
     for lock in [write("lock"), wrapped("lock")] {
         let (mut cluster, leader) = cluster();
         cluster.request(leader, write(HEAVY));
@@ -58,7 +58,7 @@ fn write_arriving_during_a_heavy_entry_is_timestamped_after_it_finishes() {
 }
 
 #[test]
-fn write_behind_uncommitted_heavy_entries_is_timestamped_after_they_finish() {
+fn write_is_timestamped_after_queued_slow_commands_finish() {
     // The three heavy entries together take longer than the request timeout, so this also checks that deadlines
     // are extended.
     for heavy in [write(HEAVY), wrapped(HEAVY)] {
@@ -71,7 +71,7 @@ fn write_behind_uncommitted_heavy_entries_is_timestamped_after_they_finish() {
 }
 
 #[test]
-fn new_leader_delays_writes_until_an_inherited_heavy_entry_is_applied() {
+fn new_leader_delays_writes_until_an_inherited_slow_command_finishes() {
     let (mut cluster, old) = cluster();
     // The followers receive the entry, but the leader crashes before it can tell them that the entry is
     // committed.
@@ -92,7 +92,7 @@ fn new_leader_delays_writes_until_an_inherited_heavy_entry_is_applied() {
 }
 
 #[test]
-fn leader_limits_the_total_work_of_appended_but_unapplied_writes() {
+fn leader_limits_the_total_cost_of_unapplied_writes() {
     let (mut cluster, leader) = cluster();
     let (tags, events): (Vec<_>, _) = (0..100).map(|_| cluster.event(write("toil 500"))).unzip();
     cluster.step(leader, events);

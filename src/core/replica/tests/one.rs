@@ -37,7 +37,7 @@ fn all_requests_of_a_batch_share_one_write_to_disk() {
 }
 
 #[test]
-fn batched_requests_get_the_same_replies_as_requests_stepped_one_by_one() {
+fn batching_requests_does_not_change_their_replies() {
     let script = || {
         vec![
             open("n"),
@@ -84,7 +84,7 @@ fn reads_see_all_previously_acknowledged_writes() {
 /// A few short queries can ask for gigabytes of replies. The replica spreads such replies over several steps,
 /// so that the driver can send them, or close the connection, in between.
 #[test]
-fn read_replies_over_the_byte_limit_are_deferred_to_later_steps() {
+fn reads_are_deferred_when_their_replies_exceed_the_byte_limit() {
     fn sparing(id: u64) -> Config {
         Config { read_reply_bytes: 8, ..config(id) }
     }
@@ -160,7 +160,7 @@ fn full_disk_refuses_writes_but_still_serves_reads() {
 }
 
 #[test]
-fn stop_ends_pending_requests_and_refuses_new_ones() {
+fn shutdown_ends_pending_requests_and_refuses_new_ones() {
     let mut cluster = alone(config);
     let appended = cluster.request(1, write("a"));
     let (before, first) = cluster.event(write("b"));

@@ -106,7 +106,7 @@ fn read_is_answered_only_after_its_read_index_is_applied() {
 }
 
 #[test]
-fn reads_share_a_read_index_round_until_a_raft_event_intervenes() {
+fn consecutive_reads_share_one_read_index_round() {
     let mut replica = replica::<Tape>(config(1));
     let ask = |replica: &mut Replica<Tape>, tag| {
         let event = Event::Request { tag, client: 1, deadline: 9_000_000, request: read() };
@@ -138,7 +138,7 @@ fn read_index_round_is_not_reused_by_the_next_batch() {
 }
 
 #[test]
-fn installed_snapshot_replaces_state_and_leaves_covered_writes_undetermined() {
+fn snapshot_install_leaves_the_outcome_of_covered_writes_unknown() {
     let mut config = config(1);
     config.snapshot_log_bytes = Some(60);
     config.snapshot_growth_percent = 0;
@@ -179,7 +179,7 @@ fn mismatched_or_dropped_snapshot_is_discarded() {
 }
 
 #[test]
-fn fault_halts_and_ends_pending_requests() {
+fn fatal_error_halts_the_replica_and_ends_its_pending_requests() {
     let mut replica = replica::<Tape>(config(1));
     appended(&mut replica, 1, 1, 1);
     let event = Event::Request { tag: 2, client: 1, deadline: 9_000_000, request: read() };
@@ -225,7 +225,7 @@ fn raft_refusals_map_to_the_matching_client_errors() {
 }
 
 #[test]
-fn wake_at_is_emitted_when_the_earliest_timer_or_deadline_changes() {
+fn replica_resets_its_timer_when_the_earliest_deadline_changes() {
     let mut replica = replica::<Tape>(config(1));
     let wake = |replica: &mut Replica<Tape>, woken| {
         let mut out = Actions::new();
@@ -297,7 +297,7 @@ fn config_validation_rejects_zero_and_oversized_limits() {
 }
 
 #[test]
-fn write_whose_entry_is_malformed_is_answered_as_undetermined() {
+fn write_with_a_malformed_log_entry_has_an_unknown_outcome() {
     let mut replica = replica::<Tape>(config(1));
     appended(&mut replica, 1, 1, 1);
     let malformed = Entry { data: Bytes::from_static(&[0xff]), ..entry(1, 1, b"") };
@@ -352,7 +352,7 @@ impl StateMachine for Shedder {
 }
 
 #[test]
-fn state_machine_garbage_is_handed_to_the_driver_once_per_step() {
+fn state_machine_garbage_is_freed_after_the_batch_not_between_commands() {
     let mut replica = replica::<Shedder>(config(1));
     let mut out = Actions::new();
     replica.perform(apply([entry(1, 1, b"a"), entry(1, 2, b"b")]), &mut out).expect("no fault");

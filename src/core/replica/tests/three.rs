@@ -128,7 +128,7 @@ fn eager(id: u64) -> Config {
 }
 
 #[test]
-fn a_follower_catches_up_by_a_snapshot_with_equal_digest_and_sessions() {
+fn lagging_follower_restores_state_and_sessions_from_a_snapshot() {
     let mut cluster = Cluster::new(3, eager);
     let leader = cluster.elect();
     let id = session(&mut cluster, leader);

@@ -38,7 +38,7 @@ fn idle_leader_appends_a_tick_entry_when_an_item_expires() {
 }
 
 #[test]
-fn expiry_runs_before_the_command_of_an_entry() {
+fn expired_items_are_removed_before_the_next_command_runs() {
     let mut cluster = Cluster::new(3, config);
     let leader = cluster.elect();
     let at = clock(&cluster) + 5;
@@ -89,7 +89,7 @@ fn many_overdue_items_expire_in_bounded_batches() {
 /// Regression test: without a backoff, an alarm that never fires made the leader append a thousand ticks per
 /// second, forever.
 #[test]
-fn leader_backs_off_when_tick_entries_expire_nothing() {
+fn leader_retries_less_often_when_expiry_makes_no_progress() {
     let mut cluster = Cluster::new(1, config);
     let leader = cluster.elect();
     let at = clock(&cluster) + 10;
@@ -103,7 +103,7 @@ fn leader_backs_off_when_tick_entries_expire_nothing() {
 }
 
 #[test]
-fn expiry_ticks_stop_while_the_disk_is_full_and_resume_afterwards() {
+fn leader_postpones_expiry_while_the_disk_is_full() {
     let mut cluster = Cluster::new(1, config);
     let leader = cluster.elect();
     let at = clock(&cluster) + 10;

@@ -115,7 +115,7 @@ fn restored<const LOG: bool>(machine: &Machine<Watch<LOG>>) -> Machine<Watch<LOG
 }
 
 #[test]
-fn state_machine_sees_unix_time_that_follows_corrections_but_never_decreases() {
+fn state_machine_time_never_decreases_after_a_clock_correction() {
     let mut machine = raised::<false>();
     assert_eq!(write(&mut machine, 2_000), 2_000);
     correct(&mut machine, 2_000, 500);
@@ -130,7 +130,7 @@ fn state_machine_sees_unix_time_that_follows_corrections_but_never_decreases() {
 }
 
 #[test]
-fn log_time_state_machine_receives_log_time_and_the_unix_offset() {
+fn state_machine_can_receive_clock_corrections_as_a_separate_offset() {
     let mut machine = raised::<true>();
     correct(&mut machine, 2_000, 500);
     assert_eq!((write(&mut machine, 2_100), machine.state.offset), (2_100, 500));
@@ -144,7 +144,7 @@ fn log_time_state_machine_receives_log_time_and_the_unix_offset() {
 }
 
 #[test]
-fn undecodable_clock_correction_halts_the_node_as_outdated() {
+fn node_halts_on_a_clock_correction_that_it_cannot_decode() {
     let mut machine = raised::<true>();
     let longer = push(&mut machine, 2_000, EntryKind::Clock, Bytes::from_static(&[0; 9]));
     assert_eq!(longer, Err(Fault::Outdated { version: None }));

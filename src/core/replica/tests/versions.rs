@@ -94,7 +94,7 @@ fn feature_level_changes_at_the_upgrade_entry_and_survives_a_snapshot() {
 }
 
 #[test]
-fn unknown_entry_is_skipped_in_version_1_but_is_a_fault_from_version_2() {
+fn unknown_log_entry_is_an_error_only_after_cluster_version_1() {
     let unknown = || Bytes::from_static(b"\xeenew");
     let mut machine = Machine::<Learner>::empty();
     assert_eq!(push(&mut machine, EntryKind::Command, unknown()), Ok((Effect::Nothing, Vec::new())));

@@ -42,7 +42,7 @@ fn apply_stops_at_the_work_budget() {
 }
 
 #[test]
-fn expensive_commands_are_applied_one_per_step_with_immediate_wakeups() {
+fn expensive_commands_are_applied_one_per_step() {
     let mut replica = sparing();
     perform(&mut replica, apply((1..=4).map(|index| entry(1, index, b"toil 1000"))));
     let mut seen = vec![replica.state().items().len()];
@@ -54,7 +54,7 @@ fn expensive_commands_are_applied_one_per_step_with_immediate_wakeups() {
 }
 
 #[test]
-fn only_a_thrifty_follower_defers_applying_large_entries_to_the_next_wake() {
+fn follower_can_be_configured_to_delay_applying_large_entries() {
     let long = 32 << 10;
     for (is_thrifty, leader, len, waits) in
         [(true, 2, long, true), (false, 2, long, false), (true, 1, long, false), (true, 2, long / 2, false)]
@@ -114,7 +114,7 @@ fn queries_stop_at_the_work_budget() {
 }
 
 #[test]
-fn streaming_mode_counts_reply_bytes_as_work_and_keeps_reply_order() {
+fn reply_bytes_count_toward_the_work_budget_when_streaming() {
     let mut replica = sparing();
     replica.reply_in_pieces();
     perform(&mut replica, apply((1..=7).map(|index| entry(1, index, b"a"))));
@@ -156,7 +156,7 @@ fn installed_snapshot_discards_the_backlog_of_unapplied_entries() {
 }
 
 #[test]
-fn backlog_above_max_pending_is_applied_regardless_of_the_work_budget() {
+fn work_budget_is_ignored_when_too_many_entries_are_unapplied() {
     let mut replica: Replica<Tape> = replica(Config { step_work: 10, max_pending: 3, ..config(1) });
     perform(&mut replica, apply((1..=9).map(|index| entry(1, index, b"toil 100"))));
     assert_eq!(replica.state().items().len(), 6, "no more than 3 are left");
@@ -194,7 +194,7 @@ fn restarted_node_applies_recovered_entries_within_the_work_budget() {
 }
 
 #[test]
-fn no_snapshot_before_recovered_entries_are_applied() {
+fn restarted_node_takes_no_snapshot_until_its_log_is_replayed() {
     let mut replica = restarted(7, Config { step_work: 10, snapshot_log_bytes: Some(1), ..config(1) });
     let mut saves = |event| {
         let actions = step(&mut replica, event);
@@ -232,7 +232,7 @@ fn answered(actions: Vec<Action<Tape>>) -> Vec<Tag> {
 }
 
 #[test]
-fn expensive_queries_alternate_between_clients_and_keep_per_client_order() {
+fn clients_take_turns_running_expensive_queries() {
     let mut replica = sparing();
     let mut seen = vec![];
     let first = (1..=4).map(|tag| ask(tag, 1, true)).chain((5..=6).map(|tag| ask(tag, 2, true)));
@@ -246,7 +246,7 @@ fn expensive_queries_alternate_between_clients_and_keep_per_client_order() {
 
 /// If a later read overtook a deferred read, the later read could see an older state than the earlier read.
 #[test]
-fn local_read_does_not_overtake_a_deferred_one() {
+fn local_reads_of_one_client_are_answered_in_order() {
     let mut replica = sparing();
     let first = step(&mut replica, vec![ask(1, 1, true), ask(2, 1, true)]);
     assert_eq!(answered(first), [1]);

@@ -91,7 +91,7 @@ fn checker_rejects_a_reply_that_belongs_to_another_operation() {
 }
 
 #[test]
-fn linearizability_is_checked_per_key_and_misses_a_torn_mset() {
+fn per_key_linearizability_check_misses_a_partially_applied_mset() {
     // The MGET sees only half of the MSET. Each key on its own is linearizable, so only the replay check can
     // detect this.
     let torn = "
@@ -157,7 +157,7 @@ fn partially_applied_rename_or_transaction_is_not_linearizable() {
 }
 
 #[test]
-fn violation_report_names_the_first_reply_that_no_order_explains() {
+fn violation_report_names_the_first_non_linearizable_reply() {
     let script = "
         1 > set x 1
         1 < +OK|
@@ -212,7 +212,7 @@ fn search_does_not_permute_identical_operations_of_unknown_outcome() {
 }
 
 #[test]
-fn blind_write_to_one_key_does_not_hide_earlier_writes_to_related_keys() {
+fn checker_accepts_a_value_moved_before_its_old_key_is_overwritten() {
     let mut history = HistoryOf::<Registers>::new();
     let mut done = |op: Op, reply: Option<u8>| {
         let id = history.ask(1, 0, op);

@@ -75,7 +75,7 @@ fn replay_detects_a_write_that_overtakes_a_read_on_the_same_connection() {
 }
 
 #[test]
-fn replay_detects_unanswered_write_applied_after_a_later_write_of_its_connection() {
+fn replay_detects_an_unanswered_write_applied_out_of_order() {
     let is_right = |log_text: &str| {
         let mut history = history("1 > set x 1\n2 > set x 2\n2 < +OK|");
         history.settled(0, 1);
@@ -86,7 +86,7 @@ fn replay_detects_unanswered_write_applied_after_a_later_write_of_its_connection
 }
 
 #[test]
-fn replay_keeps_pipeline_order_across_a_locally_rejected_command() {
+fn replay_checks_pipeline_order_even_if_a_command_is_rejected() {
     let wrong = "-ERR value is not an integer or out of range|";
     let script = format!("1 > set x 1\n2 > incrby n x\n3 > set y 1\n1 < +OK|\n2 < {wrong}\n3 < +OK|");
     let judged = |joined: &str| {
@@ -115,7 +115,7 @@ fn replay_does_not_enforce_connection_order_for_identical_writes() {
 }
 
 #[test]
-fn replay_detects_time_going_back_after_a_read_saw_a_key_expired() {
+fn replay_detects_time_going_backward_after_a_key_has_expired() {
     let script = "
         1 > set x 1 px 100
         1 < +OK|
@@ -335,7 +335,7 @@ fn replay_executes_a_retried_session_write_only_once() {
 }
 
 #[test]
-fn replay_models_session_close_expiry_and_the_session_limit() {
+fn replay_rejects_writes_in_closed_expired_or_excess_sessions() {
     let asked = |name: &str| format!("1 > {name} set x 1\n1 < +OK|");
     assert_eq!(places(&asked("2.1"), "noop\nopen n\n2.1 set x 1"), [Some(3)]);
     assert_eq!(broken(&asked("2.1"), "noop\nopen n\nclose 2\n2.1 set x 1"), "lost write");
@@ -352,7 +352,7 @@ fn replay_models_session_close_expiry_and_the_session_limit() {
 }
 
 #[test]
-fn replay_skips_sequence_numbers_beyond_the_window_or_already_acknowledged() {
+fn replay_skips_session_writes_with_out_of_range_sequence_numbers() {
     let asked = |name: &str| format!("1 > {name} set x 1\n1 < +OK|");
     // The session window is four sequence numbers.
     assert_eq!(places(&asked("1.3"), "open a\n1.3 set x 1"), [Some(2)]);
@@ -375,7 +375,7 @@ fn replay_skips_sequence_numbers_beyond_the_window_or_already_acknowledged() {
 }
 
 #[test]
-fn session_with_full_reply_cache_skips_writes_until_replies_are_acknowledged() {
+fn replay_skips_writes_while_the_session_reply_cache_is_full() {
     // The reply cache is full at 20 bytes. The first reply (null) takes 3 bytes. The second reply takes 17
     // bytes with the 10-byte value, and 15 with the 9-byte value.
     let script =
@@ -396,7 +396,7 @@ fn replay_reports_a_gap_in_the_log() {
 }
 
 #[test]
-fn replay_matches_identical_writes_to_entries_by_reply_and_return_order() {
+fn replay_matches_identical_writes_to_the_right_log_entries() {
     let three = "
         1 > set x 1
         2 > set x 1
@@ -597,7 +597,7 @@ fn has_placement(history: &HistoryOf<KvModel>, writes: &[OpId]) -> bool {
 }
 
 #[test]
-fn replay_agrees_with_brute_force_placement_on_random_histories() {
+fn replay_agrees_with_brute_force_on_random_histories() {
     use super::super::testing::{value, words};
     let mut rng = Rng::new(17);
     let (mut right, mut wrong) = (0, 0);

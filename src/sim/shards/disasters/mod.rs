@@ -79,7 +79,7 @@ mod tests {
     use crate::sim::planted;
 
     #[test]
-    fn repair_loses_only_accepted_keys_despite_operator_mistakes() {
+    fn shard_repair_loses_keys_only_with_the_operators_consent() {
         let mut tally = super::Tally::default();
         (0..12)
             .for_each(|seed| tally.merge(&super::run(seed).unwrap_or_else(|it| panic!("seed {seed}: {it}"))));

@@ -438,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn stored_acl_rules_accept_unknown_commands_and_deny_all_if_unparsable() {
+    fn stored_acl_user_loses_all_access_only_if_its_rules_are_unparsable() {
         assert!(User::stored(b"u", b"on nopass +@all -newer").unwrap().accepts(None));
         assert_eq!(User::stored(DEFAULT, b"on nopass +@all ?newer"), Some(User::new(DEFAULT)));
     }

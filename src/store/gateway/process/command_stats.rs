@@ -356,7 +356,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn histogram_buckets_are_contiguous_with_at_most_one_32nd_relative_width() {
+    fn histogram_buckets_cover_all_values_with_a_small_relative_error() {
         assert_eq!(bucket_of(u64::MAX), BUCKETS - 1);
         let mut next = 0;
         for bucket in 0..BUCKETS {

@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn slowlog_attributes_long_script_on_leader_to_command_or_queue_not_peers() {
+    fn slowlog_does_not_blame_peers_for_a_slow_script_on_the_leader() {
         let cause = |name: &'static str, leader_work| {
             let mut process = super::super::Process::default();
             let start = Clocks::of(0, &process);

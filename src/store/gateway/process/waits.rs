@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slow_command_is_attributed_to_disk_queue_or_peers_by_time_spent() {
+    fn slowlog_blames_the_cause_that_took_most_of_the_time() {
         let blame = |at, busy, syncing, syncs, may_write| {
             let start = Clocks { at: 0, busy: 0, syncing: 0, syncs: 0, leader_work: 0 };
             start.blame(Clocks { at, busy, syncing, syncs, ..start }, may_write, 260)

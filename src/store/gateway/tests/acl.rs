@@ -35,7 +35,7 @@ impl Harness {
 }
 
 #[test]
-fn unauthenticated_commands_reach_neither_the_node_nor_the_driver() {
+fn unauthenticated_commands_are_rejected_without_side_effects() {
     let mut h = Harness::raised("user default on >p ~* +@all");
     let names = Commands::KEY_VALUE.offered_with_subcommands().map(|spec| spec.name.replace('|', " "));
     for name in names.filter(|name| name != "quit" && name != "reset") {
@@ -73,7 +73,7 @@ fn strict_size_and_time_limits_apply_only_until_the_client_logs_in() {
 }
 
 #[test]
-fn acl_rules_apply_to_commands_inside_once_and_multi() {
+fn acl_rules_apply_inside_transactions_and_exactly_once_commands() {
     let mut h = Harness::raised("user app on nopass ~a* %W~w +@all -flushall");
     assert_eq!(h.run("auth app x;once 1 1 0 set a 1;once 1 2 0 set b 1"), format!("+OK|+OK|-{NO_KEY}"));
     assert!(h.run("once 1 2 0 flushall").contains("run the 'flushall' command"));
@@ -99,7 +99,7 @@ fn acl_rules_apply_to_commands_inside_once_and_multi() {
 }
 
 #[test]
-fn acl_setuser_applies_at_once_and_keeps_changes_that_a_lagging_node_missed() {
+fn acl_setuser_on_a_lagging_node_preserves_earlier_changes() {
     let mut h = Harness::raised("");
     assert_eq!(h.run("acl setuser u on >old +get;auth u old;reset"), "+OK|+OK|+RESET|");
     for rules in ["~k >new", "<old"] {
@@ -128,7 +128,7 @@ fn deleting_a_user_closes_its_connection_even_if_the_user_is_recreated() {
 }
 
 #[test]
-fn node_waiting_to_join_accepts_admin_commands_only_from_aclfile_users() {
+fn joining_node_accepts_admin_commands_only_from_aclfile_users() {
     let mut h = Harness::raised("user admin on >p +@all");
     h.process.node.lacks_users = true;
     for command in ["config set maxclients 5", "client kill type normal", "auth app p"] {
@@ -138,7 +138,7 @@ fn node_waiting_to_join_accepts_admin_commands_only_from_aclfile_users() {
 }
 
 #[test]
-fn login_survives_a_password_change_unless_the_node_had_outdated_users() {
+fn client_must_log_in_again_if_its_node_had_outdated_passwords() {
     let mut h = Harness::raised("");
     assert_eq!(h.run("config set requirepass p;ping"), "+OK|+PONG|");
     h.process.loading = true;
@@ -192,7 +192,7 @@ fn passwords_never_appear_in_requests_errors_or_audit_lines() {
 }
 
 #[test]
-fn member_transfer_upgrade_and_snapshot_require_the_admin_acl_category() {
+fn cluster_management_commands_require_the_admin_acl_category() {
     let mut h = Harness::raised("user default on nopass ~* +@all -@admin");
     for command in
         ["member remove 2", "member list", "transfer", "upgrade", "snapshot open", "snapshot read 1 0 1"]
@@ -203,7 +203,7 @@ fn member_transfer_upgrade_and_snapshot_require_the_admin_acl_category() {
 }
 
 #[test]
-fn acl_changes_are_refused_for_aclfile_users_and_before_cluster_version_4() {
+fn acl_changes_are_refused_for_aclfile_users_and_on_old_clusters() {
     let mut h = Harness::raised("user root on >p");
     assert!(h.run("acl deluser root").contains("is set in this node's aclfile"));
     h.process.version = Version::new(3, 0);
@@ -213,7 +213,7 @@ fn acl_changes_are_refused_for_aclfile_users_and_before_cluster_version_4() {
 }
 
 #[test]
-fn same_session_name_and_id_refer_to_different_sessions_for_different_users() {
+fn different_users_cannot_share_a_session() {
     let mut h = Harness::raised("user a on nopass ~* +@all\nuser b on nopass ~* +@all");
     let [a, b] = ["a", "b"].map(|user| {
         h.feed(
@@ -270,7 +270,7 @@ fn with_rules(rules: &str) -> Harness {
 }
 
 #[test]
-fn xreadgroup_consumer_named_streams_does_not_bypass_the_acl_key_check() {
+fn xreadgroup_checks_key_permissions_despite_ambiguous_arguments() {
     let mut h = with_rules("~s* +@all");
     for options in ["count 1 group g streams", "count 1 group streams s", "group g c group g streams"] {
         assert_eq!(h.run(&format!("xreadgroup {options} streams log >")), format!("-{NO_KEY}"), "{options}");
@@ -295,7 +295,7 @@ fn revoking_permissions_ends_a_blocked_blpop_and_closes_a_monitor() {
 }
 
 #[test]
-fn sentinel_user_may_psubscribe_to_all_but_gets_only_sentinel_messages() {
+fn sentinel_user_receives_only_sentinel_messages_from_psubscribe() {
     let mut h = with_rules("+subscribe +psubscribe &+switch-master");
     assert!(h.run("subscribe +switch-master +replica-reconf-done;psubscribe *").ends_with("|*|:3|"));
     assert!(h.run("psubscribe o*").starts_with("-NOPERM"));

@@ -52,7 +52,7 @@ fn acl_setuser_rejects_a_user_name_that_looks_like_a_password_rule() {
 }
 
 #[test]
-fn existing_user_named_like_a_password_rule_can_be_changed_and_deleted() {
+fn existing_user_with_a_password_like_name_can_still_be_managed() {
     let mut h = harness();
     let mut amendment = Amendment::default();
     amendment.set(&h.catalog, b"user/>old", b"on nopass");
@@ -62,7 +62,7 @@ fn existing_user_named_like_a_password_rule_can_be_changed_and_deleted() {
 }
 
 #[test]
-fn loading_errors_are_audited_only_for_a_wrong_password_of_a_known_user() {
+fn audit_log_records_only_wrong_passwords_while_the_node_is_loading() {
     let mut h = harness();
     h.say("acl setuser shop on >right\r\n");
     h.audit.clear();

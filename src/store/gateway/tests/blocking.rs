@@ -37,7 +37,7 @@ fn blocking_pop_runs_in_pipeline_order_and_delays_later_commands() {
 }
 
 #[test]
-fn timed_out_blocking_pop_returns_null_only_if_a_final_check_finds_no_data() {
+fn blocking_pop_checks_for_data_once_more_when_it_times_out() {
     let mut h = blocked("BLMOVE a b LEFT LEFT 0.25\r\n");
     let began = h.now.mono;
     time_out(&mut h);
@@ -60,7 +60,7 @@ fn timed_out_blocking_pop_returns_null_only_if_a_final_check_finds_no_data() {
 }
 
 #[test]
-fn blocking_xread_resolves_the_dollar_id_once_and_reads_again_when_woken() {
+fn blocking_xread_resolves_the_dollar_id_only_once() {
     let mut h = blocked("BLPOP a 0\r\n");
     h.answer(Outcome::Reply("+x\r\n".into()));
     h.say("SELECT 1\r\nXADD s 1 f v\r\n");
@@ -84,7 +84,7 @@ fn tiny_blocking_timeout_rounds_up_to_1_ms_instead_of_blocking_forever() {
 }
 
 #[test]
-fn blocking_pop_cancelled_by_the_leader_is_resent_with_its_elapsed_wait_time() {
+fn retried_blocking_pop_keeps_its_elapsed_wait_time() {
     let mut h = blocked("BLMPOP 0 1 a LEFT\r\n");
     h.now.mono += 7;
     h.answer(not_run());

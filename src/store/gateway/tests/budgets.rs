@@ -60,7 +60,7 @@ fn long_reply_is_converted_to_resp2_incrementally_while_it_is_written() {
 }
 
 #[test]
-fn one_long_request_may_exceed_the_client_memory_budget_but_two_may_not() {
+fn only_one_large_request_may_exceed_the_client_memory_budget() {
     let mut memory = ClientMemory::new(8 * MIB);
     let all = [1, 2].map(|id| {
         let mut h = Harness::new();
@@ -103,7 +103,7 @@ fn connection_memory_counts_input_transactions_watches_and_subscriptions() {
 }
 
 #[test]
-fn largest_connections_are_evicted_first_and_shared_replies_count_once() {
+fn client_eviction_picks_the_largest_connections_first() {
     let (shared, own) = (Bytes::from(vec![b'$'; 2 * MIB]), |mib| Bytes::from(vec![b'$'; mib * MIB]));
     let mut memory = ClientMemory::new(10 * MIB);
     let replies = [own(3), shared.clone(), own(4), shared.clone(), shared, own(1)];
@@ -131,7 +131,7 @@ fn connection_is_closed_after_32_wrong_passwords() {
 }
 
 #[test]
-fn malformed_input_is_flagged_as_garbage_but_an_oversized_command_is_not() {
+fn oversized_command_is_not_classified_as_malformed_input() {
     for (input, is_garbage) in
         [("*1\r\nx\r\n", true), ("*x\r\n", true), ("*1\r\n$-5\r\n", true), ("*1\r\n$99000000\r\n", false)]
     {

@@ -38,7 +38,7 @@ fn chunked_replies_keep_pipeline_order_and_use_the_client_protocol_version() {
 }
 
 #[test]
-fn reads_batched_after_a_chunked_reply_are_resent_when_it_completes() {
+fn remaining_reads_of_a_batch_resume_after_a_chunked_reply() {
     let mut h = Harness::new();
     h.store_runs("MSET b 2 c 3");
     h.feed(b"GET a\r\nPING\r\nGET b\r\nGET c\r\nSET c 4\r\n");
@@ -52,7 +52,7 @@ fn reads_batched_after_a_chunked_reply_are_resent_when_it_completes() {
 }
 
 #[test]
-fn client_that_stops_reading_gets_no_more_chunks_and_is_closed_after_a_minute() {
+fn client_is_disconnected_if_it_stops_reading_a_chunked_reply() {
     let mut h = narrow();
     h.feed(&b"GET a\r\n".repeat(100));
     (0..100).for_each(|_| h.answer(chunk("")));

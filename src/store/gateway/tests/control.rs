@@ -455,7 +455,7 @@ fn client_info_and_client_list_describe_the_connection() {
 }
 
 #[test]
-fn session_and_once_commands_succeed_and_reject_invalid_arguments() {
+fn session_commands_accept_only_valid_arguments() {
     let mut h = Harness::new();
     assert_eq!(h.say("SESSION OPEN\r\nsession open n\r\n"), ":100\r\n:100\r\n");
     assert_eq!(h.say("ONCE 100 1 1 INCRBY n 5\r\n"), ":5\r\n");

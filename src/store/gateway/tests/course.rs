@@ -15,7 +15,7 @@ fn apart() -> Settings {
 }
 
 #[test]
-fn pipelined_reads_and_writes_wait_for_each_other_and_are_answered_in_order() {
+fn pipelined_reads_and_writes_run_in_request_order() {
     let mut h = Harness::with(&apart());
     h.feed(b"SET a 1\r\nSET b 2\r\nPING\r\nGET a\r\nGET b\r\nSET a 3\r\nGET a\r\n");
     assert_eq!(h.waiting(), "WW", "reads wait for the earlier writes");
@@ -50,7 +50,7 @@ fn out_of_order_replies_from_the_node_are_sent_in_command_order() {
 }
 
 #[test]
-fn short_commands_share_an_encoding_buffer_but_long_or_queued_commands_do_not() {
+fn short_commands_share_one_encoding_buffer() {
     let mut h = Harness::with(&apart());
     let long = "x".repeat(3000);
     h.feed(format!("GET a\r\nGET {long}\r\nGET b\r\n").as_bytes());

@@ -109,7 +109,7 @@ fn only_database_0_is_available_below_feature_level_1() {
 }
 
 #[test]
-fn lagging_node_learns_the_feature_level_before_select_copy_and_flushall() {
+fn lagging_node_checks_the_feature_level_for_multi_database_commands() {
     for (command, reply, left) in
         [("select 1", "+OK|", 1), ("copy k k db 2", ":1|", 1), ("flushall", "+OK|", 0)]
     {
@@ -124,7 +124,7 @@ fn lagging_node_learns_the_feature_level_before_select_copy_and_flushall() {
 }
 
 #[test]
-fn flushall_queued_before_a_cluster_upgrade_aborts_its_transaction() {
+fn cluster_upgrade_aborts_a_transaction_with_a_queued_flushall() {
     let mut h = at_level(0);
     assert_eq!(run(&mut h, "multi;flushall"), "+OK|+QUEUED|");
     raise(&mut h, 1);
@@ -132,7 +132,7 @@ fn flushall_queued_before_a_cluster_upgrade_aborts_its_transaction() {
 }
 
 #[test]
-fn a_loading_node_accepts_select_and_checks_the_commands_after_it() {
+fn database_selected_during_loading_is_validated_when_it_is_used() {
     let mut h = at_level(0);
     h.process.loading = true;
     assert_eq!(run(&mut h, "select 1"), "+OK|");
@@ -152,7 +152,7 @@ fn custom_service_has_only_database_0() {
 }
 
 #[test]
-fn protocol_dependent_command_is_tagged_as_resp2_with_and_without_once() {
+fn protocol_dependent_write_records_that_its_client_uses_resp2() {
     static SHAPED: Commands =
         Commands::new(&[
             CommandInfo::write("shaped", 1, |_, _| kv::parse(&["DEL".into(), "k".into()])).by_protocol()

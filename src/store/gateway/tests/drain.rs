@@ -29,7 +29,7 @@ fn after_ms(h: &mut Harness, ms: u64) -> (String, bool) {
 }
 
 #[test]
-fn draining_node_answers_a_whole_split_pipeline_and_then_closes() {
+fn draining_node_answers_a_slowly_arriving_pipeline_before_closing() {
     let mut h = draining();
     for (part, pause) in [("INCR n\r\n", 99), ("INCR n\r\nINC", 200), ("R n\r\n", 99)] {
         assert_eq!((h.say(part), after_ms(&mut h, pause)), ("".into(), ("".into(), false)));
@@ -50,7 +50,7 @@ fn draining_node_does_not_close_during_a_handshake_or_transaction() {
 }
 
 #[test]
-fn draining_node_closes_idle_clients_and_blocked_clients_after_their_reply() {
+fn draining_node_closes_a_blocked_client_only_after_its_reply() {
     let mut h = draining();
     assert_eq!([999, 1].map(|ms| after_ms(&mut h, ms).1), [false, true]);
     let mut h = draining();

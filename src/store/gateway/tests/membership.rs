@@ -156,7 +156,7 @@ fn member_address_with_separator_or_control_characters_is_rejected() {
 }
 
 #[test]
-fn member_priority_requires_a_member_a_value_up_to_255_and_cluster_version_6() {
+fn setting_a_member_priority_checks_the_node_value_and_version() {
     for (line, version, said) in [
         ("member priority 9 2", 6, "-ERR node 9 is not a member"),
         ("member priority 2 256", 6, "-ERR a priority is a number from 0 to 255"),

@@ -26,7 +26,7 @@ fn codes(h: &mut Harness) -> String {
 }
 
 #[test]
-fn mixed_pipeline_is_sent_as_one_write_and_read_only_pipeline_as_a_read() {
+fn pipeline_of_reads_and_writes_is_sent_as_one_write_request() {
     let mut h = newest();
     h.feed(b"GET a\r\nSET a 1\r\nGET a\r\nINCR a\r\nGET a\r\n");
     assert_eq!(h.waiting(), "W");
@@ -45,7 +45,7 @@ fn reads_do_not_go_through_the_log_before_the_cluster_is_upgraded() {
 }
 
 #[test]
-fn reads_mixed_with_transactions_and_once_are_sent_without_waiting() {
+fn pipelined_reads_do_not_wait_for_transactions_or_session_writes() {
     let mut h = newest();
     h.feed(b"GET a\r\nMULTI\r\nINCR a\r\nEXEC\r\nGET a\r\nONCE 100 1 1 INCR a\r\nMULTI\r\nGET a\r\nEXEC\r\n");
     h.feed(b"GET a\r\n");
@@ -55,7 +55,7 @@ fn reads_mixed_with_transactions_and_once_are_sent_without_waiting() {
 }
 
 #[test]
-fn expensive_read_waits_for_writes_and_write_waits_for_reads_already_sent() {
+fn expensive_read_waits_for_earlier_writes_in_its_pipeline() {
     let mut h = newest();
     h.feed(b"SET a 1\r\nBITCOUNT a\r\nSET a 2\r\n");
     assert_eq!(h.waiting(), "W");
@@ -66,7 +66,7 @@ fn expensive_read_waits_for_writes_and_write_waits_for_reads_already_sent() {
 }
 
 #[test]
-fn busy_connection_stops_sending_reads_through_the_log_once_it_only_reads() {
+fn reads_bypass_the_log_again_after_a_connection_stops_writing() {
     let mut h = newest();
     h.feed(b"SET a 1\r\n");
     let logged = (0..1_000).take_while(|_| {
@@ -97,7 +97,7 @@ fn full_disk_does_not_fail_reads_that_precede_the_first_pipelined_write() {
 }
 
 #[test]
-fn read_sent_through_the_log_fails_with_tryagain_and_ends_its_pipeline() {
+fn failed_read_in_a_write_pipeline_returns_tryagain() {
     let mut h = newest();
     h.feed(b"GET a\r\nSET a 1\r\nGET a\r\n");
     h.answer(Outcome::Undetermined);
@@ -112,7 +112,7 @@ fn read_sent_through_the_log_fails_with_tryagain_and_ends_its_pipeline() {
 }
 
 #[test]
-fn chunked_reply_to_a_write_batch_answers_only_the_commands_of_that_batch() {
+fn chunked_replies_are_matched_to_the_right_batch_of_commands() {
     let mut h = newest();
     h.feed(b"SET a 1\r\nGET a\r\nGET b\r\nPING\r\nGET a\r\n");
     assert_eq!(h.waiting(), "WW");

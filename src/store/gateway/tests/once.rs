@@ -33,7 +33,7 @@ fn last_line(text: &str) -> &str {
 }
 
 #[test]
-fn refused_once_asks_its_session_so_that_a_retry_gets_the_stored_reply() {
+fn retried_session_write_gets_its_stored_reply_instead_of_a_refusal() {
     let (single, several) = ("ONCE 7 1 1 INCR n\r\n", "MULTI\r\nPING\r\nINCR n\r\nONCE 7 1 1 EXEC\r\n");
     let long = format!("*7\r\n$4\r\nONCE\r\n{}$3\r\nSET\r\n$1\r\nk\r\n$2000000\r\n", "$1\r\n7\r\n".repeat(3));
     let no_replicas = |h: &mut Harness| set(h, "min-replicas-to-write", "5");
@@ -65,7 +65,7 @@ fn refused_once_asks_its_session_so_that_a_retry_gets_the_stored_reply() {
 }
 
 #[test]
-fn refused_once_returns_tryagain_if_its_session_cannot_be_asked() {
+fn session_write_returns_tryagain_if_its_session_cannot_be_checked() {
     let mut old = Harness::new();
     short_of_memory(&mut old);
     assert!(old.say("ONCE 7 1 1 INCR n\r\n").starts_with("-TRYAGAIN"));
@@ -81,7 +81,7 @@ fn refused_once_returns_tryagain_if_its_session_cannot_be_asked() {
 }
 
 #[test]
-fn once_exec_returns_the_moved_error_of_a_queued_command() {
+fn exactly_once_transaction_returns_moved_when_it_is_redirected() {
     let mut h = raised();
     h.connection.settings.redirect = true;
     h.status.raft.as_mut().unwrap().leader = Some(NodeId(2));
@@ -90,7 +90,7 @@ fn once_exec_returns_the_moved_error_of_a_queued_command() {
 }
 
 #[test]
-fn invalid_once_command_is_rejected_without_asking_its_session() {
+fn invalid_session_write_is_rejected_without_a_session_lookup() {
     for input in [
         "ONCE 7 1 1 NOSUCH\r\n",
         "ONCE 7 1 1 INCRBY n x\r\n",
@@ -107,10 +107,20 @@ fn invalid_once_command_is_rejected_without_asking_its_session() {
 }
 
 #[test]
-fn refused_once_exec_does_not_run_a_queued_client_setname() {
+fn refused_exactly_once_transaction_does_not_set_the_client_name() {
     let mut h = raised();
     set(&mut h, "min-replicas-to-write", "5");
     let replies = h.say("MULTI\r\nCLIENT SETNAME ran\r\nINCR n\r\nONCE 7 1 1 EXEC\r\n");
     assert!(last_line(&replies).starts_with("-EXECABORT"));
     assert_eq!(h.say("CLIENT GETNAME\r\n"), "$-1\r\n");
+}
+
+#[test]
+fn info_warns_while_min_replicas_to_write_refuses_writes() {
+    let mut h = Harness::new();
+    let warns =
+        |h: &mut Harness| h.say("INFO quorate\r\n").contains("fewer nodes than min-replicas-to-write");
+    assert!(!warns(&mut h));
+    set(&mut h, "min-replicas-to-write", "5");
+    assert!(warns(&mut h));
 }

@@ -49,7 +49,7 @@ fn full_room() -> (ClientMemory, [Harness; 2]) {
 }
 
 #[test]
-fn pop_waits_for_reply_memory_until_another_client_reads_its_reply() {
+fn pop_waits_until_memory_is_available_for_its_reply() {
     let (mut memory, mut holders) = full_room();
     let mut h = consumer(&mut memory, 3);
     send(&mut memory, &mut h, "GETDEL job\r\n");
@@ -77,7 +77,7 @@ fn writes_with_short_replies_do_not_wait_for_other_clients() {
 }
 
 #[test]
-fn pop_and_its_pipeline_are_refused_if_no_reply_memory_is_freed_for_5_seconds() {
+fn pop_is_refused_after_waiting_5_seconds_for_reply_memory() {
     let (mut memory, _holders) = full_room();
     let mut h = consumer(&mut memory, 3);
     send(&mut memory, &mut h, "GETDEL job\r\nSET done 1\r\n");
@@ -171,7 +171,7 @@ fn output_buffer_limit_drops_read_replies_but_not_write_replies() {
 }
 
 #[test]
-fn killed_connection_finishes_a_chunked_reply_that_precedes_a_write_reply() {
+fn killed_connection_still_delivers_replies_up_to_its_last_write() {
     let mut h = consumer(&mut ClientMemory::new(MIB), 1);
     h.feed(b"LRANGE jobs 0 9\r\nLTRIM jobs 10 -1\r\n");
     h.answer(Outcome::Piece(Bytes::new()));
@@ -195,7 +195,7 @@ fn write_waits_until_the_client_has_read_the_preceding_long_reply() {
 }
 
 #[test]
-fn pop_after_a_chunked_reply_reserves_memory_only_when_that_reply_ends() {
+fn pop_reserves_memory_only_after_an_earlier_chunked_reply_ends() {
     let mut memory = ClientMemory::new(2 * MIB);
     let mut h = consumer(&mut memory, 1);
     h.feed(b"LRANGE jobs 0 9\r\nLTRIM jobs 10 -1\r\nGETDEL job\r\n");
@@ -220,7 +220,7 @@ fn wake(memory: &mut ClientMemory, h: &mut Harness) {
 }
 
 #[test]
-fn write_with_an_unknown_reply_size_waits_for_memory_for_at_most_a_second() {
+fn write_with_an_unknown_reply_size_waits_at_most_one_second() {
     let (mut memory, _holders) = full_room();
     let mut h = consumer(&mut memory, 3);
     send(&mut memory, &mut h, "LPOP nothing\r\n");
@@ -233,7 +233,7 @@ fn write_with_an_unknown_reply_size_waits_for_memory_for_at_most_a_second() {
 }
 
 #[test]
-fn new_connections_reserve_no_memory_if_others_just_got_short_replies() {
+fn new_connections_skip_memory_reservation_after_short_replies() {
     let mut memory = ClientMemory::new(2 * MIB);
     let mut first = consumer(&mut memory, 1);
     send(&mut memory, &mut first, "LPOP nothing 9\r\n");
@@ -269,17 +269,17 @@ fn reply_to_the_last_in_line(outcome: Outcome) -> String {
 }
 
 #[test]
-fn undetermined_write_does_not_reset_the_timeout_of_writes_waiting_for_memory() {
+fn unknown_write_outcome_does_not_reset_the_memory_wait_timeout() {
     assert!(reply_to_the_last_in_line(Outcome::Undetermined).starts_with("-TRYAGAIN"));
 }
 
 #[test]
-fn write_with_an_error_reply_resets_the_timeout_of_writes_waiting_for_memory() {
+fn error_reply_resets_the_timeout_of_writes_waiting_for_memory() {
     assert_eq!(reply_to_the_last_in_line(Outcome::Reply("-WRONGTYPE it is a list\r\n".into())), "");
 }
 
 #[test]
-fn reply_size_prediction_from_other_connections_expires_after_a_minute() {
+fn shared_estimate_of_reply_sizes_expires_after_a_minute() {
     let (mut memory, _holders) = full_room();
     let mut h = consumer(&mut memory, 3);
     h.now.mono += 61_000_000;
@@ -292,7 +292,7 @@ fn reply_size_prediction_from_other_connections_expires_after_a_minute() {
 }
 
 #[test]
-fn pop_after_a_chunked_reply_is_refused_if_it_cannot_reserve_reply_memory() {
+fn pop_is_refused_when_memory_is_full_and_its_reply_may_be_large() {
     let (mut memory, _holders) = full_room();
     let mut h = consumer(&mut memory, 3);
     h.connection.note_reply_in_chunks();
@@ -305,7 +305,7 @@ fn pop_after_a_chunked_reply_is_refused_if_it_cannot_reserve_reply_memory() {
 }
 
 #[test]
-fn only_output_up_to_the_last_write_reply_is_protected_from_being_dropped() {
+fn read_replies_after_the_last_write_reply_may_be_dropped() {
     let mut h = consumer(&mut ClientMemory::new(MIB), 1);
     h.feed(b"INCR hits\r\nGET small\r\n");
     h.settle();
@@ -325,7 +325,7 @@ fn evicting_a_client_cancels_its_blocked_command() {
 }
 
 #[test]
-fn oversized_once_is_refused_only_after_the_preceding_output_is_read() {
+fn oversized_session_write_waits_until_earlier_replies_are_read() {
     let (mut memory, mut options) = (ClientMemory::new(usize::MAX), Options::default());
     let mut h = consumer(&mut memory, 1);
     options.set("client-query-buffer-limit", "1mb").unwrap();

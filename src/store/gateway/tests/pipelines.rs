@@ -45,7 +45,7 @@ fn single_command_produces_the_same_request_with_and_without_batching() {
 }
 
 #[test]
-fn batches_exclude_long_or_slow_commands_and_do_not_mix_reads_and_writes() {
+fn batch_holds_only_small_commands_of_the_same_kind() {
     let mut h = Harness::new();
     let long = "x".repeat(3000);
     h.feed(
@@ -102,7 +102,7 @@ fn failure_of_a_batch_is_reported_for_each_of_its_commands() {
 }
 
 #[test]
-fn read_batch_with_large_replies_is_split_and_later_commands_wait_for_it() {
+fn later_commands_wait_for_all_replies_of_a_split_read_batch() {
     let mut h = Harness::new();
     for key in ["a", "b", "c"] {
         let value = key.repeat(600 << 10);
@@ -137,7 +137,7 @@ fn read_batch_with_large_replies_is_split_and_later_commands_wait_for_it() {
 }
 
 #[test]
-fn remainder_of_a_partly_answered_read_batch_is_resent_before_later_commands() {
+fn unanswered_reads_of_a_batch_are_resent_before_later_commands() {
     let first = || Outcome::Reply(Bytes::from_static(b"$1\r\n1\r\n"));
     let mut h = Harness::new();
     h.feed(b"GET a\r\nGET b\r\nGET c\r\nGET d\r\n");
@@ -167,7 +167,7 @@ fn remainder_of_a_partly_answered_read_batch_is_resent_before_later_commands() {
 /// A state machine may return too few, too many or malformed replies for a batch. The connection must still
 /// send exactly one reply for each command, and must not retry forever.
 #[test]
-fn commands_missing_from_a_batch_reply_fail_as_undetermined_without_retries() {
+fn command_fails_if_the_batch_reply_has_no_result_for_it() {
     let missing = |text: &str| text.matches("-UNDETERMINED ").count();
     let mut h = Harness::new();
     h.feed(b"INCR n\r\nINCR n\r\nINCR n\r\n");
@@ -208,7 +208,7 @@ fn pending_batch_is_always_flushed_at_the_end_of_a_step() {
 }
 
 #[test]
-fn batch_replies_may_arrive_out_of_order_and_are_ignored_after_close() {
+fn client_gets_replies_in_order_even_if_batches_finish_out_of_order() {
     let mut h = Harness::new();
     h.feed("INCR n\r\n".repeat(130).as_bytes());
     let requests: Vec<_> = h.requests.drain(..).collect();
@@ -266,7 +266,7 @@ fn replies_are_identical_with_and_without_batching() {
 /// The client reads slowly, so the cause of the first refusal has passed by the time the second write is
 /// parsed. The second write must be refused anyway.
 #[test]
-fn write_refused_by_the_gateway_fails_the_rest_of_its_pipeline() {
+fn refused_write_makes_later_writes_in_its_pipeline_fail() {
     for is_loading in [true, false] {
         let mut h = Harness::with(&Settings { output_soft_limit: 1, max_joined: 0, ..Settings::default() });
         h.process.loading = is_loading;

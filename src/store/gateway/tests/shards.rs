@@ -49,7 +49,7 @@ fn serves_keys(h: &mut Harness) -> bool {
 }
 
 #[test]
-fn node_of_a_sharded_cluster_serves_no_slots_without_a_shard_table() {
+fn sharded_node_serves_no_keys_until_it_has_a_shard_table() {
     for (sharded, before, after) in
         [("auto", true, false), ("yes", false, false), ("first", false, false), ("no", true, true)]
     {
@@ -61,7 +61,7 @@ fn node_of_a_sharded_cluster_serves_no_slots_without_a_shard_table() {
 }
 
 #[test]
-fn gossip_from_an_unknown_group_shows_in_shard_callers_and_as_an_info_warning() {
+fn info_warns_about_gossip_from_an_unknown_shard() {
     let (mut h, mut other) = (node("auto"), KvStore::newest(1));
     apply(&mut other, table(2).setup(1).call());
     h.process.sharding.table = Some(table(1).into());
@@ -75,7 +75,7 @@ fn gossip_from_an_unknown_group_shows_in_shard_callers_and_as_an_info_warning() 
 }
 
 #[test]
-fn error_of_a_replaced_shard_advises_a_backup_instead_of_a_repair() {
+fn replaced_shard_tells_the_client_to_save_a_backup() {
     let advice = |cluster| {
         let (mut h, mut table) = (node("auto"), table(2));
         table.groups.get_mut(&0).unwrap().cluster = cluster;
@@ -91,7 +91,7 @@ fn error_of_a_replaced_shard_advises_a_backup_instead_of_a_repair() {
 }
 
 #[test]
-fn replies_for_other_slots_do_not_wait_behind_a_stuck_slot_migration() {
+fn stuck_slot_migration_does_not_delay_replies_for_other_slots() {
     // The last case is a newly added member, which has no shard table yet.
     for (has_table, stall, replies) in
         [(true, None, 0), (true, Some("it is down".into()), 2), (false, None, 0)]
@@ -119,7 +119,7 @@ fn replies_for_other_slots_do_not_wait_behind_a_stuck_slot_migration() {
 }
 
 #[test]
-fn shard_user_checksum_covers_effective_users_from_both_log_and_aclfile() {
+fn acl_checksum_depends_only_on_the_users_in_effect() {
     let digest = |commands: &str, file: &str| {
         let mut h = node("auto");
         h.say(commands);
@@ -138,7 +138,7 @@ fn shard_user_checksum_covers_effective_users_from_both_log_and_aclfile() {
 }
 
 #[test]
-fn migration_target_refuses_slots_without_memory_for_twice_their_size() {
+fn slot_migration_is_refused_when_the_target_lacks_memory() {
     let (mut h, mut source) = (node("auto"), first_group());
     apply(&mut h.store, table(2).setup(1).call());
     apply(&mut source, crate::kv::parse(&["SETRANGE", "b", "1000000", "x"].map(Bytes::from)).unwrap());

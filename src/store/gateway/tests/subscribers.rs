@@ -29,7 +29,7 @@ fn subscriber_is_closed_when_8_mib_of_output_stay_unread_for_a_minute() {
 }
 
 #[test]
-fn subscription_starts_after_the_read_index_or_closes_the_connection() {
+fn subscribe_is_confirmed_only_after_a_successful_read_index() {
     let subscribed = |outcome| {
         let mut h = Harness::new();
         h.process.delivers = true;
@@ -63,7 +63,7 @@ fn message_published_after_unsubscribe_is_not_delivered() {
 /// Regression test: Jedis got an address for the master name `prod`, and then waited forever for a failover
 /// announcement under that name.
 #[test]
-fn all_nodes_announce_failover_under_every_queried_sentinel_master_name() {
+fn failover_is_announced_for_every_master_name_that_clients_used() {
     use crate::node::Reports;
     use crate::node::Vitals;
     use crate::raft::NodeId;
@@ -85,7 +85,7 @@ fn all_nodes_announce_failover_under_every_queried_sentinel_master_name() {
 }
 
 #[test]
-fn pubsub_reports_subscribers_on_only_one_connection_of_a_cluster_client() {
+fn cluster_clients_do_not_count_pubsub_subscribers_twice() {
     const IOREDIS: &str = "client setinfo lib-name ioredis(tag)";
     const GLIDE: &str = "client setinfo lib-name GlidePy";
     // Each case has the handshake that the client sends, and whether the leader and a follower then report

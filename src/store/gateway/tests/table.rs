@@ -104,7 +104,7 @@ fn with_a_new_command(version: Version) -> Harness {
 }
 
 #[test]
-fn command_above_the_cluster_feature_level_is_refused_with_and_without_once() {
+fn command_is_refused_if_it_is_too_new_for_the_cluster() {
     for version in [Version::FIRST, Version::new(5, 0)] {
         let mut h = with_a_new_command(version);
         for command in ["NEWSET", "ONCE 100 1 0 NEWSET"] {

@@ -44,7 +44,7 @@ fn exec_and_discard_require_multi_and_multi_cannot_be_nested() {
 }
 
 #[test]
-fn queueing_error_aborts_the_transaction_but_runtime_error_fails_one_command() {
+fn only_errors_during_queueing_abort_a_transaction() {
     let mut h = Harness::new();
     for bad in ["GET", "NONE a", "SESSION OPEN", "HELLO 3", "CLIENT KILL ID 1", "TRANSFER", "MEMBER LIST"] {
         let said = h.say(format!("MULTI\r\nSET a 1\r\n{bad}\r\nEXEC\r\n"));
@@ -69,7 +69,7 @@ fn queueing_error_aborts_the_transaction_but_runtime_error_fails_one_command() {
 }
 
 #[test]
-fn connection_commands_inside_multi_are_answered_in_order_in_the_exec_reply() {
+fn exec_returns_replies_to_connection_commands_in_queue_order() {
     let mut h = Harness::new();
     let said = h.say(
         "MULTI\r\nPING\r\nSET a 1\r\nECHO x\r\nCLIENT SETNAME me\r\nMGET a none\r\nWAIT 1 0\r\nCLIENT GETNAME\r\nEXEC\r\n",
@@ -82,7 +82,7 @@ fn connection_commands_inside_multi_are_answered_in_order_in_the_exec_reply() {
 }
 
 #[test]
-fn replies_of_server_commands_in_a_transaction_have_a_total_size_limit() {
+fn exec_limits_the_total_reply_size_of_server_commands() {
     let mut h = Harness::new();
     let all = format!("MULTI\r\n{}SET a 1\r\nEXEC\r\n", "COMMAND DOCS\r\nGET a\r\n".repeat(1_000));
     let said = h.say(all);
@@ -141,7 +141,7 @@ fn commands_after_watch_wait_until_the_key_versions_arrive() {
 }
 
 #[test]
-fn refused_watch_watches_no_keys_and_leaves_the_connection_usable() {
+fn connection_stays_usable_after_watch_is_refused() {
     let mut h = Harness::new();
     h.feed(b"WATCH a\r\nPING\r\n");
     h.answer(Outcome::Refused(Refused::NoLeader));
@@ -202,7 +202,7 @@ fn refused_exec_does_not_run_and_discards_the_transaction() {
 }
 
 #[test]
-fn once_exec_sends_the_transaction_as_one_session_request() {
+fn exactly_once_transaction_is_sent_as_a_single_request() {
     let mut h = Harness::new();
     h.feed(b"MULTI\r\nSET a 1\r\nGET a\r\nONCE 100 7 6 EXEC\r\n");
     assert_eq!(h.waiting(), "O");
@@ -270,7 +270,7 @@ fn exec_is_refused_after_a_pipelined_watch_of_too_many_keys() {
 }
 
 #[test]
-fn watch_detects_a_created_and_deleted_key_on_a_node_that_missed_the_upgrade() {
+fn watch_detects_a_short_lived_key_during_a_cluster_upgrade() {
     let mut h = Harness::new();
     h.feed(b"WATCH q\r\n");
     crate::replica::StateMachine::raised(&mut h.store, 2);
@@ -280,7 +280,7 @@ fn watch_detects_a_created_and_deleted_key_on_a_node_that_missed_the_upgrade() {
 }
 
 #[test]
-fn once_exec_after_an_oom_error_still_asks_its_session_for_a_stored_reply() {
+fn exactly_once_exec_checks_for_a_cached_reply_despite_oom() {
     let mut h = Harness::new();
     h.process.usage.is_full = true;
     assert!(h.say("MULTI\r\nSET a 1\r\n").starts_with("+OK\r\n-OOM "));

@@ -193,7 +193,7 @@ mod tests {
     use crate::kv::tests::Client;
 
     #[test]
-    fn sample_with_positive_count_has_no_duplicates_and_can_pick_every_member() {
+    fn random_sample_has_no_duplicates_if_the_count_is_positive() {
         let mut client = Client::at_level(1);
         client.say(&(0..200).fold(String::from("sadd k"), |line, member| format!("{line} {member}")));
         let set = client.store.db(DbIndex::DEFAULT).collection(b"k", Kind::Set).unwrap();

@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn object_returns_null_for_missing_key_and_freq_fails_without_lfu_policy() {
+    fn object_subcommands_handle_missing_keys_and_string_keys() {
         let mut client = Client::at_level(2);
         for command in
             ["object encoding", "object freq", "object idletime", "object refcount", "memory usage"]

@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sort_pattern_splits_off_hash_field_at_first_arrow_after_the_wildcard() {
+    fn sort_pattern_is_parsed_into_a_key_and_a_hash_field() {
         let key = |prefix, suffix, field| Pattern::Key { prefix, suffix, field };
         assert_eq!(Pattern::new(b"a->b*c*->d->e"), key(b"a->b", b"c*", Some(b"d->e")));
         assert_eq!(Pattern::new(b"*->"), key(b"", b"->", None));

@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn sort_by_and_get_patterns_look_up_string_keys_and_hash_fields() {
+    fn sort_patterns_can_look_up_strings_and_hash_fields() {
         let mut client = client();
         client.check(&[("hset h2 f b", ":1|"), ("hset h3 f a", ":1|")]);
         check(
@@ -361,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn sort_encoding_is_stable_and_sort_without_store_is_a_read() {
+    fn sort_command_encodes_to_the_expected_bytes() {
         assert!(matches!(crate::kv::parse(&["sort".into(), "k".into()]), Ok(Call::Read(_))));
         assert_eq!(&packed("sort k desc get a get b")[..], b"\x9c\x01k\x01\x00\x01\x01#\x01a\x01b");
         assert_eq!(&packed("sort k alpha by * limit 1 2 store d")[..], b"\x1e\x01d\x01k\x02\x02\x04\x01*");

@@ -264,7 +264,7 @@ mod tests {
     use crate::replica::StateMachine;
 
     #[test]
-    fn hexpire_conditions_treat_a_field_without_ttl_as_expiring_last() {
+    fn hexpire_conditions_treat_a_missing_ttl_as_infinite() {
         for (options, replies) in [
             ("5", ":1|:1"),
             ("5 nx", ":1|:0"),
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn clock_correction_affects_absolute_field_expiry_but_not_relative_ttls() {
+    fn clock_change_affects_only_hash_fields_with_absolute_expiry() {
         let mut client = client();
         assert!(client.store.correct_unix_time(0));
         client.say("hexpireat h 1100 fields 1 a");

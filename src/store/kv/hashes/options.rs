@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn hash_options_may_follow_fields_and_field_names_may_equal_option_names() {
+    fn hash_commands_distinguish_options_from_field_names() {
         client().check(&[
             ("hsetex h FIELDS 2 fields 1 ex 2 EX 5 fnx", ":1|"),
             ("hexpire h 7 gt fields 2 fields nx gt", "*2|:1|:-2|"),

@@ -68,7 +68,7 @@ fn expired_hash_fields_are_freed_before_a_live_key_is_evicted() {
 }
 
 #[test]
-fn hgetdel_removes_a_field_at_log_time_0() {
+fn hgetdel_removes_a_field_even_when_the_clock_reads_zero() {
     let mut client = Client::at_level(1);
     client.ms = 0;
     client.check(&[("hset h a 1", ":1|"), ("hgetdel h fields 2 a a", "*2|$1|1|_|"), ("exists h", ":0|")]);
@@ -85,7 +85,7 @@ fn removing_expired_hash_fields_publishes_the_hexpired_event() {
 }
 
 #[test]
-fn transaction_work_limit_allows_many_hgets_unless_the_values_are_long() {
+fn transaction_of_many_hgets_is_refused_if_the_values_are_large() {
     let mut client = plain();
     client.say(&format!("hset many{}", (0..1_000).map(|n| format!(" {n} {n:1>999}")).collect::<String>()));
     client.say(&format!("hset long 7 {}", "x".repeat(1 << 20)));

@@ -196,7 +196,7 @@ mod tests {
     use crate::kv::tests::Client;
 
     #[test]
-    fn pfcount_stays_within_three_percent_from_sparse_to_dense_encoding() {
+    fn pfcount_estimate_is_accurate_to_three_percent() {
         let mut client = Client::at_level(1);
         for n in 1..=6_000_i64 {
             client.say(&format!("pfadd {} {n}", n % 2));
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn pfadd_keeps_the_ttl_and_corrupt_hyperloglogs_return_errors() {
+    fn pfadd_keeps_the_ttl_and_rejects_an_invalid_hyperloglog() {
         Client::at_level(1).check(&[
             ("pfadd k", ":1|"),
             ("pfcount k", ":0|"),

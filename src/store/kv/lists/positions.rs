@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn lindex_and_lset_check_the_key_first_but_lrange_and_ltrim_the_indexes() {
+    fn list_index_commands_check_key_and_index_in_a_fixed_order() {
         client().check(&[
             ("rpush k a", ":1|"),
             ("lindex none x", "_|"),

@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn command_encoding_is_stable_and_rejected_at_feature_level_0() {
+    fn log_encoding_of_commands_is_stable() {
         assert_eq!(&packed("rpushx k a bc")[..], b"\x2a\x01\x00\x01k\x01a\x02bc");
         let reply = Client::at_level(0).say("lpush k a");
         assert_eq!(reply, "-ERR no command of this version has the opcode 0x2a|");

@@ -371,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn list_search_fails_only_if_it_must_examine_more_elements_than_allowed() {
+    fn list_search_fails_if_it_must_examine_too_many_elements() {
         let mut client = client();
         client.say("rpush k a b c d e");
         let list = client.store.db(DbIndex::DEFAULT).list(b"k").unwrap();

@@ -428,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn set_operations_hit_the_work_limit_unless_a_small_input_bounds_the_work() {
+    fn set_operations_are_refused_if_they_must_examine_too_many_members() {
         let mut client = client();
         add_all(&mut client, "large", 0..2_000);
         let (digest, many) = (client.store.digest(), " large".repeat(502));

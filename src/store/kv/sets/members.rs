@@ -236,7 +236,7 @@ mod tests {
     use crate::kv::tests::{Client, packed};
 
     #[test]
-    fn sadd_and_srem_ignore_duplicates_and_an_emptied_set_is_deleted() {
+    fn sadd_and_srem_count_a_repeated_member_only_once() {
         Client::at_level(1).check(&[
             ("sadd k a b a ''", ":3|"),
             ("sadd k b c", ":1|"),

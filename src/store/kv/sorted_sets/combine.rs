@@ -516,7 +516,7 @@ mod tests {
     }
 
     #[test]
-    fn zinterstore_encoding_is_stable_and_an_encoded_nan_weight_is_rejected() {
+    fn zinterstore_encodes_to_the_expected_bytes() {
         assert_eq!(&packed("zinterstore d 2 a b aggregate max")[..], b"\x55\x01d\x01\x02\x00\x01a\x01b");
         let with = |weight: f64| [b"\x00\x00\x00\x08", &weight.to_le_bytes()[..], b"\x01a"].concat();
         assert!(whole::<Combine>(&with(2.0)).is_ok());

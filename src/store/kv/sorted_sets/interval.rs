@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn rank_range_size_estimate_is_an_upper_bound_for_every_set_size() {
+    fn size_of_a_rank_range_is_never_underestimated() {
         let ends = [i64::MIN, -9, -3, -1, 0, 1, 4, 9, i64::MAX];
         for (start, stop) in ends.into_iter().flat_map(|start| ends.map(|stop| (start, stop))) {
             let most = Interval::Ranks(start, stop).most();

@@ -45,7 +45,7 @@ pub(super) fn is_too_much_work(reply: &str) -> bool {
 }
 
 #[test]
-fn zunion_zinter_and_zdiff_work_limit_counts_only_members_they_process() {
+fn sorted_set_operations_are_refused_if_they_examine_too_many_members() {
     let mut client = client();
     fill(&mut client, "large", 0..1000);
     let (digest, many) = (client.store.digest(), " large".repeat(1001));
@@ -61,7 +61,7 @@ fn zunion_zinter_and_zdiff_work_limit_counts_only_members_they_process() {
 }
 
 #[test]
-fn sorted_set_writes_keep_the_ttl_and_an_expired_set_reads_as_empty() {
+fn sorted_set_keeps_its_ttl_across_writes() {
     let mut client = client();
     client.check(&[("expire z 10", ":1|"), ("zadd z 4 d", ":1|"), ("zrem z a", ":1|"), ("ttl z", ":10|")]);
     client.tick(20_000, 0);

@@ -49,7 +49,7 @@ fn stream_commands_give_the_replies_recorded_from_redis() {
 }
 
 #[test]
-fn stream_replies_in_resp2_use_arrays_for_maps_and_null_arrays_for_nulls() {
+fn stream_commands_reply_with_resp2_types_to_resp2_clients() {
     let mut client = client(1);
     client.say("xadd s 2 f v");
     for (line, reply) in [
@@ -67,7 +67,7 @@ fn stream_replies_in_resp2_use_arrays_for_maps_and_null_arrays_for_nulls() {
 }
 
 #[test]
-fn stream_ids_and_idle_times_use_unix_time_and_tolerate_a_clock_going_back() {
+fn stream_ids_and_idle_times_tolerate_a_clock_that_moves_back() {
     let mut client = client(0);
     client.store.correct_unix_time(500);
     client.check(&[("xadd s * f v", "$9|1000500-0|"), ("xadd s * f v", "$9|1000500-1|")]);
@@ -106,7 +106,7 @@ fn approximate_xtrim_removes_only_whole_nodes_like_redis() {
 }
 
 #[test]
-fn stream_writes_publish_redis_events_and_group_changes_do_not_trigger_watch() {
+fn stream_writes_trigger_the_expected_keyspace_events_and_watches() {
     let mut client = Client::at_level(1);
     for (line, events, ends_watch) in [
         ("xgroup create s g 0 mkstream", "new xgroup-create", true),

@@ -465,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn bitfield_errors_match_redis_order_and_leave_the_key_unchanged() {
+    fn invalid_bitfield_command_returns_an_error_and_changes_nothing() {
         let mut client = Client::at_level(1);
         let offset = "ERR bit offset is not an integer or out of range";
         for (steps, error) in [
@@ -488,7 +488,7 @@ mod tests {
     }
 
     #[test]
-    fn bitfield_with_only_get_and_overflow_needs_no_write_permission() {
+    fn read_only_bitfield_command_needs_no_write_permission() {
         let writes = |line: &'static str| {
             let args: Vec<_> = line.split(' ').map(Bytes::from).collect();
             access(&args) == KeyAccess::RW_ACCESS_UPDATE
@@ -498,7 +498,7 @@ mod tests {
     }
 
     #[test]
-    fn command_encoding_is_stable_and_rejected_at_feature_level_0() {
+    fn log_encoding_of_commands_is_stable() {
         let all = packed("bitfield k get u8 #2 overflow fail set i5 3 -1 incrby u1 0 1");
         assert_eq!(&all[..], b"\x18\x01k\x00\x08\x10\x03\x02\x01\x85\x03\x01\x02\x01\x00\x02");
         assert_eq!(&packed("bitfield_ro k get i64 1")[..], b"\x97\x01k\x00\xc0\x01");

@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn command_encoding_is_stable_and_rejected_at_feature_level_0() {
+    fn log_encoding_of_commands_is_stable() {
         assert_eq!(&packed("bitop xor d a bc")[..], b"\x17\x02\x01d\x01a\x02bc");
         assert!(whole::<BitOp>(b"\x03\x01d\x01a\x01b").is_err(), "NOT with two sources");
         assert_eq!(

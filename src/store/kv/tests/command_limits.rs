@@ -47,7 +47,7 @@ fn cheap_commands_on_large_values_stay_within_the_work_limit() {
 }
 
 #[test]
-fn transaction_over_a_limit_is_rolled_back_and_its_error_names_the_setting() {
+fn transaction_is_rolled_back_if_it_exceeds_a_configured_limit() {
     let mut client = with([4 * MIB, 8 * MIB, 50]);
     client.say("setrange page 4000000 x");
     fill(&mut client, "rpush queue", 100_000);
@@ -66,7 +66,7 @@ fn transaction_over_a_limit_is_rolled_back_and_its_error_names_the_setting() {
 }
 
 #[test]
-fn command_over_a_limit_changes_nothing_and_its_error_names_the_setting() {
+fn command_changes_nothing_if_it_exceeds_a_configured_limit() {
     let mut client = with([MIB, MIB, 10]);
     fill(&mut client, "sadd set", 20_000);
     let before = client.store.digest();
@@ -92,7 +92,7 @@ fn command_is_rejected_if_its_reply_is_too_large_for_a_session_to_store() {
 /// A build without feature level 2 treats these entries as malformed. Newer builds must do the same at level 1,
 /// or the replicas would diverge.
 #[test]
-fn feature_level_1_rejects_the_whole_entry_if_a_value_or_offset_exceeds_8_mib() {
+fn values_over_8_mib_are_rejected_at_feature_level_1() {
     let (mut client, long) = (Client::at_level(1), "x".repeat(8 << 20 | 1));
     for line in [
         "setbit k 67108864 1",
@@ -150,7 +150,7 @@ fn paged_string_gives_the_same_replies_and_digest_as_a_contiguous_string() {
 }
 
 #[test]
-fn long_string_reply_is_streamed_in_chunks_unaffected_by_later_writes() {
+fn later_writes_do_not_affect_a_streamed_string_reply() {
     let mut client = with([0; 3]);
     for line in ["get k", "getrange k 5 -2", "mget short k none k"] {
         client.check(&[("setrange k 9000000 abc", ":9000003|"), ("set short v", "+OK|")]);
@@ -171,7 +171,7 @@ fn long_string_reply_is_streamed_in_chunks_unaffected_by_later_writes() {
 }
 
 #[test]
-fn keys_and_stream_reads_have_no_fixed_count_limit_at_feature_level_2() {
+fn keys_and_xread_can_return_tens_of_thousands_of_results() {
     let mut client = with([0; 3]);
     fill(&mut client, "mset", 80_000);
     assert!(client.say("keys *").starts_with("*40000|"));
@@ -184,7 +184,7 @@ fn keys_and_stream_reads_have_no_fixed_count_limit_at_feature_level_2() {
 }
 
 #[test]
-fn one_large_list_element_increases_the_work_estimate_of_pop_and_lindex() {
+fn large_list_element_raises_the_estimated_cost_of_pop_and_lindex() {
     let mut client = with([0; 3]);
     fill(&mut client, "rpush queue", 10_000);
     exec(&mut client, [format!("rpush queue {}", "x".repeat(17 << 20))]);
@@ -200,7 +200,7 @@ fn one_large_list_element_increases_the_work_estimate_of_pop_and_lindex() {
 }
 
 #[test]
-fn evicting_store_accepts_writes_after_one_value_far_exceeds_maxmemory() {
+fn writes_succeed_with_eviction_after_one_value_exceeds_maxmemory() {
     let (mut client, mut limit) = (Client::at_level(2), MemoryLimit::default());
     (limit.bytes, limit.evicts) = (MIB, true);
     client.store.limit_memory(limit);
@@ -211,7 +211,7 @@ fn evicting_store_accepts_writes_after_one_value_far_exceeds_maxmemory() {
 }
 
 #[test]
-fn group_read_in_a_transaction_returns_all_entries_or_aborts_from_level_3() {
+fn xreadgroup_in_a_transaction_returns_all_entries_or_aborts() {
     let entry = format!("xadd s * job {}", "x".repeat(MIB as usize - 100));
     // The reply limit is 16 MiB here. Outside a transaction, and at feature level 2, these commands stop at
     // half of that limit, which is after 9 entries.

@@ -33,7 +33,7 @@ fn command_replies_match_those_recorded_from_redis_byte_for_byte() {
 /// The simulator's model replays `commands.txt` too. Commands of higher feature levels have reply tests in
 /// their own files.
 #[test]
-fn every_command_of_feature_level_0_has_a_case_in_commands_txt() {
+fn every_command_of_feature_level_0_has_a_recorded_redis_reply() {
     for command in COMMANDS.iter().filter(|command| command.level() == 0) {
         let begins =
             |line: &str| line.split(' ').next().is_some_and(|word| word.eq_ignore_ascii_case(command.name));
@@ -165,7 +165,7 @@ fn log_encoding_of_commands_matches_the_released_bytes() {
 
 /// Regression test: a store that was used without a node answered HSET with an "unknown opcode" error.
 #[test]
-fn hset_works_on_a_new_store_and_a_replayed_log_at_the_newest_version() {
+fn hset_works_on_a_store_used_without_a_raft_node() {
     use crate::kv::{Call, KvStore, parse};
     use crate::raft::{DiskId, Recovered, testing::configuration};
     use crate::replica::{Context, Replay, Replica, StateMachine};

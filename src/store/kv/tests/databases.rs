@@ -118,7 +118,7 @@ fn keyspace_event_channels_contain_the_database_number() {
 }
 
 #[test]
-fn database_prefix_is_an_unknown_opcode_below_feature_level_1() {
+fn only_database_0_is_available_at_feature_level_0() {
     let unknown = |opcode| format!("-ERR no command of this version has the opcode {opcode}|");
     let mut client = Client::new();
     client.store.limit_memory(MemoryLimit::new(1, false));
@@ -231,7 +231,7 @@ fn transaction_cost_estimate_tracks_values_across_swapdb_move_and_copy() {
 }
 
 #[test]
-fn functions_that_inspect_an_encoded_command_skip_its_database_prefix() {
+fn encoded_commands_can_be_inspected_despite_a_database_prefix() {
     assert!(!KvStore::prolongs(&bytes("1 del k")) && KvStore::prolongs(&bytes("1 persist k")));
     assert_eq!(KvStore::words(&bytes("1 copy a b replace db 2")), ["COPY", "a", "b", "DB", "2", "REPLACE"]);
     assert_eq!(crate::kv::table::first_key(&bytes("1 set k v")), Some(&b"k"[..]));

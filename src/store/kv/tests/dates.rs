@@ -109,7 +109,7 @@ fn expiry_times_set_before_the_version_upgrade_ignore_clock_changes() {
 }
 
 #[test]
-fn only_writes_that_depend_on_a_live_key_count_as_extending_its_ttl() {
+fn only_writes_that_can_extend_a_ttl_are_flagged_as_extending_it() {
     let prolongs = |line: &str| match parse(&words(line)) {
         Ok(Call::Write(packed)) => KvStore::prolongs(&packed),
         other => panic!("{line}: {other:?}"),

@@ -101,7 +101,7 @@ fn expiry_times_survive_a_snapshot_and_restore() {
 }
 
 #[test]
-fn pttl_uses_the_local_node_time_but_key_existence_uses_log_time() {
+fn pttl_counts_down_by_the_local_clock_without_expiring_the_key() {
     let mut client = Client::new();
     client.say("set k v px 1000");
     let ask = |line: &str, now_ms: u64| {
@@ -119,7 +119,7 @@ fn pttl_uses_the_local_node_time_but_key_existence_uses_log_time() {
 /// A command that copies from a key must count as extending that key's life. Otherwise a read could see the
 /// source key as expired while an earlier, uncommitted entry still copies its value.
 #[test]
-fn commands_that_copy_a_source_key_count_as_extending_its_ttl() {
+fn copying_from_a_key_counts_as_extending_its_ttl() {
     for line in [
         "pfmerge to from",
         "geosearchstore to from fromlonlat 0 0 byradius 1 km",

@@ -16,7 +16,7 @@ fn random_key(store: &KvStore, draw: u64) -> Vec<u8> {
 }
 
 #[test]
-fn randomkey_covers_the_keyspace_and_is_deterministic_for_a_given_seed() {
+fn randomkey_can_pick_nearly_every_key() {
     for keys in [1, 2, 50, 600] {
         let mut client = Client::new();
         (0..keys).for_each(|n| drop(client.say(&format!("set k{n} v"))));

@@ -117,7 +117,7 @@ fn streamed_hgetall_skips_a_bounded_number_of_expired_fields_per_chunk() {
 }
 
 #[test]
-fn read_pipeline_stops_before_a_long_reply_which_is_then_answered_alone() {
+fn long_reply_in_a_read_pipeline_is_returned_separately() {
     let client = filled();
     let reads = ["llen l", "lrange l 0 0", "lrange l 0 -1", "llen l"].map(packed);
     let all = pipeline(&reads, &mut BytesMut::new());
@@ -128,7 +128,7 @@ fn read_pipeline_stops_before_a_long_reply_which_is_then_answered_alone() {
 }
 
 #[test]
-fn lrange_over_16_mib_fails_without_allocating_if_it_cannot_be_streamed() {
+fn oversized_lrange_reply_is_refused_unless_it_can_be_streamed() {
     let mut client = Client::at_level(1);
     let element = Bytes::from(vec![b'x'; MAX_REPLY / 16]);
     (0..17).for_each(|_| _ = client.run(&["rpush".into(), "l".into(), element.clone()]));

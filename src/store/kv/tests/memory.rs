@@ -39,7 +39,7 @@ fn above_maxmemory_only_commands_that_add_no_data_are_accepted() {
 }
 
 #[test]
-fn eviction_removes_soonest_expiring_keys_first_and_at_most_64_per_command() {
+fn eviction_removes_the_keys_closest_to_expiry_first() {
     let mut client = Client::new();
     client.say("set stays 1");
     (100..200).for_each(|n| drop(client.say(&format!("set {n} v ex {n}"))));
@@ -52,7 +52,7 @@ fn eviction_removes_soonest_expiring_keys_first_and_at_most_64_per_command() {
 }
 
 #[test]
-fn tracked_memory_usage_matches_a_recount_and_a_restored_store() {
+fn tracked_memory_usage_matches_a_full_recount() {
     let lines = [
         "set K V",
         "set K V px 5",
@@ -111,7 +111,7 @@ fn nominate(client: &mut Client, coming: i64) -> bool {
 }
 
 #[test]
-fn writes_succeed_while_eviction_catches_up_with_a_large_value_or_lower_limit() {
+fn writes_succeed_while_eviction_is_catching_up() {
     for policy in ["volatile-ttl", "allkeys-lru", "volatile-lfu", "allkeys-random"] {
         let mut client = cache(policy, 10_000);
         client.check(&[("setrange long 499999 x", ":500000|"), ("set short v ex 5000", "+OK|")]);
@@ -123,7 +123,7 @@ fn writes_succeed_while_eviction_catches_up_with_a_large_value_or_lower_limit() 
 }
 
 #[test]
-fn writes_fail_with_oom_if_eviction_lags_far_behind_or_no_key_is_evictable() {
+fn writes_fail_with_oom_when_eviction_cannot_free_enough_memory() {
     let mut client = cache("volatile-lru", 1_000);
     let taken = (0..9).filter(|n| client.say(&format!("setrange long:{n} 8000000 x")) != OOM).count();
     assert_eq!(taken, 5);

@@ -95,7 +95,7 @@ fn pipeline_gives_the_same_replies_and_state_as_separate_commands() {
 }
 
 #[test]
-fn pipeline_removes_a_batch_of_expired_keys_for_each_command() {
+fn each_pipelined_command_cleans_up_some_expired_keys() {
     let mut client = Client::new();
     for n in 0..30 {
         client.say(&format!("set k{n} v px 5"));
@@ -165,7 +165,7 @@ fn transaction_containing_a_pipeline_is_rejected_as_malformed() {
 }
 
 #[test]
-fn read_pipeline_stops_after_1_mib_of_replies_and_leaves_the_rest_unanswered() {
+fn read_pipeline_stops_once_its_replies_exceed_1_mib() {
     let mut client = Client::new();
     for key in ["a", "b", "c"] {
         client.run(&[Bytes::from_static(b"set"), key.into(), vec![b'x'; 600 << 10].into()]);
@@ -250,7 +250,7 @@ fn pipelined_read_sees_exactly_the_preceding_writes_even_with_long_replies() {
 /// A pipeline refuses further pops once its replies are too long. The replies to reads must not count toward
 /// that limit, because only the node with the waiting client runs the reads.
 #[test]
-fn node_that_skips_the_reads_of_a_pipeline_applies_the_same_writes() {
+fn skipping_the_reads_of_a_pipeline_does_not_change_its_writes() {
     let command = mixed(&["lindex heavy 0", "lpop heavy", "lpop heavy", "lpop heavy", "lpop heavy"]);
     let [mut asked, mut other] = long_values();
     let (mut out, hits) = (Vec::new(), other.usage().hits);

@@ -41,7 +41,7 @@ fn keys(store: &KvStore) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn randomkey_in_a_transaction_agrees_with_a_restored_node_from_version_5() {
+fn randomkey_picks_the_same_key_after_a_snapshot_restore() {
     let differing = |store: &mut KvStore| {
         let mut other = restored(store);
         let exec = |draw| transaction(&[], &[call("SET x 1"), call("RANDOMKEY").drawing(|| draw)]);
@@ -85,7 +85,7 @@ fn command_that_needs_a_higher_feature_level_changes_nothing() {
 }
 
 #[test]
-fn upgrade_enables_slot_ordering_and_the_hash_secret_only_if_the_store_is_empty() {
+fn upgrade_changes_key_hashing_only_if_the_store_is_empty() {
     let (new, mut old) = (keys(&restored(&filled(5, 1))), filled(4, 0));
     assert!(new.is_sorted_by_key(|key| crate::slot::of_key(key)));
     assert_ne!(filled(5, 1).hasher.place(b"k"), filled(5, 2).hasher.place(b"k"));
@@ -140,7 +140,7 @@ fn applying_script_effects_reproduces_the_state_that_the_script_produced() {
 }
 
 #[test]
-fn script_effects_are_an_unknown_opcode_before_cluster_version_5() {
+fn replicated_script_writes_are_rejected_before_cluster_version_5() {
     let reply = apply(&mut filled(4, 0), &Call::Write(Effects::default().finish(b":7\r\n")));
     assert_eq!(String::from_utf8_lossy(&reply), "-ERR no command of this version has the opcode 0x42\r\n");
 }

@@ -159,7 +159,7 @@ fn restore_rejects_randomly_mutated_snapshots_without_panicking() {
 }
 
 #[test]
-fn restore_errors_are_sticky_and_name_their_cause() {
+fn snapshot_restore_reports_the_cause_of_its_failure() {
     let mut all = read_all(filled(2).store.view(), 1_000);
     let mut restorer = KvStore::restorer();
     all[0] = 9;

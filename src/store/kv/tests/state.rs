@@ -63,7 +63,7 @@ fn random_command(rng: &mut Rng, keys: u64) -> Vec<Bytes> {
 }
 
 #[test]
-fn incremental_digest_matches_a_recomputation_and_two_nodes_stay_identical() {
+fn replicas_keep_equal_state_checksums_under_random_commands() {
     let mut rng = Rng::new(21);
     let (mut one, mut two) = (Client::new(), Client::new());
     let mut views = Vec::new();
@@ -130,7 +130,7 @@ fn count_replies(mut replies: &[u8]) -> usize {
 }
 
 #[test]
-fn random_bytes_as_a_command_get_well_formed_replies_and_apply_deterministically() {
+fn corrupt_commands_are_applied_deterministically() {
     let mut rng = Rng::new(33);
     let (mut one, mut two) = (KvStore::empty(SEED), KvStore::empty(SEED));
     let writes = (1..=0x0d).chain(0x10..=0x16).chain([0x40, pipeline::WRITES]);
@@ -319,7 +319,7 @@ fn scan_accepts_huge_cursors_and_returns_cursors_that_fit_in_53_bits() {
 }
 
 #[test]
-fn scan_limits_key_count_reply_size_and_pattern_matching_work_per_call() {
+fn scan_limits_the_work_and_reply_size_of_each_call() {
     let mut client = Client::new();
     for n in 0..12_000 {
         client.say(&format!("set k{n} v"));

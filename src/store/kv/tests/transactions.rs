@@ -89,7 +89,7 @@ fn commands_that_change_nothing_do_not_invalidate_a_watch() {
 }
 
 #[test]
-fn key_expiry_aborts_exec_only_if_the_key_was_live_at_watch() {
+fn exec_aborts_if_a_key_expires_after_watch() {
     let mut client = Client::new();
     client.say("set k v px 10");
     let living = watch(&client, "k");
@@ -138,7 +138,7 @@ fn transaction_with_a_nested_transaction_or_malformed_command_is_rejected() {
 }
 
 #[test]
-fn oversized_reply_in_exec_becomes_an_error_saying_that_the_command_ran() {
+fn exec_replaces_an_oversized_reply_with_an_error() {
     let mut client = Client::new();
     let value = Bytes::from(vec![b'x'; MAX_VALUE]);
     for key in ["a", "b", "c"] {
@@ -243,7 +243,7 @@ fn exec_aborts_if_a_watched_key_was_created_and_removed_again() {
 }
 
 #[test]
-fn deleting_other_keys_rarely_invalidates_a_watch_and_never_hides_a_change() {
+fn deleting_unrelated_keys_rarely_aborts_a_watched_transaction() {
     let mut client = Client::at_level(2);
     let watches: Vec<_> = (0..1_000).map(|n| watch(&client, &format!("q{n}"))).collect();
     let churn = |client: &mut Client, name: &str, count: usize| {

@@ -32,7 +32,7 @@ const REFUSED: &str =
     "-ERR the transaction is too much work for one, and nothing of it was done: divide it\r\n";
 
 #[test]
-fn read_or_write_transaction_over_the_work_limit_is_refused_without_running() {
+fn too_expensive_transaction_is_refused_before_it_runs() {
     let mut client = Client::new();
     client.say("setrange long 8388607 x");
     let digest = client.store.digest();
@@ -52,7 +52,7 @@ fn read_or_write_transaction_over_the_work_limit_is_refused_without_running() {
 /// Pins two examples of the work limit: 24 LCS calls on 1,000-byte strings or 5 copies of an 8 MiB string are
 /// accepted, and one more of either is refused.
 #[test]
-fn transaction_work_limit_allows_24_lcs_calls_or_5_copies_of_8_mib() {
+fn transaction_is_refused_with_one_expensive_command_too_many() {
     let mut client = Client::new();
     let value = "x".repeat(1_000);
     client.say(&format!("mset a {value} b {value}"));
@@ -85,7 +85,7 @@ fn work_estimate_includes_values_that_grow_earlier_in_the_transaction() {
 }
 
 #[test]
-fn work_estimate_includes_keys_and_long_numbers_created_in_the_transaction() {
+fn transaction_cost_estimate_includes_data_that_it_creates() {
     // Regression test: transactions like these ran for minutes and blocked all other clients.
     let numbers = ["incrbyfloat a 1e1400", "incrbyfloat b 1e1400"];
     let all = numbers.into_iter().chain(core::iter::repeat_n("lcs a b len", 1_000));
@@ -156,7 +156,7 @@ fn sorted_set_range_removal_cost_depends_on_the_size_of_the_range() {
 }
 
 #[test]
-fn repeated_hget_of_a_huge_field_in_a_transaction_fails_after_32_reads() {
+fn transaction_can_read_a_huge_hash_field_only_32_times() {
     let mut client = Client::at_level(1);
     let fields = (0..2_000).fold(String::from("hset h"), |line, n| line + &format!(" {n} v"));
     client.say(&format!("{fields} long {}", "v".repeat(8 << 20)));

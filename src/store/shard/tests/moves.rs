@@ -64,7 +64,7 @@ fn migration_preserves_all_data_types_and_ttls_across_restarts_of_the_target() {
 }
 
 #[test]
-fn migration_waits_while_the_target_is_full_and_proceeds_once_it_can_evict() {
+fn slot_migration_waits_until_a_full_target_can_evict_keys() {
     let mut world = planned(500);
     limit(&mut world.sites[1], 9_000, "noeviction");
     world.run_for(5_000_000);
@@ -153,7 +153,7 @@ fn migration_is_reported_as_stuck_when_the_target_cannot_decode_the_keys() {
 }
 
 #[test]
-fn migration_refreshes_the_log_time_after_a_stall_before_sending_more_keys() {
+fn stalled_slot_migration_refreshes_its_clock_before_continuing() {
     let mut world = planned(20);
     let gossip_message = first_chunk(&mut world);
     let answer = world.carry(&gossip_message);
@@ -174,7 +174,7 @@ fn one_migration_covers_at_most_512_slots_by_default() {
 }
 
 #[test]
-fn flushall_is_refused_while_a_migration_is_planned_unless_the_source_is_down() {
+fn flushall_is_refused_while_a_slot_migration_is_pending() {
     let mut world = planned(1);
     limit(&mut world.sites[1], 1, "noeviction");
     world.run_for(4_000_000);
@@ -190,7 +190,7 @@ fn flushall_is_refused_while_a_migration_is_planned_unless_the_source_is_down() 
 }
 
 #[test]
-fn full_volatile_lru_target_accepts_slots_only_if_most_bytes_are_evictable() {
+fn full_shard_accepts_slots_only_if_most_of_its_data_is_evictable() {
     // In both cases most keys have a TTL. In the second case, most of the bytes are in one key without a TTL,
     // which cannot be evicted.
     for (lasting, takes_them) in [(1, true), (500_000, false)] {
@@ -232,7 +232,7 @@ fn large_key_is_migrated_in_a_batch_of_its_own() {
 }
 
 #[test]
-fn migration_copies_scripts_first_without_evicting_scripts_of_the_target() {
+fn slot_migration_copies_scripts_without_evicting_any_on_the_target() {
     use crate::kv::{Shelf, sha_of};
     let mut world = planned(1);
     let text = |n: usize| format!("return {n} --{}", " ".repeat(100)).into_bytes();
@@ -247,7 +247,7 @@ fn migration_copies_scripts_first_without_evicting_scripts_of_the_target() {
 }
 
 #[test]
-fn balance_evens_out_bytes_and_does_not_migrate_oversized_slots() {
+fn rebalancing_spreads_data_evenly_across_shards() {
     let survey = World::new(3).survey();
     let mut sizes: Sizes = (0..3000).map(|slot| (slot, 1 << 20)).collect();
     let megabytes = |plan: &Plan, to| {
@@ -266,7 +266,7 @@ fn balance_evens_out_bytes_and_does_not_migrate_oversized_slots() {
 }
 
 #[test]
-fn bit_flips_in_migration_messages_never_panic_or_invalidate_the_shard_table() {
+fn corrupt_migration_messages_never_make_the_shard_table_invalid() {
     let mut world = planned(1);
     while !world.sites[0].store.is_empty() {
         let source = &world.sites[0];

@@ -128,7 +128,7 @@ fn loss_of(groups: &[GroupId]) -> Result<(), Advice> {
 }
 
 #[test]
-fn repair_joins_an_old_backup_with_newer_groups_found_through_connect() {
+fn repair_finds_shards_newer_than_a_backup_through_a_given_address() {
     let (mut world, copy) = grown_and_struck();
     world.sites[0] = copy;
     let line = Line { named: &[5], connect: Some(1), ..Line::default() };
@@ -139,7 +139,7 @@ fn repair_joins_an_old_backup_with_newer_groups_found_through_connect() {
 }
 
 #[test]
-fn repair_joins_an_old_backup_with_newer_groups_found_through_gossip() {
+fn repair_finds_shards_newer_than_a_backup_through_gossip() {
     let (mut world, copy) = grown_and_struck();
     world.sites[0] = Site { row: Group { cluster: 99, ..row(0, 1) }, ..copy };
     world.run_for(2_000_000);
@@ -148,7 +148,7 @@ fn repair_joins_an_old_backup_with_newer_groups_found_through_gossip() {
 }
 
 #[test]
-fn repair_refuses_to_merge_a_separately_repaired_backup_with_healthy_groups() {
+fn repair_refuses_to_merge_two_diverged_copies_of_a_cluster() {
     let (mut world, copy) = grown_and_struck();
     world.sites[0] = copy;
     assert_eq!(world.repair_with(&[5], &[]), Ok(()));
@@ -157,7 +157,7 @@ fn repair_refuses_to_merge_a_separately_repaired_backup_with_healthy_groups() {
 }
 
 #[test]
-fn keys_of_slots_reassigned_by_a_repair_are_kept_until_shard_drop() {
+fn repair_keeps_stale_keys_until_the_operator_drops_them() {
     let (mut world, copy) = grown_and_struck();
     world.sites[0] = copy;
     world.repair_with(&[5, 1], &[]).unwrap();
@@ -178,7 +178,7 @@ fn keys_of_slots_reassigned_by_a_repair_are_kept_until_shard_drop() {
 }
 
 #[test]
-fn repair_at_feature_level_2_deletes_stale_keys_only_with_accept_loss() {
+fn repair_needs_consent_to_delete_stale_keys_at_feature_level_2() {
     let mut world = World::new(2);
     world.sites.iter_mut().for_each(|it| it.store.raised(2));
     world.sites[1].say("set a 1");
@@ -196,7 +196,7 @@ fn repair_at_feature_level_2_deletes_stale_keys_only_with_accept_loss() {
 }
 
 #[test]
-fn repair_refuses_to_readmit_a_group_that_was_given_up() {
+fn repair_refuses_to_readmit_a_shard_that_was_declared_lost() {
     let mut world = filled(2);
     world.lose(1);
     let shown = world.plan(&Line { named: &[0], ..Line::default() }).unwrap().describe(&mut |_, _| 0);
@@ -214,7 +214,7 @@ fn repair_refuses_to_readmit_a_group_that_was_given_up() {
 }
 
 #[test]
-fn repair_does_not_give_up_a_group_that_still_answers_or_sends_gossip() {
+fn repair_does_not_declare_a_live_shard_lost() {
     let mut world = filled(3);
     world.lose(2);
     let mut line = Line { named: &[0], refusing: Some(1), ..Line::default() };
@@ -228,7 +228,7 @@ fn repair_does_not_give_up_a_group_that_still_answers_or_sends_gossip() {
 }
 
 #[test]
-fn repeating_an_interrupted_repair_does_not_need_accept_loss_again() {
+fn resumed_repair_does_not_ask_again_for_consent_to_data_loss() {
     let mut world = filled(3);
     world.lose(2);
     let line = Line { named: &[1], ..Line::default() };
@@ -238,7 +238,7 @@ fn repeating_an_interrupted_repair_does_not_need_accept_loss_again() {
 }
 
 #[test]
-fn restored_copies_of_running_groups_get_a_new_id_even_if_repair_is_interrupted() {
+fn repair_gives_a_restored_copy_of_a_running_cluster_a_new_id() {
     let mut world = filled(2);
     let copies = [copy_of(&world.sites[0], 5), copy_of(&world.sites[1], 6)];
     world.sites.extend(copies);
@@ -250,7 +250,7 @@ fn restored_copies_of_running_groups_get_a_new_id_even_if_repair_is_interrupted(
 }
 
 #[test]
-fn repair_reports_slots_received_after_a_backup_or_disk_snapshot_as_lost() {
+fn repair_reports_data_loss_if_a_backup_predates_a_slot_migration() {
     for cluster in [2, 99] {
         let mut world = filled(2);
         let store = world.sites[1].store.fork_state().unwrap();
@@ -263,7 +263,7 @@ fn repair_reports_slots_received_after_a_backup_or_disk_snapshot_as_lost() {
 }
 
 #[test]
-fn repair_drops_a_half_added_group_without_accept_loss() {
+fn repair_removes_a_partly_added_shard_without_reporting_data_loss() {
     let mut world = filled(1);
     world.send(world.survey().add(&row(1, 1)).unwrap());
     world.sites.push(site(1));
@@ -272,7 +272,7 @@ fn repair_drops_a_half_added_group_without_accept_loss() {
 }
 
 #[test]
-fn repair_reports_a_loss_when_a_migrated_slot_reverts_to_an_older_backup() {
+fn repair_reports_migrated_slots_as_lost_if_their_new_shard_is_lost() {
     let mut world = filled(3);
     let copy = copy_of(&world.sites[0], 5);
     world.send(vec![world.sites[0].table().replan(vec![(Slots(3300, 3300), 2)])]);
@@ -289,7 +289,7 @@ fn repair_reports_a_loss_when_a_migrated_slot_reverts_to_an_older_backup() {
 }
 
 #[test]
-fn given_up_group_can_rejoin_once_the_groups_that_gave_it_up_are_stopped() {
+fn shards_declared_lost_can_be_repaired_once_the_others_are_stopped() {
     let mut world = filled(3);
     (world.sites[1].is_down, world.sites[2].is_down) = (true, true);
     world.run_for(4_000_000);
@@ -303,7 +303,7 @@ fn given_up_group_can_rejoin_once_the_groups_that_gave_it_up_are_stopped() {
 }
 
 #[test]
-fn repair_of_a_replaced_group_advises_importing_its_keys() {
+fn repair_advises_importing_the_keys_of_a_replaced_shard() {
     let mut world = filled(2);
     world.lose(1);
     world.sites.push(copy_of(&world.sites[1], 5));

@@ -371,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn load_encodes_get_and_set_in_the_configured_ratio() {
+    fn benchmark_generates_get_and_set_in_the_configured_ratio() {
         let mut load = Load::new(1, 0, 50, Distribution::Sequential, 3, None);
         let mut out = Vec::new();
         for _ in 0..43 {
@@ -397,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn schedule_keeps_even_due_times_when_commands_are_taken_late() {
+    fn benchmark_schedule_does_not_drift_after_a_stall() {
         let mut schedule = Schedule::new(3);
         assert_eq!(schedule.take(0), Some(0));
         assert_eq!(schedule.take(333_333_332), None);
@@ -411,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn schedule_never_returns_skipped_commands() {
+    fn benchmark_does_not_send_commands_that_it_has_skipped() {
         let mut schedule = Schedule::new(3);
         schedule.skip_to(2 * SECOND);
         assert_eq!(

@@ -184,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn latency_counts_by_start_time_and_throughput_by_reply_time() {
+    fn benchmark_measures_latency_of_commands_started_in_its_time_window() {
         let mut measurement = Measurement::new(10 * SECOND, 12 * SECOND);
         let mut answer = |since, now, kind, reply: &str| {
             measurement.answered(Flight { kind, since }, now, reply.as_bytes());
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn measurement_window_keeps_its_earliest_end() {
+    fn benchmark_measurement_ends_at_the_earliest_requested_time() {
         let mut measurement = Measurement::new(10, u64::MAX);
         measurement.end(30);
         measurement.end(40);

@@ -248,7 +248,7 @@ both              110           55
     }
 
     #[test]
-    fn text_report_mentions_errors_and_unsent_and_unanswered_commands() {
+    fn benchmark_report_counts_failed_unsent_and_unanswered_commands() {
         let options = options("--reads 0 --rate 1000 --seconds 2");
         let mut outcome = Outcome { unanswered: 3, behind: 40, interrupted: true, ..outcome() };
         for since in [0, SECOND, SECOND] {

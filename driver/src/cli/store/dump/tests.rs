@@ -55,7 +55,7 @@ fn replayed(commands: &str) -> String {
 }
 
 #[test]
-fn rdb_files_of_redis_and_valkey_load_alone_and_as_aof_preamble() {
+fn rdb_reader_loads_files_written_by_redis_and_valkey() {
     for name in SERVERS {
         let mut json = String::from_utf8(file("keys.json")).unwrap();
         if name < "redis-8" {
@@ -149,7 +149,7 @@ fn aof_replay_yields_the_final_state_of_its_commands() {
 }
 
 #[test]
-fn stream_import_keeps_counters_and_pending_ids_of_deleted_entries() {
+fn stream_import_preserves_the_metadata_of_deleted_entries() {
     let commands = "XADD x 1 f v; XADD x 2 f w; XADD x 3 g v f v; XADD x 4 f v; XGROUP CREATE x g 4 ENTRIESREAD 4; \
         XCLAIM x g c 0 1 2 4 TIME 1600000000000 RETRYCOUNT 3 FORCE JUSTID; XGROUP CREATECONSUMER x g d; XDEL x 4; \
         XTRIM x MINID 2; XGROUP CREATE y g 0 MKSTREAM; XGROUP DESTROY y g";
@@ -169,7 +169,7 @@ fn stream_import_keeps_counters_and_pending_ids_of_deleted_entries() {
 }
 
 #[test]
-fn aof_keys_derived_from_an_unreplayable_command_are_left_out() {
+fn aof_import_skips_keys_that_depend_on_an_unsupported_command() {
     let commands =
         "ZADD z 1 a; GEORADIUS z 0 0 1 parsec STORE g; PEXPIREAT g 5; ZADD g 1 b; ZUNIONSTORE u 2 z g";
     assert_eq!(replayed(commands), "g: collections u: collections {key:z,zset:[[a,1.0]]}");

@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn source_with_replication_ids_is_matched_by_id_not_by_address() {
+    fn import_recognizes_its_source_server_by_replication_id() {
         let mark = "#!lua name=quorate_repeatable_import\n-- from h:1\n-- from aa\nredis.register_function()";
         assert!(source("h:1", &[&["aa"]]).has_written(mark));
         assert!(source("h:2", &[&["bb", "aa"]]).has_written(mark), "its replica has taken over");
@@ -141,14 +141,14 @@ mod tests {
     }
 
     #[test]
-    fn import_mark_must_list_an_id_of_every_source_master() {
+    fn import_does_not_recognize_a_source_if_one_master_has_a_new_id() {
         let mark = source("h:1", &[&["aa"], &["bb"]]).lines();
         assert!(source("h:1", &[&["cc", "bb"], &["aa"]]).has_written(&mark));
         assert!(!source("h:1", &[&["aa"], &["cc"]]).has_written(&mark), "one has restarted empty");
     }
 
     #[test]
-    fn source_without_replication_ids_is_matched_by_address() {
+    fn import_recognizes_a_source_without_replication_ids_by_address() {
         let mark = source("h:1", &[&[]]).lines();
         assert!(source("h:1", &[&[]]).has_written(&mark));
         assert!(!source("h:2", &[&[]]).has_written(&mark) && !source("h:1", &[&["aa"]]).has_written(&mark));

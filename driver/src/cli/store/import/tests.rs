@@ -229,7 +229,7 @@ fn seeds() -> std::ops::Range<u64> {
 }
 
 #[test]
-fn follow_import_matches_the_source_once_a_round_reports_equal() {
+fn live_import_converges_to_the_data_of_the_source_server() {
     for seed in seeds() {
         let world = World::new(seed);
         let (mut master, mut cluster) = (Side(&world, SOURCE), Side(&world, TARGET));
@@ -257,7 +257,7 @@ fn follow_import_matches_the_source_once_a_round_reports_equal() {
 }
 
 #[test]
-fn repeated_scan_import_converges_and_then_writes_nothing() {
+fn repeating_an_import_writes_nothing_if_the_source_is_unchanged() {
     for seed in seeds().step_by(3) {
         let world = World::new(seed);
         (0..100).for_each(|_| world.borrow_mut().write());

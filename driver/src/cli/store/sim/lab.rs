@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_key_value_lab_test_has_a_counterpart_with_real_processes() {
+    fn every_simulated_key_value_lab_test_also_runs_on_real_processes() {
         let source = include_str!("../../../../tests/lab/main.rs");
         let named: Vec<String> = catalogue().iter().filter_map(over_sockets).collect();
         assert!(!named.is_empty());

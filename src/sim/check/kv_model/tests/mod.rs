@@ -56,7 +56,7 @@ fn model_accepts_the_replies_recorded_from_redis() {
 }
 
 #[test]
-fn model_knows_arity_and_readonly_flag_of_every_feature_level_0_command() {
+fn model_and_store_agree_on_the_arity_and_readonly_flag_of_commands() {
     for template in &draw::TEMPLATES[..draw::TEMPLATES.len() - 1] {
         let line = template.line.replace("K K", "a b").replace(char::is_uppercase, "1");
         let argv = words(&line);
@@ -193,7 +193,7 @@ fn multi_key_commands_are_split_into_per_key_operations() {
 }
 
 #[test]
-fn keys_of_rename_msetnx_and_exec_are_checked_together() {
+fn checker_treats_atomic_multi_key_commands_as_one_operation() {
     let parts = |op: KvOp, reply: Option<&str>| {
         let said = |part: Part<KvOp, Value>| {
             let keys: Vec<_> =

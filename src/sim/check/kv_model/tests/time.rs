@@ -23,7 +23,7 @@ fn check(script: &str) {
 }
 
 #[test]
-fn key_is_missing_from_its_expiry_time_on() {
+fn key_disappears_exactly_at_its_expiry_time() {
     check(
         "set k v px 100 => +OK|
          +99
@@ -75,7 +75,7 @@ fn expiry_time_in_the_past_deletes_the_key() {
 }
 
 #[test]
-fn set_ifeq_delex_and_msetex_follow_the_redis_documentation() {
+fn model_follows_the_redis_docs_for_conditional_set_and_delete() {
     check(
         "set k v ifeq v => _|
          exists k => :0|
@@ -103,7 +103,7 @@ fn set_ifeq_delex_and_msetex_follow_the_redis_documentation() {
 }
 
 #[test]
-fn ttl_reply_may_be_lower_in_a_read_but_must_be_exact_in_a_write_transaction() {
+fn model_accepts_a_lower_ttl_reply_only_from_reads() {
     let (mut model, at) = (KvModel::default(), Context::at(1, 1000));
     model.step(at, &words("set k v px 1600").into());
     let admitted = |op: &KvOp, seen: &str| {

@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn output_buffer_stores_long_reply_without_copy_and_keeps_reply_order() {
+    fn output_buffer_stores_a_long_reply_without_copying_it() {
         let long = |byte| Bytes::from(vec![byte; 2 * KEEP]);
         let (mut output, first) = (Output::default(), long(1));
         let address = first.as_ptr();

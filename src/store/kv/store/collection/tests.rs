@@ -277,7 +277,7 @@ fn snapshot_with_any_corrupted_byte_is_rejected_without_a_panic() {
 }
 
 #[test]
-fn removed_large_list_is_not_freed_until_the_garbage_is_dropped() {
+fn freeing_a_large_list_is_deferred_to_background_cleanup() {
     let removals: [fn(&mut KvStore); 4] = [
         |store| _ = db(store).delete(KEY),
         |store| db(store).put(KEY, crate::kv::store::Value::String(b""), 0),
@@ -296,7 +296,7 @@ fn removed_large_list_is_not_freed_until_the_garbage_is_dropped() {
 }
 
 #[test]
-fn snapshot_view_releases_list_leaves_once_they_are_written() {
+fn snapshot_releases_the_memory_of_a_list_while_saving_it() {
     let mut store = with_list(20_000);
     let (mut view, leaves) = (store.view(), leaves(&store));
     drop((db(&mut store).delete(KEY), store.take_garbage()));
@@ -305,7 +305,7 @@ fn snapshot_view_releases_list_leaves_once_they_are_written() {
 }
 
 #[test]
-fn hash_expires_with_its_last_field_and_is_removed_in_one_operation() {
+fn hash_key_expires_together_with_its_last_field() {
     let mut store = store(u64::MAX);
     db(&mut store).edit_hash(KEY, |hash| (0..500).all(|it| hash.insert(&name(it), b"", 1_500 + it))).unwrap();
     assert_eq!(store.next_deadline(), Some(1_500));

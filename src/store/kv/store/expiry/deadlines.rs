@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn earliest_expiry_depends_on_the_offset_of_unix_time_from_log_time() {
+    fn clock_offset_determines_which_key_expires_first() {
         let deadlines = Deadlines::of(vec![(date(1_000), 1), (1_500, 2), (date(9_000), 3)]);
         let first = |offset| deadlines.first(Time { log_ms: 0, offset });
         assert_eq!(first(0), Some((date(1_000), 1)));

@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn idle_time_is_never_too_high_and_at_most_one_percent_too_low() {
+    fn idle_time_estimate_is_accurate_to_one_percent() {
         let mut times = IdleTimes::default();
         (1..=6000).for_each(|second| times.note_entry(second, 1000 * second));
         for version in 1..6000 {

@@ -338,7 +338,7 @@ mod tests {
     use crate::replica::{Context, StateMachine};
 
     #[test]
-    fn items_yields_strings_of_database_0_and_stored_keys_yields_all_keys() {
+    fn store_iterators_skip_expired_and_flushed_keys() {
         let mut store = KvStore::empty(1);
         store.raised(1);
         store.correct_unix_time(1_000);

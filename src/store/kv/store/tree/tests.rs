@@ -159,7 +159,7 @@ fn tree_height_is_logarithmic_and_shrinks_after_removals() {
 }
 
 #[test]
-fn range_starts_at_the_first_hash_at_or_after_its_argument() {
+fn tree_range_scan_starts_at_the_given_hash_or_the_next_one() {
     let mut tree = Tree::new();
     for n in 0..1_000_u64 {
         put(&mut tree, n * 10, &key(n), b"");
@@ -186,7 +186,7 @@ fn removing_a_missing_key_copies_no_shared_node() {
 }
 
 #[test]
-fn write_is_in_place_unless_the_tree_is_cloned_and_then_copies_one_leaf() {
+fn write_to_a_cloned_tree_copies_only_one_leaf() {
     fn leaves(tree: &Tree) -> Vec<*const Leaf> {
         fn walk(node: &Node, out: &mut Vec<*const Leaf>) {
             match node {
@@ -279,7 +279,7 @@ fn shared(node: &Node, above: bool) -> usize {
 }
 
 #[test]
-fn consuming_iterator_yields_records_in_order_and_releases_passed_leaves() {
+fn consuming_tree_iterator_releases_leaves_as_it_advances() {
     const RECORDS: u64 = 20_000;
     let mut tree = Tree::new();
     for n in 0..RECORDS {

@@ -158,7 +158,7 @@ impl Group {
 }
 
 #[test]
-fn random_stream_commands_match_the_model_across_snapshots_and_forks() {
+fn random_stream_commands_match_a_model_across_snapshots() {
     const STEPS: usize = 8_000;
     let (mut rng, mut model) = (Rng::new(1), Model::default());
     let (mut clients, mut forks) = ([Client::at_level(1), Client::at_level(1)], vec![]);

@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn key_needs_repair_if_it_may_have_expired_before_a_replayed_command() {
+    fn live_import_flags_keys_that_may_have_expired_too_early() {
         assert_eq!(
             after("SET a 1 PXAT 9000; INCR a; SET b 1 PXAT 50; DEL b; INCR b; SET c 1 PXAT 50; SET c 2"),
             ""
