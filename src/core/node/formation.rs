@@ -102,7 +102,7 @@ impl Founding {
     ///
     /// The cluster id is a hash of all founders' ids, addresses and disk ids, so every founder computes the
     /// same value. The result is also `None` if a founder already belongs to a cluster with a different id.
-    /// That keeps a founder with a wiped disk from founding a second cluster.
+    /// This check keeps a founder with a wiped disk from founding a second cluster.
     pub(super) fn first_configuration(&self) -> Option<(ClusterId, Configuration)> {
         let mut input = Vec::from(*b"quorate");
         let mut members = BTreeMap::new();

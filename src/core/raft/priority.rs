@@ -74,7 +74,7 @@ impl Raft {
     /// and forth.
     ///
     /// Leadership moves to the highest-priority voter that has kept up with the log for 20 election timeouts.
-    /// That period doubles, up to a factor of 64, whenever the voter loses the leadership again before it has
+    /// The wait doubles, up to a factor of 64, whenever the voter loses the leadership again before it has
     /// led for the longest such period.
     pub fn set_priorities(&mut self, priorities: BTreeMap<NodeId, Priority>) {
         if priorities != self.preference.priorities {
