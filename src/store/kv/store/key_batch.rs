@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 use core::mem;
 use core::ops::RangeInclusive;
 
-use super::record::Record;
+use super::record::{Pages, Record};
 use super::tree::Builder;
 use super::{DbIndex, KvRestorer, KvStore, KvView, Time, Value};
 use crate::raft::LogIndex;
@@ -120,8 +120,11 @@ impl KvStore {
     }
 
     pub(in crate::kv) fn keep_chunk(&mut self, index: LogIndex, from: GroupId, number: u32, bytes: &[u8]) {
+        // The gaps of a sparse string take no memory in the source group, so they must take none on the way.
+        let pages = Pages::of_sparse(bytes);
+        let value = pages.as_ref().map_or(Value::String(bytes), Value::Paged);
         self.db_mut(DbIndex::TRANSIT, index)
-            .without_events(|db| db.put(&name_of_chunk(from, number), Value::String(bytes), 0));
+            .without_events(|db| db.put(&name_of_chunk(from, number), value, 0));
     }
 
     /// Removes the first `count` stored chunks from the group `from`, and yields them. The removal is lazy, so
@@ -144,7 +147,11 @@ impl KvStore {
         let mut restorer = KvRestorer::new();
         // Errors of `push` can be ignored here: the restorer remembers its first error, and returns it again
         // below.
-        let found = self.take_chunks(from, count).flatten().map(|it| restorer.push(it.payload())).count();
+        let push = |chunk: Record| {
+            let text = chunk.value().as_text().unwrap_or_default();
+            text.chunks(0..text.len()).try_for_each(|part| restorer.push(part))
+        };
+        let found = self.take_chunks(from, count).flatten().map(push).count();
         match restorer.push(last).and_then(|()| restorer.finish()) {
             _ if found < count as usize => Assembled::Evicted,
             Ok(keys) if (keys.hasher.seed, keys.hasher.by_slot) == (self.hasher.seed, true) => {

@@ -11,9 +11,11 @@
 //! The store shares records with its forks and views. A record is changed in place only if it is not shared,
 //! and is copied otherwise.
 //!
+//! * `record/incoming.rs`: builds a long record from the chunks of a snapshot.
 //! * `record/long.rs`: the layout of a long record, which contains a ready-made reply to GET.
 //! * `record/pages.rs`: very long strings, split into copy-on-write pages.
 
+mod incoming;
 mod long;
 mod pages;
 
@@ -24,6 +26,7 @@ use core::ops::Range;
 use bytes::Bytes;
 use triomphe::Arc;
 
+pub(super) use self::incoming::IncomingRecord;
 use self::long::LongRecord;
 pub(super) use self::pages::Pages;
 use super::collection::Large;

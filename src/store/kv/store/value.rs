@@ -176,10 +176,17 @@ impl Record {
     /// Decodes a record from a snapshot. Returns `None` if the record is malformed or has an unknown type. For
     /// a large collection the record is only a header, whose payload the caller must verify.
     pub(super) fn from_snapshot(bytes: &[u8]) -> Option<Self> {
-        Self::from_bytes(bytes).filter(|record| match Kind::of_tag(record.tag() & !TREE) {
-            Some(kind) => record.tag() & TREE != 0 || is_small_payload(kind, record.payload()),
-            None => record.tag() == STRING,
-        })
+        Self::from_bytes(bytes).filter(Self::fits_its_type)
+    }
+
+    /// Returns whether the type of an untrusted record is known, and whether the payload of a small collection
+    /// is valid.
+    #[inline]
+    pub(super) fn fits_its_type(&self) -> bool {
+        match Kind::of_tag(self.tag() & !TREE) {
+            Some(kind) => self.tag() & TREE != 0 || is_small_payload(kind, self.payload()),
+            None => self.tag() == STRING,
+        }
     }
 
     /// Returns whether freeing this record would stall the event loop, so that it must be dropped on another

@@ -24,6 +24,7 @@
 //! stream, groups                the entries of a stream; its consumer groups
 //! editor                        the edit operations that all types are built on
 //! stored                        the encoding of a large collection in snapshots
+//! incoming                      builds a long leaf from the chunks of a snapshot
 //! order                         the order of elements, and when leaves split and merge
 //! leaves                        searching and iterating, for small and large collections alike
 //! rope                          the B+tree of leaves
@@ -36,6 +37,7 @@ mod editor;
 mod element;
 mod groups;
 mod hash;
+mod incoming;
 mod leaves;
 mod list;
 mod order;
@@ -56,6 +58,7 @@ use element::Elements;
 pub(crate) use groups::{ConsumerGroup, Pending, PendingList};
 use hash::Expired;
 pub(crate) use hash::{HashMut, HashRef};
+pub(super) use incoming::IncomingLeaf;
 use leaves::Leaves;
 pub(crate) use list::{ListMut, ListRef};
 use order::{Layout, Order};

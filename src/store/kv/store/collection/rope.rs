@@ -67,8 +67,14 @@ enum Below {
 impl Node {
     /// Creates a leaf from `bytes`, which contain `len` packed elements.
     pub(super) fn leaf(bound: u64, len: usize, bytes: &[u8], hasher: &KeyHasher) -> Self {
-        let sum = Sum { len, bytes: bytes.len(), digest: hasher.leaf(bound, bytes) };
-        Self { bound, sum, below: Below::Leaf(bytes.into()) }
+        Self::owned_leaf(bound, len, bytes.into(), hasher)
+    }
+
+    /// Like [`leaf`](Self::leaf), but does not copy `bytes`.
+    #[inline]
+    pub(super) fn owned_leaf(bound: u64, len: usize, bytes: Arc<[u8]>, hasher: &KeyHasher) -> Self {
+        let sum = Sum { len, bytes: bytes.len(), digest: hasher.leaf(bound, &bytes) };
+        Self { bound, sum, below: Below::Leaf(bytes) }
     }
 
     fn inner(children: Vec<Self>) -> Self {

@@ -9,6 +9,8 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
+use triomphe::Arc;
+
 use super::element::{Elements, MAX_ELEMENT};
 use super::rope::{IntoLeaves, Node, Rope};
 use super::{Kind, Large};
@@ -75,12 +77,16 @@ impl Assembly {
     }
 
     /// Adds the next leaf. Returns whether the collection is complete, or `None` if the leaf is malformed.
-    pub(in crate::kv::store) fn push(&mut self, leaf: &[u8], hasher: &KeyHasher) -> Option<bool> {
-        let (bound, bytes) = leaf.split_first_chunk()?;
-        let len = Elements::verify(bytes).filter(|len| *len > 0)?;
+    pub(in crate::kv::store) fn push(
+        &mut self,
+        bound: u64,
+        bytes: Arc<[u8]>,
+        hasher: &KeyHasher,
+    ) -> Option<bool> {
+        let len = Elements::verify(&bytes).filter(|len| *len > 0)?;
         let (leaves, missing) = self.parts.iter_mut().find(|(_, missing)| *missing > 0)?;
         *missing = missing.checked_sub(len as u64)?;
-        leaves.push(Node::leaf(u64::from_le_bytes(*bound), len, bytes, hasher));
+        leaves.push(Node::owned_leaf(bound, len, bytes, hasher));
         Some(self.parts.iter().all(|(_, missing)| *missing == 0))
     }
 

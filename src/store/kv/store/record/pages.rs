@@ -3,20 +3,29 @@
 //! While a fork or a snapshot shares a string, changing one byte would otherwise copy the whole string. With
 //! pages, a change copies only one page and a few pointers.
 //!
+//! Pages of zeros are shared, so a string with gaps, such as a bitmap with one high bit, takes little memory. A
+//! snapshot contains all those zeros. [`PageWriter`] shares them again, because a node could otherwise need far
+//! more memory to restart than it has needed to run.
+//!
 //! Replies, the digest and snapshots do not reveal whether a string is stored in pages, so nodes may differ in
 //! that.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::mem;
 use core::ops::Range;
 
 use once_cell::race::OnceBox;
+
+use super::PAGED_FROM;
 
 /// The size of a page in bytes. Together with the reference counts of its `Arc`, a page fills an allocation of
 /// 8 KiB.
 const PAGE: usize = (8 << 10) - 16;
 const PER_GROUP: usize = 64;
+
+const ZEROS: &[u8] = &[0; PAGE];
 
 type Page = Arc<[u8]>;
 
@@ -38,12 +47,25 @@ impl Clone for Pages {
 
 impl Pages {
     pub(super) fn of(bytes: &[u8]) -> Self {
-        let (full, rest) = bytes.split_at(bytes.len() / PAGE * PAGE);
-        let group = |bytes: &[u8]| Arc::new(bytes.chunks(PAGE).map(Page::from).collect());
-        let groups = full.chunks(PAGE * PER_GROUP).map(group).collect();
-        let mut pages = Self { len: full.len(), groups, whole: OnceBox::new() };
-        pages.write(full.len(), rest);
-        pages
+        let mut writer = PageWriter::default();
+        writer.push(bytes);
+        writer.finish()
+    }
+
+    /// Returns `bytes` as pages if they are long enough for that, and at least an eighth of them are in pages
+    /// of zeros.
+    ///
+    /// Other strings are better kept contiguous, so that a GET can share them. Such a string takes at most 8/7
+    /// of the memory of its pages, which matches the eighth of its memory limit that a node keeps free.
+    pub(in crate::kv::store) fn of_sparse(bytes: &[u8]) -> Option<Self> {
+        let zeros = || bytes.chunks_exact(PAGE).filter(|page| *page == ZEROS).count() * PAGE;
+        (bytes.len() >= PAGED_FROM && zeros() >= bytes.len() / 8).then(|| Self::of(bytes))
+    }
+
+    /// Adds `page` as the page with the number `number`, which must be the number of pages so far.
+    fn push(&mut self, number: usize, page: Page) {
+        self.groups.resize_with(number / PER_GROUP + 1, Arc::default);
+        Arc::make_mut(&mut self.groups[number / PER_GROUP]).push(page);
     }
 
     pub(crate) const fn len(&self) -> usize {
@@ -79,9 +101,7 @@ impl Pages {
     pub(super) fn write(&mut self, mut at: usize, mut part: &[u8]) {
         let (len, mut zeros) = (self.len.max(at + part.len()), None);
         for page in self.len.div_ceil(PAGE)..len.div_ceil(PAGE) {
-            self.groups.resize_with(page / PER_GROUP + 1, Arc::default);
-            let zeros = zeros.get_or_insert_with(|| Page::from([0; PAGE]));
-            Arc::make_mut(&mut self.groups[page / PER_GROUP]).push(zeros.clone());
+            self.push(page, zeros.get_or_insert_with(|| Page::from(ZEROS)).clone());
         }
         drop(zeros);
         (self.len, self.whole) = (len, OnceBox::new());
@@ -91,6 +111,46 @@ impl Pages {
             Arc::make_mut(page)[at % PAGE..][..len].copy_from_slice(&part[..len]);
             (at, part) = (at + len, &part[len..]);
         }
+    }
+}
+
+/// Builds [`Pages`] from chunks of any length. All pages that contain only zeros share one allocation.
+#[derive(Default)]
+pub(super) struct PageWriter {
+    pages: Pages,
+    /// The bytes of the page that is not full yet.
+    tail: Vec<u8>,
+    zeros: Option<Page>,
+}
+
+impl PageWriter {
+    pub(super) fn push(&mut self, mut bytes: &[u8]) {
+        while !bytes.is_empty() {
+            let (part, rest) = bytes.split_at(bytes.len().min(PAGE - self.tail.len()));
+            bytes = rest;
+            if part.len() == PAGE {
+                self.add(part);
+                continue;
+            }
+            self.tail.extend_from_slice(part);
+            if self.tail.len() == PAGE {
+                let tail = mem::take(&mut self.tail);
+                self.add(&tail);
+            }
+        }
+    }
+
+    pub(super) fn finish(mut self) -> Pages {
+        let len = self.pages.len + self.tail.len();
+        self.push(&ZEROS[..len.next_multiple_of(PAGE) - len]);
+        Pages { len, ..self.pages }
+    }
+
+    fn add(&mut self, page: &[u8]) {
+        let page =
+            if page == ZEROS { self.zeros.get_or_insert_with(|| page.into()).clone() } else { page.into() };
+        self.pages.push(self.pages.len / PAGE, page);
+        self.pages.len += PAGE;
     }
 }
 
@@ -114,6 +174,22 @@ mod tests {
                 pages.write(at, &part);
                 assert!(pages.whole() == model && before.0.to_vec() == before.1, "{len}, round {round}");
             }
+        }
+    }
+
+    #[test]
+    fn writer_shares_the_pages_of_zeros_for_every_split_of_its_input() {
+        let mut all = vec![0; 3 * PAGE + 7];
+        all[2 * PAGE - 1] = 1;
+        for split in 0..=all.len() {
+            let mut writer = PageWriter::default();
+            writer.push(&all[..split]);
+            writer.push(&all[split..]);
+            let mut pages = writer.finish();
+            let is_shared = pages.groups[0].iter().map(|page| Arc::ptr_eq(page, &pages.groups[0][0]));
+            assert!(is_shared.eq([true, false, true, true]) && pages.to_vec() == all, "{split}");
+            pages.write(0, &[9]);
+            assert!(pages.to_vec()[1..] == all[1..], "a write must not reach the other pages of zeros");
         }
     }
 

@@ -2,18 +2,26 @@
 //!
 //! The snapshot arrives in chunks of any length, so the restorer is a state machine that waits for one part at
 //! a time: the header, a record, a leaf, and so on. It validates each part, and finally compares the digest.
+//!
+//! A short part that spans two chunks is gathered in a buffer. A long record or leaf is instead written
+//! straight to the memory in which the store keeps it, because a second copy may not fit the node's memory.
+
+#[cfg(test)]
+mod tests;
 
 use alloc::vec::Vec;
 use core::hint::black_box;
 use core::{fmt, mem};
 
+use triomphe::Arc;
+
 use super::{HEAD, PLAIN, SHARDED, WITH_LEVEL};
 use crate::kv::limits::{CommandLimits, MAX_VALUE};
 use crate::kv::store::access::database::{DATABASES, Database, DbIndex};
-use crate::kv::store::collection::{Assembly, MAX_LEAF};
+use crate::kv::store::collection::{Assembly, IncomingLeaf, MAX_LEAF};
 use crate::kv::store::expiry::deadlines::Deadlines;
 use crate::kv::store::hasher::KeyHasher;
-use crate::kv::store::record::{HEADER, MAX_RECORD, Record, TREE};
+use crate::kv::store::record::{HEADER, IncomingRecord, MAX_RECORD, PAGED_FROM, Record, TREE};
 use crate::kv::store::scripts::sources::{self, Sources};
 use crate::kv::store::tree::Builder;
 use crate::kv::store::{Eviction, KvStore, Sharding, Tombstones};
@@ -28,6 +36,15 @@ const MAX_EXTRAS: usize = sources::MAX_ENCODED
     + Eviction::MAX_ENCODED
     + Tombstones::MAX_ENCODED
     + crate::shard_table::Table::MAX_ENCODED;
+
+const BAD_RECORD: RestoreError = RestoreError::Malformed("a record's lengths");
+const BAD_LEAF: RestoreError = RestoreError::Malformed("a leaf of a collection");
+
+/// A long part of the snapshot, which is built while its bytes arrive.
+enum Incoming {
+    Record(IncomingRecord),
+    Leaf(IncomingLeaf),
+}
 
 /// A database that is being restored.
 struct Growing {
@@ -57,6 +74,8 @@ pub struct KvRestorer {
     /// The bytes of the expected part that have arrived so far, if the last chunk ended in the middle of that
     /// part.
     partial: Vec<u8>,
+    /// The part that is being built during [`Awaits::Long`].
+    incoming: Option<Incoming>,
     pub(in crate::kv) hasher: KeyHasher,
     version: u32,
     level: u64,
@@ -87,6 +106,8 @@ enum Awaits {
     Length,
     Record(usize),
     Leaf(usize),
+    /// The bytes that are still missing from a record or a leaf of at least [`PAGED_FROM`] bytes.
+    Long(usize),
     Digest,
     Nothing,
     /// The bytes were invalid. Every later call returns this error.
@@ -98,6 +119,7 @@ impl KvRestorer {
         Self {
             awaits: Awaits::Head,
             partial: Vec::new(),
+            incoming: None,
             hasher: KeyHasher::new(0),
             version: PLAIN,
             level: 0,
@@ -129,14 +151,14 @@ impl KvRestorer {
         match self.awaits {
             Awaits::Head => HEAD,
             Awaits::Length | Awaits::ExtrasLength => 4,
-            Awaits::Record(len) | Awaits::Leaf(len) | Awaits::Extras(len) => len,
+            Awaits::Record(len) | Awaits::Leaf(len) | Awaits::Long(len) | Awaits::Extras(len) => len,
             Awaits::Digest => 16,
             Awaits::Nothing | Awaits::Failed(_) => 0,
         }
     }
 
-    /// Processes the expected part of the snapshot, which has arrived completely, and determines which part
-    /// comes next.
+    /// Processes the expected part of the snapshot, and determines which part comes next. The part has arrived
+    /// completely, unless it is [long](Awaits::Long).
     fn take(&mut self, part: &[u8]) -> Result<(), RestoreError> {
         self.awaits = match self.awaits {
             Awaits::Head => self.take_head(part)?,
@@ -146,12 +168,19 @@ impl KvRestorer {
             },
             Awaits::Extras(_) => self.take_extras(part)?,
             Awaits::Length => match (u32::from_le_bytes(array(part)?) as usize, &self.large) {
-                (len @ HEADER..=MAX_RECORD, None) => Awaits::Record(len),
-                (len @ 1..=MAX_LEAF, Some(_)) => Awaits::Leaf(len),
+                (len @ HEADER..PAGED_FROM, None) => Awaits::Record(len),
+                (len @ 1..PAGED_FROM, Some(_)) => Awaits::Leaf(len),
+                (len @ PAGED_FROM..=MAX_RECORD, None) | (len @ PAGED_FROM..=MAX_LEAF, Some(_)) => {
+                    self.begin_long(len)
+                }
                 _ => return Err(RestoreError::Malformed("a record's length")),
             },
-            Awaits::Record(_) => self.take_record(part)?,
-            Awaits::Leaf(_) => self.take_leaf(part)?,
+            Awaits::Record(_) => self.take_record(Record::from_snapshot(part))?,
+            Awaits::Leaf(_) => {
+                let (bound, bytes) = part.split_first_chunk().ok_or(BAD_LEAF)?;
+                self.take_leaf(u64::from_le_bytes(*bound), bytes.into())?
+            }
+            Awaits::Long(missing) => self.take_long(part, missing - part.len())?,
             Awaits::Digest => {
                 let scripts = self.sources.as_ref().map_or(0, Sources::digest);
                 let digest = Database::digest_of(self.databases.iter().map(|it| &it.database));
@@ -228,9 +257,36 @@ impl KvRestorer {
         (left == Some(0)).then_some(rest)
     }
 
-    fn take_record(&mut self, part: &[u8]) -> Result<Awaits, RestoreError> {
-        let record = Record::from_snapshot(part).filter(|record| record.tag() == 0 || self.level > 0);
-        let record = record.ok_or(RestoreError::Malformed("a record's lengths"))?;
+    #[cold]
+    fn begin_long(&mut self, len: usize) -> Awaits {
+        self.incoming = Some(match self.large {
+            None => Incoming::Record(IncomingRecord::new(len)),
+            Some(_) => Incoming::Leaf(IncomingLeaf::new(len)),
+        });
+        Awaits::Long(len)
+    }
+
+    /// Adds `bytes` to the long record or leaf, which then still lacks `missing` bytes.
+    #[inline(never)]
+    fn take_long(&mut self, bytes: &[u8], missing: usize) -> Result<Awaits, RestoreError> {
+        match self.incoming.as_mut().ok_or(RestoreError::Length)? {
+            Incoming::Record(record) => record.push(bytes).ok_or(BAD_RECORD)?,
+            Incoming::Leaf(leaf) => leaf.push(bytes).ok_or(BAD_LEAF)?,
+        }
+        match self.incoming.take_if(|_| missing == 0) {
+            None => Ok(Awaits::Long(missing)),
+            Some(Incoming::Record(record)) => self.take_record(record.finish().filter(Record::fits_its_type)),
+            Some(Incoming::Leaf(leaf)) => {
+                let (bound, bytes) = leaf.finish().ok_or(BAD_LEAF)?;
+                self.take_leaf(bound, bytes)
+            }
+        }
+    }
+
+    /// Processes a decoded record. `None` stands for a malformed record.
+    #[inline(always)]
+    fn take_record(&mut self, record: Option<Record>) -> Result<Awaits, RestoreError> {
+        let record = record.filter(|record| record.tag() == 0 || self.level > 0).ok_or(BAD_RECORD)?;
         if record.tag() & TREE == 0 {
             return self.add(record);
         }
@@ -240,10 +296,10 @@ impl KvRestorer {
         Ok(Awaits::Length)
     }
 
-    fn take_leaf(&mut self, part: &[u8]) -> Result<Awaits, RestoreError> {
-        self.has_long_elements |= part.len() > MAX_VALUE;
-        let is_last = self.large.as_mut().and_then(|(_, leaves)| leaves.push(part, &self.hasher));
-        let is_last = is_last.ok_or(RestoreError::Malformed("a leaf of a collection"))?;
+    fn take_leaf(&mut self, bound: u64, bytes: Arc<[u8]>) -> Result<Awaits, RestoreError> {
+        self.has_long_elements |= size_of_val(&bound) + bytes.len() > MAX_VALUE;
+        let is_last = self.large.as_mut().and_then(|(_, leaves)| leaves.push(bound, bytes, &self.hasher));
+        let is_last = is_last.ok_or(BAD_LEAF)?;
         match self.large.take_if(|_| is_last) {
             Some((head, leaves)) => {
                 self.add(Record::of_large(head.meta(), head.tag(), head.key(), leaves.finish()))
@@ -308,9 +364,13 @@ impl Restorer for KvRestorer {
         drop(black_box(room));
         while !chunk.is_empty() {
             let missing = self.needs().saturating_sub(self.partial.len());
-            let Some((part, rest)) = chunk.split_at_checked(missing) else {
-                self.partial.extend_from_slice(chunk);
-                return Ok(());
+            let (part, rest) = match chunk.split_at_checked(missing) {
+                Some(both) => both,
+                None if matches!(self.awaits, Awaits::Long(_)) => (chunk, &[][..]),
+                None => {
+                    self.partial.extend_from_slice(chunk);
+                    return Ok(());
+                }
             };
             chunk = rest;
             let taken = if self.partial.is_empty() {
@@ -320,6 +380,8 @@ impl Restorer for KvRestorer {
                 whole.extend_from_slice(part);
                 let taken = self.take(&whole);
                 whole.clear();
+                // The scripts can be long, and their buffer must not stay while the keys load.
+                whole.shrink_to(2 * PAGED_FROM);
                 self.partial = whole;
                 taken
             };
