@@ -6,7 +6,7 @@ use quorate::replica::StateMachine;
 use quorate::time::Micros;
 
 use super::EventLoop;
-use crate::os::memory::{self, Gauge};
+use crate::os::memory::{self, CgroupLimit, Gauge};
 use crate::timed::Timed;
 
 /// How often a busy event loop measures its memory usage, in microseconds. The loop allocates at most a few MiB
@@ -18,13 +18,21 @@ pub(super) struct Memory {
     pub(super) memory_budget: MemoryBudget,
     pub(super) due: Micros,
     gauge: Option<Gauge>,
+    /// The limit of the cgroup. `None` while the setting `memory-limit` overrides it.
+    cgroup: Option<CgroupLimit>,
     /// The values of `maxmemory` and of the process's memory limit that were last logged.
     logged: Option<(u64, Option<u64>)>,
 }
 
 impl Memory {
     pub(super) fn new() -> Self {
-        Self { memory_budget: MemoryBudget::default(), due: 0, gauge: Gauge::open(), logged: None }
+        Self {
+            memory_budget: MemoryBudget::default(),
+            due: 0,
+            gauge: Gauge::open(),
+            cgroup: None,
+            logged: None,
+        }
     }
 }
 
@@ -32,14 +40,39 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
     /// Determines the process's memory limit, from the settings or else from the cgroup, and applies the
     /// settings that depend on it.
     pub(super) fn configure_memory(&mut self) {
-        self.memory.memory_budget.limit =
-            self.settings.memory_limit.or_else(memory::cgroup_limit).filter(|it| *it > 0);
-        self.process.set_options(self.settings.options.clone().within(self.memory.memory_budget.request()));
+        let limit = match self.settings.memory_limit {
+            Some(bytes) => {
+                self.memory.cgroup = None;
+                Some(bytes).filter(|it| *it > 0)
+            }
+            None => self.memory.cgroup.get_or_insert_with(CgroupLimit::follow).bytes(),
+        };
+        self.set_memory_limit(limit);
         self.measure_memory();
+    }
+
+    /// Sets the limit, and the largest request that follows from it. [`measure_memory`](Self::measure_memory)
+    /// derives all other budgets again each time.
+    fn set_memory_limit(&mut self, limit: Option<u64>) {
+        self.memory.memory_budget.limit = limit;
+        self.process.set_options(self.settings.options.clone().within(self.memory.memory_budget.request()));
+    }
+
+    /// Logs and applies a change of the cgroup's limit, such as the resize of a container.
+    fn follow_cgroup(&mut self) {
+        let old = self.memory.memory_budget.limit;
+        let Some(new) = self.memory.cgroup.as_ref().map(CgroupLimit::bytes).filter(|new| *new != old) else {
+            return;
+        };
+        let [from, to] =
+            [old, new].map(|it| it.map_or("none".into(), |bytes| format!("{} MiB", bytes >> 20)));
+        self.stderr.note(format_args!("memory: the limit of the cgroup has changed from {from} to {to}"));
+        self.set_memory_limit(new);
     }
 
     #[inline(never)]
     pub(super) fn measure_memory(&mut self) {
+        self.follow_cgroup();
         let Memory { memory_budget, due, gauge, .. } = &mut self.memory;
         *due = self.now.mono + PERIOD;
         memory_budget.maxmemory = self.process.access.catalog().memory_limit().bytes;
@@ -47,6 +80,8 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
             .as_ref()
             .filter(|_| memory_budget.limit.is_some() || memory_budget.maxmemory > 0)
             .and_then(Gauge::bytes);
+        // The pressure follows the process's real memory, and not the counted size of the data. That size
+        // includes the gaps of sparse strings, which take no memory here or on a node that loads a snapshot.
         memory_budget.measure(used.unwrap_or(0), self.process.usage.bytes.unwrap_or(0));
         if memory_budget.pressure > Pressure::Low {
             memory::report_shortage();
