@@ -95,6 +95,7 @@
 //! | saving, loading and verifying snapshots | `snapshot_save.rs`, `snapshot_load.rs`, `early_load.rs`, `snapshot_check.rs` |
 //! | sending snapshots between nodes | `chunk.rs` |
 //! | backups and point-in-time recovery | `backup.rs`, `history.rs` |
+//! | rebuilding a log from several damaged directories | `salvage/` |
 //! | test support | `testing.rs`, `survey.rs`, `fuzz.rs` |
 //! | tests | `tests.rs`, `crash_tests.rs`, `full_disk_tests.rs` |
 
@@ -122,6 +123,8 @@ mod recovery;
 mod refounding;
 mod repair;
 mod replay;
+#[doc(hidden)]
+pub mod salvage;
 mod segments;
 mod snapshot_check;
 mod snapshot_format;
