@@ -12,6 +12,7 @@
 //! | `backup_file` | verifies and loads a backup or snapshot file |
 //! | `past` | rebuilds an earlier state from a node's history |
 //! | `recovery` | creates a new cluster from one node's disk or from a backup |
+//! | `salvage` | rebuilds one state from several damaged data directories |
 
 pub(crate) mod backup_file;
 pub mod blocking_client;
@@ -21,4 +22,5 @@ pub mod fleet;
 pub mod node_info;
 pub(crate) mod past;
 pub(crate) mod recovery;
+pub(crate) mod salvage;
 pub(crate) mod server_error;

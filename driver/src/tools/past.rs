@@ -24,7 +24,8 @@ pub(crate) enum Until {
 }
 
 impl Until {
-    fn admits(self, index: LogIndex, time: Millis) -> bool {
+    /// Returns whether the entry at `index`, which has the Unix time `time`, belongs to the recovered state.
+    pub(super) fn admits(self, index: LogIndex, time: Millis) -> bool {
         match self {
             Self::Index(last) => index <= last,
             Self::Time(last) => time <= last,

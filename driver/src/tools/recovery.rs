@@ -32,6 +32,8 @@ const TRY_ANOTHER: &str = "if the cluster has lost its majority, recover it from
 pub(crate) enum RecoveryError {
     /// The directory cannot be used.
     Directory(String),
+    /// The directory has lost synced data, but [salvage](super::salvage) may still read parts of it.
+    Damaged(String),
     /// A disk operation has failed.
     Disk(String),
 }
@@ -39,7 +41,7 @@ pub(crate) enum RecoveryError {
 impl fmt::Display for RecoveryError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Directory(text) | Self::Disk(text) => f.write_str(text),
+            Self::Directory(text) | Self::Damaged(text) | Self::Disk(text) => f.write_str(text),
         }
     }
 }
@@ -49,13 +51,23 @@ impl RecoveryError {
         Self::Disk(format!("data directory {}: {error}", path.display()))
     }
 
-    fn directory(path: &Path, error: impl fmt::Display) -> Self {
+    pub(super) fn directory(path: &Path, error: impl fmt::Display) -> Self {
         Self::Directory(format!("data directory {}: {error}", path.display()))
+    }
+
+    fn damaged(path: &Path, error: impl fmt::Display) -> Self {
+        Self::Damaged(format!("data directory {}: {error}; {TRY_ANOTHER}", path.display()))
     }
 
     fn open(path: &Path, error: &OpenError) -> Self {
         match error {
             OpenError::Disk(error) => Self::disk(path, error),
+            OpenError::IdentityLost
+            | OpenError::VoteLost
+            | OpenError::SyncedRecordLost { .. }
+            | OpenError::SegmentShortened { .. }
+            | OpenError::Gap { .. }
+            | OpenError::SnapshotLost { .. } => Self::damaged(path, error),
             error => Self::directory(path, format_args!("{error}; {TRY_ANOTHER}")),
         }
     }
@@ -65,6 +77,7 @@ impl RecoveryError {
             LoadError::Disk(
                 error @ (DiskError::Io(..) | DiskError::NoSpace(_) | DiskError::NotSynced(_)),
             ) => Self::disk(path, error),
+            LoadError::Corrupt { .. } => Self::damaged(path, error),
             error => Self::directory(path, format_args!("{error}; {TRY_ANOTHER}")),
         }
     }
@@ -92,8 +105,21 @@ pub(crate) struct SourceDisk<S: StateMachine> {
     pub(crate) replay: Replay<S>,
     /// Warnings for the operator.
     pub(crate) notes: Vec<String>,
-    /// Holds the directory's lock, if it has a lock file, so that no node can start in the directory.
-    _disk: Disk,
+    /// Whether the state was [salvaged](super::salvage) from several directories, or from a damaged directory.
+    pub(crate) is_salvaged: bool,
+    /// Holds the locks of the directories that were read, so that no node can start in them.
+    pub(super) _locks: Vec<Disk>,
+}
+
+/// Returns a warning if the directory of `disk` has no lock file.
+pub(super) fn unlocked_note(disk: &Disk) -> Option<String> {
+    let name = directory_lock::NAME;
+    (!disk.is_locked()).then(|| {
+        format!(
+            "the directory has no file '{name}', so nothing prevents a node from starting in it; \
+             do not start one"
+        )
+    })
 }
 
 impl<S: StateMachine> SourceDisk<S> {
@@ -102,13 +128,7 @@ impl<S: StateMachine> SourceDisk<S> {
     pub(crate) fn read(path: &Path) -> Result<Self, RecoveryError> {
         let disk = Disk::open_to_read(path)?;
         let mut source = Self::read_from(&disk, path)?;
-        if !disk.is_locked() {
-            source.notes.push(format!(
-                "the directory has no file '{}', so nothing prevents a node from starting in it; \
-                 do not start one",
-                directory_lock::NAME
-            ));
-        }
+        source.notes.extend(unlocked_note(&disk));
         Ok(source)
     }
 
@@ -140,8 +160,18 @@ impl<S: StateMachine> SourceDisk<S> {
             .map_err(|error| refused(&error))?;
         replay.apply(&recovered.entries).map_err(|fault| refused(&fault))?;
         let (term, commit) = (status.term, status.commit);
-        let (snapshot, _disk) = (status.snapshot.map(|id| id.last), disk.clone());
-        Ok(Self { identity, term, snapshot, commit, configuration, replay, notes, _disk })
+        let (snapshot, _locks) = (status.snapshot.map(|id| id.last), vec![disk.clone()]);
+        Ok(Self {
+            identity,
+            term,
+            snapshot,
+            commit,
+            configuration,
+            replay,
+            notes,
+            is_salvaged: false,
+            _locks,
+        })
     }
 
     /// Returns the id of the last log entry on this disk.

@@ -1,5 +1,5 @@
 //! Tests `quorate recover`, which builds a new cluster from one surviving data directory after the majority has
-//! been lost permanently.
+//! been lost permanently, or from several directories that are all damaged.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -120,6 +120,86 @@ fn recover_builds_a_new_cluster_from_one_surviving_disk() {
     assert_eq!(get(&mut cluster.client(), "diary").unwrap(), Some(diary));
     cluster.client().write(&["SET", "k", "v"]).unwrap();
     agree(&cluster);
+}
+
+/// Flips a bit of `value` in the file of `directory` whose name starts with `kind`. Returns the file's name.
+fn flip(directory: &Path, kind: &str, value: &str) -> String {
+    let files = contents(directory).into_iter().map(|(name, bytes)| (name.into_string().unwrap(), bytes));
+    for (name, mut bytes) in files.filter(|(name, _)| name.starts_with(kind)) {
+        if let Some(at) = bytes.windows(value.len()).position(|it| it == value.as_bytes()) {
+            bytes[at] ^= 1;
+            fs::write(directory.join(&name), bytes).unwrap();
+            return name;
+        }
+    }
+    panic!("no {kind} has {value}");
+}
+
+#[test]
+fn recover_combines_three_damaged_directories_or_names_what_is_missing() {
+    let mut cluster = Cluster::start(3, &[]);
+    let (mut client, value) = (cluster.client(), |n: u32| format!("<value {n}>"));
+    let mut write = |n: u32| drop(client.write(&["SET", &format!("key:{n}"), &value(n)]).unwrap());
+    (0..20).for_each(&mut write);
+    cluster.converged();
+    ask(&mut cluster.connection(2), &["BGSAVE"]);
+    cluster.wait_for("a snapshot", || {
+        let mut files = fs::read_dir(cluster.data(2)).ok()?.flatten();
+        files.find(|it| it.file_name().to_string_lossy().starts_with("snapshot-"))
+    });
+    // Wait for all nodes after each write, so that no record holds two of the values.
+    for n in 20..40 {
+        write(n);
+        cluster.converged();
+    }
+    let (old, new) = ([1, 2, 3].map(|id| cluster.data(id)), cluster.directory.path().join("new"));
+    let flags = old.clone().map(|it| format!("--data-dir={}", it.display()));
+    let all = [&*flags[1], &*flags[2], "--yes"];
+    refused(&old[0], &new, &all, "in use by process");
+    for id in cluster.ids() {
+        cluster.fleet.kill(id);
+    }
+    refused(&old[0], &new, &[&flags[0], "--yes"], "are the same directory");
+
+    flip(&old[0], "segment-", &value(25));
+    flip(&old[1], "snapshot-", &value(5));
+    flip(&old[2], "segment-", &value(30));
+    fs::write(old[2].join("identity"), []).unwrap();
+    let before = old.each_ref().map(|it| contents(it));
+    refused(&old[0], &new, &["--yes"], "no directory has a usable copy of log index");
+    let recovered = recover(&old[0], &new, &all);
+    let said = String::from_utf8(recovered.stdout).unwrap();
+    assert_eq!(recovered.status.code(), Some(0), "{}", String::from_utf8_lossy(&recovered.stderr));
+    assert!(said.contains("No acknowledged write is lost"), "{said}");
+    assert!(old.each_ref().map(|it| contents(it)) == before, "no input is changed");
+
+    // With the same write damaged everywhere, the command names the places, and the advised --until works.
+    let files = [0, 1].map(|at| flip(&old[at], "segment-", &value(30)));
+    let lost = recover(&old[0], &new.with_file_name("other"), &all);
+    let said = String::from_utf8(lost.stderr).unwrap();
+    assert_eq!(lost.status.code(), Some(2), "{said}");
+    assert!(files.iter().all(|file| said.contains(&format!("{file} at offset"))), "{said}");
+    let until = said.split("--until ").nth(1).unwrap().split(' ').next().unwrap();
+    let partial = recover(&old[0], &new, &[all[0], all[1], "--dry-run", "--until", until]);
+    assert!(String::from_utf8(partial.stdout).unwrap().contains("has 30 keys"));
+
+    // A node that repairs itself leaves its old files in a folder, which the error names.
+    let (emptied, moved) = (new.with_file_name("emptied"), new.with_file_name("emptied/damaged/07"));
+    fs::create_dir_all(emptied.join("damaged")).unwrap();
+    fs::rename(&old[0], &moved).unwrap();
+    for flags in [&["--dry-run"][..], &[all[0], "--dry-run"]] {
+        let said = String::from_utf8(recover(&emptied, &new, flags).stderr).unwrap();
+        assert!(said.contains(&format!("--data-dir {}", moved.display())), "{said}");
+    }
+
+    let mut places = cluster.fleet.places().to_vec();
+    places[0].directory = new;
+    cluster.fleet = fleet(places);
+    cluster.restart(1);
+    cluster.leader();
+    for n in 0..40 {
+        assert_eq!(get(&mut client, &format!("key:{n}")).unwrap(), Some(value(n)));
+    }
 }
 
 /// Waits until nodes 2 and 3 hold the same state.

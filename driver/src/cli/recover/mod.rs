@@ -2,23 +2,27 @@
 //! nodes has been lost permanently.
 //!
 //! With `--until`, the command recovers the state at an earlier log index or time (point-in-time recovery).
-//! With `--backup`, it writes a backup file instead of a cluster.
+//! With `--backup`, it writes a backup file instead of a cluster. Several directories, or a damaged
+//! directory, are read by `salvage.rs`.
+
+mod next_steps;
+mod salvage;
 
 use std::any::Any;
 use std::ffi::OsString;
-use std::fmt::Write as _;
+use std::fmt::{Display, Write as _};
 use std::io::{self, BufRead, IsTerminal, Write};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use lexopt::{Arg, Parser};
 use quorate::gateway::Service;
 use quorate::kv::KvStore;
 use quorate::node::Addresses;
-use quorate::raft::{Configuration, NodeId, SnapshotPoint};
-use quorate::replica::{StateMachine, View};
-use quorate::storage::Backup;
+use quorate::raft::SnapshotPoint;
+use quorate::replica::{Replay, StateMachine, View};
+use quorate::storage::{Backup, Identity};
 
+pub(super) use self::next_steps::{group_of, next_steps, repair_step};
 use super::snapshot::Output;
 use super::{Failure, NOT_DONE, printable, say};
 use crate::address;
@@ -26,6 +30,7 @@ use crate::flags::{self, Usage};
 use crate::os::stderr::timestamp;
 use crate::tools::past::{Past, Until};
 use crate::tools::recovery::{Destination, RecoveryError, SourceDisk};
+use crate::tools::salvage::moved_files;
 
 const COMMAND: &str = "recover";
 
@@ -33,6 +38,7 @@ const HELP: &str = "\
 usage: quorate recover --data-dir OLD --into NEW [FLAGS]
        quorate recover --data-dir OLD --backup FILE [--until INDEX|TIME]
        quorate recover --data-dir OLD --dry-run
+       quorate recover --data-dir OLD1 --data-dir OLD2 --data-dir OLD3 --into NEW [FLAGS]
 
 Creates a new cluster with a single node, or a backup, from the disk of one node. Use it if the
 majority of the nodes is lost for ever, or with --until to undo a mistake such as FLUSHALL. The node
@@ -42,11 +48,16 @@ Acknowledged writes that never reached this disk are lost. So look at every surv
 --dry-run, and choose the one whose last entry has the highest term and, if terms are equal, the highest
 index.
 
+If the directories are damaged, repeat --data-dir for all nodes of the cluster. Each entry is then read
+from a directory that has it intact. If none has, the command names the missing entries and the damaged
+files, and writes nothing. --until then recovers everything before the damage, also from one directory.
+
 The result has a new cluster id, so no node of the old cluster can join it with its data. Never start
 these nodes again. Delete the data of each, and add it as a new node. The command shows what it found,
 asks for confirmation, and prints the next steps.
 
-  --data-dir DIR      data directory of the surviving node (OLD)
+  --data-dir DIR      data directory of the surviving node (OLD); may be repeated, and the first
+                      names the node of the new cluster
   --into DIR          directory for the result (NEW): a new or empty one, such as a volume
   --backup FILE       write a backup in place of a cluster, for 'snapshot restore' or 'import'
   --until INDEX|TIME  keep the entries up to and including this one, or up to a time such as
@@ -62,7 +73,8 @@ Exit codes: 0 done; 2 a flag or a directory is invalid; 3 not done: not confirme
 /// The parsed command line of `quorate recover`.
 #[derive(Debug, Default)]
 struct Options {
-    data_dir: PathBuf,
+    /// The directories to read, of which there is at least one.
+    data_dirs: Vec<PathBuf>,
     /// The data directory of the new cluster. `None` with `--dry-run` or `--backup`.
     into: Option<PathBuf>,
     backup: Option<PathBuf>,
@@ -78,7 +90,7 @@ pub(crate) fn run<S: Service>(parser: Parser) -> Result<(), Failure> {
         return Ok(());
     };
     let Some(into) = &options.into else {
-        let output = options.backup.as_ref().map(|file| output(file, &options.data_dir)).transpose()?;
+        let output = options.backup.as_ref().map(|file| output(file, &options.data_dirs)).transpose()?;
         let (source, found) = read::<S::Machine>(&options)?;
         return match output {
             Some(output) => save(&source, &found, output),
@@ -95,7 +107,9 @@ pub(crate) fn run<S: Service>(parser: Parser) -> Result<(), Failure> {
     }
     // Validate the destination first, so that a bad `--into` fails before the slow read of a large data
     // directory.
-    let destination = Destination::choose(into, &options.data_dir).map_err(|error| failure("into", error))?;
+    let choose = |old: &PathBuf| Destination::choose(into, old).map_err(|error| failure("into", error));
+    let destination = choose(&options.data_dirs[0])?;
+    options.data_dirs[1..].iter().try_for_each(|old| choose(old).map(drop))?;
     let (source, found) = read::<S::Machine>(&options)?;
     let addresses = addresses(&options, &source)?;
     say(found);
@@ -113,35 +127,41 @@ pub(crate) fn run<S: Service>(parser: Parser) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the id of the shard group that `state` belongs to, or `None` if it is not part of a sharded cluster.
-pub(super) fn group_of(state: &dyn Any) -> Option<u64> {
-    let table = state.downcast_ref::<KvStore>()?.shard_table()?;
-    (!table.is_removed).then_some(table.own.into())
-}
-
-/// Returns the instructions for running `quorate shard repair`, if the recovered state belongs to a group of a
-/// sharded cluster.
-pub(super) fn repair_step(state: &dyn Any, at: &Addresses) -> Option<String> {
-    let (group, new) = (group_of(state)?, quoted(&printable(&at.client)));
-    Some(format!(
-        "\nthis is group {group} of a sharded cluster, and it refuses all keys until it is repaired. Stop the old \
-         nodes\nof this group for good. Then name the new address of each restored group, and connect to a group \
-         that was\nnot restored, if there is one:\n  quorate shard repair {new} --connect ADDRESS-OF-ANOTHER-GROUP"
-    ))
-}
-
-/// Reads the old data directory. Returns the recovered state, as of `--until` if given, and a report for the
+/// Reads the old data directories. Returns the recovered state, as of `--until` if given, and a report for the
 /// operator.
 fn read<S: StateMachine>(options: &Options) -> Result<(SourceDisk<S>, String), Failure> {
-    let old = &options.data_dir;
-    let mut source = SourceDisk::<S>::read(old).map_err(|error| failure("data-dir", error))?;
+    let (paths, until) = (&options.data_dirs[..], options.until);
+    let (source, text) = match paths {
+        [old] => match SourceDisk::<S>::read(old) {
+            Ok(source) => read_intact(source, old, until)?,
+            Err(RecoveryError::Damaged(_)) => salvage::read(paths, until)?,
+            // A bad sector is damage too, and `--until` asks for what precedes it.
+            Err(RecoveryError::Disk(_)) if until.is_some() => salvage::read(paths, until)?,
+            Err(error @ RecoveryError::Disk(_)) => return Err(failure("data-dir", error)),
+            Err(RecoveryError::Directory(text)) => {
+                let advice = moved_files(old, &[]).map(|it| format!("; {it}")).unwrap_or_default();
+                return Err(Usage::flag("data-dir", text + &advice).into());
+            }
+        },
+        _ => salvage::read(paths, until)?,
+    };
+    Ok((source, if options.backup.is_some() { text } else { text + OLD_MEMBERS }))
+}
+
+/// Reports on the single, undamaged directory `old`, and takes its state back to `until` if given.
+fn read_intact<S: StateMachine>(
+    mut source: SourceDisk<S>,
+    old: &Path,
+    until: Option<Until>,
+) -> Result<(SourceDisk<S>, String), Failure> {
+    source.notes.extend(moved_files(old, &[]));
     let past = Past::read(old, source.identity);
     // Only report an error in reading the older history. Such damage must not prevent recovery of the newest
     // state.
     let reach =
         past.as_ref().map_or_else(|error| format!("is unknown: {error}"), |past| reach(past, &source));
     let mut text = format!("{}  reach       {reach}\n", summary(&source, old));
-    if let Some(until) = options.until {
+    if let Some(until) = until {
         let beyond = || {
             Usage::flag(
                 "until",
@@ -155,21 +175,24 @@ fn read<S: StateMachine>(options: &Options) -> Result<(SourceDisk<S>, String), F
             .and_then(|it| it.at(until))
             .map_err(|error| Usage::flag("data-dir", error))?
             .ok_or_else(beyond)?;
-        let (it, index) = (&source.replay, source.last().index);
-        let (time, keys) = (timestamp(it.unix_ms(it.stamp())), it.state().size().keys);
-        text += &format!(
-            "\nThe result ends with index {index} of {time}, and has {keys} keys. It has no later write.\n"
-        );
+        text += &ends_with(&source.replay);
     } else {
         text += ALL_ENTRIES;
     }
-    Ok((source, if options.backup.is_some() { text } else { text + OLD_MEMBERS }))
+    Ok((source, text))
+}
+
+/// Says where the result of `--until` ends.
+fn ends_with<S: StateMachine>(replay: &Replay<S>) -> String {
+    let (index, keys) = (replay.applied().index, replay.state().size().keys);
+    let time = timestamp(replay.unix_ms(replay.stamp()));
+    format!("\nThe result ends with index {index} of {time}, and has {keys} keys. It has no later write.\n")
 }
 
 /// Describes the ranges of log indexes and times that `--until` can recover from this directory.
 fn reach<S: StateMachine>(past: &Past, source: &SourceDisk<S>) -> String {
     let moment = |index| {
-        let time = |it: &quorate::replica::Replay<S>| timestamp(it.unix_ms(it.stamp()));
+        let time = |it: &Replay<S>| timestamp(it.unix_ms(it.stamp()));
         match index {
             0 => "index 1 (the cluster's start)".into(),
             _ if index == source.last().index => format!("index {index} ({})", time(&source.replay)),
@@ -186,9 +209,10 @@ fn reach<S: StateMachine>(past: &Past, source: &SourceDisk<S>) -> String {
         .join(", and ")
 }
 
-fn output(file: &Path, old: &Path) -> Result<Output, Usage> {
+fn output(file: &Path, old: &[PathBuf]) -> Result<Output, Usage> {
     let place = file.canonicalize().or_else(|_| file.with_file_name(".").canonicalize()).unwrap_or_default();
-    if file != Path::new("-") && old.canonicalize().is_ok_and(|old| place.starts_with(old)) {
+    if file != Path::new("-") && old.iter().flat_map(|it| it.canonicalize()).any(|old| place.starts_with(old))
+    {
         return Err(Usage::flag("backup", "is inside the old directory, which must not change"));
     }
     Output::create(file, true)
@@ -207,7 +231,8 @@ fn save<S: StateMachine>(source: &SourceDisk<S>, found: &str, mut output: Output
     }
     let report = if output.is_file() { say } else { super::complain };
     output.commit()?;
-    report(format!("{found}\ndone: a backup of index {}; the node can be started again", point.last.index));
+    let next = if source.is_salvaged { "" } else { "; the node can be started again" };
+    report(format!("{found}\ndone: a backup of index {}{next}", point.last.index));
     Ok(())
 }
 
@@ -225,7 +250,7 @@ fn until(value: OsString) -> Result<Until, Usage> {
 
 pub(super) fn failure(flag: &str, error: RecoveryError) -> Failure {
     match error {
-        RecoveryError::Directory(text) => Usage::flag(flag, text).into(),
+        RecoveryError::Directory(text) | RecoveryError::Damaged(text) => Usage::flag(flag, text).into(),
         RecoveryError::Disk(text) => Failure::Failed { code: NOT_DONE, text },
     }
 }
@@ -237,7 +262,7 @@ fn parse(mut parser: Parser) -> Result<Option<Options>, Usage> {
         true => Err(Usage::flag(flag, "names no directory")),
         false => Ok(PathBuf::from(value)),
     };
-    let (mut options, mut data_dir, mut dry_run) = (Options::default(), None, false);
+    let (mut options, mut dry_run) = (Options::default(), false);
     while let Some(argument) = parser.next().map_err(refused)? {
         match argument {
             Arg::Long("help") | Arg::Short('h') => return Ok(None),
@@ -248,7 +273,7 @@ fn parse(mut parser: Parser) -> Result<Option<Options>, Usage> {
                 options.backup = Some(flags::file("backup", parser.value().map_err(refused)?)?)
             }
             Arg::Long("data-dir") => {
-                data_dir = Some(directory("data-dir", parser.value().map_err(refused)?)?)
+                options.data_dirs.push(directory("data-dir", parser.value().map_err(refused)?)?)
             }
             Arg::Long("into") => options.into = Some(directory("into", parser.value().map_err(refused)?)?),
             Arg::Long("peer") => {
@@ -260,7 +285,9 @@ fn parse(mut parser: Parser) -> Result<Option<Options>, Usage> {
             other => return Err(refused(other.unexpected())),
         }
     }
-    options.data_dir = data_dir.ok_or_else(|| Usage::missing(COMMAND, "data-dir"))?;
+    if options.data_dirs.is_empty() {
+        return Err(Usage::missing(COMMAND, "data-dir"));
+    }
     if dry_run {
         (options.into, options.backup) = (None, None);
     } else if options.into.is_some() && options.backup.is_some() {
@@ -301,51 +328,54 @@ fn addresses<S: StateMachine>(options: &Options, source: &SourceDisk<S>) -> Resu
 /// Describes the old data directory for the operator: its log, snapshot and members, and how many entries may
 /// be uncommitted.
 fn summary<S: StateMachine>(source: &SourceDisk<S>, old: &Path) -> String {
-    let (identity, last) = (&source.identity, source.last());
-    let state = source.replay.state();
-    let mut text = format!(
-        "{} is the directory of node {}, disk {}, of cluster {:032x}\n\n",
-        old.display(),
-        identity.node,
-        identity.disk,
-        identity.cluster.unwrap_or(0),
-    );
-    // Writing to a string does not fail.
-    let mut line = |name: &str, value: &dyn std::fmt::Display| {
-        let _ = writeln!(text, "  {name:<12}{value}");
-    };
-    line("last entry", &format_args!("term {}, index {}", last.term, last.index));
-    line("term", &source.term);
+    let (mut text, last) = (format!("{}\n\n", owner(old, &source.identity)), source.last());
+    line(&mut text, "last entry", format_args!("term {}, index {}", last.term, last.index));
+    line(&mut text, "term", source.term);
     if let Some(snapshot) = source.snapshot {
-        line("snapshot", &format_args!("of the entries up to index {}", snapshot.index));
+        line(&mut text, "snapshot", format_args!("of the entries up to index {}", snapshot.index));
     }
     let log = last.index.saturating_sub(source.snapshot.map_or(0, |last| last.index));
-    line("log", &format_args!("{log} entries"));
+    line(&mut text, "log", format_args!("{log} entries"));
+    state_lines(&mut text, source, "as far as this disk knows");
+    text
+}
+
+/// Says to which node, disk and cluster `directory` belongs.
+fn owner(directory: &Path, identity: &Identity) -> String {
+    let (node, disk, cluster) = (identity.node, identity.disk, identity.cluster.unwrap_or(0));
+    format!("{} is the directory of node {node}, disk {disk}, of cluster {cluster:032x}", directory.display())
+}
+
+/// Appends one line of a report.
+fn line(text: &mut String, name: &str, value: impl Display) {
+    // Writing to a string does not fail.
+    let _ = writeln!(text, "  {name:<12}{value}");
+}
+
+/// Appends the lines that describe the recovered state and its members. `knowledge` says where the commit index
+/// comes from.
+fn state_lines<S: StateMachine>(text: &mut String, source: &SourceDisk<S>, knowledge: &str) {
+    let state = source.replay.state();
     if let Some(group) = group_of(state) {
-        line("group", &group);
+        line(text, "group", group);
     }
     // Services other than the key-value store may not count keys, so do not show them a count of 0.
     if state.size().keys > 0 || (state as &dyn Any).is::<KvStore>() {
-        line("keys", &state.size().keys);
+        line(text, "keys", state.size().keys);
     }
-    line("sessions", &source.replay.sessions());
+    line(text, "sessions", source.replay.sessions());
+    let (commit, later) = (source.commit, source.uncommitted());
     line(
+        text,
         "committed",
-        &format_args!(
-            "up to index {}, as far as this disk knows; {} later entries may not be committed",
-            source.commit,
-            source.uncommitted()
-        ),
+        format_args!("up to index {commit}, {knowledge}; {later} later entries may not be committed"),
     );
     for (id, member) in &source.configuration.members {
         let role = source.configuration.role(*id);
         let (peer, client) = (&member.peer_address, &member.client_address);
-        line("member", &printable(&format!("{id} {role} {peer}/{client}")));
+        line(text, "member", printable(&format!("{id} {role} {peer}/{client}")));
     }
-    for note in &source.notes {
-        line("note", note);
-    }
-    text
+    source.notes.iter().for_each(|note| line(text, "note", note));
 }
 
 const ALL_ENTRIES: &str = "
@@ -372,56 +402,9 @@ fn agreed(input: &mut impl BufRead, output: &mut impl Write) -> io::Result<bool>
     Ok(answer.trim() == "yes")
 }
 
-/// Returns the shell commands that start the recovered node and add the former members to its cluster.
-pub(super) fn next_steps(node: NodeId, into: &Path, at: &Addresses, old: &Configuration) -> String {
-    // Quote the addresses: they come from a disk or a backup, and the operator pastes these lines into a shell.
-    let word = |text: &str| quoted(&printable(text));
-    let (own, connect) = (word(&format!("{node}={}/{}", at.peer, at.client)), word(&at.client));
-    let directory = quoted(&into.to_string_lossy());
-    let mut text = String::new();
-    if let Some((user, group)) = other_owner(into) {
-        let _ = writeln!(text, "unless the node runs as root, give it to the node's user:");
-        let _ = writeln!(text, "  chown -R {user}:{group} {directory}\n");
-    }
-    let _ = writeln!(
-        text,
-        "start it, with its other flags as before:\n  quorate serve --id {node} --data-dir {directory} --cluster {own}"
-    );
-    for (id, member) in old.members.iter().filter(|(id, _)| **id != node) {
-        let (peer, client) = (&member.peer_address, &member.client_address);
-        let (place, peer, client) = (word(&format!("{id}={peer}/{client}")), word(peer), word(client));
-        let _ = write!(
-            text,
-            "\nadd node {id}, with an empty directory:\n  quorate serve --id {id} --data-dir EMPTY --join {own} \
-             --listen-client {client} --listen-peer {peer}\n  quorate member add {place} --connect {connect}\n  \
-             quorate member promote {id} --connect {connect}\n"
-        );
-    }
-    if old.members.keys().any(|id| *id != node) {
-        text += "\nwith TLS or users, give the member commands your --config FILE too";
-    }
-    text.truncate(text.trim_end().len());
-    text
-}
-
-/// Returns the user and group ids that should own `directory`, if this process runs as root and the directory,
-/// or else its parent, belongs to another user.
-fn other_owner(directory: &Path) -> Option<(u32, u32)> {
-    let places = [directory.metadata(), directory.join("..").metadata()];
-    let owner = places.into_iter().flatten().find(|it| it.uid() != 0)?;
-    rustix::process::geteuid().is_root().then(|| (owner.uid(), owner.gid()))
-}
-
-/// Quotes `text` if necessary, so that a shell reads it as a single word.
-fn quoted(text: &str) -> String {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "/._-+:@%=".contains(c);
-    if text.chars().all(plain) { text.into() } else { format!("'{}'", text.replace('\'', r"'\''")) }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate::raft::{DiskId, Member};
 
     fn parsed(line: &str) -> Result<Option<Options>, Usage> {
         parse(Parser::from_args(line.split(' ').filter(|word| !word.is_empty())))
@@ -430,9 +413,11 @@ mod tests {
     #[test]
     fn recover_parses_directories_addresses_and_dry_run() {
         let options = parsed("--data-dir old --into new --peer a:1 --client b:2 --yes").unwrap().unwrap();
-        assert_eq!((options.data_dir, options.into), ("old".into(), Some("new".into())));
+        assert_eq!((options.data_dirs, options.into), (vec!["old".into()], Some("new".into())));
         assert_eq!((options.peer.as_deref(), options.client.as_deref()), (Some("a:1"), Some("b:2")));
         assert!(options.yes);
+        let several = parsed("--data-dir a --data-dir=b --dry-run").unwrap().unwrap();
+        assert_eq!(several.data_dirs, [Path::new("a"), Path::new("b")]);
         assert_eq!(parsed("--data-dir old --into new --dry-run").unwrap().unwrap().into, None);
         assert!(parsed("--data-dir old --help").unwrap().is_none());
     }
@@ -461,42 +446,5 @@ mod tests {
         assert!(
             !answer(b"") && !answer(b"\n") && !answer(b"y\n") && !answer(b"YES!\n") && !answer(b"no\nyes\n")
         );
-    }
-
-    #[test]
-    fn recover_prints_commands_to_add_every_former_member() {
-        let member = |n: u64| Member {
-            disk: DiskId(n.into()),
-            peer_address: format!("h{n}:1"),
-            client_address: format!("h{n}:2"),
-        };
-        let old = Configuration::of_voters([1, 3].map(|n| (NodeId(n), member(n))).into());
-        let at = Addresses { peer: "p:1".into(), client: "p:2".into() };
-        let text = next_steps(NodeId(3), Path::new("/a b"), &at, &old);
-        assert_eq!(
-            text,
-            "start it, with its other flags as before:\n  \
-             quorate serve --id 3 --data-dir '/a b' --cluster 3=p:1/p:2\n\n\
-             add node 1, with an empty directory:\n  \
-             quorate serve --id 1 --data-dir EMPTY --join 3=p:1/p:2 --listen-client h1:2 --listen-peer h1:1\n  \
-             quorate member add 1=h1:1/h1:2 --connect p:2\n  quorate member promote 1 --connect p:2\n\n\
-             with TLS or users, give the member commands your --config FILE too"
-        );
-        assert_eq!(quoted("/data/new-1"), "/data/new-1");
-        assert_eq!(quoted("it's"), r"'it'\''s'");
-    }
-
-    #[test]
-    fn recover_quotes_addresses_in_the_shell_commands_that_it_prints() {
-        let odd =
-            Member { disk: DiskId(2), peer_address: "h:1\nreboot".into(), client_address: "$(id):2".into() };
-        let at = Addresses { peer: "[::1]:1".into(), client: "p:2".into() };
-        let text =
-            next_steps(NodeId(1), Path::new("d"), &at, &Configuration::of_voters([(NodeId(2), odd)].into()));
-        assert!(
-            text.contains("--join '1=[::1]:1/p:2' --listen-client '$(id):2' --listen-peer 'h:1?reboot'\n"),
-            "{text}"
-        );
-        assert!(text.contains("member add '2=h:1?reboot/$(id):2' --connect"), "{text}");
     }
 }
