@@ -42,6 +42,7 @@
 //! | `shrink` | reduces a failing plan to a smaller plan that still fails |
 //! | `trace` | records what happened in a run |
 //! | `tally`, `census` | event counters, and the events that a series of runs must cover |
+//! | `comeback` | scenarios in which a node catches up, scrubs its files or repairs itself |
 //! | `conformance` | ready-made tests for a user's state machine or disk |
 //! | `exhaustive` | explores all interleavings of a small Raft cluster |
 //! | `fuzz` | the fuzz targets |
@@ -56,6 +57,7 @@ pub mod census;
 pub mod check;
 pub mod clock;
 pub mod cluster;
+pub mod comeback;
 pub mod conformance;
 pub mod disk;
 pub mod exhaustive;

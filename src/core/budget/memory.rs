@@ -44,6 +44,8 @@ pub struct MemoryBudget {
     /// The largest data size measured since the process came close to its limit. 0 while the process is not
     /// close to the limit.
     most_data: u64,
+    /// The memory that the process used at the last [`measure`](Self::measure).
+    used: u64,
 }
 
 impl MemoryBudget {
@@ -75,6 +77,7 @@ impl MemoryBudget {
     /// Updates `pressure` from the bytes that the process has `used` and the size of the stored `data`.
     pub fn measure(&mut self, used: u64, data: u64) {
         let limit = self.limit.unwrap_or(u64::MAX);
+        self.used = used;
         let (free, margin) = (limit.saturating_sub(used), (limit / 8).min(512 << 20));
         self.most_data = if free < margin { self.most_data.max(data) } else { 0 };
         // Deleting keys frees memory inside the allocator, but the process does not shrink. New keys can reuse
@@ -85,6 +88,12 @@ impl MemoryBudget {
             _ if free < 2 * margin || (self.maxmemory > 0 && used > self.needed() / 3 * 2) => Pressure::High,
             _ => Pressure::Low,
         };
+    }
+
+    /// Returns whether the state in a snapshot file of `len` bytes can be loaded beside the current state. Short
+    /// keys take up to four times as much in memory as in the file.
+    pub(crate) fn has_room_for_snapshot(&self, len: u64) -> bool {
+        self.limit.is_none_or(|limit| self.used.saturating_add(len.saturating_mul(4)) <= limit - limit / 8)
     }
 
     /// Scales the budget `full` by `maxmemory` and the process limit. Used for budgets that only cause delays

@@ -9,8 +9,9 @@
 //! ```
 //!
 //! Once a cluster has a catalog (its replicated metadata), two more tags follow: the term and the index of the
-//! newest entry that changed the catalog. A handshake without any tags comes from a build that supports only
-//! what release 0.1.0 supports.
+//! newest entry that changed the catalog. A node that asks to be replaced adds a last tag, which makes the number
+//! of these optional tags odd. Older builds skip that tag. A handshake without any tags comes from a build that
+//! supports only what release 0.1.0 supports.
 
 use bytes::Bytes;
 
@@ -24,6 +25,9 @@ pub const LINK_LEVEL: u16 = 4;
 
 /// The ASCII bytes "QUOR" in the upper 32 bits of the first CBOR tag, which mark the tag as an announcement.
 const MARK: u64 = 0x5155_4f52 << 32;
+
+/// The ASCII bytes "RPAI": the tag with which a node asks the leader to replace its lost disk.
+const APPLIES: u64 = 0x5250_4149;
 
 /// The number of bytes that precede the fields in an encoded handshake: one byte each for the header of the
 /// three-element CBOR list, the version and the message kind.
@@ -59,6 +63,11 @@ impl Announcement {
 
     /// Encodes a handshake message (`Hello`, `Welcome` or `Refuse`) as a frame that includes this announcement.
     pub fn seal(&self, message: &PeerMessage) -> Frame {
+        self.seal_applying(message, false)
+    }
+
+    /// Like `seal`. If `applies` is set, the handshake also asks the leader to replace the sender's lost disk.
+    pub(crate) fn seal_applying(&self, message: &PeerMessage, applies: bool) -> Frame {
         let payload = sealed(message);
         let Some((before, fields)) = payload.split_at_checked(BEFORE_FIELDS) else {
             return Frame::seal([payload]);
@@ -72,9 +81,19 @@ impl Announcement {
             for number in self.amendment.iter().flat_map(|id| [id.term, id.index]) {
                 numbers::put_tag(&mut out, number);
             }
+            if applies {
+                numbers::put_tag(&mut out, APPLIES);
+            }
         }
         out.extend_from_slice(fields);
         Frame::seal([Bytes::from(out)])
+    }
+
+    /// Returns whether the handshake in `payload` asks the leader to replace the sender's lost disk.
+    pub(crate) fn applies(payload: &[u8]) -> bool {
+        let mut rest = payload.get(BEFORE_FIELDS..).unwrap_or_default();
+        let tags = core::iter::from_fn(|| numbers::take_tag(&mut rest));
+        matches!(tags.enumerate().last(), Some((3 | 5, APPLIES)))
     }
 
     /// Decodes the announcement in the payload of a handshake. Returns [`SILENT`](Self::SILENT) if
@@ -130,6 +149,18 @@ mod tests {
                 let payload = payload(&said.seal(&message));
                 assert_eq!(PeerMessage::open(&payload), Ok((message, Bytes::new())));
                 assert_eq!(Announcement::read(&payload), said);
+            }
+        }
+    }
+
+    #[test]
+    fn request_to_be_replaced_leaves_the_rest_of_a_handshake_unchanged() {
+        for amendment in [None, Some(LogId::new(APPLIES, APPLIES))] {
+            let said = Announcement { amendment, ..Announcement::of_this_build(APPLIES, 0) };
+            for (message, applies) in greetings().into_iter().zip([true, false, true]) {
+                let payload = payload(&said.seal_applying(&message, applies));
+                assert_eq!((Announcement::read(&payload), Announcement::applies(&payload)), (said, applies));
+                assert_eq!(PeerMessage::open(&payload), Ok((message, Bytes::new())));
             }
         }
     }

@@ -72,4 +72,31 @@ pub struct Vitals {
     /// in. A follower is listed if it lacks entries that were already committed at the leader's previous
     /// report.
     pub lags: BTreeMap<NodeId, u64>,
+    /// Why the node could not save its last snapshot, or could not take the leader's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub snapshot_trouble: Option<String>,
+    /// The names of the node's files that are damaged and have not been replaced yet.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub damaged_files: Vec<String>,
+    /// The number of scrubs that the node's process has finished. See
+    /// [`Node::start_scrub`](crate::node::Node::start_scrub).
+    pub scrubs: u64,
+    /// The time since the node last read all its files, in a scrub or at its start, in microseconds.
+    pub scrub_age_us: Micros,
+    /// The repair that this node leads, or that it is waiting for itself.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub repair: Option<RepairReport>,
+}
+
+/// The progress of replacing a member that has lost its data. See
+/// [`Node::repair_itself`](crate::node::Node::repair_itself).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RepairReport {
+    /// The member that is being repaired.
+    pub node: NodeId,
+    /// A description of the current stage, for example `it receives the data (61 %)`.
+    pub stage: String,
+    /// The time for which the reporting node has known of the repair, in microseconds.
+    pub age_us: Micros,
 }

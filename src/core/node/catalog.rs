@@ -34,7 +34,11 @@ impl<S: StateMachine> Node<S> {
     #[inline]
     #[doc(hidden)]
     pub fn lacks_catalog(&self) -> bool {
-        self.founding.is_joining() && self.replica().is_none_or(|replica| replica.applied().index == 0)
+        match self.replica() {
+            Some(replica) => self.founding.is_joining() && replica.applied().index == 0,
+            // An empty founder that repairs itself may turn out to be an old member, and then keeps running.
+            None => self.founding.is_joining() || self.rejoining.is_enabled,
+        }
     }
 
     /// Records a catalog change at log position `id` that this node must apply before it serves clients. Only

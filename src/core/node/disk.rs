@@ -10,10 +10,11 @@ use alloc::collections::VecDeque;
 use alloc::format;
 
 use super::job::Work;
-use super::{Action, Actions, Fault, Job, Member, Node};
-use crate::raft::{LogId, Persist, PersistId};
+use super::stored_log::needed_index;
+use super::{Action, Actions, Config, Fault, Job, Member, Node};
+use crate::raft::{LogId, Persist, PersistId, SnapshotMeta};
 use crate::replica::{self, StateMachine};
-use crate::storage::{BatchId, DiskBatch, DiskError, LogWriter};
+use crate::storage::{BatchId, Damage, DiskBatch, DiskError, FileName, LogWriter};
 
 /// Tracks the log writes in progress and the log's upkeep job, which creates spare segments and removes old
 /// files.
@@ -32,6 +33,13 @@ pub(super) struct DiskWork {
     /// every retry.
     has_failed: bool,
     keeps_segments: bool,
+    /// Whether a follower gets the snapshot even if the entries that it covers are shorter. Test clusters set
+    /// this, because their tiny logs would otherwise leave the loading of snapshots untested.
+    pub(super) prefers_snapshots: bool,
+    /// The free space on the disk in bytes, if the driver has reported it.
+    pub(super) free_bytes: Option<u64>,
+    /// Why the last snapshot could not be saved, or `None` if it was saved.
+    pub(super) save_error: Option<DiskError>,
 }
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
@@ -50,8 +58,20 @@ impl DiskWork {
         self.in_flight.is_empty()
     }
 
+    /// Returns the state for another log in the same directory, which knows of the batches that are still being
+    /// written.
+    pub(super) fn remains(&mut self) -> Self {
+        let in_flight = core::mem::take(&mut self.in_flight);
+        Self {
+            in_flight,
+            keeps_segments: self.keeps_segments,
+            free_bytes: self.free_bytes,
+            ..Self::default()
+        }
+    }
+
     #[inline]
-    fn submit<S: StateMachine>(
+    pub(super) fn submit<S: StateMachine>(
         &mut self,
         batch: DiskBatch,
         persist: Option<PersistId>,
@@ -76,14 +96,32 @@ impl DiskWork {
 
     /// Starts the log's next upkeep job (create a spare segment or remove old files), if the log needs it and
     /// no upkeep job is running.
-    pub(super) fn start_upkeep<S: StateMachine>(&mut self, log: &mut LogWriter, out: &mut Actions<S>) {
+    pub(super) fn start_upkeep<S: StateMachine>(
+        &mut self,
+        member: &mut Member<S>,
+        config: &Config,
+        out: &mut Actions<S>,
+    ) {
+        let Member { replica, log } = member;
         let may_begin = match self.upkeep {
             UpkeepState::Idle => true,
             UpkeepState::InProgress => false,
             UpkeepState::Failed => log.durable_snapshot() != self.upkeep_snapshot,
         };
-        let Some(upkeep) = may_begin.then(|| log.next_upkeep(!self.keeps_segments)).flatten() else { return };
+        let needed = |log: &LogWriter| {
+            let is_full = self.save_error.as_ref().is_some_and(DiskError::is_full);
+            needed_index(
+                log,
+                replica.raft(),
+                config,
+                if is_full { 0 } else { self.free_bytes.unwrap_or(u64::MAX) },
+            )
+        };
+        let Some(upkeep) = may_begin.then(|| log.next_upkeep(!self.keeps_segments, needed)).flatten() else {
+            return;
+        };
         (self.upkeep, self.upkeep_snapshot) = (UpkeepState::InProgress, log.durable_snapshot());
+        self.offer_stored_log(member);
         out.push(Action::Job(Job::new(Work::Upkeep(upkeep))));
     }
 }
@@ -103,6 +141,9 @@ impl<S: StateMachine> Node<S> {
         self.counters.log_entries += persist.entries.len() as u64;
         self.counters.log_bytes += packed.len() as u64;
         let batch = member.log.persist_chunks(persist, packed);
+        if persist.snapshot.is_some() {
+            self.disk.offer_stored_log(member);
+        }
         self.disk.submit(batch, Some(persist.id), out);
     }
 
@@ -117,8 +158,8 @@ impl<S: StateMachine> Node<S> {
             self.fault = Some(Fault::Disk(error));
             return;
         }
-        let Some(member) = &mut self.member else { return };
         let persisted = self.disk.complete(batch);
+        let Some(member) = &mut self.member else { return };
         member.log.done(batch);
         if let Some(id) = persisted {
             self.inbox.push(replica::Event::Persisted { id });
@@ -147,8 +188,18 @@ impl<S: StateMachine> Node<S> {
     /// Passes the result of a finished disk job to the handler for its kind of work.
     #[cold]
     pub(super) fn job_done(&mut self, job: Job<S>, out: &mut Actions<S>) {
+        let Some(job) = self.job_done_while_leaving(job, out) else { return };
         match *job.work {
-            Work::Recover(recovery) => self.recovered(recovery.take(), out),
+            Work::Recover(recovery) => {
+                self.note_folders(recovery.damaged());
+                self.recovered(recovery.take(), out);
+            }
+            Work::Verify { snapshot, check } => self.verified(snapshot, check.take(), out),
+            Work::ReadEntries { to, from, read } => self.entries_read(to, from, read),
+            Work::Scrub(scrub) => self.scrubbed(scrub, out),
+            Work::RewriteIdentity(rewrite) => self.identity_rewritten(rewrite.take(), out),
+            Work::SetAside(moved) => self.files_moved(moved, out),
+            Work::Marker(_) => {}
             Work::LoadEarly(early) => self.loaded_early(early, out),
             Work::ReadPromises(read) => self.promises_read(read.take(), out),
             Work::WritePromises(write) => self.promises_written(write.take(), out),
@@ -157,26 +208,11 @@ impl<S: StateMachine> Node<S> {
             Work::Reapply(job) => self.reapplied(job.take(), out),
             Work::Mend(mend) => self.repaired(mend.take(), out),
             Work::LoadWritten { reception, load } => self.written_loaded(reception, load, out),
-            Work::Install { snapshot, load, raise } => match raise.take() {
+            Work::Install { snapshot, load, raise, .. } => match raise.take() {
                 Ok(()) => self.installed(snapshot, load.take(), out),
                 Err(error) => self.fault = Some(Fault::Disk(error)),
             },
-            Work::Save { save, .. } => match save.take() {
-                Ok(snapshot) => {
-                    self.counters.snapshots_saved += 1;
-                    self.keep_track(snapshot.id);
-                    self.unpin_absent();
-                    self.inbox.push(replica::Event::SnapshotSaved { snapshot: Box::new(snapshot) });
-                }
-                Err(error) => {
-                    self.counters.snapshots_failed += 1;
-                    self.inbox.push(replica::Event::SnapshotNotSaved);
-                    if error.is_full() {
-                        self.unpin_older();
-                    }
-                    self.job_failed("could not save a snapshot", error, out);
-                }
-            },
+            Work::Save { save, .. } => self.snapshot_saved(save.take(), out),
             Work::ReadChunk { to, term, snapshot, offset, read } => {
                 self.chunk_read(to, term, snapshot, offset, read.take(), out);
             }
@@ -210,6 +246,31 @@ impl<S: StateMachine> Node<S> {
                 self.retry_waiting_writes();
             }
         }
+    }
+
+    /// Handles the result of saving a snapshot, and passes it on to the replica.
+    fn snapshot_saved(&mut self, saved: Result<SnapshotMeta, DiskError>, out: &mut Actions<S>) {
+        self.disk.save_error = saved.as_ref().err().cloned();
+        let error = match saved {
+            Ok(snapshot) => {
+                self.counters.snapshots_saved += 1;
+                self.keep_track(snapshot.id);
+                self.unpin_absent();
+                return self.inbox.push(replica::Event::SnapshotSaved { snapshot: Box::new(snapshot) });
+            }
+            Err(error) => error,
+        };
+        self.counters.snapshots_failed += 1;
+        self.inbox.push(replica::Event::SnapshotNotSaved);
+        if error.is_full() {
+            self.unpin_older();
+        }
+        // A save reads the identity first, and reports the error number 0 if neither copy is intact.
+        if error == DiskError::Io(Some(FileName::Identity), 0) {
+            let damage = Damage { file: FileName::Identity, is_missing: false, what: "is damaged".into() };
+            return self.damage_found(&damage, out);
+        }
+        self.job_failed("could not save a snapshot", error, out);
     }
 
     /// Handles the I/O error of a disk job that the node can do without.

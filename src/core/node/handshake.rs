@@ -6,6 +6,7 @@
 //! | another cluster id | rejected, with a message that names both clusters (`storage_rows` 18) |
 //! | a node id that this node knows with another disk id | rejected, with instructions (`storage_rows` 19) |
 //! | another list of founders, before the cluster is formed | rejected |
+//! | lost its data, while this node is an empty founder | rejected, so that the two found no new cluster |
 //! | an unknown node id or disk id, but this cluster's id and a log that is not behind this node's | accepted, but its votes and acknowledgements are ignored |
 //! | a node id that is not a member | rejected; it may be added later |
 //!
@@ -57,8 +58,9 @@ pub(super) struct Rejection {
 }
 
 /// Checks the `facts` that a peer has sent in its handshake against what this node knows. Returns the rejection
-/// to send if the peer must not connect. The head of this file lists the cases.
-pub(super) fn check_peer(known: &Known, facts: &Facts) -> Result<(), Rejection> {
+/// to send if the peer must not connect. The head of this file lists the cases. `applies` says whether the peer
+/// asks to be replaced.
+pub(super) fn check_peer(known: &Known, facts: &Facts, applies: bool) -> Result<(), Rejection> {
     let reject = |severity, text| Err(Rejection { text, severity });
     let of_members = |severity| if known.is_authoritative { severity } else { Severity::Retry };
     let id = facts.node;
@@ -106,6 +108,13 @@ pub(super) fn check_peer(known: &Known, facts: &Facts) -> Result<(), Rejection> 
                 facts.disk
             ),
         );
+    }
+    if applies && known.cluster.is_none() && !known.is_joining && facts.cluster.is_none() {
+        let text = format!(
+            "node {id} has lost its data and waits for its old cluster, so no new cluster is founded; if that \
+             cluster has no majority left, stop all nodes and run 'quorate recover'"
+        );
+        return reject(Severity::Retry, text);
     }
     if known.cluster.is_none() && facts.cluster.is_none() && facts.founders != known.founders {
         return reject(
@@ -168,15 +177,15 @@ mod tests {
     }
 
     fn rejected(known: &Known, facts: &Facts) -> (Severity, String) {
-        let rejection = check_peer(known, facts).expect_err("it is rejected");
+        let rejection = check_peer(known, facts, false).expect_err("it is rejected");
         (rejection.severity, rejection.text)
     }
 
     #[test]
     fn handshake_accepts_a_member_with_its_known_disk_id() {
-        assert_eq!(check_peer(&known(), &facts()), Ok(()));
+        assert_eq!(check_peer(&known(), &facts(), false), Ok(()));
         let unformed = Known { cluster: None, member: Some(None), ..known() };
-        assert_eq!(check_peer(&unformed, &facts()), Ok(()));
+        assert_eq!(check_peer(&unformed, &facts(), false), Ok(()));
     }
 
     #[test]
@@ -219,21 +228,21 @@ mod tests {
     #[test]
     fn handshake_accepts_an_unknown_peer_whose_log_may_be_newer() {
         let stranger = Known { member: None, ..known() };
-        assert_eq!(check_peer(&stranger, &Facts { last: 60, ..facts() }), Ok(()));
-        assert_eq!(check_peer(&known(), &Facts { disk: DiskId(34), last: 60, ..facts() }), Ok(()));
+        assert_eq!(check_peer(&stranger, &Facts { last: 60, ..facts() }, false), Ok(()));
+        assert_eq!(check_peer(&known(), &Facts { disk: DiskId(34), last: 60, ..facts() }, false), Ok(()));
         // Regression: a joining node rejected a leader that had become a member after the joining node was
         // started.
         let joining = Known { cluster: None, is_joining: true, commit: 0, member: None, ..known() };
-        assert_eq!(check_peer(&joining, &facts()), Ok(()));
-        assert!(check_peer(&joining, &Facts { cluster: None, ..facts() }).is_err());
-        assert!(check_peer(&Known { is_joining: false, ..joining }, &facts()).is_err());
+        assert_eq!(check_peer(&joining, &facts(), false), Ok(()));
+        assert!(check_peer(&joining, &Facts { cluster: None, ..facts() }, false).is_err());
+        assert!(check_peer(&Known { is_joining: false, ..joining }, &facts(), false).is_err());
         // Regression: a removed node restarted with every committed entry in its log, was accepted, and stayed
         // connected for ever.
         let led = Known { has_leader: true, member: None, ..known() };
-        assert!(check_peer(&led, &Facts { last: 60, ..facts() }).is_err());
-        assert_eq!(check_peer(&led, &Facts { last: 61, ..facts() }), Ok(()));
+        assert!(check_peer(&led, &Facts { last: 60, ..facts() }, false).is_err());
+        assert_eq!(check_peer(&led, &Facts { last: 61, ..facts() }, false), Ok(()));
         // A peer whose log ends before our commit index cannot know a newer configuration, so it is rejected.
-        assert!(check_peer(&stranger, &Facts { last: 59, ..facts() }).is_err());
-        assert!(check_peer(&known(), &Facts { disk: DiskId(34), last: 59, ..facts() }).is_err());
+        assert!(check_peer(&stranger, &Facts { last: 59, ..facts() }, false).is_err());
+        assert!(check_peer(&known(), &Facts { disk: DiskId(34), last: 59, ..facts() }, false).is_err());
     }
 }

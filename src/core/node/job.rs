@@ -4,12 +4,12 @@
 use alloc::boxed::Box;
 use core::fmt;
 
-use crate::raft::{NodeId, SnapshotId, SnapshotMeta, Term, Version};
-use crate::replica::{ReplicaRestorer, ReplicaView, StateMachine};
+use crate::raft::{LogIndex, NodeId, SnapshotId, SnapshotMeta, Term, Version};
+use crate::replica::{Garbage, ReplicaRestorer, ReplicaView, StateMachine};
 use crate::storage::{
     CheckSnapshot, DiskJob, DiskOp, DiskResult, EarlyLoad, FileName, Formation, LoadSnapshot, Mend,
-    RaiseIdentity, ReadChunk, ReadPromises, Reapply, Recovery, RemoveFile, SaveSnapshot, Upkeep, WriteChunk,
-    WritePromises,
+    RaiseIdentity, ReadChunk, ReadEntries, ReadPromises, Reapply, Recovery, RemoveFile, RewriteIdentity,
+    SaveSnapshot, Scrub, SetAside, Upkeep, WriteChunk, WritePromises,
 };
 
 /// A sequence of disk operations that the driver runs on a disk thread.
@@ -45,8 +45,16 @@ pub(super) enum Work<S: StateMachine> {
     /// Loads the chunks of an incoming snapshot that are already on disk, while the leader is still sending the
     /// rest.
     LoadWritten { reception: u64, load: Box<LoadSnapshot<ReplicaRestorer<S>>> },
-    /// Finishes loading a snapshot that was completely received from the leader.
-    Install { snapshot: SnapshotId, load: LoadSnapshot<ReplicaRestorer<S>>, raise: RaiseIdentity },
+    /// Verifies a received snapshot without loading it, before the old state is dropped to make room for it.
+    Verify { snapshot: SnapshotMeta, check: CheckSnapshot },
+    /// Finishes loading a snapshot that was completely received from the leader. First frees the `old` state, if
+    /// that has been dropped.
+    Install {
+        snapshot: SnapshotId,
+        old: Option<Garbage<S>>,
+        load: LoadSnapshot<ReplicaRestorer<S>>,
+        raise: RaiseIdentity,
+    },
     /// Saves a snapshot from a frozen view of the state. If the cluster version was upgraded, the job first
     /// marks the directory (`raise`) so that older builds refuse to open it.
     Save { raise: Option<RaiseIdentity>, save: SaveSnapshot<ReplicaView<S>> },
@@ -60,6 +68,16 @@ pub(super) enum Work<S: StateMachine> {
     Remove { file: FileName, remove: RemoveFile },
     /// Creates spare log segments, and removes files that recovery would not need.
     Upkeep(Upkeep),
+    /// Reads the entries from index `from` on, to be sent to a follower.
+    ReadEntries { to: NodeId, from: LogIndex, read: ReadEntries },
+    /// Verifies the next slice of the node's files.
+    Scrub(Box<Scrub>),
+    /// Replaces a damaged identity file.
+    RewriteIdentity(RewriteIdentity),
+    /// Moves the files of a directory that has lost data into a folder.
+    SetAside(SetAside),
+    /// Does nothing. Its end shows that all earlier jobs of the same class have ended.
+    Marker(Pace),
 }
 
 impl<S: StateMachine> Job<S> {
@@ -86,6 +104,12 @@ impl<S: StateMachine> Job<S> {
             Work::WriteChunk { .. } => "write chunk",
             Work::Remove { .. } => "remove file",
             Work::Upkeep(_) => "upkeep",
+            Work::Verify { .. } => "verify snapshot",
+            Work::ReadEntries { .. } => "read entries",
+            Work::Scrub(_) => "scrub",
+            Work::RewriteIdentity(_) => "rewrite identity",
+            Work::SetAside(_) => "set files aside",
+            Work::Marker(_) => "marker",
         }
     }
 
@@ -95,6 +119,12 @@ impl<S: StateMachine> Job<S> {
     /// the disk is full, a driver may wait for free space instead of failing such a job.
     pub fn is_needed_to_start(&self) -> bool {
         matches!(*self.work, Work::Recover(_) | Work::Mend(_))
+    }
+
+    /// Returns whether the job checks what is on the storage medium. The driver should then evict a file from
+    /// the page cache before the job reads it, because the cache may hold an intact copy of damaged data.
+    pub fn reads_past_cache(&self) -> bool {
+        matches!(*self.work, Work::Scrub(_))
     }
 
     /// Returns the scheduling class of the job, for a driver that has several disk threads.
@@ -107,8 +137,13 @@ impl<S: StateMachine> Job<S> {
             | Work::Mend(_)
             | Work::LoadWritten { .. }
             | Work::Install { .. }
+            | Work::Verify { .. }
+            | Work::SetAside(_)
+            | Work::Remove { file: FileName::Damaged { .. }, .. }
             | Work::Check { .. } => Pace::Long,
-            Work::Save { .. } => Pace::Leisure,
+            // A save may write the identity too, so the two must run in order.
+            Work::Save { .. } | Work::Scrub(_) | Work::RewriteIdentity(_) => Pace::Leisure,
+            Work::Marker(pace) => *pace,
             // Loading takes long, but as a `Short` job it runs in parallel with recovery, which is a `Long`
             // job. No other short job has to wait for it at startup.
             Work::LoadEarly(_) => Pace::Short,
@@ -116,6 +151,7 @@ impl<S: StateMachine> Job<S> {
             Work::ReadPromises(_)
             | Work::WritePromises(_)
             | Work::ReadChunk { .. }
+            | Work::ReadEntries { .. }
             | Work::WriteChunk { .. }
             | Work::Remove { .. }
             | Work::Upkeep(_) => Pace::Short,
@@ -156,7 +192,7 @@ pub enum Pace {
     Ahead,
     /// A long job that the node is waiting for, such as recovery or loading a snapshot.
     Long,
-    /// A long background job that nothing waits for: saving a snapshot.
+    /// A long background job that nothing waits for, such as saving a snapshot.
     ///
     /// Run it in small steps with delays between them, so that the disk and the CPU stay available to clients.
     /// Skip the delays while [`Node::is_snapshot_pressing`](super::Node::is_snapshot_pressing) is true, or when
@@ -190,7 +226,8 @@ impl<S: StateMachine> DiskJob for Work<S> {
             Self::Form(job) => job.next(last),
             Self::Reapply(job) => job.next(last),
             Self::Load(job) => job.next(last),
-            Self::Install { load, raise, .. } => {
+            Self::Install { old, load, raise, .. } => {
+                drop(old.take());
                 let is_loaded = load.state().is_some();
                 let op = if is_loaded { None } else { load.next(last.take()) };
                 // If the snapshot comes from an upgraded cluster, mark the directory before the log refers to
@@ -209,7 +246,12 @@ impl<S: StateMachine> DiskJob for Work<S> {
                 let raised = raise.take().map_or(Ok(()), RaiseIdentity::take);
                 save.next(raised.err().map(Err).or(last))
             }
-            Self::Check { check, .. } => check.next(last),
+            Self::Check { check, .. } | Self::Verify { check, .. } => check.next(last),
+            Self::ReadEntries { read, .. } => read.next(last),
+            Self::Scrub(job) => job.next(last),
+            Self::RewriteIdentity(job) => job.next(last),
+            Self::SetAside(job) => job.next(last),
+            Self::Marker(_) => None,
             Self::ReadChunk { read, .. } => read.next(last),
             Self::WriteChunk { write, .. } => write.next(last),
             Self::Remove { remove, .. } => remove.next(last),

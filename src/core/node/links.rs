@@ -86,8 +86,11 @@ impl Incarnation {
 pub(super) enum Stage {
     /// This node has dialled `peer` and sent its `Hello`, and waits for the answer until `until`. `is_disputed`
     /// is true if it dialled the peer's address from the membership although its own settings name a different
-    /// address.
-    Dialled { peer: NodeId, until: Micros, is_disputed: bool },
+    /// address. `is_listed` is true if it dialled the address from the membership at all.
+    Dialled { peer: NodeId, until: Micros, is_disputed: bool, is_listed: bool },
+    /// This leader has dialled the member `peer`, and a node with the new disk `disk` has answered that it asks
+    /// to be replaced. The request holds while the connection is open, at most until `until`.
+    Applicant { peer: NodeId, disk: DiskId, until: Micros },
     /// Another node has connected, and must send its `Hello` before `until`.
     Incoming { until: Micros },
     /// This node has rejected `peer`, whose disk id is `witness`. The connection stays open until `until`,
@@ -98,6 +101,20 @@ pub(super) enum Stage {
     Open(NodeId),
 }
 
+impl Stage {
+    /// Returns the time at which the connection is closed, or `None` if its handshake is complete.
+    #[inline]
+    fn deadline(&self) -> Option<Micros> {
+        match *self {
+            Self::Dialled { until, .. }
+            | Self::Applicant { until, .. }
+            | Self::Incoming { until }
+            | Self::Rejected { until, .. } => Some(until),
+            Self::Open(_) => None,
+        }
+    }
+}
+
 #[derive(Debug)]
 struct Peer {
     address: String,
@@ -106,6 +123,8 @@ struct Peer {
     uses_configured_address: bool,
     /// Whether the last dial went to an address that differs from the peer's address in this node's settings.
     is_dial_disputed: bool,
+    /// Whether the last dial went to the peer's address in the membership.
+    is_dial_listed: bool,
     link: Option<LinkId>,
     /// The peer's process, as described by its latest handshake.
     incarnation: Option<Incarnation>,
@@ -128,6 +147,7 @@ impl Peer {
             address,
             uses_configured_address: false,
             is_dial_disputed: false,
+            is_dial_listed: false,
             link: None,
             incarnation: None,
             stamped_term: None,
@@ -203,6 +223,7 @@ impl Links {
                 let configured = self.configured.get(id);
                 let address = configured.filter(|_| peer.uses_configured_address).unwrap_or(&peer.address);
                 peer.is_dial_disputed = configured.is_some_and(|it| it != address);
+                peer.is_dial_listed = *address == peer.address;
                 due.push((*id, address.clone()));
             }
         }
@@ -218,7 +239,8 @@ impl Links {
         let stage = match dialled {
             Some(peer) if self.peers.get(&peer).is_some_and(|p| p.dial == Dial::InProgress) => {
                 let is_disputed = self.peers.get(&peer).is_some_and(|it| it.is_dial_disputed);
-                Stage::Dialled { peer, until, is_disputed }
+                let is_listed = self.peers.get(&peer).is_some_and(|it| it.is_dial_listed);
+                Stage::Dialled { peer, until, is_disputed, is_listed }
             }
             Some(_) => return false,
             None if self.links.values().filter(is_unidentified).count() < MAX_UNIDENTIFIED => {
@@ -250,6 +272,32 @@ impl Links {
         let Some(&Stage::Incoming { until }) = self.links.get(&link) else { return false };
         self.links.insert(link, Stage::Rejected { peer: facts.node, witness: facts.disk, until });
         true
+    }
+
+    /// Keeps `link` open as proof that the sender of `facts` asks to be replaced. Returns `false`, and changes
+    /// nothing, unless this node has dialled the member's listed address.
+    pub(super) fn hold_applicant(&mut self, link: LinkId, facts: &Facts) -> bool {
+        let until = match self.links.get(&link) {
+            Some(&Stage::Dialled { until, is_listed: true, .. }) => until,
+            Some(&Stage::Incoming { until }) if planted!("any-applicant-is-believed") => until,
+            _ => return false,
+        };
+        self.links.insert(link, Stage::Applicant { peer: facts.node, disk: facts.disk, until });
+        true
+    }
+
+    /// Returns the connection, the node id and the disk id of each node that asks to be replaced.
+    pub(super) fn applicants(&self) -> Vec<(LinkId, NodeId, DiskId)> {
+        let applicant = |(link, stage): (&LinkId, &Stage)| match *stage {
+            Stage::Applicant { peer, disk, .. } => Some((*link, peer, disk)),
+            _ => None,
+        };
+        self.links.iter().filter_map(applicant).collect()
+    }
+
+    /// Returns all connections, whether or not their handshake is complete.
+    pub(super) fn all(&self) -> impl Iterator<Item = LinkId> + '_ {
+        self.links.keys().copied()
     }
 
     /// Returns the connections of the guests (connected non-members) that were already guests at the previous
@@ -286,7 +334,7 @@ impl Links {
     pub(super) fn closed(&mut self, link: LinkId, now: Micros) -> Option<NodeId> {
         match self.links.remove(&link)? {
             Stage::Incoming { .. } | Stage::Rejected { .. } => None,
-            Stage::Dialled { peer, .. } => {
+            Stage::Dialled { peer, .. } | Stage::Applicant { peer, .. } => {
                 if !planted!("failed-handshake-is-not-redialled") {
                     self.retry(peer, now);
                 }
@@ -334,14 +382,16 @@ impl Links {
         }
     }
 
+    /// Makes the scheduled dial to `peer` due at once, and directs it to the address in the membership.
+    pub(super) fn dial_now(&mut self, peer: NodeId, now: Micros) {
+        if let Some(Peer { dial: Dial::At(at), uses_configured_address, .. }) = self.peers.get_mut(&peer) {
+            (*at, *uses_configured_address) = (now, false);
+        }
+    }
+
     /// Returns the connections whose handshake has timed out. The caller must close them.
     pub(super) fn overdue(&self, now: Micros) -> Vec<LinkId> {
-        let late = |stage: &Stage| match stage {
-            Stage::Dialled { until, .. } | Stage::Incoming { until } | Stage::Rejected { until, .. } => {
-                *until <= now
-            }
-            Stage::Open(_) => false,
-        };
+        let late = |stage: &Stage| stage.deadline().is_some_and(|until| until <= now);
         self.links.iter().filter(|(_, stage)| late(stage)).map(|(link, _)| *link).collect()
     }
 
@@ -352,12 +402,7 @@ impl Links {
             Dial::At(at) => Some(at),
             Dial::Idle | Dial::InProgress => None,
         });
-        let handshakes = self.links.values().filter_map(|stage| match stage {
-            Stage::Dialled { until, .. } | Stage::Incoming { until } | Stage::Rejected { until, .. } => {
-                Some(*until)
-            }
-            Stage::Open(_) => None,
-        });
+        let handshakes = self.links.values().filter_map(Stage::deadline);
         dials.chain(handshakes).min()
     }
 
@@ -374,7 +419,10 @@ impl Links {
     pub(super) fn peer_of(&self, link: LinkId) -> Option<NodeId> {
         match self.links.get(&link)? {
             Stage::Open(peer) => Some(*peer),
-            Stage::Dialled { .. } | Stage::Incoming { .. } | Stage::Rejected { .. } => None,
+            Stage::Dialled { .. }
+            | Stage::Applicant { .. }
+            | Stage::Incoming { .. }
+            | Stage::Rejected { .. } => None,
         }
     }
 
@@ -454,132 +502,4 @@ impl Links {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn links(own: u64, others: &[u64]) -> Links {
-        let mut links = Links::new(NodeId(own), BTreeMap::new(), Rng::new(1));
-        links.set_peers(others.iter().map(|id| (NodeId(*id), "h:1")), None, 0);
-        links
-    }
-
-    fn dialled(links: &mut Links, now: Micros) -> Vec<u64> {
-        links.due(now).into_iter().map(|(id, _)| id.0).collect()
-    }
-
-    #[test]
-    fn node_delays_connecting_to_peers_with_higher_ids() {
-        assert_eq!(dialled(&mut links(2, &[1, 2, 3]), 0), [1]);
-        let mut lowest = links(1, &[2, 3]);
-        assert_eq!(dialled(&mut lowest, LOWER_ID_DELAY - 1), []);
-        assert_eq!(dialled(&mut lowest, LOWER_ID_DELAY), [2, 3]);
-    }
-
-    #[test]
-    fn node_limits_the_number_of_connections_from_non_members() {
-        let mut links = links(1, &[2]);
-        assert!((10..10 + MAX_GUESTS as u64).all(|id| links.admit_guest(NodeId(id))));
-        assert!(!links.admit_guest(NodeId(99)) && links.admit_guest(NodeId(2)));
-        assert!(links.opened(7, None, 0));
-        links.establish(7, NodeId(10));
-        assert_eq!(links.set_peers([(NodeId(3), "h:1")].into_iter(), None, 0), [], "guests stay");
-        assert_eq!(links.peer_of(7), Some(NodeId(10)));
-        assert_eq!(links.closed(7, 0), Some(NodeId(10)));
-        assert!(!links.peers().any(|id| id == NodeId(10)));
-    }
-
-    #[test]
-    fn failed_dial_is_retried_with_exponential_backoff() {
-        let mut links = links(2, &[1]);
-        let mut now = 0;
-        let mut waits = Vec::new();
-        for _ in 0..8 {
-            assert_eq!(dialled(&mut links, now), [1]);
-            assert_eq!(dialled(&mut links, now + 10_000_000), [], "one dial at a time");
-            links.dial_failed(NodeId(1), now);
-            let at = links.wake_at().expect("it is tried again");
-            waits.push(at - now);
-            now = at;
-        }
-        assert!((BACKOFF_MIN / 2..=BACKOFF_MIN).contains(&waits[0]), "{waits:?}");
-        assert!((BACKOFF_MAX / 2..=BACKOFF_MAX).contains(&waits[7]), "{waits:?}");
-        assert!(links.opened(9, None, now));
-    }
-
-    #[test]
-    fn dial_falls_back_to_the_configured_address() {
-        let configured = BTreeMap::from([(NodeId(1), "new:1".into())]);
-        let mut links = Links::new(NodeId(3), configured, Rng::new(1));
-        links.set_peers([(NodeId(1), "old:1"), (NodeId(2), "h:2")].into_iter(), None, 0);
-        let mut looked = Vec::new();
-        for _ in 0..4 {
-            let now = links.wake_at().expect("it is tried again");
-            looked.extend(links.due(now).into_iter().filter(|(id, _)| *id == NodeId(1)));
-            links.dial_failed(NodeId(1), now);
-            links.dial_failed(NodeId(2), now);
-        }
-        let addresses: Vec<&str> = looked.iter().map(|(_, address)| address.as_str()).collect();
-        assert_eq!(addresses[..2], ["old:1", "new:1"]);
-    }
-
-    #[test]
-    fn redial_now_dials_immediately_and_resets_the_backoff() {
-        let mut links = links(2, &[1]);
-        for _ in 0..8 {
-            let now = links.wake_at().expect("it is tried again");
-            links.due(now);
-            links.dial_failed(NodeId(1), now);
-        }
-        links.redial_now(7);
-        assert_eq!(dialled(&mut links, 7), [1]);
-        links.dial_failed(NodeId(1), 7);
-        assert!(links.wake_at().is_some_and(|at| at <= 7 + BACKOFF_MIN));
-    }
-
-    #[test]
-    fn handshake_resets_the_backoff_and_replaces_the_older_connection() {
-        let mut links = links(2, &[1]);
-        dialled(&mut links, 0);
-        assert!(links.opened(5, Some(NodeId(1)), 0));
-        assert_eq!(links.peer_of(5), None);
-        assert_eq!(links.establish(5, NodeId(1)), None);
-        assert!(links.opened(6, None, 0));
-        assert_eq!(links.establish(6, NodeId(1)), Some(5));
-        assert_eq!((links.link_of(NodeId(1)), links.stage(5)), (Some(6), None));
-        assert_eq!(links.closed(5, 0), None);
-        assert_eq!(links.closed(6, 0), Some(NodeId(1)));
-        assert!(links.wake_at().is_some_and(|at| at <= BACKOFF_MIN));
-    }
-
-    #[test]
-    fn pending_inbound_handshakes_are_limited_and_time_out() {
-        let mut links = links(1, &[2]);
-        assert!((0..MAX_UNIDENTIFIED as u64).all(|link| links.opened(link, None, 0)));
-        assert!(!links.opened(99, None, 0));
-        assert_eq!(links.wake_at(), Some(LOWER_ID_DELAY));
-        assert_eq!(links.overdue(HANDSHAKE_TIMEOUT).len(), MAX_UNIDENTIFIED);
-    }
-
-    #[test]
-    fn connection_to_a_removed_member_is_closed() {
-        let mut links = links(1, &[2, 3]);
-        assert!(links.opened(7, None, 0));
-        links.establish(7, NodeId(2));
-        assert_eq!(links.set_peers([(NodeId(3), "h:1")].into_iter(), None, 0), [7]);
-        assert_eq!(links.peer_of(7), None);
-        assert!(!links.opened(8, Some(NodeId(2)), 0), "nobody dialled that");
-    }
-
-    /// Regression test: when the leader was removed, the target of its leadership transfer closed the
-    /// connection on which the transfer request was about to arrive.
-    #[test]
-    fn connection_to_a_removed_leader_stays_open_while_it_leads() {
-        let mut links = links(1, &[2, 3]);
-        assert!(links.opened(7, None, 0));
-        links.establish(7, NodeId(2));
-        let members = || [(NodeId(3), "h:1")].into_iter();
-        assert_eq!(links.set_peers(members(), Some(NodeId(2)), 0), []);
-        assert_eq!(links.peer_of(7), Some(NodeId(2)));
-        assert_eq!(links.set_peers(members(), None, 0), [7]);
-    }
-}
+mod tests;

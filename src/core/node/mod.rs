@@ -86,6 +86,9 @@
 //! | `disk.rs`, `job.rs` | log writes, and all other disk work |
 //! | `space.rs` | backpressure when the log has no free space |
 //! | `transfers.rs` | sends and receives snapshots |
+//! | `stored_log.rs` | reads and keeps old entries for lagging followers |
+//! | `scrub.rs` | finds damaged files, and replaces them from memory |
+//! | `repair/` | replaces a member whose disk has lost data |
 //! | `requests.rs`, `requests/` | client requests, from their arrival to their reply |
 //! | `subscriptions.rs`, `subscriptions/` | pub/sub subscribers, and the delivery of messages |
 //! | `tracking.rs` | invalidations for `CLIENT TRACKING` |
@@ -103,7 +106,6 @@ mod duplicates;
 mod event;
 mod fault;
 mod formation;
-
 mod handshake;
 mod job;
 mod links;
@@ -113,14 +115,17 @@ mod peers;
 mod promises;
 mod reach;
 mod rejections;
+mod repair;
 mod requests;
 mod roster;
+mod scrub;
 mod silence;
 mod space;
 mod startup;
 mod status;
 mod step;
 mod stop;
+mod stored_log;
 mod subscriptions;
 pub mod testing;
 #[cfg(test)]
@@ -131,7 +136,7 @@ mod transfers;
 mod upgrade;
 mod vitals;
 
-pub use crate::codec::vitals::Vitals;
+pub use crate::codec::vitals::{RepairReport, Vitals};
 pub use crate::replica::Garbage;
 pub use action::{Action, Actions, Note};
 pub use config::{Addresses, Config};
@@ -149,15 +154,14 @@ use alloc::vec::Vec;
 use core::fmt;
 
 use crate::raft::{NodeId, Role, Term};
-use crate::replica::{self, Replica, ReplicaRestorer, Saves, StateMachine, StateSize};
+use crate::replica::{self, Replica, Saves, StateMachine, StateSize};
 use crate::rng::Rng;
-use crate::storage::{Backup, EarlyLoad, Identity, LogWriter, ReadPromises, Recovery};
+use crate::storage::{Backup, Identity, LogWriter};
 use crate::time::Now;
 use digest::Digests;
 use disk::DiskWork;
 use duplicates::Duplicates;
 use formation::Founding;
-use job::Work;
 use links::Links;
 use notices::Notices;
 use packing::Packing;
@@ -263,6 +267,11 @@ pub struct Node<S: StateMachine> {
     disk: DiskWork,
     space: Space<S>,
     transfers: Transfers<S>,
+    scrubs: scrub::Scrubs,
+    repairs: repair::Repairs,
+    rejoining: repair::Rejoining,
+    /// The number of scripts and tasks that the driver is running on other threads.
+    background_tasks: usize,
 
     timers: Timers,
     notices: Notices,
@@ -297,18 +306,19 @@ impl<S: StateMachine> Node<S> {
     pub fn new(config: Config, now: Now, out: &mut Actions<S>) -> Result<Self, crate::raft::ConfigError> {
         config.raft.validate()?;
         config.replica().validate()?;
-        let kept =
-            config.snapshot_log_bytes.and_then(|it| usize::try_from(it / 4).ok()).unwrap_or(usize::MAX);
-        let recovery = Recovery::new(config.storage()).keeping(kept.max(config.raft.trailing_bytes));
-        out.push(Action::Job(Job::new(Work::Recover(recovery))));
-        out.push(Action::Job(Job::new(Work::ReadPromises(ReadPromises::new()))));
-        out.push(Action::Job(Job::new(Work::LoadEarly(EarlyLoad::new(ReplicaRestorer::new())))));
+        let node = Self::blank(config, now);
+        node.open_directory(out);
+        Ok(node)
+    }
+
+    /// Creates a node that knows nothing but its settings, and has not asked for anything yet.
+    fn blank(config: Config, now: Now) -> Self {
         let own = config.raft.id;
         // Derive a separate random stream for dial jitter, because the Raft core draws from the same seed.
         let rng = Rng::stream(config.raft.seed, own.0.rotate_left(32));
         let configured = config.founders.iter().map(|(id, at)| (*id, at.peer.clone())).collect();
         let founding = Founding::new(own, &config.founders);
-        Ok(Self {
+        Self {
             config,
             now,
             phase: Phase::Recovering,
@@ -343,12 +353,16 @@ impl<S: StateMachine> Node<S> {
             disk: DiskWork::default(),
             space: Space::new(),
             transfers: Transfers::new(),
+            scrubs: scrub::Scrubs::default(),
+            repairs: repair::Repairs::default(),
+            rejoining: repair::Rejoining::default(),
+            background_tasks: 0,
             timers: Timers::default(),
             notices: Notices::default(),
             counters: Counters::default(),
             inbox: Vec::new(),
             outbox: None,
-        })
+        }
     }
 
     /// Allows the log on disk to grow beyond [`Config::snapshot_log_bytes`], as long as replaying it at a

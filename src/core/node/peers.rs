@@ -51,7 +51,7 @@ impl<S: StateMachine> Node<S> {
         self.counters.frames_out += 1;
         let (process, amendment) = (self.name_process(), self.newest_amendment());
         let announcement = Announcement { amendment, ..Announcement::of_this_build(process, S::LEVEL) };
-        out.push(Action::Send { link, frame: announcement.seal(message) });
+        out.push(Action::Send { link, frame: announcement.seal_applying(message, self.applies()) });
     }
 
     /// Closes the connections of guests (connected non-members) that have stayed for a whole housekeeping
@@ -121,7 +121,7 @@ impl<S: StateMachine> Node<S> {
             (Stage::Open(peer), message) => self.peer_message(peer, link, message, packed, out),
             (Stage::Dialled { peer, .. }, PeerMessage::Welcome(facts)) => {
                 if facts.node == peer {
-                    self.check_greeting(link, &facts, Announcement::read(frame), out);
+                    self.check_greeting(link, &facts, frame, out);
                 } else {
                     let text = format!("the address of node {peer} belongs to node {}", facts.node);
                     self.reject(link, Rejection { text, severity: Severity::Retry }, out);
@@ -153,8 +153,10 @@ impl<S: StateMachine> Node<S> {
                 self.check_promise(peer, (witness, link), disk, promise, out);
                 self.close_link(link, out);
             }
+            // An applicant has accepted this node and may send anything, but it is not a member yet.
+            (Stage::Applicant { .. }, _) => {}
             (Stage::Incoming { .. }, PeerMessage::Hello(facts)) => {
-                self.check_greeting(link, &facts, Announcement::read(frame), out);
+                self.check_greeting(link, &facts, frame, out);
             }
             _ => self.malformed(link, FrameError::Malformed("a message before the handshake"), out),
         }
@@ -193,19 +195,15 @@ impl<S: StateMachine> Node<S> {
     /// The checks run in this order:
     ///
     /// 1. The peer's build must support the cluster version.
-    /// 2. Its cluster id, node id and disk id must fit the configuration (`handshake.rs`).
+    /// 2. Its cluster id, node id and disk id must fit the configuration (`handshake.rs`). A peer that has lost
+    ///    its disk may ask to be replaced instead (`repair/`).
     /// 3. A peer of release 0.1.0 must not report a shorter log than it has acknowledged (`promises.rs`).
     /// 4. If another process with the same disk id is connected, the peer waits until it is known whether that
     ///    process still runs (`duplicates.rs`).
     #[cold]
-    fn check_greeting(
-        &mut self,
-        link: LinkId,
-        facts: &Facts,
-        announcement: Announcement,
-        out: &mut Actions<S>,
-    ) {
-        let peer = facts.node;
+    fn check_greeting(&mut self, link: LinkId, facts: &Facts, frame: &[u8], out: &mut Actions<S>) {
+        let (peer, announcement, applies) =
+            (facts.node, Announcement::read(frame), Announcement::applies(frame));
         let cluster = self.identity.and_then(|identity| identity.cluster);
         let member = match &self.member {
             Some(member) if !member.replica.raft().configuration().members.is_empty() => {
@@ -232,7 +230,11 @@ impl<S: StateMachine> Node<S> {
         if let Some(text) = self.is_too_old(facts, &announcement) {
             return self.reject(link, Rejection { text, severity: Severity::Proof }, out);
         }
-        if let Err(rejection) = check_peer(&known, facts) {
+        let checked = check_peer(&known, facts, applies);
+        if applies && self.consider_applicant(link, facts, checked.is_ok(), out) {
+            return;
+        }
+        if let Err(rejection) = checked {
             // We may be the node that is wrong: a rolled-back disk can have forgotten that this peer was added.
             // Keep the connection open, so that the peer can reply with what our disk once acknowledged.
             if is_same_cluster
@@ -297,10 +299,13 @@ impl<S: StateMachine> Node<S> {
         }
         self.rejections.accepted_by(peer);
         self.check_reach();
-        self.notices.forget_warnings();
+        // A node that waits for its repair is accepted and rejected in turns, and would repeat each warning.
+        if !self.applies() {
+            self.notices.forget_warnings();
+        }
         if !self.founding.is_complete {
             self.founding.learn(peer, facts.disk, facts.cluster);
-            if self.member.is_none() {
+            if self.member.is_none() && !self.applies() {
                 self.notices.log_missing_founders(&self.founding, out);
             }
             self.advance_formation(out);

@@ -56,7 +56,7 @@ pub(super) struct Promises {
     at_start: (HardState, LogIndex),
     /// Whether this node was the only voter when this process started, so that it could commit entries without
     /// any peer.
-    began_alone: bool,
+    pub(super) began_alone: bool,
     /// The first connection that this process had to each peer, by the peer's disk id. Holds at most
     /// [`MAX_FIRST_LINKS`] entries.
     first_links: BTreeMap<DiskId, LinkId>,
@@ -366,7 +366,10 @@ impl<S: StateMachine> Node<S> {
 
     /// Builds the fault for a rolled-back directory. Its message says what the disk has forgotten, which node
     /// reports that, and what the operator should do (disk fault test `storage_rows` 19).
-    fn rollback_fault(&self, witness: &str, what: Forgotten) -> Fault {
+    ///
+    /// A node that started as the only voter is not repaired. It may have acknowledged writes on its own since
+    /// the rollback, and only an operator can decide which history counts.
+    fn rollback_fault(&mut self, witness: &str, what: Forgotten) -> Fault {
         let what = match what {
             Forgotten::Entries { held: NEVER_KEPT, .. } => {
                 "has lost what it had acknowledged to another member".into()
@@ -380,9 +383,14 @@ impl<S: StateMachine> Node<S> {
             }
         };
         let own = self.config.raft.id;
+        let finding = format!(
+            "{witness} has a record that this disk {what}: the directory was restored to an earlier state"
+        );
+        if !self.promises.began_alone {
+            self.note_loss(finding.clone());
+        }
         Fault::Fenced(format!(
-            "{witness} has a record that this disk {what}: the directory was restored to an \
-             earlier state; remove node {own} and add it again with an empty directory; to restore \
+            "{finding}; remove node {own} and add it again with an empty directory; to restore \
              a whole cluster: quorate recover on the newest directory"
         ))
     }

@@ -66,7 +66,7 @@ impl<S: StateMachine> Node<S> {
     /// * `Replaced` (this node's id belongs to another disk): one peer is enough if it has committed at least
     ///   as much as this node, and this node's committed configuration names its own disk. There is only one
     ///   committed log, so that peer knows the newer configuration. A node that is not a member yet needs a
-    ///   majority, as for `Identity`.
+    ///   majority, as for `Identity`. A node that repairs itself asks to be replaced instead of halting.
     /// * `Stranger` (not a member): the same test as for `Replaced` applies, or else this node has seen its own
     ///   removal and most peers confirm it. But the node may have been added again since, so it first waits two
     ///   election timeouts for a leader to make contact. It also keeps running while more peers accept it than
@@ -110,7 +110,14 @@ impl<S: StateMachine> Node<S> {
                 }
                 false
             }
-            Severity::Replaced(index) if self.member.is_some() => self.was_member_before(index),
+            Severity::Replaced(index) if self.member.is_some() => {
+                let is_outdated = self.was_member_before(index);
+                if is_outdated && !self.promises.began_alone {
+                    self.note_loss(format!("node {peer} knows this node with a newer disk"));
+                }
+                is_outdated
+            }
+            Severity::Replaced(_) if self.apply_as_empty(out) => false,
             Severity::Identity | Severity::Replaced(_) => {
                 self.rejections.rejected_by.insert(peer);
                 2 * self.rejections.rejected_by.len() > self.links.peers().count()

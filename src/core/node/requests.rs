@@ -147,6 +147,11 @@ impl Requests {
         self.next
     }
 
+    /// Returns the number of tags that have been used, which shows whether requests keep arriving.
+    pub(super) fn tags_used(&self) -> u64 {
+        self.next
+    }
+
     /// Ensures that the requests are checked for timeouts and retries no later than `at`.
     pub(super) fn wake_by(&mut self, at: Micros) {
         self.expires = Some(self.expires.map_or(at, |earlier| earlier.min(at)));
@@ -312,8 +317,8 @@ impl<S: StateMachine> Node<S> {
     /// Handles the replica's outcome for the request with the given `tag`.
     ///
     /// The tag may belong to a write or a read of a local client, a request that a peer forwarded, the
-    /// leadership transfer of a shutdown, a blocking command that was set aside, or a marker entry. An unknown
-    /// tag belongs to a request that was already answered or retried, and is ignored.
+    /// leadership transfer of a shutdown, a step of a repair, a blocking command that was set aside, or a marker
+    /// entry. An unknown tag belongs to a request that was already answered or retried, and is ignored.
     #[inline]
     pub(super) fn finish(&mut self, tag: Tag, outcome: Outcome, out: &mut Actions<S>) {
         if let Some(write) = self.requests.writes.close(tag) {
@@ -322,7 +327,10 @@ impl<S: StateMachine> Node<S> {
             self.end_local_read(read, outcome, out);
         } else if let Some(delegated) = self.requests.delegated.remove(tag) {
             self.end_delegated(delegated, outcome);
-        } else if !self.end_stop_transfer(tag) && !self.end_stray(tag, outcome, out) {
+        } else if !self.end_stop_transfer(tag)
+            && !self.end_repair_step(tag, &outcome, out)
+            && !self.end_stray(tag, outcome, out)
+        {
             self.marker_applied(tag, out);
         }
     }

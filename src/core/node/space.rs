@@ -179,6 +179,7 @@ impl<S: StateMachine> Node<S> {
     /// report, because another report arrives before its log takes more space.
     #[cold]
     pub(super) fn disk_free(&mut self, bytes: u64) {
+        self.disk.free_bytes = Some(bytes);
         if let Some(member) = &mut self.member {
             member.replica.set_free_disk_bytes(bytes);
         }

@@ -27,7 +27,7 @@ use crate::replica::{
 };
 use crate::storage::{
     ClusterId, DiskError, EarlyLoad, FileName, Formation, Identity, LoadError, LoadSnapshot, LogWriter, Mend,
-    OpenError, Opened, Reapply, ReapplyError,
+    OpenError, Opened, ReadPromises, Reapply, ReapplyError, Recovery,
 };
 
 /// The state to which the recovered entries are applied: the loaded snapshot, if any, or the result of
@@ -88,6 +88,19 @@ impl<S: StateMachine> Startup<S> {
         }
     }
 
+    /// Returns the state for another startup with the same settings.
+    pub(super) fn settings(&mut self) -> Self {
+        let Self { entry_cost, is_thrifty, replies_in_chunks, heavy_work, .. } = *self;
+        Self {
+            entry_cost,
+            is_thrifty,
+            replies_in_chunks,
+            heavy_work,
+            runner: self.runner.take(),
+            ..Self::new()
+        }
+    }
+
     /// Starts the job that repairs what a crash left in the data directory. The directory has passed every
     /// check by now, so it is safe to modify.
     fn repair(&mut self, recovered: Recovered, state: State<S>, mend: Mend, out: &mut Actions<S>) {
@@ -114,17 +127,33 @@ impl<S: StateMachine> Startup<S> {
 }
 
 impl<S: StateMachine> Node<S> {
+    /// Starts the jobs that read the data directory.
+    pub(super) fn open_directory(&self, out: &mut Actions<S>) {
+        let config = &self.config;
+        let kept =
+            config.snapshot_log_bytes.and_then(|it| usize::try_from(it / 4).ok()).unwrap_or(usize::MAX);
+        let recovery = Recovery::new(config.storage()).keeping(kept.max(config.raft.trailing_bytes));
+        out.push(Action::Job(Job::new(Work::Recover(recovery))));
+        out.push(Action::Job(Job::new(Work::ReadPromises(ReadPromises::new()))));
+        out.push(Action::Job(Job::new(Work::LoadEarly(EarlyLoad::new(ReplicaRestorer::new())))));
+    }
+
     /// Handles the result of recovery. An empty directory enters cluster formation, an existing directory goes
     /// on to load its state, and an error halts the node.
     pub(super) fn recovered(&mut self, opened: Result<Opened, OpenError>, out: &mut Actions<S>) {
         match opened {
             Err(OpenError::Disk(error)) => self.fault = Some(Fault::Disk(error)),
+            Err(error) if error.is_loss() => {
+                self.lose_disk(error.finding(), Fault::Directory(error.to_string()))
+            }
             Err(error) => self.fault = Some(Fault::Directory(error.to_string())),
             Ok(Opened::Unformed(identity)) => {
                 self.identity = Some(identity);
                 self.founding.learn(identity.node, identity.disk, None);
                 self.enter(Phase::Forming);
-                self.notices.log_missing_founders(&self.founding, out);
+                if !self.explain_wait(out) {
+                    self.notices.log_missing_founders(&self.founding, out);
+                }
                 self.update_peers(out);
                 if !self.is_founder() {
                     // The members do not know this joining node and will never dial it. Dial them at once,
@@ -185,11 +214,14 @@ impl<S: StateMachine> Node<S> {
                 self.fault = Some(Fault::Raft(crate::raft::Fault::Outdated { version: None }));
             }
             Err(error) => {
-                let id = self.config.raft.id;
+                let (id, finding) =
+                    (self.config.raft.id, format!("the snapshot before the log cannot be loaded: {error}"));
                 self.fault = Some(Fault::Directory(format!(
-                    "the snapshot before the log cannot be loaded: {error}; \
-                     remove node {id} from the cluster and add it again with an empty directory"
+                    "{finding}; remove node {id} from the cluster and add it again with an empty directory"
                 )));
+                if error.is_loss() {
+                    self.note_loss(finding);
+                }
             }
         }
     }
@@ -340,7 +372,7 @@ impl<S: StateMachine> Node<S> {
         // was completed earlier, or that this node joined an existing cluster.
         let is_past_formation =
             recovered.vote.term > 0 || recovered.snapshot.is_some() || last != 1 || !self.is_founder();
-        self.await_amendment(crate::replica::last_amendment(&recovered.entries));
+        self.await_amendment(crate::replica::last_amendment(recovered.entries.iter()));
         let vote = recovered.vote;
         self.term = vote.term;
         self.startup.applied_at_start =
@@ -367,7 +399,8 @@ impl<S: StateMachine> Node<S> {
         replica.set_allowance(self.memory_budget);
         self.compare_addresses(replica.raft().configuration(), out);
         self.promises.begin(replica.raft(), self.config.raft.id, vote);
-        self.member = Some(Member { replica, log });
+        self.disk.offer_stored_log(self.member.insert(Member { replica, log }));
+        self.scrubs.read_at = self.now.mono;
         self.process_number = self.name_process();
         self.check_reach();
         self.open_promises();

@@ -114,4 +114,12 @@ pub struct Counters {
     pub resent: u64,
     /// The number of times that this process stalled for an election timeout or longer.
     pub stalls: u64,
+    /// The number of entries that this node has read from its disk for lagging followers.
+    pub entries_read: u64,
+    /// The number of scrubs that have ended.
+    pub scrubs: u64,
+    /// The number of files that were found damaged while this node ran.
+    pub damaged_files: u64,
+    /// The number of times that this node has asked to be replaced, because its disk had lost data.
+    pub repairs: u64,
 }

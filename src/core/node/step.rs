@@ -37,8 +37,8 @@ impl<S: StateMachine> Node<S> {
         match event {
             Event::DiskDone { batch, result } => self.disk_done(batch, result),
             Event::JobDone(job) => self.job_done(job, out),
-            Event::ScriptDone(done) => self.inbox.push(replica::Event::ScriptDone(done)),
-            Event::TaskDone(done) => self.inbox.push(replica::Event::TaskDone(done)),
+            Event::ScriptDone(done) => self.background_task_done(replica::Event::ScriptDone(done)),
+            Event::TaskDone(done) => self.background_task_done(replica::Event::TaskDone(done)),
             Event::LinkOpened { link, dialled } => self.link_opened(link, dialled, out),
             Event::DialFailed { peer } => self.links.dial_failed(peer, self.now.mono),
             Event::LinkFrame { link, frame } => self.link_frame(link, &frame, out),
@@ -75,6 +75,18 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
+    #[cold]
+    fn background_task_done(&mut self, event: replica::Event<S>) {
+        self.background_tasks = self.background_tasks.saturating_sub(1);
+        self.inbox.push(event);
+    }
+
+    #[cold]
+    fn start_background_task(&mut self, action: Action<S>, out: &mut Actions<S>) {
+        self.background_tasks += 1;
+        out.push(action);
+    }
+
     /// Finishes a step after all events of the batch have been handled.
     ///
     /// The loop dispatches queued requests and steps the replica until its inbox stays empty. Several rounds
@@ -95,6 +107,9 @@ impl<S: StateMachine> Node<S> {
             self.tend_subscriptions(out);
             self.release_writes();
             self.dispatch(out);
+            if self.repairs.due_at.is_some_and(|at| at <= self.now.mono) {
+                self.tend_repair(out);
+            }
             self.advance_drain();
             self.advance_stop(out);
             if self.fault.is_some() || !self.step_replica(out) {
@@ -117,8 +132,9 @@ impl<S: StateMachine> Node<S> {
             return self.halt(fault, out);
         }
         self.dial(out);
-        if let Some(member) = &mut self.member {
-            self.disk.start_upkeep(&mut member.log, out);
+        match &mut self.member {
+            Some(member) => self.disk.start_upkeep(member, &self.config, out),
+            None => self.move_files_when_quiet(out),
         }
         self.finish_stop(out);
         self.ask_for_wake(out);
@@ -223,8 +239,8 @@ impl<S: StateMachine> Node<S> {
             }
             replica::Action::Reply { tag, outcome } => self.finish(tag, outcome, out),
             replica::Action::LongReply { tag, view } => self.begin_chunks(tag, view, out),
-            replica::Action::RunScript(script) => out.push(Action::RunScript(script)),
-            replica::Action::RunTask(task) => out.push(Action::RunTask(task)),
+            replica::Action::RunScript(script) => self.start_background_task(Action::RunScript(script), out),
+            replica::Action::RunTask(task) => self.start_background_task(Action::RunTask(task), out),
             replica::Action::SaveSnapshot { point, view } => {
                 let Some(identity) = &self.identity else { return };
                 // In an upgraded cluster, mark the directory before saving the snapshot. The snapshot lets the
@@ -235,6 +251,9 @@ impl<S: StateMachine> Node<S> {
             }
             replica::Action::SendSnapshotChunk { to, term, snapshot, offset, len } => {
                 self.read_chunk(to, term, snapshot, offset, len, out);
+            }
+            replica::Action::ReadEntries { to, from, last, max_bytes } => {
+                self.read_entries(to, (from, last), max_bytes, out);
             }
             replica::Action::CheckSnapshot { refused_by, snapshot } => {
                 self.check_snapshot(refused_by, *snapshot, out);
@@ -319,18 +338,22 @@ impl<S: StateMachine> Node<S> {
             self.subscriptions.cut_off_since = None;
             self.leader_changed(leader, term, out);
         }
+        self.look_for_repair();
         self.check_reach();
         self.check_removed();
     }
 
     /// Halts the node: fails all pending requests and emits `Action::Halt`. The node does nothing afterwards.
+    /// If the fault proves that the disk has lost data, a node that repairs itself starts over instead.
     #[cold]
     pub(super) fn halt(&mut self, fault: Fault, out: &mut Actions<S>) {
         self.phase = Phase::Halted;
         self.inbox.clear();
         self.end_requests(true, out);
         self.flush_answers(out);
-        out.push(Action::Halt(fault));
+        if !self.start_over(&fault, out) {
+            out.push(Action::Halt(fault));
+        }
     }
 }
 

@@ -365,7 +365,7 @@ impl<S: StateMachine> Node<S> {
     }
 
     #[cold]
-    fn dismiss_subscribers(&mut self, out: &mut Actions<S>) {
+    pub(super) fn dismiss_subscribers(&mut self, out: &mut Actions<S>) {
         while let Some(&connection) = self.subscriptions.topics.keys().next() {
             self.subscriptions.forget(connection);
             out.push(Action::Dismiss { connection });

@@ -27,6 +27,8 @@ pub(super) struct Timers {
     /// The time at which to continue the pub/sub delivery or cleanup that an earlier step left unfinished.
     /// Every step that leaves such work sets it again.
     pub(super) cleanup_at: Option<Micros>,
+    /// The time at which a scrub begins, or goes on after a rest.
+    pub(super) scrub_at: Option<Micros>,
     /// The time in the last `Action::WakeAt` that was emitted. `None` once the wake-up has fired.
     asked: Option<Micros>,
 }
@@ -88,6 +90,9 @@ impl<S: StateMachine> Node<S> {
         if self.timers.take_housekeeping(now) {
             self.housekeep(out);
         }
+        if self.timers.scrub_at.take_if(|at| *at <= now).is_some() {
+            self.continue_scrub(out);
+        }
         if self.founding.is_complete {
             self.timers.fire_replica(now);
         }
@@ -95,7 +100,10 @@ impl<S: StateMachine> Node<S> {
 
     /// Runs the periodic work of all parts of the node. Called once a second after the cluster is formed.
     fn housekeep(&mut self, out: &mut Actions<S>) {
+        self.housekeep_scrubs(out);
         self.housekeep_disk(out);
+        self.look_for_repair();
+        self.end_rejoining(out);
         let peers: alloc::vec::Vec<NodeId> = self.links.peers().collect();
         for peer in peers {
             self.record_match(peer);
@@ -122,6 +130,7 @@ impl<S: StateMachine> Node<S> {
             replica,
             self.timers.housekeeping_at,
             self.timers.cleanup_at,
+            self.timers.scrub_at,
             self.requests.expires_at(),
             self.stopping.and_then(Stopping::wake_at),
             self.duplicates.wake_at(),

@@ -185,6 +185,12 @@ impl<S: StateMachine> Node<S> {
         })
     }
 
+    /// Closes the connections of all clients that track keys, because this node forgets what they have cached.
+    pub(super) fn dismiss_tracking(&mut self, out: &mut Actions<S>) {
+        let clients = self.tracking.take().into_iter().flat_map(|it| it.clients.into_keys());
+        clients.for_each(|connection| out.push(Action::Dismiss { connection }));
+    }
+
     /// Applies a change in what `connection` wants to be notified of. The tracking table is created for the
     /// first tracking client, and dropped after the last.
     #[cold]

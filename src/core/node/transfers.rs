@@ -7,11 +7,13 @@
 //!
 //! A receiver calls each attempt to receive a file a *reception*, and numbers the attempts so that it can
 //! ignore the results of jobs for an abandoned file. It loads the state while the chunks are still arriving, so
-//! that little work is left after the last chunk.
+//! that little work is left after the last chunk. If memory cannot hold two states, it waits for the whole file
+//! instead, verifies the file, and drops the old state before it loads the new one.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
+use alloc::string::{String, ToString};
 use core::mem;
 
 use bytes::Bytes;
@@ -41,6 +43,8 @@ pub(super) struct Transfers<S: StateMachine> {
     /// The number of the current attempt to receive a snapshot. The result of a job with another number belongs
     /// to an abandoned file, and is ignored.
     receptions: u64,
+    /// The last snapshot from a leader that could not be written or used, and why.
+    failure: Option<(SnapshotId, String)>,
 }
 
 /// A snapshot that is being received from the leader. Its state is loaded while the chunks arrive, so that
@@ -60,15 +64,14 @@ enum Loading<S: StateMachine> {
     Idle(Box<LoadSnapshot<ReplicaRestorer<S>>>),
     /// A running job owns the loader. `is_complete` is set if the Raft core has meanwhile asked to install the
     /// snapshot, so that the installation starts when the job ends.
-    Running {
-        is_complete: bool,
-    },
-    Failed,
+    Running { is_complete: bool },
+    /// The file is loaded once it is complete, because the early load has failed or there is no memory for it.
+    Later,
 }
 
 impl<S: StateMachine> Transfers<S> {
     pub(super) fn new() -> Self {
-        Self { sending: BTreeMap::new(), checking: None, receiving: None, receptions: 0 }
+        Self { sending: BTreeMap::new(), checking: None, receiving: None, receptions: 0, failure: None }
     }
 
     /// Protects the file of the snapshot that is being sent to `peer` from removal, and releases the file that
@@ -99,12 +102,18 @@ impl<S: StateMachine> Transfers<S> {
         self.receiving.as_mut().filter(|receiving| receiving.number == number)
     }
 
-    fn begin_reception(&mut self, identity: Option<&Identity>, snapshot: SnapshotMeta, out: &mut Actions<S>) {
+    fn begin_reception(
+        &mut self,
+        identity: Option<&Identity>,
+        snapshot: SnapshotMeta,
+        has_memory: bool,
+        out: &mut Actions<S>,
+    ) {
         self.end_reception(out);
         let Some(identity) = identity else { return };
         self.receptions += 1;
         let load = LoadSnapshot::growing(identity, snapshot.clone(), ReplicaRestorer::new());
-        let load = Loading::Idle(Box::new(load));
+        let load = if has_memory { Loading::Idle(Box::new(load)) } else { Loading::Later };
         self.receiving = Some(Receiving { snapshot, number: self.receptions, written: 0, load });
     }
 
@@ -287,7 +296,8 @@ impl<S: StateMachine> Node<S> {
     ) {
         let id = snapshot.id;
         if offset == 0 {
-            self.transfers.begin_reception(self.identity.as_ref(), snapshot, out);
+            let has_memory = self.can_hold_both(&snapshot);
+            self.transfers.begin_reception(self.identity.as_ref(), snapshot, has_memory, out);
         }
         let write = WriteChunk::new(id, offset, data);
         out.push(Action::Job(Job::new(Work::WriteChunk {
@@ -316,6 +326,7 @@ impl<S: StateMachine> Node<S> {
             Err(error) => error,
         };
         if is_current {
+            self.transfers.failure = Some((snapshot, error.to_string()));
             self.chunk_not_written(reception, out);
             let is_lost = matches!(error, DiskError::NotSynced(_)) && !planted!("unsynced-pieces-count");
             // After a failed write, the leader resends this chunk after a while. After a failed fsync, earlier
@@ -362,7 +373,7 @@ impl<S: StateMachine> Node<S> {
         let is_complete = matches!(receiving.load, Loading::Running { is_complete: true });
         // A failed early load is not reported. The file is loaded again from the start once it is complete, and
         // only that result counts.
-        receiving.load = if loaded.has_failed() { Loading::Failed } else { Loading::Idle(loaded) };
+        receiving.load = if loaded.has_failed() { Loading::Later } else { Loading::Idle(loaded) };
         if is_complete {
             let snapshot = receiving.snapshot.clone();
             return self.install(snapshot, ReplicaRestorer::new(), out);
@@ -393,23 +404,95 @@ impl<S: StateMachine> Node<S> {
                 load.go_on(snapshot.len);
                 *load
             }
+            _ if !self.can_hold_both(&snapshot) => {
+                let check = CheckSnapshot::received(identity, snapshot.clone());
+                return out.push(Action::Job(Job::new(Work::Verify { snapshot, check })));
+            }
             _ => {
                 let file = FileName::Incoming { index: id.last.index, term: id.last.term };
                 LoadSnapshot::new(identity, snapshot, file, restorer)
             }
         };
-        out.push(Action::Job(Job::new(Work::Install { snapshot: id, load, raise: RaiseIdentity::new() })));
+        out.push(Action::Job(Job::new(Work::Install {
+            snapshot: id,
+            old: None,
+            load,
+            raise: RaiseIdentity::new(),
+        })));
+    }
+
+    /// Returns whether memory can hold the state in `snapshot` beside this node's own state.
+    fn can_hold_both(&self, snapshot: &SnapshotMeta) -> bool {
+        self.memory_budget.has_room_for_snapshot(snapshot.len)
+            || self.replica().is_none_or(|replica| replica.applied().index == 0)
+            || planted!("two-states-share-a-small-memory")
+    }
+
+    /// Handles the result of verifying a received snapshot for which memory is short. If the file is intact,
+    /// drops the old state and starts to load the new one.
+    pub(super) fn verified(
+        &mut self,
+        snapshot: SnapshotMeta,
+        outcome: Result<(), LoadError>,
+        out: &mut Actions<S>,
+    ) {
+        let id = snapshot.id;
+        if let Err(error) = outcome {
+            return self.installed(id, Err(error), out);
+        }
+        self.keep_track(id);
+        let (Some(member), Some(identity)) = (&mut self.member, &self.identity) else { return };
+        let old = member.replica.drop_state(&snapshot);
+        if old.is_some() {
+            let text =
+                "memory cannot hold two states: this node drops its data, and loads the leader's snapshot";
+            out.push(Action::Note(Note(text.into())));
+        }
+        let load = LoadSnapshot::new(identity, snapshot, FileName::snapshot(id.last), ReplicaRestorer::new());
+        out.push(Action::Job(Job::new(Work::Install {
+            snapshot: id,
+            old,
+            load,
+            raise: RaiseIdentity::new(),
+        })));
+    }
+
+    /// Returns whether this node has dropped its state, and is loading a snapshot from the leader in its place.
+    /// A node does that if its [memory limit](Self::set_allowance) is too low for both. Its reads wait meanwhile.
+    #[inline]
+    pub fn is_reloading(&self) -> bool {
+        self.replica().is_some_and(|replica| replica.is_state_dropped())
+    }
+
+    /// Returns why this node could not save its last snapshot, or could not take a snapshot from the leader that
+    /// it still needs.
+    pub(super) fn snapshot_trouble(&self) -> Option<String> {
+        let replica = self.replica()?;
+        let failure =
+            self.transfers.failure.as_ref().filter(|(it, _)| it.last.index > replica.applied().index);
+        let receiving = failure.map(|(_, why)| format!("cannot take the leader's snapshot: {why}"));
+        let saving = self.disk.save_error.as_ref().filter(|_| replica.saves().last_failed);
+        receiving.or_else(|| saving.map(|error| format!("cannot save a snapshot: {error}")))
     }
 
     /// Handles the result of loading a snapshot from the leader. Passes the loaded state to the replica, or
     /// reports that the snapshot is unusable. An I/O error halts the node.
+    ///
+    /// A node that has dropped its state halts after any error. Its directory still holds the old state, from
+    /// which the next start goes on.
     pub(super) fn installed(
         &mut self,
         snapshot: SnapshotId,
         loaded: Result<Restored<S>, LoadError>,
         out: &mut Actions<S>,
     ) {
+        let awaits_it = self.replica().is_some_and(|replica| replica.awaits_state_of(snapshot));
         match loaded {
+            Ok(restored) if awaits_it && restored.applied() != snapshot.last => {
+                self.fault = Some(Fault::Raft(crate::raft::Fault::Invariant(
+                    "a snapshot has another position than its file says",
+                )));
+            }
             Ok(restored) => {
                 self.counters.snapshots_installed += 1;
                 self.keep_track(snapshot);
@@ -418,7 +501,14 @@ impl<S: StateMachine> Node<S> {
                 self.inbox.push(replica::Event::SnapshotInstalled { snapshot, restored });
             }
             Err(LoadError::Disk(error @ DiskError::Io(..))) => self.fault = Some(Fault::Disk(error)),
+            Err(error) if awaits_it => {
+                self.fault = Some(Fault::Directory(format!(
+                    "could not load the leader's snapshot after dropping the old data from memory: {error}; \
+                     the directory still has the old data, so start this node again"
+                )));
+            }
             Err(error) => {
+                self.transfers.failure = Some((snapshot, error.to_string()));
                 self.counters.snapshots_failed += 1;
                 out.warn(format!("could not use a snapshot from the leader: {error}"));
                 self.inbox.push(replica::Event::SnapshotFailed { snapshot });

@@ -92,7 +92,16 @@ impl<S: StateMachine> Node<S> {
     pub(super) fn report_vitals(&mut self, mut own: Box<Vitals>, out: &mut Actions<S>) {
         self.ping_peers(out);
         let status = self.status();
-        let Some(raft) = &status.raft else { return };
+        own.repair = self.own_repair().or_else(|| self.led_repair());
+        let Some(raft) = &status.raft else {
+            // A node without a replica has nothing to tell its peers, but its own operator may ask.
+            if own.repair.is_some() {
+                self.take_vitals(status.id, *own);
+            }
+            return;
+        };
+        self.report_scrubs(&mut own);
+        own.snapshot_trouble = self.snapshot_trouble();
         let commit = if self.leads() { raft.commit } else { 0 };
         let committed = mem::replace(&mut self.watch.committed, commit);
         (own.term, own.leader, own.last, own.applied) =

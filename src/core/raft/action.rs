@@ -119,6 +119,18 @@ pub enum Action {
         /// The length of the chunk, in bytes.
         len: u64,
     },
+    /// Read committed entries from the durable log, and step `Event::EntriesRead` with the result, even if the
+    /// read fails. Only emitted after [`Raft::set_stored_log`](super::Raft::set_stored_log).
+    ReadEntries {
+        /// The follower that needs the entries.
+        to: NodeId,
+        /// The index of the first entry to read. The result must start with this entry.
+        from: LogIndex,
+        /// The highest index that the result may contain. The result may end earlier.
+        last: LogIndex,
+        /// A guideline for the encoded size of the result, in bytes.
+        max_bytes: usize,
+    },
     /// A peer could not use the snapshot that this node sent, so verify the local file.
     ///
     /// If the file is damaged, step `Event::SnapshotUnreadable`. Otherwise the peer is faulty, runs too old a

@@ -5,7 +5,7 @@ use alloc::boxed::Box;
 use bytes::Bytes;
 
 use super::action::{PersistId, ProposalId, ReadId};
-use super::{Change, Message, NodeId, SnapshotId, SnapshotMeta, TransferId, Version};
+use super::{Change, Entries, LogIndex, Message, NodeId, SnapshotId, SnapshotMeta, TransferId, Version};
 
 /// An input to the Raft core. Each variant documents its preconditions, and whether it may be omitted.
 #[derive(Debug, Clone)]
@@ -121,6 +121,17 @@ pub enum Event {
     SnapshotUnreadable {
         /// The id of the snapshot whose file cannot be read.
         snapshot: SnapshotId,
+    },
+    /// The result of an [`Action::ReadEntries`](super::Action::ReadEntries).
+    EntriesRead {
+        /// The follower for which the entries were read.
+        to: NodeId,
+        /// The first index that the action asked for.
+        from: LogIndex,
+        /// The consecutive entries from that index on. Empty if they cannot be read. The core then regards
+        /// all entries that have left its memory as deleted, until the next
+        /// [`set_stored_log`](super::Raft::set_stored_log).
+        entries: Entries,
     },
     /// The connection to `peer` broke, so messages in flight are probably lost.
     ///

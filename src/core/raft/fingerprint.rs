@@ -55,6 +55,7 @@ impl Raft {
             membership,
             snapshot,
             unreadable,
+            stored,
             switch,
             writes,
             staged_bytes,
@@ -97,7 +98,7 @@ impl Raft {
         for Write { id: _, last, bytes, since } in &writes.under_way {
             (last, bytes, self.age(*since, patience)).hash(hasher);
         }
-        is_full.hash(hasher);
+        (is_full, stored).hash(hasher);
         (leader.map(names), now.mono < *sticky_until, halted, was_member, is_dismissed).hash(hasher);
         let Queries { waiting, last, asked_at } = queries;
         // The incarnation number affects only `ReadIndex` requests, so ignore it until the first request.
@@ -208,6 +209,7 @@ impl Raft {
             next,
             sending,
             catches_up,
+            reading,
             told,
             contact,
             asked: _,
@@ -222,7 +224,7 @@ impl Raft {
         let silent = peer.silent_since().map(|since| self.age(since, timeout));
         (matched, next, catches_up, told, self.age(*contact, timeout + 1), silent, round).hash(hasher);
         (timed.map(|(round, left)| (round, self.age(left, LONGEST_TRIP))), trip).hash(hasher);
-        core::mem::discriminant(sending).hash(hasher);
+        (reading, core::mem::discriminant(sending)).hash(hasher);
         match sending {
             Sending::Probe { sent, bare } => {
                 (sent.map(|at| self.age(at, self.config.heartbeat_interval)), bare).hash(hasher);

@@ -92,6 +92,7 @@
 //! | `reads.rs`, `queries.rs` | linearizable reads at the leader, and at other nodes |
 //! | `reconfigure.rs` | membership changes and version upgrades at the leader |
 //! | `snapshot.rs` | log compaction, and sending and receiving snapshots |
+//! | `stored_log.rs` | sends entries that have left memory, from the leader's disk |
 //!
 //! | extensions | contents |
 //! | --- | --- |
@@ -146,6 +147,7 @@ mod snapshot;
 mod stamp;
 mod status;
 mod step;
+mod stored_log;
 pub mod testing;
 #[cfg(test)]
 mod tests;
@@ -255,6 +257,8 @@ pub struct Raft {
     snapshot: Option<SnapshotMeta>,
     /// The id of the latest snapshot, if the embedder has reported its file as missing or damaged.
     unreadable: Option<SnapshotId>,
+    /// The entries that the embedder can read from its disk, if it has offered to do so.
+    stored: Option<stored_log::StoredLog>,
     /// The record of a new snapshot, waiting to be included in the next `Persist`.
     switch: Option<Box<SnapshotSwitch>>,
     writes: Writes,
@@ -396,6 +400,7 @@ impl Raft {
             membership,
             snapshot,
             unreadable: None,
+            stored: None,
             switch: None,
             staged_bytes: 0,
             is_full: false,
@@ -627,6 +632,7 @@ fn refuse_halted(event: &Event, out: &mut Actions) {
         | Event::SnapshotFailed { .. }
         | Event::SnapshotLost { .. }
         | Event::SnapshotUnreadable { .. }
+        | Event::EntriesRead { .. }
         | Event::Unreachable { .. }
         | Event::Restarted { .. }
         | Event::Contact { .. }

@@ -17,6 +17,7 @@ use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 
 use super::stamp::Report;
+use super::stored_log::Reading;
 use super::{Config, LogIndex, Round, SnapshotMeta};
 use crate::time::Micros;
 
@@ -35,9 +36,11 @@ pub(super) struct Progress {
     pub(super) next: LogIndex,
     /// The replication mode: probing, pipelining appends, or sending a snapshot.
     pub(super) sending: Sending,
-    /// Whether the peer has received a snapshot and is still catching up on the entries after it. The leader
-    /// keeps those entries in memory meanwhile.
+    /// Whether the peer is catching up on the entries after a snapshot, or on entries from the leader's disk.
+    /// The leader keeps those entries meanwhile.
     pub(super) catches_up: bool,
+    /// The entries that the leader has read from its disk for this peer.
+    pub(super) reading: Option<Box<Reading>>,
     /// The highest commit index that was sent to the peer.
     pub(super) told: LogIndex,
     /// The time at which the leader last heard from the peer in this term.
@@ -156,6 +159,7 @@ impl Progress {
             next,
             sending: Sending::Probe { sent: None, bare: false },
             catches_up: false,
+            reading: None,
             told: 0,
             contact: now,
             asked: now,
@@ -214,7 +218,7 @@ impl Progress {
             // later snapshot.
             Sending::Probe { .. } | Sending::Replicate(_) | Sending::Snapshot(_) => 0,
         };
-        (index > 0 && now.saturating_sub(self.contact) <= config.election_timeout).then_some(index)
+        (index > 0 && self.is_there(now, config)).then_some(index)
     }
 
     /// Returns the send time of the first heartbeat since the peer was last heard from, or `None` if no
@@ -247,9 +251,11 @@ impl Progress {
                 self.catches_up = true;
                 self.replicate(now);
             }
-            // The peer has installed this snapshot, but the leader has meanwhile compacted the entries after
-            // it. Leave snapshot mode, so that `feed` starts to send the newest snapshot.
+            // The peer has installed this snapshot, but the entries after it have left the leader's memory.
+            // Leave snapshot mode, so that `feed` reads them from the disk or sends the newest snapshot.
             Sending::Snapshot(transfer) if self.matched >= transfer.meta.id.last.index => {
+                let meta = transfer.meta.clone();
+                self.continue_after(&meta);
                 self.probe(self.matched + 1);
             }
             Sending::Snapshot(_) => self.next = self.next.max(self.matched + 1),

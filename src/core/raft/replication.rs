@@ -12,7 +12,9 @@ use super::log::Log;
 use super::log_time::ReadTime;
 use super::progress::{Progress, Sending};
 use super::role::State;
+use super::snapshot::is_followed;
 use super::stamp::Report;
+use super::stored_log::StoredLog;
 use super::{
     Action, Actions, Config, Entries, Entry, EntryKind, Fault, LogId, LogIndex, Message, NodeId, ProposalId,
     Raft, Refusal, Round, SnapshotId, SnapshotMeta, Term, quorum,
@@ -94,6 +96,9 @@ impl Raft {
         if self.tend_handover(out) {
             self.tend_own_disk(out);
             self.tend_priorities(out);
+            if self.stored.is_some() {
+                self.end_catch_ups();
+            }
             if self.snapshot.is_some() {
                 self.retry_snapshots(out);
                 self.let_go_of_the_log(out);
@@ -192,7 +197,10 @@ impl Raft {
         // The logs are known to differ at `probed`, so keep the hint below that index, whatever the peer has
         // sent.
         let hint = LogId::new(hint.term, hint.index.min(probed.saturating_sub(1)));
-        let agreement = self.log.agreement(hint);
+        let mut agreement = self.log.agreement(hint);
+        if let Some(stored) = self.stored.filter(|_| probed <= base) {
+            agreement = peer.step_back(probed, agreement, stored);
+        }
         match &peer.sending {
             Sending::Probe { .. } | Sending::Replicate(_) => peer.probe(agreement + 1),
             // Abandon the snapshot only if the possible match point is still in the leader's log, so that
@@ -258,6 +266,8 @@ impl Raft {
             log: &mut self.log,
             snapshot: self.snapshot.as_ref(),
             unreadable: self.unreadable,
+            stored: &self.stored,
+            persisted: self.writes.persisted(),
             config: &self.config,
         };
         let mut waits = false;
@@ -274,35 +284,56 @@ impl Raft {
 
 /// The parts of the leader's state that are needed to send to peers. Borrowing them separately allows the
 /// peers' `Progress` to be modified at the same time.
-struct Source<'a> {
+pub(super) struct Source<'a> {
     /// Whether to send the commit index in a separate heartbeat to peers that have no appends in flight.
     tells: bool,
-    term: Term,
-    commit: LogIndex,
-    now: Micros,
-    log: &'a mut Log,
-    snapshot: Option<&'a SnapshotMeta>,
+    pub(super) term: Term,
+    pub(super) commit: LogIndex,
+    /// The last index that is durable on the leader's own disk.
+    pub(super) persisted: LogIndex,
+    pub(super) now: Micros,
+    pub(super) log: &'a mut Log,
+    stored: &'a Option<StoredLog>,
+    pub(super) snapshot: Option<&'a SnapshotMeta>,
     /// The id of the latest snapshot, if its file is missing or damaged.
     unreadable: Option<SnapshotId>,
-    config: &'a Config,
+    pub(super) config: &'a Config,
 }
 
 impl Source<'_> {
     fn feed(&mut self, to: NodeId, peer: &mut Progress, out: &mut Actions) {
-        if !matches!(peer.sending, Sending::Snapshot(_)) && peer.next <= self.log.base().index {
-            // The next entry that this peer needs has been compacted, so send a snapshot (§7). If the entries
-            // just after the latest snapshot are not in memory either, wait for the new snapshot that is being
-            // taken.
-            let Some(meta) = self.snapshot.filter(|s| s.id.last.index >= self.log.base().index) else {
-                return;
-            };
-            peer.snapshot(meta.clone(), self.now, self.config);
+        if peer.next <= self.log.base().index && !self.feed_lagging(to, peer, out) {
+            return;
         }
         match peer.sending {
             Sending::Probe { .. } => self.feed_probe(to, peer, out),
             Sending::Replicate(_) => self.feed_window(to, peer, out),
             Sending::Snapshot(_) => self.feed_snapshot(to, peer, out),
         }
+    }
+
+    /// Serves a peer whose next entry has left memory, either from the disk or by starting to send a snapshot
+    /// (§7). Returns whether the peer can go on with the snapshot or with the entries in memory.
+    #[cold]
+    fn feed_lagging(&mut self, to: NodeId, peer: &mut Progress, out: &mut Actions) -> bool {
+        if matches!(peer.sending, Sending::Snapshot(_)) {
+            return true;
+        }
+        let base = self.log.base().index;
+        if let Some(stored) = self.stored {
+            if !peer.is_there(self.now, self.config) && !planted!("absent-follower-is-given-a-snapshot") {
+                return false;
+            }
+            if stored.serves(peer, self.snapshot) {
+                self.feed_from_disk(to, peer, out);
+                return peer.next > base;
+            }
+        }
+        // If the entries just after the latest snapshot are gone too, wait for the new snapshot that is being
+        // taken.
+        let Some(meta) = self.snapshot.filter(|it| is_followed(it, base, *self.stored)) else { return false };
+        peer.snapshot(meta.clone(), self.now, self.config);
+        true
     }
 
     fn feed_probe(&mut self, to: NodeId, peer: &mut Progress, out: &mut Actions) {

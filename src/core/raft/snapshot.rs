@@ -17,6 +17,7 @@ use alloc::boxed::Box;
 
 use super::progress::{Progress, Sending};
 use super::role::{Incoming, State};
+use super::stored_log::StoredLog;
 use super::{
     Action, Actions, Discarded, Entries, Fault, LogId, LogIndex, Message, NodeId, Raft, SnapshotId,
     SnapshotMeta, SnapshotPoint, SnapshotProgress, SnapshotSwitch,
@@ -123,9 +124,9 @@ impl Raft {
 
     /// Returns how many bytes of entries up to index `last` must stay in memory for peers that are receiving a
     /// snapshot or catching up after it. A peer is ignored if it needs more than both the size of `snapshot`
-    /// and `max_uncommitted_bytes`.
+    /// and `max_uncommitted_bytes`. Nothing must stay if the entries can be read from the disk.
     fn kept_for_peers(&self, snapshot: &SnapshotMeta, last: LogIndex) -> usize {
-        let State::Leader(lead) = &self.state else { return 0 };
+        let (State::Leader(lead), None) = (&self.state, self.stored) else { return 0 };
         let len = usize::try_from(snapshot.len).unwrap_or(usize::MAX);
         let most = len.max(self.config.max_uncommitted_bytes);
         let base = self.log.base().index;
@@ -139,9 +140,10 @@ impl Raft {
     /// Frees memory by dropping durable entries up to `applied`, while keeping at least the last `keep` bytes
     /// of the log. A leader keeps more for followers that are slow or catching up.
     ///
-    /// The dropped entries stay on disk until a snapshot covers them. A follower that needs them gets a
-    /// snapshot that is [taken for it](Self::is_snapshot_awaited). Returns the dropped entries if there are too
-    /// many to free within the step.
+    /// The dropped entries stay on disk until a snapshot covers them. A follower that needs them gets them
+    /// [from there](Self::set_stored_log), or else gets a snapshot that is [taken for
+    /// it](Self::is_snapshot_awaited). Returns the dropped entries if there are too many to free within the
+    /// step.
     #[doc(hidden)]
     pub fn shorten_log(&mut self, applied: LogIndex, keep: usize) -> Option<Discarded> {
         let held = self.log.bytes();
@@ -177,12 +179,12 @@ impl Raft {
 
     /// Returns whether the leader has heard from `peer` within the last election timeout.
     fn is_there(&self, peer: &Progress) -> bool {
-        self.now.mono.saturating_sub(peer.contact) <= self.config.election_timeout
+        peer.is_there(self.now.mono, &self.config)
     }
 
     /// Returns whether a follower is waiting for a new snapshot to be taken. This happens when the follower
-    /// needs entries that were dropped from memory, and the latest snapshot is too old to cover all dropped
-    /// entries.
+    /// needs entries that are neither in memory nor readable from the disk, and the latest snapshot is too old
+    /// to cover all of them.
     #[inline]
     pub(crate) fn is_snapshot_awaited(&self) -> bool {
         let base = self.log.base().index;
@@ -192,8 +194,13 @@ impl Raft {
     #[inline(never)]
     fn has_follower_before(&self, base: LogIndex) -> bool {
         let State::Leader(lead) = &self.state else { return false };
+        let newest = self.snapshot.as_ref();
         let waits = |peer: &Progress| {
-            peer.next <= base && !matches!(peer.sending, Sending::Snapshot(_)) && self.is_there(peer)
+            peer.next <= base
+                && !matches!(peer.sending, Sending::Snapshot(_))
+                && self.is_there(peer)
+                && !self.stored.is_some_and(|stored| stored.serves(peer, newest))
+                && !newest.is_some_and(|it| is_followed(it, base, self.stored))
         };
         lead.peers.iter().any(|(_, peer)| waits(peer))
     }
@@ -203,7 +210,7 @@ impl Raft {
     pub(super) fn let_go_of_the_log(&mut self, out: &mut Actions) {
         let Some(meta) = &self.snapshot else { return };
         let (base, last, least) = (self.log.base().index, meta.id.last.index, self.config.trailing_bytes);
-        if let State::Leader(lead) = &mut self.state {
+        if let (State::Leader(lead), None) = (&mut self.state, self.stored) {
             lead.peers.iter_mut().for_each(|(_, peer)| peer.catches_up &= peer.matched < last);
         }
         if base == last || self.log.bytes_between(base + 1, last) <= least || self.kept_bytes(meta) > least {
@@ -259,7 +266,7 @@ impl Raft {
     /// Each retry also sends an empty append at the snapshot's position. If the peer has installed the snapshot
     /// but its reply was lost, the peer accepts that append, which ends the transfer.
     pub(super) fn retry_snapshots(&mut self, out: &mut Actions) {
-        let now = self.now.mono;
+        let (now, base) = (self.now.mono, self.log.base().index);
         let State::Leader(lead) = &mut self.state else { return };
         for (to, peer) in lead.peers.iter_mut() {
             let silent = now.saturating_sub(peer.contact) > self.config.election_timeout;
@@ -269,8 +276,11 @@ impl Raft {
                 continue;
             }
             // Switch a stalled transfer to the newest snapshot. The embedder may have deleted the older file
-            // while the peer was disconnected.
-            if transfer.may_give_way()
+            // while the peer was disconnected, or the entries that follow that snapshot.
+            let is_in_vain = self.stored.is_some()
+                && transfer.written < transfer.meta.len
+                && !is_followed(&transfer.meta, base, self.stored);
+            if (transfer.may_give_way() || is_in_vain)
                 && let Some(newest) = self.snapshot.as_ref().filter(|newest| newest.id != transfer.meta.id)
             {
                 transfer.give_way(newest.clone());
@@ -502,6 +512,12 @@ impl Raft {
             self.send(leader, Message::SnapshotReply { term: self.hard.term, snapshot, progress }, out);
         }
     }
+}
+
+/// Returns whether a leader can send the entries that follow `snapshot`, from its disk or from its memory, which
+/// starts after the index `base`.
+pub(super) fn is_followed(snapshot: &SnapshotMeta, base: LogIndex, stored: Option<StoredLog>) -> bool {
+    snapshot.id.last.index >= base || stored.is_some_and(|stored| stored.follows(snapshot))
 }
 
 /// Frees the removed entries, or hands them to the embedder if there are too many to free within the step.

@@ -1,6 +1,7 @@
 //! What an embedder can read from a [`Raft`] between two steps: its status, its log and its configuration.
 
 use super::peers::Peers;
+use super::progress::Sending;
 use super::role::State;
 use super::{
     Configuration, DiskId, Entry, EntryKind, LogId, LogIndex, NodeId, Raft, Role, SnapshotId, Stamp, Term,
@@ -97,9 +98,10 @@ impl Raft {
         self.log.between(from, to)
     }
 
-    /// Returns the timestamps of the entry at `at`, if the log in memory has an entry with that index and term.
+    /// Returns the timestamps of the entry at `at`, if the log in memory has an entry with that index and term,
+    /// or if a follower has begun to take entries from the disk there.
     pub(crate) fn stamp_of(&self, at: LogId) -> Option<Stamp> {
-        self.log.stamp(at.index).filter(|_| self.log.holds(at))
+        self.log.stamp(at.index).filter(|_| self.log.holds(at)).or_else(|| self.anchor_stamp(at))
     }
 
     /// Returns the encoded size, in bytes, of the entries that are not yet durable on this node. The node stops
@@ -140,6 +142,13 @@ impl Raft {
             State::Follower | State::PreCandidate(_) | State::Candidate(_) => None,
         };
         peers.into_iter().flat_map(Peers::iter).map(|(id, peer)| (id, peer.matched))
+    }
+
+    /// Returns how many percent of a snapshot the peer `id` has written, if this leader is sending it a snapshot.
+    pub(crate) fn snapshot_percent(&self, id: NodeId) -> Option<u64> {
+        let State::Leader(lead) = &self.state else { return None };
+        let Sending::Snapshot(transfer) = &lead.peers.get(id)?.sending else { return None };
+        transfer.written.saturating_mul(100).checked_div(transfer.meta.len)
     }
 
     /// Returns the peers that have left a heartbeat unanswered for at least an election timeout. The iterator

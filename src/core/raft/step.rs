@@ -28,6 +28,7 @@ impl Raft {
             Event::SnapshotFailed { snapshot } => self.on_snapshot_failed(*snapshot, out),
             Event::SnapshotLost { snapshot } => self.on_snapshot_lost(*snapshot),
             Event::SnapshotUnreadable { snapshot } => self.on_snapshot_unreadable(*snapshot),
+            Event::EntriesRead { to, from, entries } => self.on_entries_read(*to, *from, mem::take(entries)),
 
             Event::Propose { proposal, data } => match &self.state {
                 Leader(_) => self.on_propose(*proposal, mem::take(data), out),

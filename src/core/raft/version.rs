@@ -138,6 +138,13 @@ impl Version {
         self.cluster >= 7
     }
 
+    /// Returns whether a leader replaces a member that has lost its data and asks for that (from version 8). An
+    /// older leader would not cancel the repair when an operator removes the member.
+    #[doc(hidden)]
+    pub const fn has_repair(self) -> bool {
+        self.cluster >= 8
+    }
+
     /// Returns whether the replicated catalog stores the leadership priorities of members (from version 6).
     #[doc(hidden)]
     pub const fn has_priorities(self) -> bool {

@@ -11,8 +11,8 @@ use super::event::Tag;
 use super::snapshot::{ReplicaRestorer, ReplicaView, Restored};
 use super::{LongScript, Outcome, StateMachine, Task, View};
 use crate::raft::{
-    ClockCorrection, Discarded, DiskTrouble, Fault, Message, NodeId, Persist, RoleChange, SnapshotId,
-    SnapshotMeta, SnapshotPoint, Term,
+    ClockCorrection, Discarded, DiskTrouble, Fault, LogIndex, Message, NodeId, Persist, RoleChange,
+    SnapshotId, SnapshotMeta, SnapshotPoint, Term,
 };
 use crate::time::Micros;
 
@@ -75,6 +75,18 @@ pub enum Action<S: StateMachine> {
         offset: u64,
         /// The length of the chunk, in bytes.
         len: u64,
+    },
+    /// Read committed entries from the durable log, then step `Event::EntriesRead`. Emitted only if the driver
+    /// has called [`Replica::set_stored_log`](super::Replica::set_stored_log).
+    ReadEntries {
+        /// The follower that needs the entries.
+        to: NodeId,
+        /// The index of the first entry to read.
+        from: LogIndex,
+        /// The highest index that the result may contain.
+        last: LogIndex,
+        /// A guideline for the encoded size of the result, in bytes.
+        max_bytes: usize,
     },
     /// A peer could not use this node's snapshot. Verify the file. If it is damaged, step
     /// `Event::SnapshotUnreadable`.

@@ -6,7 +6,7 @@
 
 use alloc::collections::VecDeque;
 
-use crate::raft::Entries;
+use crate::raft::{Entries, LogIndex};
 
 /// The committed entries that are not yet applied, in log order. They are stored in *runs*: the batches in
 /// which the Raft core handed them out.
@@ -69,6 +69,18 @@ impl Backlog {
             self.runs.pop_front();
             self.taken = 0;
         }
+    }
+
+    /// Drops the entries up to `index`, because a snapshot has replaced them. Returns `false`, and drops nothing,
+    /// if the entry at `index` has not arrived yet.
+    pub(super) fn skip_through(&mut self, index: LogIndex) -> bool {
+        if self.runs.back().and_then(Entries::last_id).is_none_or(|last| last.index < index) {
+            return false;
+        }
+        while self.runs.front().and_then(|run| run.get(self.taken)).is_some_and(|it| it.id.index <= index) {
+            self.take_one();
+        }
+        true
     }
 
     /// Drops all entries, because a newer snapshot has replaced them.

@@ -28,7 +28,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::session::Limits;
 use super::{MAX_NONCE, Origin, Request, SessionId, Signed, StateMachine, Wrapped};
-use crate::raft::{Entries, Entry, EntryKind, LogId, PACKED_HEADER, Packed};
+use crate::raft::{Entry, EntryKind, LogId, PACKED_HEADER, Packed};
 
 const WRITE: u8 = 1;
 const ONCE: u8 = 2;
@@ -320,11 +320,11 @@ pub(super) fn owner_of(data: &[u8]) -> Option<u128> {
 }
 
 /// Returns the id of the last entry in `entries` that is a catalog amendment.
-pub(crate) fn last_amendment(entries: &Entries) -> Option<LogId> {
+pub(crate) fn last_amendment<'a>(entries: impl Iterator<Item = &'a Entry>) -> Option<LogId> {
     let amends = |entry: &Entry| {
         entry.kind == EntryKind::Command && without_origin(&entry.data).first() == Some(&AMEND)
     };
-    entries.iter().fold(None, |last, entry| if amends(entry) { Some(entry.id) } else { last })
+    entries.fold(None, |last, entry| if amends(entry) { Some(entry.id) } else { last })
 }
 
 /// Returns a copy of a write to pass to the replica, while the node keeps `request` in case it must be sent

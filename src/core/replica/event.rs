@@ -4,7 +4,7 @@ use alloc::boxed::Box;
 
 use super::snapshot::Restored;
 use super::{Request, ScriptDone, StateMachine, TaskDone};
-use crate::raft::{Message, NodeId, PersistId, SnapshotId, SnapshotMeta};
+use crate::raft::{Entries, LogIndex, Message, NodeId, PersistId, SnapshotId, SnapshotMeta};
 use crate::time::Micros;
 
 /// An id that the driver chooses for a request, and that comes back with the reply. A tag must never be reused.
@@ -86,6 +86,15 @@ pub enum Event<S: StateMachine> {
         snapshot: SnapshotId,
         /// The file offset up to which all bytes have been written.
         written: u64,
+    },
+    /// The result of an `Action::ReadEntries`.
+    EntriesRead {
+        /// The follower for which the entries were read.
+        to: NodeId,
+        /// The first index that the action asked for.
+        from: LogIndex,
+        /// The consecutive entries from that index on, or no entries if they cannot be read.
+        entries: Entries,
     },
     /// The connection to a member broke.
     Unreachable {

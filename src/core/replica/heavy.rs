@@ -36,6 +36,9 @@ use crate::time::Micros;
 const MOST_UNSAVED: Micros = 10_000_000;
 const SAVED_PER_MICROSECOND: u64 = 50;
 
+/// The task number of a loan from which the state never returns. Real tasks are numbered from 1.
+const NO_TASK: u64 = 0;
+
 /// A replica's bookkeeping for background tasks, and for the stalls that they cause.
 #[derive(Debug)]
 pub(super) struct Heavy<S> {
@@ -119,7 +122,11 @@ impl<S: StateMachine> Replica<S> {
     /// If a background task holds the state, returns the name of its command (if known) and the time at which
     /// the task started.
     pub(crate) fn busy_with(&self) -> Option<(Option<Bytes>, Micros)> {
-        self.heavy.loan.as_ref().map(|loan| (S::words(&loan.command).into_iter().next(), loan.since))
+        self.heavy
+            .loan
+            .as_ref()
+            .filter(|loan| loan.task != NO_TASK)
+            .map(|loan| (S::words(&loan.command).into_iter().next(), loan.since))
     }
 
     /// Lends the state to a new background task that applies `entry`, the next entry of the log.
@@ -158,6 +165,15 @@ impl<S: StateMachine> Replica<S> {
         mem::replace(&mut self.machine, stand_in)
     }
 
+    /// Takes the state away until a snapshot replaces it, and returns everything that held the old data. If a
+    /// task has borrowed the state, that task's result will be discarded.
+    pub(super) fn lend_for_good(&mut self) -> impl Send + use<S> {
+        let done = self.heavy.loan.as_mut().and_then(|loan| loan.done.take());
+        let machine = self.lend(Bytes::new(), 0);
+        self.heavy.loan.iter_mut().for_each(|loan| loan.task = NO_TASK);
+        (done, machine.into_restored())
+    }
+
     fn start(&mut self, machine: Machine<S>, input: Input, out: &mut Actions<S>) -> u64 {
         self.heavy.last_task += 1;
         out.push(Action::RunTask(Box::new(Task { number: self.heavy.last_task, machine, input })));
@@ -185,6 +201,7 @@ impl<S: StateMachine> Replica<S> {
     /// restart slow.
     #[cold]
     pub(super) fn end_loan(&mut self, out: &mut Actions<S>) -> Result<(), Fault> {
+        self.adopt_overtaken(out)?;
         let loan = self.heavy.loan.take_if(|loan| loan.done.is_some());
         let Some((work, since, done)) = loan.and_then(|loan| Some((loan.work, loan.since, loan.done?)))
         else {

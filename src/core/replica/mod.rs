@@ -64,6 +64,7 @@
 //! | `lag.rs` | holds writes back behind slow entries, so that their TTLs start on time |
 //! | `snapshot.rs` | the snapshot format |
 //! | `policy.rs` | decides when to save a snapshot |
+//! | `compaction.rs` | saves snapshots, and switches to a leader's snapshot |
 //! | `replay.rs` | applies a log without a Raft core |
 //! | `testing.rs` | `Tape`, a small state machine for tests |
 //! | `tests/` | tests of whole replicas |
@@ -73,6 +74,7 @@ mod apply;
 mod backlog;
 mod blocked;
 mod catalog;
+mod compaction;
 mod config;
 mod envelope;
 mod event;
@@ -244,6 +246,8 @@ pub struct Replica<S: StateMachine> {
     /// States restored from received snapshots. Each is kept until the core decides to switch to it or to drop
     /// it.
     aside: BTreeMap<SnapshotId, Box<Restored<S>>>,
+    /// The snapshot that is being loaded, if the state was dropped to make room for it.
+    successor: Option<compaction::Successor>,
     /// The leader of the current term, if known.
     leader: Option<NodeId>,
     /// The catalog version (the entry that last changed it) whose member priorities were passed to the core.
@@ -253,7 +257,6 @@ pub struct Replica<S: StateMachine> {
     phase: Phase,
     disk_room: bool,
     snapshot_asked: bool,
-    is_snapshot_unreadable: bool,
     /// Whether the driver has opted in to streamed replies ([`Action::LongReply`]).
     replies_in_chunks: bool,
     tick: Tick,
@@ -402,12 +405,12 @@ impl<S: StateMachine> Replica<S> {
             evictions: eviction::Evictions::default(),
             switches: 0,
             aside: BTreeMap::new(),
+            successor: None,
             leader: None,
             priorities_of: LogId::ZERO,
             phase: Phase::Running,
             disk_room: true,
             snapshot_asked: false,
-            is_snapshot_unreadable: false,
             replies_in_chunks: false,
             tick: Tick::default(),
             wall: now.wall,
@@ -462,7 +465,8 @@ impl<S: StateMachine> Replica<S> {
     /// space](Self::set_free_disk_bytes) and the state is at least a quarter as large as the log.
     ///
     /// Memory holds at most the limit of that log, and up to 192 MiB more while a follower is slow. If a
-    /// follower needs older entries, the leader takes a new snapshot and sends that instead.
+    /// follower needs older entries, the leader [reads them from the disk](Self::set_stored_log), or else takes
+    /// a new snapshot and sends that instead.
     pub fn measure_log_by_restart(&mut self, entry_cost: u64) {
         self.policy.measure_by_restart(entry_cost);
     }

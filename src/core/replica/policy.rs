@@ -9,6 +9,7 @@
 //! (`is_behind`), and how much of the log stays in memory (`held_bytes`).
 
 use crate::budget::{self, MemoryBudget, Pressure};
+use crate::time::Micros;
 
 /// The status of snapshot saving on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -25,6 +26,9 @@ const LONG_ENTRY_SPEEDUP: u64 = 8;
 /// The size ratio that triggers a snapshot even if a restart would be quick. It applies when the log has become
 /// this many times as large as the state, and when the state has shrunk by this factor.
 const DISPROPORTION: u64 = 4;
+
+/// The number of times that the pause after a failed snapshot doubles. The longest pause is 256 election timeouts.
+const MAX_DOUBLINGS: u32 = 8;
 
 /// Decides when a snapshot is due. Log sizes are the encoded bytes of applied entries.
 #[derive(Debug)]
@@ -47,6 +51,9 @@ pub(super) struct SnapshotPolicy {
     /// The value that `grown.bytes` must reach before a failed snapshot is retried, or 0 if the last attempt
     /// did not fail. This backoff keeps a full disk from being retried at once.
     retry_at: u64,
+    /// The number of attempts in a row that have failed, and the time before which no further attempt is made
+    /// for a follower or for a damaged file. Such a snapshot cannot wait for the log to grow.
+    failures: (u32, Micros),
     saving: Saving,
     pub(super) memory_budget: MemoryBudget,
 }
@@ -92,6 +99,7 @@ impl SnapshotPolicy {
             peak: 0,
             grown,
             retry_at: 0,
+            failures: (0, 0),
             memory_budget: MemoryBudget::default(),
             saving,
         }
@@ -215,7 +223,7 @@ impl SnapshotPolicy {
         if let Saving::Since(covered) = self.saving {
             self.grown = self.grown.without(covered);
             self.last_len = len;
-            self.retry_at = 0;
+            (self.retry_at, self.failures) = (0, (0, 0));
         }
         self.saving = Saving::None;
     }
@@ -228,6 +236,19 @@ impl SnapshotPolicy {
             self.retry_at = self.grown.bytes.saturating_add(pause.max(1));
         }
         self.saving = Saving::None;
+    }
+
+    /// Starts a pause at `now`, after a failed attempt. The first pause lasts `first`, and each further failure
+    /// doubles it.
+    pub(super) fn pause(&mut self, now: Micros, first: Micros) {
+        let (count, _) = self.failures;
+        let pause = first.saturating_mul(1 << count.min(MAX_DOUBLINGS));
+        self.failures = (count.saturating_add(1), now.saturating_add(pause));
+    }
+
+    /// Returns whether the pause after a failed attempt still lasts at `now`.
+    pub(super) fn pauses_at(&self, now: Micros) -> bool {
+        now < self.failures.1 && !planted!("failed-snapshot-is-repeated-at-once")
     }
 
     /// Records that a leader's snapshot of `len` bytes has replaced the state. A local snapshot that is still

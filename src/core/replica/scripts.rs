@@ -207,6 +207,11 @@ fn counted(request: &Request, config: &raft::Config) -> usize {
 }
 
 impl<S: StateMachine> Replica<S> {
+    /// Removes the interpreter for scripts, so that it can be given to another replica.
+    pub(crate) fn take_runner(&mut self) -> Option<Box<dyn Runner<S>>> {
+        self.scripts.runner.take()
+    }
+
     /// Installs `runner` as the interpreter for scripts. Without a runner, a script is treated like any other
     /// command.
     pub fn run_scripts(&mut self, runner: Box<dyn Runner<S>>) {

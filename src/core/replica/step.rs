@@ -20,11 +20,10 @@ use super::envelope::{Envelope, sender_len, wrap_in_place};
 use super::pending::Waiter;
 use super::session::Limits;
 use super::{
-    Action, Actions, Event, Garbage, Outcome, Phase, Refused, Replica, ReplicaRestorer, Request, Restored,
+    Action, Actions, Event, Garbage, Outcome, Phase, Refused, Replica, ReplicaRestorer, Request,
     StateMachine, Wrapped,
 };
-use crate::raft::{self, Fault, Refusal, SnapshotId, SnapshotMeta, TransferFailed};
-use crate::replica::apply::Machine;
+use crate::raft::{self, Fault, Refusal, TransferFailed};
 use crate::time::{Micros, Now};
 
 impl<S: StateMachine> Replica<S> {
@@ -168,16 +167,18 @@ impl<S: StateMachine> Replica<S> {
                 self.policy.saved(snapshot.len);
                 self.notify_core(raft::Event::Snapshotted { snapshot });
             }
-            Event::SnapshotNotSaved => self.policy.not_saved(),
+            Event::SnapshotNotSaved => self.snapshot_not_saved(),
             Event::SnapshotInstalled { snapshot, restored } => self.installed(snapshot, restored, out),
             Event::SnapshotFailed { snapshot } => self.notify_core(raft::Event::SnapshotFailed { snapshot }),
             Event::SnapshotLost { snapshot } => self.notify_core(raft::Event::SnapshotLost { snapshot }),
             Event::SnapshotUnreadable { snapshot } => {
-                self.is_snapshot_unreadable = true;
                 self.notify_core(raft::Event::SnapshotUnreadable { snapshot });
             }
             Event::SnapshotChunkWritten { snapshot, written } => {
                 self.notify_core(raft::Event::SnapshotChunkWritten { snapshot, written });
+            }
+            Event::EntriesRead { to, from, entries } => {
+                self.notify_core(raft::Event::EntriesRead { to, from, entries });
             }
             Event::Unreachable { peer } => self.notify_core(raft::Event::Unreachable { peer }),
             Event::Restarted { peer } => self.notify_core(raft::Event::Restarted { peer }),
@@ -198,7 +199,7 @@ impl<S: StateMachine> Replica<S> {
 
     /// Queues an event for the Raft core, and closes the open ReadIndex round. The event may advance the commit
     /// index, so reads that arrive after it need a new round.
-    fn notify_core(&mut self, event: raft::Event) {
+    pub(super) fn notify_core(&mut self, event: raft::Event) {
         if self.phase != Phase::Halted {
             self.round = None;
             self.inbox.push(event);
@@ -338,25 +339,6 @@ impl<S: StateMachine> Replica<S> {
         Ok(())
     }
 
-    /// Handles a received snapshot whose state the driver has loaded. The state is kept aside until the Raft
-    /// core decides whether to switch to it, because the log may have overtaken the snapshot meanwhile.
-    #[cold]
-    fn installed(&mut self, snapshot: SnapshotId, restored: Box<Restored<S>>, out: &mut Actions<S>) {
-        if self.phase == Phase::Halted {
-            out.push(Action::Discard(Garbage::State(restored)));
-        } else if restored.applied != snapshot.last {
-            // The restored state ends at a different entry than the snapshot's id says, so the snapshot is
-            // unusable.
-            out.push(Action::Discard(Garbage::State(restored)));
-            self.notify_core(raft::Event::SnapshotFailed { snapshot });
-        } else {
-            if let Some(older) = self.aside.insert(snapshot, restored) {
-                out.push(Action::Discard(Garbage::State(older)));
-            }
-            self.notify_core(raft::Event::SnapshotInstalled { snapshot });
-        }
-    }
-
     /// Proposes the queued and blocked writes that can proceed, steps the Raft core with the whole inbox, and
     /// handles the core's actions. Returns the first fault, if any.
     ///
@@ -444,6 +426,9 @@ impl<S: StateMachine> Replica<S> {
             raft::Action::SendSnapshotChunk { to, term, snapshot, offset, len } => {
                 out.push(Action::SendSnapshotChunk { to, term, snapshot, offset, len });
             }
+            raft::Action::ReadEntries { to, from, last, max_bytes } => {
+                out.push(Action::ReadEntries { to, from, last, max_bytes });
+            }
             raft::Action::CheckSnapshot { refused_by, snapshot } => {
                 out.push(Action::CheckSnapshot { refused_by, snapshot });
             }
@@ -454,12 +439,7 @@ impl<S: StateMachine> Replica<S> {
                 out.push(Action::InstallSnapshot { snapshot, restorer: Box::new(ReplicaRestorer::new()) });
             }
             raft::Action::SwitchSnapshot { snapshot } => self.switch(&snapshot, out)?,
-            raft::Action::DropSnapshot { snapshot } => {
-                if let Some(restored) = self.aside.remove(&snapshot) {
-                    out.push(Action::Discard(Garbage::State(restored)));
-                }
-                out.push(Action::DropSnapshot { snapshot });
-            }
+            raft::Action::DropSnapshot { snapshot } => self.drop_snapshot(snapshot, out),
             raft::Action::Discard(entries) => out.push(Action::Discard(Garbage::Entries(entries))),
             raft::Action::RoleChanged(change) => {
                 self.leader = change.leader;
@@ -474,81 +454,10 @@ impl<S: StateMachine> Replica<S> {
         Ok(())
     }
 
-    /// Replaces the whole replicated state with a snapshot received from the leader, which `installed` has kept
-    /// aside.
-    ///
-    /// The snapshot is newer than the backlog and than any running task, so both are discarded. Writes whose
-    /// index the snapshot covers end as undetermined, because a snapshot does not show whether their entries
-    /// were committed or replaced.
-    fn switch(&mut self, snapshot: &SnapshotMeta, out: &mut Actions<S>) -> Result<(), Fault> {
-        let restored = self.aside.remove(&snapshot.id);
-        let restored = restored.ok_or(Fault::Invariant("a snapshot to switch to was never loaded"))?;
-        self.retired = self.usage();
-        self.write_off_loan(out);
-        let old = core::mem::replace(&mut self.machine, Machine::restored(*restored));
-        self.machine.listen(old.has_subscribers);
-        self.switches += 1;
-        out.push(Action::Discard(Garbage::State(Box::new(old.into_restored()))));
-        self.settle_offset();
-        self.backlog.clear();
-        self.policy.switched(snapshot.len);
-        while let Some(tag) = self.pending.passed(snapshot.id.last.index) {
-            if planted!("passed-write-is-refused") {
-                self.replies.ended(tag, Outcome::Refused(Refused::NoLeader));
-                continue;
-            }
-            self.replies.ended(tag, Outcome::Undetermined);
-        }
-        self.end_earlier_terms();
-        self.answer_reads(out);
-        Ok(())
-    }
-
     /// Passes the data that this step's commands have removed to the driver, which frees it in the background.
     fn discard_leftovers(&mut self, out: &mut Actions<S>) {
         if let Some(leftovers) = self.machine.state.take_garbage() {
             out.push(Action::Discard(Garbage::Leftovers(leftovers)));
-        }
-    }
-
-    /// Drops old applied entries from memory, down to the amount that the snapshot policy wants to keep. The
-    /// entries stay on disk.
-    fn shorten_log(&mut self, out: &mut Actions<S>) {
-        if let Some(keep) = self.policy.held_bytes(self.raft.is_snapshot_awaited())
-            && let Some(gone) = self.raft.shorten_log(self.machine.applied.index, keep)
-        {
-            out.push(Action::Discard(Garbage::Entries(gone)));
-        }
-    }
-
-    /// Emits `Action::SaveSnapshot` with a view of the current state if a snapshot is needed. That is the case
-    /// if a snapshot was requested or is due, if the last snapshot is unreadable, or if a follower is waiting
-    /// for a new snapshot.
-    fn take_snapshot(&mut self, out: &mut Actions<S>) {
-        if self.is_state_lent() && !planted!("snapshot-of-a-lent-state") {
-            return;
-        }
-        if self.policy.follows_size() {
-            self.policy.set_size(self.machine.state.usage().bytes);
-        }
-        let asked = core::mem::take(&mut self.snapshot_asked) && self.policy.could_take();
-        // After a restart, finish applying the recovered log before an automatic snapshot. Clients are waiting
-        // for the node, and an open view would slow every write down with copy-on-write.
-        let is_due = self.policy.is_due() && self.machine.applied.index >= self.recovered_commit;
-        // Replace an unreadable snapshot even if no entry has been applied since it was taken.
-        let renews = mem::take(&mut self.is_snapshot_unreadable)
-            && self.raft.needs_snapshot()
-            && self.policy.is_free();
-        let is_awaited = self.raft.is_snapshot_awaited() && self.policy.is_free();
-        if !(asked || is_due || renews || is_awaited) || self.phase != Phase::Running {
-            return;
-        }
-        if let Some(point) = self.raft.snapshot_point(self.machine.applied.index) {
-            self.policy.set_size(self.machine.state.usage().bytes);
-            self.policy.taken();
-            self.heavy.unsaved = 0;
-            let (point, view) = (Box::new(point), Box::new(self.machine.view()));
-            out.push(Action::SaveSnapshot { point, view });
         }
     }
 

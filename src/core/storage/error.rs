@@ -1,6 +1,7 @@
 //! The errors of opening a data directory and of loading a snapshot. Where an operator can fix the problem, the
 //! message says how.
 
+use alloc::string::{String, ToString};
 use core::fmt;
 
 use super::block::Owner;
@@ -112,6 +113,32 @@ pub enum OpenError {
 }
 
 impl OpenError {
+    /// Returns whether this error proves that the disk has lost data. The other errors point to a mistake or a
+    /// bug, or may go away.
+    pub(crate) const fn is_loss(&self) -> bool {
+        match self {
+            Self::IdentityLost
+            | Self::VoteLost
+            | Self::SyncedRecordLost { .. }
+            | Self::SegmentShortened { .. }
+            | Self::Gap { .. }
+            | Self::SnapshotLost { .. } => true,
+            Self::Disk(_)
+            | Self::WrongNode { .. }
+            | Self::WrongDisk { .. }
+            | Self::WrongCluster { .. }
+            | Self::Version { .. }
+            | Self::Unformed
+            | Self::Malformed { .. }
+            | Self::Unfinished => false,
+        }
+    }
+
+    /// Returns this error's message without the advice to replace the node by hand.
+    pub(crate) fn finding(&self) -> String {
+        self.to_string().trim_end_matches(CURE).trim_end_matches("; ").into()
+    }
+
     /// Checks that the owner ids `found` in `file` match those of this data directory (disk fault 18 in
     /// `storage_rows`).
     pub(super) fn check_owner(file: FileName, expected: &Owner, found: &Owner) -> Result<(), Self> {
@@ -130,7 +157,7 @@ impl OpenError {
 
 /// The advice that is appended to the errors that mean that the disk has lost fsynced data.
 const CURE: &str = "this disk lost synced data: remove this node from the cluster and add it again with an empty \
-                    data directory";
+                    data directory, or keep the directory for 'quorate recover' if no majority is left";
 
 impl fmt::Display for OpenError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -217,6 +244,20 @@ pub enum LoadError {
     Restore(RestoreError),
     /// `take` was called before the job was done, which is a bug in the caller.
     Unfinished,
+}
+
+impl LoadError {
+    /// The description of an intact snapshot that was copied from another cluster.
+    pub(super) const FOREIGN: &str = "it belongs to another cluster";
+
+    /// Returns whether this error proves that the disk has lost data. See [`OpenError::is_loss`].
+    pub(crate) fn is_loss(&self) -> bool {
+        match self {
+            Self::Corrupt { what, .. } => *what != Self::FOREIGN,
+            Self::Disk(error) => matches!(error, DiskError::NotFound(_)),
+            Self::Version { .. } | Self::Restore(_) | Self::Unfinished => false,
+        }
+    }
 }
 
 impl fmt::Display for LoadError {

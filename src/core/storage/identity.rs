@@ -132,6 +132,21 @@ impl Stored {
         }
     }
 
+    /// Returns the disk operations that store this identity in a new file, which atomically takes the place of
+    /// any old file.
+    pub(super) fn create(&self) -> [DiskOp; 6] {
+        let file = FileName::Temporary(0);
+        let [first, second] = self.writes(file);
+        [
+            DiskOp::Create { file },
+            first,
+            second,
+            DiskOp::Sync { file },
+            DiskOp::Rename { from: file, to: FileName::Identity },
+            DiskOp::SyncDirectory,
+        ]
+    }
+
     /// Returns the operations that write both copies to `file`, without an fsync.
     pub(super) fn writes(&self, file: FileName) -> [DiskOp; 2] {
         let block = self.identity.seal(self.generation, self.version);

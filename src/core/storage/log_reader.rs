@@ -327,6 +327,7 @@ impl LogReader {
                 .ok_or_else(|| self.malformed("its snapshot is of a form that this build does not know"))?;
             if !switch.keeps_suffix {
                 self.cut(header.sequence, switch.snapshot.id.last.index);
+                self.segments.spans.clear();
             }
             self.replay.switch(switch);
         }
@@ -345,7 +346,9 @@ impl LogReader {
         self.records += 1;
         self.marked = header.count == 0 && header.switch_len == 0;
         self.prove(header, bytes);
-        self.offset = align(self.offset.saturating_add(bytes.len() as u64));
+        let end = self.offset.saturating_add(bytes.len() as u64);
+        self.segments.spans.add(header, self.offset, end);
+        self.offset = align(end);
         if let Some(current) = self.segments.current_mut() {
             current.used = self.offset;
             if let Some(last) = entries.last_id() {

@@ -18,6 +18,7 @@
 //! | `spare-snapshot` | the previous snapshot's file, which the next snapshot overwrites |
 //! | `incoming-…`, `temporary-…` | incomplete files, which are useless after a crash |
 //! | `cut-…` | what recovery cut off the end of the log, kept for inspection |
+//! | `damaged/…/` | the files of an earlier disk that lost data, until the cluster has taken the node back |
 //!
 //! A [`LogWriter`] turns each [`Persist`](crate::raft::Persist) into one [`DiskBatch`]: first the vote record
 //! and its sync, then one log record (group commit) and its sync. A record consists of a header of 128 bytes
@@ -89,7 +90,9 @@
 //! | formats | `block.rs`, `record.rs`, `snapshot_format.rs` |
 //! | the small files | `identity.rs`, `vote.rs`, `promises.rs` |
 //! | locking out older builds after an upgrade | `raise.rs` |
-//! | writing the log | `writer.rs`, `segments.rs`, `upkeep.rs` |
+//! | writing the log | `writer.rs`, `writer/`, `segments.rs`, `upkeep.rs` |
+//! | reading old entries for a follower | `spans.rs` |
+//! | finding damage in a running node; giving up a directory | `scrub.rs`, `set_aside.rs` |
 //! | initializing a directory | `formation.rs`, `refounding.rs` |
 //! | reading and repairing a directory at startup | `recovery.rs`, `log_reader.rs`, `replay.rs`, `reapply.rs`, `repair.rs` |
 //! | saving, loading and verifying snapshots | `snapshot_save.rs`, `snapshot_load.rs`, `early_load.rs`, `snapshot_check.rs` |
@@ -125,11 +128,14 @@ mod repair;
 mod replay;
 #[doc(hidden)]
 pub mod salvage;
+mod scrub;
 mod segments;
+mod set_aside;
 mod snapshot_check;
 mod snapshot_format;
 mod snapshot_load;
 mod snapshot_save;
+mod spans;
 mod steps;
 #[cfg(any(test, feature = "sim"))]
 pub mod survey;
@@ -153,8 +159,11 @@ pub use raise::RaiseIdentity;
 pub(crate) use reapply::{Reapply, ReapplyError};
 pub use recovery::{Mend, Opened, Recovery};
 pub use refounding::{Refounding, Remains};
+pub(crate) use scrub::{Damage, RewriteIdentity, Scrub};
+pub(crate) use set_aside::SetAside;
 pub use snapshot_check::CheckSnapshot;
 pub use snapshot_load::LoadSnapshot;
 pub use snapshot_save::SaveSnapshot;
+pub(crate) use spans::ReadEntries;
 pub use upkeep::Upkeep;
 pub use writer::LogWriter;

@@ -1,5 +1,5 @@
 //! The interface between the storage and its driver: file names, disk operations, and their results. All files
-//! are in one flat directory, and the library chooses their names.
+//! that a node uses are in one flat directory, and the library chooses their names.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -53,6 +53,17 @@ pub enum FileName {
     },
     /// A file that is being written, and is useless before it is renamed: `temporary-<16 hex>`.
     Temporary(u64),
+    /// The folder that holds the files of a disk which has lost data: `damaged/<cluster 16 hex>-<disk 16 hex>`.
+    ///
+    /// Only a node that [repairs itself](crate::node::Node::repair_itself) uses such a folder, so other drivers
+    /// can ignore it. A driver lists each folder like an empty file. `Create` creates the folder unless it
+    /// exists, `Sync` makes its list of files durable, and `Remove` deletes it with everything in it.
+    Damaged {
+        /// The lower 64 bits of the id of the disk's cluster, or 0 if no file names the cluster.
+        cluster: u64,
+        /// The lower 64 bits of the disk's id.
+        disk: u64,
+    },
 }
 
 impl fmt::Display for FileName {
@@ -68,6 +79,7 @@ impl fmt::Display for FileName {
             Self::Incoming { index, term } => write!(f, "incoming-{index:016x}-{term:016x}"),
             Self::Cut { segment, offset } => write!(f, "cut-{segment:016x}-{offset:016x}"),
             Self::Temporary(n) => write!(f, "temporary-{n:016x}"),
+            Self::Damaged { cluster, disk } => write!(f, "damaged/{cluster:016x}-{disk:016x}"),
         }
     }
 }
@@ -83,6 +95,9 @@ impl FileName {
     pub fn parse(name: &str) -> Option<Self> {
         let hex = |s: &str| (s.len() == 16).then(|| u64::from_str_radix(s, 16).ok()).flatten();
         let pair = |s: &str| s.split_once('-').and_then(|(a, b)| Some((hex(a)?, hex(b)?)));
+        if let Some(ids) = name.strip_prefix("damaged/") {
+            return pair(ids).map(|(cluster, disk)| Self::Damaged { cluster, disk });
+        }
         let parsed = match name.split_once('-') {
             None if name == "identity" => Self::Identity,
             None if name == "vote" => Self::Vote,
@@ -177,6 +192,14 @@ pub enum DiskOp {
     Remove {
         /// The file to remove.
         file: FileName,
+    },
+    /// Moves a file into a [folder for damaged files](FileName::Damaged), without replacing any file there. The
+    /// move is durable after a [`Sync`](Self::Sync) of the folder and a [`SyncDirectory`](Self::SyncDirectory).
+    SetAside {
+        /// The file to move.
+        file: FileName,
+        /// The folder to move it into, which must exist.
+        folder: FileName,
     },
     /// Fsyncs the directory, which makes earlier file creations, renames and removals durable.
     SyncDirectory,

@@ -5,6 +5,7 @@
 //! has not been modified.
 
 use alloc::boxed::Box;
+use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::mem;
@@ -73,6 +74,8 @@ pub struct Recovery {
     kept: usize,
     phase: Phase,
     files: Vec<(FileName, u64)>,
+    /// The folders that hold the files of earlier disks, which have lost data.
+    damaged: Vec<FileName>,
     stored: Option<Stored>,
     notes: Vec<String>,
 }
@@ -82,8 +85,9 @@ type Next = Result<(Phase, Option<DiskOp>), OpenError>;
 impl Recovery {
     /// Creates a job that reads the directory of the node named in `settings`.
     pub fn new(settings: Settings) -> Self {
-        let (files, notes) = (Vec::new(), Vec::new());
-        Self { settings, inspects: false, kept: usize::MAX, phase: Phase::Start, files, stored: None, notes }
+        let (files, damaged, notes) = (Vec::new(), Vec::new(), Vec::new());
+        let (kept, phase) = (usize::MAX, Phase::Start);
+        Self { settings, inspects: false, kept, phase, files, damaged, stored: None, notes }
     }
 
     /// Limits the entries that are kept in memory to the last `bytes` bytes of the log. The caller must then
@@ -100,6 +104,11 @@ impl Recovery {
         let settings =
             Settings { node: NodeId(0), fresh_disk: DiskId(0), segment_bytes: 0, max_record_bytes: 0 };
         Self { inspects: true, ..Self::new(settings) }
+    }
+
+    /// Returns the folders with the files of earlier disks that the job has found.
+    pub(crate) fn damaged(&self) -> &[FileName] {
+        &self.damaged
     }
 
     /// Returns what was found in the directory. Call this after the job has finished.
@@ -138,6 +147,8 @@ impl Recovery {
         let DiskReply::Files(files) = reply else { return Err(DiskError::Io(None, 0).into()) };
         self.files = files;
         self.files.sort_unstable();
+        let folders = self.files.extract_if(.., |(file, _)| matches!(file, FileName::Damaged { .. }));
+        self.damaged = folders.map(|(folder, _)| folder).collect();
         if let Some(&(file, len)) = self.files.iter().find(|f| f.0 == FileName::Identity) {
             let len = len.min(IDENTITY_LEN);
             return Ok((Phase::Identity, Some(DiskOp::ReadAt { file, offset: 0, len })));
@@ -151,19 +162,21 @@ impl Recovery {
             return Err(OpenError::Unformed);
         }
         let identity =
-            Identity { node: self.settings.node, disk: self.settings.fresh_disk, cluster: None, boots: 1 };
-        let file = FileName::Temporary(0);
-        let [first, second] =
-            Stored { identity, generation: 1, version: block::VERSION, sound: CopyOf::First }.writes(file);
-        let create = [
-            DiskOp::Create { file },
-            first,
-            second,
-            DiskOp::Sync { file },
-            DiskOp::Rename { from: file, to: FileName::Identity },
-            DiskOp::SyncDirectory,
-        ];
+            Identity { node: self.settings.node, disk: self.fresh_disk(), cluster: None, boots: 1 };
+        let create =
+            Stored { identity, generation: 1, version: block::VERSION, sound: CopyOf::First }.create();
         self.advance(Phase::Create(create.into_iter().collect(), identity), None)
+    }
+
+    /// Returns the id for an empty directory. The id must differ from those of the disks that were set aside,
+    /// even if the driver passes the same random number each time, because the members would otherwise count on
+    /// the votes and acknowledgements of those disks.
+    fn fresh_disk(&self) -> DiskId {
+        planted!("repaired-node-keeps-its-disk-id" => return self.settings.fresh_disk);
+        let mix = |id: DiskId, folder: &FileName| {
+            DiskId(crate::checksum::wide(format!("{id} {folder}").as_bytes(), 0))
+        };
+        self.damaged.iter().fold(self.settings.fresh_disk, mix)
     }
 
     fn identity(&mut self, file: &Bytes) -> Next {
@@ -190,7 +203,11 @@ impl Recovery {
             | FileName::SpareSnapshot
             | FileName::Incoming { .. }
             | FileName::Cut { .. } => true,
-            FileName::Identity | FileName::Vote | FileName::Spare(_) | FileName::Temporary(_) => false,
+            FileName::Identity
+            | FileName::Vote
+            | FileName::Spare(_)
+            | FileName::Temporary(_)
+            | FileName::Damaged { .. } => false,
         });
         if formed {
             return Err(OpenError::IdentityLost);

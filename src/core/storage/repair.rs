@@ -167,7 +167,8 @@ impl Repair {
                 | FileName::Vote
                 | FileName::Promises
                 | FileName::Segment(_)
-                | FileName::SpareSnapshot => false,
+                | FileName::SpareSnapshot
+                | FileName::Damaged { .. } => false,
             };
             if remove && !has_spare && is_snapshot(file) {
                 has_spare = true;

@@ -2,6 +2,7 @@
 
 use alloc::collections::VecDeque;
 
+use super::spans::Spans;
 use crate::raft::LogIndex;
 
 /// A segment of the log.
@@ -30,32 +31,46 @@ pub(super) struct Spare {
 
 /// The segments of the log, oldest first. New records are appended to the last segment.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Segments(VecDeque<Segment>);
+pub(super) struct Segments {
+    list: VecDeque<Segment>,
+    /// The places of the entries within the segments.
+    pub(super) spans: Spans,
+}
 
 impl Segments {
     /// Returns the segment to which records are being appended.
     pub(super) fn current(&self) -> Option<&Segment> {
-        self.0.back()
+        self.list.back()
     }
 
     /// Returns the segment to which records are being appended, for modification.
     pub(super) fn current_mut(&mut self) -> Option<&mut Segment> {
-        self.0.back_mut()
+        self.list.back_mut()
     }
 
     /// Adds a new segment, which becomes the current segment.
     pub(super) fn push(&mut self, segment: Segment) {
-        self.0.push_back(segment);
+        self.list.push_back(segment);
     }
 
     /// Returns the number of segments.
     pub(super) fn count(&self) -> usize {
-        self.0.len()
+        self.list.len()
+    }
+
+    /// Returns the segments, oldest first.
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Segment> {
+        self.list.iter()
+    }
+
+    /// Returns the segment with the given `number`, for modification.
+    pub(super) fn get_mut(&mut self, number: u64) -> Option<&mut Segment> {
+        self.list.iter_mut().find(|segment| segment.number == number)
     }
 
     /// Returns the total number of bytes in use in all segments.
     pub(super) fn used(&self) -> u64 {
-        self.0.iter().map(|s| s.used).sum()
+        self.list.iter().map(|s| s.used).sum()
     }
 
     /// Records that the durable record `sequence` has truncated the log after `index`, so that older segments
@@ -64,8 +79,8 @@ impl Segments {
     /// This updates only the segments before the segment that holds the record. That segment's `last_index` was
     /// already lowered when the record was planned.
     pub(super) fn cut(&mut self, sequence: u64, index: LogIndex) {
-        let ends = self.0.iter().skip(1).filter(|s| s.first <= sequence).count();
-        for segment in self.0.iter_mut().take(ends) {
+        let ends = self.list.iter().skip(1).filter(|s| s.first <= sequence).count();
+        for segment in self.list.iter_mut().take(ends) {
             segment.last_index = segment.last_index.min(index);
         }
     }
@@ -74,8 +89,8 @@ impl Segments {
     /// at index `snapshot` covers all its entries, and the next segment's first record, which repeats the
     /// snapshot's metadata, is durable. `synced` is the sequence number of the last durable record.
     pub(super) fn removable(&self, snapshot: LogIndex, synced: u64) -> Option<Segment> {
-        let oldest = self.0.front()?;
-        let next = self.0.get(1)?;
+        let oldest = self.list.front()?;
+        let next = self.list.get(1)?;
         let next_too =
             oldest.last_index == snapshot.saturating_add(1) && planted!("segment-goes-one-entry-early");
         ((oldest.last_index <= snapshot || next_too) && next.first <= synced).then_some(*oldest)
@@ -84,8 +99,8 @@ impl Segments {
     /// Forgets segment `number` after its file has been removed or recycled. Does nothing unless it is the
     /// oldest segment.
     pub(super) fn remove(&mut self, number: u64) {
-        if self.0.front().is_some_and(|s| s.number == number) {
-            self.0.pop_front();
+        if self.list.front().is_some_and(|s| s.number == number) {
+            self.list.pop_front();
         }
     }
 }
@@ -103,7 +118,10 @@ mod tests {
             first,
             last_index,
         };
-        Segments([segment(1, 1, 50), segment(2, 10, 90), segment(3, 20, 95)].into())
+        Segments {
+            list: [segment(1, 1, 50), segment(2, 10, 90), segment(3, 20, 95)].into(),
+            ..Segments::default()
+        }
     }
 
     #[test]
@@ -123,7 +141,7 @@ mod tests {
     fn log_truncation_lowers_the_last_index_of_earlier_segments_only() {
         let mut segments = segments();
         segments.cut(15, 40);
-        let indexes: Vec<_> = segments.0.iter().map(|s| s.last_index).collect();
+        let indexes: Vec<_> = segments.iter().map(|s| s.last_index).collect();
         assert_eq!(indexes, [40, 90, 95]);
     }
 }

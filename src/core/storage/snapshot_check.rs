@@ -7,7 +7,7 @@ use crate::raft::SnapshotMeta;
 use crate::replica::{RestoreError, Restorer};
 
 /// A disk job that verifies the length, the header and the checksums of a snapshot file that this node has
-/// saved or installed. The job writes nothing.
+/// saved or installed. A job from [`new`](Self::new) writes nothing.
 pub struct CheckSnapshot(LoadSnapshot<Nothing>);
 
 impl fmt::Debug for CheckSnapshot {
@@ -21,6 +21,18 @@ impl CheckSnapshot {
     pub fn new(identity: &Identity, snapshot: SnapshotMeta) -> Self {
         let file = FileName::snapshot(snapshot.id.last);
         Self(LoadSnapshot::new(identity, snapshot, file, Nothing))
+    }
+
+    /// Creates a job that verifies the file of `snapshot` after it was received from a leader, and makes it
+    /// durable under its final name. A damaged file is removed.
+    pub(crate) fn received(identity: &Identity, snapshot: SnapshotMeta) -> Self {
+        let file = FileName::Incoming { index: snapshot.id.last.index, term: snapshot.id.last.term };
+        Self(LoadSnapshot::new(identity, snapshot, file, Nothing))
+    }
+
+    /// Returns the fault that the finished job has found, if any.
+    pub(super) fn error(&self) -> Option<&LoadError> {
+        self.0.error()
     }
 
     /// Returns `Ok` if the file is intact. Call this after the job has finished.

@@ -141,6 +141,11 @@ impl<R: Restorer> LoadSnapshot<R> {
         self.outcome.as_ref()?.as_ref().ok()
     }
 
+    /// Returns the error, if the job has failed.
+    pub(super) fn error(&self) -> Option<&LoadError> {
+        self.outcome.as_ref()?.as_ref().err()
+    }
+
     /// Returns the restored state or the error. Call this after the job has finished.
     pub fn take(self) -> Result<R::State, LoadError> {
         self.outcome.unwrap_or(Err(LoadError::Unfinished))
@@ -214,7 +219,7 @@ impl<R: Restorer> LoadSnapshot<R> {
             }
         };
         if self.wanted.as_ref().is_some_and(|wanted| wanted.cluster != Some(cluster)) {
-            return self.corrupt("it belongs to another cluster");
+            return self.corrupt(LoadError::FOREIGN);
         }
         if point_len > format::MAX_POINT.min(self.len) {
             return self.corrupt("its header is too long");

@@ -41,7 +41,8 @@ pub(super) const fn is_snapshot(file: FileName) -> bool {
         | FileName::Promises
         | FileName::Segment(_)
         | FileName::Spare(_)
-        | FileName::Cut { .. } => false,
+        | FileName::Cut { .. }
+        | FileName::Damaged { .. } => false,
     }
 }
 

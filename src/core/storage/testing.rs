@@ -184,6 +184,8 @@ impl MemoryDisk {
                 let inode = *self.names.get(&from).ok_or(DiskError::NotFound(from))?;
                 self.change(Name::Rename(from, to, inode));
             }
+            // This disk has no folders, so it keeps only the folder's name, and forgets the file.
+            DiskOp::SetAside { file, .. } => return self.perform(DiskOp::Remove { file }),
             DiskOp::Remove { file } => {
                 if self.names.contains_key(&file) {
                     self.change(Name::Remove(file));

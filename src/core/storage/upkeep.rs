@@ -20,6 +20,8 @@ pub(super) enum Task {
     Remove { segment: u64 },
     /// Rename an obsolete snapshot to `spare-snapshot`, so that the next snapshot can reuse its disk space.
     RecycleSnapshot(LogId),
+    /// Remove an obsolete snapshot whose file is damaged.
+    RemoveSnapshot(LogId),
 }
 
 impl Task {
@@ -35,6 +37,15 @@ impl Task {
             }
             Self::Remove { segment } => {
                 SmallVec::from_iter([DiskOp::Remove { file: FileName::Segment(segment) }, sync])
+            }
+            // Rename the file first, so that a driver which keeps a history of old snapshots does not take it.
+            Self::RemoveSnapshot(last) => {
+                let to = FileName::Incoming { index: last.index, term: last.term };
+                SmallVec::from_iter([
+                    DiskOp::Recycle { from: FileName::snapshot(last), to },
+                    DiskOp::Remove { file: to },
+                    sync,
+                ])
             }
             Self::RecycleSnapshot(last) => {
                 let (from, to) = (FileName::snapshot(last), FileName::SpareSnapshot);

@@ -78,6 +78,11 @@ impl VoteSlots {
         self.pending.back().unwrap_or(&self.durable).0
     }
 
+    /// Returns the newest generation that is known to be durable.
+    pub(super) fn durable(&self) -> u64 {
+        self.durable.0
+    }
+
     /// Allocates the generation and the slot for the next write. If no slot is free, the file grows by one
     /// slot.
     pub(super) fn plan(&mut self) -> (u64, u64) {
@@ -138,6 +143,13 @@ impl VoteReader {
             }
         }
         Ok(())
+    }
+
+    /// Returns whether the scanned chunks hold both copies of `generation`, or any copy of a later generation.
+    pub(super) fn has_whole(&self, generation: u64) -> bool {
+        self.newest.is_some_and(|(it, _)| {
+            it.generation > generation || (it.generation == generation && self.copies >= 2)
+        })
     }
 
     /// Returns the newest valid record and its slot, or `VoteLost` if the file has no valid record.

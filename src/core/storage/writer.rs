@@ -1,6 +1,9 @@
 //! Plans the writes of the log. The `LogWriter` turns each `Persist` action of the Raft core into a batch of
-//! disk operations, and tracks which batches are durable. From that it decides which segments and snapshots can
-//! be removed, and when to preallocate spare segments.
+//! disk operations, and tracks which batches are durable. `writer/cleanup.rs` decides from that which files can
+//! be removed and when to preallocate spare segments, and `writer/damage.rs` replaces damaged files.
+
+mod cleanup;
+mod damage;
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -12,17 +15,14 @@ use smallvec::SmallVec;
 use super::block::{BLOCK, Owner, align};
 use super::record::{self, RecordHeader, SegmentHeader};
 use super::segments::{Segment, Segments, Spare};
-use super::upkeep::Task;
+use super::spans::ReadEntries;
 use super::vote::{VoteRecord, VoteSlots};
-use super::{BatchId, DiskBatch, DiskError, DiskOp, FileName, Settings, Upkeep};
+use super::{BatchId, DiskBatch, DiskOp, FileName, Settings};
 use crate::checksum;
-use crate::raft::{LogId, LogIndex, Packed, Persist, Recovered, SnapshotId, SnapshotMeta, SnapshotSwitch};
+use crate::raft::{
+    HardState, LogId, LogIndex, Packed, Persist, Recovered, SnapshotId, SnapshotMeta, SnapshotSwitch,
+};
 
-/// The number of spare (preallocated) segments that are kept ready.
-const SPARES: usize = 2;
-/// Obsolete segments are recycled until there are this number of spares, and removed after that. The limit is
-/// higher if the log had more segments at the last snapshot (see `span`).
-const MAX_SPARES: usize = 4;
 /// The number of bytes of the current segment that client writes may not use when there is no spare segment.
 /// The reserve is for records that bypass the space check: a new leader's no-op, a configuration change, and
 /// the snapshot switch that frees space.
@@ -84,7 +84,7 @@ pub struct LogWriter {
     /// The number of segments that the log had when the last snapshot became durable. The log will probably
     /// need as many again before the next snapshot, so up to this number of old segments are recycled. Zeroing
     /// a new spare would cost as much I/O as filling it with records.
-    span: usize,
+    usual_segments: usize,
     votes: VoteSlots,
     /// The latest snapshot to which the log has switched, even if that switch is not durable yet. The first
     /// record of every new segment repeats it.
@@ -94,8 +94,12 @@ pub struct LogWriter {
     /// The snapshot files that exist in the directory, each identified by its last entry.
     files: Vec<LogId>,
     pins: Vec<SnapshotId>,
+    /// The segments and snapshots that a scrub has found damaged. They are removed instead of being recycled.
+    damaged: Vec<FileName>,
     outstanding: VecDeque<Outstanding>,
     upkeep_busy: bool,
+    /// The segment that the running maintenance task removes or recycles.
+    retiring: Option<u64>,
     /// Whether the last attempt to create a spare segment failed because the disk is full.
     starved: bool,
 }
@@ -117,14 +121,16 @@ impl LogWriter {
             segments: end.segments,
             spares: end.spares,
             next_spare: end.next_spare,
-            span: 0,
+            usual_segments: 0,
             votes: end.votes,
             snapshot: end.snapshot,
             durable_snapshot,
             files: durable_snapshot.into_iter().collect(),
             pins: Vec::new(),
+            damaged: Vec::new(),
             outstanding: VecDeque::new(),
             upkeep_busy: false,
+            retiring: None,
             starved: false,
         }
     }
@@ -143,15 +149,7 @@ impl LogWriter {
     pub(crate) fn persist_chunks(&mut self, persist: &Persist, packed: Packed) -> DiskBatch {
         let mut ops = Vec::new();
         if let Some(state) = persist.vote {
-            let (generation, slot) = self.votes.plan();
-            let vote = VoteRecord { state, generation, synced: self.synced };
-            if planted!("vote-file-is-emptied") {
-                ops.push(DiskOp::Create { file: FileName::Vote });
-            }
-            ops.extend(vote.writes(&self.owner, FileName::Vote, slot));
-            if !planted!("vote-is-not-synced") {
-                ops.push(DiskOp::Sync { file: FileName::Vote });
-            }
+            self.write_vote(state, &mut ops);
         }
         let switch = persist.snapshot.as_deref();
         let cut = self.note(persist);
@@ -160,6 +158,19 @@ impl LogWriter {
             (self.marked, self.commit) = (false, persist.commit);
         }
         self.batch(ops, switch.map(|s| s.snapshot.id.last), cut)
+    }
+
+    /// Plans to write `state` as the next generation of the vote, and to fsync it.
+    fn write_vote(&mut self, state: HardState, ops: &mut Vec<DiskOp>) {
+        let (generation, slot) = self.votes.plan();
+        let vote = VoteRecord { state, generation, synced: self.synced };
+        if planted!("vote-file-is-emptied") {
+            ops.push(DiskOp::Create { file: FileName::Vote });
+        }
+        ops.extend(vote.writes(&self.owner, FileName::Vote, slot));
+        if !planted!("vote-is-not-synced") {
+            ops.push(DiskOp::Sync { file: FileName::Vote });
+        }
     }
 
     /// Initializes a new log, and returns the content of its first segment: the segment header, and one record
@@ -198,6 +209,7 @@ impl LogWriter {
             if !switch.keeps_suffix {
                 cut = Some(last.index);
                 self.last_index = last.index;
+                self.segments.spans.clear();
             }
             self.last_index = self.last_index.max(last.index);
             self.snapshot = Some(switch.snapshot.clone());
@@ -323,12 +335,14 @@ impl LogWriter {
             ..header
         };
         if let Some(current) = self.segments.current_mut() {
-            let end = current.used.saturating_add((BLOCK + switch.len() + packed.len()) as u64);
+            let offset = current.used;
+            let end = offset.saturating_add((BLOCK + switch.len() + packed.len()) as u64);
             current.used = align(end);
             current.len = current.len.max(end);
             if header.count > 0 {
                 current.last_index = current.last_index.max(self.last_index);
             }
+            self.segments.spans.add(&header, offset, end);
         }
         let head = record::head(segment, &header, seed, switch);
         packed.behind(head)
@@ -341,8 +355,12 @@ impl LogWriter {
             self.synced = self.synced.max(next.sequence);
             self.votes.done(next.vote);
             if next.switch.is_some() {
+                // Segments that the previous snapshot covers were only kept for a follower, and say nothing
+                // about how long the log gets between two snapshots.
+                let covered = self.durable_snapshot.map_or(0, |it| it.index);
+                let kept = self.segments.iter().skip(1).take_while(|it| it.last_index <= covered).count();
                 self.durable_snapshot = next.switch;
-                self.span = self.segments.count();
+                self.usual_segments = self.segments.count() - kept;
             }
             if let Some(index) = next.cut {
                 self.segments.cut(next.sequence, index);
@@ -415,72 +433,6 @@ impl LogWriter {
         bound as u64
     }
 
-    /// Returns the next maintenance task, or `None` if nothing is due or a task is still running. Files that
-    /// the durable snapshot has made obsolete are recycled or removed first, and then spare segments are
-    /// created. Call this again after [`upkeep_done`](Self::upkeep_done).
-    pub fn upkeep(&mut self) -> Option<Upkeep> {
-        self.next_upkeep(true)
-    }
-
-    /// Like `upkeep`, but if `recycles` is `false`, obsolete segments are removed instead of being reused as
-    /// spares.
-    pub(crate) fn next_upkeep(&mut self, recycles: bool) -> Option<Upkeep> {
-        if self.upkeep_busy {
-            return None;
-        }
-        let task = self.due(recycles)?;
-        self.upkeep_busy = true;
-        Some(Upkeep::new(task))
-    }
-
-    fn due(&mut self, recycles: bool) -> Option<Task> {
-        let mut durable = self.durable_snapshot.map_or(0, |s| s.index);
-        if planted!("removal-before-the-switch") {
-            durable = self.snapshot.as_ref().map_or(0, |s| s.id.last.index);
-        }
-        if let Some(oldest) = self.segments.removable(durable, self.synced) {
-            let whole = oldest.allocated && oldest.len == self.segment_len;
-            let keep = recycles && whole && self.spares.len() < self.span.max(MAX_SPARES);
-            let spare = Spare { number: self.next_spare, len: oldest.len };
-            return Some(if keep {
-                Task::Recycle { segment: oldest.number, spare }
-            } else {
-                Task::Remove { segment: oldest.number }
-            });
-        }
-        let pinned = |file: &LogId| self.pins.iter().any(|pin| pin.last == *file);
-        let superfluous = |file: &&LogId| file.index < durable && !pinned(file);
-        if let Some(&file) = self.files.iter().find(superfluous) {
-            return Some(Task::RecycleSnapshot(file));
-        }
-        let spare = Spare { number: self.next_spare, len: self.segment_len };
-        (self.spares.len() < SPARES).then_some(Task::Spare(spare))
-    }
-
-    /// Records the result of a finished maintenance task, and returns its error, if any. If the disk is
-    /// [full](DiskError::is_full), the caller should keep running and ask for the next task later, for example
-    /// after a second. Any other error means that the disk has failed.
-    pub fn upkeep_done(&mut self, upkeep: Upkeep) -> Option<DiskError> {
-        self.upkeep_busy = false;
-        let (task, outcome) = upkeep.take();
-        if matches!(task, Task::Spare(_)) {
-            self.starved = outcome.as_ref().is_err_and(DiskError::is_full);
-        }
-        if let Err(error) = outcome {
-            return Some(error);
-        }
-        match task {
-            Task::Spare(spare) => self.add_spare(spare),
-            Task::Recycle { segment, spare } => {
-                self.segments.remove(segment);
-                self.add_spare(spare);
-            }
-            Task::Remove { segment } => self.segments.remove(segment),
-            Task::RecycleSnapshot(file) => self.files.retain(|f| *f != file),
-        }
-        None
-    }
-
     fn add_spare(&mut self, spare: Spare) {
         self.spares.push_back(spare);
         self.next_spare = self.next_spare.saturating_add(1);
@@ -528,31 +480,30 @@ impl LogWriter {
         }
     }
 
-    /// Registers the file of a snapshot that was saved or received, so that it is cleaned up once the log has
-    /// switched to a later snapshot. The log may never refer to this snapshot at all, if a snapshot from the
-    /// leader arrives first.
-    pub fn keep_track(&mut self, snapshot: SnapshotId) {
-        if !self.files.contains(&snapshot.last) {
-            self.files.push(snapshot.last);
-        }
-    }
-
-    /// Protects the file of `snapshot` from removal until `unpin` has been called once for each call of `pin`.
-    pub fn pin(&mut self, snapshot: SnapshotId) {
-        self.pins.push(snapshot);
-    }
-
-    /// Undoes one call of `pin` for `snapshot`.
-    pub fn unpin(&mut self, snapshot: SnapshotId) {
-        if let Some(at) = self.pins.iter().position(|pin| *pin == snapshot) {
-            self.pins.swap_remove(at);
-        }
-    }
-
     /// Returns the number of bytes in use in all segments, which is the amount of log that recovery would have
     /// to read.
     pub fn live_bytes(&self) -> u64 {
         self.segments.used()
+    }
+
+    /// Returns the index of the oldest entry that [`read_entries`](Self::read_entries) can read, and the lowest
+    /// index from which the entries up to the latest snapshot have at most `bytes` bytes.
+    pub(crate) fn stored(&self, bytes: u64) -> (LogIndex, LogIndex) {
+        let spans = &self.segments.spans;
+        let shorter_from =
+            self.snapshot.as_ref().map_or(0, |it| spans.start_of_last(bytes, it.id.last.index));
+        (spans.first().unwrap_or(self.last_index.saturating_add(1)), shorter_from)
+    }
+
+    /// Returns a job that reads about `max_bytes` of the durable entries `from..=last`.
+    pub(crate) fn read_entries(&self, from: LogIndex, last: LogIndex, max_bytes: usize) -> ReadEntries {
+        self.segments.spans.read(self.owner, from, last, max_bytes as u64)
+    }
+
+    /// Stops offering the entries in the segments up to `segment` for reading. Returns whether any were
+    /// offered.
+    pub(crate) fn stop_reading(&mut self, segment: u64) -> bool {
+        self.segments.spans.forget_through(segment)
     }
 
     /// Returns the number of log segments and the number of spare segments.

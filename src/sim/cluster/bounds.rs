@@ -18,6 +18,7 @@ impl<S: StateMachine> Cluster<S> {
     /// configuration.
     pub(super) fn set_up(&self, node: &mut crate::node::Node<S>) {
         node.set_thrifty(true);
+        self.options.iter().for_each(|option| option(node));
         if let Some(equip) = self.equip {
             equip(node);
         }

@@ -62,6 +62,8 @@ pub struct Machine<S: StateMachine> {
     pub paused_until: Micros,
     /// The simulated time until which the disk hangs: no newly started operation completes earlier.
     pub(in crate::sim) disk_hangs_until: Micros,
+    /// Like `disk_hangs_until`, but only for the operations of jobs. The log is written as usual.
+    pub(in crate::sim) jobs_hang_until: Micros,
     /// The simulated time by which all started disk operations will have completed.
     pub(in crate::sim) disk_busy_until: Micros,
     /// The events that are delayed until the suspended process resumes, in order.
@@ -167,6 +169,7 @@ impl<S: StateMachine> Machine<S> {
             is_watched: true,
             paused_until: 0,
             disk_hangs_until: 0,
+            jobs_hang_until: 0,
             disk_busy_until: 0,
             postponed: Vec::new(),
             slowness: 100,

@@ -181,6 +181,8 @@ pub struct Cluster<S: StateMachine> {
     pub(super) tasks: Option<Tasks>,
     /// The setup function that turns each new node into a [complete server](Self::serve_all), if any.
     equip: Option<fn(&mut Node<S>)>,
+    /// The functions that are called on each new node before its first step, for example to turn on scrubs.
+    pub(super) options: Vec<fn(&mut Node<S>)>,
     /// The data that has arrived at [raw client sockets](Self::open_socket) and has not been read yet. `None`
     /// marks the end of a connection.
     received: Vec<(ClerkId, Option<Bytes>)>,
@@ -228,6 +230,7 @@ impl<S: StateMachine> Cluster<S> {
             times: Times::default(),
             entry_cost: None,
             equip: None,
+            options: Vec::new(),
             tasks: None,
             received: Vec::new(),
             trace: Trace::default(),

@@ -342,7 +342,8 @@ impl<S: StateMachine> Cluster<S> {
         process.jobs_busy = process.jobs.advance(last, &mut done);
         if process.jobs_busy {
             let takes = self.duration(node, |process| process.jobs.op());
-            self.queue.push(self.now + takes, Happening::JobOp { node, life });
+            let at = (self.now + takes).max(self.machine(node).jobs_hang_until);
+            self.queue.push(at, Happening::JobOp { node, life });
         }
         for job in done {
             self.trace.record(self.now, node, "job", &[], String::new);

@@ -76,6 +76,14 @@ impl<S: StateMachine> Cluster<S> {
         self.nodes().into_iter().try_for_each(|node| self.start(node))
     }
 
+    /// Asks `node` for a [scrub](Node::start_scrub), if its process is running.
+    pub(in crate::sim) fn start_scrub(&mut self, node: NodeId) {
+        if let Some(process) = &mut self.machine(node).process {
+            process.node.start_scrub();
+            self.tell(node, crate::node::Event::Wake);
+        }
+    }
+
     /// Resumes the suspended process of `node`.
     pub fn resume(&mut self, node: NodeId) {
         self.machine(node).paused_until = 0;

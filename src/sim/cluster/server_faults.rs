@@ -5,7 +5,7 @@ use super::gateways::CLIENT_BYTES;
 use super::{Cluster, Crash, Happening};
 use crate::budget::MemoryBudget;
 use crate::gateway::{self, Options, Stop, StopFacts, StopStage};
-use crate::node::Event;
+use crate::node::{Event, Node};
 use crate::raft::NodeId;
 use crate::replica::StateMachine;
 use crate::time::Micros;
@@ -30,6 +30,14 @@ impl<S: StateMachine> Cluster<S> {
         process.shared.set_allowance(node, memory_budget);
         process.client_memory.set_limit(budget.unwrap_or(CLIENT_BYTES));
         self.keep_client_budget(node);
+    }
+
+    /// Leaves `node` too little memory to load any snapshot beside its state, without changing its budgets.
+    pub(in crate::sim) fn leave_memory_for_one_state(node: &mut Node<S>) {
+        let (mut memory_budget, limit) = (MemoryBudget::default(), 1 << 40);
+        memory_budget.limit = Some(limit);
+        memory_budget.measure(limit - limit / 8, 0);
+        node.set_allowance(memory_budget);
     }
 
     /// Returns the size in bytes of the replies to writes that the server `node` has not yet delivered to its

@@ -122,6 +122,10 @@ impl<S: StateMachine> Cluster<S> {
         }
         let now = self.now;
         let Some(replica) = self.machines.get(&node).and_then(|machine| machine.node()?.replica()) else {
+            if !self.safety.is_new(node) {
+                // The node repairs itself, and has started again within its process.
+                self.safety.process_ended(node);
+            }
             return Ok(());
         };
         let (raft, digest) = (replica.raft(), replica.digest());
@@ -138,6 +142,9 @@ impl<S: StateMachine> Cluster<S> {
             self.safety.is_copied(raft.disk());
         }
         let (is_new, committed) = (self.safety.is_new(node), self.safety.last_committed());
+        if is_new && self.safety.disk(node) != Some(raft.disk()) {
+            self.promises.disk_changed(node, self.safety.disk(node));
+        }
         let step = Step { node, raft, status: &status, digest, now };
         let mut checked = self.safety.check(&step);
         if let (Ok(()), Some(log)) = (&checked, self.safety.log(node)) {

@@ -158,6 +158,7 @@ fn rule(op: &DiskOp) -> &'static str {
         }
         DiskOp::Rename { .. } => "Replace the target, with its bytes. NotFound if the file does not exist.",
         DiskOp::Remove { .. } => "Remove the file. One that does not exist is no error.",
+        DiskOp::SetAside { .. } => "Move the file into the folder, and replace nothing there.",
         _ => unreachable!(),
     }
 }

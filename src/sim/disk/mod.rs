@@ -64,7 +64,7 @@ pub enum OpKind {
     Write,
     /// The operation `Sync`, which fsyncs a file.
     Sync,
-    /// The directory operations `Create`, `Recycle`, `Rename`, `Remove` and `SyncDirectory`.
+    /// The directory operations `Create`, `Recycle`, `Rename`, `Remove`, `SetAside` and `SyncDirectory`.
     Names,
 }
 
@@ -80,6 +80,7 @@ impl OpKind {
             | DiskOp::Recycle { .. }
             | DiskOp::Rename { .. }
             | DiskOp::Remove { .. }
+            | DiskOp::SetAside { .. }
             | DiskOp::SyncDirectory => Self::Names,
             _ => unreachable!(),
         }
@@ -108,6 +109,10 @@ pub struct Disk {
     last_inode: Inode,
     /// The synced data that this disk has lost through injected faults.
     wounds: Vec<Wound>,
+    /// The files that a node has moved into a folder for damaged files: the folder, the name and the contents.
+    aside: Vec<(FileName, FileName, Vec<u8>)>,
+    /// The files on a bad part of the medium, which cannot be read under any name.
+    unreadable: Vec<Inode>,
     /// The maximum total size of all files in bytes, or `None` for no limit.
     capacity: Option<u64>,
     weather: DiskWeather,
@@ -210,6 +215,13 @@ impl Disk {
         Some(self.files.get(&self.names.find(file)?)?.seen())
     }
 
+    /// Returns whether the disk holds a file with this name and these bytes, either in the data directory or
+    /// in a folder for damaged files.
+    pub(in crate::sim) fn keeps(&self, file: FileName, bytes: &[u8]) -> bool {
+        self.read(file) == Some(bytes)
+            || self.aside.iter().any(|(_, name, kept)| *name == file && kept == bytes)
+    }
+
     /// Returns all files with their lengths, sorted by name.
     pub fn list(&self) -> Vec<(FileName, u64)> {
         self.contents_by_name().map(|(name, contents)| (name, contents.seen().len() as u64)).collect()
@@ -272,7 +284,8 @@ impl Disk {
 
     /// Replaces all data with that of `image`, but keeps the fault rates and the counters.
     pub fn restore(&mut self, image: Self) {
-        let Self { names, files, last_inode, wounds, .. } = image;
+        let Self { names, files, last_inode, wounds, aside, unreadable, .. } = image;
+        (self.aside, self.unreadable) = (aside, unreadable);
         (self.names, self.files, self.last_inode, self.wounds) = (names, files, last_inode, wounds);
     }
 
@@ -298,6 +311,10 @@ impl Disk {
     fn do_it(&mut self, op: &DiskOp, rng: &mut Rng) -> DiskResult {
         match op {
             DiskOp::List => return Ok(DiskReply::Files(self.list())),
+            DiskOp::ReadAt { file, .. } if self.is_unreadable(*file) => {
+                self.counts.failed_reads += 1;
+                return Err(DiskError::Io(Some(*file), EIO));
+            }
             DiskOp::ReadAt { file, offset, len } => {
                 let bytes = self.read(*file).ok_or(DiskError::NotFound(*file))?;
                 return Ok(DiskReply::Bytes(chunk(bytes, *offset, *len)));
@@ -331,7 +348,16 @@ impl Disk {
                     return Err(DiskError::NotFound(*from));
                 }
             }
-            DiskOp::Remove { file } => self.names.unlink(*file),
+            DiskOp::Remove { file } => {
+                self.aside.retain(|(folder, ..)| folder != file);
+                self.names.unlink(*file);
+            }
+            DiskOp::SetAside { file, folder } => {
+                self.names.find(*folder).ok_or(DiskError::NotFound(*folder))?;
+                let bytes = self.read(*file).ok_or(DiskError::NotFound(*file))?.to_vec();
+                self.aside.push((*folder, *file, bytes));
+                self.names.unlink(*file);
+            }
             DiskOp::SyncDirectory => {
                 self.names.sync();
                 self.forget_nameless();
@@ -366,6 +392,7 @@ impl Disk {
             | DiskOp::Truncate { .. }
             | DiskOp::Rename { .. }
             | DiskOp::Remove { .. }
+            | DiskOp::SetAside { .. }
                 if rng.chance(1, 2) =>
             {
                 self.do_it(op, rng).map(|_| ())
@@ -425,7 +452,10 @@ impl Disk {
     fn fail(&mut self, op: &DiskOp, rng: &mut Rng) -> DiskError {
         let file = match op {
             DiskOp::List | DiskOp::SyncDirectory => None,
-            DiskOp::ReadAt { file, .. } | DiskOp::Create { file } | DiskOp::Remove { file } => Some(*file),
+            DiskOp::ReadAt { file, .. }
+            | DiskOp::Create { file }
+            | DiskOp::Remove { file }
+            | DiskOp::SetAside { file, .. } => Some(*file),
             DiskOp::Rename { from, .. } | DiskOp::Recycle { from, .. } => Some(*from),
             DiskOp::WriteAt { file, .. } | DiskOp::Zero { file, .. } | DiskOp::Truncate { file, .. } => {
                 self.do_in_part(op, rng);

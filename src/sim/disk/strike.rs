@@ -42,6 +42,16 @@ impl Disk {
         Some(fault.expected())
     }
 
+    /// Makes every read of `file` fail, as on a bad sector. Neither a new name nor new contents cure the file.
+    pub(in crate::sim) fn make_unreadable(&mut self, file: FileName) {
+        self.unreadable.extend(self.names.find(file));
+    }
+
+    /// Returns whether `file` has been [made unreadable](Self::make_unreadable), under this or another name.
+    pub(in crate::sim) fn is_unreadable(&self, file: FileName) -> bool {
+        !self.unreadable.is_empty() && self.names.find(file).is_some_and(|it| self.unreadable.contains(&it))
+    }
+
     /// Returns the synced data that this disk has lost. If the list is not empty, the node's next start must
     /// fail because of one of these losses.
     pub fn wounds(&self) -> &[Wound] {

@@ -307,6 +307,7 @@ impl Member {
             | Action::CheckSnapshot { .. }
             | Action::RoleChanged(_)
             | Action::WakeAt(_) => {}
+            Action::ReadEntries { .. } => unreachable!("the search offers no stored log"),
             _ => unreachable!(),
         }
     }

@@ -7,6 +7,7 @@ use super::{Bug, Module, Outcome, Profile};
 use crate::raft::NodeId;
 use crate::rng::Rng;
 use crate::sim::cluster::{Crash, Moment};
+use crate::sim::comeback::{CATCH_UP, REPAIR, Scenario};
 use crate::sim::disk::DiskFault;
 use crate::sim::exhaustive::{Bounds, explore};
 use crate::sim::faults::{Errand, Fault, Manner, Plan, Population, Quirk, Who, time_of_a_small_loss};
@@ -38,6 +39,11 @@ pub(super) const RARE: &[(&str, &str)] = &[
 pub fn grounds(bug: Option<&Bug>) -> &'static [Profile<'static>] {
     if bug.is_some_and(|bug| bug.expects == "shards") {
         return &[Profile { name: "shards", run: &shards }];
+    }
+    match bug.map(|bug| bug.expects) {
+        Some("catch-up") => return &[Profile { name: "catch-up", run: &|seed| scenarios(CATCH_UP, seed) }],
+        Some("repair") => return &[Profile { name: "repair", run: &|seed| scenarios(REPAIR, seed) }],
+        _ => {}
     }
     let all = &[
         Profile { name: "any", run: &|seed| outcome(&any(seed)) },
@@ -77,6 +83,12 @@ fn exhaustive(seed: u64) -> Outcome {
 
 fn shards(seed: u64) -> Outcome {
     let violation = crate::sim::shards::run(seed).err();
+    Outcome { simulated: violation.as_ref().map_or(0, |it| it.at), violation: violation.map(|it| it.what) }
+}
+
+/// Runs each of `scenarios` with `seed`, up to the first violation.
+fn scenarios(scenarios: &[Scenario], seed: u64) -> Outcome {
+    let violation = scenarios.iter().find_map(|scenario| (scenario.run)(seed).err());
     Outcome { simulated: violation.as_ref().map_or(0, |it| it.at), violation: violation.map(|it| it.what) }
 }
 

@@ -134,6 +134,14 @@ impl<'a, W: Workload> Run<'a, W> {
             // With tiny segments, also let the log on disk grow longer than the part that is kept in memory.
             cluster.measure_logs_by_restart(0);
         }
+        if plan.quirks.contains(&Quirk::EarlySnapshots) {
+            // Frequent snapshots replace files all the time, which is when a scrub is most easily misled.
+            cluster.options.push(|node| node.scrub_every(Some(4 * SECOND)));
+        }
+        if plan.quirks.contains(&Quirk::NoTrailing) && plan.seed.is_multiple_of(2) {
+            // Without trailing entries, followers often install snapshots. Let them drop their states first.
+            cluster.options.push(Cluster::leave_memory_for_one_state);
+        }
         let nemesis = Nemesis::new(plan.seed, &plan.faults, usual);
         let operator = Operator::new(plan.seed, &plan.errands);
         let history = HistoryOf::<W::Model>::new();

@@ -229,6 +229,7 @@ fn put_in_words(to: &mut String, op: &DiskOp) -> core::fmt::Result {
         DiskOp::Sync { file } => write!(to, "sync {file}"),
         DiskOp::Rename { from, to: name } => write!(to, "rename {from} {name}"),
         DiskOp::Remove { file } => write!(to, "remove {file}"),
+        DiskOp::SetAside { file, folder } => write!(to, "move {file} {folder}"),
         DiskOp::SyncDirectory => to.write_str("sync directory"),
         _ => unreachable!(),
     }

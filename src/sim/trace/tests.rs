@@ -32,8 +32,8 @@ fn eventful(seed: u64, limit: Option<usize>) -> Cluster<KvStore> {
     let clerks = [sim.clerk(), sim.clerk()];
     for round in 0..8u64 {
         for clerk in clerks {
-            let value = [b'x'; 300];
-            sim.call(clerk, CallKind::Write, &[b"SET", round.to_string().as_bytes(), &value]);
+            // All writes go to one key, so that a snapshot is shorter than the log, and is sent in its place.
+            sim.call(clerk, CallKind::Write, &[b"SET", b"key", &[b'x'; 600]]);
         }
         match round {
             2 => {

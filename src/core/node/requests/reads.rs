@@ -145,13 +145,16 @@ impl<S: StateMachine> Node<S> {
         {
             self.requests.reads.retry_sent();
         }
-        let mut forwards = Vec::new();
+        let (mut forwards, mut held) = (Vec::new(), Vec::new());
         while let Some(mut asked) = self.requests.reads.queue.pop() {
             match (to, &asked.request) {
                 (Destination::Here, &Request::Raise(wanted)) => match self.next_version(wanted) {
                     Ok(version) => self.ask_replica(Asked { request: Request::Raise(version), ..asked }),
                     Err(refused) => self.refuse(&asked, Refused::Raise(refused), out),
                 },
+                (Destination::Here, Request::Reconfigure(change)) if self.holds_back(change) => {
+                    held.push(asked)
+                }
                 (Destination::Here, _) => self.ask_replica(asked),
                 (Destination::Link(_), Request::Read(_))
                     if self.requests.reads.forwards_until.is_some() && self.is_long(&asked.request) =>
@@ -186,6 +189,9 @@ impl<S: StateMachine> Node<S> {
                 // if forwarding is disabled.
                 _ => self.refuse(&asked, self.leader.map_or(Refused::NoLeader, Refused::NotLeader), out),
             }
+        }
+        if !held.is_empty() {
+            self.requests.reads.queue.put_back(held);
         }
         if let Destination::Link(link) = to {
             self.send_forwards(link, false, forwards, out);

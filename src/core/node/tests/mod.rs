@@ -296,7 +296,7 @@ fn restarted_follower_catches_up_from_a_snapshot() {
 }
 
 #[test]
-fn leader_takes_a_snapshot_if_a_follower_needs_entries_dropped_from_memory() {
+fn leader_reads_from_its_disk_if_a_follower_needs_entries_dropped_from_memory() {
     let mut world = compacting_by_restart();
     let (leader, away) = (world.leader(), world.follower());
     world.crash(away);
@@ -311,8 +311,8 @@ fn leader_takes_a_snapshot_if_a_follower_needs_entries_dropped_from_memory() {
     assert_eq!(status.counters.snapshots_saved, 0, "a restart would take no time worth it");
     world.start(away);
     run_until_alike(&mut world, away, leader);
-    assert_eq!(world.node(leader).status().counters.snapshots_saved, 1);
-    assert_eq!(world.node(away).status().counters.snapshots_installed, 1);
+    let counters = world.node(leader).status().counters;
+    assert!(counters.snapshots_saved == 0 && counters.entries_read > 100, "{counters:?}");
     // The entries that the leader dropped from memory must still be recoverable from its disk.
     world.crash(leader);
     world.start(leader);

@@ -355,6 +355,7 @@ impl Cluster {
             Action::ReadAborted { read, .. } => {
                 member.reads.remove(&read).expect("a read is answered once");
             }
+            Action::ReadEntries { .. } => unreachable!("this cluster offers no stored log"),
             Action::WakeAt(at) => member.wake = Some(at),
             Action::Halt(fault) => member.halted = Some(fault),
             Action::TransferEnded { transfer, .. } => {

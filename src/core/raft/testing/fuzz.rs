@@ -319,6 +319,7 @@ impl Bench {
                     self.installing.retain(|meta| meta.id != snapshot);
                 }
                 Action::Discard(_) | Action::CheckSnapshot { .. } => {}
+                Action::ReadEntries { .. } => unreachable!("no stored log was offered"),
                 Action::Halt(fault) => {
                     assert!(!matches!(fault, Fault::Contract(_) | Fault::Invariant(_)), "{fault}");
                     self.halted = true;

@@ -36,6 +36,7 @@ mod random;
 mod restarts;
 mod slow_disks;
 mod snapshots;
+mod stored_log;
 mod text;
 mod thrift;
 mod traps;

@@ -116,6 +116,7 @@ pub(super) fn action(action: &Action) -> Option<String> {
         Action::SendSnapshotChunk { to, snapshot, offset, len, .. } => {
             format!("→ {to:?} chunk of {:?} {offset}+{len}", snapshot.id.last)
         }
+        Action::ReadEntries { to, from, last, .. } => format!("reads {from}..={last} for {to:?}"),
         Action::CheckSnapshot { refused_by, snapshot } => {
             format!("checks {:?} for {refused_by:?}", snapshot.id.last)
         }

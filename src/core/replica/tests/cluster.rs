@@ -206,6 +206,7 @@ impl Cluster {
             Action::DropSnapshot { snapshot } => {
                 node.incoming.remove(&snapshot);
             }
+            Action::ReadEntries { .. } => unreachable!("this cluster offers no stored log"),
             Action::WakeAt(at) => node.wake = Some(at),
             Action::Discard(_) => node.seen.push("discard"),
             Action::ConfigurationChanged => node.seen.push("configuration"),

@@ -1,0 +1,129 @@
+//! Tests of the table of connections: dialling, backoff and handshakes.
+
+use super::*;
+
+fn links(own: u64, others: &[u64]) -> Links {
+    let mut links = Links::new(NodeId(own), BTreeMap::new(), Rng::new(1));
+    links.set_peers(others.iter().map(|id| (NodeId(*id), "h:1")), None, 0);
+    links
+}
+
+fn dialled(links: &mut Links, now: Micros) -> Vec<u64> {
+    links.due(now).into_iter().map(|(id, _)| id.0).collect()
+}
+
+#[test]
+fn node_delays_connecting_to_peers_with_higher_ids() {
+    assert_eq!(dialled(&mut links(2, &[1, 2, 3]), 0), [1]);
+    let mut lowest = links(1, &[2, 3]);
+    assert_eq!(dialled(&mut lowest, LOWER_ID_DELAY - 1), []);
+    assert_eq!(dialled(&mut lowest, LOWER_ID_DELAY), [2, 3]);
+}
+
+#[test]
+fn node_limits_the_number_of_connections_from_non_members() {
+    let mut links = links(1, &[2]);
+    assert!((10..10 + MAX_GUESTS as u64).all(|id| links.admit_guest(NodeId(id))));
+    assert!(!links.admit_guest(NodeId(99)) && links.admit_guest(NodeId(2)));
+    assert!(links.opened(7, None, 0));
+    links.establish(7, NodeId(10));
+    assert_eq!(links.set_peers([(NodeId(3), "h:1")].into_iter(), None, 0), [], "guests stay");
+    assert_eq!(links.peer_of(7), Some(NodeId(10)));
+    assert_eq!(links.closed(7, 0), Some(NodeId(10)));
+    assert!(!links.peers().any(|id| id == NodeId(10)));
+}
+
+#[test]
+fn failed_dial_is_retried_with_exponential_backoff() {
+    let mut links = links(2, &[1]);
+    let mut now = 0;
+    let mut waits = Vec::new();
+    for _ in 0..8 {
+        assert_eq!(dialled(&mut links, now), [1]);
+        assert_eq!(dialled(&mut links, now + 10_000_000), [], "one dial at a time");
+        links.dial_failed(NodeId(1), now);
+        let at = links.wake_at().expect("it is tried again");
+        waits.push(at - now);
+        now = at;
+    }
+    assert!((BACKOFF_MIN / 2..=BACKOFF_MIN).contains(&waits[0]), "{waits:?}");
+    assert!((BACKOFF_MAX / 2..=BACKOFF_MAX).contains(&waits[7]), "{waits:?}");
+    assert!(links.opened(9, None, now));
+}
+
+#[test]
+fn dial_falls_back_to_the_configured_address() {
+    let configured = BTreeMap::from([(NodeId(1), "new:1".into())]);
+    let mut links = Links::new(NodeId(3), configured, Rng::new(1));
+    links.set_peers([(NodeId(1), "old:1"), (NodeId(2), "h:2")].into_iter(), None, 0);
+    let mut looked = Vec::new();
+    for _ in 0..4 {
+        let now = links.wake_at().expect("it is tried again");
+        looked.extend(links.due(now).into_iter().filter(|(id, _)| *id == NodeId(1)));
+        links.dial_failed(NodeId(1), now);
+        links.dial_failed(NodeId(2), now);
+    }
+    let addresses: Vec<&str> = looked.iter().map(|(_, address)| address.as_str()).collect();
+    assert_eq!(addresses[..2], ["old:1", "new:1"]);
+}
+
+#[test]
+fn redial_now_dials_immediately_and_resets_the_backoff() {
+    let mut links = links(2, &[1]);
+    for _ in 0..8 {
+        let now = links.wake_at().expect("it is tried again");
+        links.due(now);
+        links.dial_failed(NodeId(1), now);
+    }
+    links.redial_now(7);
+    assert_eq!(dialled(&mut links, 7), [1]);
+    links.dial_failed(NodeId(1), 7);
+    assert!(links.wake_at().is_some_and(|at| at <= 7 + BACKOFF_MIN));
+}
+
+#[test]
+fn handshake_resets_the_backoff_and_replaces_the_older_connection() {
+    let mut links = links(2, &[1]);
+    dialled(&mut links, 0);
+    assert!(links.opened(5, Some(NodeId(1)), 0));
+    assert_eq!(links.peer_of(5), None);
+    assert_eq!(links.establish(5, NodeId(1)), None);
+    assert!(links.opened(6, None, 0));
+    assert_eq!(links.establish(6, NodeId(1)), Some(5));
+    assert_eq!((links.link_of(NodeId(1)), links.stage(5)), (Some(6), None));
+    assert_eq!(links.closed(5, 0), None);
+    assert_eq!(links.closed(6, 0), Some(NodeId(1)));
+    assert!(links.wake_at().is_some_and(|at| at <= BACKOFF_MIN));
+}
+
+#[test]
+fn pending_inbound_handshakes_are_limited_and_time_out() {
+    let mut links = links(1, &[2]);
+    assert!((0..MAX_UNIDENTIFIED as u64).all(|link| links.opened(link, None, 0)));
+    assert!(!links.opened(99, None, 0));
+    assert_eq!(links.wake_at(), Some(LOWER_ID_DELAY));
+    assert_eq!(links.overdue(HANDSHAKE_TIMEOUT).len(), MAX_UNIDENTIFIED);
+}
+
+#[test]
+fn connection_to_a_removed_member_is_closed() {
+    let mut links = links(1, &[2, 3]);
+    assert!(links.opened(7, None, 0));
+    links.establish(7, NodeId(2));
+    assert_eq!(links.set_peers([(NodeId(3), "h:1")].into_iter(), None, 0), [7]);
+    assert_eq!(links.peer_of(7), None);
+    assert!(!links.opened(8, Some(NodeId(2)), 0), "nobody dialled that");
+}
+
+/// Regression test: when the leader was removed, the target of its leadership transfer closed the
+/// connection on which the transfer request was about to arrive.
+#[test]
+fn connection_to_a_removed_leader_stays_open_while_it_leads() {
+    let mut links = links(1, &[2, 3]);
+    assert!(links.opened(7, None, 0));
+    links.establish(7, NodeId(2));
+    let members = || [(NodeId(3), "h:1")].into_iter();
+    assert_eq!(links.set_peers(members(), Some(NodeId(2)), 0), []);
+    assert_eq!(links.peer_of(7), Some(NodeId(2)));
+    assert_eq!(links.set_peers(members(), None, 0), [7]);
+}

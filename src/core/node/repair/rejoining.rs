@@ -1,0 +1,244 @@
+//! The side of the node that has lost its data: gives up its directory, starts again as an empty node, and asks
+//! to be replaced until the cluster has taken it back.
+//!
+//! The node starts again in place, so its driver notices nothing but closed connections. Its earlier disk work
+//! and tasks may still be running at that point. The node waits for all of them before it moves a file, and
+//! ignores their results.
+
+use alloc::boxed::Box;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::mem;
+
+use crate::codec::vitals::RepairReport;
+use crate::node::job::Work;
+use crate::node::{Action, Actions, Fault, Garbage, Job, Member, Node, Note, Pace};
+use crate::replica::StateMachine;
+use crate::storage::{FileName, RemoveFile, SetAside};
+use crate::time::Micros;
+
+/// The state of a node's own repair.
+#[derive(Debug, Default)]
+pub(in crate::node) struct Rejoining {
+    /// Whether the driver has called [`Node::repair_itself`].
+    pub(in crate::node) is_enabled: bool,
+    /// The proof that the disk has lost data, from its discovery until the node gives up the directory.
+    loss: Option<String>,
+    stage: Stage,
+    /// The folders that hold the files of earlier disks.
+    folders: Vec<FileName>,
+    /// The time since which this node has known that it must be replaced. `None` once it has been.
+    since: Option<Micros>,
+}
+
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// The node works with its directory as it is.
+    #[default]
+    Using,
+    /// The node waits for its earlier work. The value is the number of marker jobs that have not ended yet.
+    Waiting(usize),
+    Moving,
+}
+
+impl<S: StateMachine> Node<S> {
+    /// Makes this node ask to be replaced, instead of halting, if its data directory is damaged, rolled back or
+    /// empty. Call this before the first step.
+    ///
+    /// The node moves its files into a [folder](FileName::Damaged), and starts again with a new disk id. The
+    /// leader then removes the member, adds it again, and promotes it if it was a voter. The node deletes the
+    /// folder once its addition is committed. This needs cluster version 8, and a majority without the node.
+    ///
+    /// The driver must support [`DiskOp::SetAside`](crate::storage::DiskOp::SetAside), as `quorate-files` does.
+    /// The ids of log batches start at 1 again after a repair.
+    pub fn repair_itself(&mut self) {
+        self.rejoining.is_enabled = true;
+    }
+
+    /// Halts the node with `fault`, because its disk has lost data as `finding` describes. A node that repairs
+    /// itself gives up its directory instead.
+    pub(in crate::node) fn lose_disk(&mut self, finding: String, fault: Fault) {
+        self.note_loss(finding);
+        self.fault = Some(fault);
+    }
+
+    /// Records that the fault with which this node is about to halt proves a loss of data.
+    pub(in crate::node) fn note_loss(&mut self, finding: String) {
+        self.rejoining.loss = Some(finding).filter(|_| self.rejoining.is_enabled);
+    }
+
+    /// Returns whether this node asks the leader to replace it. It does so until it knows that its addition is
+    /// committed, because a new leader may cut an uncommitted addition off the log.
+    pub(in crate::node) fn applies(&self) -> bool {
+        let is_outside = match self.replica() {
+            Some(_) if planted!("applicant-stops-once-it-is-added") => false,
+            Some(replica) => !self.is_member_at(replica.raft().status().commit),
+            None => self.founding.is_joining(),
+        };
+        is_outside && (self.rejoining.is_enabled || !self.rejoining.folders.is_empty())
+    }
+
+    /// Handles a member's statement that it knows this empty node's id with another disk. Returns `false` if
+    /// this node does not repair itself.
+    pub(in crate::node) fn apply_as_empty(&mut self, out: &mut Actions<S>) -> bool {
+        if !self.rejoining.is_enabled {
+            return false;
+        }
+        if self.rejoining.since.is_none() {
+            self.rejoining.since = Some(self.now.mono);
+            self.counters.repairs += 1;
+            out.warn(
+                "this directory is empty, but the cluster knows the node with data: it asks to be replaced"
+                    .into(),
+            );
+        }
+        self.give_up_founding(out);
+        true
+    }
+
+    /// Takes note of the `folders` with damaged files that recovery has found. A node that has such a folder
+    /// belonged to a cluster, so it must not found a new and empty cluster.
+    pub(in crate::node) fn note_folders(&mut self, folders: &[FileName]) {
+        self.rejoining.folders = folders.into();
+        if !folders.is_empty() {
+            self.rejoining.since.get_or_insert(self.now.mono);
+            if !planted!("damaged-node-founds-a-cluster") {
+                self.founding.wait_to_be_added();
+            }
+        }
+    }
+
+    /// Tells the operator what an empty node with a folder of damaged files is waiting for. Returns whether
+    /// the node has such a folder.
+    pub(in crate::node) fn explain_wait(&self, out: &mut Actions<S>) -> bool {
+        let Some(folder) = self.rejoining.folders.last() else { return false };
+        out.warn(format!(
+            "this node waits for a leader to replace it, and keeps its old files in {folder}; if the other \
+             nodes have lost their data too, stop all nodes and run 'quorate recover' on their directories; a \
+             node that was removed from the cluster must be added with 'quorate member add'"
+        ));
+        true
+    }
+
+    /// Gives up the directory instead of halting with `fault`, if that fault proves a loss of data and this node
+    /// repairs itself. Returns whether it has done so. All requests must have been answered.
+    #[cold]
+    pub(in crate::node) fn start_over(&mut self, fault: &Fault, out: &mut Actions<S>) -> bool {
+        let is_loss = matches!(fault, Fault::Directory(_) | Fault::Fenced(_));
+        // A node that knows of no other node has nobody to ask, and must not hide that from its supervisor.
+        let has_peers =
+            self.member.is_some() || self.config.founders.keys().any(|id| *id != self.config.raft.id);
+        let finding = match self.rejoining.loss.take().filter(|_| is_loss && has_peers) {
+            Some(finding) if self.stopping.is_none() && self.draining.is_none() => finding,
+            None if self.rejoining.is_enabled && planted!("every-fault-starts-a-repair") => String::new(),
+            _ => return false,
+        };
+        out.warn(format!("this disk lost synced data: {finding}; this node asks to be replaced"));
+        self.dismiss_subscribers(out);
+        self.dismiss_tracking(out);
+        self.links.all().for_each(|link| out.push(Action::CloseLink { link }));
+        let mut old = mem::replace(self, Self::blank(self.config.clone(), self.now));
+        self.inherit_settings(&mut old);
+        if let Some(Member { mut replica, .. }) = old.member.take() {
+            self.startup.runner = replica.take_runner();
+            out.push(Action::Discard(Garbage::Leftovers(Box::new(replica.into_state()))));
+        }
+        self.counters.repairs += 1;
+        // The jobs of one class run in order, so all earlier jobs have ended when these markers have.
+        let markers = [Pace::Short, Pace::Ahead, Pace::Long, Pace::Leisure];
+        markers.into_iter().for_each(|pace| out.push(Action::Job(Job::new(Work::Marker(pace)))));
+        let (stage, since) = (Stage::Waiting(markers.len()), Some(self.now.mono));
+        self.rejoining = Rejoining { is_enabled: true, stage, since, ..Rejoining::default() };
+        true
+    }
+
+    /// Takes over from `old`, the earlier state of this node, what the driver has set and what is still running.
+    fn inherit_settings(&mut self, old: &mut Self) {
+        self.startup = old.startup.settings();
+        self.disk = old.disk.remains();
+        self.silence = old.silence.take();
+        (self.max_tracked_keys, self.gathering) = (old.max_tracked_keys, old.gathering);
+        (self.memory_budget, self.scrubs.interval) = (old.memory_budget, old.scrubs.interval);
+        (self.counters, self.background_tasks) = (old.counters, old.background_tasks);
+    }
+
+    /// Handles a finished job while the node gives up its directory. Returns the job if the node is not doing so.
+    pub(in crate::node) fn job_done_while_leaving(
+        &mut self,
+        job: Job<S>,
+        out: &mut Actions<S>,
+    ) -> Option<Job<S>> {
+        match (&mut self.rejoining.stage, &*job.work) {
+            (Stage::Using, _) => return Some(job),
+            (Stage::Waiting(markers), Work::Marker(_)) => *markers = markers.saturating_sub(1),
+            (Stage::Moving, Work::SetAside(_)) => return Some(job),
+            _ => out.push(Action::Discard(Garbage::Leftovers(Box::new(job)))),
+        }
+        None
+    }
+
+    /// Starts to move the files once all earlier work has ended.
+    #[cold]
+    pub(in crate::node) fn move_files_when_quiet(&mut self, out: &mut Actions<S>) {
+        if self.rejoining.stage == Stage::Waiting(0) && self.disk.is_quiet() && self.background_tasks == 0 {
+            self.rejoining.stage = Stage::Moving;
+            out.push(Action::Job(Job::new(Work::SetAside(SetAside::default()))));
+        }
+    }
+
+    /// Handles the end of the move, and opens the directory, which is now empty.
+    pub(in crate::node) fn files_moved(&mut self, moved: SetAside, out: &mut Actions<S>) {
+        self.rejoining.stage = Stage::Using;
+        match moved.take() {
+            Ok(_) => self.open_directory(out),
+            Err(error) => self.fault = Some(Fault::Disk(error)),
+        }
+    }
+
+    /// Ends this node's repair once it knows that its addition is committed, and deletes its old files. A
+    /// majority without the lost disk has then committed an entry, so that disk holds nothing that the cluster
+    /// lacks. Called once a second.
+    ///
+    /// That holds only within one cluster. A cluster that was recovered or restored from other files may lack
+    /// writes that the folder has, so the node keeps the folders of other clusters.
+    pub(in crate::node) fn end_rejoining(&mut self, out: &mut Actions<S>) {
+        let Some(replica) = self.replica().filter(|_| self.rejoining.since.is_some()) else { return };
+        let is_back = self.leader.is_some() && self.is_member_at(replica.raft().status().commit);
+        if !is_back && !planted!("old-files-go-before-the-addition-commits") {
+            return;
+        }
+        self.rejoining.since = None;
+        let own = self.identity.and_then(|it| it.cluster).map(|id| id as u64);
+        let is_own = |folder: &FileName| {
+            matches!(*folder, FileName::Damaged { cluster, .. } if Some(cluster) == own)
+                || planted!("folder-of-another-cluster-is-deleted")
+        };
+        let (ours, foreign): (Vec<_>, Vec<_>) =
+            mem::take(&mut self.rejoining.folders).into_iter().partition(is_own);
+        if foreign.is_empty() || !ours.is_empty() {
+            out.push(Action::Note(Note("this node is a member again, with a new disk".into())));
+        }
+        for file in ours {
+            out.push(Action::Note(Note(format!("deleting {file}, because the cluster has all its writes"))));
+            out.push(Action::Job(Job::new(Work::Remove { file, remove: RemoveFile::new(file) })));
+        }
+        for folder in foreign {
+            out.warn(format!(
+                "{folder} is kept, because it is not from this cluster and may hold writes that this cluster \
+                 lacks; 'quorate recover --dry-run' shows them; delete the folder if you do not need them"
+            ));
+        }
+    }
+
+    /// Describes this node's own repair, for its health report.
+    pub(in crate::node) fn own_repair(&self) -> Option<RepairReport> {
+        let age_us = self.now.mono.saturating_sub(self.rejoining.since?);
+        let stage = match (self.leader, self.rejoining.folders.last()) {
+            (Some(_), _) => "it receives the data".into(),
+            (None, Some(folder)) => format!("it waits for a leader, and keeps its old files in {folder}"),
+            (None, None) => "it waits for a leader".into(),
+        };
+        Some(RepairReport { node: self.config.raft.id, stage, age_us })
+    }
+}
