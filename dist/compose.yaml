@@ -16,6 +16,7 @@ x-node: &node
     # For libraries in cluster mode: cluster.
     QUORATE_REDIS_MODE: standalone
     QUORATE_INSECURE: "yes"
+    QUORATE_SELF_REPAIR: "yes"
     # Virtual machines stand still now and then.
     QUORATE_ELECTION_TIMEOUT_MS: "1000"
   healthcheck:

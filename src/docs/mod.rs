@@ -12,7 +12,7 @@
 //!   wrong](troubleshooting), [Operations](operations), [Settings](settings), [Security](security),
 //!   [Users](users), [Limits](limits), [Backup](backup), [Moving in](moving), [Shards](shards),
 //!   [Kubernetes](kubernetes), [Upgrading](upgrading), [Disk faults](disk_faults),
-//!   [Performance](performance).
+//!   [Scrubbing and self-repair](repair), [Performance](performance).
 //! * **Reference:** [Commands](commands), [Errors](errors), [Metrics](metrics), [`INFO`](info), [Exit
 //!   codes](exit_codes).
 //! * **Internals:** [Contributing](contributing), [Architecture](architecture), [Raft](raft),
@@ -44,7 +44,7 @@ pages!(".": tutorial, guarantees, glossary, contributing);
 pages!("library": layers, tokio, transitions, fuzzing, runtime, io_contract);
 pages!("using": applications, redis_compatibility, collections, queues, exactly_once, scripts, messages, eviction, time);
 pages!("running": setup, troubleshooting, operations, settings, security, users, limits, backup, moving);
-pages!("running": shards, kubernetes, upgrading, disk_faults);
+pages!("running": shards, kubernetes, upgrading, disk_faults, repair);
 pages!("reference": commands, errors, metrics, info, exit_codes);
 pages!("internals": architecture, raft, invariants, forwarded_writes, heavy_commands, script_execution);
 pages!("internals": blocking_commands, rollback_detection, slot_migration);

@@ -51,6 +51,20 @@ fn follower_health_check_reports_slow_disks_and_unreachable_nodes() {
 }
 
 #[test]
+fn health_check_names_the_cause_of_a_failed_snapshot_at_another_node() {
+    let mut slot = None;
+    let sim = formed(Settings::new(1, 3), &mut slot).unwrap();
+    let leader = sim.leader().unwrap();
+    let [own, other] = [0, 1].map(|n| NodeId((leader.0 + n) % 3 + 1));
+    sim.run_for(SECOND).unwrap();
+    sim.machine(other).disk.fill_up(0);
+    sim.tell(other, Event::TakeSnapshot);
+    let warnings = judged(sim, &[own, leader, other].map(|id| (id, 0))).warnings;
+    let expected = format!("node {other} cannot save a snapshot: ");
+    assert!(warnings.iter().any(|it| it.starts_with(&expected) && it.contains("space")), "{warnings:?}");
+}
+
+#[test]
 fn joining_node_learns_the_acl_users_only_after_it_is_added() {
     let (mut slot, mut process, id) = (None, Process::default(), NodeId(4));
     let sim = formed(Settings { spares: 1, ..Settings::new(1, 3) }, &mut slot).unwrap();

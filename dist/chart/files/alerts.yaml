@@ -71,6 +71,19 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} could not save or install a snapshot"}
+      - alert: QuorateDiskDamaged
+        # A repair usually begins at a start, before the first scrape, where `increase` cannot see it.
+        expr: >-
+          quorate_damaged_files_pending > 0 or increase(quorate_damaged_files_total[1d]) > 0
+          or quorate_repairs_total > (quorate_repairs_total offset 1d or 0 * quorate_repairs_total)
+        for: 1m
+        labels: {severity: warning}
+        annotations: {summary: "the disk of {{ $labels.instance }} has damaged or lost data; check it"}
+      - alert: QuorateRepairStuck
+        expr: quorate_repair_age_seconds > 1800
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "a repair in {{ $labels.job }} does not end; 'quorate status' says why"}
       - alert: QuorateMemoryHigh
         expr: >-
           max by (job) (quorate_data_bytes / (quorate_maxmemory_bytes > 0)) > 0.9

@@ -1,9 +1,11 @@
-//! Performs [`DiskOp`]s on the files of one data directory. The tests are in `directory/tests.rs`.
+//! Performs [`DiskOp`]s on the files of one data directory. `directory/damaged.rs` has the folders for
+//! damaged files, and `directory/tests.rs` the tests.
 //!
 //! The log thread and the job threads share one [`Files`], with a common table of open file handles. When one
 //! thread renames or removes a file, the table is updated for all, so no other thread keeps writing to the old
 //! file.
 
+mod damaged;
 #[cfg(test)]
 mod tests;
 
@@ -12,6 +14,7 @@ use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, IoSlice};
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -61,6 +64,8 @@ struct Shared {
     writable: bool,
     lock: Option<DirectoryLock>,
     history: Arc<history::History>,
+    /// The number of folders for damaged files that have been created.
+    emptied: AtomicU64,
 }
 
 impl Files {
@@ -112,7 +117,15 @@ impl Files {
         let open = Mutex::new(BTreeMap::new());
         let history = Arc::new(history::History::new(path.clone()));
         Ok(Self {
-            shared: Arc::new(Shared { path, directory, open, writable, lock, history }),
+            shared: Arc::new(Shared {
+                path,
+                directory,
+                open,
+                writable,
+                lock,
+                history,
+                emptied: AtomicU64::new(0),
+            }),
             reclaimer: None,
         })
     }
@@ -179,7 +192,19 @@ impl Files {
         if !self.shared.writable && !matches!(op, DiskOp::List | DiskOp::ReadAt { .. }) {
             return Err(DiskError::Io(None, rustix::io::Errno::ROFS.raw_os_error()));
         }
+        let in_folder =
+            |file: &FileName, result: io::Result<()>| result.map(done).map_err(|e| classify(Some(*file), &e));
         match op {
+            DiskOp::Create { file: folder @ FileName::Damaged { .. } } => {
+                in_folder(folder, self.create_folder(*folder))
+            }
+            DiskOp::Sync { file: folder @ FileName::Damaged { .. } } => {
+                in_folder(folder, self.sync_folder(*folder))
+            }
+            DiskOp::Remove { file: folder @ FileName::Damaged { .. } } => {
+                in_folder(folder, self.remove_folder(*folder))
+            }
+            DiskOp::SetAside { file, folder } => in_folder(file, self.set_aside(*file, *folder)),
             DiskOp::List => self.list().map(DiskReply::Files).map_err(|e| classify(None, &e)),
             DiskOp::ReadAt { file, offset, len } => self
                 .read_at(*file, *offset, *len)
@@ -251,6 +276,7 @@ impl Files {
                 Err(error) => return Err(error),
             }
         }
+        files.extend(self.list_folders()?.into_iter().map(|folder| (folder, 0)));
         files.sort_unstable();
         Ok(files)
     }
@@ -359,6 +385,32 @@ impl Files {
         }
         #[cfg(not(any(target_os = "linux", target_os = "android")))]
         let _ = (name, from, to);
+    }
+
+    /// Performs a [`DiskOp::ReadAt`] on the storage medium, for a job that reads a file from its start. The
+    /// page cache may hold an intact copy of damaged data, so the file is evicted first. What has been read is
+    /// evicted too, because nothing needs it again.
+    pub(crate) fn read_past_cache(&self, file: FileName, offset: u64, len: u64) -> DiskResult {
+        if offset == 0 {
+            self.check_handle(file).map_err(|e| classify(Some(file), &e))?;
+            self.drop_from_cache(file, 0, self.length(file)?);
+        }
+        let read = self.perform(&DiskOp::ReadAt { file, offset, len });
+        self.drop_from_cache(file, offset - offset % (64 << 10), offset.saturating_add(len));
+        read
+    }
+
+    /// Fails if the open handle of `name` is not the file of that name any more, because another program has
+    /// replaced the file. The next start would read that other file, which lacks the later writes.
+    fn check_handle(&self, name: FileName) -> io::Result<()> {
+        let mut open = self.table();
+        let Some(handle) = open.get(&name) else { return Ok(()) };
+        let (used, named) = (handle.metadata()?, fs::metadata(self.path(name))?);
+        if (used.dev(), used.ino()) == (named.dev(), named.ino()) {
+            return Ok(());
+        }
+        open.remove(&name);
+        Err(io::ErrorKind::NotFound.into())
     }
 
     /// Extends a file that ends at `offset` by `len` zero bytes. Uses `fallocate` where possible, which avoids

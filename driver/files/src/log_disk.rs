@@ -36,6 +36,8 @@ pub struct LogDisk {
     length: Cell<u64>,
     /// The offset in the current segment from which space is reserved but has never been written.
     written: Cell<u64>,
+    /// The value of [`Files::times_emptied`] when the current segment was opened.
+    times_emptied: Cell<u64>,
 }
 
 impl LogDisk {
@@ -47,6 +49,7 @@ impl LogDisk {
             cached: Cell::default(),
             length: Cell::new(0),
             written: Cell::new(0),
+            times_emptied: Cell::new(0),
         }
     }
 
@@ -111,7 +114,11 @@ impl LogDisk {
     /// Records a write to the segment `file`. If the previous write went to a different segment, flushes that
     /// segment and switches to `file` first.
     fn follow(&self, write: &DiskOp, file: FileName) -> Result<(), DiskError> {
-        let mut cached = self.cached.get();
+        let (mut cached, times_emptied) = (self.cached.get(), self.disk.times_emptied());
+        if self.times_emptied.replace(times_emptied) != times_emptied {
+            // The node has repaired itself, and its new log uses the names of the old segments again.
+            cached = CachedRange::default();
+        }
         if cached.file() != Some(file) {
             self.flush()?;
             self.length.set(self.disk.length(file)?);

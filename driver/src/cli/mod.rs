@@ -7,6 +7,7 @@
 //!
 //! * `serve/` runs one node, and `dev.rs` runs a local cluster.
 //! * `status.rs` shows the state of each node, and `health.rs` tests whether writes commit.
+//! * `scrub.rs` makes the nodes verify their files.
 //! * `member/` changes the members, the leader and the cluster version.
 //! * `config.rs` shows and sets `maxmemory` and the eviction policy.
 //! * `snapshot/` saves, checks and restores backups. `recover.rs` builds a new cluster from one node's
@@ -38,6 +39,7 @@ mod health;
 mod member;
 mod nodes;
 mod recover;
+mod scrub;
 mod serve;
 mod shard;
 mod snapshot;
@@ -82,6 +84,7 @@ Run and watch a cluster:
   serve     run one node of a cluster
   status    show the state of each node
   health    test whether the cluster accepts writes
+  scrub     verify the files of all nodes, and replace damaged ones
 
 Change a cluster:
   member    add, promote, replace or remove a node
@@ -209,6 +212,7 @@ fn run_for<S: Service>(command: &str, parser: Parser) -> Result<(), Failure> {
         "status" => status::run(parser),
         "shard" => shard::run(parser),
         "health" => health::run(parser),
+        "scrub" => scrub::run(parser),
         "member" => member::run(member::Verb::Member, parser),
         "transfer" => member::run(member::Verb::Transfer, parser),
         "upgrade" => member::run(member::Verb::Upgrade, parser),

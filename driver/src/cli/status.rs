@@ -176,6 +176,15 @@ fn leaderless(infos: &[&NodeInfo]) -> Option<String> {
     if !loading.is_empty() {
         return Some(format!("no node knows a leader: wait until node {} has read its disk", ids(&loading)));
     }
+    let waiting: Vec<_> = infos.iter().copied().filter(|it| it.text("repairing_node").is_some()).collect();
+    if !waiting.is_empty() {
+        return Some(format!(
+            "the data of node {} is lost, and only a leader can replace it. A leader needs a majority that \
+             has the data, so start any member that is down. If most members have lost their data, stop \
+             all nodes, delete nothing, and give all their directories to 'quorate recover'",
+            ids(&waiting)
+        ));
+    }
     let has_data = |info: &&NodeInfo| info.cluster().is_some();
     let (formed, empty): (Vec<&NodeInfo>, Vec<&NodeInfo>) = infos.iter().copied().partition(has_data);
     let members = formed.iter().filter_map(|info| info.number("members")).max().unwrap_or(0);

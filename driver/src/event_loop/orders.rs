@@ -95,6 +95,11 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
                 });
                 return Ok(None);
             }
+            Order::Scrub => {
+                let number = self.node.start_scrub().ok_or("TRYAGAIN this node has no data yet")?;
+                self.events.push(Event::Wake);
+                format!(":{number}\r\n").into()
+            }
             Order::Stop => self.signal.stopper().map(|it| it.stop()).map(|()| Vec::new()).map_err(refused)?,
             _ => return Err("ERR the driver of this server does not support the command".into()),
         }))
@@ -212,6 +217,7 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
             settings.max_tracked_keys
         });
         self.node.set_thrifty(settings.thrifty);
+        self.node.scrub_every(settings.scrub_interval.map(crate::os::clock::micros));
         self.process
             .slow_log
             .time_clients(settings.slowlog_threshold.map(crate::os::clock::micros), S::words);

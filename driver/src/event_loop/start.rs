@@ -134,6 +134,9 @@ where
         node.reply_in_pieces();
         node.gather_writes(GATHERING);
         node.defer_heavy_work(heavy);
+        if settings.self_repair {
+            node.repair_itself();
+        }
         if let Some(runner) = scripts.runner() {
             node.run_scripts(runner);
         }

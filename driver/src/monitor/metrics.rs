@@ -3,6 +3,7 @@
 use std::fmt::{Display, Write};
 
 use quorate::gateway::{Health, Totals};
+use quorate::node::Vitals;
 use quorate::raft::{self, Role};
 
 use super::probe::Probe;
@@ -35,6 +36,16 @@ const NODE: &[MetricSpec<Facts>] = &[
     ("quorate_snapshots_saved_total", "Snapshots saved.", |it| it.node.counters.snapshots_saved),
     ("quorate_snapshots_installed_total", "Snapshots installed from a leader.", |it| it.node.counters.snapshots_installed),
     ("quorate_snapshots_failed_total", "Snapshots not saved or not installed.", |it| it.node.counters.snapshots_failed),
+    ("quorate_log_entries_read_total", "Entries that this node read from its disk for lagging followers.", |it| it.node.counters.entries_read),
+    ("quorate_scrubs_total", "Scrubs that have ended.", |it| it.node.counters.scrubs),
+    ("quorate_scrub_age_seconds", "The time since this node last read all its files.",
+        |it| own_report(it).map_or(0, |own| own.scrub_age_us / 1_000_000)),
+    ("quorate_damaged_files_total", "Files that this node found damaged while it ran.", |it| it.node.counters.damaged_files),
+    ("quorate_damaged_files_pending", "Damaged files that have not been replaced yet.",
+        |it| own_report(it).map_or(0, |own| own.damaged_files.len() as u64)),
+    ("quorate_repairs_total", "Times that this node asked to be replaced, because its disk had lost data.", |it| it.node.counters.repairs),
+    ("quorate_repair_age_seconds", "How long this node has been leading or awaiting a repair, or 0.",
+        |it| own_report(it).and_then(|own| own.repair.as_ref()).map_or(0, |it| it.age_us.div_ceil(1_000_000))),
     ("quorate_backup_last_timestamp_seconds", "The Unix time at which this process last served a whole backup, or 0.",
         |it| it.gauges.last_backup / 1000),
     ("quorate_shard_groups_unreachable", "Other groups that this group's leader cannot reach.",
@@ -67,6 +78,11 @@ const NODE: &[MetricSpec<Facts>] = &[
     ("process_resident_memory_bytes", "Physical memory in use.", |it| it.process.memory),
     ("process_start_time_seconds", "The Unix time at which the node started.", |it| it.gauges.started / 1000),
 ];
+
+/// Returns the node's latest health report about itself.
+fn own_report(facts: &Facts) -> Option<&Vitals> {
+    facts.process.reports.vitals.get(&facts.node.id).map(|it| &**it)
+}
 
 /// Renders all metrics. If the event loop does not respond, renders only the metrics that do not depend on it.
 pub(super) fn page(probe: &Probe) -> String {

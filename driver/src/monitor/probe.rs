@@ -3,7 +3,7 @@
 
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -26,9 +26,9 @@ pub(crate) struct Probe {
     pub(super) syncs: Arc<SyncTimes>,
     pub(super) tls_reloader: Weak<TlsReloader>,
     pub(super) directory: PathBuf,
-    /// Whether a barrier request has succeeded since startup, which proves that the node has caught up with the
-    /// leader.
-    has_caught_up: AtomicBool,
+    /// The node's number of repairs when a barrier request last succeeded, which proves that the node had caught
+    /// up with the leader. `u64::MAX` before the first success. After a repair, the node must catch up again.
+    caught_up_after: AtomicU64,
 }
 
 /// The result of one health check, shown as one line of the probe's response.
@@ -55,7 +55,7 @@ impl Probe {
         tls_reloader: Weak<TlsReloader>,
         directory: PathBuf,
     ) -> Self {
-        Self { handle, syncs, tls_reloader, directory, has_caught_up: AtomicBool::new(false) }
+        Self { handle, syncs, tls_reloader, directory, caught_up_after: AtomicU64::new(u64::MAX) }
     }
 
     /// Fetches the node's status. Returns `None` if the event loop does not respond in time.
@@ -95,11 +95,12 @@ impl Probe {
         let passes = || {
             matches!(self.handle.request(Request::Barrier).wait_at_most(ANSWER), Some(Outcome::Applied(_)))
         };
-        if !self.has_caught_up.load(Ordering::Relaxed) && checks.iter().all(|check| check.is_ok) && passes() {
-            self.has_caught_up.store(true, Ordering::Relaxed);
+        let has_caught_up = || self.caught_up_after.load(Ordering::Relaxed) == node.counters.repairs;
+        if !has_caught_up() && checks.iter().all(|check| check.is_ok) && passes() {
+            self.caught_up_after.store(node.counters.repairs, Ordering::Relaxed);
         }
         checks.push(match node.raft.as_ref().map_or(0, |raft| raft.commit.saturating_sub(raft.applied)) {
-            _ if self.has_caught_up.load(Ordering::Relaxed) && !process.loading => check(true, "caught-up"),
+            _ if has_caught_up() && !process.loading => check(true, "caught-up"),
             0 => check(false, "caught-up not confirmed by a leader"),
             behind => check(false, format!("caught-up {behind} entries behind")),
         });

@@ -71,6 +71,12 @@ pub struct Settings {
     /// The maximum total size of the files kept for `history`, in bytes. With 0, the data directory stays
     /// within the disk space that the manual prescribes for the current `maxmemory`.
     pub history_bytes: u64,
+    /// The time within which the node reads all its files once, and replaces any damaged file from its memory.
+    /// `None` turns regular scrubs off.
+    pub scrub_interval: Option<Duration>,
+    /// Whether a node whose directory is damaged, rolled back or empty asks the leader to replace it, instead of
+    /// exiting. See [`Node::repair_itself`](node::Node::repair_itself).
+    pub self_repair: bool,
     /// Whether to batch the reads and writes of many client sockets into one system call, where the system
     /// allows `io_uring`.
     pub io_uring: bool,
@@ -161,6 +167,8 @@ impl Default for Settings {
             segment_bytes: crate::disk::SEGMENT_BYTES,
             history: None,
             history_bytes: 0,
+            scrub_interval: Some(Duration::from_secs(24 * 3600)),
+            self_repair: false,
             io_uring: true,
             direct_io: true,
             max_clients: 10_000,

@@ -283,17 +283,38 @@ pub(crate) const ROWS: &[SettingSpec] = &[
         "memory of the process; budgets follow it, and near it writes wait or get OOM; 0 for no limit",
     )
     .by(Changes::Set),
-    setting("history-seconds", "N",
-|to, flag, value| set(&mut to.settings.history, seconds(flag, &value, i32::MAX as u64)),
-|of| Shown::Number(of.history.map_or(0, |time| time.as_secs())),
-"keep old log files and snapshots, so that 'recover --until' can go back this far",
-).by(Changes::Set),
-setting("history-bytes", "N",
-|to, flag, value| set(&mut to.settings.history_bytes, flags::bytes(flag, &value, 0..=1 << 50)),
-|of| Shown::Bytes(of.history_bytes),
-"the most space for them; 0 for what the directory leaves of six times maxmemory and 1 GiB",
-).by(Changes::Set),
-setting(
+    setting(
+        "history-seconds",
+        "N",
+        |to, flag, value| set(&mut to.settings.history, seconds(flag, &value, i32::MAX as u64)),
+        |of| Shown::Number(of.history.map_or(0, |time| time.as_secs())),
+        "keep old log files and snapshots, so that 'recover --until' can go back this far",
+    )
+    .by(Changes::Set),
+    setting(
+        "history-bytes",
+        "N",
+        |to, flag, value| set(&mut to.settings.history_bytes, flags::bytes(flag, &value, 0..=1 << 50)),
+        |of| Shown::Bytes(of.history_bytes),
+        "the most space for them; 0 for what the directory leaves of six times maxmemory and 1 GiB",
+    )
+    .by(Changes::Set),
+    setting(
+        "scrub-hours",
+        "N",
+        |to, flag, value| set(&mut to.settings.scrub_interval, hours(flag, &value)),
+        |of| Shown::Number(of.scrub_interval.map_or(0, |time| time.as_secs().div_ceil(3600))),
+        "read all files once in this time, and replace a damaged file from memory; 0 for never",
+    )
+    .by(Changes::Set),
+    setting(
+        "self-repair",
+        "yes|no",
+        |to, flag, value| set(&mut to.settings.self_repair, yes_or_no(flag, &value)),
+        |of| switch(of.self_repair),
+        "yes: if the directory is damaged, rolled back or empty, ask the leader to replace this node; no: exit",
+    ),
+    setting(
         "timeout",
         "N",
         |to, flag, value| set(&mut to.settings.timeout, seconds(flag, &value, i32::MAX as u64)),
@@ -545,6 +566,11 @@ fn yes_or_no(flag: &str, value: &OsStr) -> Result<bool, Usage> {
 /// Parses a duration in whole seconds, at most `most`. Returns `None` for 0, which disables the setting.
 fn seconds(flag: &str, value: &OsStr, most: u64) -> Result<Option<Duration>, Usage> {
     flags::number(flag, value, 0..=most).map(|seconds| (seconds > 0).then(|| Duration::from_secs(seconds)))
+}
+
+/// Parses a duration in whole hours, up to a year. Returns `None` for 0, which disables the setting.
+fn hours(flag: &str, value: &OsStr) -> Result<Option<Duration>, Usage> {
+    Ok(seconds(flag, value, 366 * 24)?.map(|time| time * 3600))
 }
 
 /// Derives a node id from a host name: the number at the end of its first label, plus `offset`. For example,

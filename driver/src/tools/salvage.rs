@@ -131,12 +131,30 @@ fn is_same(one: &Path, other: &Path) -> bool {
 /// Returns advice that names the folders into which the node of `directory` has moved its damaged files, or
 /// `None` if there is no such folder besides those in `given`.
 pub(crate) fn moved_files(directory: &Path, given: &[PathBuf]) -> Option<String> {
-    let folders = fs::read_dir(directory.join(DAMAGED)).ok()?.flatten().map(|it| it.path());
-    let new = folders.filter(|it| it.is_dir() && !given.iter().any(|given| is_same(given, it)));
-    let mut flags: Vec<_> = new.map(|it| format!("--data-dir {}", it.display())).collect();
-    flags.sort();
+    let flags: Vec<_> =
+        other_folders(directory, given).iter().map(|it| format!("--data-dir {}", it.display())).collect();
     (!flags.is_empty())
         .then(|| format!("the node has set its old files aside; read them with {}", flags.join(" ")))
+}
+
+/// Returns the folders into which the node of `directory` has moved its damaged files, except those in `given`.
+fn other_folders(directory: &Path, given: &[PathBuf]) -> Vec<PathBuf> {
+    let entries = fs::read_dir(directory.join(DAMAGED)).into_iter().flatten().flatten().map(|it| it.path());
+    let mut folders: Vec<_> =
+        entries.filter(|it| it.is_dir() && !given.iter().any(|given| is_same(given, it))).collect();
+    folders.sort();
+    folders
+}
+
+/// Replaces each of `directories` whose node has set all its files aside by the folders with those files. A
+/// directory that a node is using stays, so that reading it reports that.
+pub(crate) fn with_moved_files(directories: &[PathBuf]) -> Vec<PathBuf> {
+    let has_log = |it: &Path| history::files(it).any(|(name, ..)| matches!(name, FileName::Segment(_)));
+    let is_emptied =
+        |it: &Path| !other_folders(it, &[]).is_empty() && !has_log(it) && Disk::open_to_read(it).is_ok();
+    let resolve =
+        |it: &PathBuf| if is_emptied(it) { other_folders(it, directories) } else { vec![it.clone()] };
+    directories.iter().flat_map(resolve).collect()
 }
 
 /// Several locked data directories of one cluster, with the plan that combines them.

@@ -9,6 +9,7 @@
 //! * `faults`, `failovers`, `clocks`: crashes and bad input, leader changes, wrong wall clocks.
 //! * `membership`, `recover`, `set_back`: membership changes, recovery from a lost majority, rolled-back data
 //!   directories.
+//! * `repair`: scrubs, and nodes that repair themselves.
 //! * `large`, `long_replies`, `limits`: large commands, large replies, limits on clients.
 //! * `databases`, `scripts`, `modes`: numbered databases, Lua scripts, standalone and Sentinel modes.
 //! * `operate`: signals, system limits and health checks.
@@ -30,6 +31,7 @@ mod membership;
 mod modes;
 mod operate;
 mod recover;
+mod repair;
 #[cfg(feature = "lua")]
 mod scripts;
 mod server;

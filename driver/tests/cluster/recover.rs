@@ -183,14 +183,13 @@ fn recover_combines_three_damaged_directories_or_names_what_is_missing() {
     let partial = recover(&old[0], &new, &[all[0], all[1], "--dry-run", "--until", until]);
     assert!(String::from_utf8(partial.stdout).unwrap().contains("has 30 keys"));
 
-    // A node that repairs itself leaves its old files in a folder, which the error names.
+    // A node that repairs itself leaves its old files in a folder, which is read in place of the directory.
     let (emptied, moved) = (new.with_file_name("emptied"), new.with_file_name("emptied/damaged/07"));
     fs::create_dir_all(emptied.join("damaged")).unwrap();
     fs::rename(&old[0], &moved).unwrap();
-    for flags in [&["--dry-run"][..], &[all[0], "--dry-run"]] {
-        let said = String::from_utf8(recover(&emptied, &new, flags).stderr).unwrap();
-        assert!(said.contains(&format!("--data-dir {}", moved.display())), "{said}");
-    }
+    let partial = recover(&emptied, &new, &[all[0], all[1], "--dry-run", "--until", until]);
+    let said = String::from_utf8(partial.stdout).unwrap();
+    assert!(said.contains(moved.to_str().unwrap()) && said.contains("has 30 keys"), "{said}");
 
     let mut places = cluster.fleet.places().to_vec();
     places[0].directory = new;

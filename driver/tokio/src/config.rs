@@ -29,6 +29,9 @@ pub struct Config {
     pub node: node::Config,
     /// How long a call is retried before it fails, for example while there is no leader. The default is 10 s.
     pub call_timeout: Duration,
+    /// The time within which the node reads all its files once, and [replaces](node::Node::scrub_every) any
+    /// damaged file from its memory. The default is a day, and `None` means never.
+    pub scrub_interval: Option<Duration>,
     /// The seed for the randomized election timeouts. Set it to make a test reproducible. With `None`, a random
     /// seed is used.
     pub seed: Option<u64>,
@@ -53,6 +56,12 @@ impl Config {
         let founders = founders.into_iter().map(|(id, peer)| (id.into(), addresses(peer))).collect();
         let mut node = node::Config::new(id.into(), founders, DiskId(0), 0);
         (node.segment_bytes, node.session_reply_bytes) = (SEGMENT_BYTES, SESSION_REPLY_BYTES);
-        Self { node, call_timeout: Duration::from_secs(10), seed: None, wall_clock: SystemTime::now }
+        Self {
+            node,
+            call_timeout: Duration::from_secs(10),
+            scrub_interval: Some(Duration::from_secs(24 * 3600)),
+            seed: None,
+            wall_clock: SystemTime::now,
+        }
     }
 }

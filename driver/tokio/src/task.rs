@@ -73,7 +73,7 @@ pub fn spawn<S: StateMachine>(
     storage: impl Into<Storage>,
     transport: impl Transport,
 ) -> Result<Handle<S>, StartError> {
-    let Config { node: mut settings, call_timeout, seed, wall_clock } = config;
+    let Config { node: mut settings, call_timeout, scrub_interval, seed, wall_clock } = config;
     let id = settings.raft.id;
     if settings.founders.is_empty() || id.0 == 0 || settings.founders.keys().any(|founder| founder.0 == 0) {
         return Err(StartError::Config("a cluster needs founders, and the ids of nodes count from 1".into()));
@@ -94,6 +94,7 @@ pub fn spawn<S: StateMachine>(
         Node::new(settings, now, &mut actions).map_err(|error| StartError::Config(error.to_string()))?;
     node.gather_writes(GATHERING);
     node.close_silent_links();
+    node.scrub_every(scrub_interval.map(micros));
     let waker = Arc::default();
     let disk = Disk::start(storage.into(), &waker).map_err(StartError::System)?;
 

@@ -21,6 +21,12 @@ const SLOW_SYNC: Micros = 50_000;
 /// timeout is used instead if that is less.
 const SLOW_LINK: Micros = 100_000;
 
+/// Returns at most 300 characters of a peer's `text`, without the control characters that could end a line of
+/// INFO.
+fn one_line(text: &str) -> String {
+    text.chars().take(300).map(|it| if it.is_control() { '?' } else { it }).collect()
+}
+
 /// The health of the cluster as one node sees it. The messages never contain a key, a value or a user name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -63,6 +69,7 @@ impl Health {
         health.warnings.extend(full.iter().map(|id| format!("the disk of node {id} is full")));
         health.warn_of_space(node.id, process, &full);
         health.warn_of_delays(process);
+        health.warn_of_damage(node, process);
         if process.lacks_replicas(&node, reports.made_at) {
             health.warnings.push(format!(
                 "node {} hears fewer nodes than min-replicas-to-write, and refuses writes; start the others, \
@@ -92,6 +99,35 @@ impl Health {
                  add memory"
             ));
         }
+    }
+
+    /// Adds warnings for damaged files, failed snapshots and a repair in progress.
+    fn warn_of_damage(&mut self, node: &Status, process: &Process) {
+        let is_heard = |id: &NodeId| *id == node.id || self.heard.contains(id);
+        let reports = process.reports.vitals.iter().filter(|(id, _)| is_heard(id));
+        let mut warnings = Vec::new();
+        for (id, it) in reports.clone() {
+            if !it.damaged_files.is_empty() {
+                let files = one_line(&it.damaged_files.join(", "));
+                warnings.push(format!(
+                    "node {id} has not replaced the damaged {files} yet: keep it running, and check its disk"
+                ));
+            }
+            warnings.extend(it.snapshot_trouble.iter().map(|why| format!("node {id} {}", one_line(why))));
+        }
+        // The leader knows more about a repair than the node that waits for it.
+        let repairs = reports.filter_map(|(id, it)| Some((it.leader == Some(*id), it.repair.as_ref()?)));
+        if let Some((_, repair)) = repairs.max_by_key(|(leads, _)| *leads) {
+            let voters = &node.roster.configuration.voters;
+            let sound = voters.iter().filter(|id| **id != repair.node && is_heard(id)).count();
+            let risk = if sound == voters.len() / 2 + 1 { "; one more loss stops writes" } else { "" };
+            warnings.push(format!(
+                "node {} is being repaired: {}{risk}",
+                repair.node,
+                one_line(&repair.stage)
+            ));
+        }
+        self.warnings.append(&mut warnings);
     }
 
     /// Adds warnings for long-running commands, slow disks, slow links and lagging followers.
@@ -140,6 +176,9 @@ impl Health {
         let Some(leader) = node.raft.as_ref().and_then(|raft| raft.leader) else {
             let why = match node.phase {
                 Phase::Recovering => format!("node {own} is reading its disk"),
+                Phase::Forming if process.reports.vitals.get(&own).is_some_and(|it| it.repair.is_some()) => {
+                    format!("node {own} has lost its data, and waits for a leader to replace it")
+                }
                 Phase::Forming => format!("node {own} waits for the other founders, or to be added"),
                 _ if process.stranded => format!("node {own} cannot reach the leader; use another node"),
                 _ if 2 * heard <= all => {

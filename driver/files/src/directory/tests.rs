@@ -232,3 +232,42 @@ fn open_on_a_regular_file_fails_with_the_path_in_the_error() {
     let text = Files::open(&file).unwrap_err().to_string();
     assert!(text.contains(file.to_str().unwrap()), "{text}");
 }
+
+#[test]
+fn files_and_history_move_into_a_folder_without_replacing_anything() {
+    let (dir, disk) = disk();
+    let folder = FileName::Damaged { cluster: 5, disk: 7 };
+    fs::create_dir(dir.path().join(history::FOLDER)).unwrap();
+    for contents in [b"one", b"two"] {
+        let (create, set_aside) = (DiskOp::Create { file: folder }, DiskOp::SetAside { file: FILE, folder });
+        for op in [
+            DiskOp::Create { file: FILE },
+            write(0, &[contents]),
+            create,
+            set_aside,
+            DiskOp::Sync { file: folder },
+        ] {
+            disk.perform(&op).unwrap();
+        }
+    }
+    assert_eq!(disk.perform(&DiskOp::List), Ok(DiskReply::Files(vec![(folder, 0)])));
+    assert_eq!(read(&disk, FILE, 0, 3), Err(DiskError::NotFound(FILE)), "the open handle is gone too");
+    let kept = |name: String| fs::read(disk.path(folder).join(name)).unwrap();
+    assert_eq!([kept(FILE.to_string()), kept(format!("{FILE}.1"))], [b"one", b"two"]);
+    assert!(disk.path(folder).join(history::FOLDER).is_dir());
+
+    disk.perform(&DiskOp::Remove { file: folder }).unwrap();
+    assert!(!dir.path().join("damaged").exists());
+}
+
+#[test]
+fn read_past_the_cache_notices_a_file_that_another_program_has_replaced() {
+    let (dir, disk) = disk();
+    disk.perform(&DiskOp::Create { file: FILE }).unwrap();
+    disk.perform(&write(0, &[b"abc"])).unwrap();
+    assert_eq!(disk.read_past_cache(FILE, 0, 3), bytes(b"abc"));
+    fs::write(dir.path().join("copy"), b"old").unwrap();
+    fs::rename(dir.path().join("copy"), disk.path(FILE)).unwrap();
+    assert_eq!(disk.read_past_cache(FILE, 0, 3), Err(DiskError::NotFound(FILE)));
+    assert_eq!(read(&disk, FILE, 0, 3), bytes(b"old"));
+}

@@ -296,6 +296,9 @@ impl<S: StateMachine> Lane<S> {
                     zero(file, offset, len, || self.is_in_a_hurry(), perform, reserve)
                 }
                 DiskOp::Truncate { file, len } => self.disk.truncate_at_leisure(file, len, &mut rest),
+                DiskOp::ReadAt { file, offset, len } if job.reads_past_cache() => {
+                    self.disk.read_past_cache(file, offset, len)
+                }
                 op => perform(&op),
             });
         }

@@ -30,7 +30,7 @@ use crate::flags::{self, Usage};
 use crate::os::stderr::timestamp;
 use crate::tools::past::{Past, Until};
 use crate::tools::recovery::{Destination, RecoveryError, SourceDisk};
-use crate::tools::salvage::moved_files;
+use crate::tools::salvage::{moved_files, with_moved_files};
 
 const COMMAND: &str = "recover";
 
@@ -51,6 +51,7 @@ index.
 If the directories are damaged, repeat --data-dir for all nodes of the cluster. Each entry is then read
 from a directory that has it intact. If none has, the command names the missing entries and the damaged
 files, and writes nothing. --until then recovers everything before the damage, also from one directory.
+If a node has moved its files to the folder 'damaged' of its directory, they are read from there.
 
 The result has a new cluster id, so no node of the old cluster can join it with its data. Never start
 these nodes again. Delete the data of each, and add it as a new node. The command shows what it found,
@@ -130,7 +131,7 @@ pub(crate) fn run<S: Service>(parser: Parser) -> Result<(), Failure> {
 /// Reads the old data directories. Returns the recovered state, as of `--until` if given, and a report for the
 /// operator.
 fn read<S: StateMachine>(options: &Options) -> Result<(SourceDisk<S>, String), Failure> {
-    let (paths, until) = (&options.data_dirs[..], options.until);
+    let (paths, until) = (&with_moved_files(&options.data_dirs)[..], options.until);
     let (source, text) = match paths {
         [old] => match SourceDisk::<S>::read(old) {
             Ok(source) => read_intact(source, old, until)?,

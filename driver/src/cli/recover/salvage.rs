@@ -101,7 +101,9 @@ fn loss(plan: &Plan) -> Option<String> {
     let entries = (!ranges.is_empty())
         .then(|| format!("no directory has a usable copy of {}", ranges.join(", or of ")));
     let after = plan.missing.last().map_or(0, |it| *it.end()).max(plan.last.index).saturating_add(1);
-    let end = plan.is_end_lost.then(|| format!("any entries from log index {after} on are lost"));
+    let end = plan
+        .is_end_lost
+        .then(|| format!("the log may have gone on from index {after}, but no directory has that part"));
     [entries, end].into_iter().flatten().reduce(|entries, end| format!("{entries}; {end}"))
 }
 

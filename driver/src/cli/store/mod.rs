@@ -44,6 +44,7 @@ Run and watch a cluster:
   serve     run one node of a cluster
   status    show the state of each node
   health    test whether the cluster accepts writes
+  scrub     verify the files of all nodes, and replace damaged ones
 
 Change a cluster:
   member    add, promote, replace or remove a node

@@ -133,6 +133,8 @@ pub enum DriverRequest {
     /// [Run](super::Encoding::run) this encoding job on another thread, and reply with the outcome that it
     /// returns. Requested only if the node [defers heavy work](crate::node::Node::defer_heavy_work).
     Encode(super::Encoding),
+    /// SCRUB: [start a scrub](crate::node::Node::start_scrub), and reply with the integer that this returns.
+    Scrub,
 }
 
 /// Selects the connections that a CLIENT KILL closes: those that match all of its filters.

@@ -170,8 +170,12 @@ impl Connection {
             self.renew_login(step);
             self.review_subscriptions();
             self.review_wait(step);
-            if self.modes.is_monitor
-                && self.check_permissions_again(b"*1\r\n$7\r\nMONITOR\r\n", step).is_some()
+            // A client that must log in again may not go on learning of other clients' commands or keys.
+            let is_logged_out =
+                self.login.user().is_none() && (self.modes.is_monitor || self.tracking.is_some());
+            if is_logged_out
+                || self.modes.is_monitor
+                    && self.check_permissions_again(b"*1\r\n$7\r\nMONITOR\r\n", step).is_some()
             {
                 self.close_after_replies();
             }

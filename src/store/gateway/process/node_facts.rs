@@ -61,7 +61,10 @@ impl Process {
     #[inline]
     pub(super) fn follow_loading<S: StateMachine>(&mut self, node: &Node<S>) {
         let was_outdated = self.may_miss_users();
-        self.loading = node.is_recovering() || node.awaits_catalog() || self.sharding.has_old_table;
+        self.loading = node.is_recovering()
+            || node.is_reloading()
+            || node.awaits_catalog()
+            || self.sharding.has_old_table;
         self.node.lacks_users = node.lacks_catalog();
         if was_outdated && !self.may_miss_users() {
             self.access.caught_up();

@@ -75,6 +75,7 @@ pub(super) const SERVER_COMMANDS: &[ServerCommand] = &[
     clients::connection::RESET,
     discovery::sentinel::ROLE,
     admin::snapshot::SAVE,
+    admin::snapshot::SCRUB,
     clients::connection::SELECT,
     discovery::sentinel::SENTINEL,
     clients::session::SESSION,

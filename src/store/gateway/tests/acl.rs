@@ -154,6 +154,18 @@ fn client_must_log_in_again_if_its_node_had_outdated_passwords() {
     assert_eq!((h.run("ping"), h.closed), (String::new(), true));
 }
 
+/// Regression test: a monitor that had connected to an empty node without a password kept running after the node
+/// had repaired itself and learnt the password.
+#[test]
+fn monitor_is_closed_if_its_client_must_log_in_again() {
+    let mut h = Harness::raised("");
+    assert_eq!(h.run("config set requirepass p"), "+OK|");
+    h.connection.modes.is_monitor = true;
+    h.process.access.caught_up();
+    h.step(Event::Wake);
+    assert!(h.closed);
+}
+
 #[test]
 fn passwords_never_appear_in_requests_errors_or_audit_lines() {
     let mut h = Harness::raised("");

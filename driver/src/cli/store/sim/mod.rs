@@ -5,7 +5,7 @@
 //!
 //! * `runs.rs`: random runs, the default. `story.rs` shrinks a failed run and writes its trace.
 //! * `lab.rs`: `--lab`, the tests of the MIT Raft lab.
-//! * `series.rs`: `--lifetimes`, `--shards` and `--server`.
+//! * `series.rs`: `--lifetimes`, `--shards`, `--comeback` and `--server`.
 //! * `exhaustive.rs`: `--exhaustive`, which explores every interleaving.
 //! * `planted.rs`: `--planted`, which checks that deliberately planted bugs are detected.
 //!
@@ -38,6 +38,7 @@ usage: quorate sim [--seed N] [--runs N] [FLAGS]     random runs
        quorate sim --lab [--seeds N] [NAME …]        the tests of the MIT lab
        quorate sim --lifetimes [--seeds N]           whether keys live as long as was asked, with wrong clocks
        quorate sim --shards [--seeds N]              slots move between groups under all faults
+       quorate sim --comeback [--seeds N]            nodes catch up, scrub their files and repair themselves
        quorate sim --server [--seeds N]              the whole server: users, scripts, subscribers, limits and
                                                      restores (--scripts is the same)
        quorate sim --exhaustive [--nodes N]          every interleaving of a few cores
@@ -79,6 +80,7 @@ enum Mode {
     Lifetimes,
     Server,
     Shards,
+    Comeback,
     Exhaustive,
     Planted,
 }
@@ -151,6 +153,7 @@ pub(super) fn run(parser: lexopt::Parser) -> Result<(), Failure> {
         Mode::Lab => lab::run(&options),
         Mode::Lifetimes => series::run("lifetimes", quorate::sim::lifetimes::run, &options),
         Mode::Shards => series::run("shards", quorate::sim::shards::run, &options),
+        Mode::Comeback => series::run("comeback", quorate::sim::comeback::run, &options),
         Mode::Server => series::run("server", quorate::sim::server::run, &options),
         Mode::Exhaustive => exhaustive::run(&options),
         #[cfg(feature = "planted-bugs")]
@@ -194,6 +197,7 @@ fn parse(mut parser: lexopt::Parser) -> Result<Option<Options>, Usage> {
             "lab" => options.mode = Mode::Lab,
             "lifetimes" => options.mode = Mode::Lifetimes,
             "shards" => options.mode = Mode::Shards,
+            "comeback" => options.mode = Mode::Comeback,
             "server" | "scripts" => options.mode = Mode::Server,
             "exhaustive" => options.mode = Mode::Exhaustive,
             "planted" => options.mode = Mode::Planted,
@@ -212,7 +216,7 @@ fn parse(mut parser: lexopt::Parser) -> Result<Option<Options>, Usage> {
             _ => return Err(refused(Long(&name).unexpected())),
         }
     }
-    if matches!(options.mode, Mode::Runs | Mode::Lifetimes | Mode::Server | Mode::Shards)
+    if matches!(options.mode, Mode::Runs | Mode::Lifetimes | Mode::Server | Mode::Shards | Mode::Comeback)
         && !options.names.is_empty()
     {
         return Err(Usage(format!("there is nothing to name here: '{}'", options.names.join(" "))));

@@ -1,5 +1,5 @@
-//! Runs one simulation scenario (`--lifetimes`, `--shards` or `--server`) with many seeds, and prints how often
-//! each situation occurred in total.
+//! Runs one simulation scenario (such as `--shards` or `--server`) with many seeds, and prints how often each
+//! situation occurred in total.
 
 use quorate::sim::Tally;
 

@@ -2,7 +2,7 @@
 //!
 //! BGSAVE and BGREWRITEAOF save a snapshot on this node's disk. SAVE and LASTSAVE have nothing to save, because
 //! acknowledged writes are already durable. SNAPSHOT downloads a backup, REPLCONF and SYNC download an RDB
-//! file, and SHUTDOWN stops the node.
+//! file, SCRUB verifies the files on disk, and SHUTDOWN stops the node.
 
 use bytes::Bytes;
 
@@ -96,6 +96,12 @@ pub(in crate::gateway::server) const SNAPSHOT: ServerCommand = container("snapsh
     describe("snapshot|close", 3, ADMIN, "id:int", "Release a backup.").runs(close).not_in_multi().routine(),
     command::help("snapshot|help").with_flags(ADMIN).runs(help).routine(),
 ]).unreserved();
+
+pub(in crate::gateway::server) const SCRUB: ServerCommand = describe("scrub", 1, ADMIN, "", "")
+    .docs(Group::Server, "0.1.6", "Begins to verify this node's files, and returns the number of that scrub.")
+    .runs(|_, _, _| Ok(Response::Order(DriverRequest::Scrub)))
+    .not_in_multi()
+    .unreserved();
 
 /// Handles BGSAVE. The option SCHEDULE is accepted and ignored, because the node never starts a second snapshot
 /// while it is saving one.

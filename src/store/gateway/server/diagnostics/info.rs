@@ -408,7 +408,22 @@ fn quorate(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result 
         counters.forwarded, counters.undetermined
     )?;
     write!(to, "writes_resent:{}\r\nprocess_stalls:{}\r\n", counters.resent, counters.stalls)?;
+    files(to, context)?;
     health(to, context)
+}
+
+/// Writes the fields about scrubs, repairs and failed snapshots. `scrubs` and `damaged_files` come from the same
+/// health report, so that a finished scrub never appears without its findings.
+fn files(to: &mut String, context: &Context<'_>) -> core::fmt::Result {
+    let (node, counters) = (context.node, &context.node.counters);
+    write!(to, "entries_read:{}\r\nrepairs:{}\r\n", counters.entries_read, counters.repairs)?;
+    write!(to, "damaged_files_found:{}\r\n", counters.damaged_files)?;
+    write!(to, "snapshot_in_progress:{}\r\n", u8::from(node.saves.under_way))?;
+    let Some(own) = context.process.reports.vitals.get(&node.id) else { return Ok(()) };
+    write!(to, "scrubs:{}\r\nscrub_age_seconds:{}\r\n", own.scrubs, own.scrub_age_us / 1_000_000)?;
+    write!(to, "damaged_files:{}\r\n", own.damaged_files.join(","))?;
+    own.snapshot_trouble.iter().try_for_each(|why| write!(to, "snapshot_trouble:{why}\r\n"))?;
+    own.repair.iter().try_for_each(|it| write!(to, "repairing_node:{}\r\n", it.node))
 }
 
 fn health(to: &mut String, context: &Context<'_>) -> core::fmt::Result {
