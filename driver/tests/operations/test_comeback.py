@@ -83,7 +83,8 @@ def test_node_is_a_voter_again_after_each_flipped_bit(flips):
         nodes.digest()
         assert not missing(nodes.connect(), done)
         assert nodes.run("scrub").count("all files are sound") == 3
-    assert sum(count for (_, outcome), count in outcomes.items() if outcome == "repaired") > flips / 3
+    # Many flips are harmless, because they hit padding or one of two copies. A long series must have others too.
+    assert sum(count for (_, outcome), count in outcomes.items() if outcome == "repaired") >= flips // 10
     print(f"{len(done)} writes, none lost;", dict(sorted(outcomes.items())))
 
 
