@@ -304,7 +304,11 @@ impl Nemesis {
         let Some(found) = cluster.found_on(node, &disk) else { return Ok(()) };
         let is_leader = cluster.leader() == Some(node);
         self.set_backs.witnesses.look(cluster);
-        let (before, now) = (self.set_backs.witnesses.given_by(node), Word::found_on(&found));
+        let (mut before, now) = (self.set_backs.witnesses.given_by(node), Word::found_on(&found));
+        // A leader counts a node's entries toward a majority before that node hears of their commit. The
+        // rollback loses those acknowledgements too.
+        before.held =
+            before.held.max(cluster.status(node).and_then(|it| it.raft).map_or(0, |it| it.persisted));
         let others: Vec<NodeId> = cluster
             .nodes()
             .into_iter()
