@@ -33,8 +33,7 @@ pub(super) struct DiskWork {
     /// every retry.
     has_failed: bool,
     keeps_segments: bool,
-    /// Whether a follower gets the snapshot even if the entries that it covers are shorter. Test clusters set
-    /// this, because their tiny logs would otherwise leave the loading of snapshots untested.
+    /// Whether a test has called [`Node::prefer_snapshots`].
     pub(super) prefers_snapshots: bool,
     /// The free space on the disk in bytes, if the driver has reported it.
     pub(super) free_bytes: Option<u64>,

@@ -57,6 +57,13 @@ impl DiskWork {
 }
 
 impl<S: StateMachine> Node<S> {
+    /// Makes this node send its snapshot even if the entries that the snapshot covers are shorter. For tests,
+    /// whose tiny logs would otherwise leave the installation of snapshots untested.
+    #[doc(hidden)]
+    pub fn prefer_snapshots(&mut self) {
+        self.disk.prefers_snapshots = true;
+    }
+
     /// Starts a job that reads about `max_bytes` of the entries `from..=last` for the follower `to`.
     #[cold]
     pub(super) fn read_entries(

@@ -55,7 +55,7 @@ pub const CATCH_UP: &[Scenario] = scenarios![
 pub const REPAIR: &[Scenario] = scenarios![
     scrubs::sound_disks,
     scrubs::damage_at_all_nodes,
-    scrubs::deleted_log,
+    scrubs::deleted_spares,
     scrubs::power_cut_during_a_rewrite,
     repairs::one_loss,
     repairs::power_cut_during_the_move,

@@ -97,16 +97,17 @@ pub(super) fn damage_at_all_nodes(seed: u64) -> Checked<()> {
     world.finish()
 }
 
-/// Somebody deletes the segments and the spares of all running nodes. The nodes must not move on to a missing
-/// spare when they replace their logs.
-pub(super) fn deleted_log(seed: u64) -> Checked<()> {
+/// The current segment of each running node is damaged, and somebody has deleted the spares. The nodes must not
+/// move on to a missing spare when they close that segment.
+pub(super) fn deleted_spares(seed: u64) -> Checked<()> {
     let mut world = with_files(seed, &[])?;
     let nodes = world.cluster.nodes();
     for &node in &nodes {
-        for file in files(&mut world.cluster, node, |it| is_segment(it) || matches!(it, FileName::Spare(_))) {
+        for file in files(&mut world.cluster, node, |it| matches!(it, FileName::Spare(_))) {
             // A removal cannot fail on this disk.
             _ = world.cluster.machine(node).disk.perform(&DiskOp::Remove { file }, &mut world.rng);
         }
+        damage(&mut world, node, DAMAGE.len() as u64);
         world.cluster.start_scrub(node);
     }
     for &node in &nodes {

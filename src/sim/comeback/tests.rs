@@ -68,7 +68,7 @@ tests! {
         ["applicant-stops-once-it-is-added", "old-files-go-before-the-addition-commits"];
     damaged_majority_founds_no_cluster_and_deletes_no_file: damaged_majority, 3, ["damaged-node-founds-a-cluster"];
     node_keeps_the_files_of_another_cluster: folder_of_another_cluster, 2, ["folder-of-another-cluster-is-deleted"];
-    running_nodes_replace_a_deleted_log_and_its_spares: deleted_log, 2, ["damaged-spare-is-used"];
+    node_replaces_deleted_spares_before_it_closes_a_damaged_segment: deleted_spares, 2, ["damaged-spare-is-used"];
     leader_of_two_voters_does_not_go_on_alone: two_voters, 2, ["removal-precedes-the-record"];
     stray_process_does_not_get_a_member_removed: stray_process, 2, ["any-applicant-is-believed"];
     node_stays_removed_if_an_operator_removes_it_during_its_repair: operator_removes_the_node, 6,

@@ -138,6 +138,10 @@ impl<'a, W: Workload> Run<'a, W> {
             // Frequent snapshots replace files all the time, which is when a scrub is most easily misled.
             cluster.options.push(|node| node.scrub_every(Some(4 * SECOND)));
         }
+        if plan.quirks.iter().any(|it| matches!(it, Quirk::EarlySnapshots | Quirk::NoTrailing)) {
+            // These quirks are meant to provoke installations, which a short log on disk would prevent.
+            cluster.options.push(|node| node.prefer_snapshots());
+        }
         if plan.quirks.contains(&Quirk::NoTrailing) && plan.seed.is_multiple_of(2) {
             // Without trailing entries, followers often install snapshots. Let them drop their states first.
             cluster.options.push(Cluster::leave_memory_for_one_state);

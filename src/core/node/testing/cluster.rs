@@ -317,7 +317,7 @@ impl<S: StateMachine> Cluster<S> {
         let node = Node::new(machine.config.clone(), now, &mut actions);
         let mut node = node.unwrap_or_else(|error| panic!("the settings of node {id} cannot work: {error}"));
         node.close_silent_links();
-        node.disk.prefers_snapshots = true;
+        node.prefer_snapshots();
         machine.process =
             Some(Process { node, batches: Vec::new(), jobs: Vec::new(), wake_at: None, applied: 0 });
         machine.fault = None;

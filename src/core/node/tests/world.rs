@@ -187,7 +187,7 @@ impl World {
         let mut node = Node::new(machine.config.clone(), now, &mut out).expect("the settings work");
         // Enable thrifty replication, as the real server does.
         node.set_thrifty(true);
-        node.disk.prefers_snapshots = true;
+        node.prefer_snapshots();
         if machine.takes_chunks {
             node.reply_in_pieces();
         }
