@@ -200,8 +200,8 @@ impl<S: StateMachine> Node<S> {
     /// majority without the lost disk has then committed an entry, so that disk holds nothing that the cluster
     /// lacks. Called once a second.
     ///
-    /// That holds only within one cluster. A cluster that was recovered or restored from other files may lack
-    /// writes that the folder has, so the node keeps the folders of other clusters.
+    /// The node deletes only the folders of its own cluster. A cluster that was recovered or restored from
+    /// other files has a new id, and may lack writes that an older folder holds.
     pub(in crate::node) fn end_rejoining(&mut self, out: &mut Actions<S>) {
         let Some(replica) = self.replica().filter(|_| self.rejoining.since.is_some()) else { return };
         let is_back = self.leader.is_some() && self.is_member_at(replica.raft().status().commit);
