@@ -4,6 +4,7 @@
 //! `quorate serve` shares: `Checked` reads files and resolves names, `Prepared` binds the sockets and locks the
 //! data directory, and `Prepared::open` creates the event loop.
 
+use std::any::Any;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
@@ -17,13 +18,14 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use quorate::gateway::{Commands, Service};
-use quorate::node::{Addresses, Fault, Note};
+use quorate::node::{Addresses, Fault, Node, Note};
 use quorate::raft::{DiskId, NodeId};
+use quorate::replica::Durable;
 
 use crate::address::{self, Site};
 use crate::disk::Disk;
 use crate::event_loop::mailbox::Message;
-use crate::event_loop::{self, End, EventLoop, Setup};
+use crate::event_loop::{self, CreateNode, End, EventLoop, Setup};
 use crate::flags::Usage;
 use crate::handle::Handle;
 use crate::monitor::Notifier;
@@ -61,6 +63,9 @@ pub struct Server<S> {
     members: String,
     settings: Settings,
     log: Option<Log>,
+    /// The `CreateNode` for the state that was given to `with_state`. Its type depends on `S::Machine`, which this
+    /// struct cannot name.
+    create: Option<Box<dyn Any + Send>>,
     service: PhantomData<fn() -> S>,
 }
 
@@ -136,6 +141,7 @@ impl<S: Service> Server<S> {
             members: members.into(),
             settings: Settings::default(),
             log: None,
+            create: None,
             service: PhantomData,
         }
     }
@@ -159,6 +165,19 @@ impl<S: Service> Server<S> {
         Self { log: Some(Box::new(line)), ..self }
     }
 
+    /// Gives the node a `state` that keeps itself on disk. The node goes on from the state's own position, and runs
+    /// commands and queries on a thread of their own. See [`Node::open`].
+    ///
+    /// Such a node cannot repair itself, so `start` fails if [`Settings::self_repair`] is on.
+    pub fn with_state(self, state: S::Machine) -> Self
+    where
+        S::Machine: Durable,
+    {
+        let create: CreateNode<S::Machine> =
+            Box::new(|config, now, out| Node::open(config, Timed::new(state), now, out));
+        Self { create: Some(Box::new(create)), ..self }
+    }
+
     /// Starts the node on its own threads, and returns once the node accepts connections. The cluster may not
     /// have a leader yet. In that case calls wait for a leader, up to the request timeout.
     ///
@@ -167,7 +186,14 @@ impl<S: Service> Server<S> {
     /// Fails if a setting, an address or the data directory cannot be used, or if the data on disk is damaged.
     pub fn start(self) -> Result<Running, ServerError> {
         self.settings.check()?;
+        if self.create.is_some() && self.settings.self_repair {
+            return Err(
+                Usage::flag("self-repair", "a node cannot set its database aside; turn this off").into()
+            );
+        }
         let site = self.site()?;
+        let given = self.create.and_then(|it| it.downcast::<CreateNode<S::Machine>>().ok());
+        let create: CreateNode<S::Machine> = given.map_or(Box::new(Node::new), |it| *it);
         let stop = StopSignal::new().map_err(ServerError::System)?;
         let stopper = stop.stopper().map_err(ServerError::System)?;
         let (stderr, writer) = match self.log {
@@ -182,7 +208,7 @@ impl<S: Service> Server<S> {
                 let disk = prepared.disk.clone();
                 let end = panic::catch_unwind(AssertUnwindSafe(|| -> Result<End, ServerError> {
                     let mut server =
-                        prepared.open::<S>(&settings, stop, stderr.clone(), Notifier::default())?;
+                        prepared.open::<S>(&settings, create, stop, stderr.clone(), Notifier::default())?;
                     let handles = (server.handle(), server.tls_reloader());
                     Ok(server.run(|| drop(sender.send(Ok(handles))))?)
                 }));
@@ -336,6 +362,7 @@ impl Prepared {
     pub(crate) fn open<S: Service>(
         self,
         settings: &Settings,
+        create: CreateNode<S::Machine>,
         stop: StopSignal,
         stderr: Stderr,
         notifier: Notifier,
@@ -353,7 +380,7 @@ impl Prepared {
             stderr,
             stop,
         };
-        let mut server = EventLoop::serving(setup, S::commands(), settings)?;
+        let mut server = EventLoop::serving(setup, S::commands(), settings, create)?;
         self.unix_socket.map_or(Ok(()), |socket| server.listen_also(socket)).map_err(ServerError::System)?;
         self.sentinel_listener
             .map_or(Ok(()), |it| server.listen_as_sentinel(it))

@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use quorate::gateway::{SlowCommand, SlowLog};
 use quorate::replica::{
-    Answer, Context, MemoryLimit, RestoreError, Restorer, StateMachine, StateSize, Usage,
+    Answer, Context, Durable, Export, Import, MemoryLimit, RestoreError, Restorer, StateError, StateMachine,
+    StateSize, Usage,
 };
 use quorate::time::Millis;
 
@@ -34,7 +35,7 @@ pub struct Timed<S> {
 }
 
 impl<S> Timed<S> {
-    fn new(state: S) -> Self {
+    pub(crate) fn new(state: S) -> Self {
         Self {
             state,
             expected: Cell::new(u64::MAX),
@@ -257,6 +258,37 @@ impl<S: StateMachine> StateMachine for Timed<S> {
         let work = self.state.work(command);
         self.expected.set(work);
         work
+    }
+}
+
+#[deny(clippy::missing_trait_methods, reason = "a default would hide the method of the wrapped machine")]
+impl<S: Durable> Durable for Timed<S> {
+    fn records(&self) -> Result<Vec<(u64, Vec<u8>)>, StateError> {
+        self.state.records()
+    }
+
+    fn begin(&mut self) -> Result<(), StateError> {
+        self.state.begin()
+    }
+
+    fn commit(&mut self, records: &[(u64, Option<Vec<u8>>)]) -> Result<(), StateError> {
+        self.state.commit(records)
+    }
+
+    fn sync(&mut self) -> Result<(), StateError> {
+        self.state.sync()
+    }
+
+    fn export(&self) -> Result<Export, StateError> {
+        self.state.export()
+    }
+
+    fn import(&mut self, step: Import<'_>) -> Result<(), StateError> {
+        self.state.import(step)
+    }
+
+    fn take_error(&mut self) -> Option<StateError> {
+        self.state.take_error()
     }
 }
 

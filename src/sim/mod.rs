@@ -25,6 +25,7 @@
 //! * **To test the whole server**, with users, scripts and restores: `quorate sim --server`. See [`server`].
 //! * **To test your own state machine:** [`check_machine`] checks that it follows the rules for state machines,
 //!   and [`hunt`] runs it in whole clusters. See [`conformance`].
+//! * **To test a state on disk:** [`check_durable`](crate::node::testing::check_durable), which needs no simulator.
 //! * **To test a driver's disk:** [`check_disk`].
 //! * **To watch a run:** `quorate sim --seed 7 --html run.html`.
 //!
@@ -48,6 +49,7 @@
 //! | `fuzz` | the fuzz targets |
 //! | `lab` | the tests of the MIT distributed systems lab |
 //! | `lifetimes` | tests of key expiry with wrong clocks |
+//! | `on_disk` | tests of a state on disk, whose database and log lose writes independently |
 //! | `planted` | deliberate bugs that the checkers must find (feature `planted-bugs`) |
 //! | `server` | runs of the whole server, driven over RESP |
 //! | `scripts` | another path to `server::run` |
@@ -66,6 +68,8 @@ pub mod fuzz;
 pub mod lab;
 pub mod lifetimes;
 pub mod network;
+#[cfg(test)]
+mod on_disk;
 #[cfg(any(test, feature = "planted-bugs"))]
 pub mod planted;
 pub mod queue;

@@ -173,8 +173,8 @@ impl Files {
         job
     }
 
-    /// Performs the operations of `job` until it has none left.
-    pub(crate) fn run(&self, job: &mut impl DiskJob) {
+    /// Performs the operations of `job` on the calling thread, until it has none left.
+    pub fn run(&self, job: &mut impl DiskJob) {
         let mut last = None;
         while let Some(op) = job.next(last) {
             last = Some(self.perform(&op));

@@ -175,6 +175,9 @@ impl<V: View> Stream<V> {
         self.start = offset;
         let (count, mut reply) = (count.min(CHUNK as u64) as usize, Vec::new());
         self.fill(count);
+        if let Some(error) = self.view.take_error() {
+            return Err(format!("ERR the backup is incomplete, because the database has failed: {error}"));
+        }
         write::bulk(&mut reply, self.window.get(..count).unwrap_or(&self.window));
         Ok(reply)
     }

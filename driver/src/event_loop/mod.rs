@@ -89,6 +89,7 @@ mod start;
 mod stop;
 mod tasks;
 
+pub(crate) use start::CreateNode;
 pub use start::{End, Setup, StartError};
 
 use std::cell::LazyCell;

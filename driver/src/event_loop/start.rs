@@ -10,6 +10,7 @@ use quorate::gateway::{CommandStats, Commands, Process, Settings};
 use quorate::node::{self, Actions, Fault, Garbage, Job, Node};
 use quorate::raft::ConfigError;
 use quorate::replica::StateMachine;
+use quorate::time::Now;
 
 use super::alarm::Alarm;
 use super::backups::Backups;
@@ -40,6 +41,10 @@ const ENTRY_COST: u64 = 128;
 /// The maximum time that new writes are held back for batching while the log is being fsynced, in microseconds.
 /// A slower local disk must not delay writes, because the followers' disks may be faster.
 const GATHERING: u64 = 1_000;
+
+/// The function that creates the node: `Node::new`, or `Node::open` with a state on disk.
+pub(crate) type CreateNode<S> =
+    Box<dyn FnOnce(node::Config, Now, &mut Actions<Timed<S>>) -> Result<Node<Timed<S>>, ConfigError> + Send>;
 
 /// The settings and resources from which an event loop is built.
 #[derive(Debug)]
@@ -110,7 +115,7 @@ where
     /// commands of the key-value store.
     #[cold]
     pub fn start(setup: Setup) -> Result<Self, StartError> {
-        Self::serving(setup, &Commands::KEY_VALUE, &crate::Settings::default())
+        Self::serving(setup, &Commands::KEY_VALUE, &crate::Settings::default(), Box::new(Node::new))
     }
 
     /// Like `start`, but serves the command table `commands`. `settings` determine, among other things, whether
@@ -120,6 +125,7 @@ where
         setup: Setup,
         commands: &'static Commands,
         settings: &crate::Settings,
+        create: CreateNode<S>,
     ) -> Result<Self, StartError> {
         let poll = Poll::new()?;
         let wakeup = Arc::new(Wakeup::new(&poll, WAKEUP)?);
@@ -130,7 +136,7 @@ where
         let log_bytes = setup.node.snapshot_log_bytes;
         let scripts = Scripts::new(&setup.node, &setup.gateway, &settings.options);
         let heavy = setup.node.step_work.saturating_mul(super::tasks::HEAVY_STEPS);
-        let mut node = Node::new(setup.node, now, &mut actions).map_err(StartError::Config)?;
+        let mut node = create(setup.node, now, &mut actions).map_err(StartError::Config)?;
         node.reply_in_pieces();
         node.gather_writes(GATHERING);
         node.defer_heavy_work(heavy);

@@ -13,7 +13,7 @@
 //! * `large`, `long_replies`, `limits`: large commands, large replies, limits on clients.
 //! * `databases`, `scripts`, `modes`: numbered databases, Lua scripts, standalone and Sentinel modes.
 //! * `operate`: signals, system limits and health checks.
-//! * `server`: nodes embedded in the test process.
+//! * `server`, `on_disk`: nodes embedded in the test process, with a state in memory or on disk.
 //! * `tls`: TLS on the client and peer ports.
 
 mod bench;
@@ -29,6 +29,7 @@ mod limits;
 mod long_replies;
 mod membership;
 mod modes;
+mod on_disk;
 mod operate;
 mod recover;
 mod repair;

@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::Failure;
 use crate::random::random;
-use crate::request::TaskRequest;
+use crate::request::{Look, TaskRequest};
 
 /// The error returned by a call to a node that has already stopped.
 const ENDED: CallError = CallError::Refused(Refused::Stopping);
@@ -154,7 +154,8 @@ impl<S: StateMachine> Handle<S> {
     /// call. This is a linearizable read that needs neither a query type nor serialization.
     ///
     /// `look` runs in the node's task, so it must return quickly. If it panics, the panic is propagated to the
-    /// caller, and the node keeps running.
+    /// caller, and the node keeps running. A state on disk is shown between two of its batches. Use
+    /// [`read`](Self::read) for anything that waits for the disk.
     ///
     /// # Errors
     ///
@@ -173,24 +174,42 @@ impl<S: StateMachine> Handle<S> {
     /// # Errors
     ///
     /// The node has stopped, or has no state yet because it is still reading its disk or waiting for the other
-    /// founding members.
+    /// founding members. For a state on disk, also if its current batch or import outlasts the timeout.
     pub async fn inspect_local<T: Send + 'static>(
         &self,
         look: impl FnOnce(&S) -> T + Send + 'static,
     ) -> Result<T, CallError> {
-        let seen = self.look(|node| node.replica().map(|replica| look(replica.state()))).await?;
-        seen.ok_or(CallError::Refused(Refused::NoLeader))
+        self.look_at_state(|node| node.replica().map(|replica| look(replica.state()))).await
+    }
+
+    /// Calls `look` when no job has the state. `look` returns `None` if the node has no state yet.
+    pub(crate) async fn look_at_state<T: Send + 'static>(
+        &self,
+        look: impl FnOnce(&mut Node<S>) -> Option<T> + Send + 'static,
+    ) -> Result<T, CallError> {
+        self.ask(TaskRequest::LookAtState, look).await?.ok_or(CallError::Refused(Refused::NoLeader))
     }
 
     async fn look<T: Send + 'static>(
         &self,
         look: impl FnOnce(&mut Node<S>) -> T + Send + 'static,
     ) -> Result<T, CallError> {
+        self.ask(TaskRequest::Look, look).await
+    }
+
+    /// Sends `look` to the node's task as the given kind of `request`, and waits for its result.
+    async fn ask<T: Send + 'static>(
+        &self,
+        request: fn(Look<S>) -> TaskRequest<S>,
+        look: impl FnOnce(&mut Node<S>) -> T + Send + 'static,
+    ) -> Result<T, CallError> {
         let (sender, seen) = oneshot::channel();
         let look =
             move |node: &mut Node<S>| drop(sender.send(panic::catch_unwind(AssertUnwindSafe(|| look(node)))));
-        self.0.requests.send(TaskRequest::Look(Box::new(look))).map_err(|_| ENDED)?;
-        Ok(seen.await.map_err(|_| ENDED)?.unwrap_or_else(|cause| panic::resume_unwind(cause)))
+        self.0.requests.send(request(Box::new(look))).map_err(|_| ENDED)?;
+        let dropped =
+            |_| if self.0.requests.is_closed() { ENDED } else { CallError::Refused(Refused::TimedOut) };
+        Ok(seen.await.map_err(dropped)?.unwrap_or_else(|cause| panic::resume_unwind(cause)))
     }
 
     /// Opens a session for [`write_once`](Self::write_once). The returned id is valid on every node.
@@ -277,7 +296,7 @@ impl<S: StateMachine> Handle<S> {
     ///
     /// A leader first transfers its leadership, so the cluster does not have to wait for an election timeout.
     /// New calls are rejected, and calls in progress get two election timeouts to finish. A snapshot that is
-    /// being written is completed first. If the disk hangs, this method waits for as long as it hangs.
+    /// being written is completed first, and a state on disk is synced and dropped. If the disk hangs, this method waits for as long as it hangs.
     ///
     /// # Errors
     ///

@@ -15,6 +15,8 @@
 //! | you want to | use |
 //! | --- | --- |
 //! | change and read the state | [`Handle::write`], [`Handle::read`], [`Handle::inspect`] |
+//! | keep the state in a database, such as SQLite | [`Database`], [`spawn_on_disk`] |
+//! | make a backup, or start from one | [`Handle::backup`], [`restore`] |
 //! | let remote clients retry safely | [`Handle::open_session`], [`Handle::write_once`] |
 //! | do something only on the leader | [`Handle::role`] |
 //! | add or remove a node | [`Handle::add_learner`], [`Handle::promote`], [`Handle::remove`] |
@@ -29,13 +31,15 @@
 //!
 //! One task steps the [`Node`](quorate_core::node::Node) and serves its connections. Your `apply` and `query`
 //! run in that task, so they must not block. If a command takes longer than the election timeout (300 ms by
-//! default), the leader loses its leadership. Files are written by the threads of [`quorate_files::Lanes`].
+//! default), the leader loses its leadership. Files are written by the threads of [`quorate_files::Lanes`]. A
+//! [`Database`] works on one of those threads too, so its `apply` and `query` may block.
 //!
 //! # The source
 //!
 //! | files | purpose |
 //! | --- | --- |
 //! | `handle`, `config`, `error` | the public API |
+//! | `backup` | writes a backup, and founds a cluster from one |
 //! | `task` | the task that steps the node and retries calls; start reading here |
 //! | `request` | the messages from a handle to that task |
 //! | `links`, `link`, `transport` | the set of peer connections; a single connection; how they are opened |
@@ -44,6 +48,7 @@
 //! | `memory` | an in-memory network and disks for tests |
 #![forbid(unsafe_code)]
 
+mod backup;
 mod clock;
 mod config;
 mod error;
@@ -57,6 +62,7 @@ mod storage;
 mod task;
 mod transport;
 
+pub use backup::restore;
 pub use config::Config;
 pub use error::{Failure, StartError};
 pub use handle::Handle;
@@ -67,9 +73,13 @@ pub use quorate_core::clerk::CallError;
 #[doc(no_inline)]
 pub use quorate_core::raft::{NodeId, Role, RoleChange};
 #[doc(no_inline)]
+pub use quorate_core::replica::{Durable, Export, Import, StateError};
+#[doc(no_inline)]
+pub use quorate_core::typed::{Database, OnDisk};
+#[doc(no_inline)]
 pub use quorate_core::{Context, Model, Typed};
 #[doc(no_inline)]
 pub use quorate_files::Files;
 pub use storage::Storage;
-pub use task::spawn;
+pub use task::{spawn, spawn_on_disk};
 pub use transport::{Tcp, Transport};

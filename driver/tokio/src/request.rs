@@ -16,6 +16,8 @@ pub(crate) type Look<S> = Box<dyn FnOnce(&mut Node<S>) + Send>;
 pub(crate) enum TaskRequest<S: StateMachine> {
     Call(Call, Caller),
     Look(Look<S>),
+    /// Like `Look`, but waits until no job has the state. The closure is dropped after the call timeout.
+    LookAtState(Look<S>),
     /// Checks whether the transport can connect to the given node at the given address.
     Probe(NodeId, String, oneshot::Sender<bool>),
     Stop,

@@ -92,8 +92,9 @@ impl<S: StateMachine> Disk<S> {
         }
     }
 
-    /// Waits until the disk threads have exited and the data directory is unlocked.
-    pub(crate) async fn shut_down(self) {
+    /// Waits until the disk threads have exited and the data directory is unlocked. Also drops `remains`, which
+    /// hold the state, because closing a database may block.
+    pub(crate) async fn shut_down(self, remains: impl Send + 'static) {
         let Self::Threads(lanes) = self else { return };
         let (done, ended) = oneshot::channel::<()>();
         // Join on a plain thread instead of `spawn_blocking`: a runtime waits for its blocking tasks at
@@ -101,6 +102,7 @@ impl<S: StateMachine> Disk<S> {
         // threads still exit on their own shortly afterwards.
         let _ = std::thread::Builder::new().name("shutdown".into()).spawn(move || {
             lanes.join();
+            drop(remains);
             drop(done);
         });
         let _ = ended.await;

@@ -12,6 +12,7 @@
 //! actions. All calls that arrived since the previous iteration thus share one log write and one message to
 //! each peer.
 
+use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::mem;
 use std::panic::{self, AssertUnwindSafe};
@@ -21,9 +22,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 
 use quorate_core::clerk::{self, CallError, Clerk};
-use quorate_core::node::{Action, Actions, Event, Node, RequestId};
-use quorate_core::raft::{DiskId, Role, RoleChange};
-use quorate_core::replica::{Refused, StateMachine};
+use quorate_core::node::{self, Action, Actions, Event, Node, RequestId};
+use quorate_core::raft::{ConfigError, DiskId, Role, RoleChange};
+use quorate_core::replica::{Durable, Refused, StateMachine};
 use quorate_core::time::{Micros, Now};
 use quorate_files::clock::micros;
 use tokio::sync::{mpsc, watch};
@@ -35,7 +36,7 @@ use crate::error::Translated;
 use crate::handle::{Handle, Shared};
 use crate::links::Links;
 use crate::random::random;
-use crate::request::{Caller, TaskRequest};
+use crate::request::{Caller, Look, TaskRequest};
 use crate::storage::{Disk, TaskWaker};
 use crate::{Config, Failure, StartError, Storage, Transport};
 
@@ -73,6 +74,41 @@ pub fn spawn<S: StateMachine>(
     storage: impl Into<Storage>,
     transport: impl Transport,
 ) -> Result<Handle<S>, StartError> {
+    start(config, storage.into(), transport, Node::new)
+}
+
+/// Like [`spawn`], but for a `state` that keeps itself on disk, usually `OnDisk::from(your_database)`.
+///
+/// The node goes on from the state's own position, so a restart applies nothing twice and copies nothing. The state
+/// works on a thread of its own, and may block. [`Handle::shutdown`] syncs the state, and drops it before it returns.
+///
+/// Keep the database and the data directory together. If they do not fit, for example because the database was
+/// deleted, the node catches up where it can, and otherwise [fails](Handle::ended) with advice. See [`Node::open`]
+/// for the settings.
+///
+/// # Errors
+///
+/// A setting is invalid, or the operating system fails to start a thread.
+///
+/// # Panics
+///
+/// Panics if called outside a tokio runtime with timers enabled.
+pub fn spawn_on_disk<S: StateMachine + Durable>(
+    config: Config,
+    state: S,
+    storage: impl Into<Storage>,
+    transport: impl Transport,
+) -> Result<Handle<S>, StartError> {
+    start(config, storage.into(), transport, |settings, now, out| Node::open(settings, state, now, out))
+}
+
+/// Starts the task of the node that `create` returns.
+fn start<S: StateMachine>(
+    config: Config,
+    storage: Storage,
+    transport: impl Transport,
+    create: impl FnOnce(node::Config, Now, &mut Actions<S>) -> Result<Node<S>, ConfigError>,
+) -> Result<Handle<S>, StartError> {
     let Config { node: mut settings, call_timeout, scrub_interval, seed, wall_clock } = config;
     let id = settings.raft.id;
     if settings.founders.is_empty() || id.0 == 0 || settings.founders.keys().any(|founder| founder.0 == 0) {
@@ -91,12 +127,12 @@ pub fn spawn<S: StateMachine>(
     let (mut clock, mut actions) = (Clock::start(wall_clock), Actions::with_warnings());
     let (now, links) = (clock.now(), Links::new(transport, settings.max_frame_bytes()));
     let mut node =
-        Node::new(settings, now, &mut actions).map_err(|error| StartError::Config(error.to_string()))?;
+        create(settings, now, &mut actions).map_err(|error| StartError::Config(error.to_string()))?;
     node.gather_writes(GATHERING);
     node.close_silent_links();
     node.scrub_every(scrub_interval.map(micros));
     let waker = Arc::default();
-    let disk = Disk::start(storage.into(), &waker).map_err(StartError::System)?;
+    let disk = Disk::start(storage, &waker).map_err(StartError::System)?;
 
     let (sender, requests) = mpsc::unbounded_channel();
     let ((role, roles), (end, ended)) = (watch::channel(node.role()), watch::channel(None));
@@ -116,6 +152,8 @@ pub fn spawn<S: StateMachine>(
         links,
         requests,
         received: Vec::new(),
+        awaiting_state: VecDeque::new(),
+        call_timeout: micros(call_timeout),
         is_stopping: false,
         is_wake_due: false,
         role,
@@ -146,6 +184,9 @@ struct Task<S: StateMachine, T: Transport> {
     /// A buffer for the requests received from handles. It is empty between iterations, and kept only to reuse
     /// its allocation.
     received: Vec<TaskRequest<S>>,
+    /// The closures that wait until a job has returned a state on disk, each with its deadline.
+    awaiting_state: VecDeque<(Micros, Look<S>)>,
+    call_timeout: Micros,
     is_stopping: bool,
     /// Whether the node has asked to be stepped again immediately, to continue long-running work.
     is_wake_due: bool,
@@ -190,18 +231,19 @@ impl<S: StateMachine, T: Transport> Task<S, T> {
             tracing::error!("{failure}");
         }
         self.end_calls();
-        let Self { mut requests, links, disk, role, .. } = self;
+        let Self { mut requests, links, disk, role, node, events, actions, awaiting_state, .. } = self;
         role.send_modify(|role| (role.role, role.leader) = (Role::Follower, None));
         drop(role);
         end.send_replace(Some(outcome));
         requests.close();
+        drop(awaiting_state);
         while let Some(order) = requests.recv().await {
             if let TaskRequest::Call(_, caller) = order {
                 let _ = caller.send(Err(CallError::Refused(Refused::Stopping)));
             }
         }
         links.shut_down().await;
-        disk.shut_down().await;
+        disk.shut_down((node, events, actions)).await;
         // `end` is dropped here, which lets `Handle::shutdown` return.
     }
 
@@ -244,6 +286,7 @@ impl<S: StateMachine, T: Transport> Task<S, T> {
             self.node.step_into(self.now, self.events.drain(..), &mut self.actions);
         }
         self.perform(cx);
+        self.show_state();
         self.publish();
         self.links.write(cx, now, &mut self.events);
         self.step_clerk();
@@ -272,11 +315,28 @@ impl<S: StateMachine, T: Transport> Task<S, T> {
             match order {
                 TaskRequest::Call(call, tag) => self.calls.push(clerk::Event::Call { tag, call }),
                 TaskRequest::Look(look) => look(&mut self.node),
+                TaskRequest::LookAtState(look) if !is_state_lent(&self.node) => look(&mut self.node),
+                TaskRequest::LookAtState(look) => {
+                    self.awaiting_state.push_back((self.now.mono.saturating_add(self.call_timeout), look));
+                }
                 TaskRequest::Probe(peer, address, caller) => self.links.probe(peer, address, caller),
                 TaskRequest::Stop => wants_stop = true,
             }
         }
         wants_stop
+    }
+
+    /// Runs the closures that wait for the state if it is back, and drops those whose deadline has passed.
+    fn show_state(&mut self) {
+        while let Some(&(deadline, _)) = self.awaiting_state.front() {
+            let is_lent = is_state_lent(&self.node);
+            if is_lent && self.now.mono < deadline {
+                return;
+            }
+            if let Some((_, look)) = self.awaiting_state.pop_front().filter(|_| !is_lent) {
+                look(&mut self.node);
+            }
+        }
     }
 
     fn step_clerk(&mut self) {
@@ -356,4 +416,8 @@ impl<S: StateMachine, T: Transport> Task<S, T> {
             }
         }
     }
+}
+
+fn is_state_lent<S: StateMachine>(node: &Node<S>) -> bool {
+    node.replica().is_some_and(|replica| replica.is_state_lent())
 }

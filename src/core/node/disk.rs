@@ -9,6 +9,7 @@ use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::format;
 
+use super::database::Copies;
 use super::job::Work;
 use super::stored_log::needed_index;
 use super::{Action, Actions, Config, Fault, Job, Member, Node};
@@ -39,6 +40,8 @@ pub(super) struct DiskWork {
     pub(super) free_bytes: Option<u64>,
     /// Why the last snapshot could not be saved, or `None` if it was saved.
     pub(super) save_error: Option<DiskError>,
+    /// The snapshots that are made of a state on disk. `None` if the state is in memory.
+    pub(super) copies: Option<Box<Copies>>,
 }
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
@@ -109,18 +112,14 @@ impl DiskWork {
         };
         let needed = |log: &LogWriter| {
             let is_full = self.save_error.as_ref().is_some_and(DiskError::is_full);
-            needed_index(
-                log,
-                replica.raft(),
-                config,
-                if is_full { 0 } else { self.free_bytes.unwrap_or(u64::MAX) },
-            )
+            let free_bytes = if is_full { 0 } else { self.free_bytes.unwrap_or(u64::MAX) };
+            needed_index(log, replica.raft(), config, free_bytes, self.copies.as_deref())
         };
         let Some(upkeep) = may_begin.then(|| log.next_upkeep(!self.keeps_segments, needed)).flatten() else {
             return;
         };
         (self.upkeep, self.upkeep_snapshot) = (UpkeepState::InProgress, log.durable_snapshot());
-        self.offer_stored_log(member);
+        self.offer_stored_log(member, config);
         out.push(Action::Job(Job::new(Work::Upkeep(upkeep))));
     }
 }
@@ -141,7 +140,7 @@ impl<S: StateMachine> Node<S> {
         self.counters.log_bytes += packed.len() as u64;
         let batch = member.log.persist_chunks(persist, packed);
         if persist.snapshot.is_some() {
-            self.disk.offer_stored_log(member);
+            self.disk.offer_stored_log(member, &self.config);
         }
         self.disk.submit(batch, Some(persist.id), out);
     }
@@ -199,6 +198,10 @@ impl<S: StateMachine> Node<S> {
             Work::RewriteIdentity(rewrite) => self.identity_rewritten(rewrite.take(), out),
             Work::SetAside(moved) => self.files_moved(moved, out),
             Work::Marker(_) => {}
+            Work::ReadRecords(database, read) => self.records_read(database, read, out),
+            Work::Batch(batch) => self.batch_done(batch, out),
+            Work::Import(snapshot, load) => self.imported(snapshot, load.take(), out),
+            Work::SaveCopy(save) => self.copy_saved(save, out),
             Work::LoadEarly(early) => self.loaded_early(early, out),
             Work::ReadPromises(read) => self.promises_read(read.take(), out),
             Work::WritePromises(write) => self.promises_written(write.take(), out),

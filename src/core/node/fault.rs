@@ -23,6 +23,9 @@ pub enum Fault {
         /// The log index at which the digests (hashes of the state) differed.
         index: u64,
     },
+    /// The node's state is [on disk](crate::replica::Durable), and has returned an error with this text. Nothing
+    /// that depended on the failed call has been acknowledged.
+    State(alloc::string::String),
 }
 
 impl Fault {
@@ -41,7 +44,7 @@ impl Fault {
     pub const fn exit_code(&self) -> u8 {
         match self {
             Self::Directory(_) => Self::DIRECTORY,
-            Self::Disk(_) => Self::DISK,
+            Self::Disk(_) | Self::State(_) => Self::DISK,
             Self::Fenced(_) => Self::FENCED,
             Self::Raft(raft::Fault::Outdated { .. }) => Self::OUTDATED,
             Self::Raft(_) | Self::Diverged { .. } => Self::BROKEN,
@@ -56,6 +59,11 @@ impl fmt::Display for Fault {
             Self::Disk(error) => {
                 write!(f, "the disk failed: {error}; repair the disk, then start the node again")
             }
+            Self::State(error) => write!(
+                f,
+                "the database failed: {error}; this node acknowledged nothing after that; remove the cause, then \
+                 start the node again"
+            ),
             Self::Directory(text) | Self::Fenced(text) => f.write_str(text),
             Self::Diverged { index } => write!(
                 f,

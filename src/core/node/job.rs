@@ -5,7 +5,9 @@ use alloc::boxed::Box;
 use core::fmt;
 
 use crate::raft::{LogIndex, NodeId, SnapshotId, SnapshotMeta, Term, Version};
-use crate::replica::{Garbage, ReplicaRestorer, ReplicaView, StateMachine};
+use crate::replica::{
+    Batch, Exported, Garbage, Handed, Importer, ReplicaRestorer, ReplicaView, StateError, StateMachine,
+};
 use crate::storage::{
     CheckSnapshot, DiskJob, DiskOp, DiskResult, EarlyLoad, FileName, Formation, LoadSnapshot, Mend,
     RaiseIdentity, ReadChunk, ReadEntries, ReadPromises, Reapply, Recovery, RemoveFile, RewriteIdentity,
@@ -78,6 +80,14 @@ pub(super) enum Work<S: StateMachine> {
     SetAside(SetAside),
     /// Does nothing. Its end shows that all earlier jobs of the same class have ended.
     Marker(Pace),
+    /// Reads the records of a state on disk at startup, and holds the result of that.
+    ReadRecords(Handed<S>, Result<(), StateError>),
+    /// Runs queries and applies entries on a state on disk.
+    Batch(Box<Batch<S>>),
+    /// Replaces the content of a state on disk by a snapshot.
+    Import(SnapshotId, LoadSnapshot<Importer<S>>),
+    /// Saves an export of a state on disk as a snapshot for followers.
+    SaveCopy(SaveSnapshot<Exported>),
 }
 
 impl<S: StateMachine> Job<S> {
@@ -110,6 +120,10 @@ impl<S: StateMachine> Job<S> {
             Work::RewriteIdentity(_) => "rewrite identity",
             Work::SetAside(_) => "set files aside",
             Work::Marker(_) => "marker",
+            Work::ReadRecords(..) => "read records",
+            Work::Batch(_) => "batch",
+            Work::Import(..) => "import snapshot",
+            Work::SaveCopy(_) => "copy database",
         }
     }
 
@@ -142,7 +156,10 @@ impl<S: StateMachine> Job<S> {
             | Work::Remove { file: FileName::Damaged { .. }, .. }
             | Work::Check { .. } => Pace::Long,
             // A save may write the identity too, so the two must run in order.
-            Work::Save { .. } | Work::Scrub(_) | Work::RewriteIdentity(_) => Pace::Leisure,
+            Work::Save { .. } | Work::SaveCopy(_) | Work::Scrub(_) | Work::RewriteIdentity(_) => {
+                Pace::Leisure
+            }
+            Work::ReadRecords(..) | Work::Batch(_) | Work::Import(..) => Pace::State,
             Work::Marker(pace) => *pace,
             // Loading takes long, but as a `Short` job it runs in parallel with recovery, which is a `Long`
             // job. No other short job has to wait for it at startup.
@@ -167,8 +184,10 @@ impl<S: StateMachine> Job<S> {
     /// the number of bytes that the log has grown by since the previous fsync. A value of 0 restores the small
     /// steps.
     pub fn keep_pace(&mut self, log_bytes: u64) {
-        if let Work::Save { save, .. } = &mut *self.work {
-            save.keep_pace(log_bytes);
+        match &mut *self.work {
+            Work::Save { save, .. } => save.keep_pace(log_bytes),
+            Work::SaveCopy(save) => save.keep_pace(log_bytes),
+            _ => {}
         }
     }
 }
@@ -198,6 +217,11 @@ pub enum Pace {
     /// Skip the delays while [`Node::is_snapshot_pressing`](super::Node::is_snapshot_pressing) is true, or when
     /// no client has been served for a while.
     Leisure,
+    /// A job that works on a state [on disk](super::Node::open), and blocks for as long as the database does.
+    ///
+    /// Every write and query waits for such a job, so give this class a thread of its own. Most of these jobs do
+    /// all their work in the first call of `next`, and ask for no disk operation.
+    State,
 }
 
 impl<S: StateMachine> fmt::Debug for Job<S> {
@@ -252,6 +276,16 @@ impl<S: StateMachine> DiskJob for Work<S> {
             Self::RewriteIdentity(job) => job.next(last),
             Self::SetAside(job) => job.next(last),
             Self::Marker(_) => None,
+            Self::ReadRecords(database, read) => {
+                *read = database.read_records();
+                None
+            }
+            Self::Batch(batch) => {
+                batch.run();
+                None
+            }
+            Self::Import(_, load) => load.next(last),
+            Self::SaveCopy(save) => save.next(last),
             Self::ReadChunk { read, .. } => read.next(last),
             Self::WriteChunk { write, .. } => write.next(last),
             Self::Remove { remove, .. } => remove.next(last),

@@ -86,6 +86,7 @@
 //! | `disk.rs`, `job.rs` | log writes, and all other disk work |
 //! | `space.rs` | backpressure when the log has no free space |
 //! | `transfers.rs` | sends and receives snapshots |
+//! | `database.rs` | runs the jobs of a state that is on disk |
 //! | `stored_log.rs` | reads and keeps old entries for lagging followers |
 //! | `scrub.rs` | finds damaged files, and replaces them from memory |
 //! | `repair/` | replaces a member whose disk has lost data |
@@ -100,6 +101,7 @@
 mod action;
 mod catalog;
 mod config;
+mod database;
 mod digest;
 mod disk;
 mod duplicates;
@@ -148,13 +150,12 @@ pub use tracking::Tracked;
 pub use vitals::Reports;
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
 
 use crate::raft::{NodeId, Role, Term};
-use crate::replica::{self, Replica, Saves, StateMachine, StateSize};
+use crate::replica::{self, Replica, StateMachine};
 use crate::rng::Rng;
 use crate::storage::{Backup, Identity, LogWriter};
 use crate::time::Now;
@@ -404,6 +405,9 @@ impl<S: StateMachine> Node<S> {
     ///
     /// Call this before the first step, on all members. Later calls change the threshold.
     pub fn defer_heavy_work(&mut self, threshold: u64) {
+        if self.has_database() {
+            return;
+        }
         self.startup.heavy_work = Some(threshold);
         if let Some(member) = &mut self.member {
             member.replica.defer_heavy_work(threshold);
@@ -536,64 +540,22 @@ impl<S: StateMachine> Node<S> {
         self.member.as_ref().map(|member| &member.replica)
     }
 
-    /// Returns the status that `INFO`, `CLUSTER` and `quorate status` show. This makes a few small allocations,
-    /// so call it once per turn of the event loop and not once per request.
-    pub fn status(&self) -> Status {
-        let raft = self.member.as_ref().map(|member| member.replica.raft());
-        let mut counters = self.counters;
-        let (mut digest, mut size, mut load) = (0, StateSize::default(), (0, 0));
-        let mut saves = Saves::default();
-        if let Some(Member { replica, .. }) = &self.member {
-            digest = replica.digest();
-            size = replica.size();
-            load = replica.load();
-            saves = replica.saves();
-            counters.applied = replica.context().index.saturating_sub(self.startup.applied_at_start);
-        }
-        let own = self.config.raft.id;
-        Status {
-            id: own,
-            phase: self.phase,
-            cluster: self.identity.and_then(|identity| identity.cluster),
-            raft: self.member.as_ref().map(|member| member.replica.status()),
-            matched: raft.into_iter().flat_map(crate::raft::Raft::matched).collect(),
-            members: self.members(),
-            roster: self.roster.clone(),
-            connected: self.links.open().map(|(peer, _)| peer).chain([own]).collect(),
-            digest,
-            size,
-            sessions: load.0,
-            pending: self.requests.in_progress(),
-            saves,
-            counters,
-        }
-    }
-
     /// Returns a backup of the state that this node has applied. Returns `None` if nothing has been applied, or
-    /// if the state [is lent](Replica::is_state_lent) to a task on another thread.
+    /// if the state [is lent](Replica::is_state_lent) to another thread. A state [on disk](Self::open) is back
+    /// after each step that ends one of its jobs.
     ///
     /// A backup taken after a [`Barrier`](replica::Request::Barrier) contains every write that was acknowledged
     /// before that barrier.
     pub fn backup(&self) -> Option<Backup> {
-        let (point, view) = self.replica()?.view()?;
-        Some(Backup::new(self.identity?.cluster?, &point, view))
+        let (replica, cluster) = (self.replica()?, self.identity?.cluster?);
+        match self.has_database() {
+            true => replica.export().map(|(point, view)| Backup::new(cluster, &point, view)),
+            false => replica.view().map(|(point, view)| Backup::new(cluster, &point, view)),
+        }
     }
 
     /// Returns whether any request is still in progress, including blocked requests.
     pub fn has_requests(&self) -> bool {
         !self.requests.is_idle()
-    }
-
-    /// Returns the members of the current configuration, or the founders if there is no configuration yet.
-    fn members(&self) -> BTreeMap<NodeId, Addresses> {
-        let members = self.member.as_ref().map(|member| &member.replica.raft().configuration().members);
-        let Some(members) = members.filter(|members| !members.is_empty()) else {
-            return self.config.founders.clone();
-        };
-        let addresses = |member: &crate::raft::Member| Addresses {
-            peer: member.peer_address.clone(),
-            client: member.client_address.clone(),
-        };
-        members.iter().map(|(id, member)| (*id, addresses(member))).collect()
     }
 }

@@ -79,11 +79,14 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Returns whether this node must stop taking entries until it has caught up: too many pub/sub messages are
-    /// undelivered, or the log has grown too much while a snapshot is being saved.
+    /// undelivered, the log has grown too much while a snapshot is being saved, or too many entries wait for a
+    /// state on disk.
     #[inline]
     fn is_behind(&self) -> bool {
         let is_behind = self.subscriptions.undelivered.bytes() > budget::MESSAGES_BEHIND
-            || self.replica().is_some_and(|it| it.is_snapshot_behind(self.config.segment_bytes));
+            || self.replica().is_some_and(|it| {
+                it.is_snapshot_behind(self.config.segment_bytes) || it.is_database_behind()
+            });
         is_behind && !planted!("writers-never-wait")
     }
 

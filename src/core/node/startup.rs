@@ -9,6 +9,9 @@
 //! 3. If the log was too long to keep in memory, a job applies its beginning (`reapplied`).
 //! 4. A job repairs what a crash left behind (`repaired`).
 //!
+//! A node whose state is on disk first reads the database's records (`database.rs`). In place of stages 2 and 3, it
+//! compares them with the log (`fit_database`).
+//!
 //! An empty directory waits until all founders have connected (`advance_formation`), or until a cluster has
 //! added this node (`form_as_added_member`). A job then initializes the directory (`formed`). Both paths end in
 //! `start_replica`.
@@ -18,12 +21,13 @@ use alloc::format;
 use alloc::string::ToString;
 use alloc::vec::Vec;
 
+use super::database::home;
 use super::job::Work;
 use super::{Action, Actions, Fault, Job, Member, Node, Note, Phase};
 use crate::codec::peer::{Facts, PeerMessage};
-use crate::raft::{Configuration, HardState, LogIndex, NodeId, Recovered, Term};
+use crate::raft::{Configuration, HardState, LogIndex, NodeId, Recovered, SnapshotMeta, Term};
 use crate::replica::{
-    Replay, Replayed, Replica, ReplicaRestorer, RestoreError, Restored, Runner, StateMachine,
+    Handed, Replay, Replayed, Replica, ReplicaRestorer, RestoreError, Restored, Runner, Start, StateMachine,
 };
 use crate::storage::{
     ClusterId, DiskError, EarlyLoad, FileName, Formation, Identity, LoadError, LoadSnapshot, LogWriter, Mend,
@@ -52,6 +56,8 @@ pub(super) struct Startup<S: StateMachine> {
     /// The initial Raft state that the running formation job writes to an empty directory. `None` if no such
     /// job is running.
     forming: Option<Recovered>,
+    /// The state on disk that was given to [`Node::open`], once its records have been read.
+    pub(super) database: Option<Box<Handed<S>>>,
     /// The value given to [`Node::measure_log_by_restart`], which is passed to the replica when it starts.
     pub(super) entry_cost: Option<u64>,
     /// The value given to [`Node::set_thrifty`], which is passed to the replica when it starts.
@@ -78,6 +84,7 @@ impl<S: StateMachine> Startup<S> {
             loading: None,
             repairing: None,
             forming: None,
+            database: None,
             entry_cost: None,
             is_thrifty: false,
             replies_in_chunks: false,
@@ -132,10 +139,14 @@ impl<S: StateMachine> Node<S> {
         let config = &self.config;
         let kept =
             config.snapshot_log_bytes.and_then(|it| usize::try_from(it / 4).ok()).unwrap_or(usize::MAX);
-        let recovery = Recovery::new(config.storage()).keeping(kept.max(config.raft.trailing_bytes));
+        // Checkpoints are frequent, so the log after the last checkpoint fits into memory.
+        let kept = if self.has_database() { usize::MAX } else { kept.max(config.raft.trailing_bytes) };
+        let recovery = Recovery::new(config.storage()).keeping(kept);
         out.push(Action::Job(Job::new(Work::Recover(recovery))));
         out.push(Action::Job(Job::new(Work::ReadPromises(ReadPromises::new()))));
-        out.push(Action::Job(Job::new(Work::LoadEarly(EarlyLoad::new(ReplicaRestorer::new())))));
+        if !self.has_database() {
+            out.push(Action::Job(Job::new(Work::LoadEarly(EarlyLoad::new(ReplicaRestorer::new())))));
+        }
     }
 
     /// Handles the result of recovery. An empty directory enters cluster formation, an existing directory goes
@@ -148,6 +159,9 @@ impl<S: StateMachine> Node<S> {
             }
             Err(error) => self.fault = Some(Fault::Directory(error.to_string())),
             Ok(Opened::Unformed(identity)) => {
+                if let Some(Err(text)) = self.startup.database.as_ref().map(|it| it.fits_empty_directory()) {
+                    return self.fault = Some(Fault::Directory(text));
+                }
                 self.identity = Some(identity);
                 self.founding.learn(identity.node, identity.disk, None);
                 self.enter(Phase::Forming);
@@ -168,10 +182,42 @@ impl<S: StateMachine> Node<S> {
                 }
                 self.identity = Some(identity);
                 self.founding.learn(identity.node, identity.disk, identity.cluster);
+                if self.has_database() {
+                    return self.fit_database(&identity, recovered, mend, out);
+                }
                 self.startup.loading = Some((recovered, mend));
                 self.load_state(out);
             }
         }
+    }
+
+    /// Compares the state on disk with the recovered log. Halts the node if they do not fit. If the database must
+    /// import the log's snapshot, starts a job that verifies the file first.
+    fn fit_database(&mut self, identity: &Identity, recovered: Recovered, mend: Mend, out: &mut Actions<S>) {
+        let Some(database) = &self.startup.database else { return };
+        match (database.plan(home(identity), &recovered), recovered.snapshot.clone()) {
+            (Err(text), _) => self.fault = Some(Fault::Directory(text)),
+            (Ok(Start::Import), Some(snapshot)) => {
+                self.load_snapshot(identity, snapshot, (recovered, mend), out)
+            }
+            (Ok(Start::Import | Start::Resume), _) => {
+                self.startup.repair(recovered, State::Snapshot(None), mend, out)
+            }
+        }
+    }
+
+    /// Starts the job that loads `snapshot`, and keeps what recovery has `found` until the job ends.
+    fn load_snapshot(
+        &mut self,
+        identity: &Identity,
+        snapshot: SnapshotMeta,
+        found: (Recovered, Mend),
+        out: &mut Actions<S>,
+    ) {
+        let file = FileName::snapshot(snapshot.id.last);
+        let load = LoadSnapshot::new(identity, snapshot, file, self.restorer());
+        self.startup.loading = Some(found);
+        out.push(Action::Job(Job::new(Work::Load(load))));
     }
 
     /// Handles the end of the job that loads the newest snapshot in parallel with recovery. The job may or may
@@ -197,10 +243,7 @@ impl<S: StateMachine> Node<S> {
         // The early load did not produce the snapshot that the log refers to. Either that snapshot is
         // unreadable, and this job will report why, or the node crashed after saving a newer snapshot but
         // before the log referred to it.
-        let file = FileName::snapshot(snapshot.id.last);
-        let load = LoadSnapshot::new(&identity, snapshot, file, ReplicaRestorer::new());
-        self.startup.loading = Some((recovered, mend));
-        out.push(Action::Job(Job::new(Work::Load(load))));
+        self.load_snapshot(&identity, snapshot, (recovered, mend), out);
     }
 
     /// Handles the result of loading the snapshot that recovery found. If the snapshot cannot be loaded, the
@@ -213,6 +256,7 @@ impl<S: StateMachine> Node<S> {
             Err(LoadError::Restore(RestoreError::Version(_))) => {
                 self.fault = Some(Fault::Raft(crate::raft::Fault::Outdated { version: None }));
             }
+            Err(error @ LoadError::InDatabase) => self.fault = Some(Fault::Directory(error.to_string())),
             Err(error) => {
                 let (id, finding) =
                     (self.config.raft.id, format!("the snapshot before the log cannot be loaded: {error}"));
@@ -377,11 +421,15 @@ impl<S: StateMachine> Node<S> {
         self.term = vote.term;
         self.startup.applied_at_start =
             recovered.snapshot.as_ref().map_or(0, |snapshot| snapshot.id.last.index);
-        let replica = match state {
-            State::Snapshot(restored) => Replica::new(self.config.replica(), recovered, restored, self.now),
-            State::Replayed(replayed) => {
-                Replica::resume(self.config.replica(), recovered, replayed, self.now)
+        let (config, now) = (self.config.replica(), self.now);
+        let database =
+            self.startup.database.take().zip(self.identity).map(|(it, identity)| (*it, home(&identity)));
+        let replica = match (state, database) {
+            (State::Snapshot(restored), None) => Replica::new(config, recovered, restored, now),
+            (State::Snapshot(restored), Some(database)) => {
+                Replica::with_database(config, recovered, restored, database, now)
             }
+            (State::Replayed(replayed), _) => Replica::resume(config, recovered, replayed, now),
         };
         let mut replica = match replica {
             Ok(replica) => replica,
@@ -395,16 +443,20 @@ impl<S: StateMachine> Node<S> {
             self.fault = Some(Fault::Raft(crate::raft::Fault::Outdated { version: Some(version) }));
             return;
         }
+        if self.has_database() {
+            self.startup.applied_at_start = replica.applied().index;
+            self.remove_spare_snapshot(out);
+        }
         self.startup.configure(&mut replica);
         replica.set_allowance(self.memory_budget);
         self.compare_addresses(replica.raft().configuration(), out);
         self.promises.begin(replica.raft(), self.config.raft.id, vote);
-        self.disk.offer_stored_log(self.member.insert(Member { replica, log }));
+        self.disk.offer_stored_log(self.member.insert(Member { replica, log }), &self.config);
         self.scrubs.read_at = self.now.mono;
         self.process_number = self.name_process();
         self.check_reach();
         self.open_promises();
-        self.timers.replica_begun = true;
+        self.timers.is_replica_due = true;
         self.enter(Phase::Forming);
         if self.stopping.is_some() {
             self.inbox.push(crate::replica::Event::Stop);

@@ -1,11 +1,11 @@
-//! The types in which a node reports its status, phase, membership and counters.
+//! What a node reports about itself: its status, phase, membership and counters.
 
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 
-use super::Addresses;
+use super::{Addresses, Member, Node};
 use crate::raft::{Configuration, DiskId, LogIndex, NodeId};
-use crate::replica::{Saves, StateSize};
+use crate::replica::{Saves, StateMachine, StateSize};
 
 /// A point-in-time report of a node's state, used for status output and for redirecting clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -122,4 +122,52 @@ pub struct Counters {
     pub damaged_files: u64,
     /// The number of times that this node has asked to be replaced, because its disk had lost data.
     pub repairs: u64,
+}
+
+impl<S: StateMachine> Node<S> {
+    /// Returns the status that `INFO`, `CLUSTER` and `quorate status` show. This makes a few small allocations,
+    /// so call it once per turn of the event loop and not once per request.
+    pub fn status(&self) -> Status {
+        let raft = self.member.as_ref().map(|member| member.replica.raft());
+        let mut counters = self.counters;
+        let (mut digest, mut size, mut load) = (0, StateSize::default(), (0, 0));
+        let mut saves = Saves::default();
+        if let Some(Member { replica, .. }) = &self.member {
+            digest = replica.digest();
+            size = replica.size();
+            load = replica.load();
+            saves = replica.saves();
+            counters.applied = replica.context().index.saturating_sub(self.startup.applied_at_start);
+        }
+        let own = self.config.raft.id;
+        Status {
+            id: own,
+            phase: self.phase,
+            cluster: self.identity.and_then(|identity| identity.cluster),
+            raft: self.member.as_ref().map(|member| member.replica.status()),
+            matched: raft.into_iter().flat_map(crate::raft::Raft::matched).collect(),
+            members: self.members(),
+            roster: self.roster.clone(),
+            connected: self.links.open().map(|(peer, _)| peer).chain([own]).collect(),
+            digest,
+            size,
+            sessions: load.0,
+            pending: self.requests.in_progress(),
+            saves,
+            counters,
+        }
+    }
+
+    /// Returns the members of the current configuration, or the founders if there is no configuration yet.
+    pub(super) fn members(&self) -> BTreeMap<NodeId, Addresses> {
+        let members = self.member.as_ref().map(|member| &member.replica.raft().configuration().members);
+        let Some(members) = members.filter(|members| !members.is_empty()) else {
+            return self.config.founders.clone();
+        };
+        let addresses = |member: &crate::raft::Member| Addresses {
+            peer: member.peer_address.clone(),
+            client: member.client_address.clone(),
+        };
+        members.iter().map(|(id, member)| (*id, addresses(member))).collect()
+    }
 }

@@ -132,6 +132,9 @@ impl<S: StateMachine> Node<S> {
             return self.halt(fault, out);
         }
         self.dial(out);
+        if self.has_database() {
+            self.tend_database(out);
+        }
         match &mut self.member {
             Some(member) => self.disk.start_upkeep(member, &self.config, out),
             None => self.move_files_when_quiet(out),
@@ -146,9 +149,8 @@ impl<S: StateMachine> Node<S> {
         if woken && self.member.is_some() {
             self.inbox.push(replica::Event::Wake);
         }
-        // A new replica must be stepped once even if its inbox is empty, so that it emits its first actions.
-        let begun = mem::take(&mut self.timers.replica_begun);
-        if self.member.is_none() || (self.inbox.is_empty() && !begun) {
+        let is_due = mem::take(&mut self.timers.is_replica_due);
+        if self.member.is_none() || (self.inbox.is_empty() && !is_due) {
             self.inbox.clear();
             return false;
         }

@@ -151,15 +151,16 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Emits `Action::Stopped` once all requests are answered, all log writes have completed, and the
-    /// acknowledged state of the disks is stored. Other disk jobs are crash-safe, so the node does not wait for
-    /// them.
+    /// Emits `Action::Stopped` once all requests are answered, all log writes have completed, the
+    /// acknowledged state of the disks is stored, and a state on disk has synced. Other disk jobs are crash-safe,
+    /// so the node does not wait for them.
     pub(super) fn finish_stop(&mut self, out: &mut Actions<S>) {
         let Some(stopping) = self.stopping.as_mut().filter(|stopping| stopping.stage == Stage::Flushing)
         else {
             return;
         };
-        if self.disk.is_quiet() && self.requests.is_idle() && !self.promises.is_writing() {
+        let is_busy = self.member.as_ref().is_some_and(|it| it.replica.is_database_busy());
+        if self.disk.is_quiet() && self.requests.is_idle() && !self.promises.is_writing() && !is_busy {
             stopping.stage = Stage::Stopped;
             out.push(Action::Stopped);
         }

@@ -5,7 +5,12 @@
 //! the leader keeps the segments after that follower's position, within a limit. Writes never wait for the
 //! follower: if the limit is reached or the disk runs short, the segments go, and the follower gets a newer
 //! snapshot.
+//!
+//! A snapshot of a state on disk is much more costly, because it must be made first and may be larger than memory.
+//! Every such node therefore keeps `Config::snapshot_log_bytes` of the log before its checkpoint, and a leader
+//! always prefers the log to a snapshot.
 
+use super::database::Copies;
 use super::disk::DiskWork;
 use super::job::Work;
 use super::{Action, Actions, Config, Job, Member, Node};
@@ -23,33 +28,48 @@ const KEPT_LOGS: u64 = 8;
 const KEPT_SNAPSHOTS: u64 = 2;
 
 /// Returns the lowest index whose segment `log` must keep for a follower, if there is any. `free_bytes` is the
-/// free space on the disk.
+/// free space on the disk, and `copies` is given if the state is on disk.
 #[cold]
 pub(super) fn needed_index(
     log: &LogWriter,
     raft: &Raft,
     config: &Config,
     free_bytes: u64,
+    copies: Option<&Copies>,
 ) -> Option<LogIndex> {
     let snapshots = log.snapshot_len().saturating_mul(KEPT_SNAPSHOTS);
     // Leave space for the next snapshot, which may be longer than the last, and for the log's spare segments.
     let is_short =
         log.is_starved() || free_bytes < snapshots.saturating_add(config.segment_bytes.saturating_mul(2));
-    let mut most = snapshots.max(config.snapshot_log_bytes.unwrap_or(0).saturating_mul(KEPT_LOGS));
+    let copied = copies.map_or(0, |it| it.len).saturating_mul(KEPT_SNAPSHOTS);
+    let mut most =
+        snapshots.max(copied).max(config.snapshot_log_bytes.unwrap_or(0).saturating_mul(KEPT_LOGS));
     planted!("kept-log-has-no-limit" => most = u64::MAX);
     planted!("log-behind-a-snapshot-is-removed" => return None);
     if is_short && !planted!("kept-log-fills-the-disk") {
         return None;
     }
-    raft.needed_entries().filter(|index| log.covered_bytes(*index).is_some_and(|bytes| bytes <= most)).min()
+    let offered = copies.and_then(|it| it.offered).map(|it| it.last.index + 1);
+    let needed = raft.needed_entries().chain(offered);
+    let needed = needed.filter(|index| log.covered_bytes(*index).is_some_and(|bytes| bytes <= most));
+    // The length of a copy is unknown until it is finished, so no limit applies to the entries after it yet.
+    let making = copies.and_then(|it| it.making).filter(|_| !planted!("log-behind-a-copy-is-removed"));
+    let kept = copies.map(|it| it.kept_from).filter(|_| !planted!("checkpoint-frees-the-whole-log"));
+    needed.chain(making.map(|index| index + 1)).chain(kept).min()
 }
 
 impl DiskWork {
     /// Tells the replica which entries can be read from the disk. Called whenever segments are given up, or
     /// the log switches to another snapshot.
     #[cold]
-    pub(super) fn offer_stored_log<S: StateMachine>(&self, Member { replica, log }: &mut Member<S>) {
-        let (first, shorter_from) = log.stored(if self.prefers_snapshots { 0 } else { log.snapshot_len() });
+    pub(super) fn offer_stored_log<S: StateMachine>(&mut self, member: &mut Member<S>, config: &Config) {
+        let Member { replica, log } = member;
+        let mut snapshot_len = log.snapshot_len();
+        if let Some(copies) = &mut self.copies {
+            (_, copies.kept_from) = log.stored(config.snapshot_log_bytes.unwrap_or(0));
+            snapshot_len = u64::MAX;
+        }
+        let (first, shorter_from) = log.stored(if self.prefers_snapshots { 0 } else { snapshot_len });
         if !planted!("log-on-disk-is-not-sent") {
             replica.set_stored_log(first, shorter_from);
         }
@@ -88,7 +108,7 @@ impl<S: StateMachine> Node<S> {
         self.counters.entries_read += entries.len() as u64;
         self.inbox.push(replica::Event::EntriesRead { to, from, entries });
         if unreadable.is_some_and(|segment| member.log.stop_reading(segment)) {
-            self.disk.offer_stored_log(member);
+            self.disk.offer_stored_log(member, &self.config);
             self.start_scrub();
         }
     }

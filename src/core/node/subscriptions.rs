@@ -343,7 +343,7 @@ impl<S: StateMachine> Node<S> {
         let Some(replica) = self.member.as_ref().map(|it| &it.replica) else { return false };
         let (applied, it) = (replica.applied().index, &mut self.subscriptions);
         let has_applied = mem::replace(&mut it.applied, applied) != applied;
-        let is_working = has_applied || replica.is_state_lent() || !it.undelivered.is_empty();
+        let is_working = has_applied || replica.is_state_stalled() || !it.undelivered.is_empty();
         if is_working || it.topics.is_empty() || planted!("stalled-node-keeps-its-subscribers") {
             it.probes.clear();
             return false;

@@ -21,8 +21,8 @@ pub(super) struct Timers {
     pub(super) replica_at: Option<Micros>,
     /// Whether the replica must be given a `Wake` event in the current step.
     pub(super) replica_woken: bool,
-    /// Whether the replica was just created and still needs its first step.
-    pub(super) replica_begun: bool,
+    /// Whether the replica needs a step even without an event: it is new, or a job has returned its database.
+    pub(super) is_replica_due: bool,
     housekeeping_at: Option<Micros>,
     /// The time at which to continue the pub/sub delivery or cleanup that an earlier step left unfinished.
     /// Every step that leaves such work sets it again.
@@ -102,6 +102,7 @@ impl<S: StateMachine> Node<S> {
     fn housekeep(&mut self, out: &mut Actions<S>) {
         self.housekeep_scrubs(out);
         self.housekeep_disk(out);
+        self.housekeep_copy();
         self.look_for_repair();
         self.end_rejoining(out);
         let peers: alloc::vec::Vec<NodeId> = self.links.peers().collect();

@@ -8,7 +8,8 @@
 //! A receiver calls each attempt to receive a file a *reception*, and numbers the attempts so that it can
 //! ignore the results of jobs for an abandoned file. It loads the state while the chunks are still arriving, so
 //! that little work is left after the last chunk. If memory cannot hold two states, it waits for the whole file
-//! instead, verifies the file, and drops the old state before it loads the new one.
+//! instead, verifies the file, and drops the old state before it loads the new one. For a state on disk, loading
+//! only verifies the file, which the database imports after the switch (`database.rs`).
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -87,7 +88,7 @@ impl<S: StateMachine> Transfers<S> {
     }
 
     /// Releases the pinned snapshot files for which `select`, given the peer and the snapshot, returns `true`.
-    fn unpin(&mut self, log: &mut LogWriter, select: impl Fn(NodeId, SnapshotId) -> bool) {
+    pub(super) fn unpin(&mut self, log: &mut LogWriter, select: impl Fn(NodeId, SnapshotId) -> bool) {
         self.sending.retain(|&peer, &mut snapshot| {
             let is_selected = select(peer, snapshot);
             if is_selected {
@@ -102,18 +103,20 @@ impl<S: StateMachine> Transfers<S> {
         self.receiving.as_mut().filter(|receiving| receiving.number == number)
     }
 
+    /// Begins to receive `snapshot`. With an `early` restorer, the state is loaded while the chunks arrive.
     fn begin_reception(
         &mut self,
         identity: Option<&Identity>,
         snapshot: SnapshotMeta,
-        has_memory: bool,
+        early: Option<ReplicaRestorer<S>>,
         out: &mut Actions<S>,
     ) {
         self.end_reception(out);
         let Some(identity) = identity else { return };
         self.receptions += 1;
-        let load = LoadSnapshot::growing(identity, snapshot.clone(), ReplicaRestorer::new());
-        let load = if has_memory { Loading::Idle(Box::new(load)) } else { Loading::Later };
+        let load =
+            early.map(|restorer| Box::new(LoadSnapshot::growing(identity, snapshot.clone(), restorer)));
+        let load = load.map_or(Loading::Later, Loading::Idle);
         self.receiving = Some(Receiving { snapshot, number: self.receptions, written: 0, load });
     }
 
@@ -296,8 +299,8 @@ impl<S: StateMachine> Node<S> {
     ) {
         let id = snapshot.id;
         if offset == 0 {
-            let has_memory = self.can_hold_both(&snapshot);
-            self.transfers.begin_reception(self.identity.as_ref(), snapshot, has_memory, out);
+            let early = self.can_hold_both(&snapshot).then(|| self.restorer());
+            self.transfers.begin_reception(self.identity.as_ref(), snapshot, early, out);
         }
         let write = WriteChunk::new(id, offset, data);
         out.push(Action::Job(Job::new(Work::WriteChunk {
@@ -376,7 +379,7 @@ impl<S: StateMachine> Node<S> {
         receiving.load = if loaded.has_failed() { Loading::Later } else { Loading::Idle(loaded) };
         if is_complete {
             let snapshot = receiving.snapshot.clone();
-            return self.install(snapshot, ReplicaRestorer::new(), out);
+            return self.install(snapshot, self.restorer(), out);
         }
         self.transfers.load_written(self.config.raft.snapshot_chunk_bytes, out);
     }
@@ -421,9 +424,15 @@ impl<S: StateMachine> Node<S> {
         })));
     }
 
+    /// Returns a restorer for the snapshots of this node's kind of state.
+    pub(super) fn restorer(&self) -> ReplicaRestorer<S> {
+        ReplicaRestorer::for_state(self.has_database())
+    }
+
     /// Returns whether memory can hold the state in `snapshot` beside this node's own state.
     fn can_hold_both(&self, snapshot: &SnapshotMeta) -> bool {
         self.memory_budget.has_room_for_snapshot(snapshot.len)
+            || self.has_database()
             || self.replica().is_none_or(|replica| replica.applied().index == 0)
             || planted!("two-states-share-a-small-memory")
     }

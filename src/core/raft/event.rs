@@ -82,6 +82,16 @@ pub enum Event {
         /// The metadata of the saved snapshot.
         snapshot: Box<SnapshotMeta>,
     },
+    /// The embedder's state is on disk, and has synced everything up to `point`. The log can be compacted up to
+    /// there without a snapshot.
+    ///
+    /// The next `Persist` records this as a [snapshot without a file](SnapshotMeta::is_checkpoint). Start again
+    /// with [`Raft::resume`](super::Raft::resume), and [offer](super::Raft::offer_snapshot) a snapshot when a
+    /// follower needs one. A checkpoint before the current snapshot or checkpoint is ignored.
+    Checkpointed {
+        /// The position of the state, from [`Raft::snapshot_point`](super::Raft::snapshot_point).
+        point: Box<super::SnapshotPoint>,
+    },
     /// The chunk of a `WriteSnapshotChunk` action and all earlier chunks have been written. The chunks need not
     /// be fsynced yet.
     SnapshotChunkWritten {

@@ -55,6 +55,7 @@ impl Raft {
             membership,
             snapshot,
             unreadable,
+            offered,
             stored,
             switch,
             writes,
@@ -92,6 +93,7 @@ impl Raft {
         log.between(log.base().index + 1, LogIndex::MAX - 1).for_each(|entry| entry.hash(hasher));
         membership.history.iter().for_each(|(since, _)| since.hash(hasher));
         (snapshot.as_ref().map(position), unreadable).hash(hasher);
+        offered.iter().for_each(|it| position(it).hash(hasher));
         switch.as_ref().map(|s| (position(&s.snapshot), s.keeps_suffix)).hash(hasher);
         (writes.submitted(), writes.persisted(), staged_bytes, commit, applied).hash(hasher);
         let patience = PATIENCE * config.election_timeout;

@@ -92,6 +92,7 @@
 //! | `reads.rs`, `queries.rs` | linearizable reads at the leader, and at other nodes |
 //! | `reconfigure.rs` | membership changes and version upgrades at the leader |
 //! | `snapshot.rs` | log compaction, and sending and receiving snapshots |
+//! | `checkpoint.rs` | log compaction without a snapshot, for a state on disk |
 //! | `stored_log.rs` | sends entries that have left memory, from the leader's disk |
 //!
 //! | extensions | contents |
@@ -113,6 +114,7 @@
 
 mod action;
 mod change;
+mod checkpoint;
 mod commit;
 mod config;
 mod disk_health;
@@ -253,10 +255,12 @@ pub struct Raft {
     vote_write: PersistId,
     log: Log,
     membership: Membership,
-    /// The latest snapshot that this node has saved or installed.
+    /// The latest snapshot that this node has saved or installed, or its latest checkpoint.
     snapshot: Option<SnapshotMeta>,
     /// The id of the latest snapshot, if the embedder has reported its file as missing or damaged.
     unreadable: Option<SnapshotId>,
+    /// The snapshot that the embedder has made for followers only (`checkpoint.rs`).
+    offered: Option<Box<SnapshotMeta>>,
     /// The entries that the embedder can read from its disk, if it has offered to do so.
     stored: Option<stored_log::StoredLog>,
     /// The record of a new snapshot, waiting to be included in the next `Persist`.
@@ -338,6 +342,26 @@ impl Raft {
         Self::with_base(config, recovered, None, now)
     }
 
+    /// Like [`new`](Self::new), but for a state on disk that has already applied the log up to `applied`. Only
+    /// later entries are applied again.
+    ///
+    /// Store the position together with the state, and apply an entry only after it is durable in this node's
+    /// log. A crash could otherwise leave a state that is ahead of the log.
+    ///
+    /// # Errors
+    ///
+    /// Fails like `new`, and if `applied` is neither the end of `recovered.snapshot` nor one of
+    /// `recovered.entries`. The state is then older than the log, or newer.
+    pub fn resume(
+        config: Config,
+        mut recovered: Recovered,
+        applied: LogId,
+        now: Now,
+    ) -> Result<Self, ConfigError> {
+        let base = recovered.skip_through(applied)?;
+        Self::with_base(config, recovered, Some(base), now)
+    }
+
     /// Like `new`, but can start from a point after the snapshot. If `base` is given, the embedder has already
     /// applied everything up to `base`, and `recovered.entries` start right after it.
     pub(crate) fn with_base(
@@ -400,6 +424,7 @@ impl Raft {
             membership,
             snapshot,
             unreadable: None,
+            offered: None,
             stored: None,
             switch: None,
             staged_bytes: 0,
@@ -627,6 +652,7 @@ fn refuse_halted(event: &Event, out: &mut Actions) {
         Event::Receive { .. }
         | Event::Persisted { .. }
         | Event::Snapshotted { .. }
+        | Event::Checkpointed { .. }
         | Event::SnapshotChunkWritten { .. }
         | Event::SnapshotInstalled { .. }
         | Event::SnapshotFailed { .. }

@@ -1,8 +1,8 @@
 //! The durable state from which a Raft node starts.
 
 use super::{
-    Configuration, DiskId, Entries, Entry, EntryKind, HardState, LogId, LogIndex, SnapshotMeta, Stamp,
-    Version,
+    ConfigError, Configuration, DiskId, Entries, Entry, EntryKind, HardState, LogId, LogIndex, SnapshotMeta,
+    SnapshotPoint, Stamp, Version,
 };
 
 /// The durable state from which a Raft node starts: the contents of its disk, or [`Recovered::formed`] on the
@@ -66,5 +66,30 @@ impl Recovered {
             data: data.into(),
         };
         Self { entries: formed.entries.iter().cloned().chain([raise]).collect(), commit: 2, ..formed }
+    }
+
+    /// Returns whether the log can go on from `position`: it is the end of the snapshot, or one of the entries.
+    pub(crate) fn holds(&self, position: LogId) -> bool {
+        let start = self.snapshot.as_ref().map_or(LogId::ZERO, |it| it.id.last);
+        position == start || self.entries.iter().any(|entry| entry.id == position)
+    }
+
+    /// Removes the entries up to `applied`, and returns the timestamps and the configuration at that position.
+    pub(crate) fn skip_through(&mut self, applied: LogId) -> Result<SnapshotPoint, ConfigError> {
+        if !self.holds(applied) {
+            return Err(ConfigError("the applied position is not in the recovered log"));
+        }
+        let (skipped, rest) = self.entries.split_at(self.entries.partition_point(|it| it.id <= applied));
+        let snapshot = self.snapshot.as_ref();
+        let stamp = skipped.last().map(|it| it.stamp).or(snapshot.map(|it| it.stamp)).unwrap_or_default();
+        let configuration = match skipped.iter().rfind(|it| it.kind == EntryKind::Configuration) {
+            Some(entry) => Configuration::from_cbor(&entry.data)
+                .map_err(|_| ConfigError("the recovered log holds a configuration that cannot be read"))?,
+            None => snapshot.map(|it| it.configuration.clone()).unwrap_or_default(),
+        };
+        self.entries = rest.iter().cloned().collect();
+        // Only committed entries are applied, whatever commit index the log has recorded.
+        self.commit = self.commit.max(applied.index);
+        Ok(SnapshotPoint { last: applied, stamp, configuration })
     }
 }

@@ -8,6 +8,7 @@
 
 use alloc::boxed::Box;
 
+use super::checkpoint::sendable;
 use super::log::Log;
 use super::log_time::ReadTime;
 use super::progress::{Progress, Sending};
@@ -266,6 +267,7 @@ impl Raft {
             log: &mut self.log,
             snapshot: self.snapshot.as_ref(),
             unreadable: self.unreadable,
+            offered: &self.offered,
             stored: &self.stored,
             persisted: self.writes.persisted(),
             config: &self.config,
@@ -297,6 +299,7 @@ pub(super) struct Source<'a> {
     pub(super) snapshot: Option<&'a SnapshotMeta>,
     /// The id of the latest snapshot, if its file is missing or damaged.
     unreadable: Option<SnapshotId>,
+    offered: &'a Option<Box<SnapshotMeta>>,
     pub(super) config: &'a Config,
 }
 
@@ -331,7 +334,8 @@ impl Source<'_> {
         }
         // If the entries just after the latest snapshot are gone too, wait for the new snapshot that is being
         // taken.
-        let Some(meta) = self.snapshot.filter(|it| is_followed(it, base, *self.stored)) else { return false };
+        let newest = sendable(self.offered.as_deref(), self.snapshot);
+        let Some(meta) = newest.filter(|it| is_followed(it, base, *self.stored)) else { return false };
         peer.snapshot(meta.clone(), self.now, self.config);
         true
     }

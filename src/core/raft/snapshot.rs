@@ -15,6 +15,7 @@
 
 use alloc::boxed::Box;
 
+use super::checkpoint::sendable;
 use super::progress::{Progress, Sending};
 use super::role::{Incoming, State};
 use super::stored_log::StoredLog;
@@ -47,14 +48,7 @@ impl Raft {
         if !replaces && (present.is_some_and(|id| id.last.index >= last.index) || last.index == 0) {
             return Ok(());
         }
-        if last.index > self.applied {
-            return Err(Fault::Contract("a snapshot was saved past what is applied"));
-        }
-        // A position that has already been dropped from memory cannot be checked. Only applied entries are
-        // dropped, so accept such a position.
-        if last.index >= self.log.base().index && !self.log.holds(last) {
-            return Err(Fault::Contract("a snapshot was saved at a position that the log does not have"));
-        }
+        self.check_saved_position(last)?;
         if meta.len == 0 {
             return Err(Fault::Contract("a snapshot was saved without a byte"));
         }
@@ -65,6 +59,19 @@ impl Raft {
             self.stage_switch(meta.clone(), true, out);
         }
         self.renew_transfers(unreadable);
+        Ok(())
+    }
+
+    /// Returns a fault unless `last`, the position of a new snapshot or checkpoint, is an applied entry.
+    pub(super) fn check_saved_position(&self, last: LogId) -> Result<(), Fault> {
+        if last.index > self.applied {
+            return Err(Fault::Contract("a snapshot was saved past what is applied"));
+        }
+        // A position that has already been dropped from memory cannot be checked. Only applied entries are
+        // dropped, so accept such a position.
+        if last.index >= self.log.base().index && !self.log.holds(last) {
+            return Err(Fault::Contract("a snapshot was saved at a position that the log does not have"));
+        }
         Ok(())
     }
 
@@ -86,7 +93,7 @@ impl Raft {
     /// With `keeps_suffix`, the log is compacted: entries after the snapshot stay, and so do some earlier
     /// entries in memory for lagging followers. Without it, the whole log is discarded, because it conflicts
     /// with the snapshot or ends before it.
-    fn stage_switch(&mut self, meta: SnapshotMeta, keeps_suffix: bool, out: &mut Actions) {
+    pub(super) fn stage_switch(&mut self, meta: SnapshotMeta, keeps_suffix: bool, out: &mut Actions) {
         // A `Persist` stores its snapshot record before its entries. Flush any unwritten entries or earlier
         // snapshot record first, so that the disk sees the changes in the order in which they happened.
         if self.switch.is_some() || self.writes.submitted() < self.log.last().index {
@@ -183,12 +190,13 @@ impl Raft {
     }
 
     /// Returns whether a follower is waiting for a new snapshot to be taken. This happens when the follower
-    /// needs entries that are neither in memory nor readable from the disk, and the latest snapshot is too old
-    /// to cover all of them.
+    /// needs entries that are neither in memory nor readable from the disk, and no snapshot file covers all of
+    /// them. After a [checkpoint](super::Event::Checkpointed), answer with
+    /// [`offer_snapshot`](Self::offer_snapshot).
     #[inline]
-    pub(crate) fn is_snapshot_awaited(&self) -> bool {
-        let base = self.log.base().index;
-        base > self.snapshot.as_ref().map_or(0, |s| s.id.last.index) && self.has_follower_before(base)
+    pub fn is_snapshot_awaited(&self) -> bool {
+        let (base, saved) = (self.log.base().index, sendable(None, self.snapshot.as_ref()));
+        base > saved.map_or(0, |it| it.id.last.index) && self.has_follower_before(base)
     }
 
     #[inline(never)]
@@ -200,7 +208,8 @@ impl Raft {
                 && !matches!(peer.sending, Sending::Snapshot(_))
                 && self.is_there(peer)
                 && !self.stored.is_some_and(|stored| stored.serves(peer, newest))
-                && !newest.is_some_and(|it| is_followed(it, base, self.stored))
+                && !sendable(self.offered.as_deref(), newest)
+                    .is_some_and(|it| is_followed(it, base, self.stored))
         };
         lead.peers.iter().any(|(_, peer)| waits(peer))
     }
@@ -241,22 +250,32 @@ impl Raft {
         }
     }
 
-    /// Handles the report that a snapshot file is missing or damaged. If it is an older snapshot, its transfers
-    /// restart with the latest snapshot.
+    /// Handles the report that a snapshot file is missing or damaged. If it is an older or an offered snapshot,
+    /// its transfers restart.
     pub(super) fn on_snapshot_unreadable(&mut self, snapshot: SnapshotId) {
-        let Some(newest) = &self.snapshot else { return };
-        if newest.id == snapshot {
+        self.offered.take_if(|it| it.id == snapshot);
+        if sendable(None, self.snapshot.as_ref()).is_some_and(|newest| newest.id == snapshot) {
             // There is no newer snapshot to send, so transfers of this snapshot wait until the embedder saves a
             // new snapshot.
             self.unreadable = Some(snapshot);
             return;
         }
+        self.restart_transfers(snapshot);
+    }
+
+    /// Restarts the transfers of the snapshot `gone` with the newest snapshot. If there is none, the followers
+    /// wait for the next snapshot.
+    pub(super) fn restart_transfers(&mut self, gone: SnapshotId) {
+        let newest = sendable(self.offered.as_deref(), self.snapshot.as_ref());
         let State::Leader(lead) = &mut self.state else { return };
         for (_, peer) in lead.peers.iter_mut() {
             if let Sending::Snapshot(transfer) = &mut peer.sending
-                && transfer.meta.id == snapshot
+                && transfer.meta.id == gone
             {
-                transfer.start_over(newest.clone(), self.now.mono, &self.config);
+                match newest {
+                    Some(newest) => transfer.start_over(newest.clone(), self.now.mono, &self.config),
+                    None => peer.probe(peer.next),
+                }
             }
         }
     }
@@ -267,6 +286,8 @@ impl Raft {
     /// but its reply was lost, the peer accepts that append, which ends the transfer.
     pub(super) fn retry_snapshots(&mut self, out: &mut Actions) {
         let (now, base) = (self.now.mono, self.log.base().index);
+        let newest = sendable(self.offered.as_deref(), self.snapshot.as_ref());
+        let is_checkpointed = self.snapshot.as_ref().is_some_and(SnapshotMeta::is_checkpoint);
         let State::Leader(lead) = &mut self.state else { return };
         for (to, peer) in lead.peers.iter_mut() {
             let silent = now.saturating_sub(peer.contact) > self.config.election_timeout;
@@ -281,9 +302,13 @@ impl Raft {
                 && transfer.written < transfer.meta.len
                 && !is_followed(&transfer.meta, base, self.stored);
             if (transfer.may_give_way() || is_in_vain)
-                && let Some(newest) = self.snapshot.as_ref().filter(|newest| newest.id != transfer.meta.id)
+                && let Some(newest) = newest.filter(|newest| newest.id != transfer.meta.id)
             {
                 transfer.give_way(newest.clone());
+            } else if is_in_vain && is_checkpointed {
+                // No newer snapshot will come by itself. A follower that is not in a transfer asks for one.
+                peer.probe(peer.next);
+                continue;
             }
             if self.unreadable == Some(transfer.meta.id) {
                 // The file is unreadable and has not been replaced yet. Ask the embedder to check it again,

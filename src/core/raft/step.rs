@@ -21,6 +21,7 @@ impl Raft {
             Event::Receive { from, message } => return self.receive(*from, message, out),
             Event::Persisted { id } => return self.on_persisted(*id, out),
             Event::Snapshotted { snapshot } => return self.on_snapshotted(snapshot, out),
+            Event::Checkpointed { point } => return self.on_checkpointed(point, out),
             Event::SnapshotChunkWritten { snapshot, written } => {
                 self.on_chunk_written(*snapshot, *written, out);
             }

@@ -18,7 +18,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::envelope::{Envelope, origin_of, owner_of};
 use super::parts::Parts;
 use super::session::{Admission, Sessions};
-use super::snapshot::{Clocks, ReplicaView, Restored};
+use super::snapshot::{Clocks, Head, ReplicaView, Restored};
 use super::unix_time::UnixTime;
 use super::{Answer, Catalog, Context, Outcome, Owner, SessionId, StateMachine, View};
 use crate::raft::{
@@ -128,7 +128,7 @@ impl<S: StateMachine> Machine<S> {
     /// Creates a machine from the contents of a snapshot, and passes the state machine the settings that its
     /// own snapshot does not store: the memory limit, the time, and the Unix time offset.
     pub(super) fn restored(restored: Restored<S>) -> Self {
-        let Restored { state, sessions, catalog, parts, applied, stamp, version, unix } = restored;
+        let Restored { state, sessions, catalog, parts, applied, stamp, version, unix, .. } = restored;
         let mut machine = Self {
             state,
             sessions,
@@ -164,7 +164,7 @@ impl<S: StateMachine> Machine<S> {
     /// Converts the machine back into a `Restored`. This is the inverse of [`restored`](Self::restored).
     pub(super) fn into_restored(self) -> Restored<S> {
         let Self { state, sessions, catalog, parts, applied, stamp, version, unix, .. } = self;
-        Restored { state, sessions, catalog, parts, applied, stamp, version, unix }
+        Restored { state, sessions, catalog, parts, applied, stamp, version, unix, exported_digest: 0 }
     }
 
     /// Estimates how many nanoseconds it would take to apply `entry`.
@@ -238,7 +238,8 @@ impl<S: StateMachine> Machine<S> {
         match entry.kind {
             EntryKind::NoOp => Ok(Effect::Nothing),
             EntryKind::Configuration => {
-                if entry.id.index == FOUNDING_INDEX {
+                // A state on disk, whose sessions are stored too, is the value that the user has opened.
+                if entry.id.index == FOUNDING_INDEX && !self.sessions.are_stored() {
                     self.state = S::empty(seed(&entry.data)?);
                     self.listen(self.has_subscribers);
                 }
@@ -500,14 +501,18 @@ impl<S: StateMachine> Machine<S> {
 
     /// Returns an immutable view of the whole replicated state, from which a snapshot can be written.
     pub(super) fn view(&self) -> ReplicaView<S> {
+        ReplicaView { head: self.head(), state: self.state.view() }
+    }
+
+    /// Returns an immutable view of the replicated state apart from the application's own.
+    pub(super) fn head(&self) -> Head {
         let mut sessions = self.sessions.view();
         if planted!("snapshot-without-sessions") {
             sessions.clear();
         }
         let clocks = Clocks { stamp: self.stamp, unix: self.unix };
         let parts = if planted!("snapshot-without-parts") { Parts::default() } else { self.parts.clone() };
-        ReplicaView::new(self.applied, clocks, self.version, &self.catalog, sessions, self.state.view())
-            .with_parts(parts)
+        Head::new(self.applied, clocks, self.version, &self.catalog, sessions).with_parts(parts)
     }
 
     /// Returns the index and time of the last applied entry, as the state machine sees them.

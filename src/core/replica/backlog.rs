@@ -6,7 +6,7 @@
 
 use alloc::collections::VecDeque;
 
-use crate::raft::{Entries, LogIndex};
+use crate::raft::{Entries, Entry, LogIndex};
 
 /// The committed entries that are not yet applied, in log order. They are stored in *runs*: the batches in
 /// which the Raft core handed them out.
@@ -58,6 +58,11 @@ impl Backlog {
     /// Returns the run that contains the next entry to apply, and that entry's position in the run.
     pub(super) fn first_run(&self) -> Option<(Entries, usize)> {
         self.runs.front().map(|run| (run.clone(), self.taken))
+    }
+
+    /// Returns the waiting entries in log order.
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Entry> {
+        self.runs.iter().flat_map(|run| run.iter()).skip(self.taken)
     }
 
     /// Removes the oldest entry from the backlog.

@@ -13,6 +13,8 @@ use super::apply::Machine;
 use super::{Action, Actions, Garbage, Outcome, Phase, Refused, Replica, Restored, StateMachine};
 use crate::raft::{self, Fault, LogIndex, SnapshotId, SnapshotMeta};
 
+const NEVER_LOADED: Fault = Fault::Invariant("a snapshot to switch to was never loaded");
+
 /// The snapshot that will replace a state which was dropped to make room for it.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Successor {
@@ -46,7 +48,7 @@ impl<S: StateMachine> Replica<S> {
     /// for a new snapshot.
     #[inline]
     pub(super) fn take_snapshot(&mut self, out: &mut Actions<S>) {
-        if self.is_state_lent() && !planted!("snapshot-of-a-lent-state") {
+        if self.on_disk.is_some() || (self.is_state_lent() && !planted!("snapshot-of-a-lent-state")) {
             return;
         }
         if self.policy.follows_size() {
@@ -164,17 +166,19 @@ impl<S: StateMachine> Replica<S> {
     /// discarded.
     pub(super) fn switch(&mut self, snapshot: &SnapshotMeta, out: &mut Actions<S>) -> Result<(), Fault> {
         self.backlog.clear();
-        self.replace_state(snapshot.id, snapshot.len, out)
+        if self.on_disk.is_none() {
+            return self.replace_state(snapshot.id, snapshot.len, out);
+        }
+        let restored = self.aside.remove(&snapshot.id).ok_or(NEVER_LOADED)?;
+        self.await_import(snapshot.clone(), *restored);
+        self.go_on_from_snapshot(snapshot.id, snapshot.len, out);
+        Ok(())
     }
 
     /// Replaces the whole replicated state with the state that `installed` has kept aside for `snapshot`, whose
     /// file has `len` bytes. The result of a running task will be discarded.
-    ///
-    /// Writes whose index the snapshot covers end as undetermined, because a snapshot does not show whether
-    /// their entries were committed or replaced.
     fn replace_state(&mut self, snapshot: SnapshotId, len: u64, out: &mut Actions<S>) -> Result<(), Fault> {
-        let restored = self.aside.remove(&snapshot);
-        let restored = restored.ok_or(Fault::Invariant("a snapshot to switch to was never loaded"))?;
+        let restored = self.aside.remove(&snapshot).ok_or(NEVER_LOADED)?;
         if let Some(unused) = self.successor.take().and_then(|it| self.aside.remove(&it.snapshot)) {
             out.push(Action::Discard(Garbage::State(unused)));
         }
@@ -182,8 +186,17 @@ impl<S: StateMachine> Replica<S> {
         self.write_off_loan(out);
         let old = mem::replace(&mut self.machine, Machine::restored(*restored));
         self.machine.listen(old.has_subscribers);
-        self.switches += 1;
         out.push(Action::Discard(Garbage::State(Box::new(old.into_restored()))));
+        self.go_on_from_snapshot(snapshot, len, out);
+        Ok(())
+    }
+
+    /// Updates the replica after its machine has jumped to `snapshot`, whose file has `len` bytes.
+    ///
+    /// Writes whose index the snapshot covers end as undetermined, because a snapshot does not show whether
+    /// their entries were committed or replaced.
+    fn go_on_from_snapshot(&mut self, snapshot: SnapshotId, len: u64, out: &mut Actions<S>) {
+        self.switches += 1;
         self.settle_offset();
         self.policy.switched(len);
         while let Some(tag) = self.pending.passed(snapshot.last.index) {
@@ -193,8 +206,7 @@ impl<S: StateMachine> Replica<S> {
             }
             self.replies.ended(tag, Outcome::Undetermined);
         }
-        self.end_earlier_terms();
+        self.end_terms_before(self.machine.applied.term);
         self.answer_reads(out);
-        Ok(())
     }
 }

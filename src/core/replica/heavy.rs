@@ -36,7 +36,7 @@ use crate::time::Micros;
 const MOST_UNSAVED: Micros = 10_000_000;
 const SAVED_PER_MICROSECOND: u64 = 50;
 
-/// The task number of a loan from which the state never returns. Real tasks are numbered from 1.
+/// The task number of a loan that no task will end. Real tasks are numbered from 1.
 const NO_TASK: u64 = 0;
 
 /// A replica's bookkeeping for background tasks, and for the stalls that they cause.
@@ -100,11 +100,18 @@ impl<S: StateMachine> Replica<S> {
         self.heavy.threshold = Some(threshold);
     }
 
-    /// Returns whether a background [`Task`] currently holds the state. Until the task is done,
-    /// [`state`](Self::state) returns an empty placeholder.
+    /// Returns whether a background [`Task`] currently holds the state, or a job if the state is [on
+    /// disk](super::Durable). Until that is done, [`state`](Self::state) returns an empty placeholder.
     #[inline]
     pub fn is_state_lent(&self) -> bool {
         self.heavy.loan.is_some()
+    }
+
+    /// Returns whether the state is away for an unusually long time, for which other work must allow. A state on
+    /// disk does not count, because it is lent for every batch.
+    #[inline]
+    pub(crate) fn is_state_stalled(&self) -> bool {
+        self.is_state_lent() && self.on_disk.is_none()
     }
 
     /// Returns whether requests may be longer than a log entry, and are then sent in fragments. This requires
@@ -169,9 +176,29 @@ impl<S: StateMachine> Replica<S> {
     /// task has borrowed the state, that task's result will be discarded.
     pub(super) fn lend_for_good(&mut self) -> impl Send + use<S> {
         let done = self.heavy.loan.as_mut().and_then(|loan| loan.done.take());
+        (done, self.lend_without_task().into_restored())
+    }
+
+    /// Takes the machine out of the replica, for a purpose other than a task.
+    pub(super) fn lend_without_task(&mut self) -> Machine<S> {
         let machine = self.lend(Bytes::new(), 0);
         self.heavy.loan.iter_mut().for_each(|loan| loan.task = NO_TASK);
-        (done, machine.into_restored())
+        machine
+    }
+
+    /// Puts `machine` in the place of the stand-in that `lend` has left, and ends the loan. Returns the stand-in
+    /// for `repeat_settings`, which the caller calls once it has collected the results of the lent state.
+    pub(super) fn regain(&mut self, machine: Machine<S>) -> Machine<S> {
+        (self.heavy.loan, self.done.has_regained_state) = (None, true);
+        mem::replace(&mut self.machine, machine)
+    }
+
+    /// Repeats on the real state the changes of node-local settings that reached only its `stand_in`.
+    pub(super) fn repeat_settings(&mut self, stand_in: &Machine<S>) {
+        self.machine.see_time(stand_in.read_time);
+        self.machine.listen(stand_in.has_subscribers);
+        self.machine.state.keep_invalidated(self.scripts.invalidated.is_some());
+        self.machine.state.keep_changes(self.blocked.is_in_use());
     }
 
     fn start(&mut self, machine: Machine<S>, input: Input, out: &mut Actions<S>) -> u64 {
@@ -208,8 +235,8 @@ impl<S: StateMachine> Replica<S> {
             return Ok(());
         };
         let TaskDone { task: Task { machine, input, .. }, effect } = *done;
-        let stand_in = mem::replace(&mut self.machine, machine);
-        (self.done.has_regained_state, self.read_until) = (true, Micros::MAX);
+        let stand_in = self.regain(machine);
+        self.read_until = Micros::MAX;
         if let Input::Entry { entry, .. } = &input {
             self.done.applying.begin_task();
             self.done.applying.add(work);
@@ -218,12 +245,7 @@ impl<S: StateMachine> Replica<S> {
             self.snapshot_asked |= self.heavy.unsaved > most && self.config.snapshot_log_bytes.is_some();
             self.conclude(entry, self.forwarded_for(entry), self.replies.mark(), effect?, out);
         }
-        // While the state was lent, changes to these node-local settings reached only the placeholder. Repeat
-        // them on the real state.
-        self.machine.see_time(stand_in.read_time);
-        self.machine.listen(stand_in.has_subscribers);
-        self.machine.state.keep_invalidated(self.scripts.invalidated.is_some());
-        self.machine.state.keep_changes(self.blocked.is_in_use());
+        self.repeat_settings(&stand_in);
         Ok(())
     }
 
@@ -239,7 +261,7 @@ impl<S: StateMachine> Replica<S> {
     /// progress. Such time does not count toward their deadlines.
     #[inline]
     fn is_paused(&self) -> bool {
-        self.is_state_lent() || (self.has_long_write() && self.is_long_write_advancing())
+        self.is_state_stalled() || (self.has_long_write() && self.is_long_write_advancing())
     }
 
     /// Records that requests were stalled for `time` by work outside this replica, such as a heavy entry at the

@@ -39,10 +39,12 @@
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `state_machine.rs` | the traits that an application implements |
+//! | `state_machine.rs` | the trait that an application implements |
+//! | `view.rs` | the traits that write and load snapshots |
 //! | `event.rs`, `action.rs` | the input and the output of a step |
 //! | `request.rs` | client requests and their outcomes |
 //! | `config.rs` | the settings |
+//! | `status.rs` | what a replica reports about itself |
 //! | `step.rs` | one step: admits requests, steps the core, and handles the core's actions |
 //! | `work.rs` | applies entries and answers reads within the work budgets |
 //! | `backlog.rs` | committed entries that wait to be applied |
@@ -65,6 +67,7 @@
 //! | `snapshot.rs` | the snapshot format |
 //! | `policy.rs` | decides when to save a snapshot |
 //! | `compaction.rs` | saves snapshots, and switches to a leader's snapshot |
+//! | `durable/` | a state that keeps itself on disk, such as a database |
 //! | `replay.rs` | applies a log without a Raft core |
 //! | `testing.rs` | `Tape`, a small state machine for tests |
 //! | `tests/` | tests of whole replicas |
@@ -76,6 +79,7 @@ mod blocked;
 mod catalog;
 mod compaction;
 mod config;
+mod durable;
 mod envelope;
 mod event;
 mod eviction;
@@ -94,12 +98,14 @@ mod scripts;
 mod session;
 mod snapshot;
 mod state_machine;
+mod status;
 mod step;
 pub mod testing;
 #[cfg(test)]
 mod tests;
 mod tick;
 mod unix_time;
+mod view;
 mod work;
 
 pub use action::{Action, Actions, Garbage};
@@ -110,6 +116,8 @@ pub use apply::EXPIRED_BY_ENTRY;
 pub use apply::EXPIRED_BY_TICK;
 pub use catalog::{Amended, Amendment, Catalog};
 pub use config::Config;
+pub(crate) use durable::{Batch, Exported, Failure, Handed, Home, Imported, Importer, Start};
+pub use durable::{Durable, Export, Import, NoRestorer, StateError};
 pub(crate) use envelope::ENTRY_OVERHEAD;
 #[doc(hidden)]
 pub use envelope::ENVELOPE_ROOM;
@@ -132,12 +140,11 @@ pub use request::{Outcome, RaiseRefused, Refused, Request, SessionError, Session
 pub(crate) use scripts::LogSpace;
 pub use scripts::{Kill, LongScript, Ran, Runner, ScriptDone, StopFlag};
 pub use snapshot::{ReplicaRestorer, ReplicaView, Restored, Summary};
-pub use state_machine::{
-    Answer, Context, FromView, RestoreError, Restorer, StateMachine, StateSize, Usage, View, Whole,
-};
+pub use state_machine::{Answer, Context, StateMachine, StateSize, Usage};
 #[cfg(feature = "sim")]
 #[doc(hidden)]
 pub use unix_time::UnixTime;
+pub use view::{FromView, RestoreError, Restorer, View, Whole};
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
@@ -248,6 +255,8 @@ pub struct Replica<S: StateMachine> {
     aside: BTreeMap<SnapshotId, Box<Restored<S>>>,
     /// The snapshot that is being loaded, if the state was dropped to make room for it.
     successor: Option<compaction::Successor>,
+    /// The bookkeeping for a state on disk, or `None` for a state in memory.
+    on_disk: Option<Box<durable::OnDisk<S>>>,
     /// The leader of the current term, if known.
     leader: Option<NodeId>,
     /// The catalog version (the entry that last changed it) whose member priorities were passed to the core.
@@ -406,6 +415,7 @@ impl<S: StateMachine> Replica<S> {
             switches: 0,
             aside: BTreeMap::new(),
             successor: None,
+            on_disk: None,
             leader: None,
             priorities_of: LogId::ZERO,
             phase: Phase::Running,
@@ -527,90 +537,5 @@ impl<S: StateMachine> Replica<S> {
     #[inline]
     pub(crate) fn is_snapshot_behind(&self, least: u64) -> bool {
         self.policy.is_behind(least)
-    }
-
-    /// Returns the replica's settings.
-    #[doc(hidden)]
-    pub fn config(&self) -> &Config {
-        &self.config
-    }
-
-    /// Returns the Raft core, for reading its status and membership configuration.
-    pub fn raft(&self) -> &Raft {
-        &self.raft
-    }
-
-    /// Returns the status of the Raft core. The field `applied` is the index that the state machine has really
-    /// applied, which may be lower than the index that the core has handed out.
-    pub fn status(&self) -> raft::Status {
-        raft::Status { applied: self.machine.applied.index, ..self.raft.status() }
-    }
-
-    /// Returns the state machine, for reading its digest or querying this node's local state.
-    ///
-    /// The state is an empty placeholder until the cluster's first entry or a snapshot is applied, and while
-    /// the real state [is lent](Self::is_state_lent) to a background task.
-    pub fn state(&self) -> &S {
-        &self.machine.state
-    }
-
-    /// Returns the catalog (cluster metadata such as users and `maxmemory`) as of the last applied entry.
-    pub fn catalog(&self) -> &Catalog {
-        &self.machine.catalog
-    }
-
-    /// Returns a hash of the state machine and the catalog, by which nodes check that their states are equal.
-    /// While the catalog has never been changed, this is the state machine's own digest.
-    pub fn digest(&self) -> u128 {
-        self.heavy.loan.as_ref().map_or_else(|| self.machine.digest(), |loan| loan.digest)
-    }
-
-    /// Returns the number of keys in the state. While a background task holds the state, returns the size from
-    /// before the task began.
-    pub(crate) fn size(&self) -> StateSize {
-        self.heavy.loan.as_ref().map_or_else(|| self.machine.state.size(), |loan| loan.size)
-    }
-
-    /// Returns the state machine's memory usage and counters. The counters keep counting when a snapshot
-    /// replaces the state.
-    pub fn usage(&self) -> Usage {
-        self.heavy
-            .loan
-            .as_ref()
-            .map_or_else(|| self.machine.state.usage().after(&self.retired), |loan| loan.usage)
-    }
-
-    /// Returns the term and index of the last applied entry.
-    pub fn applied(&self) -> LogId {
-        self.machine.applied
-    }
-
-    /// Returns an immutable view of the applied state, together with its log position. Returns `None` before
-    /// the first entry is applied, and while the state is lent to a background task.
-    pub(crate) fn view(&self) -> Option<(raft::SnapshotPoint, ReplicaView<S>)> {
-        let Machine { applied: last, stamp, .. } = self.machine;
-        let configuration = self.raft.configurations(last.index).next()?.clone();
-        (last.index > 0 && !self.is_state_lent())
-            .then(|| (raft::SnapshotPoint { last, stamp, configuration }, self.machine.view()))
-    }
-
-    /// Returns the index and time of the last applied entry, for querying [`state`](Self::state) directly.
-    pub fn context(&self) -> Context {
-        self.machine.context()
-    }
-
-    /// Returns the cluster version as of the last applied entry.
-    pub fn version(&self) -> Version {
-        self.machine.version
-    }
-
-    /// Returns the total length, in bytes, of the replies that sessions store for retries.
-    pub fn session_bytes(&self) -> u64 {
-        self.machine.sessions.bytes()
-    }
-
-    /// Returns the number of open sessions and the number of requests in progress, in that order.
-    pub fn load(&self) -> (usize, usize) {
-        (self.machine.sessions.len(), self.pending.len() + self.scripts.queue.len() + self.held_reads())
     }
 }

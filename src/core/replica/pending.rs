@@ -298,6 +298,26 @@ impl Pending {
         self.ready.iter().take_while(move |read| read.at <= applied).filter_map(|read| read.query.as_deref())
     }
 
+    /// Returns the tags and queries of the reads that may be answered at `applied`, in order. The reads stay in
+    /// the queue, so their deadlines still hold while a job runs the queries.
+    pub(super) fn tagged_queries(&self, applied: LogIndex) -> impl Iterator<Item = (Tag, Bytes)> + '_ {
+        let answerable = self.ready.iter().take_while(move |read| read.at <= applied);
+        answerable.filter_map(|read| Some((read.waiter.tag, read.query.clone()?)))
+    }
+
+    /// Removes the read `tag`, whose query a job has run. Returns `false` if the read has ended meanwhile.
+    pub(super) fn take_ready(&mut self, tag: Tag) -> bool {
+        let at = self.ready.iter().position(|read| read.waiter.tag == tag);
+        at.and_then(|at| self.ready.remove(at)).is_some()
+    }
+
+    /// Removes the next read if it is a barrier that may be answered at `applied`. Returns its tag, and the
+    /// index that it has waited for.
+    pub(super) fn take_barrier(&mut self, applied: LogIndex) -> Option<(Tag, LogIndex)> {
+        self.ready.front().filter(|read| read.at <= applied && read.query.is_none())?;
+        self.ready.pop_front().map(|read| (read.waiter.tag, read.at))
+    }
+
     /// Moves the answerable reads of `client` behind those of all other clients. Called when a read of that
     /// client has used up the step's budget, so that one client cannot starve the others.
     pub(super) fn give_way(&mut self, client: u64, applied: LogIndex) {

@@ -246,6 +246,11 @@ impl SnapshotPolicy {
         self.failures = (count.saturating_add(1), now.saturating_add(pause));
     }
 
+    /// Makes the next pause short again, after an attempt that has succeeded.
+    pub(super) fn forget_failures(&mut self) {
+        self.failures = (0, 0);
+    }
+
     /// Returns whether the pause after a failed attempt still lasts at `now`.
     pub(super) fn pauses_at(&self, now: Micros) -> bool {
         now < self.failures.1 && !planted!("failed-snapshot-is-repeated-at-once")

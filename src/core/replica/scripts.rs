@@ -277,7 +277,7 @@ impl<S: StateMachine> Replica<S> {
             || self.machine.applied.index < self.scripts.queues_until
             || (S::is_script(command_of(request)) && self.scripts.runner.is_some())
             || self.needs_parts(request)
-            || self.is_state_lent()
+            || self.is_state_stalled()
             // A write that makes later writes wait must go through the queue too. Only there is the index of
             // its entry known before the next request is handled.
             || self.count_lag(request)
@@ -330,7 +330,7 @@ impl<S: StateMachine> Replica<S> {
     fn is_log_held(&self) -> bool {
         planted!("waiting-write-outlives-its-term" => if self.raft.next_entry().is_none() { return true });
         let (applied, heavy) = (self.machine.applied, self.scripts.awaits_entry);
-        let is_busy = self.is_state_lent() || (heavy.term == applied.term && heavy.index > applied.index);
+        let is_busy = self.is_state_stalled() || (heavy.term == applied.term && heavy.index > applied.index);
         let waits = |next: LogId| next.term != applied.term || is_busy || self.scripts.awaits_space;
         self.phase == Phase::Running && self.raft.next_entry().is_some_and(|(next, _)| waits(next))
     }

@@ -16,6 +16,7 @@
 
 mod sharing;
 
+use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -111,9 +112,34 @@ pub(super) struct Sessions {
     /// The `maxmemory` setting from which the memory budget for stored replies is derived. 0 selects the
     /// default budget.
     pub(super) maxmemory: u64,
+    /// For a state on disk, the sessions that have been opened, used or removed since they were last stored.
+    changed: Option<BTreeSet<SessionId>>,
 }
 
 impl Sessions {
+    /// Starts to record which sessions change, because they are stored with a state on disk.
+    pub(super) fn track_changes(&mut self) {
+        self.changed = Some(BTreeSet::new());
+    }
+
+    /// Returns whether the sessions are stored with a state on disk.
+    pub(super) fn are_stored(&self) -> bool {
+        self.changed.is_some()
+    }
+
+    /// Returns the sessions that have changed since the last call, with `None` for a session that has ended.
+    pub(super) fn take_changes(&mut self) -> impl Iterator<Item = (SessionId, Option<&Session>)> {
+        let changed = self.changed.as_mut().map(core::mem::take).unwrap_or_default();
+        changed.into_iter().map(|id| (id, self.live.get(&id).map(|it| &**it)))
+    }
+
+    #[inline]
+    fn note_change(&mut self, id: SessionId) {
+        if let Some(changed) = &mut self.changed {
+            changed.insert(id);
+        }
+    }
+
     /// Returns the number of sessions, including those that have expired but have not been removed yet.
     pub(super) fn len(&self) -> usize {
         self.live.len()
@@ -278,6 +304,7 @@ impl Sessions {
         let group = Owner::of_nonce(&session.nonce).group();
         self.counts.insert(group, self.counts.get(&group).map_or(1, |count| count + 1));
         self.kept = (self.kept.0 + session.kept_bytes, self.kept.1 + session.replies.len());
+        self.note_change(id);
         self.live.insert(id, Arc::new(session));
         true
     }
@@ -290,6 +317,7 @@ impl Sessions {
             self.remove(id);
             return None;
         }
+        self.note_change(id);
         let session = Arc::make_mut(self.live.get_mut(&id)?);
         if session.used_ms < now {
             session.used_ms = now;
@@ -303,6 +331,9 @@ impl Sessions {
 
     fn remove(&mut self, id: SessionId) {
         if let Some(session) = self.live.remove(&id) {
+            if !planted!("closed-session-stays-stored") {
+                self.note_change(id);
+            }
             self.by_due.remove(&(session.due(), id));
             self.kept = (self.kept.0 - session.kept_bytes, self.kept.1 - session.replies.len());
             let group = Owner::of_nonce(&session.nonce).group();

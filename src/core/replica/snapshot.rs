@@ -16,7 +16,7 @@
 //!            version u32 = 5 | the same | length u32 | the parts of a request, if there are any (see `parts`)
 //! a session  length u32 of the rest | id u64 | floor u64 | used_ms u64 | window u64 | reply_bytes u64 | ttl_ms u64
 //!            | nonce length u8 | nonce | replies u32 | for each: seq u64, length u32, bytes
-//! state      the rest: what the state machine's view writes
+//! state      the rest: what the state machine's view writes, or an exported database (see `durable/export.rs`)
 //! ```
 
 use alloc::sync::Arc;
@@ -25,11 +25,12 @@ use core::fmt;
 
 use bytes::{BufMut, Bytes};
 
+use super::durable::{Chunks, Sink};
 use super::envelope::take_u64;
 use super::parts::Parts;
 use super::session::{Limits, Session, Sessions};
 use super::unix_time::UnixTime;
-use super::{Catalog, MAX_NONCE, RestoreError, Restorer, SessionId, StateMachine, View};
+use super::{Catalog, MAX_NONCE, RestoreError, Restorer, SessionId, StateError, StateMachine, View};
 use crate::raft::{CLUSTER_VERSION, LogId, Stamp, Version};
 use crate::time::Millis;
 
@@ -40,7 +41,7 @@ const RAISED: u32 = 2;
 /// The snapshot format that adds the offset between log time and Unix time.
 const TIMED: u32 = 3;
 /// The snapshot format that adds the catalog.
-const WITH_CATALOG: u32 = 4;
+pub(super) const WITH_CATALOG: u32 = 4;
 /// The snapshot format that adds the fragments of an unfinished long request.
 const WITH_PARTS: u32 = 5;
 
@@ -58,21 +59,25 @@ pub(super) struct Clocks {
 /// An immutable view of a replica's state, from which a snapshot is written. It yields the header, then the
 /// sessions, and then the bytes of the state machine's own view.
 pub struct ReplicaView<S: StateMachine> {
+    pub(super) head: Head,
+    pub(super) state: S::View,
+}
+
+/// The part of a snapshot before the application's state: the header, the request fragments and the sessions.
+pub(super) struct Head {
     header: Option<Vec<u8>>,
     parts: vec::IntoIter<Bytes>,
     version: Version,
     sessions: vec::IntoIter<(SessionId, Arc<Session>)>,
-    state: S::View,
 }
 
-impl<S: StateMachine> ReplicaView<S> {
+impl Head {
     pub(super) fn new(
         applied: LogId,
-        Clocks { stamp, unix }: Clocks,
+        clocks: Clocks,
         version: Version,
         catalog: &Catalog,
         sessions: Vec<(SessionId, Arc<Session>)>,
-        state: S::View,
     ) -> Self {
         let form = match version {
             Version::FIRST => FIRST,
@@ -81,36 +86,15 @@ impl<S: StateMachine> ReplicaView<S> {
             _ => WITH_CATALOG,
         };
         let mut header = Vec::with_capacity(TIMED_HEADER);
-        header.put_u32_le(form);
-        header.put_u64_le(applied.term);
-        header.put_u64_le(applied.index);
-        header.put_u64_le(stamp.unix_ms);
-        header.put_u64_le(stamp.cluster_ms);
-        header.put_u64_le(sessions.len() as u64);
-        if form >= RAISED {
-            header.put_u32_le(version.cluster.into());
-            header.put_u64_le(version.machine);
-        }
-        if form >= TIMED {
-            header.put_i64_le(unix.offset);
-            header.put_u64_le(unix.since);
-            header.put_u64_le(unix.from);
-        }
+        write_header(form, applied, clocks, version, sessions.len(), &mut header);
         if form >= WITH_CATALOG {
-            header.put_u32_le(catalog.bytes().len() as u32);
-            header.put_slice(catalog.bytes());
+            write_catalog(catalog, &mut header);
         }
-        Self {
-            header: Some(header),
-            parts: Vec::new().into_iter(),
-            version,
-            sessions: sessions.into_iter(),
-            state,
-        }
+        Self { header: Some(header), parts: Vec::new().into_iter(), version, sessions: sessions.into_iter() }
     }
 
-    /// Adds the fragments of an unfinished long request to the view. The header switches to the format
-    /// `WITH_PARTS` only if there are any fragments.
+    /// Adds the fragments of an unfinished long request. The header switches to the format `WITH_PARTS` only if
+    /// there are any fragments.
     pub(super) fn with_parts(mut self, parts: Parts) -> Self {
         if let Some(header) = self.header.as_mut().filter(|_| parts.len > 0) {
             header[..4].copy_from_slice(&WITH_PARTS.to_le_bytes());
@@ -119,20 +103,8 @@ impl<S: StateMachine> ReplicaView<S> {
         Self { parts: parts.list.into_iter(), ..self }
     }
 
-    /// Returns the cluster version at the time when the view was taken.
-    pub fn version(&self) -> Version {
-        self.version
-    }
-}
-
-impl<S: StateMachine> fmt::Debug for ReplicaView<S> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ReplicaView").field("sessions", &self.sessions.len()).finish_non_exhaustive()
-    }
-}
-
-impl<S: StateMachine> View for ReplicaView<S> {
-    fn read(&mut self, target: usize, out: &mut Vec<u8>) -> bool {
+    /// Appends the next chunk, of about `target` bytes, to `out`. Returns `false` if nothing was left.
+    pub(super) fn read(&mut self, target: usize, out: &mut Vec<u8>) -> bool {
         let start = out.len();
         if let Some(header) = self.header.take() {
             out.extend_from_slice(&header);
@@ -145,14 +117,65 @@ impl<S: StateMachine> View for ReplicaView<S> {
             let Some((id, session)) = self.sessions.next() else { break };
             write_session(id, &session, out);
         }
-        if out.len() > start {
-            return true;
-        }
-        self.state.read(target, out)
+        out.len() > start
     }
 }
 
-fn write_session(id: SessionId, session: &Session, out: &mut Vec<u8>) {
+impl<S: StateMachine> ReplicaView<S> {
+    /// Returns the cluster version at the time when the view was taken.
+    pub fn version(&self) -> Version {
+        self.head.version
+    }
+}
+
+impl<S: StateMachine> fmt::Debug for ReplicaView<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ReplicaView").field("sessions", &self.head.sessions.len()).finish_non_exhaustive()
+    }
+}
+
+impl<S: StateMachine> View for ReplicaView<S> {
+    fn read(&mut self, target: usize, out: &mut Vec<u8>) -> bool {
+        self.head.read(target, out) || self.state.read(target, out)
+    }
+
+    fn take_error(&mut self) -> Option<StateError> {
+        self.state.take_error()
+    }
+}
+
+/// Appends the fields of fixed length that a header of the format `form` has.
+pub(super) fn write_header(
+    form: u32,
+    applied: LogId,
+    Clocks { stamp, unix }: Clocks,
+    version: Version,
+    sessions: usize,
+    out: &mut Vec<u8>,
+) {
+    out.put_u32_le(form);
+    out.put_u64_le(applied.term);
+    out.put_u64_le(applied.index);
+    out.put_u64_le(stamp.unix_ms);
+    out.put_u64_le(stamp.cluster_ms);
+    out.put_u64_le(sessions as u64);
+    if form >= RAISED {
+        out.put_u32_le(version.cluster.into());
+        out.put_u64_le(version.machine);
+    }
+    if form >= TIMED {
+        out.put_i64_le(unix.offset);
+        out.put_u64_le(unix.since);
+        out.put_u64_le(unix.from);
+    }
+}
+
+pub(super) fn write_catalog(catalog: &Catalog, out: &mut Vec<u8>) {
+    out.put_u32_le(catalog.bytes().len() as u32);
+    out.put_slice(catalog.bytes());
+}
+
+pub(super) fn write_session(id: SessionId, session: &Session, out: &mut Vec<u8>) {
     let start = out.len();
     out.put_u32_le(0);
     out.put_u64_le(id);
@@ -192,6 +215,8 @@ pub struct ReplicaRestorer<S: StateMachine> {
     sessions: Sessions,
     last_session: SessionId,
     state: S::Restorer,
+    /// For a state on disk, the parser of the exported database, which takes the place of `state`.
+    chunks: Option<Chunks>,
 }
 
 /// The section of the snapshot that the restorer expects next.
@@ -224,6 +249,8 @@ pub struct Restored<S: StateMachine> {
     pub(super) stamp: Stamp,
     pub(super) version: Version,
     pub(super) unix: UnixTime,
+    /// If `state` is only a placeholder for an exported database, the digest of that database.
+    pub(super) exported_digest: u128,
 }
 
 /// An overview of a snapshot's contents, for display to an operator.
@@ -285,7 +312,14 @@ impl<S: StateMachine> ReplicaRestorer<S> {
             sessions: Sessions::default(),
             last_session: 0,
             state: S::restorer(),
+            chunks: None,
         }
+    }
+
+    /// Creates a restorer for a state in memory or on disk. For a state on disk, the restorer only checks the
+    /// form of the exported database, and its result has an empty placeholder as the state.
+    pub(crate) fn for_state(is_on_disk: bool) -> Self {
+        Self { chunks: is_on_disk.then(Chunks::default), ..Self::new() }
     }
 
     /// Moves bytes from the front of `chunk` to `partial` until `partial` has `len` bytes. Returns whether it
@@ -305,6 +339,11 @@ impl<S: StateMachine> ReplicaRestorer<S> {
             && Fields(&self.partial)
                 .u32()
                 .is_ok_and(|len| self.gather((len as usize).saturating_add(4), chunk))
+    }
+
+    /// Returns the number of sessions that the restorer still expects, once it has read the catalog.
+    pub(super) fn missing_sessions(&self) -> u64 {
+        if let Stage::Sessions(left) = self.stage { left } else { 0 }
     }
 
     #[doc(hidden)]
@@ -394,10 +433,9 @@ impl<S: StateMachine> fmt::Debug for ReplicaRestorer<S> {
     }
 }
 
-impl<S: StateMachine> Restorer for ReplicaRestorer<S> {
-    type State = Restored<S>;
-
-    fn push(&mut self, mut chunk: &[u8]) -> Result<(), RestoreError> {
+impl<S: StateMachine> ReplicaRestorer<S> {
+    /// Consumes the next bytes of the snapshot. `sink` gets each complete chunk of an exported database.
+    pub(super) fn push_to(&mut self, mut chunk: &[u8], sink: Option<Sink<'_>>) -> Result<(), RestoreError> {
         while !chunk.is_empty() {
             match self.stage {
                 Stage::Header => {
@@ -439,17 +477,26 @@ impl<S: StateMachine> Restorer for ReplicaRestorer<S> {
                         self.stage = stage_after(left - 1);
                     }
                 }
-                Stage::State => return self.state.push(chunk),
+                Stage::State => {
+                    return match &mut self.chunks {
+                        Some(chunks) => chunks.push(chunk, sink),
+                        None => self.state.push(chunk),
+                    };
+                }
             }
         }
         Ok(())
     }
 
-    fn finish(self) -> Result<Restored<S>, RestoreError> {
+    /// Returns everything that the snapshot has before the application's state, together with `state`.
+    pub(super) fn finish_with(
+        self,
+        state: impl FnOnce(S::Restorer) -> Result<S, RestoreError>,
+    ) -> Result<Restored<S>, RestoreError> {
         let Stage::State = self.stage else { return Err(RestoreError::Length) };
-        let state = self.state.finish()?;
         Ok(Restored {
-            state,
+            exported_digest: self.chunks.map(Chunks::finish).transpose()?.unwrap_or(0),
+            state: state(self.state)?,
             sessions: self.sessions,
             catalog: self.catalog,
             parts: self.parts.unwrap_or_default(),
@@ -458,6 +505,21 @@ impl<S: StateMachine> Restorer for ReplicaRestorer<S> {
             version: self.version,
             unix: self.unix,
         })
+    }
+}
+
+impl<S: StateMachine> Restorer for ReplicaRestorer<S> {
+    type State = Restored<S>;
+
+    fn push(&mut self, chunk: &[u8]) -> Result<(), RestoreError> {
+        self.push_to(chunk, None)
+    }
+
+    fn finish(self) -> Result<Restored<S>, RestoreError> {
+        match self.chunks {
+            Some(_) => self.finish_with(|_| Ok(S::empty(0))),
+            None => self.finish_with(Restorer::finish),
+        }
     }
 }
 
@@ -520,180 +582,4 @@ impl<'a> Fields<'a> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::super::apply::Machine;
-    use super::super::testing::Tape;
-    use super::*;
-    use crate::raft::{Entry, EntryKind};
-    use crate::rng::Rng;
-
-    const LIMITS: Limits = Limits { window: 256, reply_bytes: 1 << 20, ttl_ms: 1000 };
-
-    /// Builds a machine for the snapshot tests. It has some items, a session with a nonce, a session without a
-    /// nonce, stored replies, and one session that was closed again.
-    fn machine() -> Machine<Tape> {
-        use super::super::envelope::Envelope;
-        let open = |nonce| Envelope::OpenSession { max_sessions: 9, limits: LIMITS, nonce };
-        let once = |session, seq, ack, command| Envelope::Once { session, seq, ack, command };
-        let script = [
-            Envelope::Write(b"a"),
-            open(b"first"),
-            open(b""),
-            open(b"closed"),
-            once(2, 1, 0, b"b"),
-            once(2, 3, 0, b"a long command, so that pieces differ"),
-            once(2, 2, 2, b""),
-            once(3, 9, 9, b"c"),
-            Envelope::CloseSession { session: 4 },
-        ];
-        let mut machine = Machine::empty();
-        for (n, envelope) in script.iter().enumerate() {
-            let n = n as u64;
-            let entry = Entry {
-                id: LogId::new(n / 4 + 1, n + 1),
-                kind: EntryKind::Command,
-                stamp: Stamp { unix_ms: 1_000 + n, cluster_ms: 10 * n },
-                data: envelope.encode(&mut bytes::BytesMut::new()),
-            };
-            machine.apply(&entry, &mut Vec::new()).expect("no gap");
-        }
-        machine
-    }
-
-    fn written(machine: &Machine<Tape>, target: usize) -> Vec<u8> {
-        let mut view = machine.view();
-        let mut out = Vec::new();
-        while view.read(target, &mut out) {}
-        out
-    }
-
-    fn restore(pieces: &[&[u8]]) -> Result<Machine<Tape>, RestoreError> {
-        let mut restorer = ReplicaRestorer::<Tape>::new();
-        for piece in pieces {
-            restorer.push(piece)?;
-        }
-        restorer.finish().map(Machine::restored)
-    }
-
-    fn assert_same(a: &Machine<Tape>, b: &Machine<Tape>) {
-        assert_eq!(a.state, b.state);
-        assert_eq!(a.sessions, b.sessions);
-        assert_eq!((a.applied, a.stamp), (b.applied, b.stamp));
-    }
-
-    #[test]
-    fn row_15_snapshot_restores_correctly_with_any_chunk_size() {
-        let machine = machine();
-        assert_eq!(machine.sessions.len(), 2);
-        let whole = written(&machine, 1 << 20);
-        for target in [1, 7, 50] {
-            assert_eq!(written(&machine, target), whole, "chunks of {target}");
-        }
-        for cut in 0..=whole.len() {
-            let (head, tail) = whole.split_at(cut);
-            let restored = restore(&[head, tail]).expect("a whole snapshot");
-            assert_same(&restored, &machine);
-        }
-        let bytes: Vec<&[u8]> = whole.chunks(1).collect();
-        assert_same(&restore(&bytes).expect("a whole snapshot"), &machine);
-    }
-
-    #[test]
-    fn snapshot_truncated_within_header_or_sessions_is_rejected() {
-        let machine = machine();
-        let whole = written(&machine, 1 << 20);
-        let state_at = whole.len() - {
-            let mut state = Vec::new();
-            let mut view = machine.state.view();
-            while view.read(1 << 20, &mut state) {}
-            state.len()
-        };
-        for cut in 0..state_at {
-            assert_eq!(restore(&[&whole[..cut]]).err(), Some(RestoreError::Length), "cut at {cut}");
-        }
-    }
-
-    #[test]
-    fn unknown_snapshot_format_is_rejected_with_its_version_number() {
-        let mut whole = written(&machine(), 1 << 20);
-        whole[0] = 9;
-        assert_eq!(restore(&[&whole]).err(), Some(RestoreError::Version(9)));
-    }
-
-    #[test]
-    fn randomly_corrupted_snapshot_is_rejected_or_restored_without_panic() {
-        let whole = written(&machine(), 1 << 20);
-        let mut rng = Rng::new(3);
-        let mut refused = 0;
-        for _ in 0..5_000 {
-            let mut bytes = whole.clone();
-            for _ in 0..=rng.below(3) {
-                let at = rng.below(bytes.len() as u64) as usize;
-                bytes[at] = rng.next_u64() as u8;
-            }
-            bytes.truncate(bytes.len() - rng.below(4) as usize);
-            let at = rng.below(bytes.len() as u64 + 1) as usize;
-            let (head, tail) = bytes.split_at(at);
-            match restore(&[head, tail]) {
-                Err(_) => refused += 1,
-                Ok(machine) => drop(written(&machine, 100)),
-            }
-        }
-        assert!(refused > 1_000);
-    }
-
-    #[test]
-    fn snapshot_with_inconsistent_session_records_is_rejected() {
-        let image = |records: &[(SessionId, Session)]| {
-            let shared = records.iter().map(|(id, s)| (*id, Arc::new(s.clone()))).collect();
-            let clocks = Clocks { stamp: Stamp { unix_ms: 5, cluster_ms: 50 }, unix: UnixTime::default() };
-            let version = Version::FIRST;
-            let view = ReplicaView::<Tape>::new(
-                LogId::new(1, 9),
-                clocks,
-                version,
-                &Catalog::default(),
-                shared,
-                Tape::empty(1).view(),
-            );
-            let (mut view, mut out) = (view, Vec::new());
-            while view.read(100, &mut out) {}
-            out
-        };
-        let good = Session {
-            limits: LIMITS,
-            nonce: Arc::from(&b"n"[..]),
-            floor: 5,
-            used_ms: 50,
-            replies: vec![(5, Bytes::new()), (7, Bytes::from_static(b"x"))],
-            kept_bytes: 1,
-        };
-        let refused = |records: &[(SessionId, Session)]| {
-            matches!(restore(&[&image(records)]), Err(RestoreError::Malformed(_)))
-        };
-        let unnamed = Session { nonce: Arc::from(&b""[..]), ..good.clone() };
-        assert!(!refused(&[(1, good.clone()), (9, unnamed.clone())]));
-        assert!(refused(&[(1, good.clone()), (2, good.clone())]), "one nonce twice");
-        assert!(refused(&[(2, unnamed.clone()), (1, good.clone())]), "ids descend");
-        assert!(refused(&[(10, good.clone())]), "opened after the snapshot");
-        assert!(refused(&[(1, Session { used_ms: 51, ..good.clone() })]), "used after the snapshot");
-        assert!(refused(&[(1, Session { floor: 6, ..good.clone() })]), "a reply below the floor");
-        let replies = vec![(300, Bytes::new())];
-        assert!(refused(&[(1, Session { replies, ..good.clone() })]), "a reply beyond the window");
-        let replies = vec![(7, Bytes::new()), (7, Bytes::new())];
-        assert!(refused(&[(1, Session { replies, ..good })]), "one number twice");
-    }
-
-    #[test]
-    fn restored_sessions_expire_at_the_same_time_as_the_originals() {
-        let machine = machine();
-        let restored = restore(&[&written(&machine, 64)]).expect("a whole snapshot");
-        let (mut a, mut b) = (machine.sessions, restored.sessions);
-        for now in [1_060, 1_061, 1_070, 1_071, 5_000] {
-            a.expire(now);
-            b.expire(now);
-            assert_eq!(a, b, "at {now}");
-        }
-        assert_eq!(a.len(), 0);
-    }
-}
+mod tests;

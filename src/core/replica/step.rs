@@ -61,6 +61,9 @@ impl<S: StateMachine> Replica<S> {
         planted!("each-part-of-a-step-has-its-own-work" => _ = self.begin_step(now));
         self.mono = self.mono.max(now.mono);
         self.wall = now.wall;
+        if self.on_disk.is_some() {
+            self.take_database_back(out);
+        }
         self.shorten_log(out);
         if self.phase == Phase::Running {
             // Reads that exceeded the budget of an earlier step are answered first, so that new requests cannot
@@ -215,7 +218,7 @@ impl<S: StateMachine> Replica<S> {
         let deadline = waiter.deadline;
         match request {
             Request::ReadLocal(query) => {
-                if self.may_answer() {
+                if self.may_answer() && self.on_disk.is_none() {
                     self.see_time();
                     self.answer(waiter, &query, out);
                 } else {
@@ -253,6 +256,8 @@ impl<S: StateMachine> Replica<S> {
                 self.inbox.push(raft::Event::Transfer { transfer, to });
                 Ok(())
             }
+            // Blocked commands are tried on a fork, which a state on disk does not have.
+            request if request.is_block() && self.on_disk.is_some() => Err(Refused::TooManyBlocked),
             request if request.is_block() => self.block(waiter, request),
             request if self.must_queue(&request) => {
                 self.check_room()?;
@@ -436,7 +441,8 @@ impl<S: StateMachine> Replica<S> {
                 out.push(Action::WriteSnapshotChunk { snapshot, offset, data });
             }
             raft::Action::InstallSnapshot { snapshot } => {
-                out.push(Action::InstallSnapshot { snapshot, restorer: Box::new(ReplicaRestorer::new()) });
+                let restorer = Box::new(ReplicaRestorer::for_state(self.on_disk.is_some()));
+                out.push(Action::InstallSnapshot { snapshot, restorer });
             }
             raft::Action::SwitchSnapshot { snapshot } => self.switch(&snapshot, out)?,
             raft::Action::DropSnapshot { snapshot } => self.drop_snapshot(snapshot, out),
@@ -469,9 +475,14 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn ask_for_wake(&mut self, now: Now, woken: bool, out: &mut Actions<S>) {
         let left = self.phase == Phase::Running
             && !self.is_state_lent()
-            && (self.backlog.len() > 0
-                || self.wants_to_nominate()
-                || self.pending.has_answerable(self.machine.applied.index));
+            && match self.on_disk {
+                Some(_) => self.pauses_between_batches(),
+                None => {
+                    self.backlog.len() > 0
+                        || self.wants_to_nominate()
+                        || self.pending.has_answerable(self.machine.applied.index)
+                }
+            };
         let times = [
             self.core_wake,
             self.pending.wake_at(),
@@ -479,6 +490,7 @@ impl<S: StateMachine> Replica<S> {
             self.wake_for_tick(now),
             self.wake_for_scripts(),
             self.wake_for_blocked(),
+            self.gathers_until(),
         ];
         let at = times.into_iter().flatten().min();
         if (woken || at != self.wake)

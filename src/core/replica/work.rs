@@ -11,7 +11,7 @@ use super::apply::Effect;
 use super::envelope::origin_of;
 use super::pending::{Applied, Waiter};
 use super::{Action, Actions, Answer, Outcome, Phase, Replica, StateMachine, Tag, View};
-use crate::raft::{Entries, Entry, EntryKind, Fault, Refusal};
+use crate::raft::{Entries, Entry, EntryKind, Fault, Refusal, Term};
 use crate::time::Micros;
 
 /// The maximum number of commands or queries that are passed to the state machine's `prefetch` at once.
@@ -31,6 +31,11 @@ impl<S: StateMachine> Replica<S> {
     /// If a background task has finished, the state is taken back first. A heavy entry is not applied here: it
     /// starts a new task, and later entries wait until that task returns the state.
     pub(super) fn apply_backlog(&mut self, out: &mut Actions<S>) -> Result<(), Fault> {
+        if self.on_disk.is_some() {
+            // A job applies the entries and runs the queries (`durable/jobs.rs`).
+            self.answer_reads(out);
+            return Ok(());
+        }
         if self.is_state_lent() {
             self.end_loan(out)?;
         }
@@ -119,18 +124,18 @@ impl<S: StateMachine> Replica<S> {
         self.resolve(entry, forwarded, start, effect, out);
         match entry.kind {
             EntryKind::Version | EntryKind::Clock => self.settle_offset(),
-            EntryKind::NoOp => self.end_earlier_terms(),
+            EntryKind::NoOp => self.end_terms_before(entry.id.term),
             EntryKind::Command | EntryKind::Configuration => {}
         }
     }
 
-    /// Refuses the pending writes whose term is lower than that of the last applied entry. Terms never decrease
-    /// along a log, so their entries can never be committed after that entry.
+    /// Refuses the pending writes whose term is lower than `term`, the term of an entry that has just been
+    /// concluded. Terms never decrease along a log, so their entries can never be committed after that entry.
     #[cold]
-    pub(super) fn end_earlier_terms(&mut self) {
+    pub(super) fn end_terms_before(&mut self, mut term: Term) {
+        planted!("batch-refuses-its-own-writes" => term = self.machine.applied.term);
         let refused = self.refused(Refusal::NotLeader(self.leader));
-        self.pending
-            .overtaken(self.machine.applied.term, |tag| self.replies.ended(tag, Outcome::Refused(refused)));
+        self.pending.overtaken(term, |tag| self.replies.ended(tag, Outcome::Refused(refused)));
     }
 
     /// Returns the estimated work for writing the reply that begins at the offset `start` of the reply buffer.
@@ -238,7 +243,7 @@ impl<S: StateMachine> Replica<S> {
     /// A follower uses this to avoid forwarding reads that are slow only because of their own cost, and would
     /// be just as slow at the leader.
     pub(crate) fn busy_reading_until(&self, now: Micros) -> Micros {
-        if self.is_state_lent() && !planted!("paused-follower-forwards-its-reads") {
+        if self.is_state_stalled() && !planted!("paused-follower-forwards-its-reads") {
             now
         } else {
             self.read_until.min(now)
@@ -260,6 +265,9 @@ impl<S: StateMachine> Replica<S> {
         let applied = self.machine.applied.index;
         if !self.pending.has_answerable(applied) {
             return;
+        }
+        if self.on_disk.is_some() {
+            return self.pass_barriers();
         }
         self.see_time();
         let mut prefetched = 0;

@@ -11,15 +11,19 @@ use super::block::{BLOCK, Unreadable};
 use super::snapshot_format as format;
 use crate::checksum::Running;
 use crate::raft::SnapshotPoint;
-use crate::replica::{RestoreError, View};
+use crate::replica::{RestoreError, StateError, View};
 
 /// A stream that produces the bytes of a backup. Like any [`View`], it should be read on a thread other than
 /// the node's.
+///
+/// If the state is [on disk](crate::replica::Durable), reading it may fail. The stream then ends without its
+/// trailer, so that no reader accepts the backup, and [`take_error`](View::take_error) returns the cause.
 pub struct Backup {
     head: Option<Vec<u8>>,
     state: Option<Box<dyn View>>,
     hash: Running,
     len: u64,
+    error: Option<StateError>,
 }
 
 impl Backup {
@@ -27,7 +31,7 @@ impl Backup {
     /// at that position.
     pub fn new(cluster: ClusterId, point: &SnapshotPoint, state: impl View) -> Self {
         let head = Some(format::head(cluster, point));
-        Self { head, state: Some(Box::new(state)), hash: Running::new(0), len: 0 }
+        Self { head, state: Some(Box::new(state)), hash: Running::new(0), len: 0, error: None }
     }
 }
 
@@ -41,10 +45,16 @@ impl View for Backup {
         self.hash.update(new);
         self.len += new.len() as u64;
         if !has_more {
-            self.state = None;
-            out.extend(format::tail(self.len + BLOCK as u64, self.hash.digest()));
+            (self.error, self.state) = (state.take_error(), None);
+            if self.error.is_none() {
+                out.extend(format::tail(self.len + BLOCK as u64, self.hash.digest()));
+            }
         }
-        true
+        has_more || out.len() > start
+    }
+
+    fn take_error(&mut self) -> Option<StateError> {
+        self.error.take()
     }
 }
 

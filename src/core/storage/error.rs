@@ -242,6 +242,9 @@ pub enum LoadError {
     },
     /// The checksums match, but the state machine rejects the bytes.
     Restore(RestoreError),
+    /// The log starts from a [checkpoint](crate::raft::SnapshotMeta::is_checkpoint), so the state is in a
+    /// database and there is no file to load.
+    InDatabase,
     /// `take` was called before the job was done, which is a bug in the caller.
     Unfinished,
 }
@@ -255,7 +258,7 @@ impl LoadError {
         match self {
             Self::Corrupt { what, .. } => *what != Self::FOREIGN,
             Self::Disk(error) => matches!(error, DiskError::NotFound(_)),
-            Self::Version { .. } | Self::Restore(_) | Self::Unfinished => false,
+            Self::Version { .. } | Self::Restore(_) | Self::InDatabase | Self::Unfinished => false,
         }
     }
 }
@@ -269,6 +272,10 @@ impl fmt::Display for LoadError {
                 write!(f, "{file} has version {found}, which this build does not know")
             }
             Self::Restore(e) => e.fmt(f),
+            Self::InDatabase => f.write_str(
+                "this directory holds only the log of a node whose state is in a database; nothing was changed; \
+                 start the program that wrote it, with its database",
+            ),
             Self::Unfinished => f.write_str("the loading was taken before it was done"),
         }
     }

@@ -53,7 +53,8 @@
 //!    snapshot and the oldest remaining segment, a later switch must cover them. Otherwise there is a
 //!    [`Gap`](OpenError::Gap).
 //! 6. *A snapshot file* is durable under its final name before a switch refers to it. The file stays until a
-//!    switch to a later snapshot is durable and nothing pins it. Then the next snapshot overwrites it.
+//!    switch to a later snapshot is durable and nothing pins it. Then the next snapshot overwrites it. A
+//!    switch to a *checkpoint* refers to no file, because the state is in the user's database.
 //! 7. *A vote slot is reused* only when a later vote is known to be durable, however many votes are being
 //!    written.
 //! 8. *Everything is read and checked before anything is written.* [`Recovery`] checks the directory,

@@ -264,7 +264,8 @@ impl Recovery {
     fn judged(&mut self, owner: Owner, vote: VoteRecord, slot: u64, log: ReadLog) -> Next {
         let Some(mut stored) = self.stored else { return Err(OpenError::IdentityLost) };
         let skipped = log.replay.skipped().map(|last| Skipped { reader: self.log_reader(owner, vote), last });
-        let snapshot = log.replay.snapshot().map(|s| self.check_snapshot(s)).transpose()?;
+        let saved = log.replay.snapshot().filter(|it| !it.is_checkpoint());
+        let snapshot = saved.map(|it| self.check_snapshot(it)).transpose()?;
         let mut repair = Repair::default();
         repair.count_boot(&mut stored);
         repair.cut(&log, &self.files, &mut self.notes);

@@ -82,8 +82,11 @@ impl<R: Restorer> LoadSnapshot<R> {
     /// Creates a job that loads `snapshot` from the file `from`, which must be an `Incoming` or a `Snapshot`
     /// file.
     pub fn new(identity: &Identity, snapshot: SnapshotMeta, from: FileName, restorer: R) -> Self {
-        let len = snapshot.len;
-        Self::open(Some(Wanted { cluster: identity.cluster, snapshot }), from, len, restorer)
+        let (len, outcome) = (snapshot.len, snapshot.is_checkpoint().then_some(Err(LoadError::InDatabase)));
+        Self {
+            outcome,
+            ..Self::open(Some(Wanted { cluster: identity.cluster, snapshot }), from, len, restorer)
+        }
     }
 
     /// Creates a job that loads `snapshot` from its `Incoming` file while that file is still being received.

@@ -1,6 +1,7 @@
 //! Saves a snapshot: streams a view of the state to a temporary file, and renames the file once it is complete
 //! and durable.
 
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt;
 use core::mem;
@@ -80,6 +81,8 @@ pub struct SaveSnapshot<V: View> {
     checksum: u64,
     chunk: Vec<u8>,
     error: Option<DiskError>,
+    /// The error with which the view has ended early.
+    view_error: Option<String>,
 }
 
 impl<V: View> fmt::Debug for SaveSnapshot<V> {
@@ -104,6 +107,7 @@ impl<V: View> SaveSnapshot<V> {
             checksum: 0,
             chunk: Vec::new(),
             error: None,
+            view_error: None,
         }
     }
 
@@ -111,6 +115,11 @@ impl<V: View> SaveSnapshot<V> {
     /// lets the snapshot keep up with a log that is growing fast.
     pub(crate) fn keep_pace(&mut self, log_bytes: u64) {
         self.sync_every = log_bytes.clamp(SYNC_EVERY, MAX_SYNC_EVERY);
+    }
+
+    /// Returns the error with which the view has [ended early](View::take_error), if that made the job fail.
+    pub(crate) fn view_error(&self) -> Option<&str> {
+        self.view_error.as_deref()
     }
 
     /// Returns the metadata of the saved snapshot. Call this after the job has finished.
@@ -143,7 +152,8 @@ impl<V: View> SaveSnapshot<V> {
         while out.len() < CHUNK {
             let more = self.view.as_mut().is_some_and(|view| view.read(CHUNK, &mut out));
             if !more {
-                self.view = None;
+                let error = self.view.take().and_then(|mut view| view.take_error());
+                self.view_error = self.view_error.take().or(error.map(|it| it.to_string()));
                 break;
             }
         }
@@ -192,6 +202,10 @@ impl<V: View> DiskJob for SaveSnapshot<V> {
                     self.synced = self.written;
                     self.phase = Phase::Write;
                     return Some(DiskOp::Sync { file });
+                }
+                Phase::Tail if self.view_error.is_some() && !planted!("failed-export-is-sent") => {
+                    self.phase = Phase::Failed;
+                    return Some(DiskOp::Remove { file });
                 }
                 Phase::Tail => {
                     self.phase = Phase::Truncate;

@@ -107,6 +107,7 @@ pub struct LogWriter {
 impl LogWriter {
     pub(super) fn new(settings: &Settings, owner: Owner, life: u64, end: LogEnd) -> Self {
         let durable_snapshot = end.snapshot.as_ref().map(|s| s.id.last);
+        let files = end.snapshot.iter().filter(|it| !it.is_checkpoint()).map(|it| it.id.last).collect();
         Self {
             owner,
             life,
@@ -125,7 +126,7 @@ impl LogWriter {
             votes: end.votes,
             snapshot: end.snapshot,
             durable_snapshot,
-            files: durable_snapshot.into_iter().collect(),
+            files,
             pins: Vec::new(),
             damaged: Vec::new(),
             outstanding: VecDeque::new(),
@@ -213,7 +214,7 @@ impl LogWriter {
             }
             self.last_index = self.last_index.max(last.index);
             self.snapshot = Some(switch.snapshot.clone());
-            if !self.files.contains(&last) {
+            if !switch.snapshot.is_checkpoint() && !self.files.contains(&last) {
                 self.files.push(last);
             }
         }

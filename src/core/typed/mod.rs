@@ -49,6 +49,7 @@
 //! # The files
 //!
 //! * `mod.rs` has the `Model` trait and the `Typed` adapter.
+//! * `database.rs` has their counterparts for a state on disk, `Database` and `OnDisk`.
 //! * `cbor.rs` encodes and decodes values.
 //! * `snapshot.rs` encodes and decodes whole states.
 //! * `ambiguity.rs` detects values that would not survive a round trip through CBOR.
@@ -56,6 +57,7 @@
 
 mod ambiguity;
 mod cbor;
+mod database;
 #[doc(hidden)]
 pub mod snapshot;
 #[cfg(test)]
@@ -73,6 +75,7 @@ use serde::de::DeserializeOwned;
 use xxhash_rust::xxh3::xxh3_64;
 
 pub use self::cbor::{decode, encode};
+pub use self::database::{Database, OnDisk};
 use self::snapshot::Rules;
 use crate::clerk::CallError;
 use crate::replica::{Context, Outcome, RestoreError, Restorer, StateMachine, View};
@@ -83,7 +86,7 @@ use crate::time::Millis;
 /// The [`Default`] value is the state of a new cluster. To take a snapshot, the node clones the state on its
 /// own thread, and serializes the clone on another thread. Heartbeats are delayed during the clone, so keep
 /// large parts behind an `Arc` or in a persistent collection. For a state of more than a few hundred megabytes,
-/// implement [`StateMachine`] instead, which writes a snapshot in chunks.
+/// implement [`StateMachine`] instead, which writes a snapshot in chunks, or keep the state in a [`Database`].
 ///
 /// # The rules
 ///
@@ -198,18 +201,41 @@ pub fn decode_reply<T: DeserializeOwned>(outcome: Outcome) -> Result<T, CallErro
     cbor::decode_leniently(&reply).map_err(CallError::UnreadableReply)
 }
 
+/// A cache of the command that [`understands`](StateMachine::understands) decoded last, keyed by the hash of its
+/// bytes. That command is normally applied next, and decoding is most of the cost of a simple command.
+struct Decoded<C>(Cell<Option<(u64, C)>>);
+
+impl<C> Default for Decoded<C> {
+    fn default() -> Self {
+        Self(Cell::new(None))
+    }
+}
+
+impl<C: DeserializeOwned> Decoded<C> {
+    /// Decodes `command` and keeps the result. Returns whether the command could be decoded.
+    fn keep(&self, command: &[u8]) -> bool {
+        let decoded = decode(command).ok().map(|decoded| (xxh3_64(command), decoded));
+        let is_understood = decoded.is_some();
+        self.0.set(decoded);
+        is_understood
+    }
+
+    /// Returns the decoded form of `command`, from the cache if it is there.
+    fn take(&self, command: &[u8]) -> Option<C> {
+        let kept = self.0.take().filter(|(hash, _)| *hash == xxh3_64(command));
+        kept.map(|(_, it)| it).or_else(|| decode(command).ok())
+    }
+}
+
 /// An adapter that implements [`StateMachine`] for a [`Model`]. It dereferences to the model.
 pub struct Typed<M: Model> {
     model: M,
-    /// A cache of the command that [`understands`](StateMachine::understands) decoded last, keyed by the hash
-    /// of its bytes. That command is normally applied next, and decoding is most of the cost of a simple
-    /// command.
-    decoded: Cell<Option<(u64, M::Command)>>,
+    decoded: Decoded<M::Command>,
 }
 
 impl<M: Model> From<M> for Typed<M> {
     fn from(model: M) -> Self {
-        Self { model, decoded: Cell::new(None) }
+        Self { model, decoded: Decoded::default() }
     }
 }
 
@@ -253,15 +279,11 @@ impl<M: Model> StateMachine for Typed<M> {
     }
 
     fn understands(&self, command: &[u8]) -> bool {
-        let decoded = decode(command).ok().map(|decoded| (xxh3_64(command), decoded));
-        let is_understood = decoded.is_some();
-        self.decoded.set(decoded);
-        is_understood
+        self.decoded.keep(command)
     }
 
     fn apply(&mut self, context: Context, command: &[u8], out: &mut Vec<u8>) {
-        let decoded = self.decoded.take().filter(|(hash, _)| *hash == xxh3_64(command));
-        if let Some(command) = decoded.map(|(_, it)| it).or_else(|| decode(command).ok()) {
+        if let Some(command) = self.decoded.take(command) {
             let _ = encode(&self.model.apply(context, command), out);
         }
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::Happening;
 use super::counting::{Failures, Shown};
 use super::lanes::{JobLane, LogLane};
+use super::state_jobs::StateTimes;
 use crate::gateway;
 use crate::node::{self, Actions, Event, Fault, Node, Status};
 use crate::replica::StateMachine;
@@ -64,6 +65,8 @@ pub struct Machine<S: StateMachine> {
     pub(in crate::sim) disk_hangs_until: Micros,
     /// Like `disk_hangs_until`, but only for the operations of jobs. The log is written as usual.
     pub(in crate::sim) jobs_hang_until: Micros,
+    /// The durations of the jobs of a state on disk.
+    pub(in crate::sim) state_times: StateTimes,
     /// The simulated time by which all started disk operations will have completed.
     pub(in crate::sim) disk_busy_until: Micros,
     /// The events that are delayed until the suspended process resumes, in order.
@@ -170,6 +173,7 @@ impl<S: StateMachine> Machine<S> {
             paused_until: 0,
             disk_hangs_until: 0,
             jobs_hang_until: 0,
+            state_times: StateTimes::BRISK,
             disk_busy_until: 0,
             postponed: Vec::new(),
             slowness: 100,

@@ -17,6 +17,7 @@
 //! | `perform.rs` | steps nodes and performs their actions |
 //! | `lanes.rs` | the two queues of a node's disk operations |
 //! | `tasks.rs` | background tasks for heavy commands |
+//! | `state_jobs.rs` | the jobs of a state on disk |
 //! | `connections.rs` | connections between nodes |
 //! | `clients.rs` | simulated clients and their connections |
 //! | `gateways.rs` | the server side of client connections |
@@ -52,6 +53,7 @@ mod refounding;
 mod safety;
 mod server_faults;
 mod settings;
+mod state_jobs;
 mod tasks;
 mod watch;
 

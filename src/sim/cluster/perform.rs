@@ -122,7 +122,7 @@ impl<S: StateMachine> Cluster<S> {
         let Some(process) = &mut self.machine(node).process else { return Ok(()) };
         match action {
             Action::Log(batch) => process.log.push(batch),
-            Action::Job(job) => process.jobs.push(job),
+            Action::Job(job) => self.start_job(node, job),
             Action::WakeAt(at) => {
                 process.wake = Some(at);
                 self.plan_wake(node);

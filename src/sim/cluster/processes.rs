@@ -1,11 +1,12 @@
 //! Starts and ends the processes of simulated machines, and replaces their disks.
 
 use super::{Answer, Checked, Cluster, Crash, Happening, machine, settings};
-use crate::node::{Fault, LinkId, Node, RequestId};
-use crate::raft::{Configuration, Member, NodeId};
+use crate::node::{Actions, Config, Fault, LinkId, Node, RequestId};
+use crate::raft::{ConfigError, Configuration, Member, NodeId};
 use crate::replica::StateMachine;
 use crate::sim::census::met;
 use crate::sim::trace::What;
+use crate::time::Now;
 
 impl<S: StateMachine> Cluster<S> {
     /// Returns whether `node` is serving: it has finished starting, is not shutting down, and has not halted.
@@ -55,12 +56,30 @@ impl<S: StateMachine> Cluster<S> {
         self.launch(node)
     }
 
+    /// Starts the process of `node` with a `state` on disk, and makes a spare machine part of the cluster.
+    #[cfg(test)]
+    pub(in crate::sim) fn start_on_disk(&mut self, node: NodeId, state: S) -> Checked<()>
+    where
+        S: crate::replica::Durable,
+    {
+        self.machine(node).is_enrolled = true;
+        self.launch_with(node, |config, now, out| Node::open(config, state, now, out))
+    }
+
     pub(super) fn launch(&mut self, node: NodeId) -> Checked<()> {
+        self.launch_with(node, Node::new)
+    }
+
+    fn launch_with(
+        &mut self,
+        node: NodeId,
+        create: impl FnOnce(Config, Now, &mut Actions<S>) -> Result<Node<S>, ConfigError>,
+    ) -> Checked<()> {
         self.count_start(node);
         let (now, machine) = (self.now, self.machine(node));
         machine.begin_life();
-        let mut actions = crate::node::Actions::new();
-        let started = Node::new(machine.config.clone(), machine.clock.read(now), &mut actions);
+        let mut actions = Actions::new();
+        let started = create(machine.config.clone(), machine.clock.read(now), &mut actions);
         let mut started = started.map_err(|error| self.violation(node, format!("settings: {error}")))?;
         self.set_up(&mut started);
         let life = self.machine(node).lives;

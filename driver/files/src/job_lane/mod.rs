@@ -2,7 +2,7 @@
 //! segments. Another thread frees large in-memory values, which would block the event loop for too long.
 //!
 //! Short and long jobs have separate threads, so a short job never waits behind a long job. Background jobs,
-//! which nothing waits for, are throttled while the node serves clients.
+//! which nothing waits for, are throttled while the node serves clients. A state on disk has a further thread.
 //!
 //! `pacer` implements that throttling, and `reclaim` is the thread that frees the disk space of removed files.
 
@@ -12,9 +12,9 @@ mod reclaim;
 use std::any::Any;
 use std::io;
 use std::panic::{self, AssertUnwindSafe};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -60,6 +60,11 @@ pub struct JobLanes<S: StateMachine> {
     /// The number of event loop iterations that served a client or the leader. Background jobs throttle
     /// themselves only while this counter keeps increasing.
     served: Arc<AtomicU64>,
+    /// The thread for a state on disk, which starts with its first job. `None` if it could not be started, in
+    /// which case the thread for long jobs does its work.
+    state: OnceLock<Option<JobLane<S>>>,
+    disk: Files,
+    waker: Waker,
 }
 
 impl<S: StateMachine> JobLanes<S> {
@@ -72,14 +77,28 @@ impl<S: StateMachine> JobLanes<S> {
         let served = Arc::default();
         let disk = disk.reclaimed_by(reclaim::start(&served)?);
         let start = |name| JobLane::start(name, disk.clone(), &served, waker.clone());
-        Ok(Self { short: start("jobs")?, long: start("snapshots")?, garbage: start("garbage")?, served })
+        let (short, long, garbage) = (start("jobs")?, start("snapshots")?, start("garbage")?);
+        Ok(Self { short, long, garbage, served, state: OnceLock::new(), disk, waker: waker.clone() })
     }
 
-    /// Queues a job on the thread for short or for long jobs. [`try_next`](Self::try_next) returns the job when
+    fn lanes(&self) -> impl Iterator<Item = &JobLane<S>> {
+        [&self.short, &self.long, &self.garbage].into_iter().chain(self.state())
+    }
+
+    fn state(&self) -> Option<&JobLane<S>> {
+        self.state.get()?.as_ref()
+    }
+
+    /// Queues a job on the thread of its class. [`try_next`](Self::try_next) returns the job when
     /// it is done.
     pub fn submit(&self, job: Job<S>) {
         match job.pace() {
             Pace::Short | Pace::Ahead => self.short.submit(job),
+            Pace::State => {
+                let start =
+                    || JobLane::start("state", self.disk.clone(), &self.served, self.waker.clone()).ok();
+                self.state.get_or_init(start).as_ref().unwrap_or(&self.long).submit(job);
+            }
             _ => self.long.submit(job),
         }
     }
@@ -126,7 +145,8 @@ impl<S: StateMachine> JobLanes<S> {
 
     /// Like `try_next`, but also returns the free disk space at the time the job finished.
     pub fn try_next_report(&self) -> Option<Report<S>> {
-        self.short.finished.try_recv().or_else(|_| self.long.finished.try_recv()).ok()
+        let report = self.short.finished.try_recv().or_else(|_| self.long.finished.try_recv()).ok();
+        report.or_else(|| self.state()?.finished.try_recv().ok())
     }
 
     /// Returns whether the node's startup is blocked because the disk is full. Despite its name, this method
@@ -139,21 +159,22 @@ impl<S: StateMachine> JobLanes<S> {
     /// machine's own code when they write or read a snapshot, so the caller should propagate the panic with
     /// [`std::panic::resume_unwind`].
     pub fn take_panic(&self) -> Option<Box<dyn Any + Send>> {
-        [&self.short, &self.long, &self.garbage].iter().find_map(|lane| lane.panic.try_recv().ok())
+        self.lanes().find_map(|lane| lane.panic.try_recv().ok())
     }
 
     /// Blocks until the threads have processed all queued work and exited.
     pub(crate) fn join(self) {
-        for JobLane { submit, thread, .. } in [self.short, self.long, self.garbage] {
+        let state = self.state.into_inner().flatten();
+        for JobLane { submit, thread, .. } in state.into_iter().chain([self.short, self.long, self.garbage]) {
             drop(submit);
             // Joining cannot fail, because the thread catches its own panics.
             let _ = thread.join();
         }
     }
 
-    /// Returns whether all three threads are still running.
+    /// Returns whether all threads are still running.
     pub fn are_alive(&self) -> bool {
-        self.short.is_alive() && self.long.is_alive() && self.garbage.is_alive()
+        self.lanes().all(JobLane::is_alive)
     }
 }
 
@@ -258,8 +279,10 @@ impl<S: StateMachine> Lane<S> {
                         }
                         _ => run_job(&self.disk, &mut *job),
                     }
+                    // A state on disk has a job for every batch of writes, which should not wait for this query.
+                    let free_bytes = (job.pace() != Pace::State).then(|| self.disk.free_bytes()).flatten();
                     // Sending only fails if the event loop has exited, so the error is ignored.
-                    let _ = self.report.send(Report { job, free_bytes: self.disk.free_bytes() });
+                    let _ = self.report.send(Report { job, free_bytes });
                     self.waker.wake_by_ref();
                 }
                 Work::Drop(garbage) => {

@@ -12,7 +12,7 @@ use std::io::{self, Write};
 
 use lexopt::{Arg, Parser};
 use quorate::gateway::Service;
-use quorate::node::Fault;
+use quorate::node::{Fault, Node};
 use quorate::raft::NodeId;
 use quorate::storage::{FileName, Identity};
 
@@ -207,7 +207,8 @@ fn drive<S: Service>(options: Options, stop: StopSignal, stderr: &Stderr) -> Res
     let notifier = Notifier::of_environment().map_err(|error| Usage(format!("NOTIFY_SOCKET: {error}")))?;
     let here = site.members.get(&site.id).filter(|_| founds);
     let moved = here.and_then(|here| AddressChange::find(&site.directory, here));
-    let mut server = prepared.open::<S>(&chosen.settings, stop, stderr.clone(), notifier.clone())?;
+    let mut server =
+        prepared.open::<S>(&chosen.settings, Box::new(Node::new), stop, stderr.clone(), notifier.clone())?;
     let tls_reloader = server.tls_reloader();
     if let Some(moved) = moved {
         let others = site.members.values().map(|at| at.client.clone());

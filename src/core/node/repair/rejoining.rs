@@ -51,9 +51,10 @@ impl<S: StateMachine> Node<S> {
     /// folder once its addition is committed. This needs cluster version 8, and a majority without the node.
     ///
     /// The driver must support [`DiskOp::SetAside`](crate::storage::DiskOp::SetAside), as `quorate-files` does.
-    /// The ids of log batches start at 1 again after a repair.
+    /// The ids of log batches start at 1 again after a repair. A node whose state is [on disk](Self::open) ignores
+    /// this call, because it cannot set its database aside.
     pub fn repair_itself(&mut self) {
-        self.rejoining.is_enabled = true;
+        self.rejoining.is_enabled = !self.has_database();
     }
 
     /// Halts the node with `fault`, because its disk has lost data as `finding` describes. A node that repairs

@@ -1,21 +1,24 @@
 //! The `Cluster` type: the nodes of a test cluster, their in-memory disks and the simulated clock.
 //!
 //! The cluster acts as the driver of every node. It steps a node, checks the invariants, and queues the
-//! resulting disk writes and messages until the test lets them complete.
+//! resulting disk writes and messages until the test lets them complete (`cluster/steps.rs`).
 
+mod steps;
+
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::{fmt, mem};
+use core::fmt;
 
 use super::calls::Callers;
 use super::history::History;
 use super::network::{Network, Route};
-use super::{Effect, Flight, Message, Party, Recorded};
-use crate::node::{Action, Actions, Addresses, Config, Event, Fault, Job, Node, RequestId};
-use crate::raft::{DiskId, LogIndex, Member, NodeId, Version};
-use crate::replica::{Outcome, StateMachine};
+use super::{Flight, Message, Recorded};
+use crate::node::{Actions, Addresses, Config, Event, Fault, Job, Node, RequestId};
+use crate::raft::{ConfigError, DiskId, LogIndex, Member, NodeId, Version};
+use crate::replica::{Durable, Outcome, StateMachine};
 use crate::rng::Rng;
 use crate::storage::testing::MemoryDisk;
 use crate::storage::{DiskBatch, DiskOp};
@@ -23,9 +26,6 @@ use crate::time::{Micros, Millis, Now};
 
 /// The wall-clock time at the start of a test, in Unix milliseconds: 2024-01-01.
 const WALL: Millis = 1_704_067_200_000;
-
-/// The simulated time that one message delivery or one fsync takes, in microseconds.
-const TICK: Micros = 20;
 
 /// The simulated time after which [`Cluster::run_until`] gives up: one minute.
 const PATIENCE: Micros = 60_000_000;
@@ -50,6 +50,9 @@ struct Process<S: StateMachine> {
     /// The log index of the last command that the node's state machine has applied.
     applied: LogIndex,
 }
+
+/// The function that creates a node at each of its starts.
+type Start<S> = Box<dyn FnMut(Config, Now, &mut Actions<S>) -> Result<Node<S>, ConfigError> + Send>;
 
 /// An in-memory cluster of complete nodes, with their disks, their clerks and the network between them. See
 /// [the module](super).
@@ -79,6 +82,7 @@ pub struct Cluster<S: StateMachine> {
     notices: VecDeque<(NodeId, Event<Recorded<S>>)>,
     pub(super) callers: Callers,
     pub(super) history: History,
+    start: Start<Recorded<S>>,
 }
 
 impl<S: StateMachine> fmt::Debug for Cluster<S> {
@@ -119,7 +123,32 @@ impl<S: StateMachine> Cluster<S> {
     ///
     /// The settings are the defaults, except for small files. A snapshot is taken after 64 KiB of log, so a
     /// longer test also covers the snapshots of its state machine.
-    pub fn with(size: u64, mut configure: impl FnMut(&mut Config)) -> Self {
+    pub fn with(size: u64, configure: impl FnMut(&mut Config)) -> Self {
+        Self::started_by(Box::new(Node::new), size, configure)
+    }
+
+    /// Like [`with`](Self::with), but for a state [on disk](Durable). `open` is called at each start of a node. It
+    /// must open the same database again for the same node, and a new database for a new node.
+    ///
+    /// A [crash](Self::crash) drops the state without a further call, and the database keeps whatever its own
+    /// storage keeps then. The state's work completes with the node's disk work, so a [stalled
+    /// disk](Self::stall_disk) stalls it too.
+    pub fn on_disk(
+        size: u64,
+        configure: impl FnMut(&mut Config),
+        mut open: impl FnMut(NodeId) -> S + Send + 'static,
+    ) -> Self
+    where
+        S: Durable,
+    {
+        let start = move |config: Config, now, out: &mut Actions<_>| {
+            let state = Recorded::new(open(config.raft.id));
+            Node::open(config, state, now, out)
+        };
+        Self::started_by(Box::new(start), size, configure)
+    }
+
+    fn started_by(start: Start<Recorded<S>>, size: u64, mut configure: impl FnMut(&mut Config)) -> Self {
         assert!(size > 0, "a cluster needs a node");
         let founders: BTreeMap<_, _> = (1..=size).map(NodeId).map(|id| (id, addresses(id))).collect();
         let mut cluster = Self {
@@ -129,6 +158,7 @@ impl<S: StateMachine> Cluster<S> {
             notices: VecDeque::new(),
             callers: Callers::default(),
             history: History::default(),
+            start,
         };
         for &id in founders.keys() {
             let mut config = Config::new(id, founders.clone(), disk(id), 1);
@@ -239,13 +269,11 @@ impl<S: StateMachine> Cluster<S> {
     }
 
     /// Returns the state machine of a node. A follower's state may lag behind the leader's. Panics if the node
-    /// is not running or has not yet recovered from its disk.
+    /// is not running, has not yet recovered from its disk, or has lent a state on disk to a job.
     #[track_caller]
     pub fn state(&self, id: NodeId) -> &S {
-        self.node(id)
-            .replica()
-            .unwrap_or_else(|| panic!("node {id} has no state yet: call settle first"))
-            .state()
+        let replica = self.node(id).replica().filter(|it| !it.is_state_lent());
+        replica.unwrap_or_else(|| panic!("node {id} has no state yet: call settle first")).state()
     }
 
     /// Returns the fault that halted the node, or `None` if the node has not halted since its last start.
@@ -310,11 +338,11 @@ impl<S: StateMachine> Cluster<S> {
     /// next call of [`sync`](Self::sync).
     pub fn start(&mut self, id: NodeId) {
         let (now, mut actions) = (self.clock(), Actions::new());
-        let machine = self.machine_mut(id);
-        if machine.process.is_some() {
+        if self.is_up(id) {
             return;
         }
-        let node = Node::new(machine.config.clone(), now, &mut actions);
+        let config = self.machine(id).config.clone();
+        let (node, machine) = ((self.start)(config, now, &mut actions), self.machine_mut(id));
         let mut node = node.unwrap_or_else(|error| panic!("the settings of node {id} cannot work: {error}"));
         node.close_silent_links();
         node.prefer_snapshots();
@@ -366,246 +394,5 @@ impl<S: StateMachine> Cluster<S> {
     #[track_caller]
     pub fn delay(&mut self, position: usize, time: Micros) {
         self.network.flights[position].not_before = self.now.saturating_add(time);
-    }
-}
-
-/// Methods that step one node. Each returns the node's actions, or an empty list if the node is down.
-impl<S: StateMachine> Cluster<S> {
-    /// Passes one event to a node, such as a [request](Event::request), [`Event::TakeSnapshot`] or
-    /// [`Event::Stop`]. The resulting messages and disk writes stay queued until the test delivers or completes
-    /// them.
-    pub fn step(&mut self, id: NodeId, event: Event<Recorded<S>>) -> Vec<Effect> {
-        if let Event::Request { request, .. } = &event {
-            self.history.note_request(request);
-        }
-        self.step_events(id, [event].into())
-    }
-
-    /// Delivers the message at this position of [`flights`](Self::flights), even through a partition. Earlier
-    /// messages on the same connection arrive before it, and their actions are returned too.
-    #[track_caller]
-    pub fn deliver(&mut self, position: usize) -> Vec<Effect> {
-        let flight = self.network.flights.remove(position);
-        let on_stream =
-            |earlier: &mut Flight| flight.stream().is_some() && earlier.stream() == flight.stream();
-        let earlier: Vec<_> = self.network.flights.extract_if(..position, on_stream).collect();
-        earlier.into_iter().chain([flight]).flat_map(|flight| self.arrive(flight)).collect()
-    }
-
-    fn arrive(&mut self, flight: Flight) -> Vec<Effect> {
-        let (id, event) = match (flight.to, &flight.route) {
-            (Party::Node(id), &Route::Link(link, _)) if !self.network.is_open(id, link) => return Vec::new(),
-            (Party::Node(id), &Route::Link(link, _)) if flight.message == Message::Hangup => {
-                self.network.close(id, link);
-                (id, Event::LinkClosed { link, error: None })
-            }
-            (Party::Node(id), Route::Link(link, frame)) => {
-                (id, Event::LinkFrame { link: *link, frame: frame.clone() })
-            }
-            _ => return self.arrive_for_call(flight),
-        };
-        self.step_events(id, [event].into())
-    }
-
-    /// Completes the log writes and disk jobs that a node has asked for so far.
-    pub fn sync(&mut self, id: NodeId) -> Vec<Effect> {
-        let Machine { disk, process: Some(process), .. } = self.machine_mut(id) else { return Vec::new() };
-        let written = mem::take(&mut process.batches).into_iter();
-        let mut events: Vec<_> = written
-            .map(|batch| Event::DiskDone { batch: batch.id, result: disk.write_batch(&batch) })
-            .collect();
-        events.extend(mem::take(&mut process.jobs).into_iter().map(|job| Event::JobDone(disk.finish(job))));
-        self.step_events(id, events)
-    }
-
-    /// Moves the clock to the node's [next timer](Self::wake_at), and wakes only that node.
-    pub fn wake(&mut self, id: NodeId) -> Vec<Effect> {
-        let due = self.machine_mut(id).process.as_mut().and_then(|process| process.wake_at.take());
-        self.now = self.now.max(due.unwrap_or(0));
-        self.step_events(id, [Event::Wake].into())
-    }
-
-    pub(super) fn step_events(&mut self, id: NodeId, events: Vec<Event<Recorded<S>>>) -> Vec<Effect> {
-        let effects = self.step_and_check(id, events);
-        self.step_notices();
-        effects
-    }
-
-    fn step_notices(&mut self) {
-        while let Some((id, event)) = self.notices.pop_front() {
-            self.step_and_check(id, [event].into());
-        }
-    }
-
-    fn step_and_check(&mut self, id: NodeId, events: Vec<Event<Recorded<S>>>) -> Vec<Effect> {
-        let (now, mut actions) = (self.clock(), Actions::new());
-        let machine = self.machines.get_mut(&id).unwrap_or_else(|| panic!("the cluster has no node {id}"));
-        let Some(Process { node, applied, .. }) = &mut machine.process else { return Vec::new() };
-        node.step_into(now, events, &mut actions);
-        if node.leads() {
-            self.history.note_leader(id, node.term);
-        }
-        if let Some(replica) = node.replica() {
-            if let Err(fault) = replica.raft().check_invariants() {
-                panic!("Raft invariant: node {id}: {fault}");
-            }
-            for record in replica.state().take_records() {
-                self.history.check(id, applied, record);
-            }
-        }
-        self.perform(id, actions)
-    }
-
-    fn perform(&mut self, id: NodeId, actions: Actions<Recorded<S>>) -> Vec<Effect> {
-        actions.into_iter().filter_map(|action| self.perform_one(id, action)).collect()
-    }
-
-    fn perform_one(&mut self, id: NodeId, action: Action<Recorded<S>>) -> Option<Effect> {
-        let machine = self.machines.get_mut(&id)?;
-        let process = machine.process.as_mut()?;
-        match action {
-            Action::Log(batch) => {
-                process.batches.push(batch);
-                Some(Effect::WriteLog)
-            }
-            Action::Job(job) => {
-                let name = job.name();
-                process.jobs.push(job);
-                Some(Effect::RunJob(name))
-            }
-            Action::Dial { peer, .. } => {
-                self.dial(id, peer);
-                Some(Effect::Dial(peer))
-            }
-            Action::Send { link, frame } => {
-                self.network.send(id, link, &frame).map(|(to, message)| Effect::Send(to, message))
-            }
-            Action::CloseLink { link } => {
-                let peer = self.network.close(id, link)?;
-                self.notices.push_back((id, Event::LinkClosed { link, error: None }));
-                Some(Effect::Close(peer))
-            }
-            Action::Reply { request, outcome } => {
-                if !self.callers.send_answer(id, request, &outcome, &mut self.network) {
-                    machine.outcomes.insert(request, outcome.clone());
-                }
-                Some(Effect::Reply(request, outcome))
-            }
-            Action::WakeAt(at) => {
-                process.wake_at = Some(at);
-                None
-            }
-            Action::Note(note) | Action::Warn(note) => {
-                machine.notes.push(note.0);
-                None
-            }
-            Action::Stopped => {
-                self.end_process(id);
-                Some(Effect::Stopped)
-            }
-            Action::Halt(fault) => {
-                assert!(fault.exit_code() != Fault::BROKEN, "Raft invariant: node {id}: {fault}");
-                machine.fault = Some(fault.clone());
-                self.end_process(id);
-                Some(Effect::Halt(fault))
-            }
-            // The nodes of a test cluster have no scripts, tasks or subscribers, so the remaining actions need
-            // no handling.
-            Action::Discard(_)
-            | Action::RunScript(_)
-            | Action::RunTask(_)
-            | Action::Deliver { .. }
-            | Action::Dismiss { .. }
-            | Action::Invalidate { .. } => None,
-        }
-    }
-
-    fn dial(&mut self, from: NodeId, peer: NodeId) {
-        // As with the real drivers, a node accepts connections only after it has recovered from its disk.
-        let process = self.machines.get(&peer).and_then(|machine| machine.process.as_ref());
-        let listens = process.is_some_and(|it| !it.node.is_recovering());
-        match listens.then(|| self.network.connect(from, peer)).flatten() {
-            Some(link) => self.notices.extend([
-                (peer, Event::LinkOpened { link, dialled: None }),
-                (from, Event::LinkOpened { link, dialled: Some(peer) }),
-            ]),
-            None => self.notices.push_back((from, Event::DialFailed { peer })),
-        }
-    }
-}
-
-/// Methods that run the whole cluster for many steps.
-impl<S: StateMachine> Cluster<S> {
-    /// Completes disk work and delivers messages until none is left. No timer fires.
-    pub fn settle(&mut self) {
-        while self.do_some_work() {}
-    }
-
-    /// Runs the cluster for `time` simulated microseconds, firing timers as they become due.
-    pub fn run_for(&mut self, time: Micros) {
-        let end = self.now.saturating_add(time);
-        while self.now < end {
-            self.advance(end);
-        }
-    }
-
-    /// Runs the cluster until `is_reached` returns true. The predicate is evaluated before every step.
-    ///
-    /// # Panics
-    ///
-    /// If the predicate is still false after a simulated minute. The panic message includes the last log lines
-    /// of each node.
-    #[track_caller]
-    pub fn run_until(&mut self, mut is_reached: impl FnMut(&Self) -> bool) {
-        let end = self.now.saturating_add(PATIENCE);
-        while !is_reached(self) {
-            assert!(self.now < end, "it has not happened within a minute:\n{self:?}");
-            self.advance(end);
-        }
-    }
-
-    /// Performs the next due timer, disk write or message delivery. If nothing is due, advances the clock to
-    /// the next timer or the end of the next message delay, but not beyond `end`.
-    pub(super) fn advance(&mut self, end: Micros) {
-        let nodes = self
-            .machines
-            .iter()
-            .filter_map(|(&id, it)| Some((it.process.as_ref()?.wake_at?, Party::Node(id))));
-        let timer = nodes.chain(self.callers.timers()).min();
-        match timer {
-            Some((at, party)) if at <= self.now => {
-                match party {
-                    Party::Node(id) => _ = self.wake(id),
-                    Party::Clerk(id) => self.wake_clerk(id),
-                }
-                // Always advance the clock. Otherwise a state machine whose next deadline stays in the past
-                // would be woken forever at the same instant.
-                self.now += 1;
-                self.do_some_work();
-            }
-            _ if self.do_some_work() => {}
-            _ => {
-                let next = timer.map(|(at, _)| at).into_iter().chain(self.network.next_release(self.now));
-                self.now = next.fold(end, Micros::min).max(self.now);
-            }
-        }
-    }
-
-    /// Completes the pending work of one disk, or else delivers one message. Returns `false` if there was
-    /// nothing to do.
-    fn do_some_work(&mut self) -> bool {
-        let has_work = |process: &Process<S>| !process.batches.is_empty() || !process.jobs.is_empty();
-        let is_busy =
-            |machine: &Machine<S>| !machine.is_stalled && machine.process.as_ref().is_some_and(has_work);
-        if let Some((&id, _)) = self.machines.iter().find(|(_, machine)| is_busy(machine)) {
-            self.now += TICK;
-            self.sync(id);
-        } else if let Some(position) = self.network.next(self.now) {
-            self.now += TICK;
-            self.deliver(position);
-        } else {
-            return false;
-        }
-        true
     }
 }

@@ -116,7 +116,9 @@ impl<S: StateMachine> Cluster<S> {
         self.run_until(|cluster| {
             cluster.assert_none_has_halted();
             let last = cluster.leader().and_then(|id| Some(cluster.node(id).replica()?.raft().last_id()));
-            last.is_some() && cluster.running().all(|node| node.replica().map(Replica::applied) == last)
+            let applied =
+                |node: &Node<_>| node.replica().filter(|it| !it.is_state_lent()).map(Replica::applied);
+            last.is_some() && cluster.running().all(|node| applied(node) == last)
         });
         let replicas: Vec<_> = self.running().filter_map(Node::replica).collect();
         // Query every node with the same timestamp. Each node's own time differs slightly, and a reply may

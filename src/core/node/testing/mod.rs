@@ -54,10 +54,12 @@
 //! | `recorded` | records the commands and queries that each state machine runs |
 //! | `history` | checks those records against the replies that the callers received |
 //! | `fuzz` | turns a fuzzer's bytes into calls and faults |
+//! | `conformance` | checks a state on disk against its contract, without a cluster |
 //! | `tests` | tests of the test cluster itself |
 
 mod calls;
 mod cluster;
+mod conformance;
 mod effect;
 mod fuzz;
 mod history;
@@ -68,6 +70,7 @@ mod tests;
 
 pub use calls::Ticket;
 pub use cluster::Cluster;
+pub use conformance::{check_database, check_durable};
 pub use effect::{Effect, Message};
 pub use network::{Flight, Party};
 pub use recorded::{Recorded, RecordedRestorer};

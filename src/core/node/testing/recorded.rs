@@ -14,7 +14,8 @@ use bytes::Bytes;
 use crate::pubsub;
 use crate::raft::LogIndex;
 use crate::replica::{
-    Answer, Context, Evictor, MemoryLimit, RestoreError, Restorer, StateMachine, StateSize, Usage,
+    Answer, Context, Durable, Evictor, Export, Import, MemoryLimit, RestoreError, Restorer, StateError,
+    StateMachine, StateSize, Usage,
 };
 use crate::time::Millis;
 
@@ -44,7 +45,7 @@ pub struct Recorded<S> {
 }
 
 impl<S> Recorded<S> {
-    const fn new(state: S) -> Self {
+    pub(super) const fn new(state: S) -> Self {
         Self { state, records: RefCell::new(Vec::new()) }
     }
 
@@ -177,6 +178,21 @@ impl<S: StateMachine> StateMachine for Recorded<S> {
         is_script(command: &[u8]) -> bool;
         awaits(command: &[u8], visit: &mut dyn FnMut(&[u8], u64));
         feeds(command: &[u8], visit: &mut dyn FnMut(&[u8]));
+    }
+}
+
+impl<S: Durable> Durable for Recorded<S> {
+    forward! { &
+        records() -> Result<Vec<(u64, Vec<u8>)>, StateError>;
+        export() -> Result<Export, StateError>;
+    }
+
+    forward! { mut
+        begin() -> Result<(), StateError>;
+        commit(records: &[(u64, Option<Vec<u8>>)]) -> Result<(), StateError>;
+        sync() -> Result<(), StateError>;
+        import(step: Import<'_>) -> Result<(), StateError>;
+        take_error() -> Option<StateError>;
     }
 }
 

@@ -9,6 +9,7 @@
 //! | `cluster` | helpers for clusters of cores: traces, coverage counts and a check of event batching |
 //! | `one` | constants and helpers for tests of a single core |
 //! | `text` | formats actions as text for the golden tests |
+//! | `checkpoints` | log compaction and restarts for a state on disk |
 //! | `conduct` | elections, replication, limits and invalid input |
 //! | `disk_health` | leadership transfer when the leader's disk stalls or is full |
 //! | `golden` | scripted scenarios with their expected traces |
@@ -23,6 +24,7 @@
 //! | `thrift` | thrifty replication |
 //! | `traps` | the known Raft pitfalls that `docs/internals/raft.md` numbers |
 
+mod checkpoints;
 pub(crate) mod cluster;
 mod conduct;
 mod disk_health;

@@ -72,6 +72,7 @@ impl Sessions {
                 session.kept_bytes -= freed;
                 self.kept.0 -= freed;
             }
+            self.note_change(*id);
         }
     }
 

@@ -1,7 +1,7 @@
 //! Decides which segments and snapshots can be removed or recycled, and when to preallocate spare segments.
 
 use super::LogWriter;
-use crate::raft::{LogId, LogIndex, SnapshotId};
+use crate::raft::{LogId, LogIndex, SnapshotId, SnapshotMeta};
 use crate::storage::segments::{Segment, Spare};
 use crate::storage::upkeep::Task;
 use crate::storage::{DiskError, FileName, Upkeep};
@@ -53,6 +53,12 @@ impl LogWriter {
         self.snapshot.as_ref().map_or(0, |it| it.len)
     }
 
+    /// Returns whether a restart might need a snapshot file: the log starts from a snapshot that is no
+    /// checkpoint, or its last switch is not durable yet.
+    pub(crate) fn needs_file(&self) -> bool {
+        self.snapshot_len() > 0 || self.outstanding.iter().any(|it| it.switch.is_some())
+    }
+
     fn due(&self, recycles: bool, needed: impl FnOnce(&Self) -> Option<LogIndex>) -> Option<Task> {
         let mut durable = self.durable_snapshot.map_or(0, |s| s.index);
         if planted!("removal-before-the-switch") {
@@ -64,10 +70,14 @@ impl LogWriter {
             return Some(self.retire(oldest, recycles));
         }
         let pinned = |file: &LogId| self.pins.iter().any(|pin| pin.last == *file);
-        let superfluous = |file: &&LogId| file.index < durable && !pinned(file);
+        // A checkpoint needs no file, not even one at its own position. Nor is a file kept for the next snapshot,
+        // which may never come.
+        let is_covered = |file: &LogId| file.index < durable || (file.index == durable && !self.needs_file());
+        let superfluous = |file: &&LogId| is_covered(file) && !pinned(file);
         if let Some(&file) = self.files.iter().find(superfluous) {
-            let is_damaged = self.damaged.contains(&FileName::snapshot(file));
-            return Some(if is_damaged { Task::RemoveSnapshot(file) } else { Task::RecycleSnapshot(file) });
+            let is_useless = self.damaged.contains(&FileName::snapshot(file))
+                || self.snapshot.as_ref().is_some_and(SnapshotMeta::is_checkpoint);
+            return Some(if is_useless { Task::RemoveSnapshot(file) } else { Task::RecycleSnapshot(file) });
         }
         let spare = Spare { number: self.next_spare, len: self.segment_len };
         (self.spares.len() < SPARES).then_some(Task::Spare(spare))

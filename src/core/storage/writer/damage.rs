@@ -26,7 +26,7 @@ impl LogWriter {
             identity,
             self.owner,
             self.votes.durable(),
-            self.snapshot.clone(),
+            self.snapshot.clone().filter(|it| !it.is_checkpoint()),
             self.spares.iter().copied(),
             plans,
         )

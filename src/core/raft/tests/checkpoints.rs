@@ -1,0 +1,75 @@
+//! Tests of checkpoints, offered snapshots, and a start from the position of a state on disk. Whole clusters test
+//! the same in the simulator's module `on_disk`.
+
+use super::super::testing::{configuration, entries};
+use super::super::*;
+use super::one::*;
+use crate::time::Now;
+
+/// Returns a leader that has reported a checkpoint at its last entry, 22, and the actions of that step. Node 2 has
+/// all entries, and node 3 has the first three.
+fn checkpointed_leader() -> (One, Vec<Action>) {
+    let config = Config { trailing_bytes: 0, ..Config::new(NodeId(1), 1) };
+    let mut leader = One::with(config, &[1, 2, 3], &[], 0, &[]);
+    leader.lead();
+    for proposal in 1..=20 {
+        leader.step(Event::Propose { proposal, data: "0123456789".into() });
+    }
+    leader.sync();
+    leader.receive(2, Message::AppendAccepted { term: 1, matched: 22 });
+    leader.receive(3, Message::AppendAccepted { term: 1, matched: 3 });
+    let point = leader.raft.snapshot_point(22).expect("entry 22 is applied").into();
+    let out = leader.step(Event::Checkpointed { point });
+    leader.sync();
+    (leader, out)
+}
+
+fn sends_a_snapshot(actions: &[Action]) -> bool {
+    actions.iter().any(|it| matches!(it, Action::SendSnapshotChunk { .. }))
+}
+
+#[test]
+fn checkpoint_is_persisted_as_a_snapshot_without_a_file_and_is_never_sent() {
+    let (mut leader, out) = checkpointed_leader();
+    assert!(out.iter().any(|it| matches!(it, Action::Persist(Persist { snapshot: Some(_), .. }))), "{out:?}");
+    assert_eq!(leader.raft.status().first_index, 23);
+    assert!(!sends_a_snapshot(&leader.step(Event::Unreachable { peer: N3 })));
+    assert!(!sends_a_snapshot(&leader.pass(ET / 3)));
+    assert!(leader.raft.is_snapshot_awaited());
+}
+
+#[test]
+fn leader_sends_an_offered_snapshot_until_the_offer_is_withdrawn() {
+    let (mut leader, _) = checkpointed_leader();
+    leader.step(Event::Unreachable { peer: N3 });
+    leader.raft.offer_snapshot(Some(meta(at(1, 22), &[1, 2, 3])));
+    assert!(!leader.raft.is_snapshot_awaited());
+    assert!(sends_a_snapshot(&leader.pass(ET / 3)));
+    leader.raft.offer_snapshot(None);
+    assert!(leader.raft.is_snapshot_awaited());
+    assert!(!sends_a_snapshot(&leader.pass(ET / 3)));
+}
+
+#[test]
+fn checkpoint_beyond_the_applied_index_halts_the_core() {
+    let (mut leader, _) = checkpointed_leader();
+    let point =
+        SnapshotPoint { last: at(1, 23), ..leader.raft.snapshot_point(22).expect("the base of the log") };
+    let out = leader.step(Event::Checkpointed { point: point.into() });
+    assert!(out.iter().any(|it| matches!(it, Action::Halt(Fault::Contract(_)))), "{out:?}");
+}
+
+#[test]
+fn core_resumes_only_at_an_entry_of_its_log_and_applies_only_later_entries() {
+    let resume = |applied| {
+        let mut recovered = Recovered::formed(DiskId(1), &configuration(&[1, 2, 3], &[]));
+        recovered.entries =
+            recovered.entries.iter().chain(entries(2, &[1, 1, 2, 2]).iter()).cloned().collect();
+        (recovered.vote.term, recovered.commit) = (2, 5);
+        Raft::resume(Config::new(NodeId(1), 1), recovered, applied, Now::default())
+    };
+    assert!(resume(at(2, 3)).is_err() && resume(at(2, 6)).is_err());
+    let mut one = One { raft: resume(at(1, 3)).expect("the log has that entry"), now: 0, out: Vec::new() };
+    let out = one.step(Event::Wake);
+    assert!(out.contains(&Action::Apply(entries(4, &[2, 2]))), "{out:?}");
+}

@@ -1,0 +1,160 @@
+//! The job that does a database's daily work: runs queries, applies entries in one transaction, and syncs.
+
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::export::Exported;
+use super::records::{self, Home};
+use super::{Casts, Durable, StateError};
+use crate::raft::{Entry, Fault};
+use crate::replica::apply::{Effect, Machine};
+use crate::replica::{Outcome, StateMachine, Tag};
+use crate::time::Millis;
+
+/// The total length in bytes after which a batch takes no further query, or no further entry. The replies stay
+/// in memory until the batch has ended.
+const REPLY_BYTES: usize = 4 << 20;
+
+/// The reason why a batch has failed. Its transaction was not committed, or nobody knows whether it was.
+#[derive(Debug)]
+pub(crate) enum Failure {
+    State(StateError),
+    /// An entry cannot be applied, for example because this build is too old for it.
+    Entry(Fault),
+}
+
+impl From<StateError> for Failure {
+    fn from(error: StateError) -> Self {
+        Self::State(error)
+    }
+}
+
+/// What a batch does after its commit. Each variant includes those before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Ending {
+    Nothing,
+    Sync,
+    /// The log is cut at the batch's last entry.
+    Checkpoint,
+    /// The database is exported for a follower.
+    Export,
+}
+
+/// The lent state, together with the work to do on it and the results.
+pub(crate) struct Batch<S> {
+    pub(super) machine: Machine<S>,
+    pub(super) casts: Casts<S>,
+    pub(super) home: Home,
+    pub(super) queries: Vec<(Tag, Bytes)>,
+    /// This node's wall-clock time, for the queries.
+    pub(super) wall: Millis,
+    /// Whether the reply to a query may be streamed.
+    pub(super) in_chunks: bool,
+    pub(super) entries: Vec<Entry>,
+    pub(super) ending: Ending,
+    pub(super) results: Results,
+}
+
+/// The results of a batch. The lists are shorter than the batch's own if its replies were long.
+#[derive(Default)]
+pub(super) struct Results {
+    pub(super) answers: Vec<Effect>,
+    pub(super) effects: Vec<Effect>,
+    pub(super) exported: Option<Exported>,
+    failure: Option<Failure>,
+}
+
+impl<S: StateMachine> Batch<S> {
+    /// Does all the work. This blocks for as long as the database does.
+    pub(crate) fn run(&mut self) {
+        self.results.failure = self.run_queries().and_then(|()| self.apply()).and_then(|()| self.end()).err();
+    }
+
+    /// Returns the reason why the batch has failed. The node must then halt, without using any result.
+    pub(crate) fn take_failure(&mut self) -> Option<Failure> {
+        self.results.failure.take()
+    }
+
+    fn database(&mut self) -> &mut dyn Durable {
+        (self.casts.exclusive)(&mut self.machine.state)
+    }
+
+    fn run_queries(&mut self) -> Result<(), Failure> {
+        let mut replies = Replies::default();
+        while let Some((_, query)) = self.queries.get(self.results.answers.len())
+            && replies.total < REPLY_BYTES
+        {
+            let answer = self.machine.query(query, self.wall, self.in_chunks, &mut replies.buffer);
+            self.results.answers.push(replies.detach(answer.into()));
+            if let Some(error) =
+                self.database().take_error().filter(|_| !planted!("failed-query-is-answered"))
+            {
+                return Err(error.into());
+            }
+        }
+        Ok(())
+    }
+
+    fn apply(&mut self) -> Result<(), Failure> {
+        if self.entries.is_empty() {
+            return Ok(());
+        }
+        let (mut replies, catalog) = (Replies::default(), self.machine.catalog.changed());
+        self.database().begin()?;
+        while let Some(entry) = self.entries.get(self.results.effects.len())
+            && replies.total < REPLY_BYTES
+        {
+            let effect = self.machine.apply_for(entry, true, &mut replies.buffer).map_err(Failure::Entry)?;
+            self.results.effects.push(replies.detach(effect));
+            if let Some(error) =
+                self.database().take_error().filter(|_| !planted!("failed-command-is-skipped"))
+            {
+                return Err(error.into());
+            }
+        }
+        if self.machine.parts.len > 0 {
+            let what = "the log has a command in several entries, which a state on disk cannot take";
+            return Err(Failure::Entry(Fault::Invariant(what)));
+        }
+        if planted!("records-have-their-own-transaction") {
+            self.database().commit(&[])?;
+            self.database().begin()?;
+        }
+        let has_new_catalog = self.machine.catalog.changed() != catalog;
+        let records = records::changed(&mut self.machine, self.home, has_new_catalog);
+        let committed = self.database().commit(&records);
+        planted!("failed-commit-is-acknowledged" => return Ok(()));
+        Ok(committed?)
+    }
+
+    fn end(&mut self) -> Result<(), Failure> {
+        if self.ending >= Ending::Sync && !planted!("log-is-cut-before-the-state-syncs") {
+            self.database().sync()?;
+        }
+        if self.ending == Ending::Export {
+            self.results.exported = Some(Exported::of(&self.machine, self.casts));
+        }
+        Ok(())
+    }
+}
+
+/// The buffer into which the state machine writes a reply, and the total length of the replies so far.
+#[derive(Default)]
+struct Replies {
+    buffer: Vec<u8>,
+    total: usize,
+}
+
+impl Replies {
+    /// Returns `effect` in a form that does not refer to the buffer, and empties the buffer.
+    fn detach(&mut self, effect: Effect) -> Effect {
+        let effect = match effect {
+            Effect::Written => Effect::Outcome(Outcome::Reply(Bytes::copy_from_slice(&self.buffer))),
+            other => other,
+        };
+        self.total += self.buffer.len();
+        self.buffer.clear();
+        effect
+    }
+}

@@ -1,0 +1,338 @@
+//! The replica's side of a state on disk: decides when the database has work, lends it to a job, and acts on the
+//! job's result.
+//!
+//! The node asks for the next job at the end of each of its steps, and hands a finished job back. At most one job
+//! has the database at a time. After a job, the database stays with the replica until the next step, so that a
+//! driver can look at the state or take a backup however busy the node is.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use core::{fmt, mem};
+
+use super::Casts;
+use super::batch::{Batch, Ending, Results};
+use super::export::Exported;
+use super::import::{Imported, Importer};
+use super::records::Home;
+use crate::raft::{self, Entry, LogIndex, SnapshotId, SnapshotMeta, SnapshotPoint};
+use crate::replica::apply::Machine;
+use crate::replica::{Actions, Outcome, Phase, Replica, Restored, StateMachine};
+use crate::time::Micros;
+
+/// The maximum number of entries in a batch, and of queries. No reply leaves before the batch has ended.
+const BATCH_LEN: usize = 1024;
+
+/// The time for which a follower gathers entries after a batch of at least `BUSY_LEN` entries: 10 ms. No client waits
+/// for a follower's database, and a commit costs about as much as ten small inserts.
+const GATHERING: Micros = 10_000;
+const BUSY_LEN: usize = 8;
+
+/// The number of checkpoints within `Config::snapshot_log_bytes` of log. A checkpoint costs only a sync, and
+/// bounds both the log in memory and the entries that a power failure makes the node apply again.
+const CHECKPOINTS: u64 = 8;
+
+/// The size in bytes of the committed entries that may wait for the database, unless `max_uncommitted_bytes` is less.
+/// A follower drops further entries, and gets them again after a timeout. This much keeps its database busy meanwhile.
+const BACKLOG_BYTES: usize = 16 << 20;
+
+/// A replica's bookkeeping for a state on disk.
+pub(in crate::replica) struct OnDisk<S> {
+    casts: Casts<S>,
+    home: Home,
+    place: Place<S>,
+    /// The snapshot that the database has yet to import. The replica's position and sessions are those of this
+    /// snapshot already, so whatever the database has done since is outdated.
+    import: Option<SnapshotMeta>,
+    /// The encoded size in bytes of the entries that have been applied since the last checkpoint.
+    pub(super) grown: u64,
+    has_unsynced_commits: bool,
+    /// The time before which a follower starts no batch of its own accord.
+    gathers_until: Micros,
+    export: Exporting,
+}
+
+/// The place at which the database is.
+enum Place<S> {
+    /// The database is the replica's state.
+    Home,
+    InBatch,
+    InImport,
+    /// A batch has ended, and the replica's next step takes the database back.
+    AfterBatch(Box<Batch<S>>),
+    /// An import has ended, and the replica's next step takes the database back.
+    AfterImport(SnapshotId, Box<Imported<S>>),
+    /// The database has outdated data, and waits until the log has durably switched to the snapshot.
+    Outdated(S),
+}
+
+/// The progress of making a snapshot for a follower.
+enum Exporting {
+    No,
+    /// A batch has exported the database at this position, and the node has yet to take the view.
+    Ready(Box<(SnapshotPoint, Exported)>),
+    Saving,
+}
+
+impl<S> OnDisk<S> {
+    pub(super) fn new(casts: Casts<S>, home: Home) -> Self {
+        let (place, export) = (Place::Home, Exporting::No);
+        Self {
+            casts,
+            home,
+            place,
+            import: None,
+            grown: 0,
+            has_unsynced_commits: false,
+            gathers_until: 0,
+            export,
+        }
+    }
+}
+
+impl<S> fmt::Debug for OnDisk<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("OnDisk").field("import", &self.import).finish_non_exhaustive()
+    }
+}
+
+/// The methods through which the node runs the jobs.
+impl<S: StateMachine> Replica<S> {
+    /// Lends the database to a new batch, if it is at home and has work. `may_export` says whether the node can
+    /// save a snapshot file at the moment.
+    pub(crate) fn next_batch(&mut self, may_export: bool) -> Option<Box<Batch<S>>> {
+        let is_running = self.phase == Phase::Running;
+        if self.is_state_lent()
+            || (is_running && self.done.has_regained_state)
+            || self.gathers_until().is_some()
+        {
+            return None;
+        }
+        let entries: Vec<Entry> =
+            self.applicable().take(if is_running { BATCH_LEN } else { 0 }).cloned().collect();
+        let queries: Vec<_> =
+            self.pending.tagged_queries(self.machine.applied.index).take(BATCH_LEN).collect();
+        let ending = self.ending(may_export, entries.iter().map(Entry::packed_len).sum());
+        if entries.is_empty() && queries.is_empty() && ending == Ending::Nothing {
+            return None;
+        }
+        self.snapshot_asked = false;
+        self.see_time();
+        let on_disk = self.on_disk.as_mut()?;
+        on_disk.place = Place::InBatch;
+        on_disk.gathers_until =
+            if entries.len() < BUSY_LEN { 0 } else { self.mono.saturating_add(GATHERING) };
+        let (casts, home, wall, in_chunks) = (on_disk.casts, on_disk.home, self.wall, self.replies_in_chunks);
+        let (machine, results) = (self.lend_without_task(), Results::default());
+        Some(Box::new(Batch { machine, casts, home, queries, wall, in_chunks, entries, ending, results }))
+    }
+
+    /// Takes a batch that has succeeded. The next step answers its requests.
+    pub(crate) fn batch_done(&mut self, batch: Box<Batch<S>>) {
+        if let Some(on_disk) = &mut self.on_disk {
+            on_disk.place = Place::AfterBatch(batch);
+        }
+    }
+
+    /// Lends the database to an import, if it waits for a snapshot whose switch `is_durable` in the log.
+    pub(crate) fn next_import(
+        &mut self,
+        is_durable: impl FnOnce(&SnapshotMeta) -> bool,
+    ) -> Option<(SnapshotMeta, Importer<S>)> {
+        let on_disk = self.on_disk.as_mut().filter(|_| self.phase == Phase::Running)?;
+        let snapshot = on_disk.import.as_ref().filter(|_| matches!(on_disk.place, Place::Outdated(_)))?;
+        if !is_durable(snapshot) && !planted!("import-precedes-the-switch") {
+            return None;
+        }
+        let Place::Outdated(state) = mem::replace(&mut on_disk.place, Place::InImport) else { return None };
+        Some((snapshot.clone(), Importer::new(state, on_disk.casts, on_disk.home)))
+    }
+
+    /// Takes the database that has imported `snapshot`. The next step goes on with it.
+    pub(crate) fn import_done(&mut self, snapshot: SnapshotId, imported: Imported<S>) {
+        if let Some(on_disk) = &mut self.on_disk {
+            on_disk.place = Place::AfterImport(snapshot, Box::new(imported));
+        }
+    }
+
+    /// Returns the export that the last batch has made for a follower. The node saves it to a file, and then
+    /// calls [`export_saved`](Self::export_saved).
+    pub(crate) fn take_export(&mut self) -> Option<(SnapshotPoint, Exported)> {
+        let export = &mut self.on_disk.as_mut().filter(|it| matches!(it.export, Exporting::Ready(_)))?.export;
+        if let Exporting::Ready(ready) = mem::replace(export, Exporting::Saving) {
+            Some(*ready)
+        } else {
+            None
+        }
+    }
+
+    /// Offers the saved export to the followers. `None` says that it could not be saved, and starts a pause.
+    pub(crate) fn export_saved(&mut self, snapshot: Option<SnapshotMeta>) {
+        self.on_disk.iter_mut().for_each(|it| it.export = Exporting::No);
+        match snapshot {
+            Some(_) => self.policy.forget_failures(),
+            None => self.policy.pause(self.mono, self.config.raft.election_timeout),
+        }
+        self.raft.offer_snapshot(snapshot);
+    }
+
+    /// Stops offering the saved export, so that its file can be deleted.
+    pub(crate) fn withdraw_export(&mut self) {
+        self.raft.offer_snapshot(None);
+    }
+
+    /// Exports the database for a backup. Returns `None` for a state in memory, before the first entry is applied,
+    /// and while a job has the database.
+    pub(crate) fn export(&self) -> Option<(SnapshotPoint, Exported)> {
+        let casts = self.on_disk.as_ref().filter(|_| !self.is_state_lent())?.casts;
+        Some((self.raft.snapshot_point(self.machine.applied.index)?, Exported::of(&self.machine, casts)))
+    }
+
+    /// Returns whether the node must take no further entries, because too many wait for the database. They would
+    /// otherwise fill the memory of a node whose database is slower than the leader's, or imports a snapshot.
+    #[inline]
+    pub(crate) fn is_database_behind(&self) -> bool {
+        self.on_disk.is_some()
+            && self.raft.committed_bytes_after(self.machine.applied.index)
+                > BACKLOG_BYTES.min(self.config.raft.max_uncommitted_bytes)
+            && !planted!("slow-database-takes-any-backlog")
+    }
+
+    /// Returns whether a stopping node must wait for the database to finish a batch, or to sync for the last time.
+    pub(crate) fn is_database_busy(&self) -> bool {
+        self.on_disk.as_ref().is_some_and(|it| match it.place {
+            Place::Home => it.has_unsynced_commits,
+            Place::InBatch | Place::AfterBatch(_) => true,
+            Place::InImport | Place::AfterImport(..) | Place::Outdated(_) => false,
+        })
+    }
+}
+
+/// The parts of a step.
+impl<S: StateMachine> Replica<S> {
+    /// Returns the committed entries that the database may apply: those that this node's own log holds durably.
+    /// A majority can commit an entry without this node, and a crash would then leave the database ahead of the log.
+    fn applicable(&self) -> impl Iterator<Item = &Entry> {
+        let mut durable = self.raft.persisted();
+        planted!("database-runs-ahead-of-the-log" => durable = LogIndex::MAX);
+        self.backlog.iter().take_while(move |entry| entry.id.index <= durable)
+    }
+
+    /// Returns the time until which the waiting entries are left to become a longer batch. Only a busy follower without
+    /// requests of its own does that.
+    pub(in crate::replica) fn gathers_until(&self) -> Option<Micros> {
+        let until = self.on_disk.as_ref()?.gathers_until;
+        let follows = self.phase == Phase::Running && self.leader.is_some_and(|it| it != self.config.raft.id);
+        let is_awaited = self.pending.len() > 0 || !(1..BATCH_LEN).contains(&self.backlog.len());
+        (self.mono < until && follows && !is_awaited).then_some(until)
+    }
+
+    /// Decides what follows the commit of a batch with `bytes` bytes of entries.
+    fn ending(&self, may_export: bool, bytes: usize) -> Ending {
+        let Some(on_disk) = &self.on_disk else { return Ending::Nothing };
+        if self.phase != Phase::Running {
+            return if on_disk.has_unsynced_commits { Ending::Sync } else { Ending::Nothing };
+        }
+        let is_free =
+            may_export && matches!(on_disk.export, Exporting::No) && !self.policy.pauses_at(self.mono);
+        let interval = self.config.snapshot_log_bytes.map_or(u64::MAX, |it| (it / CHECKPOINTS).max(1));
+        let is_due = on_disk.grown.saturating_add(bytes as u64) >= interval;
+        let mut is_awaited = self.raft.is_snapshot_awaited();
+        planted!("checkpoint-copies-the-database" => is_awaited |= is_due);
+        match () {
+            () if is_free && is_awaited => Ending::Export,
+            () if is_due || self.snapshot_asked => Ending::Checkpoint,
+            () => Ending::Nothing,
+        }
+    }
+
+    /// Returns whether the database has come back in this step and has more work, so that the next step should
+    /// come at once. In any other step, the node starts a due batch without a wake-up.
+    pub(crate) fn pauses_between_batches(&self) -> bool {
+        (self.on_disk.is_some() && self.done.has_regained_state && self.gathers_until().is_none())
+            && (self.applicable().next().is_some()
+                || self.pending.has_answerable(self.machine.applied.index)
+                || self.ending(true, 0) != Ending::Nothing)
+    }
+
+    /// Answers the barriers that are next in line, which need no job.
+    pub(in crate::replica) fn pass_barriers(&mut self) {
+        let applied = self.machine.applied.index;
+        while let Some((tag, index)) = self.pending.take_barrier(applied) {
+            self.replies.ended(tag, Outcome::Applied(if index == 0 { applied } else { index }));
+        }
+    }
+
+    /// Takes the database back from a job that has ended, and acts on the job's result.
+    pub(in crate::replica) fn take_database_back(&mut self, out: &mut Actions<S>) {
+        let Some(on_disk) = &mut self.on_disk else { return };
+        let awaited = on_disk.import.as_ref().map(|it| it.id);
+        match mem::replace(&mut on_disk.place, Place::Home) {
+            Place::AfterBatch(batch) if awaited.is_none() || planted!("batch-outlives-a-snapshot") => {
+                self.conclude_batch(*batch, out);
+            }
+            Place::AfterBatch(batch) => on_disk.place = Place::Outdated(batch.machine.state),
+            Place::AfterImport(snapshot, imported) if awaited == Some(snapshot) => {
+                (on_disk.import, on_disk.has_unsynced_commits) = (None, false);
+                let stand_in = self.regain(imported.0);
+                self.repeat_settings(&stand_in);
+                self.report_checkpoint();
+            }
+            Place::AfterImport(_, imported) => on_disk.place = Place::Outdated(imported.0.state),
+            place @ (Place::Home | Place::InBatch | Place::InImport | Place::Outdated(_)) => {
+                on_disk.place = place
+            }
+        }
+    }
+
+    fn conclude_batch(&mut self, batch: Batch<S>, out: &mut Actions<S>) {
+        let Batch { machine, queries, entries, ending, results, .. } = batch;
+        let stand_in = self.regain(machine);
+        for ((tag, _), answer) in queries.into_iter().zip(results.answers) {
+            if self.pending.take_ready(tag) {
+                self.reply(tag, self.replies.mark(), answer, out);
+            }
+        }
+        let mut bytes = 0;
+        for (entry, effect) in entries.iter().zip(results.effects) {
+            bytes += entry.packed_len() as u64;
+            self.backlog.take_one();
+            self.conclude(entry, self.forwarded_for(entry), self.replies.mark(), effect, out);
+        }
+        self.repeat_settings(&stand_in);
+        let Some(on_disk) = &mut self.on_disk else { return };
+        on_disk.grown += bytes;
+        on_disk.has_unsynced_commits = ending < Ending::Sync && (on_disk.has_unsynced_commits || bytes > 0);
+        if let Some(exported) = results.exported
+            && let Some(point) = self.raft.snapshot_point(self.machine.applied.index)
+        {
+            on_disk.export = Exporting::Ready(Box::new((point, exported)));
+        }
+        if ending >= Ending::Checkpoint {
+            self.report_checkpoint();
+        }
+    }
+
+    /// Tells the Raft core that the database has synced everything that it has applied.
+    fn report_checkpoint(&mut self) {
+        self.on_disk.iter_mut().for_each(|it| it.grown = 0);
+        if let Some(point) = self.raft.snapshot_point(self.machine.applied.index) {
+            self.notify_core(raft::Event::Checkpointed { point: Box::new(point) });
+        }
+    }
+
+    /// Moves the replica to the position and the sessions of `snapshot`, which `restored` holds. The database
+    /// counts as lent until it has imported the snapshot, so no entry is applied and no query runs meanwhile.
+    pub(in crate::replica) fn await_import(&mut self, snapshot: SnapshotMeta, restored: Restored<S>) {
+        let at_home = (!self.is_state_lent()).then(|| self.lend_without_task());
+        let digest = restored.exported_digest.wrapping_add(restored.catalog.digest());
+        let has_subscribers = self.machine.has_subscribers;
+        self.machine = Machine::restored(restored);
+        self.machine.listen(has_subscribers);
+        self.heavy.loan.iter_mut().for_each(|loan| loan.digest = digest);
+        let Some(on_disk) = &mut self.on_disk else { return };
+        on_disk.import = Some(snapshot);
+        if let Some(machine) = at_home {
+            on_disk.place = Place::Outdated(machine.state);
+        }
+    }
+}

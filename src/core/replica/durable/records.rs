@@ -1,0 +1,109 @@
+//! The records that a database stores for its replica.
+//!
+//! Their bytes are those of a snapshot's head (`snapshot.rs`), cut into parts that change separately. Reading
+//! them puts the head together again, so both use one parser.
+//!
+//! ```text
+//! key 0       format u32 = 1 | cluster u128 | node u64 | disk u128 | the header of a snapshot in format 4
+//! key 1       the catalog, once it has been changed
+//! other keys  the session with that id, which is a log index above 1
+//! ```
+//!
+//! Each value ends with an XXH3 checksum of 8 bytes, which is seeded with the key. Numbers are little-endian.
+
+use alloc::vec::Vec;
+
+use bytes::{Buf, BufMut};
+
+use crate::checksum;
+use crate::raft::{DiskId, NodeId};
+use crate::replica::apply::Machine;
+use crate::replica::snapshot::{Clocks, WITH_CATALOG, write_catalog, write_header, write_session};
+use crate::replica::{Catalog, ReplicaRestorer, RestoreError, Restored, Restorer, StateMachine};
+
+const FORMAT: u32 = 1;
+const POSITION: u64 = 0;
+const CATALOG: u64 = 1;
+
+/// A new value for the record with a key, or `None` to delete the record.
+pub(super) type Change = (u64, Option<Vec<u8>>);
+
+/// The data directory to which a database belongs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Home {
+    pub(crate) cluster: u128,
+    pub(crate) node: NodeId,
+    pub(crate) disk: DiskId,
+}
+
+fn record(key: u64, write: impl FnOnce(&mut Vec<u8>)) -> Change {
+    let mut value = Vec::new();
+    write(&mut value);
+    value.put_u64_le(checksum::of(&value, key));
+    (key, Some(value))
+}
+
+/// Returns the position of `machine`, and the records that have changed since the last call.
+pub(super) fn changed<S>(machine: &mut Machine<S>, home: Home, has_new_catalog: bool) -> Vec<Change> {
+    let Machine { applied, stamp, unix, version, .. } = *machine;
+    let mut records = Vec::from([record(POSITION, |out| {
+        out.put_u32_le(FORMAT);
+        out.put_u128_le(home.cluster);
+        out.put_u64_le(home.node.0);
+        out.put_u128_le(home.disk.0);
+        write_header(WITH_CATALOG, applied, Clocks { stamp, unix }, version, machine.sessions.len(), out);
+    })]);
+    if has_new_catalog && !planted!("catalog-is-not-stored") {
+        records.push(record(CATALOG, |out| write_catalog(&machine.catalog, out)));
+    }
+    for (id, session) in machine.sessions.take_changes() {
+        planted!("replies-are-not-stored" => if session.is_some_and(|it| !it.replies.is_empty()) { continue });
+        records.push(session.map_or((id, None), |it| record(id, |out| write_session(id, it, out))));
+    }
+    records
+}
+
+/// Returns all records of `machine`, and deletes those among the keys `stored` that it does not have.
+pub(super) fn all<S>(machine: &mut Machine<S>, home: Home, stored: impl Iterator<Item = u64>) -> Vec<Change> {
+    let sessions = machine.sessions.view();
+    let is_stale = |key: &u64| *key > CATALOG && sessions.binary_search_by_key(key, |it| it.0).is_err();
+    let mut records = changed(machine, home, true);
+    records.extend(stored.filter(is_stale).map(|key| (key, None)));
+    records.extend(sessions.iter().map(|(id, it)| record(*id, |out| write_session(*id, it, out))));
+    records
+}
+
+/// Parses all `records` of a database. The result has an empty placeholder as its state.
+pub(super) fn read<S: StateMachine>(
+    mut records: Vec<(u64, Vec<u8>)>,
+) -> Result<(Home, Restored<S>), RestoreError> {
+    records.sort_unstable_by_key(|(key, _)| *key);
+    let mut values = Vec::with_capacity(records.len());
+    for (key, value) in &records {
+        let intact =
+            value.split_last_chunk().filter(|(it, sum)| checksum::of(it, *key).to_le_bytes() == **sum);
+        values.push((*key, intact.ok_or(RestoreError::Malformed("a record has a wrong checksum"))?.0));
+    }
+    let mut values = values.into_iter().peekable();
+    let position = values.next_if(|(key, _)| *key == POSITION);
+    let (_, mut header) = position.ok_or(RestoreError::Malformed("the record of the position is missing"))?;
+    let short = |_| RestoreError::Length;
+    match header.try_get_u32_le().map_err(short)? {
+        FORMAT => {}
+        other => return Err(RestoreError::Version(other)),
+    }
+    let home = Home {
+        cluster: header.try_get_u128_le().map_err(short)?,
+        node: NodeId(header.try_get_u64_le().map_err(short)?),
+        disk: DiskId(header.try_get_u128_le().map_err(short)?),
+    };
+    let (mut restorer, mut catalog) = (ReplicaRestorer::<S>::new(), Vec::new());
+    write_catalog(&Catalog::default(), &mut catalog);
+    restorer.push(header)?;
+    restorer.push(values.next_if(|(key, _)| *key == CATALOG).map_or(&catalog, |(_, value)| value))?;
+    if restorer.missing_sessions() != values.len() as u64 {
+        return Err(RestoreError::Malformed("the number of sessions is wrong"));
+    }
+    values.try_for_each(|(_, session)| restorer.push(session))?;
+    Ok((home, restorer.finish_with(|_| Ok(S::empty(0)))?))
+}

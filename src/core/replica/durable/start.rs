@@ -1,0 +1,190 @@
+//! Decides at a start whether a database fits the log, and where the node goes on.
+//!
+//! | the database is | the node |
+//! | --- | --- |
+//! | at a position that the log holds | goes on from there |
+//! | new, and the log is complete | applies the log from its first entry |
+//! | before the log, which starts from a snapshot file | imports that file |
+//! | before the log, which starts from a checkpoint | halts |
+//! | after the end of the log, or at another entry | halts |
+//! | from another data directory | halts |
+//!
+//! A node that halts has changed neither the database nor the log.
+
+use alloc::boxed::Box;
+use alloc::format;
+use alloc::string::String;
+
+use super::records::{self, Home};
+use super::{Casts, Durable, OnDisk, StateError};
+use crate::raft::{ConfigError, LogId, NodeId, Recovered};
+use crate::replica::apply::Machine;
+use crate::replica::{Config, Replica, RestoreError, Restored, StateMachine};
+use crate::time::Now;
+
+/// The database that the user has handed to a node, until the replica starts.
+pub(crate) struct Handed<S: StateMachine> {
+    state: S,
+    casts: Casts<S>,
+    content: Content<S>,
+}
+
+/// What the records of a database say.
+enum Content<S: StateMachine> {
+    New,
+    Used(Home, Box<Restored<S>>),
+    Unreadable(RestoreError),
+}
+
+/// The way in which a node brings its database up to date.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Start {
+    /// The node applies the log after the database's position.
+    Resume,
+    /// The node imports the snapshot from which its log starts.
+    Import,
+}
+
+impl<S: StateMachine + Durable> Handed<S> {
+    pub(crate) fn new(state: S) -> Self {
+        Self { state, casts: Casts::new(), content: Content::New }
+    }
+}
+
+impl<S: StateMachine> Handed<S> {
+    /// Reads the records. This blocks for as long as the database does.
+    pub(crate) fn read_records(&mut self) -> Result<(), StateError> {
+        let records = (self.casts.shared)(&self.state).records()?;
+        if !records.is_empty() {
+            self.content = match records::read(records) {
+                Ok((home, restored)) => Content::Used(home, Box::new(restored)),
+                Err(error) => Content::Unreadable(error),
+            };
+        }
+        Ok(())
+    }
+
+    /// Returns whether the records were written by a build that is newer than this one.
+    pub(crate) fn is_too_new(&self) -> bool {
+        matches!(self.content, Content::Unreadable(RestoreError::Version(_)))
+    }
+
+    /// Checks that the database may go with a data directory that belongs to no cluster yet.
+    pub(crate) fn fits_empty_directory(&self) -> Result<(), String> {
+        planted!("used-database-founds-a-cluster" => return Ok(()));
+        let whose = match &self.content {
+            Content::New => return Ok(()),
+            Content::Used(Home { node, .. }, _) => format!("node {node}"),
+            Content::Unreadable(_) => "another node".into(),
+        };
+        Err(format!(
+            "the data directory is empty, but the database holds the state of {whose}; the database was not \
+             changed; start with the directory that belongs to it, or move the database away to start as a new node"
+        ))
+    }
+
+    /// Compares the database with the log of the directory `home`. The error is a message for the operator.
+    pub(crate) fn plan(&self, home: Home, log: &Recovered) -> Result<Start, String> {
+        let start = log.snapshot.as_ref().map_or(LogId::ZERO, |it| it.id.last);
+        let has_file = log.snapshot.as_ref().is_some_and(|it| !it.is_checkpoint())
+            && !planted!("interrupted-import-is-not-repeated");
+        let position = match &self.content {
+            Content::New => LogId::ZERO,
+            // An interrupted import may leave any records.
+            Content::Unreadable(_) if has_file => return Ok(Start::Import),
+            Content::Unreadable(error) => {
+                let what = if let RestoreError::Malformed(what) = error { what } else { "one is cut short" };
+                return Err(lost(
+                    home.node,
+                    &format!("the node's records in the database are damaged: {what}"),
+                ));
+            }
+            Content::Used(found, it) if *found == home || planted!("database-of-another-node-is-used") => {
+                it.applied
+            }
+            // These are the records of the exporter: a leader, or the node from which a backup was taken.
+            Content::Used(found, it)
+                if has_file
+                    && (it.applied == start || (found.cluster == home.cluster && it.applied < start))
+                    && !planted!("exported-records-halt-the-node") =>
+            {
+                return Ok(Start::Import);
+            }
+            Content::Used(found, _) => return Err(foreign(*found, home)),
+        };
+        let (at, first) = (position.index, start.index + 1);
+        let last = log.entries.last_id().unwrap_or(start).index;
+        let finding = match at {
+            _ if log.holds(position) => return Ok(Start::Resume),
+            _ if at < start.index && has_file => return Ok(Start::Import),
+            0 => format!("the database is new, but the log has been cut and begins at index {first}"),
+            _ if at < start.index => {
+                format!("the database is at index {at}, but the log has been cut and begins at index {first}")
+            }
+            _ if at > last => format!("the database is at index {at}, but the log ends at index {last}"),
+            _ => format!("the database has applied another entry at index {at} than the log holds"),
+        };
+        planted!("database-beside-the-log-is-imported" => return Ok(Start::Import));
+        Err(lost(home.node, &finding))
+    }
+}
+
+/// Returns the message for a database that this node cannot bring up to date, because of `finding`.
+fn lost(node: NodeId, finding: &str) -> String {
+    format!(
+        "{finding}; nothing was changed; if a path is wrong, start with the database and the data directory that \
+         were last used together; otherwise move both away, remove node {node} from the cluster and add it again, \
+         or restore a backup if no majority is left"
+    )
+}
+
+/// Returns the message for a database that belongs to the directory `found` instead of `home`.
+fn foreign(found: Home, home: Home) -> String {
+    let whose = match found {
+        _ if found.cluster != home.cluster => format!("node {} of another cluster", found.node),
+        _ if found.node != home.node => format!("node {}", found.node),
+        _ => "an earlier data directory of this node".into(),
+    };
+    let node = home.node;
+    format!(
+        "the database belongs to {whose}; nothing was changed; start node {node} with its own database, or with \
+         a new database if it has none"
+    )
+}
+
+impl<S: StateMachine> Replica<S> {
+    /// Creates a replica whose state is `database`, for which [`Handed::plan`] has succeeded. `snapshot` is the
+    /// verified snapshot of the log if the plan is to import it.
+    pub(crate) fn with_database(
+        config: Config,
+        mut recovered: Recovered,
+        snapshot: Option<Restored<S>>,
+        (database, home): (Handed<S>, Home),
+        now: Now,
+    ) -> Result<Self, ConfigError> {
+        let Handed { state, casts, content } = database;
+        let mut on_disk = OnDisk::new(casts, home);
+        let import = recovered.snapshot.clone().zip(snapshot);
+        // If the last process ended just after an import, the log still refers to the snapshot's file.
+        let has_file = recovered.snapshot.as_ref().is_some_and(|it| !it.is_checkpoint());
+        let (mut machine, base) = match content {
+            Content::Used(_, restored) if import.is_none() => {
+                let all_bytes = recovered.entries.packed_len();
+                let base = recovered.skip_through(restored.applied)?;
+                on_disk.grown = (all_bytes - recovered.entries.packed_len()) as u64;
+                (Machine::restored(Restored { state, ..*restored }), Some(base))
+            }
+            _ => (Machine::empty().with_state(state), None),
+        };
+        machine.sessions.track_changes();
+        let mut replica = Self::with_machine(config, recovered, machine, base, now)?;
+        replica.on_disk = Some(Box::new(on_disk));
+        replica.snapshot_asked = has_file && import.is_none();
+        if let Some((snapshot, restored)) = import {
+            replica.await_import(snapshot, restored);
+            replica.settle_offset();
+            replica.follow_catalog();
+        }
+        Ok(replica)
+    }
+}

@@ -1,0 +1,92 @@
+//! What a replica reports about itself and its state. None of these methods changes anything.
+
+use super::apply::Machine;
+use super::{Catalog, Config, Context, Replica, ReplicaView, StateMachine, StateSize, Usage};
+use crate::raft::{self, LogId, Raft, Version};
+
+impl<S: StateMachine> Replica<S> {
+    /// Returns the replica's settings.
+    #[doc(hidden)]
+    pub fn config(&self) -> &Config {
+        &self.config
+    }
+
+    /// Returns the Raft core, for reading its status and membership configuration.
+    pub fn raft(&self) -> &Raft {
+        &self.raft
+    }
+
+    /// Returns the status of the Raft core. The field `applied` is the index that the state machine has really
+    /// applied, which may be lower than the index that the core has handed out.
+    pub fn status(&self) -> raft::Status {
+        raft::Status { applied: self.machine.applied.index, ..self.raft.status() }
+    }
+
+    /// Returns the state machine, for reading its digest or querying this node's local state.
+    ///
+    /// The state is an empty placeholder until the cluster's first entry or a snapshot is applied, and while
+    /// the real state [is lent](Self::is_state_lent) to a background task or to a job.
+    pub fn state(&self) -> &S {
+        &self.machine.state
+    }
+
+    /// Returns the catalog (cluster metadata such as users and `maxmemory`) as of the last applied entry.
+    pub fn catalog(&self) -> &Catalog {
+        &self.machine.catalog
+    }
+
+    /// Returns a hash of the state machine and the catalog, by which nodes check that their states are equal.
+    /// While the catalog has never been changed, this is the state machine's own digest.
+    pub fn digest(&self) -> u128 {
+        self.heavy.loan.as_ref().map_or_else(|| self.machine.digest(), |loan| loan.digest)
+    }
+
+    /// Returns the number of keys in the state. While a background task holds the state, returns the size from
+    /// before the task began.
+    pub(crate) fn size(&self) -> StateSize {
+        self.heavy.loan.as_ref().map_or_else(|| self.machine.state.size(), |loan| loan.size)
+    }
+
+    /// Returns the state machine's memory usage and counters. The counters keep counting when a snapshot
+    /// replaces the state.
+    pub fn usage(&self) -> Usage {
+        self.heavy
+            .loan
+            .as_ref()
+            .map_or_else(|| self.machine.state.usage().after(&self.retired), |loan| loan.usage)
+    }
+
+    /// Returns the term and index of the last applied entry.
+    pub fn applied(&self) -> LogId {
+        self.machine.applied
+    }
+
+    /// Returns an immutable view of the applied state, together with its log position. Returns `None` before
+    /// the first entry is applied, and while the state is lent to a background task.
+    pub(crate) fn view(&self) -> Option<(raft::SnapshotPoint, ReplicaView<S>)> {
+        let Machine { applied: last, stamp, .. } = self.machine;
+        let configuration = self.raft.configurations(last.index).next()?.clone();
+        (last.index > 0 && !self.is_state_lent())
+            .then(|| (raft::SnapshotPoint { last, stamp, configuration }, self.machine.view()))
+    }
+
+    /// Returns the index and time of the last applied entry, for querying [`state`](Self::state) directly.
+    pub fn context(&self) -> Context {
+        self.machine.context()
+    }
+
+    /// Returns the cluster version as of the last applied entry.
+    pub fn version(&self) -> Version {
+        self.machine.version
+    }
+
+    /// Returns the total length, in bytes, of the replies that sessions store for retries.
+    pub fn session_bytes(&self) -> u64 {
+        self.machine.sessions.bytes()
+    }
+
+    /// Returns the number of open sessions and the number of requests in progress, in that order.
+    pub fn load(&self) -> (usize, usize) {
+        (self.machine.sessions.len(), self.pending.len() + self.scripts.queue.len() + self.held_reads())
+    }
+}

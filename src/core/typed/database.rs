@@ -1,0 +1,210 @@
+//! Typed commands for a state that keeps itself on disk: the trait `Database`, and its adapter `OnDisk`.
+
+use alloc::vec::Vec;
+use core::cell::Cell;
+use core::fmt;
+use core::ops::Deref;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::{Decoded, TypedMachine, decode, encode};
+use crate::replica::{Context, Durable, Export, Import, NoRestorer, StateError, StateMachine};
+use crate::time::Millis;
+
+/// A state on disk that a cluster replicates, with the types of its commands, queries and replies. This is the
+/// counterpart of [`Model`](super::Model), and has the same rules for determinism and for changing the types.
+///
+/// [`Durable`] has the storage side, and says in which order the methods are called. `apply`, `expire` and `query`
+/// run on a thread of their own, so they may block. The other methods must return at once.
+///
+/// An `Err` means that this node's database has failed, and halts the node. An error that every node would
+/// meet, such as a violated constraint, belongs into the reply.
+pub trait Database: Durable + Send + 'static {
+    /// The type of the requests that change the state. Commands are written to the log.
+    type Command: Serialize + DeserializeOwned + Send;
+    /// The type of the requests that only read the state. Queries are not written to the log.
+    type Query: Serialize + DeserializeOwned;
+    /// The result of a command or a query.
+    type Reply: Serialize + DeserializeOwned;
+
+    /// The highest [feature level](Self::level) of any command that this build supports.
+    const LEVEL: u64 = 0;
+
+    /// Applies a committed command within the open transaction. Every node calls this, with the same commands in
+    /// the same order.
+    fn apply(&mut self, context: Context, command: Self::Command) -> Result<Self::Reply, StateError>;
+
+    /// Answers a read-only query from the committed data. Each query runs on only one node.
+    fn query(&self, context: Context, query: Self::Query) -> Result<Self::Reply, StateError>;
+
+    /// Returns the feature level that `command` requires. See [`Model::level`](super::Model::level).
+    fn level(command: &Self::Command) -> u64 {
+        let _ = command;
+        0
+    }
+
+    /// Returns the next time at which the state must change without a command, in Unix milliseconds. Keep this
+    /// time in memory. See [`Model::next_deadline`](super::Model::next_deadline).
+    fn next_deadline(&self) -> Option<Millis> {
+        None
+    }
+
+    /// Performs the changes that are due at [`Context::unix_ms`], within the open transaction.
+    fn expire(&mut self, context: Context) -> Result<(), StateError> {
+        let _ = context;
+        Ok(())
+    }
+
+    /// Returns a hash of the state, by which nodes detect that they have diverged. Keep a running hash in memory,
+    /// and store it with each commit. The default returns a constant, so no divergence is detected.
+    fn digest(&self) -> u128 {
+        0
+    }
+}
+
+/// An adapter that implements [`StateMachine`] for a [`Database`]. Create it with `OnDisk::from(database)`, and
+/// pass it to [`Node::open`](crate::node::Node::open). It dereferences to the database.
+///
+/// # Panics
+///
+/// [`StateMachine::empty`] gives a placeholder without a database, which panics if it is dereferenced or gets a
+/// command. That happens only in a node that was created without its state.
+pub struct OnDisk<D: Database> {
+    database: Option<D>,
+    decoded: Decoded<D::Command>,
+    /// The first error of a command or a query that the replica has not taken yet.
+    error: Cell<Option<StateError>>,
+}
+
+const MISSING: &str =
+    "this node has no database: start it with Node::open, spawn_on_disk or Cluster::on_disk";
+
+impl<D: Database> OnDisk<D> {
+    fn new(database: Option<D>) -> Self {
+        Self { database, decoded: Decoded::default(), error: Cell::new(None) }
+    }
+
+    fn database_mut(&mut self) -> &mut D {
+        self.database.as_mut().expect(MISSING)
+    }
+
+    /// Appends the reply in `result` to `out`, or keeps its error. A reply that cannot be encoded stays empty.
+    fn reply(&self, result: Result<D::Reply, StateError>, out: &mut Vec<u8>) {
+        match result {
+            Ok(reply) => _ = encode(&reply, out),
+            Err(error) => self.error.set(Some(error)),
+        }
+    }
+}
+
+impl<D: Database> From<D> for OnDisk<D> {
+    fn from(database: D) -> Self {
+        Self::new(Some(database))
+    }
+}
+
+impl<D: Database> Deref for OnDisk<D> {
+    type Target = D;
+
+    fn deref(&self) -> &D {
+        self.database.as_ref().expect(MISSING)
+    }
+}
+
+impl<D: Database> fmt::Debug for OnDisk<D> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("OnDisk").field("is_placeholder", &self.database.is_none()).finish_non_exhaustive()
+    }
+}
+
+impl<D: Database> TypedMachine for OnDisk<D> {
+    type Command = D::Command;
+    type Query = D::Query;
+    type Reply = D::Reply;
+
+    fn level(command: &D::Command) -> u64 {
+        D::level(command)
+    }
+}
+
+impl<D: Database> StateMachine for OnDisk<D> {
+    type View = Vec<u8>;
+    type Restorer = NoRestorer<Self>;
+
+    const LEVEL: u64 = D::LEVEL;
+
+    fn empty(_seed: u128) -> Self {
+        Self::new(None)
+    }
+
+    fn understands(&self, command: &[u8]) -> bool {
+        self.decoded.keep(command)
+    }
+
+    fn apply(&mut self, context: Context, command: &[u8], out: &mut Vec<u8>) {
+        // After a failed `expire`, the database may have ended its transaction, and would commit this command alone.
+        if let Some(command) = self.decoded.take(command).filter(|_| self.error.get_mut().is_none()) {
+            let result = self.database_mut().apply(context, command);
+            self.reply(result, out);
+        }
+    }
+
+    fn query(&self, context: Context, query: &[u8], out: &mut Vec<u8>) {
+        if let Ok(query) = decode(query) {
+            self.reply(D::query(self, context, query), out);
+        }
+    }
+
+    fn next_deadline(&self) -> Option<Millis> {
+        self.database.as_ref()?.next_deadline()
+    }
+
+    fn expire(&mut self, context: Context, most: usize) {
+        if most > 0 && StateMachine::next_deadline(self).is_some_and(|at| at <= context.unix_ms) {
+            *self.error.get_mut() = self.database_mut().expire(context).err();
+        }
+    }
+
+    fn view(&self) -> Vec<u8> {
+        Vec::new()
+    }
+
+    fn restorer() -> NoRestorer<Self> {
+        NoRestorer::default()
+    }
+
+    fn digest(&self) -> u128 {
+        self.database.as_ref().map_or(0, D::digest)
+    }
+}
+
+impl<D: Database> Durable for OnDisk<D> {
+    fn records(&self) -> Result<Vec<(u64, Vec<u8>)>, StateError> {
+        D::records(self)
+    }
+
+    fn begin(&mut self) -> Result<(), StateError> {
+        self.database_mut().begin()
+    }
+
+    fn commit(&mut self, records: &[(u64, Option<Vec<u8>>)]) -> Result<(), StateError> {
+        self.database_mut().commit(records)
+    }
+
+    fn sync(&mut self) -> Result<(), StateError> {
+        self.database_mut().sync()
+    }
+
+    fn export(&self) -> Result<Export, StateError> {
+        D::export(self)
+    }
+
+    fn import(&mut self, step: Import<'_>) -> Result<(), StateError> {
+        self.database_mut().import(step)
+    }
+
+    fn take_error(&mut self) -> Option<StateError> {
+        self.error.take().or_else(|| self.database_mut().take_error())
+    }
+}

@@ -1,0 +1,278 @@
+//! A simulated database: a list of the ids of all applied commands. The database uses every freedom that the
+//! contract of `Durable` gives it, and fails where a scenario has set a trap.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use crate::replica::{Context, Durable, Export, Import, NoRestorer, StateError, StateMachine};
+use crate::rng::Rng;
+use crate::typed::{decode, encode};
+
+/// The text of each injected error.
+pub(super) const INJECTED: &str = "the injected error";
+
+/// The number of ids in one chunk of an export.
+const CHUNK: usize = 100;
+
+type Records = BTreeMap<u64, Vec<u8>>;
+
+/// The content of a database after one commit.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Content {
+    pub(super) ids: Vec<u64>,
+    pub(super) records: Records,
+}
+
+/// The methods of a database.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Call {
+    Records,
+    Query,
+    Begin,
+    Apply,
+    Commit,
+    Sync,
+    /// The start of an export, or the read of one of its chunks.
+    Export,
+    ImportBegin,
+    ImportChunk,
+    ImportEnd,
+}
+
+/// The ways in which a database can import.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Style {
+    /// One transaction replaces everything, and brings the exporter's records along.
+    #[default]
+    Atomic,
+    /// The first step deletes the data, and each chunk is committed by itself. The old records stay.
+    Gradual,
+    /// The data is replaced outside the transactions, so a power cut can undo that and keep later commits.
+    Renamed,
+}
+
+/// Makes one call fail: the one that comes `later` calls after the next call of the kind `from`.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Trap {
+    pub(super) from: Option<Call>,
+    pub(super) later: u64,
+}
+
+/// The files of a database, which outlive its processes.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Storage {
+    synced: Content,
+    unsynced: Vec<Content>,
+    /// The data that an unsynced import has replaced in the style `Renamed`.
+    replaced: Option<Vec<u64>>,
+    pub(super) style: Style,
+    pub(super) trap: Option<Trap>,
+    /// The calls that have failed.
+    pub(super) failed: Vec<Call>,
+    /// The number of calls of each kind, indexed by `Call`.
+    calls: [u64; 10],
+}
+
+impl Storage {
+    pub(super) fn content(&self) -> &Content {
+        self.unsynced.last().unwrap_or(&self.synced)
+    }
+
+    pub(super) fn count(&self, call: Call) -> u64 {
+        self.calls[call as usize]
+    }
+
+    /// Keeps none, all, or a random number of the unsynced commits.
+    pub(super) fn cut_power(&mut self, rng: &mut Rng) {
+        let all = self.unsynced.len();
+        self.unsynced.truncate([0, all, rng.below(all as u64 + 1) as usize][rng.below(3) as usize]);
+        let undone = self.replaced.take().filter(|_| rng.chance(1, 2));
+        self.sync();
+        undone.into_iter().for_each(|ids| self.synced.ids = ids);
+    }
+
+    fn sync(&mut self) {
+        self.synced = self.content().clone();
+        (self.unsynced, self.replaced) = (Vec::new(), None);
+    }
+
+    fn change(&mut self, change: impl FnOnce(&mut Content)) {
+        let mut content = self.content().clone();
+        change(&mut content);
+        self.unsynced.push(content);
+    }
+
+    fn enter(&mut self, call: Call) -> Result<(), StateError> {
+        self.calls[call as usize] += 1;
+        let Some(trap) = self.trap.as_mut().filter(|it| it.from.is_none_or(|from| from == call)) else {
+            return Ok(());
+        };
+        if let Some(later) = trap.later.checked_sub(1) {
+            *trap = Trap { from: None, later };
+            return Ok(());
+        }
+        self.trap = None;
+        self.failed.push(call);
+        Err(INJECTED.into())
+    }
+}
+
+/// A `Storage` that a scenario shares with a node.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Files(Arc<Mutex<Storage>>);
+
+impl Files {
+    pub(super) fn lock(&self) -> MutexGuard<'_, Storage> {
+        self.0.lock().expect("no call has panicked")
+    }
+}
+
+/// An open database. A command starts with its id, and its reply is the number of ids so far, as is the answer to
+/// any query.
+#[derive(Default)]
+pub(super) struct Journal {
+    files: Files,
+    /// The ids that the open transaction has added.
+    added: Vec<u64>,
+    digest: u128,
+    incoming: Content,
+    error: Cell<Option<StateError>>,
+}
+
+fn hashed(digest: u128, id: &u64) -> u128 {
+    (digest ^ u128::from(*id)).wrapping_mul(0x0100_0000_0000_0000_0000_013b)
+}
+
+impl Journal {
+    pub(super) fn open(files: Files) -> Self {
+        let digest = files.lock().content().ids.iter().fold(0, hashed);
+        Self { files, digest, ..Self::default() }
+    }
+
+    fn reply(&self, out: &mut Vec<u8>) {
+        out.extend(((self.files.lock().content().ids.len() + self.added.len()) as u64).to_le_bytes());
+    }
+
+    /// Returns whether `call` succeeds, and keeps its error otherwise.
+    fn passes(&self, call: Call) -> bool {
+        self.files.lock().enter(call).map_err(|error| self.error.set(Some(error))).is_ok()
+    }
+}
+
+impl StateMachine for Journal {
+    type View = Vec<u8>;
+    type Restorer = NoRestorer<Self>;
+
+    fn empty(_: u128) -> Self {
+        Self::default()
+    }
+
+    fn apply(&mut self, _: Context, command: &[u8], out: &mut Vec<u8>) {
+        if self.passes(Call::Apply) {
+            let id = u64::from_le_bytes(*command.first_chunk().expect("a command starts with its id"));
+            self.added.push(id);
+            self.digest = hashed(self.digest, &id);
+            self.reply(out);
+        }
+    }
+
+    fn query(&self, _: Context, _: &[u8], out: &mut Vec<u8>) {
+        if self.passes(Call::Query) {
+            self.reply(out);
+        }
+    }
+
+    fn view(&self) -> Vec<u8> {
+        Vec::new()
+    }
+
+    fn restorer() -> NoRestorer<Self> {
+        NoRestorer::default()
+    }
+
+    fn digest(&self) -> u128 {
+        self.digest
+    }
+}
+
+impl Durable for Journal {
+    fn records(&self) -> Result<Vec<(u64, Vec<u8>)>, StateError> {
+        let mut storage = self.files.lock();
+        storage.enter(Call::Records)?;
+        Ok(storage.content().records.clone().into_iter().rev().collect())
+    }
+
+    fn begin(&mut self) -> Result<(), StateError> {
+        self.files.lock().enter(Call::Begin)
+    }
+
+    fn commit(&mut self, records: &[(u64, Option<Vec<u8>>)]) -> Result<(), StateError> {
+        let (mut storage, added) = (self.files.lock(), std::mem::take(&mut self.added));
+        let entered = storage.enter(Call::Commit);
+        // Every second commit that reports an error has taken effect nevertheless.
+        if entered.is_ok() || storage.count(Call::Commit).is_multiple_of(2) {
+            storage.change(|content| {
+                content.ids.extend(added);
+                for (key, value) in records {
+                    content.records.remove(key);
+                    content.records.extend(value.clone().map(|value| (*key, value)));
+                }
+            });
+        }
+        entered
+    }
+
+    fn sync(&mut self) -> Result<(), StateError> {
+        let mut storage = self.files.lock();
+        storage.enter(Call::Sync).map(|()| storage.sync())
+    }
+
+    fn export(&self) -> Result<Export, StateError> {
+        let files = self.files.clone();
+        files.lock().enter(Call::Export)?;
+        let Content { ids, records } = files.lock().content().clone();
+        let mut chunks = vec![(Vec::new(), records)];
+        chunks.extend(ids.chunks(CHUNK).map(|ids| (ids.to_vec(), Records::new())));
+        Ok(Box::new(chunks.into_iter().map(move |chunk| {
+            let mut bytes = Vec::new();
+            files.lock().enter(Call::Export)?;
+            encode(&chunk, &mut bytes)?;
+            Ok(bytes)
+        })))
+    }
+
+    fn import(&mut self, step: Import<'_>) -> Result<(), StateError> {
+        let mut storage = self.files.lock();
+        match step {
+            Import::Begin => {
+                storage.enter(Call::ImportBegin)?;
+                self.incoming = Content::default();
+            }
+            Import::Chunk(bytes) => {
+                storage.enter(Call::ImportChunk)?;
+                let (ids, records): (Vec<u64>, Records) = decode(bytes)?;
+                self.incoming.ids.extend(ids);
+                self.incoming.records.extend(records);
+            }
+            Import::End => storage.enter(Call::ImportEnd)?,
+        }
+        let Content { ids, records } = self.incoming.clone();
+        self.digest = ids.iter().fold(0, hashed);
+        match (storage.style, step) {
+            (Style::Gradual, _) => storage.change(|content| content.ids = ids),
+            (Style::Atomic, Import::End) => storage.change(|content| *content = Content { ids, records }),
+            (Style::Renamed, Import::End) => {
+                let old = storage.synced.ids.clone();
+                storage.replaced.get_or_insert(old);
+                storage.change(|content| content.ids = ids);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn take_error(&mut self) -> Option<StateError> {
+        self.error.take()
+    }
+}
