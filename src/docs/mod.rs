@@ -1,9 +1,9 @@
 //! The manual, with one module for each page.
 //!
 //! * **Start here:** [Tutorial](tutorial), [Guarantees](guarantees), [Glossary](glossary).
-//! * **The library:** [Which layer to take](layers), [A node on tokio](tokio), [Test a
-//!   transition](transitions), [Fuzz your messages](fuzzing), [Your own runtime](runtime), [The I/O
-//!   contract](io_contract), [Your own service](service).
+//! * **The library:** [Which layer to take](layers), [A node on tokio](tokio), [A state on
+//!   disk](database), [Test a transition](transitions), [Fuzz your messages](fuzzing), [Your own
+//!   runtime](runtime), [The I/O contract](io_contract), [Your own service](service).
 //! * **Using the store:** [Connecting an application](applications), [Redis
 //!   compatibility](redis_compatibility), [Collections](collections), [Job queues](queues), [Exactly
 //!   once](exactly_once), [Scripts](scripts), [Messages](messages), [`maxmemory` and
@@ -41,7 +41,7 @@ macro_rules! pages {
 }
 
 pages!(".": tutorial, guarantees, glossary, contributing);
-pages!("library": layers, tokio, transitions, fuzzing, runtime, io_contract);
+pages!("library": layers, tokio, database, transitions, fuzzing, runtime, io_contract);
 pages!("using": applications, redis_compatibility, collections, queues, exactly_once, scripts, messages, eviction, time);
 pages!("running": setup, troubleshooting, operations, settings, security, users, limits, backup, moving);
 pages!("running": shards, kubernetes, upgrading, disk_faults, repair);

@@ -12,6 +12,7 @@
 //! | --- | --- | --- |
 //! | `memory` | `memory::Disk`, `memory::Network` | entries in a queue, direct calls |
 //! | `files` | `Files`, `Tcp` on loopback | a file with group commit and fdatasync, TCP on loopback |
+//! | `sqlite` | as `files`, with the SQLite state of `examples/databases` | as `files`, with the same state |
 //!
 //! # What differs
 //!
@@ -26,6 +27,8 @@
 //!   grows. Quorate writes with `O_DIRECT` where it can, and openraft's log goes through the page cache.
 //! * Quorate takes a snapshot after 64 MiB of log, and openraft after 64 MiB of keys and values, which is a
 //!   little later. A short measurement may end before the first snapshot.
+//! * With SQLite, both insert a batch of rows and their position in one unsynced transaction, on a blocking thread.
+//!   Quorate also stores its sessions there, and syncs the database after each 8 MiB of log. openraft never does.
 //! * Quorate has its default settings. `with_openraft::config` gives the reasons for openraft's.
 //! * Quorate pipelines its appends. openraft can too, with `--appends pipelined`. The default is one request at
 //!   a time, because the larger batches make openraft faster on two cores. Try both on another machine.
@@ -39,6 +42,7 @@
 //! | --- | --- |
 //! | `options`, `report` | the command line; the table |
 //! | `store` | the replicated state |
+//! | `sqlite` | the statements of the mode `sqlite`, and one plain database that syncs each insert |
 //! | `measure` | the callers, the clocks, and the check of one measurement |
 //! | `with_quorate`, `with_openraft` | a cluster of each library |
 #![forbid(unsafe_code)]
@@ -46,6 +50,7 @@
 mod measure;
 mod options;
 mod report;
+mod sqlite;
 mod store;
 mod with_openraft;
 mod with_quorate;
@@ -85,18 +90,18 @@ fn run(options: &Options) -> Result<()> {
 }
 
 fn measure_row(options: &Options, mode: Mode, callers: usize) -> Result<Row> {
-    let mut row = Row { mode, callers, quorate: Vec::new(), openraft: Vec::new() };
+    let mut row = Row { mode, callers, quorate: Vec::new(), openraft: Vec::new(), plain: Vec::new() };
     let mut order = options.libraries.clone();
     for _ in 0..options.rounds {
         for &library in &order {
-            let (samples, sample) = match library {
-                Library::Quorate => {
-                    (&mut row.quorate, measure::<with_quorate::Nodes>(options, mode, callers))
-                }
-                Library::Openraft => {
-                    (&mut row.openraft, measure::<with_openraft::Nodes>(options, mode, callers))
-                }
+            let (samples, measure): (_, fn(&Options, Mode, usize) -> _) = match (library, mode) {
+                (Library::Quorate, Mode::Sqlite) => (&mut row.quorate, measure::<with_quorate::Databases>),
+                (Library::Quorate, _) => (&mut row.quorate, measure::<with_quorate::Nodes>),
+                (Library::Openraft, _) => (&mut row.openraft, measure::<with_openraft::Nodes>),
+                (Library::Plain, Mode::Sqlite) => (&mut row.plain, measure::<sqlite::Plain>),
+                (Library::Plain, _) => continue,
             };
+            let sample = measure(options, mode, callers);
             samples.push(sample.map_err(|error| format!("{library:?}, {mode}, {callers} callers: {error}"))?);
         }
         // The library that runs second inherits a warm heap and a busy disk, so the order alternates.

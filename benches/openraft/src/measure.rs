@@ -59,9 +59,11 @@ pub struct Sample {
 pub fn measure<C: Cluster>(options: &Options, mode: Mode, callers: usize) -> Result<Sample> {
     let directory = tempfile::Builder::new().prefix("quorate-openraft-").tempdir_in(&options.directory)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(WORKERS).enable_all().build()?;
+    // A `Put` returns the length of its value, and an insert returns no row.
+    let reply = if matches!(mode, Mode::Sqlite) { 0 } else { VALUE_BYTES as u64 };
     let whole = async {
         let cluster = Arc::new(C::start(options, mode, directory.path()).await?);
-        let sample = load(&cluster, callers, options.duration).await;
+        let sample = load(&cluster, callers, options.duration, reply).await;
         let stopped = cluster.stop().await;
         sample.and_then(|sample| stopped.map(|()| sample))
     };
@@ -73,7 +75,12 @@ pub fn measure<C: Cluster>(options: &Options, mode: Mode, callers: usize) -> Res
     Ok(sample)
 }
 
-async fn load<C: Cluster>(cluster: &Arc<C>, callers: usize, duration: Duration) -> Result<Sample> {
+async fn load<C: Cluster>(
+    cluster: &Arc<C>,
+    callers: usize,
+    duration: Duration,
+    reply: u64,
+) -> Result<Sample> {
     let keys: Arc<[String]> = (0..KEYS).map(|number| format!("{number:0KEY_BYTES$}")).collect();
     let phase = Arc::new(AtomicU8::new(WARMING_UP));
     let mut tasks = JoinSet::new();
@@ -83,6 +90,7 @@ async fn load<C: Cluster>(cluster: &Arc<C>, callers: usize, duration: Duration) 
             Arc::clone(&keys),
             caller * KEYS / callers,
             Arc::clone(&phase),
+            reply,
         ));
     }
 
@@ -125,14 +133,15 @@ async fn call<C: Cluster>(
     keys: Arc<[String]>,
     first_key: usize,
     phase: Arc<AtomicU8>,
+    reply: u64,
 ) -> Result<Counts> {
     let value = "v".repeat(VALUE_BYTES);
     let mut counts = Counts::default();
     loop {
         let key = keys[(first_key + counts.acknowledged as usize) % KEYS].clone();
         let length = cluster.write(Command::Put { key, value: value.clone() }).await?;
-        if length != VALUE_BYTES as u64 {
-            return Err(format!("a write was answered with {length} instead of {VALUE_BYTES}").into());
+        if length != reply {
+            return Err(format!("a write was answered with {length} instead of {reply}").into());
         }
         counts.acknowledged += 1;
         match phase.load(Relaxed) {

@@ -12,9 +12,9 @@ Compares quorate-tokio with openraft, and prints a Markdown table.
 
   --rounds N          measurements of each library for each row (default: 3)
   --seconds S         the length of a measurement, after a warm-up of 0.3 s (default: 2)
-  --mode MODE         only `memory` or only `files` (default: both)
+  --mode MODE         `memory`, `files` or `sqlite` (default: the first two)
   --callers N,N,...   the numbers of concurrent callers (default: 1,64,256)
-  --only LIBRARY      only `quorate` or only `openraft`, for profiling (default: both)
+  --only LIBRARY      only `quorate` or only `openraft`, for profiling (default: all)
   --dir PATH          an existing directory for the data, on a real disk (default: the temporary directory)
   --appends HOW       openraft sends its appends `pipelined` or `sequential` (default: sequential)";
 
@@ -25,6 +25,8 @@ pub enum Mode {
     Memory,
     /// Logs are written to files and fsynced, and nodes talk over TCP on loopback.
     Files,
+    /// Like `Files`, but each node inserts the writes into its own SQLite database.
+    Sqlite,
 }
 
 impl fmt::Display for Mode {
@@ -32,15 +34,18 @@ impl fmt::Display for Mode {
         f.write_str(match self {
             Self::Memory => "memory",
             Self::Files => "files",
+            Self::Sqlite => "sqlite",
         })
     }
 }
 
-/// A Raft library that the benchmark can measure.
+/// A Raft library that the benchmark can measure, or none.
 #[derive(Debug, Clone, Copy)]
 pub enum Library {
     Quorate,
     Openraft,
+    /// One SQLite database without replication. Only the mode `sqlite` measures this.
+    Plain,
 }
 
 /// How openraft's leader sends entries to a follower.
@@ -73,7 +78,7 @@ impl Options {
             duration: Duration::from_secs(2),
             modes: vec![Mode::Memory, Mode::Files],
             callers: vec![1, 64, 256],
-            libraries: vec![Library::Quorate, Library::Openraft],
+            libraries: vec![Library::Quorate, Library::Openraft, Library::Plain],
             directory: std::env::temp_dir(),
             appends: Appends::Sequential,
         };
@@ -90,6 +95,7 @@ impl Options {
             ("--seconds", seconds) => self.duration = Duration::try_from_secs_f64(seconds.parse()?)?,
             ("--mode", "memory") => self.modes = vec![Mode::Memory],
             ("--mode", "files") => self.modes = vec![Mode::Files],
+            ("--mode", "sqlite") => self.modes = vec![Mode::Sqlite],
             ("--callers", list) => self.callers = list.split(',').map(positive).collect::<Result<_>>()?,
             ("--only", "quorate") => self.libraries = vec![Library::Quorate],
             ("--only", "openraft") => self.libraries = vec![Library::Openraft],

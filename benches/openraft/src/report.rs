@@ -7,8 +7,8 @@ use crate::options::Mode;
 
 pub const HEADER: &str = "\
 | mode | callers | Quorate, writes/s | openraft, writes/s | Quorate ÷ openraft \
-| Quorate, CPU µs/write | openraft, CPU µs/write |
-| --- | ---: | ---: | ---: | ---: | ---: | ---: |";
+| Quorate, CPU µs/write | openraft, CPU µs/write | plain SQLite, writes/s | Quorate ÷ plain |
+| --- | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: |";
 
 /// The samples of both libraries for one mode and one number of callers. `Display` prints their medians as one
 /// table row.
@@ -18,6 +18,7 @@ pub struct Row {
     pub callers: usize,
     pub quorate: Vec<Sample>,
     pub openraft: Vec<Sample>,
+    pub plain: Vec<Sample>,
 }
 
 impl fmt::Display for Row {
@@ -26,9 +27,13 @@ impl fmt::Display for Row {
         let rates = both.map(|samples| median(samples.iter().map(|it| it.writes_per_second)));
         let costs = both.map(|samples| median(samples.iter().map(|it| it.cpu_micros_per_write)));
         let ratio = rates[0].zip(rates[1]).map(|(quorate, openraft)| quorate / openraft);
+        let plain = median(self.plain.iter().map(|it| it.writes_per_second));
+        let gain = rates[0].zip(plain).map(|(quorate, plain)| quorate / plain);
 
         write!(f, "| {} | {} |", self.mode, self.callers)?;
-        for (figure, decimals) in [(rates[0], 0), (rates[1], 0), (ratio, 2), (costs[0], 1), (costs[1], 1)] {
+        for (figure, decimals) in
+            [(rates[0], 0), (rates[1], 0), (ratio, 2), (costs[0], 1), (costs[1], 1), (plain, 0), (gain, 2)]
+        {
             match figure {
                 Some(figure) => write!(f, " {figure:.decimals$} |")?,
                 None => f.write_str(" - |")?,

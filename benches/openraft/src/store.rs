@@ -9,8 +9,19 @@ use serde::{Deserialize, Serialize};
 /// like the commands of a real application.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum Command {
-    Put { key: String, value: String },
-    Append { key: String, value: String },
+    Put {
+        key: String,
+        value: String,
+    },
+    Append {
+        key: String,
+        value: String,
+    },
+    /// A statement for the mode `sqlite`. The map ignores it.
+    Sql {
+        sql: String,
+        params: Vec<String>,
+    },
 }
 
 // openraft requires its command type to implement `Display`.
@@ -43,6 +54,7 @@ impl Store {
                 stored.push_str(&value);
                 stored.len() as u64
             }
+            Command::Sql { .. } => 0,
         }
     }
 

@@ -1,5 +1,5 @@
 //! The store as openraft's state machine. Like Quorate, it clones the store for a snapshot, and serializes
-//! the clone on another thread.
+//! the clone on another thread. In the mode `sqlite`, the commands go to a database instead, which is in no snapshot.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -10,9 +10,12 @@ use futures_util::{Stream, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::type_config::alias::StoredMembershipOf;
 use openraft::{EntryPayload, RaftSnapshotBuilder, StoredMembership};
+use quorate_databases::sqlite::Sqlite;
+use quorate_tokio::{Context, Database, Durable};
 use tokio::task::spawn_blocking;
 
 use super::{LogId, Snapshot, SnapshotMeta, Types, frames};
+use crate::sqlite::{COUNT, number, sql_of, statement};
 use crate::store::Store;
 
 /// The store, and the log position up to which it has applied entries. A clone of this value serves as
@@ -20,6 +23,7 @@ use crate::store::Store;
 #[derive(Clone)]
 pub struct Machine {
     store: Store,
+    database: Option<Arc<Mutex<Sqlite>>>,
     position: SnapshotMeta,
     snapshots: Arc<Snapshots>,
 }
@@ -29,13 +33,39 @@ impl Machine {
     /// that file and fsynced.
     pub fn new(snapshot_path: Option<PathBuf>) -> Self {
         let snapshots = Arc::new(Snapshots { path: snapshot_path, newest: Mutex::default() });
-        Self { store: Store::default(), position: SnapshotMeta::default(), snapshots }
+        Self { store: Store::default(), database: None, position: SnapshotMeta::default(), snapshots }
+    }
+
+    pub fn use_database(&mut self, database: Sqlite) {
+        self.database = Some(Arc::new(Mutex::new(database)));
     }
 
     /// Returns the number of commands that have been applied.
-    pub fn applied(&self) -> u64 {
-        self.store.applied()
+    pub fn applied(&self) -> crate::Result<u64> {
+        let Some(database) = &self.database else { return Ok(self.store.applied()) };
+        number(database.lock().unwrap().query(Context::at(0, 0), statement((COUNT.into(), Vec::new())))?)
     }
+}
+
+/// Runs the commands of `batch` in one transaction, which also stores `position`. Then answers their callers.
+fn apply_to_database(
+    database: &mut Sqlite,
+    batch: Vec<EntryResponder<Types>>,
+    position: Vec<u8>,
+) -> crate::Result<()> {
+    let mut replies = Vec::with_capacity(batch.len());
+    database.begin()?;
+    for (entry, caller) in batch {
+        if let EntryPayload::Normal(command) = entry.payload {
+            let rows = database.apply(Context::at(entry.log_id.index, 0), statement(sql_of(command)))?;
+            replies.push((caller, number(rows)?));
+        }
+    }
+    database.commit(&[(0, Some(position))])?;
+    for (caller, reply) in replies {
+        caller.into_iter().for_each(|caller| caller.send(reply));
+    }
+    Ok(())
 }
 
 impl RaftStateMachine<Types> for Machine {
@@ -50,9 +80,14 @@ impl RaftStateMachine<Types> for Machine {
     where
         S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + Send,
     {
+        let mut batch = Vec::new();
         while let Some((entry, caller)) = entries.try_next().await? {
             self.position.last_log_id = Some(entry.log_id);
             let reply = match entry.payload {
+                EntryPayload::Normal(_) if self.database.is_some() => {
+                    batch.push((entry, caller));
+                    continue;
+                }
                 EntryPayload::Normal(command) => self.store.execute(command),
                 EntryPayload::Blank => 0,
                 EntryPayload::Membership(members) => {
@@ -64,7 +99,11 @@ impl RaftStateMachine<Types> for Machine {
                 caller.send(reply);
             }
         }
-        Ok(())
+        let Some(database) = self.database.clone() else { return Ok(()) };
+        let mut position = Vec::new();
+        frames::encode(&self.position.last_log_id, &mut position)?;
+        let apply = move || apply_to_database(&mut database.lock().unwrap(), batch, position);
+        spawn_blocking(apply).await?.map_err(io::Error::other)
     }
 
     async fn get_snapshot_builder(&mut self) -> Self {

@@ -21,6 +21,7 @@ use std::sync::Arc;
 
 use openraft::errors::{RPCError, Unreachable};
 use openraft::{BasicNode, Config, SnapshotPolicy};
+use quorate_databases::sqlite::Sqlite;
 use tokio::net::TcpListener;
 
 use self::log::Log;
@@ -29,6 +30,7 @@ use self::machine::Machine;
 use crate::Result;
 use crate::measure::{Cluster, KEY_BYTES, LOOPBACK, NODES, VALUE_BYTES};
 use crate::options::{Appends, Mode, Options};
+use crate::sqlite::{CREATE, sql_of};
 use crate::store::Command;
 
 openraft::declare_raft_types!(
@@ -48,13 +50,13 @@ type RpcResult<T> = std::result::Result<T, RPCError<Types>>;
 type Started = (Vec<Raft>, BTreeMap<u64, BasicNode>);
 
 /// The three openraft nodes. The first node is the leader.
-pub struct Nodes(Vec<Raft>);
+pub struct Nodes(Vec<Raft>, Mode);
 
 impl Cluster for Nodes {
     async fn start(options: &Options, mode: Mode, directory: &Path) -> Result<Self> {
         let (nodes, members) = match mode {
             Mode::Memory => start_in_memory(options.appends).await?,
-            Mode::Files => start_with_files(options.appends, directory).await?,
+            Mode::Files | Mode::Sqlite => start_with_files(options.appends, mode, directory).await?,
         };
         nodes[0].initialize(members).await?;
         for node in &nodes {
@@ -62,15 +64,22 @@ impl Cluster for Nodes {
             // leader's first entry.
             node.wait(None).applied_index_at_least(Some(1), "the first election").await?;
         }
-        Ok(Self(nodes))
+        if let Mode::Sqlite = mode {
+            nodes[0].client_write(Command::Sql { sql: CREATE.into(), params: Vec::new() }).await?;
+        }
+        Ok(Self(nodes, mode))
     }
 
-    async fn write(&self, command: Command) -> Result<u64> {
+    async fn write(&self, mut command: Command) -> Result<u64> {
+        if let Mode::Sqlite = self.1 {
+            let (sql, params) = sql_of(command);
+            command = Command::Sql { sql, params };
+        }
         Ok(self.0[0].client_write(command).await?.data)
     }
 
     async fn applied(&self) -> Result<u64> {
-        Ok(self.0[0].with_state_machine(|machine| Box::pin(std::future::ready(machine.applied()))).await?)
+        self.0[0].with_state_machine(|machine| Box::pin(std::future::ready(machine.applied()))).await?
     }
 
     async fn stop(&self) -> Result<()> {
@@ -112,11 +121,14 @@ async fn start_in_memory(appends: Appends) -> Result<Started> {
     Ok((nodes, NODES.map(|id| (id, BasicNode::default())).into()))
 }
 
-async fn start_with_files(appends: Appends, directory: &Path) -> Result<Started> {
+async fn start_with_files(appends: Appends, mode: Mode, directory: &Path) -> Result<Started> {
     let (mut nodes, mut members) = (Vec::new(), BTreeMap::new());
     for id in NODES {
         let log = Log::new(Some(LogFile::create(&directory.join(format!("{id}.log")))?));
-        let machine = Machine::new(Some(directory.join(format!("{id}.snapshot"))));
+        let mut machine = Machine::new(Some(directory.join(format!("{id}.snapshot"))));
+        if let Mode::Sqlite = mode {
+            machine.use_database(Sqlite::open(&directory.join(format!("{id}.database")))?);
+        }
         let node = Raft::new(id, config()?, tcp::Network(appends), log, machine).await?;
         let listener = TcpListener::bind(LOOPBACK).await?;
         members.insert(id, BasicNode::new(listener.local_addr()?));

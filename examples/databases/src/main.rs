@@ -1,0 +1,170 @@
+//! One node of a replicated SQLite, with an HTTP interface that has no authentication.
+//!
+//! ```sh
+//! FOUNDERS=1=127.0.0.1:7211,2=127.0.0.1:7212,3=127.0.0.1:7213
+//! for id in 1 2 3; do sqlite-server $id data/$id 127.0.0.1:808$id 127.0.0.1:721$id $FOUNDERS & done
+//!
+//! curl localhost:8081/execute --json '{"sql": "CREATE TABLE notes (id INTEGER PRIMARY KEY, text)"}'
+//! curl localhost:8082/execute --json '{"sql": "INSERT INTO notes (text) VALUES (?)", "params": ["hello"]}'
+//! curl localhost:8083/query   --json '{"sql": "SELECT * FROM notes"}'    # [[1,"hello"]]
+//! ```
+//!
+//! | route | effect |
+//! | --- | --- |
+//! | `POST /execute` | runs a statement on every node |
+//! | `POST /query` | runs a linearizable `SELECT` on this node |
+//! | `POST /sessions` | opens a session |
+//! | `POST /sessions/{session}/{seq}` | like `/execute`, but a repeated request gets the first reply and runs nothing |
+//! | `POST /backup` | writes the file `backup` in the node's directory |
+//! | `PUT /members/{id}`, `DELETE /members/{id}` | at the leader, adds the node whose peer address is the body, or removes a node |
+//! | `GET /status` | shows the leader, the applied index, and the numbers of snapshots |
+
+use std::fs::File;
+use std::path::PathBuf;
+
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::routing::{get, post, put};
+use axum::{Json, Router};
+use quorate_databases::sqlite::{Rows, Sqlite, Statement};
+use quorate_tokio::{CallError, Config, Files, Handle, OnDisk, StateError, Tcp, restore, spawn_on_disk};
+use serde_json::{Value, json};
+use tempfile::NamedTempFile;
+
+const USAGE: &str =
+    "usage: sqlite-server ID DIRECTORY HTTP_ADDRESS PEER_ADDRESS ID=PEER_ADDRESS,... [LOG_BYTES]
+       sqlite-server restore BACKUP ID DIRECTORY PEER_ADDRESS";
+
+type Node = Handle<OnDisk<Sqlite>>;
+type Response = Result<Json<Value>, (StatusCode, String)>;
+
+fn failure(error: CallError) -> (StatusCode, String) {
+    let status = match error {
+        CallError::Session(_) => StatusCode::CONFLICT,
+        _ if error.may_have_run() => StatusCode::GATEWAY_TIMEOUT,
+        _ => StatusCode::SERVICE_UNAVAILABLE,
+    };
+    (status, error.to_string())
+}
+
+fn respond(reply: Result<Rows, CallError>) -> Response {
+    reply.map_err(failure)?.map(|rows| Json(rows.into())).map_err(|text| (StatusCode::BAD_REQUEST, text))
+}
+
+async fn execute(node: State<Node>, Json(statement): Json<Statement>) -> Response {
+    respond(node.write(statement).await)
+}
+
+async fn execute_once(
+    node: State<Node>,
+    Path((session, seq)): Path<(u64, u64)>,
+    Json(statement): Json<Statement>,
+) -> Response {
+    respond(node.write_once(session, seq, statement).await)
+}
+
+async fn query(node: State<Node>, Json(statement): Json<Statement>) -> Response {
+    respond(node.read(statement).await)
+}
+
+async fn open_session(node: State<Node>) -> Response {
+    Ok(Json(node.open_session().await.map_err(failure)?.into()))
+}
+
+/// Adds a learner unless the node is a member already, and promotes it. Repeat the request if the node needs
+/// longer than the timeout to catch up.
+async fn add(node: State<Node>, Path(id): Path<u64>, address: String) -> Response {
+    if !node.status().await.map_err(failure)?.members.contains_key(&id.into()) {
+        node.add_learner(id, address).await.map_err(failure)?;
+    }
+    node.promote(id).await.map(|()| Json(Value::Null)).map_err(failure)
+}
+
+async fn remove(node: State<Node>, Path(id): Path<u64>) -> Response {
+    node.remove(id).await.map(|()| Json(Value::Null)).map_err(failure)
+}
+
+async fn status(node: State<Node>) -> Response {
+    let status = node.status().await.map_err(failure)?;
+    let (leader, applied) = status.raft.map(|it| (it.leader.map(|id| id.0), it.applied)).unzip();
+    let (made, installed) = (status.counters.snapshots_saved, status.counters.snapshots_installed);
+    Ok(Json(
+        json!({"leader": leader, "applied": applied, "snapshots_made": made, "snapshots_installed": installed}),
+    ))
+}
+
+/// Writes a backup, which replaces the last one only when it is complete and synced.
+async fn backup(node: Node, directory: PathBuf) -> std::io::Result<()> {
+    let file = node.backup(NamedTempFile::new_in(directory.join("database/temporary"))?).await?;
+    tokio::task::block_in_place(|| {
+        file.as_file().sync_all()?;
+        file.persist(directory.join("backup"))?;
+        File::open(directory)?.sync_all()
+    })
+}
+
+async fn serve(
+    mut config: Config,
+    directory: PathBuf,
+    http: &str,
+    peer: &str,
+    rest: &[&str],
+) -> Result<(), StateError> {
+    if let [bytes] = rest {
+        let bytes: u64 = bytes.parse().map_err(|_| USAGE)?;
+        config.node.snapshot_log_bytes = Some(bytes);
+        config.node.segment_bytes = config.node.segment_bytes.min(bytes);
+        config.node.raft.trailing_bytes = config.node.raft.trailing_bytes.min(bytes as usize);
+    }
+    let (listener, transport) = (tokio::net::TcpListener::bind(http).await?, Tcp::bind(peer).await?);
+    // The log's directory is opened first, because its lock keeps a second process away from the database.
+    let files = Files::open(&directory.join("log"))?;
+    let state = OnDisk::from(Sqlite::open(&directory.join("database"))?);
+    let node: Node = spawn_on_disk(config, state, files, transport)?;
+    let backup = |State(node)| async {
+        backup(node, directory).await.map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))
+    };
+    let routes = Router::new()
+        .route("/execute", post(execute))
+        .route("/query", post(query))
+        .route("/sessions", post(open_session))
+        .route("/sessions/{session}/{seq}", post(execute_once))
+        .route("/backup", post(backup))
+        .route("/members/{id}", put(add).delete(remove))
+        .route("/status", get(status))
+        .with_state(node.clone());
+    tokio::select! {
+        served = axum::serve(listener, routes) => served?,
+        ended = node.ended() => ended?,
+        signal = tokio::signal::ctrl_c() => signal?,
+    }
+    Ok(node.shutdown().await?)
+}
+
+async fn run(arguments: &[&str]) -> Result<(), StateError> {
+    let number = |id: &str| id.parse::<u64>().map_err(|_| USAGE);
+    match *arguments {
+        ["restore", backup, id, directory, peer] => {
+            let (backup, id) = (File::open(backup)?, number(id)?);
+            Ok(restore(backup, &Files::open(&PathBuf::from(directory).join("log"))?, id, peer)?)
+        }
+        [id, directory, http, peer, founders, ref rest @ ..] if rest.len() <= 1 => {
+            let founders = founders
+                .split(',')
+                .map(|it| it.split_once('=').ok_or(USAGE).and_then(|(id, at)| Ok((number(id)?, at))));
+            let config = Config::new(number(id)?, founders.collect::<Result<Vec<_>, _>>()?);
+            serve(config, directory.into(), http, peer, rest).await
+        }
+        _ => Err(USAGE.into()),
+    }
+}
+
+#[tokio::main]
+async fn main() {
+    tracing_subscriber::fmt().with_writer(std::io::stderr).init();
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    if let Err(error) = run(&arguments.iter().map(String::as_str).collect::<Vec<_>>()).await {
+        eprintln!("{error}");
+        std::process::exit(1);
+    }
+}
