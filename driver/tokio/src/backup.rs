@@ -26,8 +26,18 @@ impl<S: StateMachine> Handle<S> {
     ///
     /// No majority was reached within the timeout, the state could not be read, or `out` has failed. What was
     /// written until then is incomplete, and `restore` refuses it.
-    pub async fn backup<W: Write + Send + 'static>(&self, mut out: W) -> io::Result<W> {
+    pub async fn backup<W: Write + Send + 'static>(&self, out: W) -> io::Result<W> {
         self.call(Call::Other(Request::Barrier)).await.map_err(io::Error::other)?;
+        self.backup_local(out).await
+    }
+
+    /// Like [`backup`](Self::backup), but saves what this node has applied, without contacting other nodes. Use this
+    /// to found a new cluster from a survivor when no majority is left. The latest acknowledged writes may be missing.
+    ///
+    /// # Errors
+    ///
+    /// The node has no state yet, the state could not be read, or `out` has failed.
+    pub async fn backup_local<W: Write + Send + 'static>(&self, mut out: W) -> io::Result<W> {
         let mut backup = self.look_at_state(|node| node.backup()).await.map_err(io::Error::other)?;
         let writing = tokio::task::spawn_blocking(move || {
             let mut chunk = Vec::new();

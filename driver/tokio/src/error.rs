@@ -58,7 +58,11 @@ pub(crate) struct Translated<'a>(pub(crate) &'a str);
 
 impl fmt::Display for Translated<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const COUNTERPARTS: [(&str, &str); 7] = [
+        const COUNTERPARTS: [(&str, &str); 8] = [
+            (
+                "quorate recover",
+                "restore with a backup, which Handle::backup_local makes on a node that still starts",
+            ),
             ("member replace", "Handle::remove, and then add_learner and promote with an empty directory"),
             ("member add", "Handle::add_learner"),
             ("member remove", "Handle::remove"),

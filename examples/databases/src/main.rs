@@ -16,6 +16,7 @@
 //! | `POST /sessions` | opens a session |
 //! | `POST /sessions/{session}/{seq}` | like `/execute`, but a repeated request gets the first reply and runs nothing |
 //! | `POST /backup` | writes the file `backup` in the node's directory |
+//! | `POST /backup/local` | the same without a majority, from what this node has applied |
 //! | `PUT /members/{id}`, `DELETE /members/{id}` | at the leader, adds the node whose peer address is the body, or removes a node |
 //! | `GET /status` | shows the leader, the applied index, and the numbers of snapshots |
 
@@ -94,8 +95,9 @@ async fn status(node: State<Node>) -> Response {
 }
 
 /// Writes a backup, which replaces the last one only when it is complete and synced.
-async fn backup(node: Node, directory: PathBuf) -> std::io::Result<()> {
-    let file = node.backup(NamedTempFile::new_in(directory.join("database/temporary"))?).await?;
+async fn backup(node: Node, directory: PathBuf, is_local: bool) -> std::io::Result<()> {
+    let file = NamedTempFile::new_in(directory.join("database/temporary"))?;
+    let file = if is_local { node.backup_local(file).await? } else { node.backup(file).await? };
     tokio::task::block_in_place(|| {
         file.as_file().sync_all()?;
         file.persist(directory.join("backup"))?;
@@ -119,17 +121,27 @@ async fn serve(
     let (listener, transport) = (tokio::net::TcpListener::bind(http).await?, Tcp::bind(peer).await?);
     // The log's directory is opened first, because its lock keeps a second process away from the database.
     let files = Files::open(&directory.join("log"))?;
-    let state = OnDisk::from(Sqlite::open(&directory.join("database"))?);
+    let state = Sqlite::open(&directory.join("database")).map(OnDisk::from).map_err(|error| {
+        format!(
+            "cannot open the database in {}: {error}; if it is damaged, replace this node",
+            directory.display()
+        )
+    })?;
     let node: Node = spawn_on_disk(config, state, files, transport)?;
-    let backup = |State(node)| async {
-        backup(node, directory).await.map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))
+    let backup = |is_local, directory| {
+        move |State(node)| async move {
+            backup(node, directory, is_local)
+                .await
+                .map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))
+        }
     };
     let routes = Router::new()
         .route("/execute", post(execute))
         .route("/query", post(query))
         .route("/sessions", post(open_session))
         .route("/sessions/{session}/{seq}", post(execute_once))
-        .route("/backup", post(backup))
+        .route("/backup", post(backup(false, directory.clone())))
+        .route("/backup/local", post(backup(true, directory)))
         .route("/members/{id}", put(add).delete(remove))
         .route("/status", get(status))
         .with_state(node.clone());

@@ -92,7 +92,7 @@ fn random_statement(rng: &mut Rng) -> Statement {
             json!([]),
         ),
         1 => sql(
-            "CREATE TABLE files (id INTEGER PRIMARY KEY AUTOINCREMENT, owner REFERENCES accounts (name), body)",
+            "CREATE TABLE files (id INTEGER PRIMARY KEY, owner REFERENCES accounts (name), body)",
             json!([]),
         ),
         2 => sql(["CREATE INDEX rich ON accounts (coins)", "DROP INDEX rich"][name as usize % 2], json!([])),
@@ -197,6 +197,11 @@ fn sqlite_refuses_what_would_differ_between_nodes_and_keeps_its_batch() {
         "CREATE TABLE temp.u (a)",
         "CREATE TRIGGER temp.u AFTER INSERT ON t BEGIN DELETE FROM t; END",
         "DELETE FROM \"Quorate_Records\"",
+        "INSERT INTO t VALUES (2, zeroblob(2000000)) RETURNING b",
+        "INSERT INTO t VALUES (2, zeroblob(20000000))",
+        "INSERT INTO t VALUES (2, fts3_tokenizer('simple'))",
+        "CREATE TABLE u AS SELECT * FROM sqlite_schema",
+        "CREATE TABLE u (id INTEGER PRIMARY KEY AUTOINCREMENT)",
         "COMMIT",
         "SAVEPOINT s",
         "PRAGMA case_sensitive_like = 1",
@@ -207,6 +212,7 @@ fn sqlite_refuses_what_would_differ_between_nodes_and_keeps_its_batch() {
     ] {
         assert!(run(refused).is_err(), "{refused}");
     }
+    run("ALTER TABLE t ADD COLUMN c CHECK (c > 0)").unwrap();
     run("ALTER TABLE t RENAME TO renamed").unwrap();
     database.commit(&[]).unwrap();
     let ask = |text: &str| database.query(Context::at(2, 5_000), sql(text, json!([]))).unwrap();

@@ -7,7 +7,7 @@ kills   Sends SIGKILL to a node 200 times while clients write, every fourth time
 large   Fills a database of 1 GB, with each node in a cgroup of 256 MiB. Checks what a restart reads, that nothing is
         copied while no follower lags, and that an empty node joins while a client writes. Needs strace, and the right
         to make cgroups.
-backup  Founds a new cluster from a backup that was made while clients wrote.
+backup  Founds a new cluster from a backup that was made while clients wrote, and from a node without a majority.
 """
 
 import contextlib
@@ -294,6 +294,16 @@ def backup():
         rows = new.stop_and_compare()
         assert before.items() <= rows.items() <= {**writer.replies, **witness.replies}.items()
         print(f"backup: a new cluster has {len(rows)} rows, and the sessions")
+
+        old.insist("/query", {"sql": "SELECT 1"}, node=3)
+        old.kill(1), old.kill(2)
+        old.insist("/backup/local", node=3)
+        with Cluster(founders=1) as last:
+            address = f"127.0.0.1:{last.peer[1]}"
+            subprocess.run([SERVER, "restore", old.root / "3/backup", "1", last.root / "1", address], check=True)
+            last.start(1)
+            assert last.stop_and_compare() == {**writer.replies, **witness.replies}
+        print("backup: the only survivor has founded a cluster with all rows")
 
 
 if __name__ == "__main__":

@@ -337,6 +337,8 @@ pub(super) const GUARDS: &[Bug] = &[
     bug("batch-refuses-its-own-writes", Replica, "a batch that spans three terms refuses the writes that it has applied in the second", "on disk"),
     bug("batch-outlives-a-snapshot", Replica, "the result of a batch replaces the position of a newer snapshot", "on disk"),
     bug("slow-database-takes-any-backlog", Replica, "the entries that wait for a slow database fill the memory", "on disk"),
+    bug("slow-queries-share-a-batch", Replica, "a write waits for all slow queries that came before it", "on disk"),
+    bug("slow-query-runs-at-the-leader-too", Replica, "a follower forwards a query that its database is running", "on disk"),
     bug("checkpoint-copies-the-database", Replica, "the database is copied although no follower lags", "on disk"),
     bug("checkpoint-frees-the-whole-log", Node, "a follower that was away for a moment needs a copy of the database", "on disk"),
     bug("log-behind-a-copy-is-removed", Node, "the entries after a copy are gone when the copy is finished, so a follower never catches up", "on disk"),

@@ -243,7 +243,9 @@ impl<S: StateMachine> Replica<S> {
     /// A follower uses this to avoid forwarding reads that are slow only because of their own cost, and would
     /// be just as slow at the leader.
     pub(crate) fn busy_reading_until(&self, now: Micros) -> Micros {
-        if self.is_state_stalled() && !planted!("paused-follower-forwards-its-reads") {
+        if (self.is_state_stalled() && !planted!("paused-follower-forwards-its-reads"))
+            || self.is_querying_database()
+        {
             now
         } else {
             self.read_until.min(now)

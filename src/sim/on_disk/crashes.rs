@@ -141,6 +141,24 @@ pub(super) fn slow_database(seed: u64) -> Checked<()> {
     world.finish()
 }
 
+/// Eight queries arrive at a follower whose batches are slow. They take turns with the writes, and stay at that node.
+pub(super) fn slow_queries(seed: u64) -> Checked<()> {
+    let mut world = World::new(seed, 3)?;
+    let (leader, follower) = world.roles()?;
+    world.targets.clear();
+    world.run_for(100 * MS)?;
+    world.cluster.machine(follower).state_times.batch = 400 * MS;
+    (0..8).for_each(|_| _ = world.cluster.request(follower, Request::Read("".into())));
+    world.clients.write(&mut world.cluster, leader);
+    world.run_for(SECOND)?;
+    let queries = [leader, follower].map(|node| world.files[&node].lock().count(Call::Query));
+    world.require(matches!(queries, [0, 2 | 3]), || {
+        format!("three batches later, the leader and the follower have run {queries:?} queries")
+    })?;
+    world.cluster.machine(follower).state_times.batch = 0;
+    world.finish()
+}
+
 /// The leader gets ten writes in each millisecond. A follower commits them in fewer batches.
 pub(super) fn busy_cluster(seed: u64) -> Checked<()> {
     let mut world = World::with(seed, 3, |raft| raft.max_inflight_bytes = 1 << 20)?;

@@ -83,11 +83,13 @@ impl Storage {
         self.calls[call as usize]
     }
 
-    /// Keeps none, all, or a random number of the unsynced commits.
+    /// Keeps none, all, or a random number of the unsynced commits. Mostly an unsynced import in the style `Renamed`
+    /// is undone instead, and all commits are kept.
     pub(super) fn cut_power(&mut self, rng: &mut Rng) {
-        let all = self.unsynced.len();
-        self.unsynced.truncate([0, all, rng.below(all as u64 + 1) as usize][rng.below(3) as usize]);
-        let undone = self.replaced.take().filter(|_| rng.chance(1, 2));
+        let (all, undone) = (self.unsynced.len(), self.replaced.take().filter(|_| rng.chance(3, 4)));
+        if undone.is_none() {
+            self.unsynced.truncate([0, all, rng.below(all as u64 + 1) as usize][rng.below(3) as usize]);
+        }
         self.sync();
         undone.into_iter().for_each(|ids| self.synced.ids = ids);
     }

@@ -68,6 +68,8 @@ tests! {
         ["failed-command-is-skipped", "failed-query-is-answered", "failed-commit-is-acknowledged"];
     slow_database_causes_no_election_and_has_a_bounded_backlog: crashes::slow_database, 2,
         ["slow-database-takes-any-backlog"];
+    slow_queries_run_singly_and_only_at_their_own_node: crashes::slow_queries, 1,
+        ["slow-queries-share-a-batch", "slow-query-runs-at-the-leader-too"];
     follower_of_a_busy_leader_gathers_longer_batches: crashes::busy_cluster, 1, [];
     batch_of_three_terms_answers_each_write_truly: crashes::three_terms, 1, ["batch-refuses-its-own-writes"];
     node_refuses_a_database_that_does_not_fit_its_log: crashes::wrong_database, 5,

@@ -15,15 +15,17 @@ use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 /// date functions read the clock and the time zone if their argument says so, and that may come from a table.
 const UNSTABLE_FUNCTIONS: &str = "random randomblob current_date current_time current_timestamp date time datetime \
     julianday unixepoch strftime timediff changes total_changes last_insert_rowid sqlite_version sqlite_source_id \
-    sqlite_compileoption_get sqlite_compileoption_used";
+    sqlite_compileoption_get sqlite_compileoption_used fts3_tokenizer";
 
 /// The words that no command may contain, each with its reason.
-const REFUSED_WORDS: [(&str, &str); 5] = [
+const REFUSED_WORDS: [(&str, &str); 7] = [
     ("rollback", "it would undo the other commands of the batch"),
     ("deferred", "a deferred constraint would fail the commit of the whole batch"),
     ("quorate_records", "that table belongs to the node"),
     ("dbstat", "the pages of the nodes differ"),
-    ("rootpage", "the pages of the nodes differ"),
+    ("sqlite_schema", "the pages of the nodes differ"),
+    ("sqlite_master", "the pages of the nodes differ"),
+    ("autoincrement", "its last id would halt every node"),
 ];
 
 /// The time after which a query is interrupted. Commands wait while a query runs.
@@ -98,6 +100,8 @@ impl Guard {
 fn suits_a_command(access: AuthContext<'_>) -> bool {
     use AuthAction::*;
     match access.action {
+        // `ALTER TABLE` checks a new constraint with this pragma.
+        Pragma { pragma_name, .. } => pragma_name == "quick_check",
         Insert { .. } => access.database_name == Some("main"),
         Select
         | Read { .. }

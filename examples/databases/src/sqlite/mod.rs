@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_tokio::{Context, Database, Durable, Export, Import, StateError};
 use rusqlite::backup::{Backup, StepResult};
+use rusqlite::limits::Limit;
 use rusqlite::types::{self, ValueRef};
 use rusqlite::{Connection, ErrorCode, OpenFlags, params_from_iter};
 use serde::{Deserialize, Serialize};
@@ -23,8 +24,11 @@ use self::determinism::Guard;
 /// The length of each chunk of an export, in bytes.
 const CHUNK: u64 = 1 << 20;
 
-/// The maximum number of rows in the reply to a query.
-const MAX_ROWS: usize = 100_000;
+/// The maximum size of a reply, in bytes. Each value counts 16 bytes besides its length.
+const MAX_REPLY: usize = 1 << 20;
+
+/// The maximum length of a row, a text or a blob, in bytes.
+const MAX_VALUE: i32 = 16 << 20;
 
 /// One SQL statement, and the values of its `?` parameters. A blob is written as an array of bytes.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -61,41 +65,66 @@ impl Sqlite {
              CREATE TABLE IF NOT EXISTS quorate_records (key INTEGER PRIMARY KEY, value BLOB NOT NULL)",
         )?;
         let mut reader = read_only(directory)?;
+        [&writer, &reader]
+            .into_iter()
+            .try_for_each(|it| it.set_limit(Limit::SQLITE_LIMIT_LENGTH, MAX_VALUE).map(drop))?;
         let guard = Guard::install(&mut writer, &mut reader)?;
         Ok(Self { reader, writer, guard, directory: directory.into(), incoming: None })
     }
 
-    /// Runs a user's `statement` on `connection`, and returns at most `most` rows.
+    /// Runs a user's `statement`, which is `prepared`, and returns its rows.
     fn run(
         &self,
-        connection: &Connection,
+        prepared: &mut rusqlite::Statement<'_>,
         context: Context,
         statement: &Statement,
-        most: usize,
-    ) -> Result<Rows, StateError> {
-        let rows = self.guard.watch(context, || {
+    ) -> rusqlite::Result<Rows> {
+        self.guard.watch(context, || {
             let params: rusqlite::Result<Vec<_>> = statement.params.iter().map(to_sql).collect();
-            let mut prepared = connection.prepare_cached(&statement.sql)?;
-            let rows = prepared.query_map(params_from_iter(params?), |row| {
-                (0..row.as_ref().column_count()).map(|column| row.get_ref(column).map(to_json)).collect()
-            })?;
-            rows.take(most).collect::<rusqlite::Result<_>>()
-        });
-        // Only the errors that depend on nothing but the statement and the data are replies.
-        use ErrorCode::*;
-        match rows.as_ref().err().and_then(rusqlite::Error::sqlite_error_code) {
-            None
-            | Some(
-                Unknown
-                | ConstraintViolation
-                | TypeMismatch
-                | TooBig
-                | AuthorizationForStatementDenied
-                | OperationInterrupted,
-            ) => Ok(rows.map_err(|error| error.to_string())),
-            Some(_) => Ok(Ok(rows?)),
-        }
+            let (columns, mut rows, mut size) = (prepared.column_count(), Vec::new(), 0);
+            let mut found = prepared.query(params_from_iter(params?))?;
+            while let Some(row) = found.next()? {
+                let values = (0..columns).map(|column| row.get_ref_unwrap(column));
+                size += values.clone().map(|it| 16 + it.as_bytes().map_or(0, <[u8]>::len)).sum::<usize>();
+                if size > MAX_REPLY {
+                    return Ok(Err(
+                        "the reply would exceed 1 MiB, so nothing was changed; ask for fewer rows".into(),
+                    ));
+                }
+                rows.push(values.map(to_json).collect());
+            }
+            Ok(Ok(rows))
+        })
     }
+
+    fn execute(&self, context: Context, statement: &Statement) -> rusqlite::Result<Rows> {
+        let mut prepared = self.guard.watch(context, || self.writer.prepare_cached(&statement.sql))?;
+        if prepared.column_count() == 0 {
+            return self.run(&mut prepared, context, statement);
+        }
+        // `RETURNING` makes its changes before the length of the reply is known.
+        self.writer.execute_batch("SAVEPOINT command")?;
+        let rows = reply(self.run(&mut prepared, context, statement), &[])?;
+        self.writer.execute_batch(if rows.is_ok() {
+            "RELEASE command"
+        } else {
+            "ROLLBACK TO command; RELEASE command"
+        })?;
+        Ok(rows)
+    }
+}
+
+/// Turns an error into a reply if it depends on nothing but the statement and the data, or has one of the codes `also`.
+fn reply(result: rusqlite::Result<Rows>, also: &[ErrorCode]) -> rusqlite::Result<Rows> {
+    use ErrorCode::*;
+    result.or_else(|error| match error.sqlite_error_code() {
+        None
+        | Some(Unknown | ConstraintViolation | TypeMismatch | TooBig | AuthorizationForStatementDenied) => {
+            Ok(Err(error.to_string()))
+        }
+        Some(code) if also.contains(&code) => Ok(Err(error.to_string())),
+        Some(_) => Err(error),
+    })
 }
 
 impl Database for Sqlite {
@@ -107,7 +136,7 @@ impl Database for Sqlite {
         if let Err(refusal) = determinism::check_words(&statement.sql) {
             return Ok(Err(refusal));
         }
-        let rows = self.run(&self.writer, context, &statement, usize::MAX)?;
+        let rows = reply(self.execute(context, &statement), &[])?;
         match self.writer.is_autocommit() {
             true => Err(format!("SQLite has rolled back the whole batch: {rows:?}").into()),
             false => Ok(rows),
@@ -115,10 +144,11 @@ impl Database for Sqlite {
     }
 
     fn query(&self, context: Context, statement: Statement) -> Result<Rows, StateError> {
-        Ok(self.run(&self.reader, context, &statement, MAX_ROWS + 1)?.and_then(|rows| match rows.len() {
-            ..=MAX_ROWS => Ok(rows),
-            _ => Err(format!("the query returns more than {MAX_ROWS} rows; add a LIMIT")),
-        }))
+        let prepared = self.guard.watch(context, || self.reader.prepare_cached(&statement.sql));
+        let rows = prepared.and_then(|mut it| self.run(&mut it, context, &statement));
+        // A query that takes too much time, memory or temporary space says nothing about the database.
+        use ErrorCode::*;
+        Ok(reply(rows, &[OperationInterrupted, OutOfMemory, DiskFull, ReadOnly])?)
     }
 }
 

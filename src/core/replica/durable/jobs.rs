@@ -48,6 +48,11 @@ pub(in crate::replica) struct OnDisk<S> {
     has_unsynced_commits: bool,
     /// The time before which a follower starts no batch of its own accord.
     gathers_until: Micros,
+    /// The number of queries that the next batch may have. A job cannot read a clock, so this limit is what keeps many
+    /// slow queries from holding up the writes together. It doubles after each quick batch, and is 1 after a slow one.
+    query_limit: usize,
+    /// The start of the running batch, if that has queries.
+    queries_since: Option<Micros>,
     export: Exporting,
 }
 
@@ -84,6 +89,8 @@ impl<S> OnDisk<S> {
             grown: 0,
             has_unsynced_commits: false,
             gathers_until: 0,
+            query_limit: 1,
+            queries_since: None,
             export,
         }
     }
@@ -109,8 +116,9 @@ impl<S: StateMachine> Replica<S> {
         }
         let entries: Vec<Entry> =
             self.applicable().take(if is_running { BATCH_LEN } else { 0 }).cloned().collect();
+        let query_limit = self.on_disk.as_ref()?.query_limit;
         let queries: Vec<_> =
-            self.pending.tagged_queries(self.machine.applied.index).take(BATCH_LEN).collect();
+            self.pending.tagged_queries(self.machine.applied.index).take(query_limit).collect();
         let ending = self.ending(may_export, entries.iter().map(Entry::packed_len).sum());
         if entries.is_empty() && queries.is_empty() && ending == Ending::Nothing {
             return None;
@@ -119,6 +127,7 @@ impl<S: StateMachine> Replica<S> {
         self.see_time();
         let on_disk = self.on_disk.as_mut()?;
         on_disk.place = Place::InBatch;
+        on_disk.queries_since = (!queries.is_empty()).then_some(self.mono);
         on_disk.gathers_until =
             if entries.len() < BUSY_LEN { 0 } else { self.mono.saturating_add(GATHERING) };
         let (casts, home, wall, in_chunks) = (on_disk.casts, on_disk.home, self.wall, self.replies_in_chunks);
@@ -195,6 +204,12 @@ impl<S: StateMachine> Replica<S> {
             && self.raft.committed_bytes_after(self.machine.applied.index)
                 > BACKLOG_BYTES.min(self.config.raft.max_uncommitted_bytes)
             && !planted!("slow-database-takes-any-backlog")
+    }
+
+    /// Returns whether a running batch has queries. Those would be just as slow at the leader.
+    pub(in crate::replica) fn is_querying_database(&self) -> bool {
+        let is_querying = |it: &OnDisk<S>| it.queries_since.is_some() && matches!(it.place, Place::InBatch);
+        self.on_disk.as_deref().is_some_and(is_querying) && !planted!("slow-query-runs-at-the-leader-too")
     }
 
     /// Returns whether a stopping node must wait for the database to finish a batch, or to sync for the last time.
@@ -287,6 +302,14 @@ impl<S: StateMachine> Replica<S> {
     fn conclude_batch(&mut self, batch: Batch<S>, out: &mut Actions<S>) {
         let Batch { machine, queries, entries, ending, results, .. } = batch;
         let stand_in = self.regain(machine);
+        if let Some(on_disk) = &mut self.on_disk
+            && let Some(since) = on_disk.queries_since.take()
+        {
+            let is_slow = self.mono - since > self.config.raft.heartbeat_interval
+                && !planted!("slow-queries-share-a-batch");
+            on_disk.query_limit = if is_slow { 1 } else { (2 * queries.len()).min(BATCH_LEN) };
+            self.read_until = self.mono;
+        }
         for ((tag, _), answer) in queries.into_iter().zip(results.answers) {
             if self.pending.take_ready(tag) {
                 self.reply(tag, self.replies.mark(), answer, out);

@@ -126,8 +126,8 @@ pub struct Scan {
     breaks: Vec<Break>,
     /// What the bytes after the last record of the latest segment say about the end of the log.
     tail: LogEnd,
-    /// The snapshot file that the log continues from.
-    needed: Option<FileName>,
+    /// The snapshot file that the log continues from, and whether it is a checkpoint, which has no file.
+    needed: Option<(FileName, bool)>,
 }
 
 impl Scan {
@@ -376,7 +376,7 @@ impl Scan {
         let last = switch.snapshot.id.last;
         let old = mem::replace(&mut self.log, Lineage(vec![Span::of(last)]));
         self.commit(last.index);
-        self.needed = Some(FileName::snapshot(last));
+        self.needed = Some((FileName::snapshot(last), switch.snapshot.is_checkpoint()));
         if switch.keeps_suffix {
             let suffix = old.0.iter().filter_map(|it| it.within(last.index.saturating_add(1), LogIndex::MAX));
             suffix.for_each(|span| self.append(span));
@@ -427,8 +427,10 @@ impl Scan {
             self.found.snapshots.iter().any(|it| it.0 == file)
                 || self.found.damage.iter().any(|it| it.file == file)
         };
-        if let Some(file) = self.needed.filter(|file| !is_listed(*file)) {
-            self.damaged(file, None, "is missing");
+        if let Some((file, is_checkpoint)) = self.needed.filter(|(file, _)| !is_listed(*file)) {
+            let in_database =
+                "was never written, because this node's state is in a database; restore a backup instead";
+            self.damaged(file, None, if is_checkpoint { in_database } else { "is missing" });
         }
         let torn = self.breaks.iter().find(|it| it.sequence > self.synced).copied();
         self.found.end = if self.life.is_none() {

@@ -131,8 +131,12 @@ fn check_names_the_rule_that_a_flawed_database_breaks() {
         (Flaw::ExportsLaterCommits, "an import does not give the exported data"),
         (Flaw::AddsAnImportToItsData, "an import does not give the exported data"),
     ] {
-        let alarm: Box<String> =
-            catch_unwind(|| check(flaw)).expect_err("an alarm").downcast().expect("a message");
+        let alarm = catch_unwind(|| check(flaw)).expect_err("an alarm");
+        let alarm = alarm
+            .downcast_ref::<String>()
+            .map(String::as_str)
+            .or(alarm.downcast_ref().copied())
+            .expect("a text");
         assert!(alarm.contains(rule), "{flaw:?}: {alarm}");
     }
 }
