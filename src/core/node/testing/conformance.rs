@@ -283,6 +283,7 @@ impl<S: StateMachine + Durable> Check<'_, S> {
             // The target is new, behind the export, or has data that the export lacks.
             if let Some(len) = [None, Some(position / 2), Some(COMMANDS)][number as usize % 3] {
                 self.batch(&mut target, len);
+                target.sync();
             }
             steps[..stop].iter().for_each(|step| succeeds(target.state.import(*step), "import()"));
             drop(target);
