@@ -103,6 +103,9 @@ fn random_statement(rng: &mut Rng) -> Statement {
             "UPDATE accounts SET coins = coins - ? WHERE name > ? RETURNING coins",
             json!([amount / 9, name]),
         ),
+        9 => {
+            sql("INSERT OR ROLLBACK INTO accounts (name, coins) VALUES (?, 1), (?, 1)", json!([name, amount]))
+        }
         7 => sql("DELETE FROM accounts WHERE name = ?", json!([name])),
         8 => sql("INSERT INTO accounts (name, coins) VALUES (random(), last_insert_rowid())", json!([])),
         _ => sql("INSERT INTO files (owner, body) VALUES (?, zeroblob(100000)) RETURNING id", json!([name])),

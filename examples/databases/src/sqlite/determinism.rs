@@ -18,8 +18,7 @@ const UNSTABLE_FUNCTIONS: &str = "random randomblob current_date current_time cu
     sqlite_compileoption_get sqlite_compileoption_used fts3_tokenizer";
 
 /// The words that no command may contain, each with its reason.
-const REFUSED_WORDS: [(&str, &str); 7] = [
-    ("rollback", "it would undo the other commands of the batch"),
+const REFUSED_WORDS: [(&str, &str); 6] = [
     ("deferred", "a deferred constraint would fail the commit of the whole batch"),
     ("quorate_records", "that table belongs to the node"),
     ("dbstat", "the pages of the nodes differ"),
@@ -51,8 +50,10 @@ impl Guard {
     /// Restricts both connections, and gives them the function `now_ms()`, which is the same on every node.
     pub(super) fn install(writer: &mut Connection, reader: &mut Connection) -> rusqlite::Result<Self> {
         let guard = Self::default();
-        for name in UNSTABLE_FUNCTIONS.split_whitespace() {
-            writer.create_scalar_function(name, -1, FunctionFlags::SQLITE_UTF8, move |_| {
+        // A function with the exact number of arguments takes precedence over a function with any number.
+        for (name, count) in UNSTABLE_FUNCTIONS.split_whitespace().flat_map(|it| [(it, -1), (it, 1), (it, 2)])
+        {
+            writer.create_scalar_function(name, count, FunctionFlags::SQLITE_UTF8, move |_| {
                 let text = format!(
                     "{name}() may differ between nodes; pass a parameter, or use now_ms() or RETURNING"
                 );

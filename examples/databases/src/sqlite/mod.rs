@@ -39,7 +39,8 @@ pub struct Statement {
 }
 
 /// The rows that a statement returns, or the message of an error that every node meets in the same way.
-pub type Rows = Result<Vec<Vec<Value>>, String>;
+pub type Rows = Result<Vec<Row>, String>;
+type Row = Vec<Value>;
 
 /// An SQLite database in a directory of its own.
 pub struct Sqlite {
@@ -48,6 +49,8 @@ pub struct Sqlite {
     reader: Connection,
     writer: Connection,
     guard: Guard,
+    /// The commands of the open transaction.
+    batch: Vec<(Context, Statement)>,
     directory: PathBuf,
     /// The file that receives the chunks of an import.
     incoming: Option<NamedTempFile>,
@@ -69,62 +72,61 @@ impl Sqlite {
             .into_iter()
             .try_for_each(|it| it.set_limit(Limit::SQLITE_LIMIT_LENGTH, MAX_VALUE).map(drop))?;
         let guard = Guard::install(&mut writer, &mut reader)?;
-        Ok(Self { reader, writer, guard, directory: directory.into(), incoming: None })
+        Ok(Self { reader, writer, guard, batch: Vec::new(), directory: directory.into(), incoming: None })
     }
 
-    /// Runs a user's `statement`, which is `prepared`, and returns its rows.
+    /// Runs a user's `statement` on `connection`. Returns `None` if its reply is too long.
     fn run(
         &self,
-        prepared: &mut rusqlite::Statement<'_>,
+        connection: &Connection,
         context: Context,
         statement: &Statement,
-    ) -> rusqlite::Result<Rows> {
+    ) -> rusqlite::Result<Option<Vec<Row>>> {
         self.guard.watch(context, || {
             let params: rusqlite::Result<Vec<_>> = statement.params.iter().map(to_sql).collect();
-            let (columns, mut rows, mut size) = (prepared.column_count(), Vec::new(), 0);
+            let (mut prepared, mut rows, mut size) =
+                (connection.prepare_cached(&statement.sql)?, Vec::new(), 0);
             let mut found = prepared.query(params_from_iter(params?))?;
             while let Some(row) = found.next()? {
-                let values = (0..columns).map(|column| row.get_ref_unwrap(column));
+                let values = (0..row.as_ref().column_count()).map(|column| row.get_ref_unwrap(column));
                 size += values.clone().map(|it| 16 + it.as_bytes().map_or(0, <[u8]>::len)).sum::<usize>();
                 if size > MAX_REPLY {
-                    return Ok(Err(
-                        "the reply would exceed 1 MiB, so nothing was changed; ask for fewer rows".into(),
-                    ));
+                    return Ok(None);
                 }
                 rows.push(values.map(to_json).collect());
             }
-            Ok(Ok(rows))
+            Ok(Some(rows))
         })
     }
 
-    fn execute(&self, context: Context, statement: &Statement) -> rusqlite::Result<Rows> {
-        let mut prepared = self.guard.watch(context, || self.writer.prepare_cached(&statement.sql))?;
-        if prepared.column_count() == 0 {
-            return self.run(&mut prepared, context, statement);
+    /// Runs a command. A cached statement that is older than the schema fails with other messages than a new
+    /// statement, so any command that may change the schema empties the cache.
+    fn execute(&self, context: Context, statement: &Statement) -> rusqlite::Result<Option<Vec<Row>>> {
+        let result = self.run(&self.writer, context, statement);
+        let verb = statement.sql.split_whitespace().next().unwrap_or_default();
+        if !["insert", "update", "delete", "replace"].iter().any(|it| it.eq_ignore_ascii_case(verb)) {
+            self.writer.flush_prepared_statement_cache();
         }
-        // `RETURNING` makes its changes before the length of the reply is known.
-        self.writer.execute_batch("SAVEPOINT command")?;
-        let rows = reply(self.run(&mut prepared, context, statement), &[])?;
-        self.writer.execute_batch(if rows.is_ok() {
-            "RELEASE command"
-        } else {
-            "ROLLBACK TO command; RELEASE command"
-        })?;
-        Ok(rows)
+        result
     }
 }
 
 /// Turns an error into a reply if it depends on nothing but the statement and the data, or has one of the codes `also`.
-fn reply(result: rusqlite::Result<Rows>, also: &[ErrorCode]) -> rusqlite::Result<Rows> {
+fn reply(result: rusqlite::Result<Option<Vec<Row>>>, also: &[ErrorCode]) -> rusqlite::Result<Rows> {
     use ErrorCode::*;
-    result.or_else(|error| match error.sqlite_error_code() {
+    let error = match result {
+        Ok(rows) => return Ok(rows.ok_or_else(|| "the reply would exceed 1 MiB; nothing was changed".into())),
+        Err(rusqlite::Error::SqlInputError { msg, .. }) => return Ok(Err(msg)),
+        Err(error) => error,
+    };
+    match error.sqlite_error_code() {
         None
         | Some(Unknown | ConstraintViolation | TypeMismatch | TooBig | AuthorizationForStatementDenied) => {
             Ok(Err(error.to_string()))
         }
         Some(code) if also.contains(&code) => Ok(Err(error.to_string())),
         Some(_) => Err(error),
-    })
+    }
 }
 
 impl Database for Sqlite {
@@ -136,19 +138,30 @@ impl Database for Sqlite {
         if let Err(refusal) = determinism::check_words(&statement.sql) {
             return Ok(Err(refusal));
         }
-        let rows = reply(self.execute(context, &statement), &[])?;
-        match self.writer.is_autocommit() {
-            true => Err(format!("SQLite has rolled back the whole batch: {rows:?}").into()),
-            false => Ok(rows),
+        let result = self.execute(context, &statement);
+        if matches!(result, Ok(None)) {
+            self.writer.execute_batch("ROLLBACK")?;
         }
+        let rows = reply(result, &[])?;
+        if !self.writer.is_autocommit() {
+            self.batch.push((context, statement));
+            return Ok(rows);
+        }
+        // The command has rolled back the whole transaction, as `OR ROLLBACK` and too long a value do. The other
+        // commands of the batch must stay, so they run again. That is cheaper than a savepoint for every command.
+        self.writer.execute_batch("BEGIN IMMEDIATE")?;
+        self.writer.flush_prepared_statement_cache();
+        self.batch.iter().try_for_each(|(context, it)| reply(self.execute(*context, it), &[]).map(drop))?;
+        Ok(rows)
     }
 
     fn query(&self, context: Context, statement: Statement) -> Result<Rows, StateError> {
-        let prepared = self.guard.watch(context, || self.reader.prepare_cached(&statement.sql));
-        let rows = prepared.and_then(|mut it| self.run(&mut it, context, &statement));
         // A query that takes too much time, memory or temporary space says nothing about the database.
         use ErrorCode::*;
-        Ok(reply(rows, &[OperationInterrupted, OutOfMemory, DiskFull, ReadOnly])?)
+        Ok(reply(
+            self.run(&self.reader, context, &statement),
+            &[OperationInterrupted, OutOfMemory, DiskFull, ReadOnly],
+        )?)
     }
 }
 
@@ -178,6 +191,7 @@ impl Durable for Sqlite {
                 None => delete.execute([*key as i64])?,
             };
         }
+        self.batch.clear();
         Ok(self.writer.execute_batch("COMMIT")?)
     }
 
@@ -218,6 +232,7 @@ impl Durable for Sqlite {
             (Import::Chunk(chunk), Some(file)) => file.write_all(chunk)?,
             (Import::End, Some(file)) => {
                 copy(&Connection::open(file)?, &mut self.writer)?;
+                self.writer.flush_prepared_statement_cache();
                 self.incoming = None;
             }
             (_, None) => return Err("no import has begun".into()),
