@@ -346,6 +346,11 @@ fn seal_raft(message: &Message, pack: impl FnOnce(&Entries) -> Packed) -> Frame 
         }
         Message::Lease { term, round, length } => numbers(kind::LEASE, [*term, *round, *length]),
         Message::LeaseGranted { term, round } => numbers(kind::LEASE_GRANTED, [*term, *round]),
+        Message::Sleep { term, round, last, time } => {
+            header(kind::SLEEP, &(term, round, last.term, last.index, time))
+        }
+        Message::Asleep { term, round, wall } => header(kind::ASLEEP, &(term, round, wall)),
+        Message::Takeover { term } => header(kind::TAKEOVER, &(term,)),
         Message::TimeoutNow { term } => numbers(kind::TIMEOUT_NOW, [*term]),
         Message::ReadIndex { term, query } => numbers(kind::READ_INDEX, [*term, query.life, query.number]),
         Message::ReadIndexReply { term, query, index } => {

@@ -61,6 +61,9 @@ pub(super) mod kind {
     pub(in crate::codec) const READS: u8 = 35;
     pub(in crate::codec) const VITALS: u8 = 36;
     pub(in crate::codec) const PAUSED: u8 = 37;
+    pub(in crate::codec) const SLEEP: u8 = 38;
+    pub(in crate::codec) const ASLEEP: u8 = 39;
+    pub(in crate::codec) const TAKEOVER: u8 = 40;
 }
 
 /// A `u128` encoded as its high and low `u64`. This is shorter than a CBOR bignum, and has only one possible
@@ -140,6 +143,9 @@ pub(super) enum Wire {
     VoteGranted((u64, u64, u64, u64)),
     TimedHeartbeat((u64, u64, u64, u64, u64)),
     TimedReadIndexReply((u64, u64, u64, u64, u64)),
+    Sleep((u64, u64, u64, u64, u64)),
+    Asleep((u64, u64, u64)),
+    Takeover((u64,)),
     SnapshotChunk((u64, SnapshotMeta, u64, u64)),
     SnapshotReply((u64, (u64, u64, u64), u8, u64)),
 }
@@ -270,6 +276,11 @@ impl Wire {
             Self::HeartbeatReply((term, round, wall)) => Message::HeartbeatReply { term, round, wall },
             Self::Lease((term, round, length)) => Message::Lease { term, round, length },
             Self::LeaseGranted((term, round)) => Message::LeaseGranted { term, round },
+            Self::Sleep((term, round, t, i, time)) => {
+                Message::Sleep { term, round, last: LogId::new(t, i), time }
+            }
+            Self::Asleep((term, round, wall)) => Message::Asleep { term, round, wall },
+            Self::Takeover((term,)) => Message::Takeover { term },
             Self::TimeoutNow((term,)) => Message::TimeoutNow { term },
             Self::ReadIndex((term, life, number)) => {
                 Message::ReadIndex { term, query: QueryId { life, number } }
@@ -362,6 +373,9 @@ impl<'de> Visitor<'de> for EnvelopeVisitor {
             kind::VOTE_GRANTED => Wire::VoteGranted(next(&mut seq)?),
             kind::TIMED_HEARTBEAT => Wire::TimedHeartbeat(next(&mut seq)?),
             kind::TIMED_READ_INDEX_REPLY => Wire::TimedReadIndexReply(next(&mut seq)?),
+            kind::SLEEP => Wire::Sleep(next(&mut seq)?),
+            kind::ASLEEP => Wire::Asleep(next(&mut seq)?),
+            kind::TAKEOVER => Wire::Takeover(next(&mut seq)?),
             kind::SNAPSHOT_CHUNK => Wire::SnapshotChunk(next(&mut seq)?),
             kind::SNAPSHOT_REPLY => Wire::SnapshotReply(next(&mut seq)?),
             _ => return Ok(Envelope(Err(FrameError::Malformed("a message has an unknown kind")))),

@@ -57,6 +57,23 @@ impl Raft {
         }
     }
 
+    /// Handles the embedder's request that this node become the leader.
+    #[cold]
+    pub(super) fn on_campaign(&mut self, out: &mut Actions) {
+        match self.leader {
+            _ if !self.may_campaign() => {}
+            Some(leader) => self.send(leader, Message::Takeover { term: self.hard.term }, out),
+            // Voters that have just started refuse to vote, in case they have granted a lease before a restart. A
+            // campaign for term 1 may override that: it cannot win if any term has had a leader.
+            None if self.hard.term == 0 || planted!("every-campaign-is-forced") => self.campaign(true),
+            // For the same reason, this node must not vote for itself yet.
+            None if self.now.mono < self.sticky_until && !planted!("campaign-overtakes-a-lease") => {
+                self.election_at = self.election_at.min(self.sticky_until);
+            }
+            None => self.on_election_timeout(out),
+        }
+    }
+
     /// Becomes a pre-candidate, and asks the voters whether this node would win an election. A pre-vote does
     /// not change the term of any node (trap 3).
     fn pre_campaign(&mut self, out: &mut Actions) {
@@ -377,7 +394,7 @@ impl Raft {
         self.election_at = self.now.mono.saturating_add(self.election_after);
     }
 
-    fn send_to_voters(&self, message: Message, out: &mut Actions) {
+    pub(super) fn send_to_voters(&self, message: Message, out: &mut Actions) {
         let configuration = self.membership.latest();
         for &to in configuration.members.keys() {
             if to != self.config.id && configuration.is_voter(to) {

@@ -146,14 +146,15 @@ pub enum Event {
     /// The connection to `peer` broke, so messages in flight are probably lost.
     ///
     /// This event is an optional optimization, unless [leases](super::Config::lease) are used. With leases it
-    /// is required, because the peer may have restarted and forgotten the lease that it granted.
+    /// is required, because the peer may have restarted and forgotten the lease that it granted. In a group that
+    /// [sleeps](super::Raft::sleep_after), it takes the place of missing heartbeats.
     Unreachable {
         /// The peer whose connection broke.
         peer: NodeId,
     },
     /// The process of `peer` has restarted. The peer may have lost uncommitted entries that it had
     /// acknowledged, so the leader probes again for the point at which the logs match. This event may be
-    /// omitted if disks never lose fsynced data.
+    /// omitted if disks never lose fsynced data, unless the group [sleeps](super::Raft::sleep_after).
     Restarted {
         /// The peer that has restarted.
         peer: NodeId,
@@ -168,6 +169,12 @@ pub enum Event {
     /// to a voter that has all entries, and a node with a full disk declines such a transfer. This event is an
     /// optional optimization.
     DiskRoom(bool),
+    /// Asks this node to become the leader, for example to spread the leaders of many groups over their hosts.
+    ///
+    /// A follower asks its leader for a [transfer](Self::Transfer). A node that knows no leader starts an election
+    /// as soon as no lease forbids that, which in a new group is at once. The attempt is not repeated and has no
+    /// answer, so watch for [`RoleChanged`](super::Action::RoleChanged). A learner ignores this event.
+    Campaign,
     /// The time requested by the last `WakeAt` has come. Waking early is harmless. This event should be the
     /// last in its batch.
     Wake,

@@ -21,6 +21,7 @@
 //! Every struct is destructured without `..`, so a new field causes a compile error here until it is either
 //! hashed or explicitly ignored.
 
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
@@ -30,6 +31,7 @@ use super::lease::Lease;
 use super::progress::{LONGEST_TRIP, Progress, Sending, Transfer};
 use super::queries::Queries;
 use super::role::{Asking, Incoming, Leading, PendingReplies, State, Votes};
+use super::sleep::Sleep;
 use super::thrift::Thrift;
 use super::transfer::Handover;
 use super::writes::Write;
@@ -80,6 +82,7 @@ impl Raft {
             election_after: _,
             election_at: _,
             slow_link: _,
+            sleep,
             preference: _,
             sticky_until,
             announced: _,
@@ -113,6 +116,11 @@ impl Raft {
         (vote.map(names), beat, installed, agreed, acknowledged, ack_is_due).hash(hasher);
         if let Some(Incoming { meta, received, written, installing }) = incoming {
             (position(meta), received, written, installing, incoming_term).hash(hasher);
+        }
+        if let Some(Sleep { idle, busy_at, is_asleep, missing, order, calls }) = sleep.as_deref() {
+            let named = |ids: &BTreeSet<NodeId>| ids.iter().copied().map(names).collect::<BTreeSet<_>>();
+            let order = order.as_ref().map(|(round, obeyed)| (round, named(obeyed)));
+            (self.age(*busy_at, *idle), is_asleep, named(missing), order, calls).hash(hasher);
         }
         self.fingerprint_state(state, names, hasher);
     }

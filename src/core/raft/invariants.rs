@@ -22,6 +22,10 @@ impl Raft {
             (self.membership.latest_index() <= last.index, "the configuration is past the log"),
             (self.membership.at(base.index).is_some(), "no configuration is known at the log's base"),
             (
+                !self.is_asleep() || (self.leader.is_some() && self.applied == last.index),
+                "this node sleeps without a leader, or on entries that are not applied",
+            ),
+            (
                 self.halted
                     || (self.writes.submitted() == last.index && !self.vote_is_new && self.switch.is_none()),
                 "a step ended with something unwritten",

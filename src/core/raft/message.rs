@@ -209,6 +209,33 @@ pub enum Message {
         /// The receiver's progress.
         progress: SnapshotProgress,
     },
+    /// A heartbeat that asks the receiver to [sleep](super::Raft::sleep_after), if its log ends at `last` too.
+    Sleep {
+        /// The leader's term.
+        term: Term,
+        /// The sequence number of this round of heartbeats.
+        round: Round,
+        /// The last entry of the leader's log, which is committed.
+        last: LogId,
+        /// The leader's log time in milliseconds, or 0 before cluster version 3.
+        time: Millis,
+    },
+    /// The answer of a follower that has obeyed a [`Sleep`](Self::Sleep). Any other follower sends a
+    /// [`HeartbeatReply`](Self::HeartbeatReply).
+    Asleep {
+        /// The follower's term.
+        term: Term,
+        /// The round of the order being answered.
+        round: Round,
+        /// The follower's wall clock.
+        wall: Millis,
+    },
+    /// Asks the leader to transfer its leadership to the sender, which was asked to
+    /// [campaign](super::Event::Campaign).
+    Takeover {
+        /// The sender's term.
+        term: Term,
+    },
 }
 
 /// A receiver's progress with one snapshot.
@@ -246,6 +273,9 @@ impl Message {
             | Self::ReadIndexReply { term, .. }
             | Self::TimedReadIndexReply { term, .. }
             | Self::SnapshotChunk { term, .. }
+            | Self::Sleep { term, .. }
+            | Self::Asleep { term, .. }
+            | Self::Takeover { term }
             | Self::SnapshotReply { term, .. } => *term,
         }
     }
@@ -273,6 +303,8 @@ impl Message {
             | Self::SnapshotReply { .. } => 0,
             Self::Lease { .. } | Self::LeaseGranted { .. } => 1,
             Self::VoteGranted { .. } | Self::TimedHeartbeat { .. } | Self::TimedReadIndexReply { .. } => 2,
+            // No `Node` sends these messages, so no link has their level.
+            Self::Sleep { .. } | Self::Asleep { .. } | Self::Takeover { .. } => 5,
         }
     }
 
@@ -289,6 +321,7 @@ impl Message {
             | Self::LeaseGranted { .. }
             | Self::ReadIndexReply { .. }
             | Self::TimedReadIndexReply { .. }
+            | Self::Asleep { .. }
             | Self::SnapshotReply { .. } => true,
             Self::PreVote { .. }
             | Self::Vote { .. }
@@ -298,6 +331,8 @@ impl Message {
             | Self::Lease { .. }
             | Self::TimeoutNow { .. }
             | Self::ReadIndex { .. }
+            | Self::Sleep { .. }
+            | Self::Takeover { .. }
             | Self::SnapshotChunk { .. } => false,
         }
     }

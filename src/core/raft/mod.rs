@@ -85,6 +85,7 @@
 //! | basic algorithm | contents |
 //! | --- | --- |
 //! | `step.rs` | dispatches events and messages by role, and compares terms |
+//! | `settle.rs` | emits the merged output at the end of a step |
 //! | `election.rs` | pre-votes, votes and changes of role |
 //! | `replication.rs`, `following.rs` | the leader's side and the follower's side of replication |
 //! | `commit.rs` | advances the commit index, and emits committed entries |
@@ -103,6 +104,7 @@
 //! | `lease.rs` | read leases |
 //! | `log_time.rs` | keeps log time running across elections, and gives reads a timestamp |
 //! | `slow_link.rs` | avoids elections while a large message is in transit |
+//! | `sleep.rs` | lets an idle group stop its heartbeats and timers |
 //! | `thrift.rs` | sends sequential writes to the fastest majority first |
 //!
 //! | checks | contents |
@@ -144,6 +146,8 @@ mod reconfigure;
 mod recovered;
 mod replication;
 mod role;
+mod settle;
+mod sleep;
 mod slow_link;
 mod snapshot;
 mod stamp;
@@ -306,6 +310,8 @@ pub struct Raft {
     sticky_until: Micros,
 
     slow_link: slow_link::SlowLink,
+    /// The state of sleep, if the embedder has turned that on.
+    sleep: Option<Box<sleep::Sleep>>,
     /// The leadership priorities of the members, and the health history of the preferred members.
     preference: Box<priority::Preference>,
 
@@ -445,6 +451,7 @@ impl Raft {
             election_at: now.mono.saturating_add(election_after),
             sticky_until,
             slow_link: slow_link::SlowLink::default(),
+            sleep: None,
             preference: Box::default(),
             offsets,
             prolongs: |_| true,
@@ -503,13 +510,16 @@ impl Raft {
         for mut event in events {
             let event = event.borrow_mut();
             if self.halted {
-                refuse_halted(event, out);
+                settle::refuse_halted(event, out);
                 continue;
             }
             if matches!(event, Event::Wake) {
                 // Even an early `Wake` may have consumed the embedder's timer, so request a new wake-up at the
                 // end of the batch.
                 self.armed = None;
+            }
+            if self.sleep.is_some() && !self.stir(event) {
+                continue;
             }
             match self.dispatch(event, out) {
                 Ok(()) => {
@@ -541,128 +551,5 @@ impl Raft {
             Some(what) => Err(Fault::Invariant(what)),
             None => Ok(()),
         }
-    }
-
-    /// Ends a batch by emitting its merged output: the disk write, replies, appends, read confirmations,
-    /// committed entries and the next wake-up time.
-    ///
-    /// Event handlers mostly just update the state. The functions called here compare that state with what has
-    /// already been written, sent and applied, and emit the difference. For example, a hundred proposals in one
-    /// batch cause one `Persist` and one append for each peer. `arm` comes last, because the calls before it
-    /// may set timers.
-    fn settle(&mut self, out: &mut Actions) {
-        self.write(out);
-        self.send_pending_replies(out);
-        if self.is_thrifty {
-            self.plan_thrift();
-        }
-        self.replicate(out);
-        self.hand_over(out);
-        self.settle_reads(out);
-        self.settle_queries(out);
-        self.apply(out);
-        self.arm(out);
-    }
-
-    /// Emits `RoleChanged` if the role, the term or the known leader has changed since the last report.
-    #[inline]
-    fn announce(&mut self, out: &mut Actions) {
-        let now = RoleChange { role: self.state.role(), term: self.hard.term, leader: self.leader };
-        if now != self.announced {
-            self.announce_change(now, out);
-        }
-    }
-
-    #[cold]
-    fn announce_change(&mut self, now: RoleChange, out: &mut Actions) {
-        if self.announced.role == Role::Leader {
-            // Emit `Apply` for the entries that this node committed as leader before reporting the loss of
-            // leadership.
-            self.apply(out);
-            self.let_go_of_the_log(out);
-        }
-        // Abort the reads that are waiting for a `ReadIndexReply`. The node that was asked has lost its
-        // leadership, or leads in a new term and has dropped the requests.
-        self.abort_queries(Refusal::NotLeader(now.leader), out);
-        self.announced = now;
-        if let Some(leader) = now.leader {
-            self.note_link_to(leader);
-            self.note_succession(leader);
-        }
-        out.push(Action::RoleChanged(now));
-    }
-
-    /// Emits `WakeAt` if the next timer is due earlier than the wake-up that is already requested.
-    ///
-    /// A timer that moves later needs no action. For example, each heartbeat postpones a follower's election
-    /// timer. The wake-up that was already requested then comes too early, does nothing, and requests the next
-    /// wake-up.
-    fn arm(&mut self, out: &mut Actions) {
-        let deadline = match &self.state {
-            State::Leader(lead) if lead.peers.is_empty() && !lead.clock.is_steady() => return,
-            State::Leader(lead) => {
-                let or_never = |at: Option<Micros>| at.unwrap_or(Micros::MAX);
-                lead.beat_at
-                    .min(or_never(lead.tell_at))
-                    .min(or_never(lead.widen_at))
-                    .min(or_never(lead.thrift.wake_at()))
-            }
-            State::Follower | State::PreCandidate(_) | State::Candidate(_) => self.election_at,
-        };
-        if self.armed.is_none_or(|armed| deadline < armed) {
-            self.armed = Some(deadline);
-            out.push(Action::WakeAt(deadline));
-        }
-    }
-
-    #[inline]
-    fn send(&self, to: NodeId, message: Message, out: &mut Actions) {
-        out.push(Action::Send { to, message });
-    }
-
-    /// Halts the node after a fatal error. Pending reads and a pending transfer are failed first, so that every
-    /// request still gets exactly one answer.
-    fn halt(&mut self, fault: Fault, out: &mut Actions) {
-        if let State::Leader(lead) = &mut self.state {
-            for read in lead.reads.drain() {
-                out.push(Action::ReadAborted { read, reason: Refusal::Halted });
-            }
-            if let Some(transfer) = lead.handover.take().and_then(|handover| handover.transfer) {
-                out.push(Action::TransferEnded { transfer, outcome: Err(TransferFailed::Halted) });
-            }
-        }
-        self.abort_queries(Refusal::Halted, out);
-        self.halted = true;
-        out.push(Action::Halt(fault));
-    }
-}
-
-/// Handles an event after the node has halted: refuses proposals, reads and transfers, and ignores everything
-/// else.
-fn refuse_halted(event: &Event, out: &mut Actions) {
-    let reason = Refusal::Halted;
-    match *event {
-        Event::Propose { proposal, .. }
-        | Event::Reconfigure { proposal, .. }
-        | Event::Raise { proposal, .. } => out.push(Action::ProposalRefused { proposal, reason }),
-        Event::Read { read } => out.push(Action::ReadAborted { read, reason }),
-        Event::Transfer { transfer, .. } => {
-            out.push(Action::TransferEnded { transfer, outcome: Err(TransferFailed::Halted) });
-        }
-        Event::Receive { .. }
-        | Event::Persisted { .. }
-        | Event::Snapshotted { .. }
-        | Event::Checkpointed { .. }
-        | Event::SnapshotChunkWritten { .. }
-        | Event::SnapshotInstalled { .. }
-        | Event::SnapshotFailed { .. }
-        | Event::SnapshotLost { .. }
-        | Event::SnapshotUnreadable { .. }
-        | Event::EntriesRead { .. }
-        | Event::Unreachable { .. }
-        | Event::Restarted { .. }
-        | Event::Contact { .. }
-        | Event::DiskRoom(_)
-        | Event::Wake => {}
     }
 }

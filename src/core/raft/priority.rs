@@ -90,7 +90,7 @@ impl Raft {
     }
 
     /// Returns the voters whose priority is higher than this node's.
-    fn superiors(&self) -> impl Iterator<Item = NodeId> {
+    pub(super) fn superiors(&self) -> impl Iterator<Item = NodeId> {
         let own = self.priority(self.config.id);
         self.membership.latest().voters.iter().copied().filter(move |id| self.priority(*id) > own)
     }

@@ -105,6 +105,9 @@ impl Raft {
                 self.let_go_of_the_log(out);
             }
             self.correct_clock(out);
+            if self.sleep.is_some() && self.order_sleep(out) {
+                return;
+            }
             self.send_regular_round(out);
             if self.config.lease.is_some() {
                 self.ask_for_lease(out);

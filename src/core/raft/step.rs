@@ -63,6 +63,10 @@ impl Raft {
                 Leader(_) => self.on_sign_of_life(*peer),
                 Follower | PreCandidate(_) | Candidate(_) => self.on_bytes(*peer, out),
             },
+            Event::Campaign => match &self.state {
+                Leader(_) | Candidate(_) => {}
+                Follower | PreCandidate(_) => self.on_campaign(out),
+            },
             Event::DiskRoom(room) => self.on_disk_room(*room),
             Event::Wake => match &self.state {
                 Leader(lead) if self.now.mono >= lead.beat_at => self.on_beat(out),
@@ -124,6 +128,9 @@ impl Raft {
             | Message::ReadIndexReply { .. }
             | Message::TimedReadIndexReply { .. }
             | Message::SnapshotChunk { .. }
+            | Message::Sleep { .. }
+            | Message::Asleep { .. }
+            | Message::Takeover { .. }
             | Message::SnapshotReply { .. } => {}
         }
         let mut is_stale = term < self.hard.term;
@@ -179,6 +186,9 @@ impl Raft {
             &mut Message::Lease { round, length, .. } => self.on_lease(from, round, length, out),
             &mut Message::LeaseGranted { round, .. } => self.on_lease_granted(from, round),
             Message::TimeoutNow { .. } => self.on_timeout_now(from, out),
+            Message::Takeover { .. } => self.on_takeover(from),
+            &mut Message::Sleep { round, last, time, .. } => self.on_sleep(from, round, last, time, out),
+            &mut Message::Asleep { round, wall, .. } => self.on_asleep(from, round, wall, out),
             &mut Message::ReadIndex { query, .. } => self.on_read(Asker::Peer(from, query), out),
             &mut Message::ReadIndexReply { query, index, .. } => {
                 self.on_read_index_reply(query, index, None, out);
@@ -211,7 +221,7 @@ impl Raft {
             // Reply with round 0 instead of echoing the round. Round numbers restart in each term, so if the
             // sender also leads the current term, the old number could confirm a round that it has not sent
             // yet, and allow a stale read (trap 21).
-            Message::Heartbeat { round, .. } | Message::TimedHeartbeat { round, .. } => {
+            Message::Heartbeat { round, .. } | Message::TimedHeartbeat { round, .. } | Message::Sleep { round, .. } => {
                 let mut confirmed = 0;
                 planted!("stale-round" => confirmed = *round);
                 Message::HeartbeatReply { term, round: confirmed, wall }
@@ -234,6 +244,8 @@ impl Raft {
             | Message::ReadIndex { .. }
             | Message::ReadIndexReply { .. }
             | Message::TimedReadIndexReply { .. }
+            | Message::Asleep { .. }
+            | Message::Takeover { .. }
             | Message::SnapshotReply { .. } => return,
         };
         self.send(from, reply, out);

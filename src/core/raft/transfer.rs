@@ -92,6 +92,14 @@ impl Raft {
         }
     }
 
+    /// Starts a transfer to `from`, which has asked for it. Does nothing if the transfer cannot start.
+    #[cold]
+    pub(super) fn on_takeover(&mut self, from: NodeId) {
+        if let Ok(to) = self.successor(Some(from)) {
+            self.begin_handover(to, None);
+        }
+    }
+
     /// Refuses a leadership transfer because this node is not the leader.
     pub(super) fn refuse_transfer(&self, transfer: TransferId, out: &mut Actions) {
         let outcome = Err(TransferFailed::NotLeader(self.leader));

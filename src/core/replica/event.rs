@@ -101,6 +101,8 @@ pub enum Event<S: StateMachine> {
         /// The member that cannot be reached.
         peer: NodeId,
     },
+    /// Asks this member to become the leader. See [`raft::Event::Campaign`](crate::raft::Event::Campaign).
+    Campaign,
     /// Another member has restarted.
     Restarted {
         /// The member that has restarted.

@@ -500,6 +500,14 @@ impl<S: StateMachine> Replica<S> {
         self.raft.set_thrifty(is_thrifty);
     }
 
+    /// Lets the group sleep after `idle` microseconds without a request. See [`Raft::sleep_after`] for what the
+    /// driver must report, and ask [`Raft::is_asleep`] for the state.
+    ///
+    /// A sleeping leader still asks for a wake-up at the [next deadline](StateMachine::next_deadline) of its state.
+    pub fn sleep_after(&mut self, idle: Option<Micros>) {
+        self.raft.sleep_after(idle);
+    }
+
     /// Enables streamed replies: a read with a long reply may then end with [`Action::LongReply`]. See
     /// [`StateMachine::query_in_pieces`].
     ///

@@ -185,6 +185,7 @@ impl<S: StateMachine> Replica<S> {
             }
             Event::Unreachable { peer } => self.notify_core(raft::Event::Unreachable { peer }),
             Event::Restarted { peer } => self.notify_core(raft::Event::Restarted { peer }),
+            Event::Campaign => self.notify_core(raft::Event::Campaign),
             Event::Contact { peer } => self.notify_core(raft::Event::Contact { peer }),
             Event::Unblock { tag } => self.unblock(tag),
             Event::TakeSnapshot => self.snapshot_asked = true,

@@ -11,7 +11,7 @@ use std::hash::Hash;
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
 use super::bounds::Bounds;
-use super::member::{Applied, BEAT, Effects, Flight, LAPSE, Member, SILENCE};
+use super::member::{Applied, BEAT, Effects, Flight, LAPSE, Member};
 use crate::raft::{self, Configuration, DiskId, Entry, LogId, LogIndex, NodeId, Recovered, Role, Term};
 
 pub(super) type MemberId = u32;
@@ -168,7 +168,7 @@ impl Cast {
             Stimulus::Hear(flight) => member.hear(&self.flights[flight as usize]),
             Stimulus::Synced => member.synced(),
             Stimulus::JobDone => member.job_done(),
-            Stimulus::Silence => member.wake_after(SILENCE),
+            Stimulus::Silence => member.time_out(),
             Stimulus::Lapse => member.wait(LAPSE),
             Stimulus::Beat => member.wake_after(BEAT),
             Stimulus::Propose => member.propose(),

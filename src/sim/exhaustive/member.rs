@@ -27,7 +27,7 @@ const HEARTBEAT: Micros = 1;
 
 /// A delay after which the election timer has certainly expired, whatever random timeout the core drew (see
 /// [`Raft::fingerprint`]).
-pub(super) const SILENCE: Micros = 32 * ELECTION_TIMEOUT;
+const SILENCE: Micros = 32 * ELECTION_TIMEOUT;
 
 /// The delay after which a follower's last contact with its leader stops preventing it from voting for another
 /// candidate.
@@ -63,6 +63,7 @@ pub(super) struct Member {
     pub(super) jobs: VecDeque<Job>,
     config: Config,
     clock: Micros,
+    may_sleep: bool,
     /// The state machine, modelled as its applied index and a hash of all entries applied so far.
     state: (LogIndex, u64),
     #[cfg(test)]
@@ -120,12 +121,28 @@ impl Member {
             jobs: VecDeque::new(),
             config,
             clock: 0,
+            may_sleep: false,
             state: (0, 0),
             #[cfg(test)]
             flaw: None,
         };
         member.step(None);
         member
+    }
+
+    /// Lets the node sleep as soon as it is idle, also after a restart.
+    pub(super) fn let_sleep(&mut self) {
+        self.may_sleep = true;
+        self.raft.sleep_after(Some(0));
+    }
+
+    /// Lets so much time pass that the election timer fires. A sleeping follower has no timer, so it first gets the
+    /// report that its leader is unreachable.
+    pub(super) fn time_out(&mut self) -> Effects {
+        if let Some(peer) = self.raft.status().leader.filter(|it| self.raft.is_asleep() && *it != self.id) {
+            self.step([Event::Unreachable { peer }]);
+        }
+        self.wake_after(SILENCE)
     }
 
     /// Delivers a message to the node, and checks that a heartbeat reply does not confirm a round from another
@@ -136,8 +153,11 @@ impl Member {
         if let Some(effects) = self.mishear(flight) {
             return effects;
         }
-        let beat = matches!(message, Message::Heartbeat { .. } | Message::TimedHeartbeat { .. })
-            .then_some(message.term());
+        let beat = matches!(
+            message,
+            Message::Heartbeat { .. } | Message::TimedHeartbeat { .. } | Message::Sleep { .. }
+        )
+        .then_some(message.term());
         let mut effects = self.step([Event::Receive { from, message }]);
         let confirms_another = |sent: &Flight| match sent.message {
             Message::HeartbeatReply { term, round: 1.., .. } => beat.is_some_and(|beat| beat != term),
@@ -202,6 +222,7 @@ impl Member {
                 return Effects::broken(format!("a core does not start from its own disk: {error}"));
             }
         }
+        self.raft.sleep_after(self.may_sleep.then_some(0));
         let mut effects = self.step(None);
         effects.reached.push("restart");
         effects
@@ -245,7 +266,7 @@ impl Member {
     }
 
     pub(super) fn step(&mut self, events: impl IntoIterator<Item = Event>) -> Effects {
-        let before = self.raft.status();
+        let (before, was_asleep) = (self.raft.status(), self.raft.is_asleep());
         let mut out = Actions::new();
         self.raft.step_into(Now::new(self.clock, 0), events, &mut out);
         let mut effects = Effects::default();
@@ -255,6 +276,11 @@ impl Member {
         let after = self.raft.status();
         self.judge(&before, &after, &mut effects);
         note(&before, &after, &mut effects);
+        match (was_asleep, self.raft.is_asleep(), before.role) {
+            (false, true, Role::Leader) => effects.reached.push("leader sleeps"),
+            (true, false, _) => effects.reached.push("member wakes"),
+            _ => {}
+        }
         effects
     }
 
@@ -347,6 +373,7 @@ impl Member {
             Message::AppendAccepted { term, .. }
             | Message::SnapshotReply { term, progress: SnapshotProgress::Installed(_), .. }
             | Message::HeartbeatReply { term, round: 1.., .. }
+            | Message::Asleep { term, .. }
                 if self.disk.vote.term < *term && self.raft.status().leader == Some(to) =>
             {
                 Some(format!("answers the leader of term {term}, which is not on its disk"))

@@ -108,3 +108,17 @@ pub use bounds::{Bounds, Budget, Counterexample, Exploration, MOST_NODES, Progre
 pub fn explore(bounds: &Bounds, progress: &mut dyn FnMut(&Progress) -> ControlFlow<()>) -> Exploration {
     explore::Search::new(bounds).run(progress)
 }
+
+/// Like [`explore`], but the group [sleeps](crate::raft::Raft::sleep_after) as soon as it is idle. Each heartbeat of
+/// the budget may then be an order to sleep, and a timeout at a sleeping follower begins with the report that its
+/// leader is unreachable.
+///
+/// # Panics
+///
+/// Panics if `bounds` has no nodes or more than [`MOST_NODES`].
+pub fn explore_with_sleep(
+    bounds: &Bounds,
+    progress: &mut dyn FnMut(&Progress) -> ControlFlow<()>,
+) -> Exploration {
+    explore::Search::with(bounds, member::Member::let_sleep).run(progress)
+}

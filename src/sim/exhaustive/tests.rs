@@ -290,3 +290,34 @@ fn model_checker_detects_a_snapshot_install_that_drops_later_entries() {
     let example = found.violation.expect("it is found");
     assert!(example.broken.starts_with("durability"), "{}", example.broken);
 }
+
+/// Explores three nodes whose leader orders sleep once, around one timeout and one further event.
+fn explore_sleep(states: usize) -> [Exploration; 3] {
+    let sleep = Budget { beats: 1, timeouts: 1, ..NONE };
+    [Budget { reads: 1, ..sleep }, Budget { proposals: 1, ..sleep }, Budget { crashes: 1, ..sleep }].map(
+        |budget| {
+            let bounds = Bounds { start: Start::Established, states, ..bounds(3, PLAIN, budget) };
+            let found = super::explore_with_sleep(&bounds, &mut |_| ControlFlow::Continue(()));
+            println!(
+                "{budget:?}: {} states, depth {}, complete: {}",
+                found.states, found.depth, found.complete
+            );
+            assert_eq!(found.violation, None);
+            assert!(
+                ["leader sleeps", "member wakes", "leader"].iter().all(|it| found.reached.contains_key(it))
+            );
+            found
+        },
+    )
+}
+
+#[test]
+fn sleep_breaks_no_invariant_in_the_first_states() {
+    explore_sleep(30_000);
+}
+
+#[test]
+#[ignore = "slow; see .ci/release rules"]
+fn sleep_breaks_no_invariant_in_three_million_states() {
+    explore_sleep(3_000_000);
+}

@@ -81,6 +81,9 @@ fn message(message: &Message) -> String {
         Message::HeartbeatReply { round, .. } => format!("HeartbeatReply@{term} #{round}"),
         Message::Lease { round, length, .. } => format!("Lease@{term} #{round} for {length}"),
         Message::LeaseGranted { round, .. } => format!("LeaseGranted@{term} #{round}"),
+        Message::Sleep { round, last, .. } => format!("Sleep@{term} #{round} last={last:?}"),
+        Message::Asleep { round, .. } => format!("Asleep@{term} #{round}"),
+        Message::Takeover { .. } => format!("Takeover@{term}"),
         Message::TimeoutNow { .. } => format!("TimeoutNow@{term}"),
         Message::ReadIndex { query, .. } => format!("ReadIndex@{term} {}.{}", query.life, query.number),
         Message::ReadIndexReply { query, index, .. } => {

@@ -65,6 +65,7 @@ pub struct Cluster {
     transfers: BTreeSet<TransferId>,
     /// Each committed entry as it was first applied, with the hash of the state after that entry.
     pub(crate) history: Vec<(Entry, u64)>,
+    sleep_after: Option<Micros>,
     leaders: BTreeMap<Term, NodeId>,
     #[cfg(test)]
     pub(crate) observer: crate::raft::tests::cluster::Observer,
@@ -127,6 +128,11 @@ impl Cluster {
         self.members.insert(member.config.id, member);
     }
 
+    /// Turns [sleep](Raft::sleep_after) on or off for the members that start after this call.
+    pub fn sleep_after(&mut self, idle: Option<Micros>) {
+        self.sleep_after = idle;
+    }
+
     /// Starts a member from the contents of its disk. Does nothing if the member is already running.
     pub fn start(&mut self, id: NodeId) {
         if self.members[&id].raft.is_some() {
@@ -139,7 +145,8 @@ impl Cluster {
             Some(meta) => (meta.id.last.index, meta.id.checksum),
             None => (0, 0),
         };
-        member.raft = Some(Raft::new(member.config.clone(), recovered.clone(), now).expect("valid settings"));
+        let raft = Raft::new(member.config.clone(), recovered.clone(), now).expect("valid settings");
+        member.raft.insert(raft).sleep_after(self.sleep_after);
         #[cfg(test)]
         self.observer.started(&member.config, recovered, now);
         self.step(id, Vec::new());

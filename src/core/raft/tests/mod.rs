@@ -19,6 +19,7 @@
 //! | `membership` | membership changes, leadership transfers and follower reads |
 //! | `random` | Raft's safety properties under random faults |
 //! | `restarts` | restarts, including followers that lost acknowledged entries |
+//! | `sleep` | groups that sleep, and requests to campaign |
 //! | `slow_disks` | elections with very slow disks |
 //! | `snapshots` | snapshot transfers and log compaction |
 //! | `thrift` | thrifty replication |
@@ -36,6 +37,7 @@ mod membership;
 mod one;
 mod random;
 mod restarts;
+mod sleep;
 mod slow_disks;
 mod snapshots;
 mod stored_log;

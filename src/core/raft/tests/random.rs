@@ -9,6 +9,8 @@ use super::cluster::{Cluster, KINDS, configuration, member};
 use super::text;
 use crate::rng::Rng;
 
+mod sleep;
+
 struct Run {
     rng: Rng,
     cluster: Cluster,
@@ -18,6 +20,10 @@ struct Run {
 
 impl Run {
     fn new(seed: u64) -> Self {
+        Self::with_sleep(seed, None)
+    }
+
+    fn with_sleep(seed: u64, idle: Option<Micros>) -> Self {
         let mut rng = Rng::new(seed);
         let (voters, learners): (&[u64], &[u64]) = [
             (&[1, 2, 3][..], &[][..]),
@@ -51,7 +57,8 @@ impl Run {
             ..Config::new(id, seed)
         };
         let mut cluster = Cluster::new(&configuration, configure);
-        cluster.observer.shadows = true.then(Default::default);
+        cluster.observer.shadows = idle.is_none().then(Default::default);
+        cluster.sleep_after(idle);
         let mut ids: Vec<NodeId> = configuration.members.keys().copied().collect();
         if rng.chance(1, 2) {
             for id in [NodeId(6), NodeId(7)] {

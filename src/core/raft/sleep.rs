@@ -1,0 +1,304 @@
+//! Lets an idle group sleep: its members then send no message, and ask for no wake-up.
+//!
+//! A process that hosts 10,000 groups would otherwise spend most of its time on their heartbeats. Sleep replaces
+//! those by one failure detector for each pair of hosts, which the embedder runs.
+//!
+//! 1. When the leader has had no request for a while and has committed its whole log, it sends `Sleep` in place of
+//!    its heartbeats.
+//! 2. A follower that has the same log stops its election timer, and replies `Asleep`. Any other follower replies
+//!    as to a heartbeat.
+//! 3. The leader stops its own timer when every peer has replied `Asleep`. It does not wait for the peers that the
+//!    embedder has reported as unreachable, as long as the others form a majority.
+//!
+//! A request or a message wakes a member, and its timers start again as if it had just heard from the others. A
+//! follower that wakes *calls* its leader with an empty heartbeat reply. A live leader then wakes and sends
+//! heartbeats. Otherwise the follower times out, and its pre-vote wakes the rest.
+//!
+//! Sleep only postpones timers, and Raft is safe however late its timers fire. So no guarantee depends on the
+//! embedder's reports. A missing report only delays an election until the next request.
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
+
+use super::role::State;
+use super::{Action, Actions, Event, LogId, Message, NodeId, Raft, Round, quorum};
+use crate::time::{Micros, Millis};
+
+/// The state of a member that may sleep.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Sleep {
+    /// The time without a request after which a leader sends its group to sleep.
+    pub(super) idle: Micros,
+    /// The time of the last request.
+    pub(super) busy_at: Micros,
+    pub(super) is_asleep: bool,
+    /// The peers that the embedder has reported as unreachable, and that have not been heard from since.
+    pub(super) missing: BTreeSet<NodeId>,
+    /// The first round of `Sleep` since the leader was last disturbed, and the peers that have obeyed since. An
+    /// `Asleep` of an earlier round proves nothing, because its sender may have woken again.
+    pub(super) order: Option<(Round, BTreeSet<NodeId>)>,
+    /// Whether this member calls its leader at the end of the step, or all voters if it knows no leader.
+    pub(super) calls: bool,
+}
+
+impl Raft {
+    /// Lets the group sleep after `idle` microseconds without a request. `None`, the default, turns sleep off. Call
+    /// this on every member before its first step. A member without this setting keeps its leader awake.
+    ///
+    /// A sleeping member sends nothing and emits no [`WakeAt`](Action::WakeAt), so it cannot notice that a peer has
+    /// failed. The embedder should watch each other host once for all groups, and step two events:
+    ///
+    /// * [`Event::Unreachable`] when a host falls silent. The followers of that host then elect a new leader, and
+    ///   the other groups can sleep without it. If this event is missing, the election waits for the next request.
+    /// * [`Event::Restarted`] when a host that was unreachable is connected again, even if its process has not
+    ///   restarted. Its members then catch up. If this event is missing, they may lag until the next request.
+    ///
+    /// Builds without this method cannot decode the messages of sleep. Turn it on only after all hosts have it.
+    pub fn sleep_after(&mut self, idle: Option<Micros>) {
+        if self.is_asleep() {
+            self.wake_up();
+        }
+        // After a restart, no heartbeat comes unless the sleeping leader is called.
+        let (busy_at, calls) = (self.now.mono, !planted!("restarted-member-stays-silent"));
+        self.sleep = idle.map(|idle| Box::new(Sleep { idle, busy_at, calls, ..Sleep::default() }));
+    }
+
+    /// Returns whether this member is [asleep](Self::sleep_after).
+    pub fn is_asleep(&self) -> bool {
+        self.sleep.as_ref().is_some_and(|it| it.is_asleep)
+    }
+
+    /// Notes what `event` means for sleep, and wakes this member if necessary. Returns whether the event's
+    /// own handler should run.
+    #[inline(never)]
+    pub(super) fn stir(&mut self, event: &Event) -> bool {
+        let (is_leader, is_learner) = (matches!(self.state, State::Leader(_)), self.is_learner());
+        let Some(sleep) = &mut self.sleep else { return true };
+        let mut calls = !is_leader;
+        let disturbs = match event {
+            Event::Propose { .. }
+            | Event::Reconfigure { .. }
+            | Event::Raise { .. }
+            | Event::Transfer { .. }
+            | Event::Read { .. }
+            | Event::Campaign => {
+                sleep.busy_at = self.now.mono;
+                is_leader || !planted!("request-leaves-a-follower-asleep")
+            }
+            Event::Receive { from, message } => {
+                sleep.missing.remove(from);
+                if let Message::ReadIndex { .. } = message {
+                    sleep.busy_at = self.now.mono;
+                }
+                // The leader gets a reply to these two messages anyway.
+                calls &= !matches!(message, Message::Append { .. } | Message::Sleep { .. });
+                !(is_leader && matches!(message, Message::Asleep { term, .. } if *term == self.hard.term))
+            }
+            Event::Unreachable { peer } => {
+                self.miss(*peer);
+                return true;
+            }
+            Event::Restarted { peer } => {
+                sleep.missing.remove(peer);
+                let is_concerned = is_leader || self.leader == Some(*peer);
+                is_concerned && !planted!("returning-host-wakes-nobody")
+            }
+            Event::Contact { .. } | Event::DiskRoom(_) => true,
+            // A timer from before the sleep may still fire.
+            Event::Wake if sleep.is_asleep => return planted!("old-timer-ends-the-sleep"),
+            Event::Wake => {
+                // A voter that times out asks for pre-votes, which wakes the group. A learner must call instead.
+                sleep.calls |=
+                    is_learner && self.now.mono >= self.election_at && !planted!("learner-calls-only-once");
+                false
+            }
+            Event::Persisted { .. }
+            | Event::Snapshotted { .. }
+            | Event::Checkpointed { .. }
+            | Event::SnapshotChunkWritten { .. }
+            | Event::SnapshotInstalled { .. }
+            | Event::SnapshotFailed { .. }
+            | Event::SnapshotLost { .. }
+            | Event::SnapshotUnreadable { .. }
+            | Event::EntriesRead { .. } => false,
+        };
+        if disturbs {
+            sleep.order = None;
+            if sleep.is_asleep {
+                sleep.calls = calls && !planted!("woken-follower-stays-silent");
+                self.wake_up();
+            }
+        }
+        true
+    }
+
+    fn is_learner(&self) -> bool {
+        let latest = self.membership.latest();
+        latest.names(self.config.id, self.disk) && !latest.is_voter(self.config.id)
+    }
+
+    /// Handles the report that `peer` is unreachable. A leader sleeps on while the other members are a majority.
+    fn miss(&mut self, peer: NodeId) {
+        let Some(sleep) = self.sleep.as_mut().filter(|_| peer != self.config.id) else { return };
+        sleep.missing.insert(peer);
+        if !sleep.is_asleep {
+            return;
+        }
+        if self.leader == Some(peer) && !planted!("lost-leader-wakes-nobody") {
+            // The embedder has already waited for the leader, so the timers do not start again. But a leader may stay
+            // awake and renew its lease while this member sleeps, so an earlier grant must run out first.
+            let mut earliest = self.now.mono.max(self.sticky_until);
+            planted!("report-overtakes-a-lease" => earliest = self.now.mono);
+            sleep.is_asleep = false;
+            self.election_at = earliest.saturating_add(self.rng.below(self.config.election_timeout));
+        } else if matches!(self.state, State::Leader(_)) && !self.have_all_obeyed() {
+            self.wake_up();
+        }
+    }
+
+    /// Ends the sleep, and starts the timers as if the other members had just been heard from.
+    fn wake_up(&mut self) {
+        let Some(sleep) = &mut self.sleep else { return };
+        (sleep.is_asleep, sleep.order) = (false, None);
+        let now = self.now.mono;
+        match &mut self.state {
+            State::Leader(lead) => {
+                lead.beat_at = now.saturating_add(self.config.heartbeat_interval);
+                // The reports of the peers' clocks are too old to justify a correction.
+                lead.wrong_since = None;
+                planted!("woken-leader-misses-its-peers" => return);
+                for (_, peer) in lead.peers.iter_mut().filter(|(id, _)| !sleep.missing.contains(id)) {
+                    (peer.contact, peer.asked, peer.timed) = (now, now, None);
+                }
+            }
+            State::Follower | State::PreCandidate(_) | State::Candidate(_) => {
+                planted!("woken-follower-forgets-its-leader" => return self.election_at = now + self.election_after);
+                self.note_leader();
+                self.note_heartbeat();
+            }
+        }
+    }
+
+    /// Returns whether this leader has been idle for long enough, and has nothing left to do.
+    fn is_idle(&self) -> bool {
+        let (Some(sleep), State::Leader(lead)) = (&self.sleep, &self.state) else { return false };
+        let last = self.log.last().index;
+        let has_everything = |(id, peer): (NodeId, &super::progress::Progress)| {
+            peer.matched == last || sleep.missing.contains(&id)
+        };
+        self.now.mono.saturating_sub(sleep.busy_at) >= sleep.idle
+            && (self.commit == last && self.writes.persisted() == last && !self.is_full)
+            && (lead.reads.len() == 0 && lead.handover.is_none())
+            && lead.peers.iter().all(has_everything)
+            && self.superiors().all(|id| sleep.missing.contains(&id))
+    }
+
+    /// Sends a round of `Sleep` if the group is idle, and returns whether it has. Called at each heartbeat.
+    #[inline(never)]
+    pub(super) fn order_sleep(&mut self, out: &mut Actions) -> bool {
+        if !self.is_idle() {
+            self.sleep.iter_mut().for_each(|it| it.order = None);
+            return false;
+        }
+        let time = self.depart_time().map_or(0, |(time, _)| time);
+        let (Some(sleep), State::Leader(lead)) = (&mut self.sleep, &mut self.state) else { return false };
+        lead.round += 1;
+        sleep.order.get_or_insert((lead.round, BTreeSet::new()));
+        let message = Message::Sleep { term: self.hard.term, round: lead.round, last: self.log.last(), time };
+        for (to, peer) in lead.peers.iter_mut() {
+            peer.ask(lead.round, self.now.mono);
+            peer.told = peer.told.max(peer.matched);
+            out.push(Action::Send { to, message: message.clone() });
+        }
+        self.sleep_if_obeyed();
+        true
+    }
+
+    /// Handles the leader's order to sleep. `last` is the end of the leader's log, which is committed.
+    #[cold]
+    pub(super) fn on_sleep(
+        &mut self,
+        from: NodeId,
+        round: Round,
+        last: LogId,
+        time: Millis,
+        out: &mut Actions,
+    ) {
+        if !self.hear_leader(from, out) {
+            return;
+        }
+        if time > 0 {
+            self.hear_time(self.hard.term, time);
+        }
+        self.note_heartbeat();
+        // Equal last entries imply equal logs (§5.3). A log that is only as long may hold other entries.
+        let mut has_the_log = self.log.last() == last;
+        planted!("sleep-commits-another-log" => has_the_log = self.log.last().index == last.index);
+        if has_the_log {
+            self.commit_to(last.index);
+        }
+        let is_written = self.writes.persisted() == last.index && self.is_vote_durable();
+        // A read must keep the heartbeats coming, because they make this member repeat a lost request.
+        let is_waiting = !self.queries.waiting.is_empty() && !planted!("follower-sleeps-on-a-read");
+        match &mut self.sleep {
+            Some(sleep) if has_the_log && is_written && !is_waiting => {
+                (sleep.is_asleep, sleep.calls) = (true, false);
+                self.send(from, Message::Asleep { term: self.hard.term, round, wall: self.now.wall }, out);
+            }
+            _ => {
+                self.replies.beat = self.replies.beat.max(Some(round));
+                self.repeat_query(from, out);
+            }
+        }
+    }
+
+    /// Handles a follower's report that it has obeyed the order of `round`.
+    #[cold]
+    pub(super) fn on_asleep(&mut self, from: NodeId, round: Round, wall: Millis, out: &mut Actions) {
+        self.on_heartbeat_reply(from, round, wall, out);
+        if let Some((first, obeyed)) = self.sleep.as_mut().and_then(|it| it.order.as_mut())
+            && (round >= *first || planted!("old-reply-counts-as-asleep"))
+        {
+            obeyed.insert(from);
+            self.sleep_if_obeyed();
+        }
+    }
+
+    /// Returns whether all peers that are not missing have obeyed the order to sleep, and form a majority.
+    fn have_all_obeyed(&self) -> bool {
+        let (Some(sleep), State::Leader(lead)) = (&self.sleep, &self.state) else { return false };
+        let Some((_, obeyed)) = &sleep.order else { return false };
+        let is_there = |id: NodeId| !sleep.missing.contains(&id);
+        let has_majority = quorum::agreed(self.membership.latest(), |id| is_there(id).into()) == 1;
+        let mut peers = lead.peers.iter().map(|(id, _)| id).filter(|id| is_there(*id));
+        (has_majority || planted!("minority-sleeps"))
+            && (peers.all(|id| obeyed.contains(&id)) || planted!("leader-sleeps-without-replies"))
+    }
+
+    fn sleep_if_obeyed(&mut self) {
+        if self.have_all_obeyed()
+            && self.is_idle()
+            && let (Some(sleep), State::Leader(lead)) = (&mut self.sleep, &mut self.state)
+        {
+            sleep.is_asleep = true;
+            (lead.tell_at, lead.widen_at) = (None, None);
+            lead.lease.lose();
+        }
+    }
+
+    /// Sends the call that is due, if any, and returns whether this member is asleep. Runs at the end of each step.
+    #[inline(never)]
+    pub(super) fn settle_sleep(&mut self, out: &mut Actions) -> bool {
+        let Some(sleep) = &mut self.sleep else { return false };
+        // In term 0, no leader has ever known this member, and so no leader sleeps.
+        if core::mem::take(&mut sleep.calls) && self.hard.term > 0 {
+            let call = Message::HeartbeatReply { term: self.hard.term, round: 0, wall: self.now.wall };
+            match self.leader {
+                Some(leader) if leader == self.config.id => {}
+                Some(leader) => self.send(leader, call, out),
+                None => self.send_to_voters(call, out),
+            }
+        }
+        self.is_asleep()
+    }
+}
