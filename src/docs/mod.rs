@@ -3,7 +3,8 @@
 //! * **Start here:** [Tutorial](tutorial), [Guarantees](guarantees), [Glossary](glossary).
 //! * **The library:** [Which layer to take](layers), [A node on tokio](tokio), [A state on
 //!   disk](database), [Test a transition](transitions), [Fuzz your messages](fuzzing), [Your own
-//!   runtime](runtime), [The I/O contract](io_contract), [Your own service](service).
+//!   runtime](runtime), [The I/O contract](io_contract), [Many groups in one process](groups), [Your
+//!   own service](service).
 //! * **Using the store:** [Connecting an application](applications), [Redis
 //!   compatibility](redis_compatibility), [Collections](collections), [Job queues](queues), [Exactly
 //!   once](exactly_once), [Scripts](scripts), [Messages](messages), [`maxmemory` and
@@ -41,7 +42,7 @@ macro_rules! pages {
 }
 
 pages!(".": tutorial, guarantees, glossary, contributing);
-pages!("library": layers, tokio, database, transitions, fuzzing, runtime, io_contract);
+pages!("library": layers, tokio, database, transitions, fuzzing, runtime, io_contract, groups);
 pages!("using": applications, redis_compatibility, collections, queues, exactly_once, scripts, messages, eviction, time);
 pages!("running": setup, troubleshooting, operations, settings, security, users, limits, backup, moving);
 pages!("running": shards, kubernetes, upgrading, disk_faults, repair);

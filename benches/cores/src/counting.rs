@@ -10,11 +10,21 @@ pub struct Counting;
 
 static ALLOCATIONS: AtomicU64 = AtomicU64::new(0);
 static BYTES: AtomicU64 = AtomicU64::new(0);
+static FREED: AtomicU64 = AtomicU64::new(0);
 
 /// Returns the number of allocations and the number of bytes allocated so far. A `realloc` counts as another
 /// allocation, with its new size.
 pub fn allocated() -> (u64, u64) {
     (ALLOCATIONS.load(Relaxed), BYTES.load(Relaxed))
+}
+
+/// Returns the number of bytes that are allocated at the moment.
+pub fn live() -> u64 {
+    BYTES.load(Relaxed) - FREED.load(Relaxed)
+}
+
+fn count_freed(bytes: usize) {
+    FREED.store(FREED.load(Relaxed) + bytes as u64, Relaxed);
 }
 
 fn count(bytes: usize) {
@@ -31,10 +41,12 @@ unsafe impl GlobalAlloc for Counting {
 
     unsafe fn realloc(&self, old: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         count(size);
+        count_freed(layout.size());
         unsafe { System.realloc(old, layout, size) }
     }
 
     unsafe fn dealloc(&self, old: *mut u8, layout: Layout) {
+        count_freed(layout.size());
         unsafe { System.dealloc(old, layout) }
     }
 }

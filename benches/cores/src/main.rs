@@ -12,9 +12,11 @@
 //! Both libraries compact their logs every 4,096 entries. Payloads are created before the clock starts and are
 //! not counted. The libraries alternate round by round, so compare only figures from the same run.
 //!
-//! `trio` is the Quorate cluster, `raft_rs` is the raft-rs cluster, and `counting` is the counting allocator.
+//! `trio` is the Quorate cluster, `raft_rs` is the raft-rs cluster, and `counting` is the counting allocator. With the
+//! argument `groups`, the module of that name compares many groups instead.
 
 mod counting;
+mod groups;
 mod raft_rs;
 mod trio;
 
@@ -137,11 +139,14 @@ fn row(name: &str, costs: &[Cost]) {
 }
 
 fn main() {
+    if env::args().nth(1).is_some_and(|it| it == "groups") {
+        return groups::compare();
+    }
     let rounds = match env::args().nth(1).map(|rounds| rounds.parse::<usize>()) {
         None => 7,
         Some(Ok(rounds)) if rounds > 0 => rounds,
         Some(_) => {
-            eprintln!("usage: quorate-cores [ROUNDS]");
+            eprintln!("usage: quorate-cores [ROUNDS | groups]");
             std::process::exit(2);
         }
     };

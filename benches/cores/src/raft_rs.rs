@@ -72,6 +72,12 @@ impl Trio {
         }
     }
 
+    /// Lets one tick pass at each node. A leader sends heartbeats at every third tick.
+    pub fn tick(&mut self) {
+        self.nodes.iter_mut().for_each(|node| _ = node.raw.tick());
+        self.run();
+    }
+
     /// Returns the last applied index of each node.
     pub fn applied(&self) -> [u64; 3] {
         core::array::from_fn(|i| self.nodes[i].applied)
