@@ -271,8 +271,9 @@ impl Raft {
         let is_there = |id: NodeId| !sleep.missing.contains(&id);
         let has_majority = quorum::agreed(self.membership.latest(), |id| is_there(id).into()) == 1;
         let mut peers = lead.peers.iter().map(|(id, _)| id).filter(|id| is_there(*id));
-        (has_majority || planted!("minority-sleeps"))
-            && (peers.all(|id| obeyed.contains(&id)) || planted!("leader-sleeps-without-replies"))
+        planted!("minority-sleeps" => return peers.all(|id| obeyed.contains(&id)));
+        planted!("leader-sleeps-without-replies" => return has_majority);
+        has_majority && peers.all(|id| obeyed.contains(&id))
     }
 
     fn sleep_if_obeyed(&mut self) {
