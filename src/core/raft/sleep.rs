@@ -72,7 +72,9 @@ impl Raft {
     /// own handler should run.
     #[inline(never)]
     pub(super) fn stir(&mut self, event: &Event) -> bool {
-        let (is_leader, is_learner) = (matches!(self.state, State::Leader(_)), self.is_learner());
+        let is_leader = matches!(self.state, State::Leader(_));
+        let has_timed_out = matches!(event, Event::Wake) && self.now.mono >= self.election_at;
+        let is_lost_learner = has_timed_out && self.is_learner();
         let Some(sleep) = &mut self.sleep else { return true };
         let mut calls = !is_leader;
         let disturbs = match event {
@@ -108,8 +110,7 @@ impl Raft {
             Event::Wake if sleep.is_asleep => return planted!("old-timer-ends-the-sleep"),
             Event::Wake => {
                 // A voter that times out asks for pre-votes, which wakes the group. A learner must call instead.
-                sleep.calls |=
-                    is_learner && self.now.mono >= self.election_at && !planted!("learner-calls-only-once");
+                sleep.calls |= is_lost_learner && !planted!("learner-calls-only-once");
                 false
             }
             Event::Persisted { .. }
