@@ -87,7 +87,7 @@ impl Raft {
             sticky_until,
             announced: _,
             armed: _,
-            halted,
+            mode,
         } = self;
         (names(config.id), term, vote.map(names), vote_is_new).hash(hasher);
         let issued = writes.issued();
@@ -104,7 +104,8 @@ impl Raft {
             (last, bytes, self.age(*since, patience)).hash(hasher);
         }
         (is_full, stored).hash(hasher);
-        (leader.map(names), now.mono < *sticky_until, halted, was_member, is_dismissed).hash(hasher);
+        (leader.map(names), now.mono < *sticky_until, *mode == super::Mode::Halted, was_member, is_dismissed)
+            .hash(hasher);
         let Queries { waiting, last, asked_at } = queries;
         // The incarnation number affects only `ReadIndex` requests, so ignore it until the first request.
         if *last > 0 || !waiting.is_empty() {

@@ -26,7 +26,7 @@ impl Raft {
                 "this node sleeps without a leader, or on entries that are not applied",
             ),
             (
-                self.halted
+                self.is_halted()
                     || (self.writes.submitted() == last.index && !self.vote_is_new && self.switch.is_none()),
                 "a step ended with something unwritten",
             ),
@@ -60,7 +60,7 @@ impl Raft {
         if lead.uncommitted != self.log.bytes_between(self.commit + 1, last) {
             return Some("a leader's uncommitted bytes are miscounted");
         }
-        if lead.widen_at.is_some() && lead.reads.len() == 0 && !self.halted {
+        if lead.widen_at.is_some() && lead.reads.len() == 0 && !self.is_halted() {
             return Some("a leader would ask everybody for the sake of no read");
         }
         for (_, peer) in lead.peers.iter() {

@@ -331,7 +331,18 @@ pub struct Raft {
     announced: RoleChange,
     /// The time requested by the last `WakeAt` action. Cleared when a `Wake` event arrives.
     armed: Option<Micros>,
-    halted: bool,
+    mode: Mode,
+}
+
+/// Whether a step needs more than the handlers of its events. Halting and sleep share this one field, so that an
+/// ordinary core rules out both with one comparison.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    Ordinary,
+    /// Sleep is turned on, so each event may wake this member.
+    MaySleep,
+    /// The core has stopped after a fault, and refuses all requests.
+    Halted,
 }
 
 impl Raft {
@@ -459,7 +470,7 @@ impl Raft {
             read_time: ReadTime::default(),
             announced: RoleChange { role: Role::Follower, term: vote.term, leader: None },
             armed: None,
-            halted: false,
+            mode: Mode::Ordinary,
             config,
         })
     }
@@ -492,8 +503,10 @@ impl Raft {
         out: &mut Actions,
     ) {
         self.feed(now, events, out);
-        if !self.halted {
+        if self.mode == Mode::Ordinary {
             self.settle(out);
+        } else {
+            self.settle_unless_halted(out);
         }
     }
 
@@ -509,17 +522,13 @@ impl Raft {
         self.now = Now { mono: self.now.mono.max(now.mono), wall: now.wall };
         for mut event in events {
             let event = event.borrow_mut();
-            if self.halted {
-                settle::refuse_halted(event, out);
+            if self.mode != Mode::Ordinary && !self.admit(event, out) {
                 continue;
             }
             if matches!(event, Event::Wake) {
                 // Even an early `Wake` may have consumed the embedder's timer, so request a new wake-up at the
                 // end of the batch.
                 self.armed = None;
-            }
-            if self.sleep.is_some() && !self.stir(event) {
-                continue;
             }
             match self.dispatch(event, out) {
                 Ok(()) => {

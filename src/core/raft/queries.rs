@@ -84,6 +84,7 @@ impl Raft {
 
     /// Resends the last `ReadIndex` request if it has been unanswered for a heartbeat interval. Called when a
     /// heartbeat arrives: the leader is alive, so the request or its reply was probably lost.
+    #[inline(always)]
     pub(super) fn repeat_query(&mut self, leader: NodeId, out: &mut Actions) {
         let age = self.now.mono.saturating_sub(self.queries.asked_at);
         let asked = self.queries.waiting.front().is_some_and(|(_, query)| *query != 0);

@@ -2,7 +2,7 @@
 
 use super::role::State;
 use super::{
-    Action, Actions, Event, Fault, Message, NodeId, Raft, Refusal, Role, RoleChange, TransferFailed,
+    Action, Actions, Event, Fault, Message, Mode, NodeId, Raft, Refusal, Role, RoleChange, TransferFailed,
 };
 use crate::time::Micros;
 
@@ -28,17 +28,47 @@ impl Raft {
         self.arm(out);
     }
 
-    /// Emits `RoleChanged` if the role, the term or the known leader has changed since the last report.
-    #[inline]
-    pub(super) fn announce(&mut self, out: &mut Actions) {
-        let now = RoleChange { role: self.state.role(), term: self.hard.term, leader: self.leader };
-        if now != self.announced {
-            self.announce_change(now, out);
+    /// Ends a batch of a core that has halted or may sleep.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn settle_unless_halted(&mut self, out: &mut Actions) {
+        if !self.is_halted() {
+            self.settle(out);
+            self.send_call(out);
         }
     }
 
+    /// Returns whether a core that has halted or may sleep passes `event` to its handler.
     #[cold]
-    fn announce_change(&mut self, now: RoleChange, out: &mut Actions) {
+    #[inline(never)]
+    pub(super) fn admit(&mut self, event: &Event, out: &mut Actions) -> bool {
+        if self.is_halted() {
+            refuse_halted(event, out);
+            return false;
+        }
+        self.stir(event)
+    }
+
+    pub(super) fn is_halted(&self) -> bool {
+        self.mode == Mode::Halted
+    }
+
+    /// Emits `RoleChanged` if the role, the term or the known leader has changed since the last report.
+    #[inline]
+    pub(super) fn announce(&mut self, out: &mut Actions) {
+        if self.current_role() != self.announced {
+            self.announce_change(out);
+        }
+    }
+
+    #[inline(always)]
+    fn current_role(&self) -> RoleChange {
+        RoleChange { role: self.state.role(), term: self.hard.term, leader: self.leader }
+    }
+
+    #[cold]
+    fn announce_change(&mut self, out: &mut Actions) {
+        let now = self.current_role();
         if self.announced.role == Role::Leader {
             // Emit `Apply` for the entries that this node committed as leader before reporting the loss of
             // leadership.
@@ -56,15 +86,13 @@ impl Raft {
         out.push(Action::RoleChanged(now));
     }
 
-    /// Emits `WakeAt` if the next timer is due earlier than the wake-up that is already requested.
+    /// Emits `WakeAt` if the next timer is due earlier than the wake-up that is already requested. A member
+    /// that is asleep has no timers.
     ///
     /// A timer that moves later needs no action. For example, each heartbeat postpones a follower's election
     /// timer. The wake-up that was already requested then comes too early, does nothing, and requests the next
     /// wake-up.
     fn arm(&mut self, out: &mut Actions) {
-        if self.sleep.is_some() && self.settle_sleep(out) {
-            return;
-        }
         let deadline = match &self.state {
             State::Leader(lead)
                 if lead.peers.is_empty() && !lead.clock.is_steady() && self.sleep.is_none() =>
@@ -80,7 +108,7 @@ impl Raft {
             }
             State::Follower | State::PreCandidate(_) | State::Candidate(_) => self.election_at,
         };
-        if self.armed.is_none_or(|armed| deadline < armed) {
+        if self.armed.is_none_or(|armed| deadline < armed) && !self.is_asleep() {
             self.armed = Some(deadline);
             out.push(Action::WakeAt(deadline));
         }
@@ -103,14 +131,14 @@ impl Raft {
             }
         }
         self.abort_queries(Refusal::Halted, out);
-        self.halted = true;
+        self.mode = Mode::Halted;
         out.push(Action::Halt(fault));
     }
 }
 
 /// Handles an event after the node has halted: refuses proposals, reads and transfers, and ignores everything
 /// else.
-pub(super) fn refuse_halted(event: &Event, out: &mut Actions) {
+fn refuse_halted(event: &Event, out: &mut Actions) {
     let reason = Refusal::Halted;
     match *event {
         Event::Propose { proposal, .. }

@@ -21,7 +21,7 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 
 use super::role::State;
-use super::{Action, Actions, Event, LogId, Message, NodeId, Raft, Round, quorum};
+use super::{Action, Actions, Event, LogId, Message, Mode, NodeId, Raft, Round, quorum};
 use crate::time::{Micros, Millis};
 
 /// The state of a member that may sleep.
@@ -61,6 +61,9 @@ impl Raft {
         // After a restart, no heartbeat comes unless the sleeping leader is called.
         let (busy_at, calls) = (self.now.mono, !planted!("restarted-member-stays-silent"));
         self.sleep = idle.map(|idle| Box::new(Sleep { idle, busy_at, calls, ..Sleep::default() }));
+        if !self.is_halted() {
+            self.mode = if idle.is_some() { Mode::MaySleep } else { Mode::Ordinary };
+        }
     }
 
     /// Returns whether this member is [asleep](Self::sleep_after).
@@ -70,7 +73,6 @@ impl Raft {
 
     /// Notes what `event` means for sleep, and wakes this member if necessary. Returns whether the event's
     /// own handler should run.
-    #[inline(never)]
     pub(super) fn stir(&mut self, event: &Event) -> bool {
         let is_leader = matches!(self.state, State::Leader(_));
         let has_timed_out = matches!(event, Event::Wake) && self.now.mono >= self.election_at;
@@ -107,7 +109,10 @@ impl Raft {
             }
             Event::Contact { .. } | Event::DiskRoom(_) => true,
             // A timer from before the sleep may still fire.
-            Event::Wake if sleep.is_asleep => return planted!("old-timer-ends-the-sleep"),
+            Event::Wake if sleep.is_asleep => {
+                self.armed = None;
+                return planted!("old-timer-ends-the-sleep");
+            }
             Event::Wake => {
                 // A voter that times out asks for pre-votes, which wakes the group. A learner must call instead.
                 sleep.calls |= is_lost_learner && !planted!("learner-calls-only-once");
@@ -288,10 +293,9 @@ impl Raft {
         }
     }
 
-    /// Sends the call that is due, if any, and returns whether this member is asleep. Runs at the end of each step.
-    #[inline(never)]
-    pub(super) fn settle_sleep(&mut self, out: &mut Actions) -> bool {
-        let Some(sleep) = &mut self.sleep else { return false };
+    /// Sends the call that is due, if any. Runs at the end of each step.
+    pub(super) fn send_call(&mut self, out: &mut Actions) {
+        let Some(sleep) = &mut self.sleep else { return };
         // In term 0, no leader has ever known this member, and so no leader sleeps.
         if core::mem::take(&mut sleep.calls) && self.hard.term > 0 {
             let call = Message::HeartbeatReply { term: self.hard.term, round: 0, wall: self.now.wall };
@@ -301,6 +305,5 @@ impl Raft {
                 None => self.send_to_voters(call, out),
             }
         }
-        self.is_asleep()
     }
 }
