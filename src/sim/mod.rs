@@ -39,6 +39,7 @@
 //! | `faults` | the fault plan of a run, and the nemesis that injects the faults |
 //! | `workload` | the operations that clients send |
 //! | `run` | one random run, from its plan to its report |
+//! | `of_store` | the runs of the key-value store that `quorate sim` starts |
 //! | `check` | the checkers that decide whether the replies to clients are correct |
 //! | `shrink` | reduces a failing plan to a smaller plan that still fails |
 //! | `trace` | records what happened in a run |
@@ -68,6 +69,8 @@ pub mod fuzz;
 pub mod lab;
 pub mod lifetimes;
 pub mod network;
+#[doc(hidden)]
+pub mod of_store;
 #[cfg(test)]
 mod on_disk;
 #[cfg(any(test, feature = "planted-bugs"))]

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use quorate::sim::{self, KvWorkload, Report, Tally, census};
+use quorate::sim::{Report, Tally, census, of_store};
 
 use super::workers::work;
 use super::{Failure, Options, story};
@@ -55,7 +55,7 @@ pub(super) fn run(options: &Options) -> Result<(), Failure> {
 }
 
 fn run_one(options: &Options, seed: u64) -> Report {
-    sim::run(&options.plan(seed), KvWorkload::draw(seed))
+    of_store::run(&options.plan(seed), seed)
 }
 
 impl Sum {

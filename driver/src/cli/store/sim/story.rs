@@ -6,8 +6,9 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use quorate::raft::NodeId;
+use quorate::sim::of_store::{run_recorded, shrink};
 use quorate::sim::trace::{RunFacts, render_html, timeline, write_ndjson};
-use quorate::sim::{KvWorkload, Plan, Report, run_recorded, shrink};
+use quorate::sim::{Plan, Report};
 
 use super::{FOUND, Failure, Options};
 use crate::cli::say;
@@ -23,7 +24,7 @@ pub(super) fn failure(options: &Options, report: &Report) -> Failure {
     if options.shrinks {
         let until = Instant::now() + SHRINKING;
         let seed = report.seed;
-        if let Some(shrunk) = shrink(&plan, || KvWorkload::draw(seed), || Instant::now() < until) {
+        if let Some(shrunk) = shrink(&plan, seed, &mut || Instant::now() < until) {
             say(format_args!(
                 "made smaller in {} runs: {} nodes, {} faults, {} operator actions, {} clients, {:.1} s",
                 shrunk.tried,
@@ -47,7 +48,7 @@ pub(super) fn failure(options: &Options, report: &Report) -> Failure {
 /// Runs `plan` again with recording enabled. Prints the timeline if the run fails, and writes the `--trace` and
 /// `--html` files if requested.
 pub(super) fn tell(options: &Options, plan: &Plan) -> Result<(), Failure> {
-    let report = run_recorded(plan, KvWorkload::draw(plan.seed));
+    let report = run_recorded(plan);
     let facts = RunFacts {
         seed: plan.seed,
         profile: plan.profile.name().into(),
