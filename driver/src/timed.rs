@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorate::gateway::{SlowCommand, SlowLog};
+use quorate::replica::defrag::{Pass, Walk};
 use quorate::replica::{
     Answer, Context, Durable, Export, Import, MemoryLimit, RestoreError, Restorer, StateError, StateMachine,
     StateSize, Usage,
@@ -166,6 +167,10 @@ impl<S: StateMachine> StateMachine for Timed<S> {
 
     fn take_garbage(&mut self) -> Option<Box<dyn Any + Send>> {
         self.state.take_garbage()
+    }
+
+    fn defragment(&mut self, pass: &mut Pass) -> Walk {
+        self.state.defragment(pass)
     }
 
     fn prefetch<'a>(&self, commands: impl Iterator<Item = &'a [u8]>) {
@@ -369,6 +374,10 @@ mod tests {
             Some(Box::new(mem::take(&mut self.0)))
         }
 
+        fn defragment(&mut self, _: &mut Pass) -> Walk {
+            Walk::Shared
+        }
+
         fn size(&self) -> StateSize {
             StateSize { keys: 3, mortal: 2 }
         }
@@ -407,6 +416,7 @@ mod tests {
         timed.expire(Context::at(1, 0), 5);
         let garbage = timed.take_garbage().and_then(|garbage| garbage.downcast::<usize>().ok());
         assert_eq!(garbage.as_deref(), Some(&5));
+        assert_eq!(timed.defragment(&mut Pass::default()), Walk::Shared);
         const { assert!(Timed::<SleepTimer>::LEVEL == 5 && Timed::<SleepTimer>::LOG_TIME) };
         assert!(timed.understands(b"old") && !timed.understands(b"new"));
         assert_eq!(Timed::<SleepTimer>::words(b"word"), [&b"word"[..]]);

@@ -9,6 +9,8 @@ use core::{fmt, mem};
 
 use triomphe::Arc;
 
+use crate::defrag::{Pass, Walk};
+
 /// The maximum number of entries in a leaf, and of children in an inner node.
 const MAX: usize = 32;
 
@@ -254,6 +256,45 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
     }
 }
 
+impl CowMap<u128, ()> {
+    /// Continues a defragmentation pass over this map, whose shape stays the same. The pass's cursor is a key.
+    pub fn defragment(&mut self, pass: &mut Pass) -> Walk {
+        Node::defragment(&mut self.root, 0, pass)
+    }
+}
+
+impl Node<u128, ()> {
+    /// Visits the subtree `this`, whose keys begin at `low`.
+    fn defragment(this: &mut Arc<Self>, low: u128, pass: &mut Pass) -> Walk {
+        if pass.is_spent() && low > pass.cursor {
+            pass.cursor = low;
+            return Walk::Paused;
+        }
+        if !this.is_unique() {
+            return Walk::Shared;
+        }
+        // An earlier slice of the pass has seen the nodes that begin before the cursor.
+        if low >= pass.cursor {
+            let block = |it: &Arc<Self>| (it.heap_ptr().addr(), size_of::<(usize, Self)>());
+            pass.offer(this, block, |it| Arc::new(mem::replace(Arc::make_mut(it), Self::Leaf(Vec::new()))));
+            match Arc::make_mut(this) {
+                Self::Leaf(entries) => pass.offer_vec(entries, entries.len()),
+                Self::Inner(children) => pass.offer_vec(children, children.len()),
+            }
+        }
+        if let Self::Inner(children) = Arc::make_mut(this) {
+            for at in child_of(children, &pass.cursor)..children.len() {
+                let (bound, child) = &mut children[at];
+                match Self::defragment(child, if at == 0 { low } else { *bound }, pass) {
+                    Walk::Finished => {}
+                    unfinished => return unfinished,
+                }
+            }
+        }
+        Walk::Finished
+    }
+}
+
 impl<K, V> Default for CowMap<K, V> {
     fn default() -> Self {
         Self { root: Arc::new(Node::Leaf(Vec::new())), len: 0 }
@@ -307,5 +348,30 @@ mod tests {
             }
         }
         assert!(clones.into_iter().all(|(map, model)| map.iter().copied().eq(model)));
+    }
+
+    #[test]
+    fn defragmentation_frees_spare_capacity_and_keeps_the_entries_and_the_shape() {
+        fn spare(node: &Node<u128, ()>) -> usize {
+            match node {
+                Node::Leaf(entries) => entries.capacity() - entries.len(),
+                Node::Inner(children) => children.iter().map(|(_, child)| spare(child)).sum(),
+            }
+        }
+        let thinned = || {
+            let mut map = CowMap::default();
+            (0..60_000).for_each(|key| map.insert(key, ()));
+            (0..60_000).filter(|key| key % 3 != 0).for_each(|key| _ = map.remove(&key));
+            map
+        };
+        let (mut map, untouched, mut pass, mut slices) = (thinned(), thinned(), Pass::moving_all(), 0);
+        while map.defragment(&mut pass) == Walk::Paused {
+            pass.resume();
+            slices += 1;
+        }
+        assert!(slices > 1 && spare(&untouched.root) > map.len() && spare(&map.root) < map.len() / 4);
+        assert_eq!(map, untouched);
+        assert!((0..100).all(|seed| map.draw(&mut Rng::new(seed)) == untouched.draw(&mut Rng::new(seed))));
+        assert_eq!(map.clone().defragment(&mut Pass::moving_all()), Walk::Shared);
     }
 }

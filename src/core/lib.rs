@@ -35,6 +35,7 @@
 //! | `budget` | memory limits, and the accounting of CPU work per step |
 //! | `time`, `rng` | the clock readings that a step receives, and seeded random numbers |
 //! | `checksum`, `cow_map` | internal: XXH3 checksums, and a map that is cheap to clone |
+//! | `defrag` | internal: decides when to move a state's allocations out of sparse pages |
 //! | `planted` | internal: known bugs that tests switch on, to prove that the tests catch them |
 //!
 //! **The remaining modules serve only Redis clients. Skip them if you only want Raft** or your own replicated
@@ -111,6 +112,8 @@ pub mod client;
 pub mod codec;
 #[doc(hidden)]
 pub mod cow_map;
+#[doc(hidden)]
+pub mod defrag;
 #[doc(hidden)]
 pub mod glob;
 pub mod node;

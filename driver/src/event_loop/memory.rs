@@ -1,8 +1,9 @@
 //! Keeps the process within its memory limit: measures the memory usage, and passes the limits that
-//! [`MemoryBudget`] derives from it to the node and the clients.
+//! [`MemoryBudget`] derives from it to the node and the clients. Also defragments the state in the background.
 
 use quorate::budget::{CLIENTS, MemoryBudget, Pressure};
 use quorate::replica::StateMachine;
+use quorate::replica::defrag::{Defragmenter, Load};
 use quorate::time::Micros;
 
 use super::EventLoop;
@@ -13,6 +14,10 @@ use crate::timed::Timed;
 /// in this time.
 const PERIOD: Micros = 5_000;
 
+/// The shortest time over which the loop measures its load for the defragmenter, in microseconds. Over a shorter time,
+/// one heartbeat would make an idle loop look busy.
+const LOAD_PERIOD: Micros = 100_000;
+
 #[derive(Debug)]
 pub(super) struct Memory {
     pub(super) memory_budget: MemoryBudget,
@@ -22,6 +27,12 @@ pub(super) struct Memory {
     cgroup: Option<CgroupLimit>,
     /// The values of `maxmemory` and of the process's memory limit that were last logged.
     logged: Option<(u64, Option<u64>)>,
+    pub(super) defragmenter: Defragmenter,
+    /// The time at which the current period of measuring the loop's load began, and the loop's busy time until then
+    /// plus the time of all later slices of defragmentation.
+    load_since: (Micros, Micros),
+    /// Whether the loop was busy for more than an eighth of the last period, not counting defragmentation.
+    is_busy: bool,
 }
 
 impl Memory {
@@ -32,6 +43,9 @@ impl Memory {
             gauge: Gauge::open(),
             cgroup: None,
             logged: None,
+            defragmenter: Defragmenter::default(),
+            load_since: (0, 0),
+            is_busy: false,
         }
     }
 }
@@ -84,11 +98,32 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
         // includes the gaps of sparse strings, which take no memory here or on a node that loads a snapshot.
         memory_budget.measure(used.unwrap_or(0), self.process.usage.bytes.unwrap_or(0));
         if memory_budget.pressure > Pressure::Low {
-            memory::report_shortage();
+            memory::release_freed();
         }
         self.node.set_allowance(*memory_budget);
         self.process.set_allowance(self.id, *memory_budget);
         self.clients.limit_memory(self.memory_of_clients(), self.most_unread_replies());
+    }
+
+    /// Runs a slice of defragmentation. Called at the end of a turn, when the replies have been sent.
+    #[inline(never)]
+    pub(super) fn defragment(&mut self) {
+        let (now, (then, busy_then)) = (self.clock.mono(), self.memory.load_since);
+        if now >= then + LOAD_PERIOD {
+            let busy = self.process.busy_us + now.saturating_sub(self.busy_since);
+            self.memory.is_busy = busy.saturating_sub(busy_then) > (now - then) / 8;
+            self.memory.load_since = (now, busy);
+        }
+        let load = match (self.memory.memory_budget.pressure > Pressure::Low, self.memory.is_busy) {
+            (true, _) => Load::ShortOfMemory,
+            (false, true) => Load::Busy,
+            (false, false) => Load::Idle,
+        };
+        let applied = self.node.replica().map_or(0, |replica| replica.applied().index);
+        if self.memory.defragmenter.work(now, applied, load, |pass| self.node.defragment(pass)) {
+            memory::release_freed();
+        }
+        self.memory.load_since.1 += self.clock.mono().saturating_sub(now);
     }
 
     /// Returns the hard limit in bytes for unread replies to writes, which keeps the process from being killed

@@ -72,7 +72,7 @@
 //! | `backups` | streams a backup or an RDB file to a client |
 //! | `gossip` | sends gossip and migrating keys to the other groups of a sharded cluster |
 //! | `pulse` | produces the health report once a second |
-//! | `disk_health`, `memory` | monitor the disk and the memory usage |
+//! | `disk_health`, `memory` | monitor the disk and the memory usage; `memory` also defragments the state |
 
 mod alarm;
 pub(crate) mod backups;
@@ -267,6 +267,9 @@ where
             self.peers.flush(&mut self.events);
             self.write_log();
             self.clients.flush(self.now, &mut self.events);
+            if self.memory.defragmenter.is_due(self.now.mono) {
+                self.defragment();
+            }
 
             if let Some(fault) = self.fault.take() {
                 return Ok(End::Halted(fault));
@@ -320,6 +323,7 @@ where
             calls,
             self.post.as_ref().and_then(|it| it.due),
             self.stop.map(|it| it.wake_at()),
+            self.memory.defragmenter.wake_at(),
         ];
         let until = due.into_iter().flatten().min().map_or(MAX_SLEEP, |at| at.saturating_sub(now));
         until.min(MAX_SLEEP)

@@ -28,13 +28,15 @@ const STAT: &str = "memory.stat";
 static SHORTAGE: Condvar = Condvar::new();
 static WAITERS: Mutex<()> = Mutex::new(());
 
-/// Blocks until a node in this process runs low on memory, or until `timeout` has passed. A program can call
-/// this in a background thread, and then tell its allocator to return freed memory to the operating system.
+/// Blocks until a node in this process runs low on memory or has defragmented its state, or until `timeout` has
+/// passed. A program can call this in a background thread, and then tell its allocator to return freed memory to
+/// the operating system.
 pub fn await_memory_shortage(timeout: Duration) {
     drop(SHORTAGE.wait_timeout(WAITERS.lock().unwrap_or_else(PoisonError::into_inner), timeout));
 }
 
-pub(crate) fn report_shortage() {
+/// Wakes the threads that wait for a shortage, so that they return freed memory to the system.
+pub(crate) fn release_freed() {
     SHORTAGE.notify_all();
 }
 

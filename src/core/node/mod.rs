@@ -540,6 +540,12 @@ impl<S: StateMachine> Node<S> {
         self.member.as_ref().map(|member| &member.replica)
     }
 
+    /// Continues a defragmentation pass over the state, between two steps.
+    #[doc(hidden)]
+    pub fn defragment(&mut self, pass: &mut replica::defrag::Pass) -> replica::defrag::Walk {
+        self.member.as_mut().map_or(replica::defrag::Walk::Finished, |member| member.replica.defragment(pass))
+    }
+
     /// Returns a backup of the state that this node has applied. Returns `None` if nothing has been applied, or
     /// if the state [is lent](Replica::is_state_lent) to another thread. A state [on disk](Self::open) is back
     /// after each step that ends one of its jobs.

@@ -9,6 +9,7 @@ use alloc::boxed::Box;
 
 use super::apply::Machine;
 use super::{Action, Actions, Garbage, Refused, Replica, StateMachine};
+use crate::defrag::{Pass, Walk};
 use crate::raft::{LogId, LogIndex};
 
 /// The number of entries that the real state may apply after a fork was created, before that fork is replaced.
@@ -93,6 +94,15 @@ impl<S: StateMachine> Replica<S> {
         if !is_continued || applied >= ahead.origin + MAX_AGE {
             self.drop_fork(out);
         }
+    }
+
+    /// Continues a defragmentation pass over the state. The pass pauses while the state is lent, and while a fork
+    /// shares its memory, because neither lasts long.
+    pub(crate) fn defragment(&mut self, pass: &mut Pass) -> Walk {
+        if self.scripts.ahead.is_some() || self.is_state_lent() {
+            return Walk::Paused;
+        }
+        self.machine.state.defragment(pass)
     }
 
     /// Drops the fork, if there is one. A fork that would be slow to free is passed to the driver as garbage

@@ -108,6 +108,8 @@ mod unix_time;
 mod view;
 mod work;
 
+#[doc(hidden)]
+pub use crate::defrag;
 pub use action::{Action, Actions, Garbage};
 #[doc(hidden)]
 pub use apply::EXPIRED_BY_ENTRY;

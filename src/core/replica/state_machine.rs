@@ -354,6 +354,13 @@ pub trait StateMachine: Sized + Send + 'static {
         None
     }
 
+    /// Shows the state's allocations to `pass`, which moves some of them. Must not change anything else.
+    #[doc(hidden)]
+    fn defragment(&mut self, pass: &mut crate::defrag::Pass) -> crate::defrag::Walk {
+        let _ = pass;
+        crate::defrag::Walk::Finished
+    }
+
     /// Returns the number of keys, for status reports. A state machine that has no notion of keys returns zero.
     fn size(&self) -> StateSize {
         StateSize::default()

@@ -22,6 +22,7 @@ use super::strings::get::{Get, GetEx};
 use super::{blocking, effects, level, pipeline, scripted, shard, table, transaction};
 use crate::pubsub::Message;
 use crate::raft::Version;
+use crate::replica::defrag::{Pass, Walk};
 use crate::replica::{Answer, Context, Evictor, MemoryLimit, StateMachine, StateSize, Usage};
 use crate::shard_table::news;
 use crate::time::Millis;
@@ -57,8 +58,8 @@ impl StateMachine for KvStore {
     /// * Level 1 adds all commands that release 0.1.4 lacks. It is frozen with cluster version 6.
     /// * At level 2, a transaction that exceeds a limit changes nothing, the limits are settings, and WATCH
     ///   detects a key that was created and deleted again.
-    /// * At level 3, XREADGROUP and XAUTOCLAIM never omit entries inside a transaction or a script, and a group
-    ///   keeps the keys that a shard repair takes away from it.
+    /// * At level 3, XREADGROUP and XAUTOCLAIM never omit entries inside a transaction or a script, a group
+    ///   keeps the keys that a shard repair takes away from it, and a pipeline may contain EXPIRE.
     ///
     /// While the store is below the level of an operation, it treats the opcode as unknown, exactly as an older
     /// build does. All builds therefore agree on the result of any bytes in the log, and no node has to halt
@@ -210,6 +211,10 @@ impl StateMachine for KvStore {
 
     fn take_garbage(&mut self) -> Option<Box<dyn Any + Send>> {
         self.garbage.take()
+    }
+
+    fn defragment(&mut self, pass: &mut Pass) -> Walk {
+        self.defragment_keys(pass)
     }
 
     fn usage(&self) -> Usage {

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use super::KvStore;
 use super::expiry::deadlines::Deadlines;
-use super::record::Record;
+use super::record::RecordRef;
 use crate::time::Millis;
 
 impl KvStore {
@@ -20,7 +20,7 @@ impl KvStore {
             let sizes = records().map(|(_, record)| record.value().counted(record.key()));
             assert_eq!(database.bytes, sizes.sum::<u64>());
             assert_eq!(database.trees, records().filter(|(_, it)| it.large().is_some()).count() as u64);
-            let expected = self.index_of(number, Record::field_deadlines);
+            let expected = self.index_of(number, |it| it.field_deadlines());
             assert_eq!(database.field_deadlines, expected);
         }
         fork.digest_of_keys()
@@ -39,7 +39,7 @@ impl KvStore {
         self.index_of(0, |record| [record.meta().deadline, 0])
     }
 
-    fn index_of(&self, database: usize, deadlines: impl Fn(&Record) -> [Millis; 2]) -> Deadlines {
+    fn index_of(&self, database: usize, deadlines: impl Fn(RecordRef<'_>) -> [Millis; 2]) -> Deadlines {
         let records = self.databases[database].tree.range(0);
         Deadlines::of(records.flat_map(|(place, it)| deadlines(it).map(|at| (at, place))).collect::<Vec<_>>())
     }

@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 use core::mem;
 use core::ops::RangeInclusive;
 
-use super::record::{Pages, Record};
+use super::record::{Pages, Record, RecordRef};
 use super::tree::Builder;
 use super::{DbIndex, KvRestorer, KvStore, KvView, Time, Value};
 use crate::raft::LogIndex;
@@ -55,7 +55,7 @@ impl KvStore {
         (self.time.log_ms, self.time.offset)
     }
 
-    pub(super) fn records(&self, places: RangeInclusive<u64>) -> impl Iterator<Item = (u64, &Record)> {
+    pub(super) fn records(&self, places: RangeInclusive<u64>) -> impl Iterator<Item = (u64, RecordRef<'_>)> {
         self.databases[0].tree.range(*places.start()).take_while(move |(place, _)| places.contains(place))
     }
 
@@ -65,7 +65,7 @@ impl KvStore {
         &self,
         places: RangeInclusive<u64>,
         enough: u64,
-        mut visit: impl FnMut(u64, &Record),
+        mut visit: impl FnMut(u64, RecordRef<'_>),
     ) -> Option<u64> {
         let (mut bytes, mut last) = (0, None);
         for (place, record) in self.records(places) {
@@ -93,7 +93,7 @@ impl KvStore {
     }
 
     /// Builds a batch of about `enough` bytes from the first keys in the range `places`. The batch shares the
-    /// keys' memory with the store.
+    /// memory of long values with the store.
     pub(crate) fn pack(&self, mut places: RangeInclusive<u64>, enough: u64) -> KeyBatch {
         // End the batch before a large key, so that the large key starts a batch of its own. If a full target
         // evicts one of its chunks, the keys before it are then not lost with it.
@@ -113,7 +113,7 @@ impl KvStore {
             let digest =
                 record.cached_digest().unwrap_or_else(|| record.digest(self.hasher.digest_seed, place));
             database.digest = database.digest.wrapping_add(digest);
-            builder.push(place, record.clone());
+            builder.push(place, record.to_record());
         });
         database.tree = builder.finish();
         KeyBatch { view: KvView::new(&keys), last: next.map_or(end, |place| place - 1) }
@@ -148,7 +148,7 @@ impl KvStore {
         // Errors of `push` can be ignored here: the restorer remembers its first error, and returns it again
         // below.
         let push = |chunk: Record| {
-            let text = chunk.value().as_text().unwrap_or_default();
+            let text = chunk.as_ref().value().as_text().unwrap_or_default();
             text.chunks(0..text.len()).try_for_each(|part| restorer.push(part))
         };
         let found = self.take_chunks(from, count).flatten().map(push).count();
@@ -198,7 +198,7 @@ impl KvStore {
             let version = if planted!("moved-key-keeps-its-version") { meta.version } else { index };
             self.db_mut(DbIndex::DEFAULT, version).put(
                 record.key(),
-                shifted.as_ref().unwrap_or(record).value(),
+                shifted.as_ref().map_or(record, Record::as_ref).value(),
                 deadline,
             );
         }
@@ -215,7 +215,8 @@ impl KvStore {
     /// Removes at most `most` keys of `slots`, without publishing keyspace events.
     pub(in crate::kv) fn sweep(&mut self, slots: &[Slots], most: usize) {
         let records = slots.iter().flat_map(|it| self.records(it.places())).take(most);
-        for (place, record) in records.map(|(place, it)| (place, it.clone())).collect::<Vec<_>>() {
+        for (place, record) in records.map(|(place, it)| (place, it.to_record())).collect::<Vec<_>>() {
+            let record = record.as_ref();
             self.placed = super::Placed::new(record.key(), place);
             self.db_mut(DbIndex::DEFAULT, 0).remove(record.key());
         }

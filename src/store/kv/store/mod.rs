@@ -16,8 +16,8 @@
 //! access/       the handles Db and DbMut, and checkpoints for rolling back a transaction
 //! value         the types of values, and Entry, a borrowed key with its value
 //! collection/   lists, sets, sorted sets, hashes and streams
-//! record        a key with its value in one allocation; record/ has the forms for long values
-//! tree          the B+tree of all records; tree/ builds it and iterates over it
+//! record        a key with its value; record/ has the layouts for short and long values
+//! tree          the B+tree of all records; tree/ has its leaves, iterators and upkeep
 //! hasher        the keyed hashes that order keys and compute digests
 //! expiry/       the index of expiry times, the removal of keys, and tombstones for WATCH
 //! eviction/     the choice and removal of keys for maxmemory
@@ -79,6 +79,7 @@ pub(super) use value::{Entry, Value};
 use crate::kv::limits::CommandLimits;
 use crate::kv::shard::{Outbox, Sharding};
 use crate::replica::MemoryLimit;
+use crate::replica::defrag::{Pass, Walk};
 
 /// The state machine of the `quorate` command: a replicated store of Redis's strings and collections.
 pub struct KvStore {
@@ -91,8 +92,7 @@ pub struct KvStore {
     /// Whether an expiry time can be an absolute Unix time instead of a log time. True from cluster version 3
     /// on.
     pub(super) has_dates: bool,
-    /// Whether the cluster version is at least 5. That version enables scripts, and makes RANDOMKEY pick a key
-    /// by its rank.
+    /// Whether the cluster version is at least 5. That version enables scripts.
     pub(super) has_scripts: bool,
     /// The feature level to which the cluster has been upgraded. An operation of a higher level is treated as
     /// an unknown opcode.
@@ -127,7 +127,7 @@ pub struct KvStore {
     /// The first key of the running pipeline command, with the hash that the prefetch has already computed for
     /// it.
     pub(super) placed: Placed,
-    /// Reusable buffers: `scratch` for building a new record or leaf, and `payload` for a small collection that
+    /// Reusable buffers: `scratch` for building a new leaf of a collection, and `payload` for a small collection that
     /// is being edited.
     scratch: Vec<u8>,
     payload: Vec<u8>,
@@ -222,6 +222,21 @@ impl KvStore {
     /// state, and is not saved in snapshots.
     pub fn flushes(&self) -> &[(u64, &'static str)] {
         &self.flushes
+    }
+
+    /// Continues a defragmentation pass. Each database has three parts: its keys, and the two maps of its expiry index.
+    pub(super) fn defragment_keys(&mut self, pass: &mut Pass) -> Walk {
+        while let Some(database) = self.databases.get_mut(pass.part / 3) {
+            let walk = match pass.part % 3 {
+                0 => database.tree.defragment(pass),
+                map => database.deadlines.defragment(map == 2, pass),
+            };
+            if walk != Walk::Finished {
+                return walk;
+            }
+            (pass.part, pass.cursor) = (pass.part + 1, 0);
+        }
+        Walk::Finished
     }
 
     pub(super) fn digest_of_keys(&self) -> u128 {

@@ -4,13 +4,13 @@
 //! compile until it defines its size, how it is copied and how it is dropped.
 
 use alloc::boxed::Box;
-use alloc::vec::Vec;
 
 use bytes::Bytes;
 
 use super::collection::{Collection, Kind, Stored, is_small_payload};
 use super::expiry::deadlines::Time;
-use super::record::{ALL, HEADER, Meta, Pages, Record, TREE};
+use super::record::{ALL, Draft, HEADER, Meta, Pages, Record, RecordRef, TREE};
+use super::tree::Slot;
 
 use super::access::string::Text;
 use crate::command::CommandError;
@@ -20,7 +20,7 @@ use crate::time::Millis;
 const STRING: u8 = 0;
 
 /// The overhead in bytes that `maxmemory` counts for each key, in addition to its name and value. The real
-/// overhead of the header, the allocator and the tree is 72 to 130 bytes. The value is part of cluster version
+/// overhead of the header, the allocator and the tree is 25 to 130 bytes. The value is part of cluster version
 /// 4, and cannot change.
 const PER_KEY: u64 = 96;
 
@@ -94,40 +94,34 @@ impl<'a> Value<'a> {
         (key.len() + self.size()) as u64 + PER_KEY
     }
 
-    /// Copies the value into a new record. A large collection shares its leaves with the original instead of
-    /// copying them.
+    /// Stores a copy of the value in `slot`, which is the slot of `key`. A large collection shares its leaves with
+    /// the original instead of copying them.
     #[inline]
-    pub(super) fn to_record(self, meta: Meta, key: &[u8], scratch: &mut Vec<u8>) -> Record {
+    pub(super) fn write(self, slot: &mut Slot<'_>, meta: Meta, key: &[u8]) {
         match self {
-            Self::String(bytes) => Record::new(meta, STRING, key, bytes, scratch),
-            Self::Paged(pages) => Record::of_pages(meta, STRING, key, pages),
+            Self::String(payload) => slot.write(Draft { meta, tag: STRING, key, payload }),
+            Self::Paged(pages) => slot.set(Record::of_pages(meta, STRING, key, pages.clone())),
             Self::Collection(it) => match it.stored {
-                Stored::Small(payload) => Record::new(meta, it.kind() as u8, key, payload, scratch),
-                Stored::Large(large) => Record::of_large(meta, it.kind() as u8, key, Box::new(large.clone())),
+                Stored::Small(payload) => slot.write(Draft { meta, tag: it.kind() as u8, key, payload }),
+                Stored::Large(large) => {
+                    slot.set(Record::of_large(meta, it.kind() as u8, key, Box::new(large.clone())));
+                }
             },
-        }
-    }
-
-    /// Overwrites the value of `record` with this value, in place if possible.
-    #[inline]
-    pub(super) fn copy_into(self, record: &mut Record, meta: Meta, scratch: &mut Vec<u8>) {
-        match self {
-            Self::String(bytes) if record.tag() == STRING => record.set_payload(meta, bytes, scratch),
-            Self::Collection(it @ Collection { stored: Stored::Small(payload), .. })
-                if record.tag() == it.kind() as u8 =>
-            {
-                record.set_payload(meta, payload, scratch);
-            }
-            Self::String(_) | Self::Paged(_) | Self::Collection(_) => {
-                *record = self.to_record(meta, record.key(), scratch)
-            }
         }
     }
 }
 
 impl Record {
+    /// Decodes a record from a snapshot. Returns `None` if the record is malformed or has an unknown type. For
+    /// a large collection the record is only a header, whose payload the caller must verify.
+    pub(super) fn from_snapshot(bytes: &[u8]) -> Option<Self> {
+        Self::from_bytes(bytes).filter(|it| it.as_ref().fits_its_type())
+    }
+}
+
+impl<'a> RecordRef<'a> {
     #[inline]
-    pub(super) fn value(&self) -> Value<'_> {
+    pub(super) fn value(self) -> Value<'a> {
         let kind = Some(self.tag()).filter(|tag| *tag != STRING).and_then(|tag| Kind::of_tag(tag & !TREE));
         let Some(kind) = kind else {
             return self.pages().map_or_else(|| Value::String(self.payload()), Value::Paged);
@@ -138,7 +132,7 @@ impl Record {
 
     /// Returns the number of bytes that `maxmemory` counts for this record.
     #[inline]
-    pub(super) fn counted(&self) -> u64 {
+    pub(super) fn counted(self) -> u64 {
         match self.large() {
             None => (self.len() - HEADER) as u64 + PER_KEY,
             Some(_) => self.value().counted(self.key()),
@@ -148,7 +142,7 @@ impl Record {
     /// Returns whether the key has not expired at `time`. Only log time decides this, never a local clock, so
     /// that all nodes and all reads agree.
     #[inline]
-    pub(super) fn is_live(&self, time: Time) -> bool {
+    pub(super) fn is_live(self, time: Time) -> bool {
         let deadline = self.meta().deadline;
         let is_over = deadline != 0 && time.is_over(deadline) && !planted!("dead-keys-are-read");
         !is_over && (self.large().is_none() || self.has_live_element(time))
@@ -157,32 +151,26 @@ impl Record {
     /// Returns whether a large collection still exists at `time`. A hash stops existing when its last field
     /// expires.
     #[inline(never)]
-    fn has_live_element(&self, time: Time) -> bool {
+    fn has_live_element(self, time: Time) -> bool {
         self.value().as_collection().is_some_and(|it| it.at(time).is_alive())
     }
 
     /// Returns the two earliest expiry times of a hash's fields: first among those set as a Unix time, then
     /// among those set as a TTL. Each is 0 if there is no such field.
-    pub(super) fn field_deadlines(&self) -> [Millis; 2] {
+    pub(super) fn field_deadlines(self) -> [Millis; 2] {
         self.value().as_collection().map_or([0; 2], Collection::field_deadlines)
     }
 
     /// Computes this record's contribution to the digest of its database.
     #[inline]
-    pub(super) fn digest(&self, seed: u64, place: u64) -> u128 {
+    pub(super) fn digest(self, seed: u64, place: u64) -> u128 {
         self.block_digest(seed, place, ALL)
-    }
-
-    /// Decodes a record from a snapshot. Returns `None` if the record is malformed or has an unknown type. For
-    /// a large collection the record is only a header, whose payload the caller must verify.
-    pub(super) fn from_snapshot(bytes: &[u8]) -> Option<Self> {
-        Self::from_bytes(bytes).filter(Self::fits_its_type)
     }
 
     /// Returns whether the type of an untrusted record is known, and whether the payload of a small collection
     /// is valid.
     #[inline]
-    pub(super) fn fits_its_type(&self) -> bool {
+    pub(super) fn fits_its_type(self) -> bool {
         match Kind::of_tag(self.tag() & !TREE) {
             Some(kind) => self.tag() & TREE != 0 || is_small_payload(kind, self.payload()),
             None => self.tag() == STRING,
@@ -191,7 +179,7 @@ impl Record {
 
     /// Returns whether freeing this record would stall the event loop, so that it must be dropped on another
     /// thread.
-    pub(super) fn is_slow_to_drop(&self) -> bool {
+    pub(super) fn is_slow_to_drop(self) -> bool {
         match self.value() {
             Value::String(_) | Value::Paged(_) => false,
             Value::Collection(collection) => collection.size() > QUICK_TO_DROP,
@@ -201,7 +189,7 @@ impl Record {
 
 /// A borrowed view of a stored key, with its value, version and expiry time.
 #[derive(Clone, Copy)]
-pub(crate) struct Entry<'a>(pub(super) &'a Record);
+pub(crate) struct Entry<'a>(pub(super) RecordRef<'a>);
 
 impl<'a> Entry<'a> {
     pub(crate) fn key(self) -> &'a [u8] {
@@ -253,21 +241,21 @@ mod tests {
     use super::*;
 
     fn record() -> Record {
-        Value::String(b"v").to_record(Meta { version: 1, deadline: 0 }, b"k", &mut Vec::new())
+        Record::new(Draft { meta: Meta { version: 1, deadline: 0 }, tag: STRING, key: b"k", payload: b"v" })
     }
 
     #[test]
     fn typed_accessor_returns_wrongtype_for_a_value_of_another_type() {
         let record = record();
-        assert_eq!(Entry(&record).typed(Value::as_string), Ok(&b"v"[..]));
-        let error = Entry(&record).typed(|_| None::<()>).unwrap_err();
+        assert_eq!(Entry(record.as_ref()).typed(Value::as_string), Ok(&b"v"[..]));
+        let error = Entry(record.as_ref()).typed(|_| None::<()>).unwrap_err();
         assert_eq!(error.to_string(), "WRONGTYPE Operation against a key holding the wrong kind of value");
     }
 
     #[test]
     fn snapshot_record_with_an_unknown_type_byte_is_rejected() {
-        let mut form = record().chunks().concat();
-        assert_eq!(Record::from_snapshot(&form).unwrap().value().as_string(), Some(&b"v"[..]));
+        let mut form = record().encoded();
+        assert_eq!(Record::from_snapshot(&form).unwrap().as_ref().value().as_string(), Some(&b"v"[..]));
         form[19] = 0xff;
         assert!(Record::from_snapshot(&form).is_none());
     }

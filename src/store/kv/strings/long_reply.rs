@@ -54,13 +54,15 @@ pub(crate) struct Strings {
     rest: VecDeque<Option<(SharedString, Range<usize>)>>,
     /// Whether the `$<length>` header of the first item in `rest` has already been written.
     has_begun: bool,
+    /// Strings that have been sent, but are slow to drop. The driver drops the whole view on another thread.
+    sent: Vec<SharedString>,
 }
 
 impl Strings {
     /// Adds part of the string at `key` to the reply, or a null if there is no such string. `range` maps the
     /// string's length to the bytes to send.
     pub(super) fn and(mut self, db: Db<'_>, key: &[u8], range: impl Fn(usize) -> Range<usize>) -> Self {
-        let string = db.peek(key).and_then(SharedString::of);
+        let string = SharedString::of(db, key);
         let len = string.as_ref().map_or(0, |it| it.text().len());
         self.rest.push_back(string.map(|it| (it, range(len))));
         self
@@ -69,7 +71,8 @@ impl Strings {
 
 impl View for Strings {
     fn retained_bytes(&self) -> u64 {
-        self.rest.iter().flatten().map(|(string, _)| string.share() as u64).sum()
+        let unsent = self.rest.iter().flatten().map(|(string, _)| string);
+        unsent.chain(&self.sent).map(|string| string.share() as u64).sum()
     }
 
     fn read(&mut self, target: usize, out: &mut Vec<u8>) -> bool {
@@ -91,7 +94,8 @@ impl View for Strings {
             } else {
                 reply::null(out);
             }
-            self.rest.pop_front();
+            let sent = self.rest.pop_front().flatten().map(|(string, _)| string);
+            self.sent.extend(sent.filter(SharedString::is_slow_to_drop));
             self.has_begun = false;
         }
         is_more

@@ -79,16 +79,14 @@ impl Read for MGet {
         let command_limits = db.command_limits();
         let start = out.len();
         reply::array(out, keys.len());
-        db.prefetch(keys.map(|Key(key)| key));
-        for Key(key) in keys {
-            let text = db.get(key).and_then(|entry| entry.value().as_text());
+        db.get_each(keys.map(|Key(key)| key), |entry| {
+            let text = entry.and_then(|entry| entry.value().as_text());
             command_limits.check_reply(text.map_or(0, Text::len))?;
             reply::text_or_null(out, text);
             // Check the size after every value: naming one long value a thousand times could otherwise build a
             // reply of gigabytes.
-            command_limits.check_reply(out.len() - start)?;
-        }
-        Ok(())
+            command_limits.check_reply(out.len() - start)
+        })
     }
 }
 

@@ -9,7 +9,7 @@ use crate::kv::store::KvStore;
 use crate::kv::store::collection::Kind;
 use crate::kv::store::expiry::deadlines::{Deadlines, Time};
 use crate::kv::store::hasher::Placed;
-use crate::kv::store::record::Record;
+use crate::kv::store::record::RecordRef;
 use crate::kv::store::tree::Tree;
 use crate::kv::store::value::{Entry, Value};
 use crate::rng::Rng;
@@ -83,7 +83,7 @@ impl Database {
 
     /// Returns the version of `record`: the index of the log entry that last wrote it, or of a later SWAPDB
     /// that moved it into this database.
-    pub(in crate::kv::store) fn version_of(&self, record: &Record) -> u64 {
+    pub(in crate::kv::store) fn version_of(&self, record: RecordRef<'_>) -> u64 {
         record.meta().version.max(self.swapped_at)
     }
 
@@ -95,14 +95,14 @@ impl Database {
         }
         // Keep the index entry if another key with the same hash has the same expiry time, because both keys
         // share that entry.
-        if from != 0 && self.expiring_at(from, place).is_none() {
+        if !self.tree.has_collisions() || self.expiring_at(from, place).is_none() {
             self.deadlines.remove(from, place);
         }
         self.deadlines.insert(to, place);
     }
 
     /// Updates the index of expiring hash fields after the [earliest field expiry
-    /// times](Record::field_deadlines) of the key at `place` have changed from `from` to `to`.
+    /// times](RecordRef::field_deadlines) of the key at `place` have changed from `from` to `to`.
     #[inline]
     pub(in crate::kv::store) fn move_field_deadlines(
         &mut self,
@@ -119,7 +119,7 @@ impl Database {
     }
 
     /// Finds a record at the tree position `place` whose expiry time is `deadline`.
-    pub(in crate::kv::store) fn expiring_at(&self, deadline: Millis, place: u64) -> Option<&Record> {
+    pub(in crate::kv::store) fn expiring_at(&self, deadline: Millis, place: u64) -> Option<RecordRef<'_>> {
         self.at(place).find(|record| record.meta().deadline == deadline)
     }
 
@@ -127,11 +127,11 @@ impl Database {
         &self,
         deadline: Millis,
         place: u64,
-    ) -> Option<&Record> {
+    ) -> Option<RecordRef<'_>> {
         self.at(place).find(|record| record.field_deadlines().contains(&deadline))
     }
 
-    pub(in crate::kv::store) fn at(&self, place: u64) -> impl Iterator<Item = &Record> {
+    pub(in crate::kv::store) fn at(&self, place: u64) -> impl Iterator<Item = RecordRef<'_>> {
         self.tree.at(place)
     }
 }
@@ -192,7 +192,7 @@ impl<'a> Db<'a> {
 
     /// Returns the data of the selected database, or `None` if it has not been allocated because it was never
     /// written.
-    fn database(self) -> Option<&'a Database> {
+    pub(super) fn database(self) -> Option<&'a Database> {
         self.store.databases.get(self.index.get())
     }
 
@@ -230,7 +230,26 @@ impl<'a> Db<'a> {
     #[inline]
     pub(crate) fn get(self, key: &[u8]) -> Option<Entry<'a>> {
         let place = self.store.place(key);
-        let entry = self.count(self.store.find_at(self.index, place, key))?;
+        self.note_access(place, key, self.store.find_at(self.index, place, key))
+    }
+
+    /// Calls `found` with the result of [`get`](Self::get) for each of `keys`, until it fails. The lookups overlap
+    /// their cache misses.
+    #[inline]
+    pub(crate) fn get_each<'k, E>(
+        self,
+        mut keys: impl Iterator<Item = &'k [u8]>,
+        mut found: impl FnMut(Option<Entry<'a>>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let Some(database) = self.database() else { return keys.try_for_each(|key| found(self.get(key))) };
+        database.tree.get_each(keys.map(|key| (self.store.hasher.place(key), key)), |place, key, record| {
+            found(self.note_access(place, key, record.filter(|it| it.is_live(self.store.time)).map(Entry)))
+        })
+    }
+
+    #[inline(always)]
+    fn note_access(self, place: u64, key: &[u8], found: Option<Entry<'a>>) -> Option<Entry<'a>> {
+        let entry = self.count(found)?;
         self.store.idle.note_read(place, self.now_ms);
         if self.store.recency.is_on() {
             self.store.note_read(key);
@@ -318,12 +337,7 @@ impl<'a> Db<'a> {
 
     /// Returns a random key, which may have expired.
     pub(crate) fn draw(self, rng: &mut Rng) -> Option<Entry<'a>> {
-        let tree = &self.database()?.tree;
-        // From cluster version 5 on, pick the key by rank, which gives the same key on all nodes. Earlier
-        // versions descend the tree at random, and the tree's shape differs on a node that was restored from a
-        // snapshot.
-        if self.store.has_scripts { tree.nth(rng.below(tree.len() as u64) as usize) } else { tree.draw(rng) }
-            .map(Entry)
+        self.database()?.tree.draw(rng).map(Entry)
     }
 
     /// Loads the records of `keys` into the CPU cache.

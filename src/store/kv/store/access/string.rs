@@ -7,7 +7,8 @@ use core::ops::Range;
 use super::database::Db;
 use super::writing::DbMut;
 use crate::command::CommandError;
-use crate::kv::store::record::{PAGED_FROM, Pages, Record};
+use crate::kv::store::record::{PAGED_FROM, Pages};
+use crate::kv::store::tree::Held;
 use crate::kv::store::value::{Entry, Value};
 
 /// A borrowed stored string, which is either one slice or, if it is very long, a sequence of pages.
@@ -57,22 +58,29 @@ impl<'a> Text<'a> {
     }
 }
 
-/// A shared reference to a string value, which stays unchanged even if its key is later overwritten or deleted.
-pub(crate) struct SharedString(Record);
+/// A string value that stays unchanged even if its key is later overwritten or deleted.
+pub(crate) struct SharedString(Held);
 
 impl SharedString {
-    pub(crate) fn of(entry: Entry<'_>) -> Option<Self> {
-        entry.value().as_text().map(|_| Self(entry.0.clone()))
+    /// Shares the string at `key`. Returns `None` if the key does not exist or has another type.
+    pub(crate) fn of(db: Db<'_>, key: &[u8]) -> Option<Self> {
+        let held = db.database()?.tree.hold(db.store.place(key), key)?;
+        (held.record().is_live(db.time()) && held.record().value().as_text().is_some()).then_some(Self(held))
     }
 
-    /// Returns this reference's share of the string's memory: the length in bytes, divided by the number of
-    /// owners (the store and pending replies).
+    /// Returns this reference's share of the memory that it keeps alive, in bytes. Memory is divided among its owners,
+    /// which are the store and pending replies.
     pub(crate) fn share(&self) -> usize {
-        self.text().len() / self.0.owners()
+        self.0.share()
+    }
+
+    /// Returns whether this reference should be dropped on another thread.
+    pub(crate) fn is_slow_to_drop(&self) -> bool {
+        self.0.is_slow_to_drop()
     }
 
     pub(crate) fn text(&self) -> Text<'_> {
-        self.0.value().as_text().unwrap_or_default()
+        self.0.record().value().as_text().unwrap_or_default()
     }
 }
 
@@ -122,9 +130,7 @@ impl DbMut<'_> {
         self.edit(
             key,
             |record| record.len()..usize::MAX,
-            |record, meta, scratch| {
-                record.append(meta, tail, scratch);
-            },
+            |slot, meta| slot.update(|record| record.append(meta, tail)),
         );
     }
 
@@ -146,7 +152,7 @@ impl DbMut<'_> {
                 // that fill the gap.
                 start.min(record.len())..start + part.len()
             },
-            |record, meta, scratch| record.patch(meta, at, part, scratch),
+            |slot, meta| slot.update(|record| record.patch(meta, at, part)),
         );
     }
 }

@@ -6,15 +6,14 @@
 use core::mem;
 use core::ops::Range;
 
-use alloc::vec::Vec;
-
 use super::database::{Database, Db, DbIndex};
 use crate::kv::limits::CommandLimits;
 use crate::kv::reply::Protocol;
 use crate::kv::store::KvStore;
 use crate::kv::store::expiry::deadlines::{Time, date};
 use crate::kv::store::local::events::Classes;
-use crate::kv::store::record::{Meta, Record};
+use crate::kv::store::record::{Meta, Record, RecordRef};
+use crate::kv::store::tree::Slot;
 use crate::kv::store::value::{Entry, Value};
 use crate::time::Millis;
 
@@ -52,6 +51,11 @@ impl DbMut<'_> {
     #[inline]
     pub(crate) const fn command_limits(&self) -> CommandLimits {
         self.store.command_limits
+    }
+
+    /// Returns whether the store has reached the feature level `level`.
+    pub(crate) const fn has(&self, level: u64) -> bool {
+        self.store.has(level)
     }
 
     pub(crate) const fn protocol(&self) -> Protocol {
@@ -109,26 +113,20 @@ impl DbMut<'_> {
             self.notify_if_new(key);
         }
         let (meta, place) = (Meta { version: self.version, deadline }, self.store.place(key));
-        let KvStore { hasher, databases, scratch, .. } = &mut *self.store;
+        let KvStore { hasher, databases, .. } = &mut *self.store;
         let (database, seed) = (&mut databases[self.index.get()], hasher.digest_seed);
         let Database { tree, digest, bytes, .. } = database;
         *bytes += value.counted(key);
         let (mut old_deadline, mut old_large) = (0, None);
-        tree.upsert(place, key, |found| {
-            let Some(record) = found else {
-                let mut record = value.to_record(meta, key, scratch);
-                *digest = digest.wrapping_add(new_digest(&mut record, seed, place));
-                return Some(record);
-            };
-            old_deadline = record.meta().deadline;
-            *bytes -= record.counted();
-            let before = old_digest(record, seed, place);
-            if record.large().is_some() {
-                old_large = Some(record.clone());
+        tree.edit(place, key, |slot| {
+            if let Some(old) = slot.get() {
+                old_deadline = old.meta().deadline;
+                old_large = old.large().map(|_| old.to_record());
+                *bytes -= old.counted();
+                *digest = digest.wrapping_sub(old_digest(old, seed, place));
             }
-            value.copy_into(record, meta, scratch);
-            *digest = digest.wrapping_sub(before).wrapping_add(new_digest(record, seed, place));
-            None
+            value.write(slot, meta, key);
+            *digest = digest.wrapping_add(new_digest(slot, seed, place));
         });
         database.move_deadline(place, old_deadline, deadline);
         if let Value::Collection(collection) = value {
@@ -136,14 +134,14 @@ impl DbMut<'_> {
             database.move_field_deadlines(place, [0; 2], collection.field_deadlines());
         }
         if let Some(old) = old_large {
-            self.release(place, &old);
+            self.release(place, old.as_ref());
         }
     }
 
     /// Finishes the removal of a large collection: updates the collection count and the index of expiring
     /// fields, and defers freeing the memory if that is slow.
     #[cold]
-    fn release(&mut self, place: u64, record: &Record) {
+    fn release(&mut self, place: u64, record: RecordRef<'_>) {
         let database = &mut self.store.databases[self.index.get()];
         database.trees -= 1;
         database.move_field_deadlines(place, record.field_deadlines(), [0; 2]);
@@ -179,10 +177,10 @@ impl DbMut<'_> {
     /// returns `None`.
     pub(in crate::kv::store) fn take(&mut self, key: &[u8]) -> Option<Record> {
         let record = self.remove(key)?;
-        if record.is_live(self.store.time) {
+        if record.as_ref().is_live(self.store.time) {
             return Some(record);
         }
-        self.notify_expired(key, record.meta().deadline);
+        self.notify_expired(key, record.as_ref().meta().deadline);
         None
     }
 
@@ -193,17 +191,18 @@ impl DbMut<'_> {
         let place = self.store.place(key);
         let KvStore { hasher, databases, tombstones, .. } = &mut *self.store;
         let database = &mut databases[self.index.get()];
-        let record = database.tree.remove(place, key)?;
+        let removed = database.tree.edit(place, key, |slot| slot.remove())?;
+        let record = removed.as_ref();
         if has_tombstones {
-            tombstones.add(self.index, place, database.version_of(&record));
+            tombstones.add(self.index, place, database.version_of(record));
         }
         database.bytes -= record.counted();
-        database.digest = database.digest.wrapping_sub(old_digest(&record, hasher.digest_seed, place));
+        database.digest = database.digest.wrapping_sub(old_digest(record, hasher.digest_seed, place));
         database.move_deadline(place, record.meta().deadline, 0);
         if record.large().is_some() {
-            self.release(place, &record);
+            self.release(place, record);
         }
-        Some(record)
+        Some(removed)
     }
 
     /// Moves the value and the expiry time of the key `from` to the key `to`. Does nothing if `from` does not
@@ -224,7 +223,7 @@ impl DbMut<'_> {
     /// Copies the value and the expiry time of the key `from` to the key `to` in the database `index`. Returns
     /// whether `from` exists.
     pub(crate) fn copy(&mut self, from: &[u8], index: DbIndex, to: &[u8]) -> bool {
-        let source = self.get(from).map(|entry| entry.0.clone());
+        let source = self.get(from).map(|entry| entry.0.to_record());
         source.inspect(|source| self.select(index).put_copy(source, to)).is_some()
     }
 
@@ -234,7 +233,7 @@ impl DbMut<'_> {
         if self.store.events.are_on() && self.get(key).is_some() {
             self.notify(Classes::NEW, "new", key);
         }
-        self.put(key, source.value(), source.meta().deadline);
+        self.put(key, source.as_ref().value(), source.as_ref().meta().deadline);
     }
 
     /// Changes the expiry time of an existing key, and publishes the event `expire` or `persist`. As in Redis,
@@ -244,7 +243,7 @@ impl DbMut<'_> {
             self.delete(key);
             return;
         }
-        self.edit(key, |_| 0..0, |record, meta, _| record.set_meta(Meta { deadline, ..meta }));
+        self.edit(key, |_| 0..0, |slot, meta| slot.set_meta(Meta { deadline, ..meta }));
         self.notify(Classes::GENERIC, if deadline == 0 { "persist" } else { "expire" }, key);
     }
 
@@ -256,32 +255,40 @@ impl DbMut<'_> {
     pub(in crate::kv::store) fn edit(
         &mut self,
         key: &[u8],
-        changed: impl FnOnce(&Record) -> Range<usize>,
-        change: impl FnOnce(&mut Record, Meta, &mut Vec<u8>),
+        changed: impl FnOnce(RecordRef<'_>) -> Range<usize>,
+        change: impl FnOnce(&mut Slot<'_>, Meta),
     ) {
-        let place = self.store.place(key);
-        let KvStore { hasher, databases, scratch, .. } = &mut *self.store;
-        let database = &mut databases[self.index.get()];
+        let (place, seed, version) = (self.store.place(key), self.store.hasher.digest_seed, self.version);
+        let database = &mut self.store.databases[self.index.get()];
         let Database { tree, digest, bytes, .. } = database;
-        let Some(record) = tree.get_mut(place, key) else { return };
-        let (changed, old) = (changed(record), record.meta());
-        let others =
-            record.cached_digest().filter(|_| record.large().is_none()).map(|own| digest.wrapping_sub(own));
-        *digest = digest.wrapping_sub(record.block_digest(hasher.digest_seed, place, changed.clone()));
-        *bytes -= record.counted();
-        change(record, Meta { version: self.version, ..old }, scratch);
-        *bytes += record.counted();
-        let is_append = changed.end == usize::MAX;
-        let start =
-            if is_append && planted!("append-digests-from-its-end") { record.len() } else { changed.start };
-        *digest = digest.wrapping_add(record.block_digest(hasher.digest_seed, place, start..changed.end));
-        if let Some(others) = others {
-            record.cache_digest(digest.wrapping_sub(others));
-        } else if record.pages().is_some() {
-            new_digest(record, hasher.digest_seed, place);
+        let deadlines = tree.edit(place, key, |slot| {
+            let record = slot.get()?;
+            let (changed, old) = (changed(record), record.meta());
+            let own = record.cached_digest().filter(|_| record.large().is_none());
+            let others = own.map(|own| digest.wrapping_sub(own));
+            *digest = digest.wrapping_sub(record.block_digest(seed, place, changed.clone()));
+            *bytes -= record.counted();
+            change(slot, Meta { version, ..old });
+            let record = slot.get()?;
+            *bytes += record.counted();
+            let is_append = changed.end == usize::MAX;
+            let start = if is_append && planted!("append-digests-from-its-end") {
+                record.len()
+            } else {
+                changed.start
+            };
+            *digest = digest.wrapping_add(record.block_digest(seed, place, start..changed.end));
+            let deadline = record.meta().deadline;
+            if let Some(others) = others {
+                slot.cache_digest(digest.wrapping_sub(others));
+            } else if record.pages().is_some() {
+                new_digest(slot, seed, place);
+            }
+            Some((old.deadline, deadline))
+        });
+        if let Some((from, to)) = deadlines {
+            database.move_deadline(place, from, to);
         }
-        let deadline = record.meta().deadline;
-        database.move_deadline(place, old.deadline, deadline);
     }
 
     /// Removes all keys of this database, in constant time.
@@ -321,13 +328,14 @@ impl DbMut<'_> {
 
 /// Returns the digest of a record that is about to be replaced or removed, using the cached value if there is
 /// one.
-fn old_digest(record: &Record, seed: u64, place: u64) -> u128 {
+fn old_digest(record: RecordRef<'_>, seed: u64, place: u64) -> u128 {
     record.cached_digest().unwrap_or_else(|| record.digest(seed, place))
 }
 
 /// Computes the digest of a record that was just written, and caches it in the record if the record is long.
-fn new_digest(record: &mut Record, seed: u64, place: u64) -> u128 {
-    let digest = record.digest(seed, place);
-    record.cache_digest(digest);
+#[inline]
+fn new_digest(slot: &mut Slot<'_>, seed: u64, place: u64) -> u128 {
+    let digest = slot.get().map_or(0, |record| record.digest(seed, place));
+    slot.cache_digest(digest);
     digest
 }

@@ -13,10 +13,11 @@ use super::editor::Editor;
 use super::*;
 use crate::command::CommandError;
 use crate::kv::store::KvStore;
-use crate::kv::store::access::database::Db;
+use crate::kv::store::access::database::{Database, Db};
 use crate::kv::store::access::writing::DbMut;
 use crate::kv::store::local::events::Classes;
 use crate::kv::store::record::Record;
+use crate::kv::store::tree::Slot;
 use crate::kv::store::value::{Entry, Value};
 
 /// The maximum capacity in bytes that a reusable buffer keeps after an edit. A buffer that a long element has
@@ -218,65 +219,78 @@ impl DbMut<'_> {
         let place = self.store.place(key);
         let KvStore { hasher, databases, scratch, payload, garbage, time, .. } = &mut *self.store;
         let (database, time, seed) = (&mut databases[self.index.get()], *time, hasher.digest_seed);
-        let mut record = database.tree.get_mut(place, key).filter(|record| record.is_live(time));
-        let old = typed(record.as_deref().map(Entry), kind)?;
-        let (old_size, old_deadlines) = (old.size(), old.field_deadlines());
-        payload.clear();
-        if let Stored::Small(old) = old.stored {
-            payload.extend_from_slice(old);
-        }
-        // Compute the old digest of a large collection here, before it is moved out of its record. A small
-        // collection is edited in a copy, so its record is hashed later, and only if the edit changed
-        // something.
-        let mut old_digest =
-            record.as_deref().filter(|it| it.large().is_some()).map_or(0, |it| it.digest(seed, place));
-        let body = record.as_deref_mut().and_then(Record::take_large);
-        let body = body.map_or_else(|| Body::Small(mem::take(payload)), Body::Large);
-        let was_large = matches!(body, Body::Large(_));
-
-        let (built, dropped, events) = (Built { kind, body }, &mut garbage.nodes, SmallVec::new());
-        let keeps_version = kind == Kind::Stream;
-        let mut editor =
-            Editor { built, hasher, time, scratch, dropped, is_changed: false, keeps_version, events };
-        edit(&mut editor);
-        editor.shrink();
-        let new = editor.collection();
-        let (size, deadlines, is_empty) = (new.size(), new.field_deadlines(), !new.is_alive());
-        let Editor { built, is_changed, keeps_version, events, .. } = editor;
-
-        let Some(record) = record else {
-            if !is_empty {
-                self.put(key, Value::Collection(built.collection()), 0);
-            }
-            self.finish_edit(key, kind, &events, false);
-            return Ok(());
-        };
-        if is_changed && !was_large {
-            old_digest = record.digest(seed, place);
-        }
-        // Never lower the version. The removal of expired fields runs with version 0, and must keep the key's
-        // version, because it changes nothing that clients can see.
-        let mut meta = record.meta();
-        meta.version = meta.version.max(if is_changed && !keeps_version { self.version } else { 0 });
-        match built.body {
-            Body::Large(large) if was_large => record.return_large(meta, large),
-            _ => {
-                if is_changed {
-                    Value::Collection(built.collection()).copy_into(record, meta, scratch);
+        let Database { tree, digest, bytes, trees, .. } = database;
+        let (version, mut events, mut created, mut moved_deadlines) =
+            (self.version, SmallVec::new(), None, None);
+        let is_emptied = tree.edit(place, key, |slot| {
+            let record = slot.get().filter(|record| record.is_live(time));
+            let old = typed(record.map(Entry), kind)?;
+            let (old_meta, old_size, old_deadlines) =
+                (record.map(|it| it.meta()), old.size(), old.field_deadlines());
+            // Compute the old digest of a large collection here, before it is moved out of its record. A small
+            // collection is edited in a copy, so its record is hashed later, and only if the edit changed
+            // something.
+            let digest_of = |slot: &Slot<'_>| slot.get().map_or(0, |it| it.digest(seed, place));
+            let (body, large_digest) = match old.stored {
+                Stored::Small(old) => {
+                    payload.clear();
+                    payload.extend_from_slice(old);
+                    (Body::Small(mem::take(payload)), None)
                 }
-                if let Body::Small(buffer) = built.body {
-                    *payload = buffer;
+                Stored::Large(_) => {
+                    let digest = digest_of(slot);
+                    let large = slot.apart_mut().and_then(Record::take_large);
+                    (Body::Large(large.expect("a large collection is stored apart")), Some(digest))
+                }
+            };
+
+            let (built, dropped, keeps_version) =
+                (Built { kind, body }, &mut garbage.nodes, kind == Kind::Stream);
+            let (is_changed, queued) = (false, SmallVec::new());
+            let mut editor =
+                Editor { built, hasher, time, scratch, dropped, is_changed, keeps_version, events: queued };
+            edit(&mut editor);
+            editor.shrink();
+            let new = editor.collection();
+            let (size, deadlines, is_empty) = (new.size(), new.field_deadlines(), !new.is_alive());
+            let Editor { built, is_changed, keeps_version, events: queued, .. } = editor;
+            events = queued;
+
+            let Some(mut meta) = old_meta else {
+                created = (!is_empty).then_some(built);
+                return Ok(false);
+            };
+            let (was_large, is_large) = (large_digest.is_some(), matches!(built.body, Body::Large(_)));
+            let old_digest = is_changed.then(|| large_digest.unwrap_or_else(|| digest_of(slot)));
+            // Never lower the version. The removal of expired fields runs with version 0, and must keep the key's
+            // version, because it changes nothing that clients can see.
+            meta.version = meta.version.max(if is_changed && !keeps_version { version } else { 0 });
+            match built.body {
+                Body::Large(large) if was_large => slot.update(|record| record.return_large(meta, large)),
+                _ => {
+                    if is_changed {
+                        Value::Collection(built.collection()).write(slot, meta, key);
+                        *trees = *trees + u64::from(is_large) - u64::from(was_large);
+                    }
+                    if let Body::Small(buffer) = built.body {
+                        *payload = buffer;
+                    }
                 }
             }
+            if let Some(old_digest) = old_digest {
+                *digest = digest.wrapping_sub(old_digest).wrapping_add(digest_of(slot));
+                *bytes = *bytes + size as u64 - old_size as u64;
+                moved_deadlines = Some((old_deadlines, deadlines));
+            }
+            Ok::<_, CommandError>(is_empty)
+        })?;
+        if let Some((from, to)) = moved_deadlines {
+            database.move_field_deadlines(place, from, to);
         }
-        database.trees = database.trees + u64::from(record.large().is_some()) - u64::from(was_large);
-        if is_changed {
-            database.digest =
-                database.digest.wrapping_sub(old_digest).wrapping_add(record.digest(seed, place));
-            database.bytes = database.bytes + size as u64 - old_size as u64;
-            database.move_field_deadlines(place, old_deadlines, deadlines);
+        if let Some(built) = created {
+            self.put(key, Value::Collection(built.collection()), 0);
         }
-        self.finish_edit(key, kind, &events, is_empty);
+        self.finish_edit(key, kind, &events, is_emptied);
         Ok(())
     }
 

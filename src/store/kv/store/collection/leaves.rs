@@ -120,6 +120,17 @@ pub(super) fn is_same(one: &[u8], other: &[u8]) -> bool {
     one.len() == other.len() && one.last_chunk::<4>() == other.last_chunk() && one == other
 }
 
+/// Returns whether `one` sorts at or after `other`. The names in a stream have about ten bytes, for which a call to
+/// `memcmp` costs more than the comparison.
+#[inline(always)]
+fn is_at_least(one: &[u8], other: &[u8]) -> bool {
+    match (one.split_first_chunk(), other.split_first_chunk()) {
+        (Some((a, _)), Some((b, _))) if a != b => u64::from_be_bytes(*a) > u64::from_be_bytes(*b),
+        (Some((_, one)), Some((_, other))) => one.iter().ge(other),
+        _ => one.iter().ge(other),
+    }
+}
+
 impl<'a> Leaves<'a> {
     pub(super) const fn len(self) -> usize {
         match self {
@@ -181,8 +192,9 @@ impl<'a> Leaves<'a> {
     /// empty range at which it would be inserted.
     pub(super) fn by_key(self, name: &[u8]) -> Spot<'a> {
         let bound = key_bound(name);
-        let leaf = self.seek(|node| node.bound < bound || node.bound == bound && first(node).name <= name);
-        let spot = leaf.find(|it| it.name >= name);
+        let leaf = self
+            .seek(|node| node.bound < bound || node.bound == bound && is_at_least(name, first(node).name));
+        let spot = leaf.find(|it| is_at_least(it.name, name));
         if spot.found().is_some_and(|it| it.name == name) { spot } else { spot.before() }
     }
 

@@ -111,7 +111,7 @@ impl KvStore {
         }
     }
 
-    pub(super) fn counted(&self, record: &super::record::Record) -> u64 {
+    pub(super) fn counted(&self, record: super::record::RecordRef<'_>) -> u64 {
         record.counted() + record.large().map_or(0, |_| self.per_tree())
     }
 

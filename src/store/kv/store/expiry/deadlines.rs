@@ -12,6 +12,7 @@
 use alloc::vec::Vec;
 
 use crate::cow_map::CowMap;
+use crate::replica::defrag::{Pass, Walk};
 use crate::rng::Rng;
 use crate::time::Millis;
 
@@ -134,6 +135,11 @@ impl Deadlines {
     /// Returns the earliest of the expiry times that were set as an absolute Unix time.
     pub(crate) fn first_date(&self) -> Option<Millis> {
         self.dates.first().map(|first| split(first).0)
+    }
+
+    /// Continues `pass` over the absolute expiry times if `dates` is set, and over the TTLs otherwise.
+    pub(crate) fn defragment(&mut self, dates: bool, pass: &mut Pass) -> Walk {
+        if dates { &mut self.dates } else { &mut self.lifetimes }.defragment(pass)
     }
 
     /// Returns the number of entries in the index.

@@ -13,7 +13,7 @@ use crate::kv::store::KvStore;
 use crate::kv::store::access::database::{Database, DbIndex};
 use crate::kv::store::collection::Node;
 use crate::kv::store::local::events::Classes;
-use crate::kv::store::record::Record;
+use crate::kv::store::record::{Record, RecordRef};
 use crate::time::Millis;
 
 /// An entry of an expiry index: the expiry time, the hash of the key, and the key's database.
@@ -156,9 +156,9 @@ impl Garbage {
     /// Keeps a reference to a removed record if it is slow to drop, so that it is freed later on another
     /// thread.
     #[inline]
-    pub(in crate::kv::store) fn defer_drop(&mut self, record: &Record) {
+    pub(in crate::kv::store) fn defer_drop(&mut self, record: RecordRef<'_>) {
         if record.is_slow_to_drop() {
-            self.records.push(record.clone());
+            self.records.push(record.to_record());
         }
     }
 

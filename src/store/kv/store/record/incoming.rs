@@ -49,7 +49,7 @@ impl IncomingRecord {
                     }
                     if head.len() == HEADER + key_len(head) {
                         self.stage = match self.len.checked_sub(head.len())? {
-                            len if len <= MAX_VALUE => Stage::Flat(LongRecord::new(head, &[], len)),
+                            len if len <= MAX_VALUE => Stage::Flat(LongRecord::new([head, &[]], &[], len)),
                             len if len <= MAX_BULK_LEN => {
                                 Stage::Paged(mem::take(head), PageWriter::default())
                             }
@@ -66,9 +66,9 @@ impl IncomingRecord {
     pub(in crate::kv::store) fn finish(self) -> Option<Record> {
         match self.stage {
             Stage::Head(_) => None,
-            Stage::Paged(head, pages) => Some(Record::paged(&head, pages.finish())),
+            Stage::Paged(head, pages) => Some(Record::paged([&head, &[]], pages.finish())),
             Stage::Flat(long) => Some(match Pages::of_sparse(long.value()) {
-                Some(pages) => Record::paged(long.head(), pages),
+                Some(pages) => Record::paged([long.head(), &[]], pages),
                 None => Record::Long(Arc::new(long)),
             }),
         }

@@ -11,19 +11,21 @@
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use core::mem;
 
 use bytes::Bytes;
 use triomphe::Arc;
 
 use crate::kv::number::Decimal;
 use crate::kv::store::collection::Large;
+use crate::replica::defrag::Pass;
 
 const CRLF: &[u8] = b"\r\n";
 
 /// The number of bytes reserved before the value for the `$<length>` line of a bulk string of any length.
 const GAP: usize = 1 + 20 + CRLF.len();
 
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(in crate::kv::store) struct LongRecord {
     bytes: Vec<u8>,
     /// The combined length of the header and the key, in bytes.
@@ -33,21 +35,21 @@ pub(in crate::kv::store) struct LongRecord {
     /// The cached digest of the whole record, or 0 if it has to be computed. The cache avoids hashing a long
     /// value again when it is overwritten.
     pub(super) digest: u128,
-    /// The tree of a large collection. It is stored here, where it fits into padding, because a third variant
-    /// of `Record` would cost 8 more bytes for every key.
+    /// The tree of a large collection.
     pub(super) large: Option<Box<Large>>,
     /// The pages of a very long string. If they exist, `bytes` does not contain the value.
     pub(super) pages: Option<Box<super::Pages>>,
 }
 
 impl LongRecord {
-    /// Creates a record with spare capacity for `spare` more bytes. `head` is the header followed by the key.
-    pub(super) fn new(head: &[u8], value: &[u8], spare: usize) -> Self {
-        let mut bytes = Vec::with_capacity(head.len() + GAP + value.len() + CRLF.len() + spare);
-        bytes.extend_from_slice(head);
+    /// Creates a record with spare capacity for `spare` more bytes. `parts` together are the header and the key.
+    pub(super) fn new(parts: [&[u8]; 2], value: &[u8], spare: usize) -> Self {
+        let head = parts[0].len() + parts[1].len();
+        let mut bytes = Vec::with_capacity(head + GAP + value.len() + CRLF.len() + spare);
+        parts.iter().for_each(|part| bytes.extend_from_slice(part));
         bytes.extend_from_slice(&[0; GAP]);
         bytes.extend_from_slice(CRLF);
-        let mut record = Self { bytes, head: head.len(), reply: 0, digest: 0, large: None, pages: None };
+        let mut record = Self { bytes, head, reply: 0, digest: 0, large: None, pages: None };
         record.append(value);
         record
     }
@@ -89,6 +91,16 @@ impl LongRecord {
                 place.copy_from_slice(part);
             }
         }
+    }
+
+    /// Shows the record's two allocations to `pass`, and moves those that it selects. A shared record stays.
+    pub(super) fn defragment(this: &mut Arc<Self>, pass: &mut Pass) {
+        let Some(record) = Arc::get_mut(this) else { return };
+        // Keep the spare capacity, which is for APPEND.
+        let capacity = record.bytes.capacity();
+        pass.offer_vec(&mut record.bytes, capacity);
+        let block = |it: &Arc<Self>| (it.heap_ptr().addr(), size_of::<(usize, Self)>());
+        pass.offer(this, block, |it| Arc::new(mem::take(Arc::make_mut(it))));
     }
 
     /// Returns the value as a RESP bulk string without copying it. The result shares the record, so a later

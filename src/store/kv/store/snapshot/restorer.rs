@@ -29,7 +29,7 @@ use crate::replica::{RestoreError, Restorer, StateMachine};
 use crate::time::Millis;
 
 /// An upper estimate of the bytes of memory that each byte of a snapshot needs when restored. The factor is
-/// above 1 because a short record also needs an allocator header and a slot in the tree.
+/// above 1 because a short record also needs a slot in the tree, and leaves have free space.
 const MEMORY: usize = 2;
 
 const MAX_EXTRAS: usize = sources::MAX_ENCODED
@@ -275,7 +275,9 @@ impl KvRestorer {
         }
         match self.incoming.take_if(|_| missing == 0) {
             None => Ok(Awaits::Long(missing)),
-            Some(Incoming::Record(record)) => self.take_record(record.finish().filter(Record::fits_its_type)),
+            Some(Incoming::Record(record)) => {
+                self.take_record(record.finish().filter(|it| it.as_ref().fits_its_type()))
+            }
             Some(Incoming::Leaf(leaf)) => {
                 let (bound, bytes) = leaf.finish().ok_or(BAD_LEAF)?;
                 self.take_leaf(bound, bytes)
@@ -286,11 +288,12 @@ impl KvRestorer {
     /// Processes a decoded record. `None` stands for a malformed record.
     #[inline(always)]
     fn take_record(&mut self, record: Option<Record>) -> Result<Awaits, RestoreError> {
-        let record = record.filter(|record| record.tag() == 0 || self.level > 0).ok_or(BAD_RECORD)?;
-        if record.tag() & TREE == 0 {
+        let record = record.filter(|it| it.as_ref().tag() == 0 || self.level > 0).ok_or(BAD_RECORD)?;
+        let tag = record.as_ref().tag();
+        if tag & TREE == 0 {
             return self.add(record);
         }
-        let assembly = Assembly::new(record.tag(), record.payload())
+        let assembly = Assembly::new(tag, record.as_ref().payload())
             .ok_or(RestoreError::Malformed("a collection's head"))?;
         self.large = Some((record, assembly));
         Ok(Awaits::Length)
@@ -302,6 +305,7 @@ impl KvRestorer {
         let is_last = is_last.ok_or(BAD_LEAF)?;
         match self.large.take_if(|_| is_last) {
             Some((head, leaves)) => {
+                let head = head.as_ref();
                 self.add(Record::of_large(head.meta(), head.tag(), head.key(), leaves.finish()))
             }
             None => Ok(Awaits::Length),
@@ -309,11 +313,12 @@ impl KvRestorer {
     }
 
     #[inline]
-    fn add(&mut self, mut record: Record) -> Result<Awaits, RestoreError> {
-        let place = self.hasher.place(record.key());
+    fn add(&mut self, mut owned: Record) -> Result<Awaits, RestoreError> {
+        let place = self.hasher.place(owned.as_ref().key());
         let Growing { records_left, builder, deadlines, database } = &mut self.databases[self.current];
-        let digest = record.digest(self.hasher.digest_seed, place);
-        record.cache_digest(digest);
+        let digest = owned.as_ref().digest(self.hasher.digest_seed, place);
+        owned.cache_digest(digest);
+        let record = owned.as_ref();
         database.digest = database.digest.wrapping_add(digest);
         *records_left -= 1;
         if let Some(passed) = &mut self.passed {
@@ -323,7 +328,7 @@ impl KvRestorer {
                 None => !self.passes_kept,
             };
             if is_wanted {
-                passed.push((DbIndex::new(self.current).unwrap_or_default(), record));
+                passed.push((DbIndex::new(self.current).unwrap_or_default(), owned));
             }
             return Ok(self.next_record());
         }
@@ -336,7 +341,7 @@ impl KvRestorer {
             database.trees += 1;
             database.move_field_deadlines(place, [0; 2], record.field_deadlines());
         }
-        if !builder.push(place, record) {
+        if !builder.push(place, owned) {
             return Err(RestoreError::Malformed("the records are out of order"));
         }
         Ok(self.next_record())

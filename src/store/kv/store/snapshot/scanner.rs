@@ -8,7 +8,7 @@ use crate::kv::store::KvStore;
 use crate::kv::store::access::database::{Db, DbIndex};
 use crate::kv::store::collection::{Collection, Kind, StreamRef};
 use crate::kv::store::expiry::deadlines::Time;
-use crate::kv::store::record::Record;
+use crate::kv::store::record::RecordRef;
 use crate::kv::store::value::{Entry, Value};
 use crate::replica::{ReplicaRestorer, RestoreError, Restorer, Summary};
 use crate::time::Millis;
@@ -58,12 +58,12 @@ pub enum KeyType {
 #[derive(Clone, Copy)]
 pub struct StoredKey<'a> {
     database: DbIndex,
-    record: &'a Record,
+    record: RecordRef<'a>,
     time: Time,
 }
 
 impl<'a> StoredKey<'a> {
-    fn of(database: DbIndex, record: &'a Record, time: Time) -> Option<Self> {
+    fn of(database: DbIndex, record: RecordRef<'a>, time: Time) -> Option<Self> {
         record.is_live(time).then_some(Self { database, record, time })
     }
 
@@ -316,7 +316,7 @@ impl Pass {
         let (log_ms, offset) = self.restorer.time();
         for (index, record) in self.restorer.state_mut().take_passed() {
             self.keys += 1;
-            StoredKey::of(index, &record, Time { log_ms, offset }).map(&mut *visit);
+            StoredKey::of(index, record.as_ref(), Time { log_ms, offset }).map(&mut *visit);
         }
         Ok(())
     }

@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use super::{HEAD, PLAIN, SHARDED, WITH_LEVEL, WITH_SCRIPTS};
 use crate::kv::store::collection::IntoLeaves;
+use crate::kv::store::record::ALL;
 use crate::kv::store::scripts::sources::Sources;
 use crate::kv::store::tree::Remaining;
 use crate::kv::store::{Eviction, KvStore, Sharding, Tombstones};
@@ -117,7 +118,10 @@ impl KvView {
         if let Some(large) = record.large() {
             let payload = large.payload();
             let len = (record.len() + payload.len()) as u32;
-            self.rest = Some([&len.to_le_bytes(), record.chunks()[0], &payload].concat().into());
+            let mut rest = len.to_le_bytes().to_vec();
+            record.encode(ALL, &mut rest);
+            rest.extend_from_slice(&payload);
+            self.rest = Some(rest.into());
             self.leaves = left.take_large().map(|large| large.into_leaves()).unwrap_or_default();
             left.pass();
             return true;
@@ -126,15 +130,7 @@ impl KvView {
             out.extend_from_slice(&(record.len() as u32).to_le_bytes());
             0
         });
-        let mut to = from;
-        for chunk in record
-            .range(from..from.saturating_add(end.saturating_sub(out.len())))
-            .into_iter()
-            .filter(|chunk| !chunk.is_empty())
-        {
-            out.extend_from_slice(chunk);
-            to += chunk.len();
-        }
+        let to = from + record.encode(from..from.saturating_add(end.saturating_sub(out.len())), out);
         if to < record.len() {
             self.written = Some(to);
         } else {

@@ -4,27 +4,28 @@
 use alloc::vec::Vec;
 use core::mem;
 
-use triomphe::Arc;
-
-use super::{Inner, Leaf, MERGED, MIN, Node, Slot, Tree};
+use super::leaf::{Leaf, MAX_BYTES};
+use super::{Child, Tree};
 use crate::kv::store::record::Record;
 
-/// The number of records or children that the builder puts into a node. It is below the maximum, so that the
-/// next inserts do not split every leaf.
+/// The number of records or children that the builder puts into a node, and the bytes that it puts into a leaf.
+/// Both are below the maximum, so that the next inserts do not split every leaf.
 const BUILT: usize = 56;
+const BUILT_BYTES: usize = MAX_BYTES / 8 * 7;
 
 /// Builds a tree from sorted records, in time proportional to their number.
 pub(in crate::kv::store) struct Builder {
-    /// The finished leaves, each with the hash of its first record.
-    leaves: Vec<(u64, Node)>,
-    slots: Leaf,
+    finished: Vec<Child>,
+    /// The leaf that is being filled.
+    leaf: Leaf,
     len: usize,
+    has_collisions: bool,
 }
 
 impl Builder {
     /// Creates an empty builder.
     pub(in crate::kv::store) fn new() -> Self {
-        Self { leaves: Vec::new(), slots: Leaf::new(), len: 0 }
+        Self { finished: Vec::new(), leaf: Leaf::with_capacity(0), len: 0, has_collisions: false }
     }
 
     /// Returns the number of records that have been added.
@@ -35,62 +36,57 @@ impl Builder {
     /// Adds a record, which must sort after all earlier records by hash and then by key. If it does not, adds
     /// nothing and returns `false`.
     pub(in crate::kv::store) fn push(&mut self, hash: u64, record: Record) -> bool {
-        if let Some(last) = self.slots.last() {
-            if (hash, record.key()) <= (last.hash, last.record.key()) {
+        if let Some(last) = self.leaf.len().checked_sub(1) {
+            let is_collision = hash == self.leaf.hash(last);
+            if hash < self.leaf.hash(last)
+                || (is_collision && record.as_ref().key() <= self.leaf.record(last).key())
+            {
                 return false;
             }
-            if self.slots.len() >= BUILT && hash != last.hash {
-                self.close_leaf();
+            self.has_collisions |= is_collision;
+            let bytes = self.leaf.bytes() + Leaf::bytes_for(record.as_ref());
+            if !is_collision && (self.leaf.len() >= BUILT || bytes > BUILT_BYTES) {
+                // The next leaf will probably need as much space as this one.
+                let next = Leaf::with_capacity(self.leaf.bytes());
+                self.close_leaf(next);
             }
         }
-        self.slots.push(Slot { hash, record });
+        self.leaf.push(hash, record);
         self.len += 1;
         true
     }
 
     /// Builds the inner nodes, and returns the finished tree.
     pub(in crate::kv::store) fn finish(mut self) -> Tree {
-        self.close_leaf();
-        let mut level = self.leaves;
+        self.close_leaf(Leaf::with_capacity(0));
+        let mut level = self.finished;
         // Only the last leaf can be underfull, so merge it into the previous leaf. The inner levels need no
         // such fix, because they are divided evenly.
-        if let Some((bound, last)) = level.pop_if(|(_, leaf)| leaf.len() < MIN) {
-            match level.last_mut() {
-                None => level.push((bound, last)),
-                Some((_, before)) => {
-                    before.absorb(bound, last);
-                    let split = if before.len() > MERGED { before.split() } else { None };
-                    level.extend(split);
-                }
-            }
+        if level.len() > 1
+            && let Some(last) = level.pop_if(|last| !last.node.exceeds(1))
+        {
+            let split = level.last_mut().and_then(|before| before.merge(last));
+            level.extend(split);
         }
         while level.len() > 1 {
-            level = Self::above(level);
+            level = parents_of(level);
         }
-        let root = level.pop().map_or_else(|| Node::Leaf(Arc::default()), |(_, node)| node);
-        Tree { root, len: self.len }
+        Tree { root: level.remove(0), has_collisions: self.has_collisions }
     }
 
-    fn close_leaf(&mut self) {
-        let slots = mem::take(&mut self.slots);
-        if let Some(first) = slots.first() {
-            self.leaves.push((first.hash, Node::Leaf(Arc::new(slots))));
-        }
+    fn close_leaf(&mut self, next: Leaf) {
+        let mut leaf = mem::replace(&mut self.leaf, next);
+        leaf.trim();
+        let low = if self.finished.is_empty() { 0 } else { leaf.hash(0) };
+        self.finished.push(Child::of_leaf(low, leaf));
     }
+}
 
-    /// Builds the parent nodes for the nodes in `level`, with about the same number of children in each.
-    fn above(level: Vec<(u64, Node)>) -> Vec<(u64, Node)> {
-        let nodes = level.len().div_ceil(BUILT);
-        let (each, more) = (level.len() / nodes, level.len() % nodes);
-        let mut above = Vec::with_capacity(nodes);
-        let mut from = level.into_iter();
-        for number in 0..nodes {
-            let (starts, children): (Vec<_>, Vec<_>) =
-                from.by_ref().take(each + usize::from(number < more)).unzip();
-            if let Some((&start, bounds)) = starts.split_first() {
-                above.push((start, Node::Inner(Arc::new(Inner::new(bounds.to_vec(), children)))));
-            }
-        }
-        above
-    }
+/// Groups the subtrees of one level under new parents, each with about the same number of children.
+fn parents_of(level: Vec<Child>) -> Vec<Child> {
+    let parents = level.len().div_ceil(BUILT);
+    let (each, more) = (level.len() / parents, level.len() % parents);
+    let mut level = level.into_iter();
+    let parent = |number| Child::above(level.by_ref().take(each + usize::from(number < more)).collect());
+    (0..parents).map(parent).collect()
 }

@@ -1,0 +1,103 @@
+//! Splits and merges the nodes of the tree after a write, so that they stay between a quarter full and full.
+
+use triomphe::Arc;
+
+use super::leaf::{Leaf, MAX_BYTES};
+use super::{Child, Inner, MAX, Node, unshare};
+
+impl Node {
+    /// Returns whether the node is fuller than `quarters` quarters of its limits.
+    #[inline]
+    pub(super) fn exceeds(&self, quarters: usize) -> bool {
+        match self {
+            Self::Leaf(leaf) => leaf.exceeds(quarters),
+            // An inner node is split as soon as it is full, so that its children never spill to the heap.
+            Self::Inner(inner) => 4 * inner.len() >= quarters * MAX,
+        }
+    }
+}
+
+impl Leaf {
+    #[inline]
+    pub(super) fn exceeds(&self, quarters: usize) -> bool {
+        // Count one more record of the average size, so that a leaf is split before an insert makes it grow again.
+        let (len, bytes) = (self.len(), self.bytes());
+        4 * len > quarters * MAX || (len > 0 && 4 * bytes * (len + 1) > quarters * MAX_BYTES * len)
+    }
+
+    /// Returns the index at which to split the leaf into two about equally full halves. Records with the same hash
+    /// stay together, so the result is `None` if all records have the same hash.
+    fn middle(&self) -> Option<usize> {
+        // Even a tiny record uses up one of the leaf's slots.
+        let weight = |at: usize| self.bytes_of(at).max(MAX_BYTES / MAX);
+        let (total, mut sum) = ((0..self.len()).map(weight).sum::<usize>(), 0);
+        let is_in_first_half = |at: &usize| {
+            sum += weight(*at);
+            2 * sum - weight(*at) <= total
+        };
+        let half = (0..self.len()).take_while(is_in_first_half).count().max(1);
+        let begins_run = |at: &usize| self.hash(at - 1) != self.hash(*at);
+        (half..self.len()).find(begins_run).or_else(|| (1..half.min(self.len())).rev().find(begins_run))
+    }
+}
+
+impl Child {
+    pub(super) fn of_leaf(low: u64, leaf: Leaf) -> Self {
+        Self { low, records: leaf.len(), node: Node::Leaf(leaf) }
+    }
+
+    /// Creates the parent of `children`, which must not be empty.
+    pub(super) fn above(children: Inner) -> Self {
+        let records = children.iter().map(|child| child.records).sum();
+        Self { low: children[0].low, records, node: Node::Inner(Arc::new(children)) }
+    }
+
+    /// Adds `added` to the numbers of records along `path`, and splits or merges the nodes below this one on that
+    /// path where necessary. `path` has the index of the child to take at each level.
+    pub(super) fn settle(&mut self, path: &[u8], added: isize) {
+        self.records = self.records.wrapping_add_signed(added);
+        let (Node::Inner(inner), [at, below @ ..]) = (&mut self.node, path) else { return };
+        let (inner, at) = (unshare(inner), usize::from(*at));
+        inner[at].settle(below, added);
+        if inner[at].node.exceeds(4) {
+            if let Some(right) = inner[at].split() {
+                inner.insert(at + 1, right);
+            }
+        } else if !inner[at].node.exceeds(1) && inner.len() > 1 {
+            let right = inner.remove(at.max(1));
+            if let Some(right) = inner[at.max(1) - 1].merge(right) {
+                inner.insert(at.max(1), right);
+            }
+        }
+    }
+
+    /// Moves the right half of this subtree into a new sibling, and returns the sibling.
+    pub(super) fn split(&mut self) -> Option<Self> {
+        let right = match &mut self.node {
+            Node::Leaf(leaf) => {
+                let at = leaf.middle()?;
+                Self::of_leaf(leaf.hash(at), leaf.split_off(at))
+            }
+            Node::Inner(inner) => {
+                let inner = unshare(inner);
+                let right = Self::above(inner.drain(inner.len() / 2..).collect());
+                inner.shrink_to_fit();
+                right
+            }
+        };
+        self.records -= right.records;
+        Some(right)
+    }
+
+    /// Appends the right sibling `right` to this subtree. If the result is more than three quarters full, splits it
+    /// again and returns the new sibling.
+    pub(super) fn merge(&mut self, right: Self) -> Option<Self> {
+        self.records += right.records;
+        match (&mut self.node, right.node) {
+            (Node::Leaf(left), Node::Leaf(right)) => left.append(right),
+            (Node::Inner(left), Node::Inner(right)) => unshare(left).extend(Arc::unwrap_or_clone(right)),
+            _ => test_assert!(false, "the children of a node are all of one height"),
+        }
+        if self.node.exceeds(3) { self.split() } else { None }
+    }
+}

@@ -1,0 +1,46 @@
+//! Walks the tree for the [defragmenter](crate::replica::defrag), which moves allocations out of sparse pages.
+
+use core::mem;
+
+use triomphe::Arc;
+
+use super::{Child, Inner, Node, Tree};
+use crate::replica::defrag::{Pass, Walk};
+
+impl Tree {
+    /// Continues `pass` over this tree. The pass's cursor is a hash.
+    pub(in crate::kv::store) fn defragment(&mut self, pass: &mut Pass) -> Walk {
+        self.root.defragment(pass)
+    }
+}
+
+impl Child {
+    /// Visits the nodes of this subtree from the pass's cursor on.
+    fn defragment(&mut self, pass: &mut Pass) -> Walk {
+        let from = pass.cursor as u64;
+        if pass.is_spent() && self.low > from {
+            pass.cursor = self.low.into();
+            return Walk::Paused;
+        }
+        match &mut self.node {
+            Node::Leaf(leaf) if leaf.owners() == 1 => leaf.defragment(pass),
+            Node::Inner(inner) if inner.is_unique() => {
+                // An earlier slice of the pass has seen the nodes that begin before the cursor.
+                if self.low >= from {
+                    let block = |it: &Arc<Inner>| (it.heap_ptr().addr(), size_of::<(usize, Inner)>());
+                    pass.offer(inner, block, |it| Arc::new(mem::take(super::unshare(it))));
+                }
+                let children = super::unshare(inner);
+                let first = children.partition_point(|child| child.low <= from).saturating_sub(1);
+                for child in &mut children[first..] {
+                    match child.defragment(pass) {
+                        Walk::Finished => {}
+                        unfinished => return unfinished,
+                    }
+                }
+            }
+            Node::Leaf(_) | Node::Inner(_) => return Walk::Shared,
+        }
+        Walk::Finished
+    }
+}
