@@ -60,8 +60,8 @@ enum Rows {
 /// The functions with which a service joins consecutive short commands into one request.
 #[derive(Debug)]
 pub(super) struct Joining {
-    /// Whether an encoded command may be joined with others.
-    pub(super) may_join: fn(&[u8]) -> bool,
+    /// Whether an encoded command may be joined with others, at the given feature level.
+    pub(super) may_join: fn(&[u8], u64) -> bool,
     /// Joins commands into one request. If the flag is `true`, the result is a write and may contain any
     /// commands. Otherwise all commands are reads, and so is the result.
     pub(super) join: fn(&[Bytes], bool, &mut BytesMut) -> Bytes,
@@ -90,7 +90,7 @@ impl Commands {
         scripts: RUNNER_COMMANDS,
         databases: Prefix::DATABASES,
         joining: Some(&Joining {
-            may_join: kv::may_join,
+            may_join: kv::may_join_at,
             join: kv::join,
             split: kv::pipelined,
             unanswered: kv::unanswered,

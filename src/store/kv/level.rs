@@ -41,6 +41,10 @@ pub(crate) const SHARDS: u64 = 2;
 /// instead of returning only some of the entries.
 pub(crate) const WHOLE_DELIVERIES: u64 = 3;
 
+/// The feature level from which a pipeline of writes may contain EXPIRE and PEXPIRE with a positive TTL. Clients
+/// often send one after each write, which would otherwise give every command a log entry of its own.
+pub(crate) const JOINED_EXPIRE: u64 = 3;
+
 /// The feature level that adds four things to sharded clusters:
 ///
 /// * A group keeps the keys of slots that a repair takes away from it.

@@ -314,7 +314,7 @@ impl StateMachine for KvStore {
 #[inline]
 fn likely_key(command: &[u8]) -> Option<&[u8]> {
     table::first_key(command).or_else(|| match Prefix::strip(command).1.split_first()? {
-        (&Expire::OPCODE, arguments) => whole::<Expire>(arguments).ok().map(|(.., key)| key.0),
+        (&Expire::OPCODE, _) => Expire::key_of(command),
         (&GetEx::OPCODE, arguments) => whole::<GetEx>(arguments).ok().map(|(_, key)| key.0),
         (&effects::OPCODE, all) => table::first_key(Unpacker::new(all).field()?),
         _ => scripted::each_arg(command).nth(3),

@@ -116,7 +116,7 @@ pub(crate) use streams::claim_ms;
 
 #[doc(hidden)]
 pub use pipeline::pipelined;
-pub(crate) use pipeline::{hides_entries, is_pop, join, removes_items};
+pub(crate) use pipeline::{hides_entries, is_pop, join, may_join_at, removes_items};
 pub use pipeline::{may_join, pipeline, unanswered};
 pub(crate) use prefix::Prefix;
 pub(crate) use returns::{Returns, returns};

@@ -16,12 +16,13 @@ use bytes::{Bytes, BytesMut};
 pub(super) use self::reads::Asker;
 use self::reads::Reads;
 use super::encoding::meter::{STORE, copying};
-use super::encoding::{Fields, Packer, READ_BIT, Refused, Unpacker};
+use super::encoding::{Fields, Operation, Packer, READ_BIT, Refused, Unpacker};
+use super::keys::expiry::Expire;
 use super::limits::{MAX_PIPELINE, MAX_REPLY, MAX_VALUE};
 use super::prefix::Prefix;
 use super::scripted::is_read;
 use super::store::{KvStore, Placed};
-use super::{level, lists, reply, streams, table};
+use super::{level, lists, reply, sorted_sets, streams, table};
 use crate::replica::{Answer, Context, EXPIRED_BY_ENTRY};
 
 /// The opcode of a pipeline of writes. `READS` is the opcode of a pipeline of reads.
@@ -48,6 +49,15 @@ pub fn may_join(packed: &[u8]) -> bool {
     table::find(packed).is_some_and(|(_, operation, arguments)| (operation.admits)(arguments, true))
 }
 
+/// Like [`may_join`], but also accepts the commands that a store of the feature level `at` allows in addition.
+#[inline]
+pub(crate) fn may_join_at(packed: &[u8], at: u64) -> bool {
+    table::find(packed).is_some_and(|(_, operation, arguments)| {
+        (operation.admits)(arguments, true)
+            || (at >= level::JOINED_EXPIRE && (operation.may_join_later)(arguments))
+    })
+}
+
 /// Returns whether an encoded command pops one list element. Such a pop is the only write in a pipeline whose
 /// reply may be long.
 #[inline]
@@ -60,16 +70,24 @@ pub(crate) fn is_pop(packed: &[u8]) -> bool {
 #[inline(always)]
 pub(crate) fn removes_items(packed: &[u8]) -> bool {
     let (_, command) = Prefix::strip(packed);
-    lists::is_pop(command) || streams::adds(command) || streams::may_remove_newest(command, 0)
+    lists::is_pop(command)
+        || streams::adds(command)
+        || streams::may_remove_newest(command, 0)
+        || command.first() == Some(&Expire::OPCODE)
 }
 
 /// Returns whether the command `next` may remove stream entries that the `earlier` commands of the pipeline
-/// add.
+/// add, or is an EXPIRE of a list or a sorted set to which they add.
 ///
 /// If so, `next` must go into a separate log entry. Blocked readers only see the state between log entries, so
-/// they would miss a stream entry that is added and removed within one.
+/// they would miss a stream entry that is added and removed within one. Blocked pops are also served between
+/// entries, and in Redis they can empty the key before the EXPIRE, which then replies 0.
 #[inline]
 pub(crate) fn hides_entries(earlier: &[Bytes], next: &[u8]) -> bool {
+    if let Some(key) = Expire::key_of(next) {
+        let adds = |command: &[u8]| lists::adds(command) || sorted_sets::adds(command);
+        return earlier.iter().any(|it| adds(Prefix::strip(it).1) && table::first_key(it) == Some(key));
+    }
     let adds =
         |it: &Bytes| streams::adds(Prefix::strip(it).1) && table::first_key(it) == table::first_key(next);
     streams::may_remove_newest(Prefix::strip(next).1, earlier.len()) && earlier.iter().any(adds)
@@ -136,8 +154,10 @@ pub(super) fn run(
     let mut reads = Reads::new(asker, out.len());
     for (n, packed) in commands.enumerate() {
         if n % AHEAD == 0 {
-            let key =
-                |packed| table::first_key(packed).filter(|_| asker != Asker::Nobody || !is_read(packed));
+            let key = |packed| {
+                let key = table::first_key(packed).or_else(|| Expire::key_of(packed));
+                key.filter(|_| asker != Asker::Nobody || !is_read(packed))
+            };
             Prefix::strip(packed).0.db(store).prefetch_into(&mut places, ahead.by_ref().map(key));
         }
         if is_read(packed) && store.has(level::LOGGED_READS) {

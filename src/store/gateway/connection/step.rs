@@ -339,7 +339,7 @@ impl Connection {
         {
             return self.reject(reply);
         }
-        let joins = pipeline::may_join(&data, self.commands.joining);
+        let joins = pipeline::may_join(&data, self.commands.joining, step.context.process.version.machine);
         if self.has_to_wait(data.kind) {
             self.mix(&mut data, joins, step);
         } else if joins

@@ -112,6 +112,13 @@ pub(crate) trait Operation: 'static {
         Self::MAY_JOIN
     }
 
+    /// Returns whether a write may be part of a pipeline from the feature level
+    /// [`JOINED_EXPIRE`](crate::kv::level::JOINED_EXPIRE) on, although [`may_join`](Self::may_join) is false. The
+    /// result of `may_join` cannot change, because released builds refuse such a write in a pipeline.
+    fn may_join_later(_: Self::Arguments<'_>) -> bool {
+        false
+    }
+
     /// Returns whether the operation has a short reply and cannot hit a command limit. Override this if
     /// [`IS_BOUNDED`](Self::IS_BOUNDED) depends on the arguments.
     fn is_bounded(_packed: &[u8]) -> bool {
@@ -266,6 +273,8 @@ pub(crate) struct OperationSpec {
     /// Returns whether the packed arguments are valid. If the `bool` parameter is true, the operation must also
     /// be allowed in a pipeline, as for [`Run`].
     pub(crate) admits: fn(&[u8], bool) -> bool,
+    /// See [`Operation::may_join_later`].
+    pub(crate) may_join_later: fn(&[u8]) -> bool,
     /// Checks the packed arguments against the command limits. See [`Operation::fits`].
     pub(crate) fits: fn(&[u8], CommandLimits) -> Replied,
     pub(crate) argv: fn(&[u8]) -> Option<Argv>,
@@ -329,6 +338,7 @@ impl OperationSpec {
             grows: false,
             prolongs: |_| false,
             admits: |packed, is_joined| admitted::<T>(packed, is_joined).is_ok(),
+            may_join_later: |packed| whole::<T>(packed).is_ok_and(T::may_join_later),
             fits: fitting::<T>,
             argv: |packed| whole::<T>(packed).ok().map(T::words),
             cost: |meter, packed| whole::<T>(packed).map_or(0, |arguments| T::cost(meter, arguments)),
@@ -360,8 +370,12 @@ fn unfit(error: &CommandError, opcode: u8, command_limits: CommandLimits) -> Ref
 fn write<T: Write>(db: &mut DbMut<'_>, packed: &[u8], is_joined: bool, out: &mut Vec<u8>) -> Done {
     fitting::<T>(packed, db.command_limits())
         .map_err(|error| unfit(&error, T::OPCODE, db.command_limits()))?;
-    let start = out.len();
-    T::run(db, admitted::<T>(packed, is_joined)?, out).or_else(|error| fail(error, start, out))
+    let (start, arguments) = (out.len(), whole::<T>(packed)?);
+    let joins_later = || T::may_join_later(arguments) && db.has(crate::kv::level::JOINED_EXPIRE);
+    if is_joined && !T::may_join(arguments) && !joins_later() {
+        return Err(Refused::Opcode(T::OPCODE));
+    }
+    T::run(db, arguments, out).or_else(|error| fail(error, start, out))
 }
 
 #[inline(always)]

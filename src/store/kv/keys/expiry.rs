@@ -9,6 +9,7 @@ use crate::command::{
 };
 use crate::kv::encoding::meter::FIND;
 use crate::kv::encoding::*;
+use crate::kv::prefix::Prefix;
 use crate::kv::reply;
 use crate::kv::store::{Db, DbMut, Entry};
 
@@ -114,6 +115,14 @@ impl Byte for Condition {
 
 pub(in crate::kv) struct Expire;
 
+impl Expire {
+    /// Returns the key of an encoded command, if it is an EXPIRE.
+    pub(in crate::kv) fn key_of(command: &[u8]) -> Option<&[u8]> {
+        let arguments = Prefix::strip(command).1.strip_prefix(&[Self::OPCODE])?;
+        whole::<Self>(arguments).ok().map(|(.., Key(key))| key)
+    }
+}
+
 impl Operation for Expire {
     const OPCODE: u8 = 0x0a;
     const NAME: &'static str = "PEXPIRE";
@@ -124,6 +133,12 @@ impl Operation for Expire {
     /// the value when its expiry time changes.
     fn cost<'a>(meter: &mut Meter<'a>, (_, _, Key(key)): Self::Arguments<'a>) -> u64 {
         meter.retiming(key)
+    }
+
+    /// Any other expiry time may delete the key at once. Blocked clients see only the states between log entries, and
+    /// would miss what the same pipeline has pushed.
+    fn may_join_later((_, ttl_change, _): Self::Arguments<'_>) -> bool {
+        matches!(ttl_change, TtlChange::For(1..))
     }
 
     fn is_valid((_, ttl_change, _): Self::Arguments<'_>) -> bool {

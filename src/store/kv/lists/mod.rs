@@ -22,6 +22,7 @@ mod tests;
 
 pub(super) use moves::destination;
 pub(super) use pop::is_pop;
+pub(super) use push::adds;
 
 use super::encoding::Family;
 

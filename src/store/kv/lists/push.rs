@@ -40,6 +40,11 @@ pub(super) const FAMILY: Family = Family {
 
 struct Push;
 
+/// Returns whether an encoded command without a prefix pushes elements to a list.
+pub(in crate::kv) fn adds(packed: &[u8]) -> bool {
+    packed.first() == Some(&Push::OPCODE)
+}
+
 impl Operation for Push {
     const OPCODE: u8 = 0x2a;
     const LEVEL: u64 = 1;

@@ -100,6 +100,11 @@ type Members<'a> = List<'a, (Score, Blob<'a>)>;
 
 struct ZAdd;
 
+/// Returns whether an encoded command without a prefix adds members to a sorted set.
+pub(in crate::kv) fn adds(packed: &[u8]) -> bool {
+    packed.first() == Some(&ZAdd::OPCODE)
+}
+
 impl Operation for ZAdd {
     const OPCODE: u8 = 0x50;
     const LEVEL: u64 = 1;

@@ -28,7 +28,7 @@ mod tests;
 
 use core::ops::Range;
 
-pub(super) use add::zadd;
+pub(super) use add::{adds, zadd};
 
 use crate::command::{CommandError, KeyPositions};
 use crate::kv::encoding::Family;

@@ -259,3 +259,43 @@ fn skipping_the_reads_of_a_pipeline_does_not_change_its_writes() {
     assert_eq!((other.digest(), other.usage().hits), (asked.digest(), hits));
     assert_eq!(query(&asked, &packed("llen heavy")), ":1|");
 }
+
+#[test]
+fn expire_with_a_positive_ttl_joins_a_pipeline_from_level_3_on() {
+    use crate::kv::may_join_at;
+
+    for line in ["expire k 9", "pexpire k 1 nx"] {
+        let command = packed(line);
+        assert_eq!(
+            [may_join(&command), may_join_at(&command, 2), may_join_at(&command, 3)],
+            [false, false, true]
+        );
+    }
+    for line in ["expire k 0", "pexpire k -1", "expireat k 9"] {
+        assert!(!may_join_at(&packed(line), 3), "{line}");
+    }
+    let run = |level| {
+        let mut store = KvStore::empty(SEED);
+        store.raised(level);
+        let replies =
+            apply(&mut store, Context::at(1, 9), &join(&["incr k", "expire k 9", "expire k 0", "incr k"]));
+        let replies: Vec<_> = replies.split_terminator('|').map(|it| it[..2].to_owned()).collect();
+        (replies.join(" "), query(&store, &packed("ttl k")))
+    };
+    // Below level 3, the result must be that of the released builds.
+    assert_eq!(run(2), (":1 -E -E :2".into(), ":-1|".into()));
+    assert_eq!(run(3), (":1 :1 -E :2".into(), ":9|".into()));
+}
+
+#[test]
+fn expire_does_not_join_a_push_to_its_key_because_a_blocked_pop_comes_between() {
+    use crate::kv::{hides_entries, removes_items};
+
+    let expire = packed("expire k 9");
+    assert!(removes_items(&expire));
+    for (line, is_apart) in
+        [("rpush k a", true), ("zadd k 1 a", true), ("rpush l a", false), ("hset k f v", false)]
+    {
+        assert_eq!(hides_entries(&[packed(line), packed("incr n")], &expire), is_apart, "{line}");
+    }
+}

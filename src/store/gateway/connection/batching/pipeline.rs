@@ -212,10 +212,14 @@ impl Pipelines {
 }
 
 /// Returns whether a request can be batched: it is a short, cheap read or write whose reply goes to the client
-/// unchanged.
-pub(in crate::gateway::connection) fn may_join(data: &NodeRequest, joining: Option<&Joining>) -> bool {
+/// unchanged. `level` is the cluster's feature level.
+pub(in crate::gateway::connection) fn may_join(
+    data: &NodeRequest,
+    joining: Option<&Joining>,
+    level: u64,
+) -> bool {
     let Some(joining) = joining else { return false };
-    let is_short = |command: &Bytes| command.len() <= SHORT && (joining.may_join)(command);
+    let is_short = |command: &Bytes| command.len() <= SHORT && (joining.may_join)(command, level);
     matches!(data.continuation, Continuation::Pass)
         && Mode::of(&data.request).is_some_and(|(_, command)| is_short(command))
 }
@@ -240,7 +244,8 @@ pub(in crate::gateway::connection) fn may_have_long_reply(
 ) -> bool {
     match data.request.bare() {
         Request::Write(command) | Request::Once { command, .. } if data.kind == Kind::Write => {
-            !joining.is_some_and(|it| (it.may_join)(command))
+            // The reply to such a write is short at any feature level.
+            !joining.is_some_and(|it| (it.may_join)(command, u64::MAX))
         }
         _ => true,
     }
