@@ -39,8 +39,8 @@ const MIN_WASTE: usize = 2 << 20;
 const SLICE_WORK: u64 = 400_000;
 const BLOCK_WORK: u64 = 400;
 
-/// The time between the starts of two slices on an idle node and on a busy node, in microseconds. A busy node thus spends at
-/// most 2 % of its time on defragmentation.
+/// The time between the starts of two slices on an idle node and on a busy node, in microseconds. A busy
+/// node thus spends about 2 % of its time on defragmentation.
 const IDLE_PERIOD: Micros = 1_000;
 const BUSY_PERIOD: Micros = 25_000;
 
@@ -101,6 +101,7 @@ pub struct Pass {
     spare: usize,
     /// In a moving pass, the waste that the counting pass has found. `None` while counting.
     counted_waste: Option<usize>,
+    /// Whether every block moves, however full its page is. Only tests set this.
     moves_all: bool,
     /// Blocks shrink in the pages whose number leaves this remainder when divided by `TURNS`. `None` if none shrink.
     turn: Option<usize>,

@@ -15,7 +15,7 @@
 //!
 //! Numbers are little-endian. `collection/stored.rs` describes the encoding of a large collection.
 //!
-//! `record` describes the encoding of a record. They follow database by database, in the order of the tree. Equal
+//! The records (see `record` for their encoding) follow database by database, in the order of the tree. Equal
 //! states therefore have equal snapshots, and restoring a snapshot takes time proportional to its size.
 //!
 //! The files in `snapshot/`:

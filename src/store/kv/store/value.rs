@@ -20,7 +20,7 @@ use crate::time::Millis;
 const STRING: u8 = 0;
 
 /// The overhead in bytes that `maxmemory` counts for each key, in addition to its name and value. The real
-/// overhead of the header, the allocator and the tree is 25 to 130 bytes. The value is part of cluster version
+/// overhead of the header, the allocator and the tree depends on the record. The value is part of cluster version
 /// 4, and cannot change.
 const PER_KEY: u64 = 96;
 
