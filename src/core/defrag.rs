@@ -10,7 +10,8 @@
 //!
 //! An idle node also moves blocks with spare capacity into smaller ones. Those need new pages, while the old pages
 //! are only emptied by the next pass. So each pass does this for a quarter of the pages, which keeps the memory from
-//! growing by more than about a tenth in between.
+//! growing by more than about a tenth in between. A node that is short of memory needs that gain most, but has less
+//! room, so it takes one page in 32.
 //!
 //! Addresses differ between runs, so defragmentation is no part of a step, and must change nothing but addresses.
 
@@ -39,9 +40,10 @@ const MIN_WASTE: usize = 2 << 20;
 const SLICE_WORK: u64 = 400_000;
 const BLOCK_WORK: u64 = 400;
 
-/// The time between the starts of two slices on an idle node and on a busy node, in microseconds. A busy
-/// node thus spends about 2 % of its time on defragmentation.
+/// The time between the starts of two slices, in microseconds. A busy node thus spends about 2 % of its time on
+/// defragmentation, or 10 % if it is short of memory.
 const IDLE_PERIOD: Micros = 1_000;
+const STRAINED_PERIOD: Micros = 5_000;
 const BUSY_PERIOD: Micros = 25_000;
 
 /// How often the defragmenter considers a new pass, in microseconds.
@@ -53,8 +55,14 @@ const REST: u64 = 200;
 /// The same after a pass that a snapshot has stopped. It is shorter, because a snapshot leaves much waste.
 const SHARED_REST: u64 = 50;
 
-/// The number of moving passes that take turns to shrink the blocks of all pages.
+/// The shortest time over which a node's load is measured, in microseconds. Over a shorter time, one heartbeat would
+/// make an idle node look busy.
+const LOAD_PERIOD: Micros = 100_000;
+
+/// The number of moving passes that take turns to shrink the blocks of all pages, on an idle node and on a node
+/// that is short of memory.
 const TURNS: usize = 4;
+const CAREFUL_TURNS: usize = 32;
 
 /// Returns the size of the block in which an allocator keeps `bytes`. Like mimalloc and jemalloc, this assumes four
 /// sizes for each doubling, such as 2048, 2560, 3072 and 3584.
@@ -71,8 +79,43 @@ pub enum Load {
     Idle,
     /// The node has had much other work lately.
     Busy,
-    /// The node gains more from freeing memory than from serving faster, and must not grow even briefly.
+    /// The node has time to spare, and so little memory that it must hardly grow, even briefly.
     ShortOfMemory,
+    /// The node is both busy and short of memory.
+    Strained,
+}
+
+/// Derives the [`Load`] of a node from the time that its event loop spends on other work than defragmentation.
+#[derive(Debug, Default)]
+pub struct LoadMeter {
+    /// The time at which the current period began.
+    since: Micros,
+    /// The loop's busy time until `since`, plus the time of all later slices.
+    discounted: Micros,
+    /// Whether the loop was busy for more than an eighth of the last period.
+    is_busy: bool,
+}
+
+impl LoadMeter {
+    /// Returns the load at the time `now`. `busy` is the time that the loop has worked since its start, including
+    /// all slices.
+    pub fn load(&mut self, now: Micros, busy: Micros, is_short_of_memory: bool) -> Load {
+        if now >= self.since + LOAD_PERIOD {
+            let is_busy = busy.saturating_sub(self.discounted) > (now - self.since) / 8;
+            *self = Self { since: now, discounted: busy, is_busy };
+        }
+        match (is_short_of_memory, self.is_busy) {
+            (true, true) => Load::Strained,
+            (true, false) => Load::ShortOfMemory,
+            (false, true) => Load::Busy,
+            (false, false) => Load::Idle,
+        }
+    }
+
+    /// Records that a slice has taken the time `slice`. Otherwise defragmentation would make an idle node look busy.
+    pub fn discount(&mut self, slice: Micros) {
+        self.discounted += slice;
+    }
 }
 
 /// How a slice of a pass has ended.
@@ -103,8 +146,10 @@ pub struct Pass {
     counted_waste: Option<usize>,
     /// Whether every block moves, however full its page is. Only tests set this.
     moves_all: bool,
-    /// Blocks shrink in the pages whose number leaves this remainder when divided by `TURNS`. `None` if none shrink.
-    turn: Option<usize>,
+    /// Blocks shrink in one page out of this many. `None` if no block shrinks.
+    turns: Option<usize>,
+    /// The number of earlier moving passes, which selects those pages.
+    turn: usize,
     /// The bytes that this pass has saved by shrinking blocks.
     shrunk: usize,
     /// Whether the node was busy during a slice, so that its writes may have spoilt the result.
@@ -118,7 +163,7 @@ pub struct Pass {
 impl Pass {
     /// Returns a pass that moves every block, for tests of a state.
     pub fn moving_all() -> Self {
-        Self { counted_waste: Some(0), moves_all: true, turn: Some(0), ..Self::default() }
+        Self { counted_waste: Some(0), moves_all: true, turns: Some(1), ..Self::default() }
     }
 
     /// Starts the next slice.
@@ -168,7 +213,7 @@ impl Pass {
         }
         (self.work, self.visits) = (self.work + BLOCK_WORK, self.visits + 1);
         let (page, size) = (address / PAGE, size_class(len));
-        let spare = self.turn.map_or(0, |_| size - size_class(needed));
+        let spare = self.turns.map_or(0, |_| size - size_class(needed));
         if self.counted_waste.is_none() {
             self.add(address, len);
             self.spare += spare;
@@ -176,7 +221,7 @@ impl Pass {
         }
         // A write may have allocated the block after the count, so its page can be unknown.
         let used = self.pages.get(&page).copied().unwrap_or(0);
-        let saved = if self.moves_all || self.turn == Some(page % TURNS) { spare } else { 0 };
+        let saved = if self.turns.is_some_and(|turns| page % turns == self.turn % turns) { spare } else { 0 };
         if used + size > SPARSE && saved == 0 && !self.moves_all {
             return None;
         }
@@ -243,17 +288,24 @@ impl Defragmenter {
         walk: impl FnOnce(&mut Pass) -> Walk,
     ) -> bool {
         self.due = now + CHECK_PERIOD;
-        let is_busy = load == Load::Busy;
+        let (is_busy, turns, period) = match load {
+            Load::Idle => (false, Some(TURNS), IDLE_PERIOD),
+            Load::Busy => (true, None, BUSY_PERIOD),
+            Load::ShortOfMemory => (false, Some(CAREFUL_TURNS), IDLE_PERIOD),
+            Load::Strained => (true, Some(CAREFUL_TURNS), STRAINED_PERIOD),
+        };
         let is_rested = now >= self.rests_until || (self.was_busy && !is_busy);
         let mut pass = match self.pass.take() {
             Some(pass) => pass,
             None if is_rested && self.counted_at.replace(applied) != Some(applied) => {
-                Pass { turn: (load == Load::Idle).then_some(self.turns % TURNS), ..Pass::default() }
+                Pass { turns, turn: self.turns, ..Pass::default() }
             }
             None => return false,
         };
         pass.resume();
         pass.was_disturbed |= is_busy;
+        // If memory has become short since the pass began, the rest of the pass shrinks fewer pages.
+        pass.turns = pass.turns.and(pass.turns.max(turns));
         match (walk(&mut pass), pass.counted_waste) {
             (Walk::Shared, _) => {
                 // The walk may have got far before it met the shared part, so the next attempt waits as well.
@@ -266,8 +318,8 @@ impl Defragmenter {
                 self.stubborn_waste = self.stubborn_waste.min(pass.waste());
                 let gain = pass.waste() - self.stubborn_waste;
                 // The writes of a busy node soon fill small holes again, so those wait until the node is idle.
-                if gain < MIN_WASTE.max(pass.used / if is_busy { 4 } else { 16 }) {
-                    self.counted_at = self.counted_at.filter(|_| load == Load::Idle && pass.turn.is_some());
+                if gain < MIN_WASTE.max(pass.used / if load == Load::Busy { 4 } else { 16 }) {
+                    self.counted_at = self.counted_at.filter(|_| !is_busy && pass.turns.is_some());
                     self.rest(now, &pass, REST, is_busy);
                     return false;
                 }
@@ -276,7 +328,7 @@ impl Defragmenter {
             (Walk::Finished, Some(before)) => {
                 self.turns += 1;
                 let has_gained = before.saturating_sub(pass.waste()) >= (MIN_WASTE / 2).max(pass.used / 32);
-                if has_gained || pass.shrunk >= PAGE.max(pass.used / 512) {
+                if has_gained || pass.shrunk * pass.turns.unwrap_or(0) >= (4 * PAGE).max(pass.used / 128) {
                     // Another pass may gain more.
                     (self.counted_at, self.due) = (None, now + BUSY_PERIOD);
                 } else if pass.was_disturbed {
@@ -288,7 +340,7 @@ impl Defragmenter {
                 return true;
             }
         }
-        self.due = now + if is_busy || pass.work == 0 { BUSY_PERIOD } else { IDLE_PERIOD };
+        self.due = now + if pass.work == 0 { BUSY_PERIOD } else { period };
         self.pass = Some(pass);
         false
     }

@@ -3,7 +3,7 @@
 
 use quorate::budget::{CLIENTS, MemoryBudget, Pressure};
 use quorate::replica::StateMachine;
-use quorate::replica::defrag::{Defragmenter, Load};
+use quorate::replica::defrag::{Defragmenter, LoadMeter};
 use quorate::time::Micros;
 
 use super::EventLoop;
@@ -13,10 +13,6 @@ use crate::timed::Timed;
 /// How often a busy event loop measures its memory usage, in microseconds. The loop allocates at most a few MiB
 /// in this time.
 const PERIOD: Micros = 5_000;
-
-/// The shortest time over which the loop measures its load for the defragmenter, in microseconds. Over a shorter time,
-/// one heartbeat would make an idle loop look busy.
-const LOAD_PERIOD: Micros = 100_000;
 
 #[derive(Debug)]
 pub(super) struct Memory {
@@ -28,11 +24,7 @@ pub(super) struct Memory {
     /// The values of `maxmemory` and of the process's memory limit that were last logged.
     logged: Option<(u64, Option<u64>)>,
     pub(super) defragmenter: Defragmenter,
-    /// The time at which the current period of measuring the loop's load began, and the loop's busy time until then
-    /// plus the time of all later slices of defragmentation.
-    load_since: (Micros, Micros),
-    /// Whether the loop was busy for more than an eighth of the last period, not counting defragmentation.
-    is_busy: bool,
+    load_meter: LoadMeter,
 }
 
 impl Memory {
@@ -44,8 +36,7 @@ impl Memory {
             cgroup: None,
             logged: None,
             defragmenter: Defragmenter::default(),
-            load_since: (0, 0),
-            is_busy: false,
+            load_meter: LoadMeter::default(),
         }
     }
 }
@@ -108,22 +99,14 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
     /// Runs a slice of defragmentation. Called at the end of a turn, when the replies have been sent.
     #[inline(never)]
     pub(super) fn defragment(&mut self) {
-        let (now, (then, busy_then)) = (self.clock.mono(), self.memory.load_since);
-        if now >= then + LOAD_PERIOD {
-            let busy = self.process.busy_us + now.saturating_sub(self.busy_since);
-            self.memory.is_busy = busy.saturating_sub(busy_then) > (now - then) / 8;
-            self.memory.load_since = (now, busy);
-        }
-        let load = match (self.memory.memory_budget.pressure > Pressure::Low, self.memory.is_busy) {
-            (true, _) => Load::ShortOfMemory,
-            (false, true) => Load::Busy,
-            (false, false) => Load::Idle,
-        };
+        let now = self.clock.mono();
+        let busy = self.process.busy_us + now.saturating_sub(self.busy_since);
+        let load = self.memory.load_meter.load(now, busy, self.memory.memory_budget.pressure > Pressure::Low);
         let applied = self.node.replica().map_or(0, |replica| replica.applied().index);
         if self.memory.defragmenter.work(now, applied, load, |pass| self.node.defragment(pass)) {
             memory::release_freed();
         }
-        self.memory.load_since.1 += self.clock.mono().saturating_sub(now);
+        self.memory.load_meter.discount(self.clock.mono().saturating_sub(now));
     }
 
     /// Returns the hard limit in bytes for unread replies to writes, which keeps the process from being killed

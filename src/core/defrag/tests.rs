@@ -108,13 +108,27 @@ fn defragmenter_waits_until_a_snapshot_has_released_the_state() {
 
 #[test]
 fn busy_node_pauses_longer_between_slices() {
-    for (load, pause) in
-        [(Load::Idle, IDLE_PERIOD), (Load::ShortOfMemory, IDLE_PERIOD), (Load::Busy, BUSY_PERIOD)]
-    {
+    for (load, pause) in [
+        (Load::Idle, IDLE_PERIOD),
+        (Load::ShortOfMemory, IDLE_PERIOD),
+        (Load::Strained, STRAINED_PERIOD),
+        (Load::Busy, BUSY_PERIOD),
+    ] {
         let (mut heap, mut it) = (Heap::new(50, true), Defragmenter::default());
         it.work(7, 1, load, |pass| heap.walk(pass));
         assert_eq!(it.wake_at(), Some(7 + pause));
     }
+}
+
+#[test]
+fn load_counts_only_other_work_over_a_whole_period() {
+    let mut meter = LoadMeter::default();
+    assert_eq!(meter.load(1_000, 1_000, false), Load::Idle, "the period is too short");
+    assert_eq!(meter.load(100_000, 13_000, false), Load::Busy);
+    assert_eq!(meter.load(100_001, 13_000, true), Load::Strained);
+    meter.discount(50_000);
+    assert_eq!(meter.load(200_000, 13_000 + 50_000 + 12_000, false), Load::Idle);
+    assert_eq!(meter.load(300_000, 75_000 + 13_000, false), Load::Busy, "a slice is discounted once");
 }
 
 #[test]
@@ -165,8 +179,12 @@ fn shrink_half_of_the_blocks(load: Load) -> (usize, usize) {
 }
 
 #[test]
-fn idle_node_shrinks_blocks_without_growing_much_in_between_and_a_full_node_does_not() {
+fn idle_node_shrinks_blocks_without_growing_much_in_between_and_a_full_node_hardly_grows() {
     let (most, end) = shrink_half_of_the_blocks(Load::Idle);
     assert!(most <= 550 && end <= 375 + MIN_WASTE / PAGE, "{most} and {end} of 500 pages");
-    assert_eq!(shrink_half_of_the_blocks(Load::ShortOfMemory), (500, 500));
+    for load in [Load::ShortOfMemory, Load::Strained] {
+        let (most, end) = shrink_half_of_the_blocks(load);
+        assert!(most <= 507 && end <= 375 + MIN_WASTE / PAGE, "{most} and {end} of 500 pages");
+    }
+    assert_eq!(shrink_half_of_the_blocks(Load::Busy), (500, 500));
 }

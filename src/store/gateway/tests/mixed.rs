@@ -45,6 +45,17 @@ fn reads_do_not_go_through_the_log_before_the_cluster_is_upgraded() {
 }
 
 #[test]
+fn pipelined_expire_shares_a_request_from_level_3_on_and_gets_the_same_replies() {
+    for (version, requests) in [(Version::new(7, 2), "WWWW"), (Version::new(8, 3), "W")] {
+        let mut h = at(version);
+        h.feed(b"INCR a\r\nEXPIRE a 100\r\nINCR a\r\nPEXPIRE b 100\r\n");
+        assert_eq!(h.waiting(), requests);
+        assert_eq!(h.say(""), ":1\r\n:1\r\n:2\r\n:0\r\n");
+        assert_eq!(h.say("TTL a\r\n"), ":100\r\n");
+    }
+}
+
+#[test]
 fn pipelined_reads_do_not_wait_for_transactions_or_session_writes() {
     let mut h = newest();
     h.feed(b"GET a\r\nMULTI\r\nINCR a\r\nEXEC\r\nGET a\r\nONCE 100 1 1 INCR a\r\nMULTI\r\nGET a\r\nEXEC\r\n");
