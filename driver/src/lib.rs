@@ -59,7 +59,7 @@
 //! | `monitor`, `settings` | probes, metrics and reports to systemd; the table of settings and their sources |
 //! | `handle`, `timed`, `lua` | calls from other threads; the timing of slow commands; the Lua interpreter |
 //! | `clients`, `peer` | client connections; links between nodes |
-//! | `tls`, `net` | certificates and handshakes; listeners and slabs |
+//! | `tls`, `acl_file`, `net` | certificates and handshakes; the file of users; listeners and slabs |
 //! | `os`, `address` | clocks, signals and logging to standard error; parsers for `host:port` and member lists |
 //! | `flags` | parsers for the values of flags |
 //!
@@ -73,6 +73,7 @@
 // `println!` and `eprintln!` panic when the reader of a pipe has exited, as in `quorate help | head -1`.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
+mod acl_file;
 mod address;
 pub mod cli;
 mod clients;

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
 use std::marker::PhantomData;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::panic::{self, AssertUnwindSafe};
 use std::path::PathBuf;
 use std::sync::Weak;
@@ -22,9 +22,9 @@ use quorate::node::{Addresses, Fault, Node, Note};
 use quorate::raft::{DiskId, NodeId};
 use quorate::replica::Durable;
 
+use crate::acl_file::AclFile;
 use crate::address::{self, Site};
 use crate::disk::Disk;
-use crate::event_loop::mailbox::Message;
 use crate::event_loop::{self, CreateNode, End, EventLoop, Setup};
 use crate::flags::Usage;
 use crate::handle::Handle;
@@ -295,7 +295,7 @@ pub(crate) struct Prepared {
 /// The result of validating the settings: the loaded TLS and ACL files, and the resolved listen addresses.
 pub(crate) struct Checked {
     tls: Loaded,
-    users: Message,
+    users: AclFile,
     http: Option<SocketAddr>,
     sentinel: Option<SocketAddr>,
 }
@@ -319,7 +319,7 @@ impl Checked {
         Ok(Self {
             sentinel,
             tls: Loaded::new(exposed, settings.tls.clone(), settings.insecure)?,
-            users: Message::users(settings.aclfile.as_deref(), commands)?,
+            users: AclFile::read(settings.aclfile.as_deref(), commands)?,
             http: settings
                 .listen_http
                 .as_ref()
@@ -391,8 +391,20 @@ impl Prepared {
     }
 }
 
+/// Calls `bind` with `address`. `[::]` means all addresses, so it becomes `0.0.0.0` if the kernel has no IPv6. The
+/// same settings then work on every machine.
+fn bind_or_fall_back<T>(address: SocketAddr, bind: impl Fn(SocketAddr) -> io::Result<T>) -> io::Result<T> {
+    bind(address).or_else(|error| {
+        let lacks_ipv6 = rustix::io::Errno::from_io_error(&error) == Some(rustix::io::Errno::AFNOSUPPORT);
+        match lacks_ipv6 && address.ip().is_unspecified() {
+            true => bind((Ipv4Addr::UNSPECIFIED, address.port()).into()),
+            false => Err(error),
+        }
+    })
+}
+
 pub(crate) fn bind(flag: &str, address: SocketAddr) -> Result<TcpListener, Usage> {
-    let listener = TcpListener::bind(address).and_then(|listener| {
+    let listener = bind_or_fall_back(address, TcpListener::bind).and_then(|listener| {
         // The standard library's backlog is only 128, and a client that finds the backlog full retries after a
         // second. After a failover thousands of clients connect at once, so some would wait for many seconds.
         rustix::net::listen(&listener, BACKLOG)?;
@@ -478,4 +490,17 @@ impl Running {
         }
         ended.map(drop)
     }
+}
+
+#[test]
+fn only_the_ipv6_wildcard_falls_back_to_ipv4_and_only_without_ipv6() {
+    use rustix::io::Errno;
+
+    let bound = |address: &str, errno: Errno| {
+        let bind = |at: SocketAddr| if at.is_ipv6() { Err(errno.into()) } else { Ok(at.to_string()) };
+        bind_or_fall_back(address.parse().unwrap(), bind).ok()
+    };
+    assert_eq!(bound("[::]:7101", Errno::AFNOSUPPORT).as_deref(), Some("0.0.0.0:7101"));
+    assert_eq!(bound("[::1]:7101", Errno::AFNOSUPPORT), None);
+    assert_eq!(bound("[::]:7101", Errno::ADDRINUSE), None);
 }

@@ -212,7 +212,7 @@ impl ConnectFlags {
     pub(super) fn complete(&mut self) -> Result<(), Usage> {
         self.credentials.complete(&mut self.connect, self.has_address)?;
         if let Some(id) = self.group {
-            let info = self.first_info()?.unwrap_or_default();
+            let info = self.first_info(self.timeout)?.unwrap_or_default();
             // Keep the given addresses if they lead to a restored copy of the group, because the copy's shard
             // table still lists the addresses of the original nodes.
             if info.number("shard_group") == Some(id) && info.is_outside_its_cluster() {
@@ -236,21 +236,27 @@ impl ConnectFlags {
     /// Returns the shard groups known to the first node that answers. The list is empty if the cluster is not
     /// sharded.
     pub(super) fn groups(&self) -> Result<Vec<GroupInfo>, Usage> {
-        Ok(self.first_info()?.map(|it| it.groups()).unwrap_or_default())
+        Ok(self.first_info(self.timeout)?.map(|it| it.groups()).unwrap_or_default())
     }
 
     /// Returns the shard groups that a cluster-wide command must visit. The list is empty if `--group` selects
     /// a single group, or if the connected cluster is not an active group of a sharded cluster.
     pub(super) fn concerned_groups(&self) -> Result<Vec<GroupInfo>, Usage> {
-        let info = if self.group.is_some() { None } else { self.first_info()? };
+        self.concerned_groups_within(self.timeout.min(Duration::from_secs(2)))
+    }
+
+    /// Like [`concerned_groups`](Self::concerned_groups), but waits for an answer as long as `patience`. A command
+    /// needs this if mistaking a slow group for a whole cluster would do harm.
+    pub(super) fn concerned_groups_within(&self, patience: Duration) -> Result<Vec<GroupInfo>, Usage> {
+        let info = if self.group.is_some() { None } else { self.first_info(patience)? };
         Ok(info.filter(|it| !it.is_outside_its_cluster()).map(|it| it.groups()).unwrap_or_default())
     }
 
-    /// Returns the INFO of the first node that answers and has data.
-    fn first_info(&self) -> Result<Option<NodeInfo>, Usage> {
+    /// Returns the INFO of the first node that has data and answers within `patience`.
+    fn first_info(&self, patience: Duration) -> Result<Option<NodeInfo>, Usage> {
         let connector = self.credentials.connector()?;
-        let mut infos = Crawl::new(&connector, &self.connect, self.timeout.min(Duration::from_secs(2)))
-            .filter_map(|it| Some(it.answer.ok()?.0));
+        let mut infos =
+            Crawl::new(&connector, &self.connect, patience).filter_map(|it| Some(it.answer.ok()?.0));
         Ok(infos.find(|it| it.number("applied_index").is_some()))
     }
 

@@ -13,7 +13,7 @@
 //! * `snapshot/` saves, checks and restores backups. `recover.rs` builds a new cluster from one node's
 //!   directory.
 //! * `shard/` manages the groups of a sharded cluster.
-//! * `call.rs` sends one command to a service.
+//! * `call/` sends any command, and prints the reply.
 //! * `store/` has the subcommands that only the key-value store has (feature `cli`).
 //!
 //! Shared code:
@@ -194,7 +194,6 @@ pub fn main<S: Service>() -> ExitCode {
     };
     let parser = Parser::from_args(arguments);
     let done = match &*command.to_string_lossy() {
-        "call" => call::run::<S>(parser),
         "help" | "--help" | "-h" => {
             print(HELP);
             Ok(())
@@ -209,6 +208,7 @@ fn run_for<S: Service>(command: &str, parser: Parser) -> Result<(), Failure> {
     match command {
         "serve" => serve::run::<S>(parser),
         "dev" => dev::run::<S>(parser),
+        "call" => call::run::<S>(parser),
         "status" => status::run(parser),
         "shard" => shard::run(parser),
         "health" => health::run(parser),

@@ -13,7 +13,7 @@ use quorate::replica::StateMachine;
 use quorate::time::{Micros, Now};
 
 use super::{Client, Clients, lingering_close};
-use crate::net::listener::{Accepted, LOCAL};
+use crate::net::listener::{Accepted, LOCAL, canonical};
 use crate::net::read_size::ReadSize;
 use crate::os::clock::micros;
 use crate::os::stderr::LogLevel;
@@ -151,10 +151,11 @@ impl Clients {
             connection.set_idle_timeout(self.timeout);
             connection.write_in_pieces();
             self.memory.manage(&mut connection);
-            let local = stream.socket.local_addr().unwrap_or(LOCAL);
+            let local = stream.socket.local_addr().map_or(LOCAL, canonical);
             connection.set_local_address(&shown(local));
             if self.sentinel.is_some_and(|at| {
-                at.port() == local.port() && (at.ip().is_unspecified() || at.ip() == local.ip())
+                at.port() == local.port()
+                    && (at.ip().is_unspecified() || at.ip().to_canonical() == local.ip())
             }) {
                 connection.serve_as_sentinel();
             }
@@ -240,8 +241,9 @@ impl Clients {
         context: &Context<'_>,
         events: &mut Vec<node::Event<S>>,
     ) -> usize {
-        let local =
-            |client: &Client| client.stream.socket.local_addr().map(|it| it.to_string()).unwrap_or_default();
+        let local = |client: &Client| {
+            client.stream.socket.local_addr().map(|it| canonical(it).to_string()).unwrap_or_default()
+        };
         let keys =
             self.keys(|client| !client.closing && victims.include(&client.connection, || local(client)));
         keys.iter().for_each(|key| self.notify(now, *key, Event::Kill, context, events));

@@ -2,12 +2,16 @@
 //!
 //! A thread serializes the backup from a point-in-time view of the state, one chunk at a time as the client
 //! asks for it. The backup therefore needs no disk space, and unread data does not accumulate in memory.
+//!
+//! A node cannot see whether a backup that it has sent was stored: an upload may fail after its last byte. So a
+//! client *defers* its backup, and *confirms* it after reading it back from its destination. Only then does the
+//! backup count for the metric that alerts watch. The backup of a client that does not defer counts at its last byte.
 
 use std::cell::Cell;
+use std::collections::VecDeque;
 use std::io;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Sender, channel};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 
 use quorate::codec::resp::write;
@@ -29,11 +33,52 @@ pub(crate) const CHUNK: usize = 256 << 10;
 /// values in memory.
 const IDLE_TIMEOUT: Micros = 60_000_000;
 
+/// The most deferred backups that a node remembers. An older backup can no longer be confirmed.
+const MAX_DEFERRED: usize = 64;
+
+const GONE: &str = "ERR there is no such backup: it was closed, replaced or not read for 60 s; open another";
+
 #[derive(Debug, Default)]
 pub(crate) struct Backups {
     open: Option<Open>,
-    /// The Unix time in milliseconds at which a backup was last read to its end.
-    finished: Arc<AtomicU64>,
+    ledger: Arc<Mutex<Ledger>>,
+}
+
+/// Decides which of the backups that this process has served count as made. Times are Unix times in milliseconds.
+#[derive(Debug, Default)]
+struct Ledger {
+    /// The id of the last backup that a client has deferred.
+    deferred_id: Option<u64>,
+    /// The digest of each deferred backup that was read to its end, with the time of that read. The newest is last.
+    deferred: VecDeque<(u128, Millis)>,
+    /// The time at which the newest backup that counts was read to its end.
+    counted: Millis,
+}
+
+impl Ledger {
+    /// Records that the backup `id` was read to its end at the time `now`.
+    fn finish(&mut self, id: u64, digest: u128, now: Millis) {
+        if self.deferred_id != Some(id) {
+            self.counted = now;
+            return;
+        }
+        self.deferred.retain(|(other, _)| *other != digest);
+        if self.deferred.len() == MAX_DEFERRED {
+            self.deferred.pop_front();
+        }
+        self.deferred.push_back((digest, now));
+    }
+
+    /// Counts the deferred backup with this digest, as of the time when it was served. Confirming an old backup
+    /// therefore does not hide that newer backups have failed. Returns `false` if there is no such backup.
+    fn confirm(&mut self, digest: u128) -> bool {
+        let found = self.deferred.iter().find(|(other, _)| *other == digest);
+        found.inspect(|(_, served)| self.counted = self.counted.max(*served)).is_some()
+    }
+}
+
+fn lock(ledger: &Mutex<Ledger>) -> MutexGuard<'_, Ledger> {
+    ledger.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The backup that is currently open. Dropping this value ends the backup's thread.
@@ -53,28 +98,43 @@ impl Backups {
         self.open.as_ref().map(|open| open.reader)
     }
 
-    pub(crate) fn last_finished(&self) -> Millis {
-        self.finished.load(Ordering::Relaxed)
+    /// Returns the Unix time in milliseconds at which the newest backup that counts was served, or 0.
+    pub(crate) fn last_counted(&self) -> Millis {
+        lock(&self.ledger).counted
     }
 
-    /// Opens a backup of `view`, replacing any open backup. Returns the id of the new backup.
+    /// Keeps the backup `id` from counting until it is confirmed. Fails if that backup is not open.
+    pub(crate) fn defer(&mut self, id: u64) -> Result<(), String> {
+        self.open.as_ref().filter(|open| open.id == id).ok_or(GONE)?;
+        lock(&self.ledger).deferred_id = Some(id);
+        Ok(())
+    }
+
+    /// Counts the deferred backup with this digest. Returns `false` if this process has not served such a backup.
+    pub(crate) fn confirm(&mut self, digest: u128) -> bool {
+        lock(&self.ledger).confirm(digest)
+    }
+
+    /// Opens a backup of `view`, whose state has this `digest`, and replaces any open backup. Returns the id of the
+    /// new backup.
     pub(crate) fn open(
         &mut self,
         now: Micros,
         reader: u64,
         view: impl View,
+        digest: u128,
         mailbox: Mailbox,
     ) -> io::Result<u64> {
         // The id is random, so that a client cannot accidentally resume its download from a different backup
         // after the node has restarted.
         let id = random_u128()? as u64 >> 12;
-        let ((reads, requests), finished) = (channel(), Arc::clone(&self.finished));
+        let ((reads, requests), ledger) = (channel(), Arc::clone(&self.ledger));
         let mut stream = Stream { view, start: 0, window: Vec::new() };
         thread::Builder::new().name("backup".into()).spawn(move || {
             for (request, offset, count) in requests {
                 let answer = stream.read(offset, count);
                 if answer.is_ok() && stream.window.is_empty() {
-                    finished.store(unix_ms(), Ordering::Relaxed);
+                    lock(&ledger).finish(id, digest, unix_ms());
                 }
                 mailbox.post(Message::Reply(request, answer));
                 // Read ahead while the client verifies this chunk.
@@ -135,13 +195,9 @@ impl Backups {
         offset: u64,
         count: u64,
     ) -> Result<(), String> {
-        let gone = || {
-            "ERR there is no such backup: it was closed, replaced or not read for 60 s; open another"
-                .to_owned()
-        };
-        let open = self.open.as_mut().filter(|open| open.id == id).ok_or_else(gone)?;
+        let open = self.open.as_mut().filter(|open| open.id == id).ok_or(GONE)?;
         (open.reader, open.used) = (request.connection, now);
-        open.reads.send((request, offset, count)).map_err(|_| gone())
+        open.reads.send((request, offset, count)).map_err(|_| GONE.into())
     }
 
     pub(crate) fn close(&mut self, id: u64) {
@@ -202,6 +258,22 @@ mod tests {
             let expected = expected.map(|text| format!("${}\r\n{text}\r\n", text.len()).into_bytes());
             assert_eq!(stream.read(offset, 2).ok(), expected, "{offset}");
         }
+    }
+
+    #[test]
+    fn deferred_backup_counts_only_when_confirmed_and_with_the_time_it_was_served() {
+        let mut ledger = Ledger::default();
+        ledger.finish(1, 0xa, 10);
+        assert_eq!(ledger.counted, 10, "a client of an earlier release does not defer");
+        for (id, digest, now) in [(2, 0xb, 20), (3, 0xc, 30), (4, 0xd, 40)] {
+            ledger.deferred_id = Some(id);
+            ledger.finish(id, digest, now);
+        }
+        let trace = [0xe, 0xc, 0xb, 0xc].map(|digest| (ledger.confirm(digest), ledger.counted));
+        assert_eq!(trace, [(false, 10), (true, 30), (true, 30), (true, 30)]);
+
+        (100..200).for_each(|digest| ledger.finish(4, digest, 50));
+        assert_eq!((ledger.deferred.len(), ledger.confirm(0xd)), (MAX_DEFERRED, false));
     }
 
     #[test]

@@ -2,15 +2,14 @@
 //! read configuration files itself, so a thread reads them and sends their contents here.
 
 use std::any::Any;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
-use quorate::gateway::{Commands, UserFile};
+use quorate::gateway::UserFile;
 use quorate::node::RequestId;
 use quorate::replica::{Outcome, ScriptDone};
 
-use crate::flags::Usage;
 use crate::os::wakeup::Wakeup;
 use crate::tls::Policy;
 
@@ -36,26 +35,6 @@ pub(crate) enum Message {
     /// A background task has panicked. The event loop must panic too, because the state that the task borrowed
     /// is lost.
     Panic(Box<dyn Any + Send>),
-}
-
-impl Message {
-    /// Reads the ACL file at `path` into a `Users` message. If `path` is `None`, the message has no users.
-    pub(crate) fn users(path: Option<&Path>, commands: &Commands) -> Result<Self, Usage> {
-        let read = |path: &Path| {
-            let text = crate::os::text::read(path)?;
-            // Reject an empty file, because an editor may be in the middle of rewriting it. Accepting it would
-            // leave the default user without a password.
-            if text.trim().is_empty() {
-                return Err(format!(
-                    "{} is empty; for no users, write a comment (#) into it",
-                    path.display()
-                ));
-            }
-            UserFile::parse(&text, commands).map_err(|error| format!("{}, {error}", path.display()))
-        };
-        let users = path.map(read).transpose().map_err(|why| Usage::flag("aclfile", why))?;
-        Ok(Self::Users(path.map(Into::into), users.unwrap_or_default()))
-    }
 }
 
 #[derive(Debug, Clone)]

@@ -113,6 +113,7 @@ use self::busy_poll::{Awaited, Polling};
 use self::mailbox::{Mailbox, Message};
 use self::scripts::Scripts;
 use self::sleep_timer::SleepTimer;
+use crate::acl_file::AclReloader;
 use crate::clients::Clients;
 use crate::disk::job_lane::JobLanes;
 use crate::disk::log_lane::{LogLane, SyncTimes, written_bytes};
@@ -189,6 +190,7 @@ pub struct EventLoop<S: StateMachine> {
     clients: Clients,
     /// Reloads the TLS settings and certificates.
     tls_reloader: Option<Arc<TlsReloader>>,
+    acl_reloader: Option<Arc<AclReloader>>,
 
     // Driver requests from clients, and messages and calls from other threads.
     mailbox: Mailbox,
@@ -386,7 +388,7 @@ where
             count(now.mono, &mut self.process, &mut self.measured, &self.clients, self.log.times());
             let gauges = Gauges {
                 started: self.started,
-                last_backup: self.backups.last_finished(),
+                last_backup: self.backups.last_counted(),
                 refused: self.clients.refused,
                 past: self.pulse.past.clone(),
                 failed_handshakes: [self.clients.failed_handshakes(), self.peers.failed_handshakes()],

@@ -14,6 +14,7 @@ use quorate::replica::{Outcome, StateMachine};
 
 use super::EventLoop;
 use super::mailbox::{Answer, Message};
+use crate::acl_file::AclFile;
 use crate::flags::Usage;
 use crate::os::process;
 use crate::settings::Settings;
@@ -80,6 +81,8 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
                 self.backups.close(id);
                 OK.into()
             }
+            Order::DeferBackup(id) => self.backups.defer(id).map(|()| OK.into())?,
+            Order::ConfirmBackup(digest) => format!(":{}\r\n", u8::from(self.backups.confirm(digest))).into(),
             Order::Find(connection) => format!(":{}\r\n", u8::from(self.clients.has(connection))).into(),
             Order::OpenDump { has_keys } => return self.open_dump(request, has_keys).map(|()| None),
             Order::ReadDump => {
@@ -110,8 +113,9 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
             "ERR This Redis instance is not configured to use an ACL file. Start the node with --aclfile";
         let (path, mailbox, commands) =
             (self.settings.aclfile.clone().ok_or(none)?, self.mailbox.clone(), self.commands);
+        let reloader = self.acl_reloader.clone().ok_or(none)?;
         let load = move || {
-            let loaded = Message::users(Some(&path), commands).map(|users| mailbox.post(users));
+            let loaded = AclFile::read(Some(&path), commands).map(|file| reloader.adopt(file));
             let answer =
                 loaded.map(|()| OK.into()).map_err(|Usage(why)| format!("ERR {why}; the old users stay"));
             mailbox.post(Message::Reply(request, answer));
@@ -138,8 +142,10 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
         self.check_no_backup(connection)?;
         let (backup, replica) =
             self.node.backup().zip(self.node.replica()).ok_or("TRYAGAIN this node has no data yet")?;
-        let id =
-            self.backups.open(self.now.mono, connection, backup, self.mailbox.clone()).map_err(refused)?;
+        let id = self
+            .backups
+            .open(self.now.mono, connection, backup, replica.digest(), self.mailbox.clone())
+            .map_err(refused)?;
         let mut reply = Vec::new();
         write::map(&mut reply, 4);
         for (name, number) in

@@ -18,6 +18,7 @@ use super::mailbox::{Mailbox, Message};
 use super::scripts::Scripts;
 use super::sleep_timer::SleepTimer;
 use super::{CLIENT_LISTENER, EventLoop, FIRST_CLIENT, FIRST_LINK, STOP, TIMER, WAKEUP};
+use crate::acl_file::{AclFile, AclReloader};
 use crate::clients::Clients;
 use crate::disk::Disk;
 use crate::disk::job_lane::JobLanes;
@@ -209,6 +210,7 @@ where
             peers,
             clients,
             tls_reloader: None,
+            acl_reloader: None,
             mailbox,
             awaiting_state: Vec::new(),
             messages,
@@ -259,9 +261,13 @@ where
     }
 
     /// Applies the settings, the TLS configuration and the ACL users. Call this before [`run`](Self::run).
-    pub(crate) fn equip(&mut self, settings: crate::Settings, tls: Loaded, users: Message) -> io::Result<()> {
+    pub(crate) fn equip(&mut self, settings: crate::Settings, tls: Loaded, users: AclFile) -> io::Result<()> {
         self.configure(settings);
-        self.receive(users);
+        let mailbox = self.mailbox.clone();
+        let publish = Box::new(move |path, users| mailbox.post(Message::Users(path, users)));
+        let (acl_reloader, users) = AclReloader::start(users, self.commands, self.stderr.clone(), publish)?;
+        self.acl_reloader = Some(acl_reloader);
+        self.receive(Message::Users(self.settings.aclfile.clone(), users));
         self.receive(Message::Tls(tls.policy.clone().into()));
         let mailbox = self.mailbox.clone();
         self.tls_reloader = Some(TlsReloader::start(tls, self.stderr.clone(), move |policy| {
@@ -277,8 +283,13 @@ where
         http: Option<std::net::TcpListener>,
         notifier: Notifier,
     ) -> io::Result<()> {
-        let probe =
-            Arc::new(Probe::new(self.handle(), self.log.shared_times(), self.tls_reloader(), directory));
+        let probe = Arc::new(Probe::new(
+            self.handle(),
+            self.log.shared_times(),
+            self.tls_reloader(),
+            self.acl_reloader(),
+            directory,
+        ));
         self.http = http.map(|listener| Http::start(listener, Arc::clone(&probe))).transpose()?;
         self.notifier = notifier.clone();
         notifier.watch(probe)
@@ -287,6 +298,11 @@ where
     /// Returns a handle through which other threads can change the TLS settings.
     pub(crate) fn tls_reloader(&self) -> Weak<TlsReloader> {
         self.tls_reloader.as_ref().map_or_else(Weak::new, Arc::downgrade)
+    }
+
+    /// Returns a handle through which other threads can reload the `aclfile`.
+    pub(crate) fn acl_reloader(&self) -> Weak<AclReloader> {
+        self.acl_reloader.as_ref().map_or_else(Weak::new, Arc::downgrade)
     }
 
     pub(crate) fn mailbox(&self) -> Mailbox {

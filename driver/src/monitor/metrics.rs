@@ -46,7 +46,7 @@ const NODE: &[MetricSpec<Facts>] = &[
     ("quorate_repairs_total", "Times that this node asked to be replaced, because its disk had lost data.", |it| it.node.counters.repairs),
     ("quorate_repair_age_seconds", "How long this node has been leading or awaiting a repair, or 0.",
         |it| own_report(it).and_then(|own| own.repair.as_ref()).map_or(0, |it| it.age_us.div_ceil(1_000_000))),
-    ("quorate_backup_last_timestamp_seconds", "The Unix time at which this process last served a whole backup, or 0.",
+    ("quorate_backup_last_timestamp_seconds", "The Unix time at which this process served its last backup that was then read back from its destination, or 0.",
         |it| it.gauges.last_backup / 1000),
     ("quorate_shard_groups_unreachable", "Other groups that this group's leader cannot reach.",
         |it| it.process.shard_table().map_or(0, |table| table.unreached.len() as u64)),
@@ -136,6 +136,11 @@ pub(super) fn page(probe: &Probe) -> String {
             u8::from(tls_reloader.is_failing()),
         );
     }
+    page.one(
+        "quorate_aclfile_reload_failing",
+        "Whether the aclfile has changed and cannot be loaded. The old users stay in effect.",
+        u8::from(probe.acl_reloader.upgrade().is_some_and(|it| it.is_failing())),
+    );
     if let Some(facts) = &facts {
         page.node(facts);
         page.commands(&facts.process.command_stats.totals().collect::<Vec<_>>());

@@ -11,6 +11,7 @@ use quorate::gateway::Health;
 use quorate::node::Phase;
 use quorate::replica::{Outcome, Request};
 
+use crate::acl_file::AclReloader;
 use crate::disk::log_lane::SyncTimes;
 use crate::handle::{Facts, Handle};
 use crate::tls::TlsReloader;
@@ -25,6 +26,7 @@ pub(crate) struct Probe {
     handle: Handle,
     pub(super) syncs: Arc<SyncTimes>,
     pub(super) tls_reloader: Weak<TlsReloader>,
+    pub(super) acl_reloader: Weak<AclReloader>,
     pub(super) directory: PathBuf,
     /// The node's number of repairs when a barrier request last succeeded, which proves that the node had caught
     /// up with the leader. `u64::MAX` before the first success. After a repair, the node must catch up again.
@@ -53,9 +55,17 @@ impl Probe {
         handle: Handle,
         syncs: Arc<SyncTimes>,
         tls_reloader: Weak<TlsReloader>,
+        acl_reloader: Weak<AclReloader>,
         directory: PathBuf,
     ) -> Self {
-        Self { handle, syncs, tls_reloader, directory, caught_up_after: AtomicU64::new(u64::MAX) }
+        Self {
+            handle,
+            syncs,
+            tls_reloader,
+            acl_reloader,
+            directory,
+            caught_up_after: AtomicU64::new(u64::MAX),
+        }
     }
 
     /// Fetches the node's status. Returns `None` if the event loop does not respond in time.

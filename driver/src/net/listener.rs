@@ -23,6 +23,13 @@ pub(crate) const KEEPALIVE: Duration = Duration::from_secs(60);
 /// The placeholder address for clients of a Unix socket, which have no IP address.
 pub(crate) const LOCAL: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
+/// Returns the IPv4 form of an address such as `[::ffff:10.0.0.1]:80`, as which a listener on `[::]` sees the ends of
+/// an IPv4 connection. Operators and `CLIENT KILL` know a client by its IPv4 address.
+pub(crate) fn canonical(mut address: SocketAddr) -> SocketAddr {
+    address.set_ip(address.ip().to_canonical());
+    address
+}
+
 #[derive(Debug)]
 pub(crate) enum Socket {
     Tcp(TcpListener),
@@ -32,7 +39,7 @@ pub(crate) enum Socket {
 impl Socket {
     fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         match self {
-            Self::Tcp(socket) => socket.accept(),
+            Self::Tcp(socket) => socket.accept().map(|(stream, from)| (stream, canonical(from))),
             Self::Unix(socket) => Ok((socket.accept()?, LOCAL)),
         }
     }

@@ -119,6 +119,29 @@ def test_the_files_of_every_release_are_restored():
             assert lasting and nodes.connect()("MGET", *lasting) == list(lasting.values())
 
 
+def test_a_backup_in_a_pipe_counts_only_after_its_confirmation(tmp_path):
+    def counted():
+        return max(nodes.metric(i, "quorate_backup_last_timestamp_seconds") for i in nodes.ids)
+
+    with Nodes(3) as nodes:
+        nodes.run("put", "k", "v")
+        line = BINARY, "snapshot", "save", "-", f"--connect=127.0.0.1:{nodes.client[1]}"
+        backup = subprocess.run(line, check=True, stdout=subprocess.PIPE).stdout
+        assert "no node remembers" in nodes.run("snapshot", "confirm", "0" * 32, code=3) and not counted()
+        assert "is no digest" in nodes.run("snapshot", "confirm", "backup.qs", code=2)
+        digest = json.loads(quorate("snapshot", "status", "-", "--json", stdin=backup))["digest"]
+        assert nodes.run("snapshot", "confirm", digest) == "confirmed\n" and counted()
+
+
+def test_a_backup_tool_of_an_earlier_release_still_moves_the_metric():
+    with Nodes(1) as nodes:
+        client, offset = nodes.connect(nodes.leader()), 0
+        number = client("SNAPSHOT OPEN")[1]
+        while chunk := client("SNAPSHOT READ", number, offset, 1000):
+            offset += len(chunk)
+        assert nodes.metric(1, "quorate_backup_last_timestamp_seconds")
+
+
 def test_sessions_and_deadlines_go_on_after_a_restore_even_from_a_minority(tmp_path):
     with Nodes(2) as nodes:
         leader = nodes.leader()

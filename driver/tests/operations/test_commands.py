@@ -3,6 +3,7 @@
 import json
 import signal
 import subprocess
+import threading
 
 import pytest
 from cluster import BINARY
@@ -110,3 +111,34 @@ def test_the_cures_for_the_usual_lines_of_openssl_work(tmp_path):
     (tmp_path / "names").write_text("subjectAltName=IP:127.0.0.1")
     openssl(f"{sign} -extfile names")
     health("ca", 0)
+
+
+def test_call_sends_any_command_to_the_right_node():
+    with Nodes(3) as nodes:
+        follower = nodes.leader() % 3 + 1
+
+        def call(*words, **more):
+            return quorate("call", f"--connect=127.0.0.1:{nodes.client[follower]}", *words, **more)
+
+        assert call("RPUSH", "l", "a", "--b") == "2\n" and call("lrange", "l", 0, -1) == "a\n--b\n"
+        assert call("BLPOP", "l", 1) == "l\na\n" and call("EVAL", "return redis.call('INCR', 'n')", 0) == "1\n"
+        assert call("--db=3", "SET", "n", "x") == "OK\n" and call("GET", "n") == "1\n"
+        assert f"tcp_port:{nodes.client[follower]}" in call("INFO", "server")
+        assert call("--each", "CONFIG", "SET", "timeout", 9).count("OK") == 3
+        assert call("--timeout-ms=1500", "SUBSCRIBE", "a", "b").count("subscribe") == 2
+        assert "WRONGTYPE" in call("GET", "l", code=3) and "unknown command" in call("FOO", code=3)
+        assert "leave it out" in call("--each", "INCR", "n", code=2)
+        call("MEMBER", "PRIORITY", follower, 0)
+        nodes.kill(follower % 3 + 1)
+        assert "failed at 1 of 3 nodes" in call("--each", "PING", code=3)
+
+
+def test_the_brief_status_of_shards_waits_for_a_slow_node():
+    with Nodes(1) as nodes:
+        nodes.leader()
+        nodes.processes[1].send_signal(signal.SIGSTOP)
+        (timer := threading.Timer(2.5, nodes.processes[1].send_signal, [signal.SIGCONT])).start()
+        try:
+            assert nodes.run("shard", "status", "--brief", "--timeout-ms=60000") == ""
+        finally:
+            timer.join()

@@ -177,6 +177,18 @@ def test_a_full_source_is_followed_and_short_writes_to_large_keys_copy_none(tmp_
         nodes.run("verify", url(source))
 
 
+def test_a_scan_refuses_a_stream_with_an_entry_that_has_no_consumer(tmp_path):
+    with server("redis-server-8", tmp_path) as source, Nodes(1) as nodes:
+        for key, consumer in ("released", "c"), ("nameless", ""):
+            source(f"XADD {key} 1-1 f v"), source(f"XGROUP CREATE {key} g 0")
+            source("XREADGROUP GROUP g", consumer, "STREAMS", key, ">")
+        assert source("XNACK released g FAIL IDS 1 1-1") == 1
+        assert "have no consumer" in nodes.run("import", url(source), code=3)
+        source("DEL released")
+        nodes.run("import", url(source))
+        assert nodes.connect()("KEYS *") == [b"nameless"]
+
+
 def test_evictions_and_wrong_libraries_fail_an_import(tmp_path):
     with server("redis-server", tmp_path, *FLAGS) as source, Nodes(1) as nodes:
         source("EVAL", "for n = 1, 9000 do redis.call('set', n, ('x'):rep(100)) end", 0)

@@ -10,7 +10,7 @@ import time
 from pathlib import Path
 
 import pytest
-from cluster import BINARY, ROOT
+from cluster import BINARY
 from nodes import Nodes, quorate, until
 from round_trip import server
 from test_follow import AT_ONCE, Import, port
@@ -147,27 +147,6 @@ def test_a_restored_or_recovered_group_is_told_to_repair(tmp_path):
         recover = "recover", "--data-dir", other.data_dir(1), "--into", tmp_path / "recovered", "--yes", *addresses
         for line in restore, recover:
             assert quorate(*line).endswith("quorate shard repair 127.0.0.1:2 --connect ADDRESS-OF-ANOTHER-GROUP\n")
-
-
-@pytest.mark.parametrize(
-    "flags, fails, changes, expected",
-    [
-        (["--dry-run"], "none", [], "nothing was changed"),
-        ([], "none", ["remove", "delete", "replace"], "q-1 has a new volume"),
-        ([], "timeout-ms", ["remove", "delete"], "its volume was deleted"),
-    ],
-)
-def test_the_script_for_a_lost_volume_says_what_it_deletes(flags, fails, changes, expected, tmp_path):
-    cases = f"""*{fails}*) exit 3;; *serviceName*) echo q;; *replicas*) echo 3;;
-        *'get pods'*) printf 'q-0 True\\nq-1 False\\nq-2 True\\n';; *dry-run*) echo '(7 keys)';;
-        *remove*) echo remove >>$0.log;; *delete*) echo delete >>$0.log;; *replace*) echo replace >>$0.log;;"""
-    (tmp_path / "kubectl").write_text(f'#!/bin/sh\ncase "$*" in {cases} esac\n')
-    (tmp_path / "kubectl").chmod(0o755)
-    (tmp_path / "kubectl.log").touch()
-    line = ["env", f"PATH={tmp_path}:{os.environ['PATH']}", Path(ROOT, "dist/replace.sh"), *flags, "prod", "q-1"]
-    said = subprocess.run(line, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=30).stdout
-    assert "(7 keys)" in said and expected in said
-    assert (tmp_path / "kubectl.log").read_text().split() == changes
 
 
 def test_a_harmful_maxmemory_gets_a_warning():

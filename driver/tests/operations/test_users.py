@@ -123,6 +123,19 @@ def test_the_file_is_reloaded_whole_or_not_at_all(aclfile):
         assert len({root("ACL GENPASS") for _ in range(9)}) == 9 and len(root("ACL GENPASS 129")) == 33
 
 
+def test_a_changed_file_is_reloaded_without_a_command(aclfile):
+    with Nodes(1, f"--aclfile={aclfile}") as nodes:
+        app = nodes.connect(1, "app SECRET")
+        aclfile.write_text(USERS + "user x +foo")
+        until(lambda: nodes.metric(1, "quorate_aclfile_reload_failing"))
+        assert app("PING") == "+PONG"
+        until(lambda: "the old users stay" in nodes.whole_log(1))
+        aclfile.with_name("new").write_text(USERS.replace("app", "other"))
+        aclfile.with_name("new").rename(aclfile)
+        assert app.is_closed() and nodes.connect(1, "other SECRET")("PING") == "+PONG"
+        assert not nodes.metric(1, "quorate_aclfile_reload_failing")
+
+
 def test_our_commands_log_in_or_say_why_not(aclfile, tmp_path):
     (tmp_path / "password").write_text("\ufeffSECRET\r\n")
     (tmp_path / "json").write_text(json.dumps({"key": "a", "value": "b" * 99_999}))

@@ -47,7 +47,7 @@ const MORE_HELP: &str = "  \
 
 Each setting can also be given as a variable, such as QUORATE_MAX_CLIENTS. Flags count more than
 variables, and variables more than the file. SIGHUP reloads the settings from --max-clients on.
-Certificates and keys are also reloaded when their files change.
+Certificates, keys and the aclfile are also reloaded when their files change.
 
 Exit codes: 0 stopped by SIGTERM or SIGINT; 2 a flag or the data directory is invalid; 3 the disk
 failed; 4 the cluster refuses this node; 5 an internal error; 6 this build is too old for the cluster.
@@ -221,6 +221,7 @@ fn drive<S: Service>(options: Options, stop: StopSignal, stderr: &Stderr) -> Res
         last: chosen,
         commands: S::commands(),
         tls_reloader,
+        acl_reloader: server.acl_reloader(),
         mailbox: server.mailbox(),
         notifier: notifier.clone(),
         stderr: stderr.clone(),

@@ -5,6 +5,7 @@ use std::sync::Weak;
 
 use quorate::gateway::Commands;
 
+use crate::acl_file::{AclFile, AclReloader};
 use crate::event_loop::mailbox::{Mailbox, Message};
 use crate::flags::Usage;
 use crate::monitor::Notifier;
@@ -20,6 +21,7 @@ pub(super) struct Reloader {
     pub(super) last: Chosen,
     pub(super) commands: &'static Commands,
     pub(super) tls_reloader: Weak<TlsReloader>,
+    pub(super) acl_reloader: Weak<AclReloader>,
     pub(super) mailbox: Mailbox,
     pub(super) notifier: Notifier,
     pub(super) stderr: Stderr,
@@ -36,8 +38,9 @@ impl Reloader {
 
     fn reload(&mut self) -> Result<(), Usage> {
         let Some(tls_reloader) = self.tls_reloader.upgrade() else { return Ok(()) };
+        let Some(acl_reloader) = self.acl_reloader.upgrade() else { return Ok(()) };
         let new = self.sources.gather()?;
-        let users = Message::users(new.settings.aclfile.as_deref(), self.commands)?;
+        let users = AclFile::read(new.settings.aclfile.as_deref(), self.commands)?;
         let fixed: Vec<_> =
             new.differences(&self.first, Changes::Start).into_iter().map(|(name, _)| name).collect();
         if !fixed.is_empty() {
@@ -46,7 +49,7 @@ impl Reloader {
         tls_reloader.change(|tls| tls.clone_from(&new.settings.tls))?;
         if new.settings.aclfile.is_some() || self.last.settings.aclfile.is_some() {
             self.stderr.audit("audit: SIGHUP reloaded the users of the aclfile");
-            self.mailbox.post(users);
+            acl_reloader.adopt(users);
         }
         for (name, value) in
             [Changes::Set, Changes::Reload].into_iter().flat_map(|by| new.differences(&self.last, by))

@@ -2,14 +2,20 @@
 //! groups are consistent with each other.
 
 use std::ops::RangeInclusive;
+use std::thread;
+use std::time::{Duration, Instant};
 
-use super::site::GREETING;
+use super::site::{GREETING, refusal_in};
 use crate::cli::clusters::describe_split;
 use crate::cli::connect_flags::ConnectFlags;
 use crate::cli::{Failure, printable, say};
 use crate::tools::blocking_client::Connector;
 use crate::tools::crawl::Crawl;
 use crate::tools::node_info::{GroupInfo, NodeInfo};
+use crate::tools::server_error::ServerError;
+
+/// The delay before the nodes are asked for their leader again.
+const PAUSE: Duration = Duration::from_millis(100);
 
 const SEE_REPAIR: &str = "'quorate shard repair --dry-run' shows what can be done";
 
@@ -28,7 +34,7 @@ impl Answer {
     fn ask(connector: &Connector, group: &GroupInfo) -> Self {
         let mut crawl = Crawl::new(connector, &group.nodes, GREETING);
         let visits: Vec<_> = crawl.by_ref().collect();
-        let refusal = visits.iter().find_map(super::site::refusal_in);
+        let refusal = visits.iter().find_map(refusal_in);
         let nodes = visits.into_iter().filter_map(|it| Some((it.address, it.answer.ok()?.0)));
         let leaders = nodes.filter(|(_, info)| info.leads());
         let leader = leaders
@@ -169,19 +175,36 @@ pub(in crate::cli) fn show(target: &ConnectFlags, groups: &[GroupInfo]) -> Resul
     }
 }
 
+/// Returns the INFO of the leader of `nodes`. Waits up to `timeout` for a slow node or for an election, but not if
+/// the nodes deny this user.
+fn await_leader(connector: &Connector, nodes: &[String], timeout: Duration) -> Result<NodeInfo, Failure> {
+    let (end, mut patience) = (Instant::now() + timeout, GREETING);
+    loop {
+        let (mut why, mut is_denied) = ("'quorate status' shows why".to_owned(), true);
+        for visit in Crawl::new(connector, nodes, patience.min(end.saturating_duration_since(Instant::now())))
+        {
+            why = refusal_in(&visit).unwrap_or(why);
+            match visit.answer {
+                Ok((info, _)) if info.leads() => return Ok(info),
+                Ok(_) => is_denied = false,
+                Err(error) => is_denied &= ServerError::within(&error).is_some_and(ServerError::is_denial),
+            }
+        }
+        if is_denied || Instant::now() + PAUSE >= end {
+            let text = format!("no leader answers at {}; {why}", nodes.join(","));
+            return Err(Failure::not_done(printable(&text)));
+        }
+        thread::sleep(PAUSE);
+        // The first attempts are short, so that a node which hangs does not hide the end of an election.
+        patience = (2 * patience).min(timeout);
+    }
+}
+
 /// Implements `--brief`, for scripts: prints the id, one node address and the slots of each group. Fails while
 /// slots are migrating.
 pub(super) fn list(target: &ConnectFlags) -> Result<(), Failure> {
     let (connector, mut is_moving) = (target.credentials.connector()?, false);
-    let leader = |nodes: &[String]| {
-        let mut all = Crawl::new(&connector, nodes, GREETING).filter_map(|it| Some(it.answer.ok()?.0));
-        all.find(NodeInfo::leads).ok_or_else(|| {
-            Failure::not_done(printable(&format!(
-                "no leader answers at {}; 'quorate status' shows why",
-                nodes.join(",")
-            )))
-        })
-    };
+    let leader = |nodes: &[String]| await_leader(&connector, nodes, target.timeout);
     let first = leader(&target.connect)?;
     if first.number("shard_table_missing") == Some(1) {
         // Fail instead of printing nothing. Otherwise a backup script would mistake a group that has lost its

@@ -1,8 +1,10 @@
 //! `quorate snapshot`: saves, checks and restores backups.
 //!
 //! This file parses the subcommands and implements `status` and `restore`. `save.rs` downloads a backup from a
-//! node and verifies it. `output.rs` writes the output file atomically.
+//! node and verifies it. `output.rs` writes the output file atomically. `confirm.rs` tells the node that its
+//! backup is stored.
 
+mod confirm;
 mod output;
 mod save;
 
@@ -35,12 +37,16 @@ const HELP: &str = "\
 usage: quorate snapshot save FILE [--connect LIST] [--timeout-ms N] [--stale]
        quorate snapshot save --all DIR [--connect LIST] [--timeout-ms N] [--stale]
        quorate snapshot status FILE… [--json]
+       quorate snapshot confirm DIGEST… [--connect LIST] [--timeout-ms N]
        quorate snapshot restore FILE --into DIR --id N --peer HOST:PORT --client HOST:PORT [--dry-run]
 
 'save' reads a backup from a follower while the cluster serves. It contains every write that was
-acknowledged before the command began, and gets its name only after it was verified. 'status' verifies
+acknowledged before the command began, and gets its name only after it was read back. 'status' verifies
 each and says what it contains. 'restore' makes the first node of a new cluster from it, and prints how
 to add the others. FILE may be - for standard output or input.
+
+The alert on old backups counts a file at once. A backup that went into a pipe counts after you have read
+it back from its destination with 'status', and given the digest that this prints to 'confirm'.
 
   --connect LIST      client addresses of one or more nodes (127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103)
   --timeout-ms N      when to give up without progress (15000)
@@ -74,6 +80,8 @@ pub(super) fn run<S: Service>(mut parser: Parser, inspect: Inspect) -> Result<()
             .map(|arguments| save(&arguments, &target, inspect)),
         Some("status") => Arguments::parse("snapshot status", parser, &["json"], None)?
             .map(|arguments| status(&arguments, inspect)),
+        Some("confirm") => Arguments::parse("snapshot confirm", parser, &[], Some(&mut target))?
+            .map(|arguments| confirm::run(&arguments.operands, &target)),
         Some("restore") => {
             let flags = ["into=", "id=", "peer=", "client=", "yes", "dry-run"];
             Arguments::parse("snapshot restore", parser, &flags, None)?
@@ -82,7 +90,7 @@ pub(super) fn run<S: Service>(mut parser: Parser, inspect: Inspect) -> Result<()
         Some("--help" | "-h") => None,
         _ => {
             return Err(Usage(
-                "snapshot takes save, status or restore; see 'quorate snapshot --help'".into(),
+                "snapshot takes save, status, confirm or restore; see 'quorate snapshot --help'".into(),
             )
             .into());
         }
@@ -98,7 +106,7 @@ fn save(arguments: &Arguments, target: &ConnectFlags, inspect: Inspect) -> Resul
     if arguments.flag("all").is_some() {
         return save_all(file.as_ref(), target, arguments.flag("stale").is_some(), inspect);
     }
-    if target.concerned_groups()?.len() > 1 {
+    if target.concerned_groups_within(target.timeout)?.len() > 1 {
         return Err(Usage(
             "this cluster has several groups, and a file holds one: give --all DIR, or --group N".into(),
         )
@@ -106,9 +114,16 @@ fn save(arguments: &Arguments, target: &ConnectFlags, inspect: Inspect) -> Resul
     }
     let mut output = Output::create(file.as_ref(), true)?;
     let (address, contents) = save::save(&nodes, arguments.flag("stale").is_some(), inspect, &mut output)?;
-    let report = if output.is_file() { say } else { complain };
+    let (is_file, text) =
+        (output.is_file(), format!("saved {} from {address}\n{}", file.display(), contents.table()));
     output.commit()?;
-    report(format!("saved {} from {address}\n{}", file.display(), contents.table()));
+    if is_file {
+        confirm::saved_file(&nodes, &address, contents.summary.digest);
+        say(text);
+    } else {
+        complain(text);
+        complain(named("it counts for the alert on old backups after 'quorate snapshot confirm'"));
+    }
     Ok(())
 }
 
@@ -121,7 +136,7 @@ fn save_all(
     is_stale: bool,
     inspect: Inspect,
 ) -> Result<(), Failure> {
-    let (groups, mut saved) = (target.groups()?, Vec::new());
+    let (groups, mut saved, mut served) = (target.groups()?, Vec::new(), Vec::new());
     if groups.is_empty() {
         return Err(Failure::not_done(
             "no node of a sharded cluster answers there; without shards, leave out --all",
@@ -151,8 +166,11 @@ fn save_all(
             ));
         }
         saved.push((output, format!("saved {} from {address}\n{}", file.display(), contents.table())));
+        served.push((nodes, address, contents.summary.digest));
     }
-    saved.into_iter().try_for_each(|(output, text)| output.commit().map(|()| say(text)))
+    saved.into_iter().try_for_each(|(output, text)| output.commit().map(|()| say(text)))?;
+    served.iter().for_each(|(nodes, address, digest)| confirm::saved_file(nodes, address, *digest));
+    Ok(())
 }
 
 fn status(arguments: &Arguments, inspect: Inspect) -> Result<(), Failure> {

@@ -76,6 +76,27 @@ impl Output {
             .map_err(|error| Failure::not_done(format!("{}: {error}", self.name.display())))
     }
 
+    /// Fsyncs the temporary file, and lets `verify` read it from the disk. Does nothing for a pipe or a device.
+    pub(crate) fn read_back(
+        &mut self,
+        verify: impl FnOnce(&mut dyn io::Read) -> io::Result<()>,
+    ) -> Result<(), Failure> {
+        let Some(partial) = self.partial.clone() else { return Ok(()) };
+        self.attempt(|file| file.flush().and_then(|()| file.get_ref().sync_all()));
+        self.attempt(|_| {
+            let mut file = File::open(partial)?;
+            // Drop the cached pages, so that the bytes come from the disk. A file system may ignore this advice.
+            #[cfg(target_os = "linux")]
+            let _ = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
+            verify(&mut file).map_err(|error| {
+                io::Error::other(format!(
+                    "not saved, because reading it back has failed ({error}); check that disk"
+                ))
+            })
+        });
+        self.check()
+    }
+
     /// Flushes and fsyncs the temporary file, renames it to its final name, and fsyncs the directory.
     pub(crate) fn commit(mut self) -> Result<(), Failure> {
         self.attempt(Write::flush);
@@ -140,4 +161,21 @@ fn open(name: &Path) -> io::Result<(File, Option<PathBuf>)> {
     file.set_permissions(Permissions::from_mode(0o600))?;
     file.set_len(0)?;
     Ok((file, Some(partial.into())))
+}
+
+#[test]
+fn file_that_changes_on_its_disk_fails_the_read_back_and_keeps_the_old_file() {
+    let directory = crate::os::temporary::TemporaryDirectory::new("output").unwrap();
+    let name = directory.path().join("backup");
+    fs::write(&name, "old").unwrap();
+    let mut output = Output::create(&name, true).unwrap();
+    output.write(b"new");
+    let is_new = |file: &mut dyn io::Read| match io::read_to_string(file)? == "new" {
+        true => Ok(()),
+        false => Err(io::Error::other("damaged")),
+    };
+    assert!(output.read_back(is_new).is_ok());
+    fs::write(name.with_extension("partial"), "now").unwrap();
+    assert!(output.read_back(is_new).is_err() && output.commit().is_err());
+    assert_eq!(fs::read_to_string(&name).unwrap(), "old");
 }

@@ -9,13 +9,14 @@ use super::{Contents, Inspect, Output};
 use crate::cli::Failure;
 use crate::cli::nodes::{Nodes, accepted};
 use crate::event_loop::backups::CHUNK;
+use crate::tools::backup_file;
 use crate::tools::blocking_client::BlockingConnection;
 
 const NO_LEADER: &str = "no leader is known, and nothing was saved. Without a majority, --stale saves what a \
     node has; the last writes may be missing";
 
 /// Downloads a backup into `output`. Returns the address of the node that served it and the backup's contents.
-/// Followers are tried first, because serving a backup slows a node down.
+/// Followers are tried first, because serving a backup slows a node down. A file is also read back from its disk.
 pub(super) fn save(
     nodes: &Nodes,
     is_stale: bool,
@@ -40,6 +41,8 @@ pub(super) fn save(
         else {
             return Err(io::Error::other("its reply to SNAPSHOT OPEN is not that of Quorate"));
         };
+        // The reply is ignored: a node of an earlier release refuses this, and counts the backup at its last byte.
+        connection.ask(&["SNAPSHOT", "DEFER", &id.to_string()], nodes.until())?;
         let mut download = Download {
             nodes,
             address,
@@ -66,7 +69,7 @@ pub(super) fn save(
         }
         match (output.check(), read) {
             (Err(failure), _) => Ok(Err(failure)),
-            (Ok(()), Ok(contents)) => Ok(Ok((address.into(), contents))),
+            (Ok(()), Ok(contents)) => Ok(read_back(output, &contents).map(|()| (address.into(), contents))),
             (Ok(()), Err(error)) if output.rewind() => Err(error),
             (Ok(()), Err(error)) => {
                 Ok(Err(Failure::not_done(format!("{address}: {error}; the output is incomplete"))))
@@ -78,6 +81,13 @@ pub(super) fn save(
             Failure::Failed { code, text: format!("{text}; {NO_LEADER}") }
         }
         other => other,
+    })
+}
+
+fn read_back(output: &mut Output, expected: &Contents) -> Result<(), Failure> {
+    output.read_back(|file| match backup_file::verify(file, |_| Ok(()))?.checksum == expected.meta.checksum {
+        true => Ok(()),
+        false => Err(io::Error::other("it holds another backup")),
     })
 }
 

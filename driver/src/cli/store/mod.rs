@@ -39,6 +39,7 @@ Try it on this machine:
   put       write a key            quorate put KEY VALUE
   append    append to a value      quorate append KEY VALUE
   del       delete a key           quorate del KEY
+  call      send any command       quorate call HSET KEY FIELD VALUE
 
 Run and watch a cluster:
   serve     run one node of a cluster

@@ -135,6 +135,11 @@ pub enum DriverRequest {
     Encode(super::Encoding),
     /// SCRUB: [start a scrub](crate::node::Node::start_scrub), and reply with the integer that this returns.
     Scrub,
+    /// SNAPSHOT DEFER: do not count the open backup with this id as made until it is confirmed. The reply is `+OK`.
+    DeferBackup(u64),
+    /// SNAPSHOT CONFIRM: count the deferred backup with this digest as made. The reply is `:1`, or `:0` if the node
+    /// has served no such backup.
+    ConfirmBackup(u128),
 }
 
 /// Selects the connections that a CLIENT KILL closes: those that match all of its filters.

@@ -357,6 +357,10 @@ impl Reading {
                         now.saturating_sub(unsigned(&idle).unwrap_or(0)),
                         unsigned(&deliveries)?,
                     );
+                    // Redis shows an entry that XNACK has released with an empty name and a negative idle time.
+                    if owner.text()?.is_empty() && matches!(idle, Reply::Integer(..0)) {
+                        all.flaw = Some("streams with pending entries that have no consumer");
+                    }
                     consumer(&mut all.groups[at], owner.text()?).pending.push(pending);
                     self.bytes += size_of_val(&pending);
                     ids.push(pending.0);

@@ -94,11 +94,16 @@ pub(in crate::gateway::server) const SNAPSHOT: ServerCommand = container("snapsh
         "Return the next bytes of a backup, or none at its end.")
         .runs(read).not_in_multi().routine(),
     describe("snapshot|close", 3, ADMIN, "id:int", "Release a backup.").runs(close).not_in_multi().routine(),
+    describe("snapshot|defer", 3, ADMIN, "id:int", "Do not count a backup as made until it is confirmed.")
+        .runs(defer).not_in_multi().routine(),
+    describe("snapshot|confirm", 3, ADMIN, "digest",
+        "Count a deferred backup as made, because it was read back from its destination.")
+        .runs(confirm).not_in_multi().routine(),
     command::help("snapshot|help").with_flags(ADMIN).runs(help).routine(),
 ]).unreserved();
 
 pub(in crate::gateway::server) const SCRUB: ServerCommand = describe("scrub", 1, ADMIN, "", "")
-    .docs(Group::Server, "0.1.6", "Begins to verify this node's files, and returns the number of that scrub.")
+    .docs(Group::Server, "0.1.7", "Begins to verify this node's files, and returns the number of that scrub.")
     .runs(|_, _, _| Ok(Response::Order(DriverRequest::Scrub)))
     .not_in_multi()
     .unreserved();
@@ -189,4 +194,16 @@ fn read(_: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer {
 
 fn close(_: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer {
     Ok(Response::Order(DriverRequest::CloseBackup(unsigned(argument(arguments, 2))?)))
+}
+
+fn defer(_: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer {
+    Ok(Response::Order(DriverRequest::DeferBackup(unsigned(argument(arguments, 2))?)))
+}
+
+fn confirm(_: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer {
+    let digits = core::str::from_utf8(argument(arguments, 2)).ok();
+    match digits.and_then(|it| u128::from_str_radix(it, 16).ok()) {
+        Some(digest) => Ok(Response::Order(DriverRequest::ConfirmBackup(digest))),
+        None => Err(Reply::error("ERR a digest has 32 hexadecimal digits")),
+    }
 }

@@ -1,31 +1,37 @@
-//! The `call` subcommand, which sends one command to a service and prints the reply.
+//! The `call` subcommand, which sends any command and prints the reply.
 //!
-//! The command goes through the cluster client, which finds the leader, retries, and applies a write exactly
-//! once.
+//! A command for the data goes through the cluster client, which finds the leader, retries, and applies a write
+//! exactly once. Any other command, such as `INFO` or `ACL LOAD`, concerns the node that receives it. `direct.rs`
+//! sends such a command to the node that the user has named, and never repeats it if it may have run.
 
+mod direct;
+
+use std::io::Write;
 use std::os::unix::ffi::OsStringExt;
 use std::time::Duration;
 
 use lexopt::{Arg, Parser};
 use quorate::client::ClerkError;
 use quorate::codec::resp::Value;
-use quorate::gateway::Service;
+use quorate::gateway::{Commands, Service};
 
 use super::connect_flags::{ConnectFlags, print_help};
 use super::{Failure, NOT_DONE, NOT_KNOWN, say};
-use crate::flags::{LOCAL_NODES, Usage};
+use crate::flags::{self, LOCAL_NODES, Usage};
 use crate::tools::blocking_client::Client;
 
 const COMMAND: &str = "call";
 
 const HELP: &str = "\
-usage: quorate call [--connect HOST:PORT,…] [--timeout-ms N] COMMAND [ARGUMENT …]
+usage: quorate call [--connect HOST:PORT,…] [--timeout-ms N] [--each] [--db N] COMMAND [ARGUMENT …]
 
-Sends a command to the cluster and prints the reply. A command that changes something takes effect
-exactly once.
+Sends a command and prints the reply. A command that changes the data takes effect exactly once. Any other
+command, such as INFO or ACL LOAD, goes to the first address that answers. Flags come before the command.
 
   --connect LIST    client addresses of one or more nodes (127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103)
-  --timeout-ms N    when to give up (10000)
+  --timeout-ms N    when to give up, or to stop printing what SUBSCRIBE or MONITOR sends (10000)
+  --each            send a command such as ACL LOAD to every member of the cluster or group
+  --db N            use this database; a write is then not retried if it may have run
 
 ";
 
@@ -36,12 +42,16 @@ Exit codes: 0 done; 2 a flag is invalid; 3 not done; 4 it is unknown whether it 
 pub(crate) fn run<S: Service>(mut parser: Parser) -> Result<(), Failure> {
     let refused = |error: lexopt::Error| Usage::refused(COMMAND, &error);
     let mut target = ConnectFlags::new(&LOCAL_NODES, Duration::from_secs(10), 3_600_000);
-    let mut words = Vec::new();
+    let (mut words, mut is_for_each, mut db) = (Vec::new(), false, 0);
     while let Some(argument) = parser.next().map_err(refused)? {
         match argument {
             Arg::Long("help") | Arg::Short('h') => {
                 print_help(format!("{HELP}{}{EXIT_CODES}", commands::<S>()));
                 return Ok(());
+            }
+            Arg::Long("each") => is_for_each = true,
+            Arg::Long("db") => {
+                db = flags::number("db", &parser.value().map_err(refused)?, 0..=u16::MAX.into())?
             }
             Arg::Long(flag) if ConnectFlags::takes(flag) => {
                 let flag = flag.to_owned();
@@ -59,17 +69,60 @@ pub(crate) fn run<S: Service>(mut parser: Parser) -> Result<(), Failure> {
         return Err(Usage("call: a command is missing; see 'quorate call --help'".into()).into());
     };
     target.complete()?;
-    let is_read = S::commands().find(name).is_none_or(|info| info.flags.contains(&"readonly"));
+    let route = Route::of(name, S::commands());
+    if is_for_each && route != Route::Node {
+        return Err(
+            Usage::flag("each", "would repeat a command for the data at each node; leave it out").into()
+        );
+    }
+    if is_for_each {
+        return direct::send_to_each(&target, db, &words);
+    }
+    if db != 0 || matches!(route, Route::Node | Route::Unrepeatable) {
+        return direct::send(&target, db, &words);
+    }
     let mut client = target.client()?;
-    let reply = if is_read { client.read(&words) } else { client.write(&words) };
+    let reply = if route == Route::Read { client.read(&words) } else { client.write(&words) };
     let reply = reply.map_err(|error| failure(&error, &client, &target))?;
     client.finish();
     show(&reply, 0);
     Ok(())
 }
 
-/// Formats the list of the service's commands for the help text.
+/// How a command is sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Route {
+    /// Through the cluster client, which may repeat the command.
+    Read,
+    /// Through the cluster client, in a session.
+    Write,
+    /// Directly, because the command changes or awaits data, but a session cannot run it.
+    Unrepeatable,
+    /// Directly, because the command is not for the data.
+    Node,
+}
+
+impl Route {
+    fn of(name: &[u8], commands: &Commands) -> Self {
+        match commands.find(name) {
+            Some(info) if info.flags.contains(&"blocking") => Self::Unrepeatable,
+            Some(info) if info.flags.contains(&"readonly") => Self::Read,
+            Some(_) => Self::Write,
+            None => match &name.to_ascii_lowercase()[..] {
+                b"eval_ro" | b"evalsha_ro" | b"fcall_ro" => Self::Read,
+                b"eval" | b"evalsha" | b"fcall" => Self::Write,
+                b"once" | b"publish" | b"spublish" => Self::Unrepeatable,
+                _ => Self::Node,
+            },
+        }
+    }
+}
+
+/// Formats the list of the service's commands for the help text. The key-value store has too many for that.
 fn commands<S: Service>() -> String {
+    if std::any::TypeId::of::<S>() == std::any::TypeId::of::<quorate::kv::KvStore>() {
+        return "'quorate call COMMAND LIST' prints the names of all commands.\n".into();
+    }
     let line = |info: &quorate::kv::CommandInfo| {
         let arguments = match info.arity {
             ..0 => format!("at least {}", info.arity.unsigned_abs() - 1),
@@ -85,6 +138,7 @@ fn show(value: &Value, depth: usize) {
     let indent = "  ".repeat(depth);
     match value {
         Value::Null => say(format_args!("{indent}(nothing)")),
+        Value::Error(text) => say(format_args!("{indent}(error) {}", String::from_utf8_lossy(text))),
         Value::Integer(number) => say(format_args!("{indent}{number}")),
         Value::Boolean(is_true) => say(format_args!("{indent}{is_true}")),
         Value::Double(number) => say(format_args!("{indent}{number}")),
@@ -99,7 +153,10 @@ fn show(value: &Value, depth: usize) {
         }
         other => {
             let text = other.text().map_or(&[][..], |text| text);
-            say(format_args!("{indent}{}", String::from_utf8_lossy(text)));
+            // Values are written as they are, because they need not be text. A closed pipe is no error.
+            let mut stdout = std::io::stdout().lock();
+            let _ =
+                stdout.write_all(&[indent.as_bytes(), text, b"\n"].concat()).and_then(|()| stdout.flush());
         }
     }
 }

@@ -1,0 +1,93 @@
+//! Tells a node that a backup which it has served was read back from its destination, so that the backup counts
+//! for the alert on old backups. A node knows such a backup by the digest of its state.
+
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::io;
+use std::time::Instant;
+
+use quorate::codec::resp::Value;
+
+use crate::cli::connect_flags::ConnectFlags;
+use crate::cli::nodes::{Nodes, accepted};
+use crate::cli::{Failure, complain, printable, say};
+use crate::flags::Usage;
+use crate::tools::blocking_client::BlockingConnection;
+use crate::tools::crawl::Crawl;
+
+/// What a node says to the confirmation of a backup.
+#[derive(PartialEq)]
+enum Verdict {
+    Counted,
+    Unknown,
+    /// The node runs a release without confirmations, which counts each backup that it has served.
+    TooOld,
+}
+
+fn ask(connection: &mut BlockingConnection, digest: u128, until: Instant) -> io::Result<Verdict> {
+    match connection.ask(&["SNAPSHOT", "CONFIRM", &format!("{digest:032x}")], until)? {
+        Value::Error(text) if text.starts_with(b"ERR unknown") => Ok(Verdict::TooOld),
+        reply => Ok(if accepted(reply)? == Value::Integer(1) { Verdict::Counted } else { Verdict::Unknown }),
+    }
+}
+
+/// Confirms the backup that the node at `address` has just served. A failure is only a warning, because the backup
+/// is safe.
+pub(super) fn saved_file(nodes: &Nodes, address: &str, digest: u128) {
+    let why = match nodes.connect(address).and_then(|mut it| ask(&mut it, digest, nodes.until())) {
+        Ok(Verdict::Counted | Verdict::TooOld) => return,
+        Ok(Verdict::Unknown) => "the node has restarted".into(),
+        Err(error) => error.to_string(),
+    };
+    complain(printable(&format!("warning: the backup is saved, but its metric misses it: {address}: {why}")));
+}
+
+/// Runs `quorate snapshot confirm`, which offers each digest to the nodes of all groups until a node knows it.
+pub(super) fn run(operands: &[OsString], target: &ConnectFlags) -> Result<(), Failure> {
+    let mut left = operands.iter().map(digest).collect::<Result<BTreeSet<_>, _>>()?;
+    if left.is_empty() {
+        return Err(
+            Usage("snapshot confirm: DIGEST is missing; 'quorate snapshot status' prints it".into()).into()
+        );
+    }
+    let (connector, mut errors, mut has_old_nodes) = (target.credentials.connector()?, Vec::new(), false);
+    let groups = target.groups()?.into_iter().map(|group| group.nodes);
+    let clusters = [target.connect.clone()].into_iter().chain(groups);
+    for visit in clusters.flat_map(|nodes| Crawl::new(&connector, &nodes, target.timeout)) {
+        let asked = visit.answer.and_then(|(_, mut connection)| {
+            for digest in left.clone() {
+                match ask(&mut connection, digest, Instant::now() + target.timeout)? {
+                    Verdict::Counted => _ = left.remove(&digest),
+                    Verdict::TooOld => has_old_nodes = true,
+                    Verdict::Unknown => {}
+                }
+            }
+            Ok(())
+        });
+        errors.extend(asked.err().map(|error| format!("; {}: {error}", visit.address)));
+        if left.is_empty() {
+            break;
+        }
+    }
+    match left.first() {
+        None => say("confirmed"),
+        Some(_) if has_old_nodes => {
+            say("not needed: a node of an earlier release counts each backup that it serves")
+        }
+        Some(digest) => {
+            return Err(Failure::not_done(printable(&format!(
+                "{digest:032x} is not confirmed, because no node remembers serving it. A node forgets its backups \
+                 when it restarts: save a new one{}",
+                errors.concat()
+            ))));
+        }
+    }
+    Ok(())
+}
+
+fn digest(operand: &OsString) -> Result<u128, Usage> {
+    let digits = operand.to_str().filter(|it| it.len() == 32);
+    digits.and_then(|it| u128::from_str_radix(it, 16).ok()).ok_or_else(|| {
+        Usage(format!("{operand:?} is no digest; 'quorate snapshot status' prints that of a backup"))
+    })
+}
