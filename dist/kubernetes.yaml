@@ -1,5 +1,5 @@
 # Three nodes of Quorate in the namespace prod, with a backup every hour. It needs:
-# - the image quorate:0.1.6 of dist/Dockerfile, in a registry that the cluster reaches;
+# - the image quorate:0.1.7 of dist/Dockerfile, in a registry that the cluster reaches;
 # - the Secrets q-peer and q-client, of two CAs, each with tls.crt, tls.key and ca.crt for *.q.prod.svc
 #   (src/docs/running/security.md);
 # - the Secret q-users with the file users.acl (src/docs/running/users.md), and backup-password for its line
@@ -19,7 +19,7 @@ spec:
     - {name: http, port: 7301}
     - {name: sentinel, port: 7401}
 ---
-# For clients without Sentinel mode. Add q-ready.prod.svc to the certificate q-client.
+# Leads to the nodes that are ready, and to their Sentinels. Add q-ready.prod.svc to the certificate q-client.
 apiVersion: v1
 kind: Service
 metadata: {name: q-ready, namespace: prod}
@@ -27,6 +27,7 @@ spec:
   selector: {app: quorate}
   ports:
     - {name: client, port: 7101}
+    - {name: sentinel, port: 7401}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -74,7 +75,7 @@ spec:
                 matchLabels: {app: quorate}
       containers:
         - name: quorate
-          image: quorate:0.1.6
+          image: quorate:0.1.7
           command:
             - quorate
             - serve
@@ -83,12 +84,13 @@ spec:
             - --data-dir=/data/node
             - "--cluster=1=q-0.q.prod.svc:7201/q-0.q.prod.svc:7101,2=q-1.q.prod.svc:7201/q-1.q.prod.svc:7101,\
               3=q-2.q.prod.svc:7201/q-2.q.prod.svc:7101"
-            - --listen-client=0.0.0.0:7101
-            - --listen-peer=0.0.0.0:7201
-            - --listen-http=0.0.0.0:7301
-            - --listen-sentinel=0.0.0.0:7401
+            - --listen-client=[::]:7101
+            - --listen-peer=[::]:7201
+            - --listen-http=[::]:7301
+            - --listen-sentinel=[::]:7401
             # For libraries in cluster mode: cluster.
             - --redis-mode=standalone
+            - --self-repair=yes
             - --log-format=json
             - --election-timeout-ms=1000
             - --aclfile=/secrets/users/users.acl
@@ -152,6 +154,8 @@ spec:
   concurrencyPolicy: Forbid
   jobTemplate:
     spec:
+      # A job whose pod cannot start would stay active for ever, and so forbid all later jobs.
+      activeDeadlineSeconds: 3000
       template:
         spec:
           restartPolicy: OnFailure
@@ -165,7 +169,7 @@ spec:
             seccompProfile: {type: RuntimeDefault}
           containers:
             - name: backup
-              image: quorate:0.1.6
+              image: quorate:0.1.7
               securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
               command:
                 - sh

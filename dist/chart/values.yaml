@@ -1,5 +1,9 @@
 # src/docs/running/kubernetes.md says what each change does.
 
+# The name of the nodes, with which the names of all other objects begin. The release's name, if empty. Set it if
+# this chart is a dependency of another. Changing it later starts a new, empty cluster.
+fullnameOverride: ""
+
 # Build it from dist/Dockerfile, and push it to a registry that the cluster reaches.
 image:
   repository: quorate
@@ -24,12 +28,12 @@ cpu: "1"
 storage:
   size: 8Gi
   className: ""
-# More settings of `quorate serve`.
+# More settings of `quorate serve`. The chart turns self-repair on, unless you set it to "no" here.
 settings:
   election-timeout-ms: 1000
   log-format: json
 
-# Says that you have taken the steps before fewer groups, fewer nodes or less memory. A job checks that.
+# Tells Helm that you have taken the steps before fewer groups, fewer nodes or less memory. A job verifies that.
 shrink: false
 
 # The ACL rules of each user. Passwords are drawn once, into the Secret RELEASE-users. admin, backup and shard
@@ -52,13 +56,25 @@ tls:
 # The zones for the nodes, each with its priority for the leader, such as {eu-1a: 2, eu-1b: 1, eu-1c: 0}.
 # Otherwise nodes spread over any zones, as far as possible.
 zones: {}
+# For how long DNS may give the old address of a pod. With zones, a restarted node does not take over earlier.
+dnsCacheSeconds: 30
+# For the full names in the client certificate.
+clusterDomain: cluster.local
 # Whether nodes of one group may share a machine, as on a laptop.
 sharedMachines: false
 nodeSelector: {}
 tolerations: []
 priorityClassName: ""
 podAnnotations: {}
+# Overrides podAnnotations for the pods of jobs. A job with a sidecar may never end, so turn that off here, for
+# example with {sidecar.istio.io/inject: "false"}.
+jobAnnotations: {}
+# Merged over runAsNonRoot and the runtime's seccomp profile.
 podSecurityContext: {runAsUser: 1000, runAsGroup: 1000, fsGroup: 1000}
+# Leaves out those three ids, which OpenShift chooses itself.
+openShift: false
+# The time that a node gets to stop. It is at least 15 seconds more than settings.drain-ms.
+terminationGracePeriodSeconds: 30
 
 # Lets evictions take one node of a group at a time.
 disruptionBudget: true
@@ -81,8 +97,10 @@ backup:
   # A directory of rclone for this release alone, such as s3:bucket/q.
   to: ""
   keep: 24
+  # A job that takes longer fails, so that the next one can start.
+  timeoutSeconds: 3600
   # A Secret with rclone's variables, such as RCLONE_CONFIG_S3_TYPE. The restore uses it too.
   secret: ""
 
-# For `helm install`: the backup to start from, such as s3:bucket/q/20270101T001700Z.
+# For a new release: the backup to start from, such as s3:bucket/q/20270101T001700Z.
 restoreFrom: ""

@@ -106,6 +106,11 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} has refused new certificates"}
+      - alert: QuorateAclReloadFails
+        expr: quorate_aclfile_reload_failing == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} has refused its changed aclfile, and keeps the old users"}
       - alert: QuorateClientsRefused
         expr: rate(quorate_connections_refused_total[5m]) > 0
         for: 5m
@@ -120,4 +125,4 @@ groups:
         expr: time() - max by (job) (max_over_time(quorate_backup_last_timestamp_seconds[2d])) > 86400
         for: 2h
         labels: {severity: warning}
-        annotations: {summary: "{{ $labels.job }} has had no backup for a day"}
+        annotations: {summary: "{{ $labels.job }} has had no verified backup for a day"}

@@ -3,8 +3,9 @@
 #
 # usage: backup.sh REMOTE:DIRECTORY [KEEP]     QUORATE_CLIENT_CONFIG names the cluster and the login
 #
-# A backup is a directory with the time as its name. rclone stores whatever a broken pipe has brought, so a file gets
-# its name only after it was read back and verified. The list `complete` comes last.
+# A backup is a directory with the time as its name. It has a file for each group, a file named after the
+# cluster's id, and the list `complete`, which is written last. A backup counts for the alert QuorateBackupOld only after
+# all of it was read back from the remote.
 set -euo pipefail
 to=${1:?usage: backup.sh REMOTE:DIRECTORY [KEEP]} keep=${2:-24}
 [[ $keep =~ ^[1-9][0-9]*$ ]] || { echo "KEEP is a number from 1" >&2; exit 2; }
@@ -12,26 +13,38 @@ to=${to%/}
 new=$to/$(date -u +%Y%m%dT%H%M%SZ)
 
 layout=$(quorate shard status --brief)
-groups=$(cut -d' ' -f1 <<<"${layout:-0}")
+groups=$(echo "${layout:-0}" | cut -d' ' -f1) digests=() cluster=
 for group in $groups; do
   file=$new/group-$group.backup
-  trap 'rclone --quiet --retries 1 deletefile "$file.partial"' ERR
+  # rclone stores whatever a broken pipe has brought, so the upload gets a name of its own.
+  trap 'rclone --quiet --retries 1 delete "$new" --include "group-$group.backup*"' ERR
   quorate snapshot save - ${layout:+--group "$group"} | rclone --quiet rcat "$file.partial"
-  rclone --quiet cat "$file.partial" | quorate snapshot status - >/dev/null
   rclone --quiet moveto "$file.partial" "$file"
+  status=$(rclone --quiet cat "$file" | quorate snapshot status -)
   trap - ERR
+  digests+=("$(echo "$status" | sed -n 's/^ *digest *//p')")
+  cluster=${cluster:-$(echo "$status" | sed -n 's/^ *cluster *//p')}
 done
 after=$(quorate shard status --brief)
 [ "$after" = "$layout" ] || { echo "slots have moved meanwhile, so $new is no backup" >&2; exit 3; }
-rclone --quiet rcat "$new/complete" <<<"$groups"
+echo | rclone --quiet rcat "$new/cluster-$cluster"
+echo "$groups" | rclone --quiet rcat "$new/complete"
+[ "$(rclone --quiet cat "$new/complete")" = "$groups" ] || { echo "$new/complete cannot be read back" >&2; exit 3; }
 echo "saved $new"
+quorate snapshot confirm "${digests[@]}" >&2 || echo "warning: the backup is saved, but its metric misses it" >&2
 
-# Only complete backups count, so failures never push out a good one.
+# Only complete backups of this cluster count. So neither failures nor the backups of a cluster that has lost all its
+# data can push out a good backup.
 stamp='^[0-9]{8}T[0-9]{6}Z/'
-oldest=$(rclone --quiet lsf --recursive --max-depth 2 "$to" | grep -E "${stamp}complete$" | sort | tail -n "$keep" | sed -n 1p)
-for old in $(rclone --quiet lsf --dirs-only "$to" | grep -E "$stamp$"); do
-  if [[ $old < ${oldest%complete} ]]; then
+files=$(rclone --quiet lsf --recursive --max-depth 2 "$to" | grep -E "$stamp" | sort)
+foreign=$(echo "$files" | grep -E "${stamp}cluster-" | grep -v "/cluster-$cluster$" | cut -d/ -f1 || true)
+own=$(echo "$files" | grep -vFf <(echo "${foreign:-none}"))
+oldest=$(echo "$own" | grep -E "${stamp}complete$" | tail -n "$keep" | sed -n 1p)
+for old in $(echo "$own" | cut -d/ -f1 | uniq); do
+  if [[ $old < ${oldest%/complete} ]]; then
     rclone --quiet purge "$to/$old"
     echo "removed $to/$old, which is older than the last $keep backups" >&2
   fi
 done
+[ -z "$foreign" ] ||
+  echo "kept $(echo "$foreign" | wc -l) backups of another cluster, up to $to/${foreign##*$'\n'}; remove them yourself" >&2

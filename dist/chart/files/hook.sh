@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# The jobs of the chart, which can be repeated. templates/hooks.yaml has their variables.
+# The jobs "join" and "apply". Both can be repeated, and can run at the same time. templates/jobs.yaml explains their
+# order, and has their variables.
 #
-#   check   fails if the new values would drop voters or keys. It also guards `helm rollback`, which renders nothing
-#   apply   adds new nodes, restarts outdated pods, sets limits and priorities, and adds new groups
+#   join    gets all pods ready: it replaces outdated pods that do not work, and adds new nodes to their groups
+#   apply   does the same, then restarts the other outdated pods, sets limits and priorities, and adds new groups
 set -euo pipefail
-account=/var/run/secrets/kubernetes.io/serviceaccount
-space=$(<$account/namespace) first=${SETS%% *} ids=$(seq "$NODES")
-pods=api/v1/namespaces/$space/pods sets=apis/apps/v1/namespaces/$space/statefulsets
+job=$1 account=/var/run/secrets/kubernetes.io/serviceaccount first=${SETS%% *} ids=$(seq "$NODES")
+core=api/v1/namespaces/$NAMESPACE sets=apis/apps/v1/namespaces/$NAMESPACE/statefulsets
 
 fail() { echo "$*" >&2; exit 1; }
 
@@ -19,107 +19,155 @@ api() {
 # holds PATH CONDITION
 holds() { [ "$(api "$1" | jq "$2")" = true ]; }
 
-# patiently WHAT COMMAND…
+# patiently WHAT COMMAND…     "join" never gives up, because no tool would start it again.
 patiently() {
   local end=$((SECONDS + 1800))
   echo "waiting until $1"
   until "${@:2}" >/dev/null; do
-    [ $SECONDS -lt $end ] || fail "gave up after 30 minutes; mend that, and repeat the upgrade"
+    [[ $job = join || $SECONDS -lt $end ]] || fail "gave up after 30 minutes; fix that, and repeat the upgrade"
     sleep 1
   done
 }
 
-# These concern the group $set. The node with the id 1 is the pod 0.
+# The functions from here on concern the group $set. The node with the id 1 is the pod 0.
 pod() { echo "$set-$(($1 - 1))"; }
-host() { echo "$(pod "$1").$first.$space.svc"; }
+host() { echo "$(pod "$1").$first.$NAMESPACE.svc"; }
 addresses() { for id in $ids; do echo "$(host "$id"):7101"; done | paste -sd,; }
 group() { quorate "$@" --connect "$(addresses)"; }
+
 is_ready() {
-  holds "$pods/$(pod "$1")" '.metadata.deletionTimestamp == null and any(.status.conditions[]?; .type == "Ready" and .status == "True")' &&
-    curl --silent --fail --max-time 2 "http://$(host "$1"):7301/readyz"
+  holds "$core/pods/$(pod "$1")" \
+    '.metadata.deletionTimestamp == null and any(.status.conditions[]?; .type == "Ready" and .status == "True")' &&
+    curl --silent --fail --max-time 2 "http://$(host "$1"):7301/readyz" >/dev/null
 }
-is_outdated() { holds "$pods/$(pod "$1")" ".metadata.labels[\"controller-revision-hash\"] != $revision"; }
-is_renewed() { ! is_outdated "$1" && is_ready "$1"; }
+
+# outdated_uid ID [CONDITION]     Prints the pod's uid if it is outdated, and not being deleted already. A deletion
+# names that uid, so that it cannot hit the successor of a pod which the other job has just replaced.
+outdated_uid() {
+  api "$core/pods/$(pod "$1")" | jq -e "select(${2:-true}).metadata |
+    select(.deletionTimestamp == null and .labels[\"controller-revision-hash\"] != $revision).uid"
+}
 
 # An eviction also respects the disruption budget, so it does not coincide with the drain of a machine.
-evict() {
-  for other in $ids; do [ "$other" = "$1" ] || is_ready "$other" || return; done
-  api "$pods/$(pod "$1")/eviction" --json "{\"apiVersion\": \"policy/v1\", \"kind\": \"Eviction\", \"metadata\": {\"name\": \"$(pod "$1")\"}}"
+evict_if_outdated() {
+  local uid other
+  uid=$(outdated_uid "$1") || return 0
+  for other in $ids; do [ "$other" = "$1" ] || is_ready "$other" || return 0; done
+  api "$core/pods/$(pod "$1")/eviction" --json "{\"apiVersion\": \"policy/v1\", \"kind\": \"Eviction\",
+    \"metadata\": {\"name\": \"$(pod "$1")\"}, \"deleteOptions\": {\"preconditions\": {\"uid\": $uid}}}" || true
+}
+
+# A pod that does not run has no vote to lose, and the new values may be its cure.
+delete_stopped_pods() {
+  local id uid stopped='any(.status.containerStatuses[]?; .name == "quorate" and .state.running) | not'
+  for id in $ids; do
+    if uid=$(outdated_uid "$id" "$stopped"); then
+      api "$core/pods/$(pod "$id")" --request DELETE --json "{\"preconditions\": {\"uid\": $uid}}" || true
+    fi
+  done
+}
+
+# A ready pod is a member, so no login is needed for it. That matters after a change of usersSecret, when the pods
+# refuse this job's password until they have restarted.
+try_to_add() {
+  is_ready "$1" && return
+  delete_stopped_pods
+  evict_if_outdated "$1"
+  group member add "$1=$(host "$1"):7201/$(host "$1"):7101" && newcomers+=("$1")
+}
+
+try_to_start() { is_ready "$1" || { delete_stopped_pods; evict_if_outdated "$1"; false; }; }
+try_to_promote() { try_to_start "$1" && [[ $(group member list 2>&1) = *WRONGPASS* ]] || group member promote "$1"; }
+
+try_to_renew() {
+  delete_stopped_pods
+  evict_if_outdated "$1"
+  holds "$core/pods/$(pod "$1")" ".metadata.labels[\"controller-revision-hash\"] == $revision" && is_ready "$1"
+}
+
+join_group() {
+  patiently "Kubernetes has seen $set" holds "$sets/$set" \
+    ".status.observedGeneration == .metadata.generation and .spec.replicas == $NODES"
+  revision=$(api "$sets/$set" | jq .status.updateRevision)
+  newcomers=()
+  for id in $ids; do patiently "$(pod "$id") is a member" try_to_add "$id"; done
+  for id in "${newcomers[@]}"; do patiently "$(pod "$id") has a vote" try_to_promote "$id"; done
+  for id in $ids; do patiently "$(pod "$id") is ready" try_to_start "$id"; done
 }
 
 renew_group() {
-  patiently "Kubernetes has seen $set" holds "$sets/$set" '.status.observedGeneration == .metadata.generation'
-  revision=$(api "$sets/$set" | jq .status.updateRevision)
+  # A restart must not take away the only voter of a group that the job "join" is still completing.
+  for id in $ids; do patiently "$(pod "$id") has a vote" try_to_promote "$id"; done
   for id in $ids; do
-    # A pod that does not run has no vote to lose, and the new values may be its cure.
-    if is_outdated "$id" && holds "$pods/$(pod "$id")" '.status.containerStatuses[0].state.running == null'; then
-      api "$pods/$(pod "$id")" --request DELETE >/dev/null
-    fi
+    patiently "$(pod "$id") has the new values; it restarts only while the others are ready" try_to_renew "$id"
   done
-  for id in $ids; do
-    patiently "$(pod "$id") is a member" group member add "$id=$(host "$id"):7201/$(host "$id"):7101"
-    patiently "it has a vote" group member promote "$id"
-  done
-  # The others would wait for a pod that is not ready, so that comes first.
-  for id in $(for id in $ids; do is_ready "$id" >/dev/null || echo "$id"; done) $ids; do
-    if is_outdated "$id"; then patiently "the others are ready, and $(pod "$id") may restart" evict "$id"; fi
-    patiently "$(pod "$id") is ready" is_renewed "$id"
-  done
+  # A changed Secret can take a minute to reach the pods, so the first command that needs a login waits too.
+  for id in $ids; do patiently "$(pod "$id") has a vote" group member promote "$id"; done
   [ "$ZONES" = "{}" ] || for id in $ids; do
-    machine=$(api "$pods/$(pod "$id")" | jq -r .spec.nodeName)
+    machine=$(api "$core/pods/$(pod "$id")" | jq -r .spec.nodeName)
     group member priority "$id" "$(api "api/v1/nodes/$machine" | jq "${ZONES}[.metadata.labels[\"topology.kubernetes.io/zone\"]] // 1")"
   done
 }
 
-join_groups() {
+data_bytes() { { group status --json || true; } | jq -s 'map(.data_bytes) | max'; }
+
+# With an eviction policy, a maxmemory below the size of the data would delete keys.
+check_memory() {
+  local bytes
+  bytes=$(data_bytes)
+  [[ $((bytes >> 20)) -le $MAXMEMORY_MIB || $(group config) =~ maxmemory[^0-9]+$((MAXMEMORY_MIB << 20))($|[^0-9]) ]] ||
+    fail "$set has more than $MAXMEMORY_MIB MiB of data, so maxmemory was not changed. Give it more memory, or delete keys"
+}
+
+# Sets $layout to the groups of the cluster, which is empty if it has no shards. Fails if the cluster does not say.
+read_layout() {
+  layout=$(quorate shard status --brief 2>&1) && return
+  case $layout in
+    *"slots are moving"*) ;;
+    # The first group is new, or has lost its table. In the second case the others call it, and `shard create` refuses.
+    *"has no slot table"*) layout= ;;
+    *) echo "$layout" >&2; return 1 ;;
+  esac
+}
+
+add_groups() {
   set=$first
-  # If the first group has only lost its table, the others call it, and `shard create` refuses.
-  if [ -n "$(quorate shard status --brief)" ]; then
-    echo "the cluster has shards already"
-  else
-    [ "$(group status --json | jq -s 'map(.data_bytes) | max')" = 0 ] || quorate shard create "$(addresses)" --dry-run ||
-      fail "mend that, or accept it by 'quorate shard create $(host 1):7101 --yes', and repeat the upgrade"
+  patiently "the cluster says whether it has shards" read_layout
+  if [ -z "$layout" ]; then
+    [ "$(data_bytes)" = 0 ] || quorate shard create "$(addresses)" --dry-run ||
+      fail "fix that, or accept it by 'quorate shard create $(host 1):7101 --yes', and repeat the upgrade"
     quorate shard create "$(addresses)" --yes
   fi
   for set in ${SETS#"$first"}; do quorate shard add "$(addresses)"; done
-  # Only a group without slots is a reason to move any.
-  if ! layout=$(quorate shard status --brief) || grep -q ':7101$' <<<"$layout"; then quorate shard balance; fi
+  patiently "the cluster lists its groups" read_layout
+  # Only an unfinished plan or a group without slots is a reason to move any.
+  if [[ $layout$'\n' = *$':7101\n'* || $layout = *"slots are moving"* ]]; then quorate shard balance; fi
 }
+
+# restore.sh never overwrites a node's data. So success would be a lie if the volume is from an earlier release.
+check_restore() {
+  local volume release
+  volume=$(api "$core/persistentvolumeclaims/data-$first-0" | jq '.metadata.creationTimestamp | fromdate')
+  release=$(api "$core/configmaps/$first" | jq '.metadata.creationTimestamp | fromdate')
+  [ $((volume + 2)) -ge "$release" ] ||
+    fail "the volumes are from an earlier release, and restoreFrom does not replace their data. To keep that data," \
+      "remove restoreFrom. To restore the backup, use a release of another name"
+}
+
+join() { for set in $SETS; do join_group; done; }
 
 apply() {
   restored=()
   for set in $SETS; do
+    join_group
     renew_group
-    if [[ -n $RESTORES && $(group health 2>&1) = *"shard repair"* ]]; then restored+=("$(addresses)"); fi
+    check_memory
+    if [[ -n $RESTORE_FROM && $(group health 2>&1) = *"shard repair"* ]]; then restored+=("$(addresses)"); fi
   done
+  [ -z "$RESTORE_FROM" ] || check_restore
   [ ${#restored[@]} = 0 ] || quorate shard repair "${restored[@]}"
   quorate config "maxmemory=${MAXMEMORY_MIB}mb" "maxmemory-policy=$POLICY"
-  [ "$SETS" = "$first" ] || join_groups
+  [ "$SETS" = "$first" ] || add_groups
 }
 
-# Asks the nodes only about what shrinks, so that an upgrade can mend a cluster that is down.
-check() {
-  # After a resize of the volumes, there is no StatefulSet to say what was before.
-  before=$(api "$sets/$first") || before={}
-  exceeds() { [ "$(jq "$1 // infinite | tonumber > $2" <<<"$before")" = true ]; }
-  if exceeds '.metadata.annotations["quorate/groups"]' "$(wc -w <<<"$SETS")"; then
-    quorate shard status --brief | while read -r number node _; do
-      node=${node%%.*}
-      [[ " $SETS " = *" ${node%-*} "* ]] || fail "${node%-*} is still a group: run 'quorate shard remove $number'"
-    done
-  fi
-  [ "$MODE" = cluster ] || [ -z "$(quorate shard status --brief)" ] || fail "a cluster with shards needs mode=cluster"
-  for set in $SETS; do
-    [ "$set" = "$first" ] || api "$sets/$set" >/dev/null || continue
-    if exceeds .spec.replicas "$NODES"; then
-      id=$(group member list --json | jq -s 'map(select(.role != "applicant").id) | max')
-      [ "$id" -le "$NODES" ] || fail "run 'quorate member remove $id --connect $(host 1):7101' first"
-    fi
-    if exceeds '.metadata.annotations["quorate/maxmemory"]' "$MAXMEMORY_MIB"; then
-      bytes=$(group status --json | jq -s 'map(.data_bytes) | max')
-      [ $((bytes >> 20)) -le "$MAXMEMORY_MIB" ] || fail "$set has more than $MAXMEMORY_MIB MiB of data: delete keys first"
-    fi
-  done
-}
-
-"$1"
+"$job"

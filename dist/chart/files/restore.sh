@@ -1,15 +1,26 @@
 #!/usr/bin/env bash
-# Runs before a node of a release with restoreFrom. The first node of a new group takes its file of the backup.
+# Runs before each start of a node while restoreFrom is set. The first node of a group without data restores that
+# group's file of the backup. All other nodes, and a node that has data, start as they are.
 #
 # usage: restore.sh BACKUP POSITION GROUPS HOST…     the hosts of this group
 set -euo pipefail
 from=${1%/} position=$2 count=$3 first=$4
 [[ $first = "$HOSTNAME".* ]] && [[ ! -e /data/node/identity || -e /data/node/unfinished-restore ]] || exit 0
 
-# A volume that is lost later must not bring the backup back.
-for other in "${@:5}"; do
-  until [[ $(curl --silent --max-time 2 "http://$other:7301/readyz") =~ phase\ (forming|running) ]]; do sleep 1; done
-  [ "${BASH_REMATCH[1]}" = forming ] || exit 0
+# A volume that is lost later must not bring the backup back. If another node of the group has data, this node repairs
+# itself from there. So the restore waits until all other nodes have said that they have none.
+while :; do
+  silent=
+  for other in "${@:5}"; do
+    case $(curl --silent --max-time 2 "http://$other:7301/readyz") in
+      *"phase running"*) exit 0 ;;
+      *"phase forming"*) ;;
+      *) silent=$other ;;
+    esac
+  done
+  [ -n "$silent" ] || break
+  echo "waiting until $silent says whether it has data" >&2
+  sleep 2
 done
 
 mapfile -t groups < <(rclone --quiet cat "$from/complete")

@@ -1,12 +1,12 @@
-{{- /* Refuses values that cannot work, and changes that would drop data or voters. Renders nothing. */}}
-{{- $name := .Release.Name }}
+{{- /* Refuses values that cannot work. Renders nothing. */}}
+{{- $name := include "quorate.name" . }}
 {{- $space := .Release.Namespace }}
 {{- $maxmemory := int (include "quorate.maxmemory" .) }}
 {{- $disk := add (mul 6 $maxmemory) 1536 }}
 {{- $quorate := printf "kubectl -n %s exec %s-0 -- quorate" $space $name }}
 
 {{- if not (regexMatch "^[a-z]([-a-z0-9]{0,38}[a-z0-9])?$" $name) }}
-{{- fail "the name of the release becomes a host name: use up to 40 small letters, digits and dashes, a letter first" }}
+{{- fail "the name of the release, or fullnameOverride, becomes a host name: use up to 40 small letters, digits and dashes, a letter first" }}
 {{- end }}
 {{- if and (gt (int .Values.groups) 1) (or .Values.sentinel (ne .Values.mode "cluster")) }}
 {{- fail "several groups need mode=cluster and sentinel=false, and clients in cluster mode" }}
@@ -21,8 +21,12 @@
 {{- fail "backup.to: name a remote directory of rclone, such as s3:bucket/q" }}
 {{- end }}
 
-{{- /* Volumes outlive a release, so these also hold for a second install. */}}
-{{- if or .Release.IsInstall (not .Values.shrink) }}
+{{- /*
+The rest only lets Helm refuse a harmful change early, with the reason on the terminal. `lookup` finds nothing under
+tools that only render the chart, so the guards that count are in files/check.sh and files/hook.sh.
+*/}}
+{{- $isNew := not (lookup "v1" "ConfigMap" $space $name) }}
+{{- if or $isNew (not .Values.shrink) }}
 {{- $set := include "quorate.set" (list . (int .Values.groups)) }}
 {{- if lookup "v1" "PersistentVolumeClaim" $space (printf "data-%s-0" $set) }}
 {{- fail (printf "groups=%v would drop the keys of %s and of any later group. For each, look up its number by '%s shard status', and run '%s shard remove NUMBER'. Then upgrade with --set shrink=true, and delete their volumes" .Values.groups $set $quorate $quorate) }}
@@ -31,7 +35,7 @@
 {{- fail (printf "nodes=%v would drop voters. For each higher id, run '%s member remove ID', with --group for each group. Then upgrade with --set shrink=true, and delete their volumes" .Values.nodes $quorate) }}
 {{- end }}
 {{- end }}
-{{- if and .Release.IsInstall .Values.restoreFrom (lookup "v1" "PersistentVolumeClaim" $space (printf "data-%s-0" $name)) }}
+{{- if and $isNew .Values.restoreFrom (lookup "v1" "PersistentVolumeClaim" $space (printf "data-%s-0" $name)) }}
 {{- fail "restoreFrom: volumes of an earlier release of this name exist. Delete them, or choose another name" }}
 {{- end }}
 

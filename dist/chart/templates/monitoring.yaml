@@ -1,4 +1,4 @@
-{{- $meta := dict "name" .Release.Name "namespace" .Release.Namespace "labels" .Values.monitoring.labels | toJson }}
+{{- $meta := dict "name" (include "quorate.name" .) "namespace" .Release.Namespace "labels" .Values.monitoring.labels | toJson }}
 {{- if .Values.monitoring.podMonitor }}
 ---
 apiVersion: monitoring.coreos.com/v1

@@ -1,6 +1,6 @@
 apiVersion: v1
 kind: Service
-metadata: {name: "{{ .Release.Name }}", {{ include "quorate.meta" . }}}
+metadata: {name: "{{ include "quorate.name" . }}", {{ include "quorate.meta" . }}}
 spec:
   clusterIP: None
   # Founders must find each other before they are ready.
@@ -14,17 +14,20 @@ spec:
 ---
 apiVersion: v1
 kind: Service
-metadata: {name: {{ .Release.Name }}-ready, {{ include "quorate.meta" . }}}
+metadata: {name: {{ include "quorate.name" . }}-ready, {{ include "quorate.meta" . }}}
 spec:
   # Only the first group: another one would claim all slots until it is added.
-  selector: { {{- include "quorate.nodes" . }}, quorate/group: "{{ .Release.Name }}"}
+  selector: { {{- include "quorate.nodes" . }}, quorate/group: "{{ include "quorate.name" . }}"}
   ports:
     - {name: client, port: 7101}
+    {{- if .Values.sentinel }}
+    - {name: sentinel, port: 7401}
+    {{- end }}
 {{- if .Values.networkPolicy.enabled }}
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
-metadata: {name: "{{ .Release.Name }}", {{ include "quorate.meta" . }}}
+metadata: {name: "{{ include "quorate.name" . }}", {{ include "quorate.meta" . }}}
 spec:
   podSelector: {matchLabels: { {{- include "quorate.nodes" . -}} }}
   policyTypes: [Ingress]

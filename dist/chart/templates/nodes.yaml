@@ -1,4 +1,13 @@
 {{- $domain := include "quorate.domain" . }}
+{{- /* An image of these releases refuses the flags that came later. */}}
+{{- $isOld := regexMatch "^v?0\\.1\\.[0-6]$" (.Values.image.tag | default "") }}
+{{- $drainSeconds := div (int64 (get .Values.settings "drain-ms")) 1000 }}
+{{- /*
+Clients reach the leader by its name, and DNS may give the old address of a restarted pod for dnsCacheSeconds. A node
+with a higher priority takes over 20 election timeouts after its start, so it waits for the rest of that time first.
+*/}}
+{{- $probation := div (mul 20 (int64 (get .Values.settings "election-timeout-ms"))) 1000 }}
+{{- $dnsWait := ternary (sub (ternary .Values.dnsCacheSeconds 30 (hasKey .Values "dnsCacheSeconds")) $probation) 0 (not (empty .Values.zones)) }}
 {{- range $position := until (int .Values.groups) }}
 {{- $set := include "quorate.set" (list $ $position) }}
 {{- $labels := printf "{%s, quorate/group: %q}" (include "quorate.nodes" $) $set }}
@@ -21,7 +30,7 @@ metadata:
     quorate/tls: {{ $.Values.tls.source }}
     quorate/groups: "{{ $.Values.groups }}"
 spec:
-  serviceName: "{{ $.Release.Name }}"
+  serviceName: "{{ include "quorate.name" $ }}"
   replicas: {{ $.Values.nodes }}
   # No pod is ready alone.
   podManagementPolicy: Parallel
@@ -31,13 +40,13 @@ spec:
   template:
     metadata:
       labels: {{ $labels }}
-      annotations:
-        quorate/users: {{ toJson $.Values.users | sha256sum | quote }}
-        {{- with $.Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
+      annotations: {{ $.Values.podAnnotations | default dict | toJson }}
     spec:
       {{- include "quorate.pod" $ | nindent 6 }}
       automountServiceAccountToken: false
       priorityClassName: {{ quote $.Values.priorityClassName }}
+      # The hook preStop and the drain must fit, or Kubernetes kills the node.
+      terminationGracePeriodSeconds: {{ max ($.Values.terminationGracePeriodSeconds | default 30) (add $drainSeconds 15) }}
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
@@ -56,8 +65,16 @@ spec:
             - topologyKey: kubernetes.io/hostname
               labelSelector: {matchLabels: {{ $labels }}}
         {{- end }}
-      {{- if and $.Release.IsInstall $.Values.restoreFrom }}
+      {{- if or $.Values.restoreFrom (gt (int $dnsWait) 0) }}
       initContainers:
+      {{- end }}
+      {{- if gt (int $dnsWait) 0 }}
+        - name: await-dns
+          {{- include "quorate.container" (list $ "admin") | nindent 10 }}
+          command: [sleep, "{{ $dnsWait }}"]
+          resources: {requests: {cpu: 10m}, limits: {memory: 64Mi}}
+      {{- end }}
+      {{- if $.Values.restoreFrom }}
         - name: restore
           {{- include "quorate.container" (list $ "admin") | nindent 10 }}
           command: [bash, /chart/restore.sh, {{ quote $.Values.restoreFrom }}, "{{ $position }}", "{{ $.Values.groups }}", {{ join ", " $hosts }}]
@@ -70,19 +87,25 @@ spec:
       containers:
         - name: quorate
           {{- include "quorate.container" (list $ "admin") | nindent 10 }}
+            # The root is read-only, and `quorate import --follow` needs a temporary file.
+            - {name: TMPDIR, value: /data}
           command:
             - quorate
             - serve
             - --id=hostname+1
             - --data-dir=/data/node
             - --cluster={{ join "," $members }}
-            - --listen-client=0.0.0.0:7101
-            - --listen-peer=0.0.0.0:7201
-            - --listen-http=0.0.0.0:7301
+            # All IPv4 and IPv6 addresses of the pod.
+            - --listen-client=[::]:7101
+            - --listen-peer=[::]:7201
+            - --listen-http=[::]:7301
             {{- if $.Values.sentinel }}
-            - --listen-sentinel=0.0.0.0:7401
+            - --listen-sentinel=[::]:7401
             {{- end }}
             - --redis-mode={{ $.Values.mode }}
+            {{- if not (or $isOld (hasKey $.Values.settings "self-repair")) }}
+            - --self-repair=yes
+            {{- end }}
             - --aclfile=/secrets/users/users.acl
             - --tls-cert-file=/secrets/client/tls.crt
             - --tls-key-file=/secrets/client/tls.key
@@ -98,7 +121,7 @@ spec:
             - --shard-password-file=/secrets/users/shard-password
             - --shard-tls-ca-file=/secrets/client/ca.crt
             {{- end }}
-            {{- if and (gt (int $.Values.groups) 1) (not (hasKey $.Values.settings "sharded")) }}
+            {{- if and (gt (int $.Values.groups) 1) (not $isOld) (not (hasKey $.Values.settings "sharded")) }}
             - --sharded={{ ternary "first" "yes" (eq $position 0) }}
             {{- end }}
             {{- range $name, $value := $.Values.settings }}
@@ -127,10 +150,10 @@ spec:
             - {name: peer, mountPath: /secrets/peer}
             - {name: data, mountPath: /data}
       volumes:
-        - {name: chart, configMap: {name: "{{ $.Release.Name }}"}}
+        - {name: chart, configMap: {name: "{{ include "quorate.name" $ }}"}}
         - {name: users, secret: {secretName: {{ include "quorate.users" $ | quote }}}}
-        - {name: client, secret: {secretName: {{ $.Release.Name }}-client}}
-        - {name: peer, secret: {secretName: {{ $.Release.Name }}-peer}}
+        - {name: client, secret: {secretName: {{ include "quorate.name" $ }}-client}}
+        - {name: peer, secret: {secretName: {{ include "quorate.name" $ }}-peer}}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:

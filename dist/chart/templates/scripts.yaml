@@ -1,12 +1,20 @@
 {{- $nodes := list }}
 {{- range until (int .Values.nodes) }}
-{{- $nodes = append $nodes (printf "%s-%d.%s:7101" $.Release.Name . (include "quorate.domain" $)) }}
+{{- $nodes = append $nodes (printf "%s-%d.%s:7101" (include "quorate.name" $) . (include "quorate.domain" $)) }}
 {{- end -}}
 apiVersion: v1
 kind: ConfigMap
-metadata: {name: "{{ .Release.Name }}", {{ include "quorate.meta" . }}}
+metadata: {name: "{{ include "quorate.name" . }}", {{ include "quorate.meta" . }}}
 data:
-  {{- (.Files.Glob "files/*.sh").AsConfig | nindent 2 }}
+  {{- (.Files.Glob "files/{backup,hook,restore}.sh").AsConfig | nindent 2 }}
+  # The job "check" of the next change runs before this ConfigMap is replaced, and compares its values with these.
+  deployed-groups: "{{ .Values.groups }}"
+  deployed-nodes: "{{ .Values.nodes }}"
+  deployed-mode: {{ .Values.mode }}
+  deployed-maxmemory-mib: "{{ include "quorate.maxmemory" . }}"
+  deployed-restore-from: {{ quote .Values.restoreFrom }}
+  deployed-tls-source: {{ .Values.tls.source }}
+  deployed-users-secret: {{ include "quorate.users" . | quote }}
   {{- range list "admin" "backup" }}
   {{ . }}.toml: |
     connect = "{{ join "," $nodes }}"

@@ -1,19 +1,26 @@
 {{- $meta := include "quorate.meta" . }}
 {{- $pods := print "*." (include "quorate.domain" .) }}
-{{- $ready := print .Release.Name "-ready" }}
-{{- $all := list $pods $ready (printf "%s.%s.svc" $ready .Release.Namespace) (printf "%s.%s.svc.cluster.local" $ready .Release.Namespace) }}
+{{- /* Clients may reach a pod or a Service by any name that a pod's search path completes. */}}
+{{- $headless := include "quorate.name" . }}
+{{- $all := list $headless (print $headless "-ready") }}
+{{- range $host := list (print "*." $headless) $headless (print $headless "-ready") }}
+{{- range list "" ".svc" (print ".svc." ($.Values.clusterDomain | default "cluster.local")) }}
+{{- $all = append $all (print $host "." $.Release.Namespace .) }}
+{{- end }}
+{{- end }}
 {{- range $use, $hosts := dict "peer" (list $pods) "client" $all }}
-{{- $name := print $.Release.Name "-" $use }}
+{{- $name := print (include "quorate.name" $) "-" $use }}
 {{- if eq $.Values.tls.source "helm" }}
 ---
 apiVersion: v1
 kind: Secret
 type: kubernetes.io/tls
-metadata: {name: {{ $name }}, annotations: {helm.sh/resource-policy: keep}, {{ $meta }}}
+metadata: {name: {{ $name }}, annotations: {{ include "quorate.keep" $ }}, {{ $meta }}}
 data:
   {{- with (lookup "v1" "Secret" $.Release.Namespace $name).data }}{{ toYaml . | nindent 2 }}
   {{- else }}
-  {{- $ca := genCAWithKey (print $name "-ca") 3650 (genPrivateKey "ecdsa") }}
+  {{- include "quorate.generate" $ }}
+  {{- $ca := ternary $.generated.ca (genCAWithKey (print $name "-ca") 3650 (genPrivateKey "ecdsa")) (eq $use "client") }}
   {{- $own := genSignedCertWithKey $name nil $hosts 3650 $ca (genPrivateKey "ecdsa") }}
   ca.crt: {{ b64enc $ca.Cert }}
   tls.crt: {{ b64enc $own.Cert }}

@@ -1,6 +1,7 @@
 """Kubernetes' own API server and controllers, and a stand-in for the scheduler, the kubelet and the name server.
 
 A pod has its own network, host name and read-only root, and runs as its user. The programs are this machine's.
+In a namespace whose name begins with ipv6, pods have IPv6 addresses.
 """
 
 import base64
@@ -14,13 +15,18 @@ import ssl
 import subprocess
 import threading
 import time
+import urllib.error
 import urllib.request
+from collections.abc import Callable
 from pathlib import Path
+from typing import TypeVar
 
 from cluster import BINARY
 from nodes import until
 
 HUB = "10.9.0.1"
+
+Result = TypeVar("Result")
 
 
 def sh(script: str, code: int = 0) -> str:
@@ -33,11 +39,13 @@ class Kubernetes:
     def __init__(self, directory: Path) -> None:
         assert os.getpid() == 1, "run.sh makes the namespaces that this changes"
         self.dir, self.pods, self.numbers = directory, {}, itertools.count(2)
+        self.unschedulable: set[str] = set()
         os.chdir(directory)
         os.environ |= {"KUBECONFIG": f"{directory}/config", "HOME": str(directory)}
         sh(f"""mount -t tmpfs none /run; touch hosts; mount --bind hosts /etc/hosts; ip link set lo up
-            ip link add wire address 02:00:00:00:00:01 type bridge; ip addr add {HUB}/24 dev wire; ip link set wire up
-            mkdir bin logs volumes exec; cp {BINARY} {shutil.which("rclone")} bin
+            ip link add wire address 02:00:00:00:00:01 type bridge; ip addr add {HUB}/16 dev wire; ip link set wire up
+            ip addr add fd00::1/64 dev wire nodad
+            mkdir bin logs volumes exec; cp {BINARY} bin/quorate; cp {shutil.which("rclone")} bin
             openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=api -keyout key -out crt \\
               -addext subjectAltName=IP:{HUB},DNS:kubernetes.default.svc
             echo test,admin,admin,system:masters >tokens
@@ -100,7 +108,9 @@ class Pod(threading.Thread):
         super().__init__(daemon=True)
         self.cluster, self.spec, self.number = cluster, manifest["spec"], next(cluster.numbers)
         self.name, self.space, self.uid = (manifest["metadata"][it] for it in ("name", "namespace", "uid"))
-        self.address, self.root = f"10.9.0.{self.number}", cluster.dir / f"pod{self.number}"
+        self.ipv4, self.ipv6 = f"10.9.{self.number // 200}.{self.number % 200 + 2}", f"fd00::{self.number}"
+        self.address = self.ipv6 if self.space.startswith("ipv6") else self.ipv4
+        self.root = cluster.dir / f"pod{self.number}"
         self.log = cluster.dir / f"logs/{self.space}.{self.name}.{self.number}"
         self.is_deleted = self.is_ready = False
         self.start()
@@ -119,25 +129,46 @@ class Pod(threading.Thread):
             if "deletionTimestamp" in found:
                 raise FileNotFoundError
             path = path.with_name(found["uid"])
-        elif secret := source.get("secret"):
-            files = self.secret(secret["secretName"])
-            files = {it["path"]: files[it["key"]] for it in secret.get("items", [])} or files
-        elif "configMap" in source:
-            files = self.api(f"configmaps/{source['configMap']['name']}")["data"]
-        else:
+        elif "projected" in source:
             token = self.api(f"serviceaccounts/{self.spec['serviceAccountName']}/token", {"spec": {}})["status"]
             files = {"token": token["token"], "namespace": self.space, "ca.crt": Path("crt").read_text()}
+        elif "emptyDir" not in source:
+            files = self.files(source)
         path.mkdir(exist_ok=True)
-        if claim:
+        if claim or "emptyDir" in source:
             os.chown(path, self.spec["securityContext"]["runAsUser"], -1)
         for file, text in files.items():
-            (path / file).write_text(text)
+            (path / "..new").write_text(text)
+            (path / "..new").rename(path / file)
         return path
+
+    def files(self, source: dict) -> dict:
+        """The files of a volume of a Secret or a ConfigMap."""
+        it = source.get("secret") or source["configMap"]
+        try:
+            name = it.get("secretName") or it["name"]
+            files = self.secret(name) if "secret" in source else self.api(f"configmaps/{name}")["data"]
+        except urllib.error.HTTPError as error:
+            if error.code == 404 and it.get("optional"):
+                return {}
+            raise
+        if "items" not in it:
+            return files
+        return {item["path"]: files[item["key"]] for item in it["items"] if item["key"] in files}
+
+    def patiently(self, action: Callable[[], Result]) -> Result | None:
+        """Repeats an action that needs missing objects, until it succeeds or the pod is deleted."""
+        while not self.is_deleted:
+            with contextlib.suppress(OSError):
+                return action()
+            time.sleep(0.5)
+        return None
 
     def entrance(self, container: dict) -> list:
         """Writes a script that runs its arguments in the container."""
         mounts = {f"/{it}": f"/{it}" for it in ("usr", "bin", "lib", "lib64", "etc", "dev", "proc")}
-        mounts |= {"/image": "bin"} | {it["mountPath"]: self.volumes[it["name"]] for it in container["volumeMounts"]}
+        mounts |= {it["mountPath"]: self.volumes[it["name"]] for it in container.get("volumeMounts", [])}
+        mounts["/image"] = "bin"
         variables = {"PATH": "/image:/usr/bin"} | {it["name"]: it.get("value", "") for it in container["env"]}
         for it in container.get("envFrom", []):
             variables |= self.secret(it["secretRef"]["name"])
@@ -161,20 +192,22 @@ class Pod(threading.Thread):
     def passes(self, container: dict, probe: str) -> bool:
         get = container[probe]["httpGet"]
         [port] = (it["containerPort"] for it in container["ports"] if it["name"] == get["port"])
-        with (
-            contextlib.suppress(OSError),
-            urllib.request.urlopen(f"http://{self.address}:{port}{get['path']}", None, 1),
-        ):
+        host = f"[{self.address}]" if ":" in self.address else self.address
+        with contextlib.suppress(OSError), urllib.request.urlopen(f"http://{host}:{port}{get['path']}", None, 1):
             return True
         return False
 
     def run_once(self, container: dict) -> int:
-        line = self.entrance(container)
+        if not (line := self.patiently(lambda: self.entrance(container))):
+            return 1
         with self.log.open("a") as log:
             self.process = subprocess.Popen([*line, *container["command"]], stdout=log, stderr=log)
-        reported = None
+        reported, turns = None, itertools.count(1)
         while not time.sleep(0.3) and self.process.poll() is None and not self.is_deleted:
             if "readinessProbe" in container:
+                if next(turns) % 10 == 0:
+                    with contextlib.suppress(OSError):
+                        self.volume("users")
                 is_ready = self.passes(container, "livenessProbe") and self.passes(container, "readinessProbe")
                 if is_ready != reported:
                     self.report("Running", {"running": {}}, reported := is_ready)
@@ -184,12 +217,25 @@ class Pod(threading.Thread):
         return self.process.wait(self.spec["terminationGracePeriodSeconds"])
 
     def run(self) -> None:
-        self.volumes = until(lambda: {it["name"]: self.volume(it["name"]) for it in self.spec["volumes"]}, 60)
+        while self.name in self.cluster.unschedulable and not self.is_deleted:
+            time.sleep(0.3)
+        self.volumes = self.patiently(lambda: {it["name"]: self.volume(it["name"]) for it in self.spec["volumes"]})
+        if not self.is_deleted:
+            # The pod may be deleted before it is bound to a machine.
+            with contextlib.suppress(urllib.error.HTTPError):
+                self.live()
+        while not self.is_deleted:
+            time.sleep(0.3)
+        with contextlib.suppress(OSError):
+            self.api(f"pods/{self.name}", {"gracePeriodSeconds": 0, "preconditions": {"uid": self.uid}}, "DELETE")
+
+    def live(self) -> None:
         machine = {"name": "abc"[ord(self.name[-1]) % 3]}
         self.api(f"pods/{self.name}/binding", {"metadata": {"name": self.name}, "target": machine})
         name = f"pod{self.number}"
         sh(f"""flock /run ip netns add {name}; ip link add {name} type veth peer name wire netns {name}
-            ip link set {name} master wire up; ip -n {name} addr add {self.address}/24 dev wire
+            ip link set {name} master wire up; ip -n {name} addr add {self.ipv4}/16 dev wire
+            ip -n {name} addr add {self.ipv6}/64 dev wire nodad
             ip -n {name} link set wire up; ip -n {name} link set lo up""")
         while not self.is_deleted:
             failed = any(self.run_once(it) for it in self.spec.get("initContainers", []) + self.spec["containers"])
@@ -198,7 +244,3 @@ class Pod(threading.Thread):
                 break
             self.report("Running", {"waiting": {"reason": "CrashLoopBackOff"}})
             time.sleep(0 if self.is_deleted else 3)
-        while not self.is_deleted:
-            time.sleep(0.3)
-        with contextlib.suppress(OSError):
-            self.api(f"pods/{self.name}", {"gracePeriodSeconds": 0, "preconditions": {"uid": self.uid}}, "DELETE")
