@@ -25,7 +25,7 @@ CLUSTERS = {
     # name: nodes, the one that is kept, flags
     "log": (1, 1, ["--snapshot-log-bytes=none"]),
     "snapshot": (1, 1, ["--snapshot-log-bytes=16KiB", "--trailing-log-bytes=1KiB"]),
-    "member": (3, 2, ["--snapshot-log-bytes=none"]),
+    "member": (3, 2, ["--snapshot-log-bytes=none", "--self-repair=yes"]),
     "group": (1, 1, ["--snapshot-log-bytes=none"]),
 }
 SHIM = Path(__file__).parent.parent.parent / "driver/tests/cluster/clocks/shim.c"
@@ -53,6 +53,8 @@ SET text # IFDNE 0123456789abcdef; XADD x? 1-* f #; XREADGROUP GROUP g c# CLAIM 
 XACKDEL x? g ACKED IDS 1 1-#; XDELEX x? DELREF IDS 1 1-#; XADD x? DELREF MAXLEN # 1-* f #
 WATCH gone; SET gone 1; DEL gone; MULTI; INCR n; EXEC; CONFIG SET proto-max-bulk-len 1mb command-max-work-ms 10
 MULTI; INCR n; SETRANGE long 2000000 x; EXEC; SETRANGE long 14000# x; SETBIT long ### 1; DEL long"""
+LEVEL_3 = """INCR e?; EXPIRE e? 9#; SET e? #; PEXPIRE e? 9#000 GT; HSET eh f #; EXPIRE eh 9# NX; EXPIRE none 9; GET e?
+RPUSH el #; EXPIRE el 9#; EXPIRE e? 0"""
 LIBRARY = "#!lua name=gold\nredis.register_function('push', function(k, a) return redis.call('rpush', k[1], a[1]) end)"
 
 
@@ -169,6 +171,79 @@ def free_ports(count: int) -> list[int]:
     return ports
 
 
+def serve(quorate: str, *flags: str, env: dict[str, str] | None = None) -> subprocess.Popen[str]:
+    """Starts a node, and waits until it accepts connections."""
+    line = [quorate, "serve", "--segment-bytes=64KiB", *flags]
+    process = subprocess.Popen(line, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True, env=env)
+    assert process.stdout and process.stdout.readline().startswith("ready ")
+    return process
+
+
+def stop(process: subprocess.Popen[str]) -> None:
+    process.terminate()
+    process.wait(timeout=30)
+
+
+def keep(directory: str, into: Path) -> None:
+    """Copies the files of a stopped node, except those that a start creates again."""
+    shutil.rmtree(into, ignore_errors=True)
+    shutil.copytree(directory, into, ignore=shutil.ignore_patterns("spare-*", "promises", "addresses", "lock", "*.log"))
+    print(f"{into.name}: {', '.join(sorted(f'{file.name} ({file.stat().st_size})' for file in into.iterdir()))}")
+
+
+def restore_group(quorate: str, backup: Path, into: Path) -> None:
+    """A group is restored from a backup that is older than a move. It keeps the keys that have moved, and drops them.
+
+    The golden directories are those of a learner, because a restored node has a segment of 64 MiB.
+    """
+
+    def run(line: str) -> None:
+        subprocess.run([quorate, *line.split()], check=True, stdout=subprocess.DEVNULL)
+
+    def restore(file: object, name: str) -> subprocess.Popen[str]:
+        run(f"snapshot restore {file} --into={root}/{name} --id=1 --peer={peer} --client={first}")
+        return serve(quorate, f"--data-dir={root}/{name}", *flags)
+
+    def follow() -> subprocess.Popen[str]:
+        place = f"--join=1={peer}/{first}", f"--listen-peer={own_peer}", f"--listen-client={own}"
+        return serve(quorate, "--id=2", f"--data-dir={root}/learner", *place, "--snapshot-log-bytes=none")
+
+    ports = free_ports(6)
+    first, peer, second, other_peer, own, own_peer = (f"127.0.0.1:{it}" for it in ports)
+    flags = "--id=1", f"--cluster=1={peer}/{first}", "--snapshot-log-bytes=none"
+    with tempfile.TemporaryDirectory() as root:
+        group = learner = restore(backup, "original")
+        other = serve(quorate, "--id=1", f"--data-dir={root}/other", f"--cluster=1={other_peer}/{second}")
+        try:
+            for database in range(1, 16):
+                Connection(ports[0]).send(["SELECT", str(database)], ["FLUSHDB"])
+            run(f"shard create {first} --yes")
+            run(f"shard add {second} --connect={first}")
+            run(f"snapshot save {root}/old --group=0 --connect={first}")
+            run(f"shard move 0-8191 --to=1 --connect={first}")
+            stop(group)
+            group = restore(f"{root}/old", "restored")
+            learner = follow()
+            run(f"member add 2={own_peer}/{own} --connect={first}")
+            time.sleep(2)
+            run(f"shard repair {first} --connect={second}")
+            time.sleep(2)
+            stop(learner)
+            keep(f"{root}/learner", into / "repaired")
+            learner = follow()
+            time.sleep(2)
+            run(f"call --connect={own} BGSAVE")
+            time.sleep(2)
+            run(f"shard drop 0 --connect={first}")
+            run(f"shard move 0-8191 --to=0 --connect={first}")
+            time.sleep(2)
+            stop(learner)
+            keep(f"{root}/learner", into / "dropped")
+        finally:
+            for process in group, learner, other:
+                process.kill()
+
+
 def move_slots(quorate: str, port: int, root: str) -> None:
     """The cluster becomes a group, and its keys move to another one and back. One takes several pieces."""
     connection, (client, peer) = Connection(port), free_ports(2)
@@ -204,18 +279,19 @@ def record(quorate: str, name: str, into: Path) -> None:
             with ahead.open("r+b") as file:
                 file.write(struct.pack("q", seconds))
 
-        running = []
-        for node in range(1, nodes + 1):
-            place = ["--id", str(node), "--data-dir", f"{root}/{node}", "--cluster", members]
-            arguments = [quorate, "serve", *place, "--segment-bytes=64KiB", *flags]
-            running.append(
-                subprocess.Popen(arguments, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True, env=clock)
-            )
-        for process in running:
-            assert process.stdout and process.stdout.readline().startswith("ready ")
+        def start(node: int) -> subprocess.Popen[str]:
+            place = f"--id={node}", f"--data-dir={root}/{node}", f"--cluster={members}"
+            return serve(quorate, *place, *flags, env=clock)
+
+        running = [start(node) for node in range(1, nodes + 1)]
         write(Connection(clients[kept - 1]), random.Random(name), 40, put)
         write_level_1(Connection(clients[kept - 1]), random.Random(name))
         Connection(clients[kept - 1]).send(*drawn("\n".join([LEVEL_2] * 3), random.Random(name)))
+        Connection(clients[kept - 1]).send(*drawn("\n".join([LEVEL_3] * 3), random.Random(name)))
+        # The random settings may end at the true time, but the test wants a cluster whose two clocks differ.
+        put(-7200)
+        time.sleep(3)
+        Connection(clients[kept - 1]).send(["INCR", "n"])
         if name == "group":
             move_slots(quorate, clients[0], root)
         if name == "snapshot":
@@ -223,15 +299,18 @@ def record(quorate: str, name: str, into: Path) -> None:
             subprocess.run(save, check=True, stdout=subprocess.DEVNULL)
         if nodes > 1:
             at = f"127.0.0.1:{clients[0]}"
+            stop(running[2])
+            shutil.rmtree(f"{root}/3")
+            running[2] = start(3)
+            voters = before = Connection(clients[0]).send(["MEMBER", "LIST"])[0]
+            while voters == before or voters.count(b"voter") < nodes:
+                time.sleep(0.5)
+                voters = Connection(clients[0]).send(["MEMBER", "LIST"])[0]
             subprocess.run([quorate, "member", "remove", "3", "--connect", at], check=True, stdout=subprocess.DEVNULL)
             write(Connection(clients[kept - 1]), random.Random(name + "again"), 5, put)
         for process in running:
-            process.terminate()
-            process.wait(timeout=30)
-        shutil.rmtree(into / name, ignore_errors=True)
-        made_anew = shutil.ignore_patterns("spare-*", "promises", "addresses", "lock", "*.log")
-        shutil.copytree(f"{root}/{kept}", into / name, ignore=made_anew)
-    print(f"{name}: {', '.join(sorted(f'{file.name} ({file.stat().st_size})' for file in (into / name).iterdir()))}")
+            stop(process)
+        keep(f"{root}/{kept}", into / name)
 
 
 def main() -> None:
@@ -239,6 +318,7 @@ def main() -> None:
     into = Path(sys.argv[2])
     for name in CLUSTERS:
         record(quorate, name, into)
+    restore_group(quorate, into / "backup.qs", into)
 
 
 if __name__ == "__main__":

@@ -23,8 +23,26 @@ use quorate::storage::{
 };
 
 /// The releases, each with the cluster version that it introduced.
-const RELEASES: [(&str, u16); 7] =
-    [("0.1.0", 1), ("0.1.1", 2), ("0.1.2", 3), ("0.1.3", 4), ("0.1.4", 5), ("0.1.5", 6), ("0.1.6", 7)];
+const RELEASES: [(&str, u16); 8] = [
+    ("0.1.0", 1),
+    ("0.1.1", 2),
+    ("0.1.2", 3),
+    ("0.1.3", 4),
+    ("0.1.4", 5),
+    ("0.1.5", 6),
+    ("0.1.6", 7),
+    ("0.1.7", 8),
+];
+
+/// The directories of a release, each with the id of its node and the first cluster version that has it.
+const DIRECTORIES: [(&str, u64, u16); 6] = [
+    ("log", 1, 1),
+    ("snapshot", 1, 1),
+    ("member", 2, 1),
+    ("group", 1, 7),
+    ("repaired", 2, 8),
+    ("dropped", 2, 8),
+];
 
 fn golden(release: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(release)
@@ -109,10 +127,7 @@ fn account(directory: &Path, node: u64, cluster_version: u16) -> String {
 fn data_directories_of_every_release_replay_with_the_same_results() {
     let updated = env::var("QUORATE_UPDATE").unwrap_or_default();
     for (release, cluster_version) in RELEASES {
-        for (name, node) in [("log", 1), ("snapshot", 1), ("member", 2)]
-            .into_iter()
-            .chain((cluster_version >= 7).then_some(("group", 1)))
-        {
+        for (name, node, _) in DIRECTORIES.into_iter().filter(|(.., since)| cluster_version >= *since) {
             let directory = golden(release).join(name);
             let file = directory.join("expected.txt");
             let found = account(&directory, node, cluster_version);
