@@ -132,6 +132,16 @@ def test_a_backup_in_a_pipe_counts_only_after_its_confirmation(tmp_path):
         digest = json.loads(quorate("snapshot", "status", "-", "--json", stdin=backup))["digest"]
         assert nodes.run("snapshot", "confirm", digest) == "confirmed\n" and counted()
 
+        # The same state, served by another node.
+        [first] = (i for i in nodes.ids if nodes.metric(i, "quorate_backup_last_timestamp_seconds"))
+        other = nodes.connect(first % 3 + 1)
+        opened, offset = other("SNAPSHOT OPEN"), 0
+        assert opened[7].decode() == digest and other("SNAPSHOT DEFER", opened[1]) == "+OK"
+        while chunk := other("SNAPSHOT READ", opened[1], offset, 1000):
+            offset += len(chunk)
+        nodes.run("snapshot", "confirm", digest)
+        assert nodes.metric(first % 3 + 1, "quorate_backup_last_timestamp_seconds")
+
 
 def test_a_backup_tool_of_an_earlier_release_still_moves_the_metric():
     with Nodes(1) as nodes:

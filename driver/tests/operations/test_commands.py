@@ -128,6 +128,8 @@ def test_call_sends_any_command_to_the_right_node():
         assert call("--timeout-ms=1500", "SUBSCRIBE", "a", "b").count("subscribe") == 2
         assert "WRONGTYPE" in call("GET", "l", code=3) and "unknown command" in call("FOO", code=3)
         assert "leave it out" in call("--each", "INCR", "n", code=2)
+        own = f"127.0.0.1:{nodes.client[follower]}"
+        assert "Put it first" in quorate("call", "DEL", "n", f"--connect={own}", code=2, QUORATE_CONNECT=own)
         call("MEMBER", "PRIORITY", follower, 0)
         nodes.kill(follower % 3 + 1)
         assert "failed at 1 of 3 nodes" in call("--each", "PING", code=3)

@@ -92,6 +92,12 @@ impl<S: StateMachine> Node<S> {
                     self.config.raft.id
                 )
             }
+            // The peer's text advises a restore or a replacement by hand, which would only disturb the repair.
+            Severity::Replaced(_) if self.member.is_none() && self.repairs_itself() => {
+                format!(
+                    "node {peer} knows this node with another disk; self-repair needs no command for that"
+                )
+            }
             _ => format!("node {peer} refuses this node: {text}"),
         };
         self.notices.warn_once(warning, out);

@@ -6,14 +6,19 @@
 
 mod direct;
 
+use std::any::TypeId;
 use std::io::Write;
 use std::os::unix::ffi::OsStringExt;
 use std::time::Duration;
 
+use bytes::Bytes;
 use lexopt::{Arg, Parser};
 use quorate::client::ClerkError;
 use quorate::codec::resp::Value;
-use quorate::gateway::{Commands, Service};
+use quorate::command::Call;
+use quorate::gateway::Service;
+use quorate::kv::KvStore;
+use quorate::replica::StateMachine;
 
 use super::connect_flags::{ConnectFlags, print_help};
 use super::{Failure, NOT_DONE, NOT_KNOWN, say};
@@ -36,7 +41,8 @@ command, such as INFO or ACL LOAD, goes to the first address that answers. Flags
 ";
 
 const EXIT_CODES: &str = "
-Exit codes: 0 done; 2 a flag is invalid; 3 not done; 4 it is unknown whether it was done.
+Exit codes: 0 done; 2 a flag is invalid; 3 not done, or the reply is an error (a script may have written
+before that); 4 it is unknown whether it was done.
 ";
 
 pub(crate) fn run<S: Service>(mut parser: Parser) -> Result<(), Failure> {
@@ -65,11 +71,19 @@ pub(crate) fn run<S: Service>(mut parser: Parser) -> Result<(), Failure> {
             other => return Err(refused(other.unexpected()).into()),
         }
     }
-    let Some(name) = words.first() else {
+    if words.is_empty() {
         return Err(Usage("call: a command is missing; see 'quorate call --help'".into()).into());
-    };
+    }
+    // `quorate get` takes its flags last. The same habit must not send a command to the default cluster.
+    if let Some(flag) = words.iter().find_map(|word| connection_flag(word)).filter(|_| is_store::<S>())
+        && !target.has_address
+    {
+        let why = "comes after the command, so nothing was sent. Put it first. If it is an argument of the command, \
+                   give --connect first";
+        return Err(Usage::flag(flag, why).into());
+    }
     target.complete()?;
-    let route = Route::of(name, S::commands());
+    let route = Route::of::<S>(&words);
     if is_for_each && route != Route::Node {
         return Err(
             Usage::flag("each", "would repeat a command for the data at each node; leave it out").into()
@@ -89,6 +103,15 @@ pub(crate) fn run<S: Service>(mut parser: Parser) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Returns the name of the flag if `word` is one of those that select a cluster or a login, such as `--connect=db1:7101`.
+fn connection_flag(word: &[u8]) -> Option<&str> {
+    str::from_utf8(word).ok()?.strip_prefix("--")?.split('=').next().filter(|flag| ConnectFlags::takes(flag))
+}
+
+fn is_store<S: Service>() -> bool {
+    TypeId::of::<S>() == TypeId::of::<KvStore>()
+}
+
 /// How a command is sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Route {
@@ -96,18 +119,24 @@ enum Route {
     Read,
     /// Through the cluster client, in a session.
     Write,
-    /// Directly, because the command changes or awaits data, but a session cannot run it.
+    /// Directly, because the command is for the data, but is invalid or cannot run in a session.
     Unrepeatable,
     /// Directly, because the command is not for the data.
     Node,
 }
 
 impl Route {
-    fn of(name: &[u8], commands: &Commands) -> Self {
-        match commands.find(name) {
+    fn of<S: Service>(words: &[Vec<u8>]) -> Self {
+        let words: Vec<_> = words.iter().cloned().map(Bytes::from).collect();
+        let name = words.first().cloned().unwrap_or_default();
+        match S::commands().find(&name) {
             Some(info) if info.flags.contains(&"blocking") => Self::Unrepeatable,
-            Some(info) if info.flags.contains(&"readonly") => Self::Read,
-            Some(_) => Self::Write,
+            // The arguments decide too. For example, SORT writes only with STORE.
+            Some(_) => match S::commands().parse_at(S::Machine::LEVEL, &words, || 0) {
+                Ok(Call::Read(_)) => Self::Read,
+                Ok(Call::Write(_)) => Self::Write,
+                Err(_) => Self::Unrepeatable,
+            },
             None => match &name.to_ascii_lowercase()[..] {
                 b"eval_ro" | b"evalsha_ro" | b"fcall_ro" => Self::Read,
                 b"eval" | b"evalsha" | b"fcall" => Self::Write,
@@ -120,7 +149,7 @@ impl Route {
 
 /// Formats the list of the service's commands for the help text. The key-value store has too many for that.
 fn commands<S: Service>() -> String {
-    if std::any::TypeId::of::<S>() == std::any::TypeId::of::<quorate::kv::KvStore>() {
+    if is_store::<S>() {
         return "'quorate call COMMAND LIST' prints the names of all commands.\n".into();
     }
     let line = |info: &quorate::kv::CommandInfo| {
@@ -182,5 +211,26 @@ pub(super) fn failure(error: &ClerkError, client: &Client, target: &ConnectFlags
             ),
         },
         _ => Failure::Failed { code: NOT_DONE, text: error.to_string() },
+    }
+}
+
+#[test]
+fn route_of_a_command_depends_on_its_arguments() {
+    for (route, lines) in [
+        (
+            Route::Read,
+            "GET k; XINFO GROUPS k; OBJECT ENCODING k; MEMORY USAGE k; SORT k; GETEX k; eval_ro s 0",
+        ),
+        (
+            Route::Write,
+            "INCR k; SORT k STORE l; GETEX k EX 1; SPOP k; XGROUP DESTROY k g; FLUSHALL; EVAL s 0",
+        ),
+        (Route::Unrepeatable, "BLPOP k 0; GET; PUBLISH c m"),
+        (Route::Node, "INFO; ACL LOAD; FOO"),
+    ] {
+        for line in lines.split("; ") {
+            let words: Vec<_> = line.split(' ').map(Vec::from).collect();
+            assert_eq!(Route::of::<KvStore>(&words), route, "{line}");
+        }
     }
 }

@@ -42,10 +42,12 @@ pub(super) fn saved_file(nodes: &Nodes, address: &str, digest: u128) {
     complain(printable(&format!("warning: the backup is saved, but its metric misses it: {address}: {why}")));
 }
 
-/// Runs `quorate snapshot confirm`, which offers each digest to the nodes of all groups until a node knows it.
+/// Runs `quorate snapshot confirm`, which offers each digest to all nodes of all groups. The first node that knows a
+/// digest is not enough: in an idle cluster, another node may have served a later backup of the same state.
 pub(super) fn run(operands: &[OsString], target: &ConnectFlags) -> Result<(), Failure> {
-    let mut left = operands.iter().map(digest).collect::<Result<BTreeSet<_>, _>>()?;
-    if left.is_empty() {
+    let digests = operands.iter().map(digest).collect::<Result<BTreeSet<_>, _>>()?;
+    let mut left = digests.clone();
+    if digests.is_empty() {
         return Err(
             Usage("snapshot confirm: DIGEST is missing; 'quorate snapshot status' prints it".into()).into()
         );
@@ -55,7 +57,7 @@ pub(super) fn run(operands: &[OsString], target: &ConnectFlags) -> Result<(), Fa
     let clusters = [target.connect.clone()].into_iter().chain(groups);
     for visit in clusters.flat_map(|nodes| Crawl::new(&connector, &nodes, target.timeout)) {
         let asked = visit.answer.and_then(|(_, mut connection)| {
-            for digest in left.clone() {
+            for &digest in &digests {
                 match ask(&mut connection, digest, Instant::now() + target.timeout)? {
                     Verdict::Counted => _ = left.remove(&digest),
                     Verdict::TooOld => has_old_nodes = true,
@@ -65,9 +67,6 @@ pub(super) fn run(operands: &[OsString], target: &ConnectFlags) -> Result<(), Fa
             Ok(())
         });
         errors.extend(asked.err().map(|error| format!("; {}: {error}", visit.address)));
-        if left.is_empty() {
-            break;
-        }
     }
     match left.first() {
         None => say("confirmed"),

@@ -61,7 +61,7 @@ it back from its destination with 'status', and given the digest that this print
   --yes               accepted as by 'recover'; nothing is asked, because nothing is overwritten
 
 Exit codes: 0 done; 2 a flag, a file or a directory cannot be used, also a damaged file; 3 not done:
-no node answered, the copy was not right, or a disk failed.
+no node answered, the copy was not right, a disk failed, or no node knows the digest.
 ";
 
 /// The metadata and the state summary of a verified backup.

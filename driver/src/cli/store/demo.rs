@@ -30,8 +30,8 @@ leader is killed with SIGKILL. The other nodes elect a new leader, and the clien
 demo reads back every acknowledged write, restarts the killed node, and waits until it has caught up.
 All data is removed at the end.
 
-Exit codes: 0 nothing was lost; 1 a write was lost, or the cluster did not continue (the data and logs
-are kept).
+Exit codes: 0 nothing was lost; 1 a write was lost, the cluster did not continue, or the demo was
+interrupted. After a failure, the data and logs are kept.
 ";
 
 /// The timeout for the whole demo.

@@ -80,6 +80,11 @@ impl<S: StateMachine> Node<S> {
         is_outside && (self.rejoining.is_enabled || !self.rejoining.folders.is_empty())
     }
 
+    /// Returns whether self-repair is on.
+    pub(in crate::node) fn repairs_itself(&self) -> bool {
+        self.rejoining.is_enabled
+    }
+
     /// Handles a member's statement that it knows this empty node's id with another disk. Returns `false` if
     /// this node does not repair itself.
     pub(in crate::node) fn apply_as_empty(&mut self, out: &mut Actions<S>) -> bool {

@@ -22,7 +22,7 @@ const COMMANDS: &[CommandInfo] = &[
         .complexity("O(N) where N is the number of keys to check."),
     command("touch", -2, READ_FAST, KeyPositions::ALL, positional::<Exists>)
         .with_arguments("key...").using(KeyAccess::RO)
-        .docs(Group::Generic, "3.2.1", "Count the keys that exist; no access times are kept")
+        .docs(Group::Generic, "3.2.1", "Count the keys that exist, and mark them as used")
         .complexity("O(N) where N is the number of keys that will be touched."),
     command("type", 2, READ_FAST, KeyPositions::ONE, positional::<Type>)
         .with_arguments("key").using(KeyAccess::RO)
