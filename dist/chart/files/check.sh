@@ -15,7 +15,7 @@ refuse() { echo "refused, and nothing was changed: $*" >&2; exit 1; }
 # deployed NAME DEFAULT     The chart 0.1.6 has recorded no values, so DEFAULT stands in for them.
 deployed() { cat "/chart/deployed-$1" 2>/dev/null || echo "$2"; }
 
-# would_replace FILE HASH     Whether FILE exists, and the chart has generated something else in its place.
+# would_replace FILE HASH     Whether FILE exists, and the change would put something else in its place.
 would_replace() { [ -n "$2" ] && [ -e "$1" ] && [ "$(sha256sum <"$1" | cut -c1-64)" != "$2" ]; }
 
 host() { echo "$1-$(($2 - 1)).$first.$NAMESPACE.svc"; }
@@ -35,7 +35,13 @@ cannot_ask() {
     "its own. If the release has never had data, uninstall it and delete its volumes instead"
 }
 
-# A tool that cannot read the cluster generates new Secrets each time that it renders the chart.
+# A running node keeps its old users if the new ones are invalid, but it would not start again.
+users=$(cat /secrets/users/users.acl 2>/dev/null || echo "${USERS:-#}")
+said=$(quorate serve --check --id 1 --data-dir /none --cluster 1=127.0.0.1:1/127.0.0.1:2 --aclfile <(echo "$users") 2>&1) ||
+  [[ $said != *--aclfile:* ]] || refuse "the users are invalid: ${said#*, }"
+
+# A tool that cannot read the cluster generates new Secrets each time that it renders the chart, and a rollback brings
+# old ones back.
 if would_replace /secrets/users/admin-password "${NEW_PASSWORD_HASH:-}"; then
   refuse "all passwords would be replaced. Set usersSecret=$USERS_SECRET to keep them"
 fi
@@ -54,8 +60,11 @@ if [[ $(deployed users-secret "$USERS_SECRET") != "$USERS_SECRET" && $(deployed 
 fi
 
 if [ -n "$RESTORE_FROM" ]; then
-  if [ "$(deployed restore-from "$RESTORE_FROM")" != "$RESTORE_FROM" ] && has_data; then
-    refuse "this release has data already, which restoreFrom does not replace. Restore into a new release"
+  # Pods that are down may have data too. Only a release that began with a restore can be waiting for the right name,
+  # and restore.sh refuses a volume that has another backup.
+  before=$(deployed restore-from "$RESTORE_FROM")
+  if [ "$before" != "$RESTORE_FROM" ] && { [ -z "$before" ] || has_data; }; then
+    refuse "this release may have data already, which restoreFrom does not replace. Restore into a new release"
   fi
   if [ "$(deployed groups ${#sets[@]})" -lt ${#sets[@]} ] && has_data; then
     refuse "a new group would start from the old backup. Remove restoreFrom"

@@ -6,6 +6,13 @@
 #   apply   does the same, then restarts the other outdated pods, sets limits and priorities, and adds new groups
 set -euo pipefail
 job=$1 account=/var/run/secrets/kubernetes.io/serviceaccount first=${SETS%% *} ids=$(seq "$NODES")
+
+# Before a return to the chart 0.1.6, the hook of that chart runs this script, and lacks some variables.
+if [ "$job" = check ]; then
+  NAMESPACE=$(<$account/namespace) RESTORE_FROM='' TLS_SOURCE=$(</chart/deployed-tls-source) \
+    USERS_SECRET=$(</chart/deployed-users-secret) exec bash /chart/check.sh
+fi
+
 core=api/v1/namespaces/$NAMESPACE sets=apis/apps/v1/namespaces/$NAMESPACE/statefulsets
 
 fail() { echo "$*" >&2; exit 1; }
@@ -19,11 +26,30 @@ api() {
 # holds PATH CONDITION
 holds() { [ "$(api "$1" | jq "$2")" = true ]; }
 
+# Sets $revision to that of the pods which $set wants. Fails unless $set has this job's values. Helm leaves the jobs of
+# a failed upgrade running, and they must not fight the next upgrade, so a job ends once its values are gone.
+is_current() {
+  local found
+  if ! found=$(api "$sets/$set"); then
+    [ $((SECONDS - current_at)) -lt 300 ] || fail "the StatefulSet $set cannot be read"
+    return 1
+  fi
+  if [ "$(echo "$found" | jq -r '.metadata.annotations["quorate/change"]')" != "$CHANGE" ]; then
+    [ $((SECONDS - current_at)) -ge 60 ] || return 1
+    echo "$set has other values than this job, which therefore ends" >&2
+    [ "$job" = join ]
+    exit
+  fi
+  current_at=$SECONDS
+  revision=$(echo "$found" | jq -e 'select(.status.observedGeneration == .metadata.generation).status.updateRevision')
+}
+current_at=0
+
 # patiently WHAT COMMAND…     "join" never gives up, because no tool would start it again.
 patiently() {
   local end=$((SECONDS + 1800))
   echo "waiting until $1"
-  until "${@:2}" >/dev/null; do
+  until is_current && "${@:2}" >/dev/null; do
     [[ $job = join || $SECONDS -lt $end ]] || fail "gave up after 30 minutes; fix that, and repeat the upgrade"
     sleep 1
   done
@@ -35,10 +61,11 @@ host() { echo "$(pod "$1").$first.$NAMESPACE.svc"; }
 addresses() { for id in $ids; do echo "$(host "$id"):7101"; done | paste -sd,; }
 group() { quorate "$@" --connect "$(addresses)"; }
 
+# Also sets $ready_at to the time at which a pod was last seen ready.
 is_ready() {
   holds "$core/pods/$(pod "$1")" \
     '.metadata.deletionTimestamp == null and any(.status.conditions[]?; .type == "Ready" and .status == "True")' &&
-    curl --silent --fail --max-time 2 "http://$(host "$1"):7301/readyz" >/dev/null
+    curl --silent --fail --max-time 2 "http://$(host "$1"):7301/readyz" >/dev/null && ready_at=$SECONDS
 }
 
 # outdated_uid ID [CONDITION]     Prints the pod's uid if it is outdated, and not being deleted already. A deletion
@@ -57,11 +84,14 @@ evict_if_outdated() {
     \"metadata\": {\"name\": \"$(pod "$1")\"}, \"deleteOptions\": {\"preconditions\": {\"uid\": $uid}}}" || true
 }
 
-# A pod that does not run has no vote to lose, and the new values may be its cure.
-delete_stopped_pods() {
-  local id uid stopped='any(.status.containerStatuses[]?; .name == "quorate" and .state.running) | not'
+# A pod that does not run has no vote to lose, and the new values may be its cure. The same goes for all pods of a
+# group in which none has been ready for a minute.
+delete_broken_pods() {
+  local id uid broken='any(.status.containerStatuses[]?; .name == "quorate" and .state.running) | not'
+  for id in $ids; do ! is_ready "$id" || break; done
+  [ $((SECONDS - ready_at)) -lt 60 ] || broken=true
   for id in $ids; do
-    if uid=$(outdated_uid "$id" "$stopped"); then
+    if uid=$(outdated_uid "$id" "$broken"); then
       api "$core/pods/$(pod "$id")" --request DELETE --json "{\"preconditions\": {\"uid\": $uid}}" || true
     fi
   done
@@ -71,25 +101,22 @@ delete_stopped_pods() {
 # refuse this job's password until they have restarted.
 try_to_add() {
   is_ready "$1" && return
-  delete_stopped_pods
+  delete_broken_pods
   evict_if_outdated "$1"
   group member add "$1=$(host "$1"):7201/$(host "$1"):7101" && newcomers+=("$1")
 }
 
-try_to_start() { is_ready "$1" || { delete_stopped_pods; evict_if_outdated "$1"; false; }; }
+try_to_start() { is_ready "$1" || { delete_broken_pods; evict_if_outdated "$1"; false; }; }
 try_to_promote() { try_to_start "$1" && [[ $(group member list 2>&1) = *WRONGPASS* ]] || group member promote "$1"; }
 
 try_to_renew() {
-  delete_stopped_pods
+  delete_broken_pods
   evict_if_outdated "$1"
   holds "$core/pods/$(pod "$1")" ".metadata.labels[\"controller-revision-hash\"] == $revision" && is_ready "$1"
 }
 
 join_group() {
-  patiently "Kubernetes has seen $set" holds "$sets/$set" \
-    ".status.observedGeneration == .metadata.generation and .spec.replicas == $NODES"
-  revision=$(api "$sets/$set" | jq .status.updateRevision)
-  newcomers=()
+  newcomers=() ready_at=$SECONDS
   for id in $ids; do patiently "$(pod "$id") is a member" try_to_add "$id"; done
   for id in "${newcomers[@]}"; do patiently "$(pod "$id") has a vote" try_to_promote "$id"; done
   for id in $ids; do patiently "$(pod "$id") is ready" try_to_start "$id"; done
@@ -109,14 +136,22 @@ renew_group() {
   done
 }
 
-data_bytes() { { group status --json || true; } | jq -s 'map(.data_bytes) | max'; }
+# Sets $bytes to the size of the group's data. Fails if no node says.
+read_bytes() { bytes=$({ group status --json || true; } | jq -se 'map(.data_bytes) | max'); }
 
 # With an eviction policy, a maxmemory below the size of the data would delete keys.
 check_memory() {
-  local bytes
-  bytes=$(data_bytes)
-  [[ $((bytes >> 20)) -le $MAXMEMORY_MIB || $(group config) =~ maxmemory[^0-9]+$((MAXMEMORY_MIB << 20))($|[^0-9]) ]] ||
+  patiently "$set says how much data it has" read_bytes
+  [[ $((bytes >> 20)) -le $MAXMEMORY_MIB || $(group config) =~ maxmemory=$((MAXMEMORY_MIB << 20))($|[^0-9]) ]] ||
     fail "$set has more than $MAXMEMORY_MIB MiB of data, so maxmemory was not changed. Give it more memory, or delete keys"
+}
+
+# Founders that restart before their first election stay at cluster version 1, which has no maxmemory. Such a group
+# has no data and no earlier build to go back to, so it is upgraded without asking.
+upgrade_new_group() {
+  if [[ $bytes = 0 && $({ group status --json || true; } | jq -s 'map(.cluster_version) | max') = 1 ]]; then
+    group upgrade --yes
+  fi
 }
 
 # Sets $layout to the groups of the cluster, which is empty if it has no shards. Fails if the cluster does not say.
@@ -134,7 +169,8 @@ add_groups() {
   set=$first
   patiently "the cluster says whether it has shards" read_layout
   if [ -z "$layout" ]; then
-    [ "$(data_bytes)" = 0 ] || quorate shard create "$(addresses)" --dry-run ||
+    patiently "$set says how much data it has" read_bytes
+    [ "$bytes" = 0 ] || quorate shard create "$(addresses)" --dry-run ||
       fail "fix that, or accept it by 'quorate shard create $(host 1):7101 --yes', and repeat the upgrade"
     quorate shard create "$(addresses)" --yes
   fi
@@ -162,11 +198,13 @@ apply() {
     join_group
     renew_group
     check_memory
+    upgrade_new_group
     if [[ -n $RESTORE_FROM && $(group health 2>&1) = *"shard repair"* ]]; then restored+=("$(addresses)"); fi
   done
   [ -z "$RESTORE_FROM" ] || check_restore
   [ ${#restored[@]} = 0 ] || quorate shard repair "${restored[@]}"
-  quorate config "maxmemory=${MAXMEMORY_MIB}mb" "maxmemory-policy=$POLICY"
+  quorate config "maxmemory=${MAXMEMORY_MIB}mb" "maxmemory-policy=$POLICY" ||
+    fail "maxmemory is not set everywhere. If an earlier release on these volumes had more groups, set that number again"
   [ "$SETS" = "$first" ] || add_groups
 }
 

@@ -6,6 +6,9 @@ is present.
 {{/* The name of the first StatefulSet, with which the names of all other objects begin. */}}
 {{- define "quorate.name" }}{{ .Values.fullnameOverride | default .Release.Name }}{{ end }}
 
+{{/* Identifies the values. A job acts only while the StatefulSets have the values for which it was made. */}}
+{{- define "quorate.change" }}{{ list .Values .Chart.Version | toJson | sha256sum | trunc 16 }}{{ end }}
+
 {{/* The names of all StatefulSets, separated by spaces. */}}
 {{- define "quorate.sets" }}
 {{- range until (int .Values.groups) }}{{ if . }} {{ end }}{{ include "quorate.set" (list $ .) }}{{ end }}
@@ -82,7 +85,7 @@ env:
 - {name: client, mountPath: /secrets/client}
 {{- end }}
 
-{{/* Takes the root, a user, and whether the sources may be missing. A job gets no key, and no other password. */}}
+{{/* Takes the root, a user, and whether the job is "check", which may run before the sources exist. A job gets no key. */}}
 {{- define "quorate.jobVolumes" -}}
 {{- $ := first . }}
 {{- $name := include "quorate.name" $ }}
@@ -93,7 +96,11 @@ env:
   secret:
     secretName: {{ include "quorate.users" $ | quote }}
     optional: {{ last . }}
-    items: [{key: {{ $password }}, path: {{ $password }}}]
+    items:
+      - {key: {{ $password }}, path: {{ $password }}}
+      {{- if and (last .) $.Values.usersSecret }}
+      - {key: users.acl, path: users.acl}
+      {{- end }}
 {{- end }}
 
 {{/* The annotations of a Secret that must outlive the release, under Helm and under Argo CD. */}}

@@ -37,14 +37,23 @@ spec:
         {{- include "quorate.generate" $ }}
         - {name: TLS_SOURCE, value: {{ $.Values.tls.source }}}
         - {name: USERS_SECRET, value: {{ include "quorate.users" $ | quote }}}
-        {{- if not (or $.Values.usersSecret (dig "data" "admin-password" "" (lookup "v1" "Secret" $.Release.Namespace (include "quorate.users" $)))) }}
-        - {name: NEW_PASSWORD_HASH, value: "{{ sha256sum $.generated.password }}"}
+        {{- if not $.Values.usersSecret }}
+        {{- $password := dig "data" "admin-password" "" (lookup "v1" "Secret" $.Release.Namespace (include "quorate.users" $)) }}
+        - {name: NEW_PASSWORD_HASH, value: "{{ $password | b64dec | default $.generated.password | sha256sum }}"}
+        {{- /* More people may read a job than a Secret, so these lines lack any password among the rules. */}}
+        {{- $lines := "# The users\n" }}
+        {{- range $user, $rules := $.Values.users }}
+        {{- $lines = printf "%suser %s %s\n" $lines $user (regexReplaceAll `(^|\s)[<>#!]\S*` $rules "") }}
         {{- end }}
-        {{- if and (eq $.Values.tls.source "helm") (not (lookup "v1" "Secret" $.Release.Namespace (print $name "-client")).data) }}
-        - {name: NEW_CA_HASH, value: "{{ sha256sum $.generated.ca.Cert }}"}
+        - {name: USERS, value: {{ toJson $lines }}}
+        {{- end }}
+        {{- if eq $.Values.tls.source "helm" }}
+        {{- $ca := dig "data" "ca.crt" "" (lookup "v1" "Secret" $.Release.Namespace (print $name "-client")) }}
+        - {name: NEW_CA_HASH, value: "{{ $ca | b64dec | default $.generated.ca.Cert | sha256sum }}"}
         {{- end }}
       command: [bash, -c, {{ $.Files.Get "files/check.sh" | toJson }}]
       {{- else }}
+        - {name: CHANGE, value: "{{ include "quorate.change" $ }}"}
       command: [bash, /chart/hook.sh, {{ $job }}]
       {{- end }}
       resources: {requests: {cpu: 50m, memory: 64Mi}, limits: {memory: 256Mi}}
@@ -55,8 +64,8 @@ spec:
 {{- $join := include "quorate.jobPod" (list . "join") -}}
 apiVersion: batch/v1
 kind: Job
-# A job cannot be changed, and runs once. With other values, it therefore needs another name.
-metadata: {name: {{ include "quorate.name" . }}-join-{{ list $join .Values .Chart.Version | toJson | sha256sum | trunc 8 }}, {{ include "quorate.meta" . }}}
+# A job cannot be changed, and runs once. Each change therefore needs one with another name.
+metadata: {name: {{ include "quorate.name" . }}-join-{{ list $join .Release.Revision | toJson | sha256sum | trunc 8 }}, {{ include "quorate.meta" . }}}
 spec:
   template: {{- $join | nindent 4 }}
 {{- range $job, $when := dict "check" "pre" "apply" "post" }}

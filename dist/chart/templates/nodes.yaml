@@ -29,6 +29,7 @@ metadata:
     quorate/storage: {{ toJson $.Values.storage | quote }}
     quorate/tls: {{ $.Values.tls.source }}
     quorate/groups: "{{ $.Values.groups }}"
+    quorate/change: "{{ include "quorate.change" $ }}"
 spec:
   serviceName: "{{ include "quorate.name" $ }}"
   replicas: {{ $.Values.nodes }}

@@ -6,7 +6,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata: {name: "{{ include "quorate.name" . }}", {{ include "quorate.meta" . }}}
 data:
-  {{- (.Files.Glob "files/{backup,hook,restore}.sh").AsConfig | nindent 2 }}
+  {{- (.Files.Glob "files/*.sh").AsConfig | nindent 2 }}
   # The job "check" of the next change runs before this ConfigMap is replaced, and compares its values with these.
   deployed-groups: "{{ .Values.groups }}"
   deployed-nodes: "{{ .Values.nodes }}"

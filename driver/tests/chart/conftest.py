@@ -15,7 +15,7 @@ def kubernetes(tmp_path_factory: pytest.TempPathFactory) -> Kubernetes:
     os.environ |= {f"AWS_{name}": value for name, value in LOGIN.items()}
     it.serve(f"weed server -s3 -ip={HUB} -dir=. -volume.max=99 -master.volumeSizeLimitMB=32")
     os.mkdir("dav")
-    it.serve(f"rclone serve webdav dav --addr {HUB}:8444 --dir-cache-time 0")
+    it.serve(f"rclone serve webdav dav --addr {HUB}:8444")
     # There is no kubelet to take `kubectl --namespace N exec POD -- COMMAND`.
     shim = f'[ "$3" = exec ] || exec {shutil.which("kubectl")} "$@"; pod=$2.$4; shift 5; exec sh exec/$pod "$@"'
     Path("bin/kubectl").write_text(f"#!/bin/sh\n{shim}")

@@ -38,11 +38,19 @@ def test_a_failed_restore_can_be_repeated_and_an_empty_cluster_removes_no_backup
     source.helm("nodes=1")
     assert source.client().set("greeting", "hello")
     backup = source.backup("good")
+    # As the script of release 0.1.6 has written it.
+    sh(f"rclone -q copy {backup} s3:bucket/source/20200101T000000Z --exclude 'cluster-*'")
     source.uninstall()
     source.kubectl("delete pvc --all")
     source.helm("nodes=1")
     source.backup("empty")
-    assert "kept 1 backups of another cluster" in source.pod("empty").log.read_text()
+    assert len(sh("rclone -q lsf -R s3:bucket/source --include complete --files-only").split()) == 3
+
+    kubernetes.unschedulable.add("q-0")
+    source.kubectl("delete pod/q-0")
+    source.helm(f"restoreFrom={backup}", code=1)
+    assert "may have data already" in source.pod("q-check").log.read_text()
+    kubernetes.unschedulable.clear()
     source.uninstall()
     assert "earlier release" in source.helm(f"restoreFrom={backup}", code=1)
 

@@ -96,7 +96,7 @@ def test_a_tool_that_only_renders_grows_a_cluster_and_cannot_harm_it(kubernetes)
     assert not it.sync("usersSecret=q-users,tls.source=secrets,nodes=3")
     assert it.quorate("member list").count("voter") == 3
     assert "member remove 3" in it.sync("nodes=1,shrink=true")
-    assert "has data already" in it.sync("restoreFrom=s3:bucket/x")
+    assert "have data already" in it.sync("restoreFrom=s3:bucket/x")
     assert "new CAs" in it.sync("tls.source=cert-manager")
     assert not it.sync("groups=2,mode=cluster")
     assert "shard remove 1" in it.sync("groups=1,shrink=true")
@@ -109,6 +109,8 @@ def test_users_change_without_a_restart_and_another_secret_is_rolled_out(kuberne
     it = Release(kubernetes, "users")
     it.helm("nodes=3")
     old = [it.pod(f"q-{n}") for n in range(3)]
+    it.helm("users.shop=+gte", code=1)
+    assert "+gte" in it.pod("q-check").log.read_text()
     it.helm("users.shop=+get")
     until(lambda: it.quorate("call --each ACL USERS").count("shop") == 3)
     assert not any(pod.is_deleted for pod in old)
@@ -130,4 +132,21 @@ def test_a_release_of_the_last_chart_is_upgraded_with_its_old_values(kubernetes,
         sh(f"helm -n older upgrade q {CHART} --reuse-values")
     assert client.get("k") == b"v" and it.backup("upgraded")
     assert "--self-repair=yes" in it.pod("q-0").spec["containers"][0]["command"]
+    with it.logs_on_failure():
+        sh("helm -n older rollback q 1")
+    assert client.get("k") == b"v"
+    it.uninstall()
+
+
+def test_corrected_values_cure_the_pods_of_a_failed_change(kubernetes):
+    it = Release(kubernetes, "typos")
+    it.helm("nodes=3,settings.election-timeout-ms=600000", code=1, seconds=15)
+    it.helm("nodes=3")
+
+    it.helm("nodes=5,settings.no-such=1", code=1, seconds=20)
+    stale = it.pod("q-join")
+    it.helm("nodes=5")
+    pods = [it.pod(f"q-{n}") for n in range(5)]
+    until(lambda: "has other values than this job" in stale.log.read_text(), 120)
+    assert not any(pod.is_deleted for pod in pods), "the job of the failed upgrade must leave the new pods alone"
     it.uninstall()
