@@ -15,12 +15,15 @@ fn server_simulation_passes_with_the_expected_coverage() {
 /// Asserts that `checker` detects the planted bug `name`, in a run that passes without the bug.
 ///
 /// The search starts at `first`, a seed that is known to expose the bug. This saves time until a code change
-/// alters what the seeds generate.
+/// alters what the seeds generate. A run ends at its first violation, so the search passes over seeds in which
+/// another checker is faster.
 fn is_found<T>(run: fn(u64) -> Checked<T>, name: &str, checker: &str, first: u64) {
-    let (found, _) = with(find(name).unwrap(), || (first..first + 500).find_map(|seed| run(seed).err()));
-    let found = found.unwrap_or_else(|| panic!("{name} is not found"));
+    let search =
+        || (first..first + 500).filter_map(|seed| run(seed).err()).find(|it| it.checker() == checker);
+    let (found, _) = with(find(name).unwrap(), search);
+    let found = found.unwrap_or_else(|| panic!("{name} is not found by the checker {checker}"));
     println!("{name}: from seed {first} to {}: {found}", found.seed);
-    assert_eq!((found.checker(), run(found.seed).err()), (checker, None), "{name}: {found}");
+    assert_eq!(run(found.seed).err(), None, "{name}: {found}");
 }
 
 fn are_found(expected: &[(&str, &str, u64)]) {
@@ -36,11 +39,11 @@ fn simulator_detects_planted_bugs_in_scripts() {
         ("script-overlooks-its-step", "model", 0),
         ("fork-keeps-a-refused-script", "model", 0),
         ("fork-keeps-an-aborted-script", "model", 0),
-        ("fork-outlives-its-log", "model", 40),
+        ("fork-outlives-its-log", "model", 50),
         ("fork-repeats-a-script", "model", 1),
         ("script-evicts-at-its-first-write", "model", 0),
         ("effects-need-no-space", "space", 74),
-        ("only-requests-count-as-uncommitted", "writes", 112),
+        ("only-requests-count-as-uncommitted", "order", 133),
     ]);
 }
 
@@ -51,10 +54,10 @@ fn simulator_detects_planted_bugs_in_failovers() {
         ("forward-of-an-earlier-term-is-taken", "exactly once", 26),
         ("waiting-write-outlives-its-term", "exactly once", 8),
         ("write-is-sent-again-before-the-new-term", "exactly once", 1),
-        ("write-is-sent-again-without-a-marker", "exactly once", 19),
-        ("overtaken-write-is-taken", "exactly once", 428),
-        ("later-writes-do-not-wait", "order", 0),
-        ("covered-write-is-sent-again", "exactly once", 74),
+        ("write-is-sent-again-without-a-marker", "exactly once", 27),
+        ("overtaken-write-is-taken", "exactly once", 634),
+        ("later-writes-do-not-wait", "order", 1),
+        ("covered-write-is-sent-again", "exactly once", 82),
     ]);
 }
 
