@@ -207,9 +207,8 @@ def test_pods_with_the_same_flags_start_restart_lose_a_disk_grow_and_are_restore
         pods.stop(1)
         shutil.rmtree(tmp_path / "q-1")
         pods.start(1)
-        assert pods.running[1].wait(30) == 4
-        pods.quorate("member remove 2")
-        pods.join(1)
+        pods.says(1)
+        until(lambda: pods.quorate("member list").count("voter") == 3)
         pods.join(3)
         pods.stop(3)
         pods.start(3)
