@@ -42,12 +42,11 @@ own=$(echo "$files" | grep -vFf <(echo "${foreign:-none}"))
 oldest=$(echo "$own" | grep -E "${stamp}complete$" | tail -n "$keep" | sed -n 1p)
 for old in $(echo "$own" | cut -d/ -f1 | uniq); do
   [[ $old < ${oldest%/complete} ]] || continue
-  # The script of release 0.1.6 has not named the cluster, so the backup itself must say whose it is.
+  # The script of release 0.1.6 has not named the cluster, so the backup itself must say whose it is. If it cannot
+  # be read, it stays, because the fault may be the network's.
   if [[ $own = *"$old/complete"* && $own != *"$old/cluster-"* ]]; then
     file=$to/$(echo "$own" | grep "^$old/group-.*backup$" | sed -n 1p || true)
-    owner=$(rclone --quiet cat "$file" | quorate snapshot status - | sed -n 's/^ *cluster *//p') ||
-      # A file that can be read, and is no backup, is of no use to anybody.
-      if rclone --quiet cat "$file" >/dev/null; then owner=$cluster; fi
+    owner=$(rclone --quiet cat "$file" | quorate snapshot status - | sed -n 's/^ *cluster *//p') || owner=
     if [ "$owner" != "$cluster" ]; then
       [ -z "$owner" ] || echo | rclone --quiet rcat "$to/$old/cluster-$owner"
       echo "kept $to/$old, which may be a backup of another cluster" >&2
@@ -58,4 +57,4 @@ for old in $(echo "$own" | cut -d/ -f1 | uniq); do
   echo "removed $to/$old, which is older than the last $keep backups" >&2
 done
 [ -z "$foreign" ] ||
-  echo "kept $(echo "$foreign" | wc -l) backups of another cluster, up to $to/${foreign##*$'\n'}; remove them yourself" >&2
+  echo "kept $(echo "$foreign" | wc -l) backups of another cluster, up to $to/${foreign##*$'\n'}; they may have data that this one lacks" >&2
