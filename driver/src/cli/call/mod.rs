@@ -32,6 +32,8 @@ usage: quorate call [--connect HOST:PORT,…] [--timeout-ms N] [--each] [--db N]
 
 Sends a command and prints the reply. A command that changes the data takes effect exactly once. Any other
 command, such as INFO or ACL LOAD, goes to the first address that answers. Flags come before the command.
+PUBLISH and commands that can block, such as BLPOP, are sent at most once: if the reply is lost, the exit
+code is 4.
 
   --connect LIST    client addresses of one or more nodes (127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103)
   --timeout-ms N    when to give up, or to stop printing what SUBSCRIBE or MONITOR sends (10000)

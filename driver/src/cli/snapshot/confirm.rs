@@ -70,9 +70,13 @@ pub(super) fn run(operands: &[OsString], target: &ConnectFlags) -> Result<(), Fa
     }
     match left.first() {
         None => say("confirmed"),
-        Some(_) if has_old_nodes => {
-            say("not needed: a node of an earlier release counts each backup that it serves")
-        }
+        // An old node cannot be asked whether it served the backup. An error would fail every backup job during an
+        // upgrade, although the backup is stored and has been counted.
+        Some(digest) if has_old_nodes => say(format!(
+            "{digest:032x} is not confirmed. If a node of an earlier release served it, that node has counted it \
+             already; otherwise check the digest{}",
+            printable(&errors.concat())
+        )),
         Some(digest) => {
             return Err(Failure::not_done(printable(&format!(
                 "{digest:032x} is not confirmed, because no node remembers serving it. A node forgets its backups \
