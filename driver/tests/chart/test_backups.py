@@ -28,6 +28,14 @@ def test_a_backup_counts_once_it_is_stored_and_a_stuck_job_ends(kubernetes):
         assert it.backup_time() == counted, step
     assert Path("dav", good.removeprefix("dav:"), "complete").exists()
 
+    # A backup of release 0.1.6 does not name its cluster. If reading it fails, it must stay.
+    legacy = "dav:q/20200101T000000Z"
+    sh(f"rclone -q copy {good} {legacy} --exclude 'cluster-*'")
+    fail_in_pipe = "[ ! -p /dev/stdout ] || return 1"
+    rclone = f'rclone() {{ case "$2 $3" in cat*2020*backup) {fail_in_pipe};; esac; command rclone "$@"; }}'
+    sh(f"sleep 1; {job} bash -c '{rclone}; . /chart/backup.sh dav:q 1' </dev/null")
+    assert Path("dav", legacy.removeprefix("dav:"), "complete").exists()
+
     it.backup("later")
     assert it.backup_time() > counted and len(os.listdir("dav/q")) == 1
     it.uninstall()
