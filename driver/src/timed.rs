@@ -255,6 +255,14 @@ impl<S: StateMachine> StateMachine for Timed<S> {
         self.state.keep_published(events);
     }
 
+    fn limit_published(&mut self, bytes: usize) {
+        self.state.limit_published(bytes);
+    }
+
+    fn has_dropped_published(&self) -> bool {
+        self.state.has_dropped_published()
+    }
+
     fn take_published(&mut self) -> Vec<quorate::pubsub::Message> {
         self.state.take_published()
     }

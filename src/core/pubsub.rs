@@ -76,6 +76,23 @@ pub struct Message {
     pub payload: Bytes,
 }
 
+impl Message {
+    /// Returns the number of bytes that this message counts against memory budgets, including a fixed overhead.
+    #[doc(hidden)]
+    pub fn memory(&self) -> usize {
+        self.channel.name.len() + self.payload.len() + 128
+    }
+}
+
+/// The messages that one log entry has published.
+#[derive(Debug)]
+pub(crate) struct Published {
+    pub(crate) index: LogIndex,
+    pub(crate) messages: Vec<Message>,
+    /// Whether the entry has published further messages, for which there was no memory.
+    pub(crate) has_gap: bool,
+}
+
 /// A message for the subscribers of one topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]

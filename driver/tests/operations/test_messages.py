@@ -23,6 +23,25 @@ def test_a_slow_subscriber_is_closed_and_the_others_get_everything():
         until(lambda: "too slowly" in nodes.whole_log(2))
 
 
+def test_a_node_that_has_no_memory_for_the_events_of_a_command_closes_its_subscribers():
+    with Nodes() as nodes:
+        leader = nodes.leader()
+        short = leader % 3 + 1
+        admin, keys = nodes.connect(leader), [f"k{n}" for n in range(50_000)]
+        assert admin("CONFIG SET notify-keyspace-events Kg") == "+OK"
+        assert admin("MSET few 1", *(word for key in keys for word in (key, 1))) == "+OK"
+        assert nodes.connect(short)("CONFIG SET memory-limit 1mb") == "+OK"
+        closed, served = (subscriber(nodes, i, "__keyspace@0__:few") for i in (short, leader))
+        assert served("SUBSCRIBE __keyspace@0__:k49999")[2] == closed("SUBSCRIBE __keyspace@0__:k49999")[2] == 2
+
+        assert admin("DEL few") == 1
+        assert closed.reply()[2] == served.reply()[2] == b"del"
+        assert admin("DEL", *keys) == len(keys)
+        assert served.reply()[2] == b"del" and closed.is_closed()
+        until(lambda: "more messages than this node can hold" in nodes.whole_log(short))
+        assert nodes.connect(short)("DBSIZE") == 0
+
+
 def test_a_subscriber_outlives_the_leader_and_is_closed_without_a_majority():
     with Nodes(3, "--timeout=1") as nodes:
         old = nodes.leader()

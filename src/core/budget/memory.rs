@@ -16,6 +16,15 @@ const AMPLE: u64 = 1 << 30;
 /// The fixed memory overhead of a node, in bytes, excluding data and client buffers.
 const FIXED: u64 = 96 << 20;
 
+/// The memory, in bytes, that the pub/sub messages of one entry may take even if the process is at its limit. This
+/// is enough for the keyspace events of about 10,000 keys.
+const LEAST_FOR_MESSAGES: u64 = 4 << 20;
+
+/// Returns the free memory, in bytes, below which a process with this `limit` is under critical pressure.
+fn margin(limit: u64) -> u64 {
+    (limit / 8).min(512 << 20)
+}
+
 /// How close the process is to its memory limit. Without a limit, the pressure is at most `High`, which then
 /// means that the process is close to the memory expected for its `maxmemory`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -78,7 +87,7 @@ impl MemoryBudget {
     pub fn measure(&mut self, used: u64, data: u64) {
         let limit = self.limit.unwrap_or(u64::MAX);
         self.used = used;
-        let (free, margin) = (limit.saturating_sub(used), (limit / 8).min(512 << 20));
+        let (free, margin) = (limit.saturating_sub(used), margin(limit));
         self.most_data = if free < margin { self.most_data.max(data) } else { 0 };
         // Deleting keys frees memory inside the allocator, but the process does not shrink. New keys can reuse
         // that memory, so halve the critical margin once the data has shrunk by more than 1/16.
@@ -94,6 +103,13 @@ impl MemoryBudget {
     /// keys take up to four times as much in memory as in the file.
     pub(crate) fn has_room_for_snapshot(&self, len: u64) -> bool {
         self.limit.is_none_or(|limit| self.used.saturating_add(len.saturating_mul(4)) <= limit - limit / 8)
+    }
+
+    /// Returns the bytes that the pub/sub messages of one entry may take: half of the memory that is left before the
+    /// pressure becomes critical. The other half is for the data that the same entry writes.
+    pub(crate) fn room_for_messages(&self) -> usize {
+        let left = self.limit.map(|limit| (limit - margin(limit)).saturating_sub(self.used));
+        left.and_then(|left| (left / 2).max(LEAST_FOR_MESSAGES).try_into().ok()).unwrap_or(usize::MAX)
     }
 
     /// Scales the budget `full` by `maxmemory` and the process limit. Used for budgets that only cause delays
@@ -135,6 +151,17 @@ mod tests {
         let derived = all.map(|it| (it.soft(64), it.hard(64), it.clients() >> 20));
         assert_eq!(derived, [(64, 64, 256), (16, 64, 256), (13, 16, 40), (16, 64, 256), (8, 8, 8)]);
         assert_eq!(of(0, Some(256)).fitting_maxmemory().unwrap() >> 20, 51);
+    }
+
+    #[test]
+    fn messages_of_one_entry_get_half_of_the_memory_that_is_left() {
+        let mut it = of(0, Some(256));
+        let rooms = [24, 200, 224, 300].map(|used| {
+            it.measure(used << 20, 0);
+            it.room_for_messages() >> 20
+        });
+        assert_eq!(rooms, [100, 12, 4, 4]);
+        assert_eq!(of(64, None).room_for_messages(), usize::MAX);
     }
 
     #[test]

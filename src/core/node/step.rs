@@ -63,7 +63,7 @@ impl<S: StateMachine> Node<S> {
                 self.observe(connection, crate::pubsub::Interest::Untrack, out);
             }
             Event::Observe { connection, interest } => self.observe(connection, interest, out),
-            Event::Announce(message) => self.deliver_all(alloc::vec![(u64::MAX, alloc::vec![*message])], out),
+            Event::Announce(message) => self.announce_message(*message, out),
             Event::Listen { connection, topic, listens } => self.listen(connection, topic, listens, out),
             Event::TakeSnapshot if self.member.is_some() => self.inbox.push(replica::Event::TakeSnapshot),
             // Without a replica there is no state to save.

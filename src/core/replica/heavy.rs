@@ -197,6 +197,7 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn repeat_settings(&mut self, stand_in: &Machine<S>) {
         self.machine.see_time(stand_in.read_time);
         self.machine.listen(stand_in.has_subscribers);
+        self.limit_messages();
         self.machine.state.keep_invalidated(self.scripts.invalidated.is_some());
         self.machine.state.keep_changes(self.blocked.is_in_use());
     }

@@ -443,10 +443,11 @@ impl<S: StateMachine> Replica<S> {
         Ok(replica)
     }
 
-    /// Sets the process's memory budget, which determines how much of the log stays in memory and when a
-    /// snapshot becomes urgent.
+    /// Sets the process's memory budget, which determines how much of the log stays in memory, when a
+    /// snapshot becomes urgent, and how many Pub/Sub messages of one entry are kept.
     pub(crate) fn set_allowance(&mut self, memory_budget: MemoryBudget) {
         self.policy.memory_budget = memory_budget;
+        self.limit_messages();
     }
 
     /// Drops applied entries up to `index` from memory, because all members have them. A short tail of the log

@@ -63,7 +63,7 @@ use super::parts::{is_long, part_len};
 use super::pending::Waiter;
 use super::work::AHEAD;
 use super::{Actions, Context, ENTRY_OVERHEAD, Outcome, Phase, Refused, Replica, Request, StateMachine};
-use crate::pubsub::{Audience, Message};
+use crate::pubsub::{Audience, Published};
 use crate::raft::{self, LogId, LogIndex, Stamp};
 use crate::time::{Micros, Now};
 
@@ -133,8 +133,8 @@ pub(crate) struct LogSpace {
 pub(super) struct Scripts<S> {
     runner: Option<Box<dyn Runner<S>>>,
     audience: Audience,
-    /// The Pub/Sub messages that applied entries have published, by log index, until the node collects them.
-    pub(super) messages: Vec<(LogIndex, Vec<Message>)>,
+    /// The Pub/Sub messages that applied entries have published, in log order, until the node collects them.
+    messages: Vec<Published>,
     /// The changed keys that clients may have cached, until the node collects them. Each has the tag of the
     /// local request that wrote it, if any, and a key of `None` means all keys. The whole field is `None` while
     /// no client uses client-side caching.
@@ -225,6 +225,7 @@ impl<S: StateMachine> Replica<S> {
     /// itself. While it does, the caller must collect the messages with `take_messages`.
     pub(crate) fn set_audience(&mut self, audience: Audience, has_own: bool) {
         self.machine.listen(has_own);
+        self.limit_messages();
         // A follower can deliver a message only after it learns that the entry is committed. So while there are
         // subscribers, send the commit index without delay.
         self.raft.set_commit_delay(if audience.is_empty() { self.config.raft.commit_delay } else { 0 });
@@ -261,7 +262,22 @@ impl<S: StateMachine> Replica<S> {
         self.scripts.invalidated.as_mut().map(mem::take).unwrap_or_default()
     }
 
-    pub(crate) fn take_messages(&mut self) -> Vec<(LogIndex, Vec<Message>)> {
+    /// Tells the state machine how much memory the messages of one entry may take. Called whenever the memory budget
+    /// has changed, or the state may have been replaced while this node has subscribers.
+    pub(super) fn limit_messages(&mut self) {
+        self.machine.state.limit_published(self.policy.memory_budget.room_for_messages());
+    }
+
+    /// Moves the messages of the entry at `index`, which has just been applied, out of the state machine.
+    pub(super) fn collect_messages(&mut self, index: LogIndex) {
+        let has_gap = self.machine.state.has_dropped_published();
+        let messages = self.machine.state.take_published();
+        if has_gap || !messages.is_empty() {
+            self.scripts.messages.push(Published { index, messages, has_gap });
+        }
+    }
+
+    pub(crate) fn take_messages(&mut self) -> Vec<Published> {
         mem::take(&mut self.scripts.messages)
     }
 

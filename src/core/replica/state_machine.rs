@@ -423,6 +423,23 @@ pub trait StateMachine: Sized + Send + 'static {
         Vec::new()
     }
 
+    /// Limits the memory for the Pub/Sub messages of one entry to about `bytes`. A state machine that reaches the
+    /// limit drops the entry's further messages, and reports that in
+    /// [`has_dropped_published`](Self::has_dropped_published).
+    ///
+    /// The limit follows the node's free memory, so it must affect neither the replicated state nor any reply.
+    #[doc(hidden)]
+    fn limit_published(&mut self, bytes: usize) {
+        let _ = bytes;
+    }
+
+    /// Returns whether messages were dropped since the last [`take_published`](Self::take_published). The node then
+    /// disconnects its subscribers, so that none of them misses a message without noticing.
+    #[doc(hidden)]
+    fn has_dropped_published(&self) -> bool {
+        false
+    }
+
     /// Switches the recording of changed keys on or off. `keeps` is `true` while clients of this node use
     /// client-side caching. The setting must affect neither the replicated state nor any reply.
     fn keep_invalidated(&mut self, keeps: bool) {

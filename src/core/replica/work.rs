@@ -117,8 +117,7 @@ impl<S: StateMachine> Replica<S> {
             self.done.applying.add(self.machine.state.evictor().map_or(0, |it| it.take_work()));
         }
         if self.machine.has_subscribers {
-            let messages = self.machine.state.take_published();
-            self.scripts.messages.extend((!messages.is_empty()).then_some((entry.id.index, messages)));
+            self.collect_messages(entry.id.index);
         }
         self.policy.applied(entry.packed_len());
         self.resolve(entry, forwarded, start, effect, out);

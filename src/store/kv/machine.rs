@@ -270,7 +270,16 @@ impl StateMachine for KvStore {
         self.events.publish_only(events.and_then(Classes::parse).unwrap_or_default());
     }
 
+    fn limit_published(&mut self, bytes: usize) {
+        self.events.most_bytes = Some(bytes);
+    }
+
+    fn has_dropped_published(&self) -> bool {
+        self.events.tally.has_gap
+    }
+
     fn take_published(&mut self) -> Vec<Message> {
+        self.events.tally = Default::default();
         mem::take(&mut self.events.messages)
     }
 

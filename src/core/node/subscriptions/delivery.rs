@@ -14,7 +14,7 @@ use bytes::Bytes;
 use super::Subscriptions;
 use crate::budget::{self, Work};
 use crate::node::{Action, Actions, Node};
-use crate::pubsub::{Delivery, Message, Scope, Topic, matches, next_candidate};
+use crate::pubsub::{Delivery, Message, Published, Scope, Topic, matches, next_candidate};
 use crate::raft::LogIndex;
 use crate::replica::{Garbage, Outcome, StateMachine, Tag};
 
@@ -56,11 +56,11 @@ enum Item {
     Barrier(Tag),
 }
 
-/// Returns the number of bytes that a queued message counts against the memory budget, including a fixed
-/// overhead.
-fn memory(message: &Message) -> usize {
-    message.channel.name.len() + message.payload.len() + 128
-}
+/// The reasons for which a node disconnects all its subscribers, with advice for the operator.
+const TOO_FAST: &str = "messages come faster than this node can deliver them; use fewer patterns that begin with a \
+                        wildcard, or fewer keyspace events";
+const TOO_MANY: &str = "one command has caused more messages than this node can hold; use smaller commands, fewer \
+                        keyspace events, or more memory";
 
 impl Undelivered {
     #[inline]
@@ -111,7 +111,7 @@ impl Subscriptions {
         work.begin_task();
         work.add(spent);
         if tried.is_none() {
-            *bytes -= memory(message);
+            *bytes -= message.memory();
             rest.next();
             if rest.len() == 0 {
                 items.pop_front();
@@ -137,44 +137,42 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
+    /// Delivers a message that belongs to no log entry, behind the messages that are already queued.
+    pub(in crate::node) fn announce_message(&mut self, message: Message, out: &mut Actions<S>) {
+        let published = Published { index: LogIndex::MAX, messages: alloc::vec![message], has_gap: false };
+        self.deliver_all(alloc::vec![published], out);
+    }
+
     /// Queues `messages`, which are grouped by log entry, and delivers as many as the work budget allows. An
-    /// entry with more than `MESSAGES_OF_ENTRY` messages disconnects all subscribers instead.
-    pub(in crate::node) fn deliver_all(
-        &mut self,
-        messages: Vec<(LogIndex, Vec<Message>)>,
-        out: &mut Actions<S>,
-    ) {
+    /// entry whose messages have a gap, or number more than `MESSAGES_OF_ENTRY`, disconnects all subscribers instead.
+    fn deliver_all(&mut self, messages: Vec<Published>, out: &mut Actions<S>) {
         let undelivered = &mut self.subscriptions.undelivered;
         let mut are_too_many = false;
-        for (index, mut all) in messages {
-            let bytes = all.iter().map(memory).sum();
+        for Published { index, messages: mut all, has_gap } in messages {
+            let bytes = all.iter().map(Message::memory).sum();
             undelivered.largest = undelivered.largest.max(bytes);
             undelivered.bytes += bytes;
-            are_too_many |= all.len() > budget::MESSAGES_OF_ENTRY;
+            are_too_many |= has_gap || all.len() > budget::MESSAGES_OF_ENTRY;
             if all.len() == 1 {
                 all.shrink_to_fit();
             }
             undelivered.items.push_back((index, Item::Messages(all.into_iter())));
         }
         if are_too_many {
-            self.drop_messages(out);
+            self.drop_messages(TOO_MANY, out);
         }
         self.deliver(out);
     }
 
-    /// Drops all queued messages and disconnects all subscribers, because this node cannot keep up. Queued
+    /// Drops all queued messages and disconnects all subscribers, and logs `why`. Queued
     /// barriers are kept, since their requests still need a reply.
     #[cold]
-    fn drop_messages(&mut self, out: &mut Actions<S>) {
+    fn drop_messages(&mut self, why: &str, out: &mut Actions<S>) {
         let it = &mut self.subscriptions.undelivered;
         let (barriers, messages) = it.items.drain(..).partition(|(_, item)| matches!(item, Item::Barrier(_)));
         (it.items, it.bytes, it.tried) = (barriers, 0, None);
         out.push(Action::Discard(Garbage::Leftovers(Box::new(messages))));
-        out.warn(
-            "closed all subscribers: messages come faster than this node can deliver them; use fewer \
-             patterns that begin with a wildcard, or fewer keyspace events"
-                .into(),
-        );
+        out.warn(alloc::format!("closed all subscribers: {why}"));
         self.dismiss_subscribers(out);
     }
 
@@ -211,7 +209,7 @@ impl<S: StateMachine> Node<S> {
                 }
                 Some(_) if undelivered.work.spent() < most => self.subscriptions.deliver_next(out),
                 Some(_) if undelivered.counted() > self.memory_budget.hard(budget::MESSAGES) => {
-                    self.drop_messages(out)
+                    self.drop_messages(TOO_FAST, out)
                 }
                 Some(_) => {
                     self.subscriptions.has_work = true;

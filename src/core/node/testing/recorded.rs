@@ -153,6 +153,7 @@ impl<S: StateMachine> StateMachine for Recorded<S> {
         digest() -> u128;
         size() -> StateSize;
         usage() -> Usage;
+        has_dropped_published() -> bool;
         is_ready(command: &[u8], is_new: bool) -> bool;
     }
 
@@ -166,6 +167,7 @@ impl<S: StateMachine> StateMachine for Recorded<S> {
         evictor() -> Option<&mut dyn Evictor>;
         keep_published(events: Option<&[u8]>);
         take_published() -> Vec<pubsub::Message>;
+        limit_published(bytes: usize);
         keep_invalidated(keeps: bool);
         take_invalidated(visit: &mut dyn FnMut(Option<Bytes>, bool));
         keep_changes(keeps: bool);

@@ -118,6 +118,20 @@ fn keyspace_event_channels_contain_the_database_number() {
 }
 
 #[test]
+fn keyspace_events_beyond_the_memory_limit_are_dropped_and_reported() {
+    let mut client = Client::at_level(1);
+    client.store.keep_published(Some(b"AE"));
+    // Each event counts 147 bytes, so the second one crosses the limit, and is the last that is kept.
+    client.store.limit_published(200);
+    let mut outcome = |line| {
+        send(&mut client, call(line));
+        (client.store.has_dropped_published(), client.store.take_published().len())
+    };
+    assert_eq!(outcome("0 mset a 1 b 1 c 1 d 1"), (true, 2));
+    assert_eq!(outcome("0 del c d"), (false, 2), "all keys were written, and the next entry starts afresh");
+}
+
+#[test]
 fn only_database_0_is_available_at_feature_level_0() {
     let unknown = |opcode| format!("-ERR no command of this version has the opcode {opcode}|");
     let mut client = Client::new();

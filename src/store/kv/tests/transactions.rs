@@ -174,6 +174,7 @@ fn transaction_that_exceeds_a_limit_is_rolled_back_completely() {
     limit.command_limits[0] = 8 << 20;
     client.store.limit_memory(limit);
     client.store.keep_published(Some(b"AKE"));
+    client.store.limit_published(0);
     client.store.keep_invalidated(true);
     let before = read_all(client.store.view(), 1 << 20);
     for lines in [
@@ -189,6 +190,7 @@ fn transaction_that_exceeds_a_limit_is_rolled_back_completely() {
         let reply = exec(&mut client, &[], lines);
         assert!(reply.starts_with("-EXECABORT Transaction discarded because of: "), "{lines:?}: {reply:.90}");
         assert!(read_all(client.store.view(), 1 << 20) == before, "{lines:?}");
+        assert!(!client.store.has_dropped_published(), "{lines:?}");
         assert!(client.store.take_published().is_empty() && client.store.flushes().is_empty());
         client.store.take_invalidated(&mut |key, _| panic!("{key:?} has not changed"));
     }

@@ -7,6 +7,7 @@ use core::mem;
 use super::database::Database;
 use crate::kv::store::KvStore;
 use crate::kv::store::expiry::tombstones::Tombstones;
+use crate::kv::store::local::events::Tally;
 
 /// A saved copy of everything that an ordinary command can change. It shares its memory with the store, so
 /// while it exists, each write copies the data that it changes.
@@ -18,6 +19,7 @@ pub(in crate::kv) struct Checkpoint {
     /// rollback truncates both lists to these lengths.
     messages: usize,
     invalidated: usize,
+    tally: Tally,
 }
 
 impl KvStore {
@@ -28,6 +30,7 @@ impl KvStore {
             flushes: self.flushes.clone(),
             messages: self.events.messages.len(),
             invalidated: self.events.invalidated.as_ref().map_or(0, Vec::len),
+            tally: self.events.tally,
         }
     }
 
@@ -40,6 +43,7 @@ impl KvStore {
         }
         (self.tombstones, self.flushes) = (to.tombstones, to.flushes);
         self.events.messages.truncate(to.messages);
+        self.events.tally = to.tally;
         self.events.invalidated.iter_mut().for_each(|keys| keys.truncate(to.invalidated));
     }
 }

@@ -82,11 +82,22 @@ pub(crate) struct Events {
     /// are recorded for blocked commands or client-side caches.
     wanted: Classes,
     pub(crate) messages: Vec<Message>,
+    pub(crate) tally: Tally,
+    /// The limit for the memory of `messages`, in bytes. The message that crosses it is still kept, so that a single
+    /// long message is never dropped.
+    pub(crate) most_bytes: Option<usize>,
     changes: Option<Changes>,
     /// The keys to invalidate in client-side caches, in the form that
     /// [`take_invalidated`](crate::replica::StateMachine::take_invalidated) reports. `None` while invalidations
     /// are not recorded.
     pub(crate) invalidated: Option<Vec<(Option<Bytes>, bool)>>,
+}
+
+/// The memory that the collected messages take, and whether a message was dropped because of it.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Tally {
+    bytes: usize,
+    pub(crate) has_gap: bool,
 }
 
 /// The keys that have changed, recorded so that the leader can wake the commands that block on them.
@@ -172,11 +183,16 @@ impl Events {
     }
 
     pub(crate) fn publish(&mut self, scope: Scope, channel: &[u8], payload: &[u8]) {
-        if self.has_listeners && self.messages.len() <= crate::budget::MESSAGES_OF_ENTRY {
-            self.messages.push(Message {
-                channel: Topic::new(scope, channel),
-                payload: Bytes::copy_from_slice(payload),
-            });
+        if !self.has_listeners {
+            return;
+        }
+        self.tally.has_gap |= self.messages.len() > crate::budget::MESSAGES_OF_ENTRY
+            || self.most_bytes.is_some_and(|most| self.tally.bytes > most);
+        if !self.tally.has_gap {
+            let message =
+                Message { channel: Topic::new(scope, channel), payload: Bytes::copy_from_slice(payload) };
+            self.tally.bytes += message.memory();
+            self.messages.push(message);
         }
     }
 }
