@@ -87,8 +87,9 @@ pub(super) struct Machine<S> {
     pub(super) read_time: Millis,
     /// The time that was last passed to the state machine's `expire`.
     state_time: Millis,
-    /// Whether this node has Pub/Sub subscribers. Published messages are collected only if it does.
-    pub(super) has_subscribers: bool,
+    /// The memory, in bytes, that the Pub/Sub messages of one entry may take. `None` while this node has no
+    /// subscribers, in which case no messages are collected.
+    pub(super) room_for_messages: Option<usize>,
 }
 
 impl<S: StateMachine> Machine<S> {
@@ -106,7 +107,7 @@ impl<S: StateMachine> Machine<S> {
             unix: UnixTime::default(),
             read_time: 0,
             state_time: 0,
-            has_subscribers: false,
+            room_for_messages: None,
         }
     }
 
@@ -140,7 +141,7 @@ impl<S: StateMachine> Machine<S> {
             unix,
             read_time: 0,
             state_time: stamp.unix_ms,
-            has_subscribers: false,
+            room_for_messages: None,
         };
         machine.limit_sessions();
         machine.state.limit_memory(machine.catalog.memory_limit());
@@ -241,7 +242,7 @@ impl<S: StateMachine> Machine<S> {
                 // A state on disk, whose sessions are stored too, is the value that the user has opened.
                 if entry.id.index == FOUNDING_INDEX && !self.sessions.are_stored() {
                     self.state = S::empty(seed(&entry.data)?);
-                    self.listen(self.has_subscribers);
+                    self.listen(self.room_for_messages);
                 }
                 Ok(Effect::Outcome(Outcome::Reconfigured(entry.id.index)))
             }
@@ -324,7 +325,7 @@ impl<S: StateMachine> Machine<S> {
     /// Returns a cheap, independent copy of the machine that collects no Pub/Sub messages. Returns `None` if
     /// the state machine does not support forks.
     pub(super) fn fork(&self) -> Option<Self> {
-        Some(Self { has_subscribers: false, ..self.with_state(self.state.fork_state()?) })
+        Some(Self { room_for_messages: None, ..self.with_state(self.state.fork_state()?) })
     }
 
     /// Returns a copy of this machine in which `state` replaces the application's state.
@@ -382,10 +383,14 @@ impl<S: StateMachine> Machine<S> {
         }
     }
 
-    /// Tells the state machine whether to collect Pub/Sub messages, and which keyspace events are enabled.
-    pub(super) fn listen(&mut self, has_subscribers: bool) {
-        self.has_subscribers = has_subscribers;
-        self.state.keep_published(has_subscribers.then(|| self.catalog.get(Catalog::KEYSPACE_EVENTS)));
+    /// Tells the state machine whether to collect Pub/Sub messages, which keyspace events are enabled, and how much
+    /// memory the messages of one entry may take. Every state that replaces another must be told again.
+    pub(super) fn listen(&mut self, room_for_messages: Option<usize>) {
+        self.room_for_messages = room_for_messages;
+        self.state.keep_published(room_for_messages.map(|_| self.catalog.get(Catalog::KEYSPACE_EVENTS)));
+        if let Some(bytes) = room_for_messages {
+            self.state.limit_published(bytes);
+        }
     }
 
     pub(super) fn has_catalog(&self) -> bool {
@@ -420,7 +425,7 @@ impl<S: StateMachine> Machine<S> {
         }
         self.state.limit_memory(self.catalog.memory_limit());
         self.limit_sessions();
-        self.listen(self.has_subscribers);
+        self.listen(self.room_for_messages);
         Effect::Written
     }
 

@@ -196,9 +196,8 @@ impl<S: StateMachine> Replica<S> {
     /// Repeats on the real state the changes of node-local settings that reached only its `stand_in`.
     pub(super) fn repeat_settings(&mut self, stand_in: &Machine<S>) {
         self.machine.see_time(stand_in.read_time);
-        self.machine.listen(stand_in.has_subscribers);
-        self.limit_messages();
-        self.machine.state.keep_invalidated(self.scripts.invalidated.is_some());
+        self.machine.listen(stand_in.room_for_messages);
+        self.machine.state.keep_invalidated(self.notifications.invalidated.is_some());
         self.machine.state.keep_changes(self.blocked.is_in_use());
     }
 

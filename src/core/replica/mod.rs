@@ -57,6 +57,7 @@
 //! | `owner.rs` | binds a session to a user |
 //! | `catalog.rs` | replicated cluster metadata, such as users and `maxmemory` |
 //! | `memory_limit.rs`, `eviction.rs` | `maxmemory`, and how the leader chooses keys to evict |
+//! | `notifications.rs` | the Pub/Sub messages and cache invalidations of applied entries |
 //! | `tick.rs` | entries that only advance time, so that keys expire |
 //! | `unix_time.rs` | converts log time to Unix time |
 //! | `scripts.rs`, `scripts/` | scripts, and the leader's queue of writes that cannot be proposed yet |
@@ -87,6 +88,7 @@ mod fork;
 mod heavy;
 mod lag;
 mod memory_limit;
+mod notifications;
 mod owner;
 pub(crate) mod parts;
 mod pending;
@@ -246,6 +248,7 @@ pub struct Replica<S: StateMachine> {
     /// step. See [`busy_reading_until`](Self::busy_reading_until).
     read_until: Micros,
     scripts: scripts::Scripts<S>,
+    notifications: notifications::Notifications,
     heavy: heavy::Heavy<S>,
     blocked: blocked::Blocked,
     evictions: eviction::Evictions,
@@ -411,6 +414,7 @@ impl<S: StateMachine> Replica<S> {
             awaited: None,
             read_until: 0,
             scripts: scripts::Scripts::default(),
+            notifications: notifications::Notifications::default(),
             heavy: heavy::Heavy::default(),
             blocked: blocked::Blocked::default(),
             evictions: eviction::Evictions::default(),
@@ -447,7 +451,9 @@ impl<S: StateMachine> Replica<S> {
     /// snapshot becomes urgent, and how many Pub/Sub messages of one entry are kept.
     pub(crate) fn set_allowance(&mut self, memory_budget: MemoryBudget) {
         self.policy.memory_budget = memory_budget;
-        self.limit_messages();
+        if self.machine.room_for_messages.is_some() {
+            self.keep_messages(true);
+        }
     }
 
     /// Drops applied entries up to `index` from memory, because all members have them. A short tail of the log

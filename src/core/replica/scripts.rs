@@ -47,7 +47,7 @@ mod turns;
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
-use core::{fmt, mem};
+use core::fmt;
 
 use bytes::Bytes;
 
@@ -63,7 +63,7 @@ use super::parts::{is_long, part_len};
 use super::pending::Waiter;
 use super::work::AHEAD;
 use super::{Actions, Context, ENTRY_OVERHEAD, Outcome, Phase, Refused, Replica, Request, StateMachine};
-use crate::pubsub::{Audience, Published};
+use crate::pubsub::Audience;
 use crate::raft::{self, LogId, LogIndex, Stamp};
 use crate::time::{Micros, Now};
 
@@ -128,17 +128,11 @@ pub(crate) struct LogSpace {
     pub(crate) grows: bool,
 }
 
-/// The leader's write queue and fork, the long scripts in progress, and the Pub/Sub messages and cache
-/// invalidations that wait for the node.
+/// The leader's write queue and fork, and the long scripts in progress.
 pub(super) struct Scripts<S> {
     runner: Option<Box<dyn Runner<S>>>,
-    audience: Audience,
-    /// The Pub/Sub messages that applied entries have published, in log order, until the node collects them.
-    messages: Vec<Published>,
-    /// The changed keys that clients may have cached, until the node collects them. Each has the tag of the
-    /// local request that wrote it, if any, and a key of `None` means all keys. The whole field is `None` while
-    /// no client uses client-side caching.
-    pub(super) invalidated: Option<Vec<(Option<Bytes>, Option<super::Tag>)>>,
+    /// The Pub/Sub subscriptions of the whole cluster, which a script can ask for.
+    pub(super) audience: Audience,
     pub(super) queue: VecDeque<(Waiter, Request)>,
     queued_bytes: usize,
     space: LogSpace,
@@ -163,8 +157,6 @@ impl<S> Default for Scripts<S> {
         Self {
             runner: None,
             audience: Audience::default(),
-            messages: Vec::new(),
-            invalidated: None,
             queue: VecDeque::new(),
             queued_bytes: 0,
             space: LogSpace { bytes: u64::MAX, grows: false },
@@ -221,17 +213,6 @@ impl<S: StateMachine> Replica<S> {
         self.scripts.queues_until = 2;
     }
 
-    /// Sets the Pub/Sub subscriptions of the whole cluster. `has_own` says whether this node has subscribers
-    /// itself. While it does, the caller must collect the messages with `take_messages`.
-    pub(crate) fn set_audience(&mut self, audience: Audience, has_own: bool) {
-        self.machine.listen(has_own);
-        self.limit_messages();
-        // A follower can deliver a message only after it learns that the entry is committed. So while there are
-        // subscribers, send the commit index without delay.
-        self.raft.set_commit_delay(if audience.is_empty() { self.config.raft.commit_delay } else { 0 });
-        self.scripts.audience = audience;
-    }
-
     /// Reports the disk space that is available for the log. Called before each step. A queue that waits for
     /// space resumes if the space has grown or has stopped growing.
     #[inline]
@@ -249,36 +230,6 @@ impl<S: StateMachine> Replica<S> {
     /// space changes.
     pub(crate) fn awaits_log_space(&self) -> bool {
         self.scripts.awaits_space
-    }
-
-    /// Switches on or off the recording of changed keys for client-side caching. While clients cache values,
-    /// call this before every step, because a snapshot may have replaced the state and reset the setting.
-    pub(crate) fn keep_invalidated(&mut self, keeps: bool) {
-        self.machine.state.keep_invalidated(keeps);
-        self.scripts.invalidated = keeps.then(Vec::new);
-    }
-
-    pub(crate) fn take_invalidated(&mut self) -> Vec<(Option<Bytes>, Option<super::Tag>)> {
-        self.scripts.invalidated.as_mut().map(mem::take).unwrap_or_default()
-    }
-
-    /// Tells the state machine how much memory the messages of one entry may take. Called whenever the memory budget
-    /// has changed, or the state may have been replaced while this node has subscribers.
-    pub(super) fn limit_messages(&mut self) {
-        self.machine.state.limit_published(self.policy.memory_budget.room_for_messages());
-    }
-
-    /// Moves the messages of the entry at `index`, which has just been applied, out of the state machine.
-    pub(super) fn collect_messages(&mut self, index: LogIndex) {
-        let has_gap = self.machine.state.has_dropped_published();
-        let messages = self.machine.state.take_published();
-        if has_gap || !messages.is_empty() {
-            self.scripts.messages.push(Published { index, messages, has_gap });
-        }
-    }
-
-    pub(crate) fn take_messages(&mut self) -> Vec<Published> {
-        mem::take(&mut self.scripts.messages)
     }
 
     /// Returns whether a write must go through the write queue instead of being proposed directly. Once any

@@ -116,7 +116,7 @@ impl<S: StateMachine> Replica<S> {
         if self.is_cache() {
             self.done.applying.add(self.machine.state.evictor().map_or(0, |it| it.take_work()));
         }
-        if self.machine.has_subscribers {
+        if self.machine.room_for_messages.is_some() {
             self.collect_messages(entry.id.index);
         }
         self.policy.applied(entry.packed_len());
@@ -206,7 +206,7 @@ impl<S: StateMachine> Replica<S> {
                 Applied::Passed(tag) => self.replies.ended(tag, Outcome::Undetermined),
             }
         }
-        if let Some(all) = &mut self.scripts.invalidated {
+        if let Some(all) = &mut self.notifications.invalidated {
             self.machine
                 .state
                 .take_invalidated(&mut |key, is_written| all.push((key, own.filter(|_| is_written))));
