@@ -42,6 +42,21 @@ def test_a_node_that_has_no_memory_for_the_events_of_a_command_closes_its_subscr
         assert nodes.connect(short)("DBSIZE") == 0
 
 
+def test_a_subscriber_that_causes_too_many_events_itself_gets_its_reply_before_it_is_closed():
+    with Nodes(1) as nodes:
+        client, keys = nodes.connect(1), [f"k{n}" for n in range(50_000)]
+        assert client("CONFIG SET notify-keyspace-events Kg") == "+OK"
+        assert client("MSET", *(word for key in keys for word in (key, 1))) == "+OK"
+        assert client("CONFIG SET memory-limit 1mb") == "+OK"
+        client.socket.sendall(b"HELLO 3\r\nSUBSCRIBE news\r\n")
+        while client.file.readline() != b"news\r\n":
+            pass
+        assert client.reply() == 1
+        script = "for n = 0, 49999 do redis.call('del', 'k' .. n) end return 7"
+        assert client("EVAL", script, 0) == 7 and client.is_closed()
+        until(lambda: "more messages than this node can hold" in nodes.whole_log(1))
+
+
 def test_a_subscriber_outlives_the_leader_and_is_closed_without_a_majority():
     with Nodes(3, "--timeout=1") as nodes:
         old = nodes.leader()

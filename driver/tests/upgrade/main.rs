@@ -227,6 +227,15 @@ fn settled(cluster: &Cluster, connection: &mut BlockingConnection, command: &[&s
     cluster.wait_for(command[0], || Some(ask(connection, command)).filter(|reply| !asks_for_retry(reply)))
 }
 
+/// Asserts that a backup which no node has served is not confirmed. That is an error only if no node runs the released
+/// build, because such a node cannot be asked.
+fn check_unknown_backup(cluster: &Cluster, has_old_nodes: bool) {
+    let output = cluster.run(&["snapshot", "confirm", &"0".repeat(32)]);
+    let (code, text) = if has_old_nodes { (0, &output.stdout) } else { (3, &output.stderr) };
+    assert_eq!(output.status.code(), Some(code), "{output:?}");
+    assert!(String::from_utf8_lossy(text).contains("is not confirmed"), "{output:?}");
+}
+
 #[test]
 fn rolling_upgrades_and_downgrades_under_load_lose_no_data() {
     let (released, has_collections) = (released(), released_level() >= 1);
@@ -259,6 +268,7 @@ fn rolling_upgrades_and_downgrades_under_load_lose_no_data() {
             }
             load.finish(&cluster, step);
             kept.iter().for_each(|kept| kept.check(&cluster));
+            check_unknown_backup(&cluster, step + 1 < steps.len());
         }
         if released_version() == CLUSTER_VERSION {
             continue;
