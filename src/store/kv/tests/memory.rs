@@ -98,17 +98,12 @@ fn cache(policy: &str, keys: usize) -> Client {
     client
 }
 
-/// Records the keys that were read since the last call as recently used, as the leader does after each step.
-fn note_reads(client: &mut Client) {
-    let mut reads = Vec::new();
-    client.store.take_reads(&mut reads);
-    client.store.note_reads(client.index, &reads);
-}
-
 /// Acts as the leader: chooses keys to evict ahead of writes that will add `coming` bytes, and applies the
 /// resulting log entry. Returns whether such an entry was needed.
 fn nominate(client: &mut Client, coming: i64) -> bool {
-    note_reads(client);
+    let mut reads = Vec::new();
+    client.store.take_reads(&mut reads);
+    client.store.note_reads(client.index, &reads);
     let mut demand = Demand::default();
     (demand.index, demand.coming, demand.is_settled, demand.max_len) = (client.index, coming, true, 1 << 20);
     let command = client.store.nominate(demand).map(|(command, _)| Call::Write(command.into()));
@@ -150,23 +145,6 @@ fn lru_keeps_recently_read_keys_and_lfu_keeps_frequently_read_keys() {
             .map(|keys| keys.filter(|n| client.say(&format!("exists {n}")) == ":1|").count())
     });
     assert_eq!(kept, [[0, 0, 100], [100, 0, 100]]);
-}
-
-/// A store of this size samples runs of neighbouring keys.
-#[test]
-fn a_large_cache_keeps_its_recently_used_keys() {
-    let mut client = cache("allkeys-lru", 70_000);
-    for n in 0..30_000 {
-        client.say(&format!("get {n}"));
-        note_reads(&mut client);
-    }
-    for n in 70_000..80_000 {
-        nominate(&mut client, 200);
-        client.check(&[(&format!("set {n} {n:0100}"), "+OK|")]);
-    }
-    let evicted = [0..30_000, 30_000..70_000, 70_000..80_000]
-        .map(|keys| keys.filter(|n| client.say(&format!("exists {n}")) == ":0|").count());
-    assert!(evicted[1] > 9_900 && evicted[0] + evicted[2] < 100, "{evicted:?}");
 }
 
 #[test]

@@ -12,20 +12,12 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::victims::{self, Victim};
 use super::{BY_NOMINATION, NOMINATION};
 use crate::kv::store::KvStore;
-use crate::kv::store::access::database::DbIndex;
-use crate::kv::store::record::RecordRef;
 use crate::raft::LogIndex;
 use crate::replica::{Choice, Demand, Evictor, Rank, StateMachine};
 use crate::rng::Rng;
 
 /// The number of keys that one round of eviction samples.
 const SAMPLED_KEYS: usize = 96;
-
-/// From this many keys on, a store no longer fits into the CPU caches, and finding a random key takes microseconds.
-/// A sample then consists of runs of `NEIGHBOURS` consecutive keys, which mostly share a leaf. Keys are ordered by
-/// their hashes, so neighbours are as unrelated as separately drawn keys.
-const MANY_KEYS: usize = 1 << 16;
-const NEIGHBOURS: usize = 8;
 
 /// The number of sampled keys that are evicted.
 const VICTIMS_PER_SAMPLE: usize = 16;
@@ -47,32 +39,22 @@ impl KvStore {
         self.recency.read(self.hash_for_recency(key));
     }
 
-    /// Draws about `count` random keys among those that `choice` allows to be evicted. A key may be drawn twice.
-    fn draw_evictable(&self, choice: Choice, count: usize, rng: &mut Rng) -> Vec<(DbIndex, RecordRef<'_>)> {
-        // Neighbours in the index of expiry times were mostly written together, so they are always drawn singly.
-        let run = if self.len() >= MANY_KEYS && !choice.is_volatile { NEIGHBOURS } else { 1 };
-        let mut drawn = Vec::with_capacity(count);
-        for _ in 0..count / run {
-            let Some((number, database)) = self.draw_database(rng) else { break };
-            if choice.is_volatile {
-                let record =
-                    database.deadlines.draw(rng).and_then(|(at, place)| database.expiring_at(at, place));
-                drawn.extend(record.map(|record| (number, record)));
-            } else {
-                let len = database.tree.len();
-                let first = rng.below(len as u64) as usize;
-                let records = (first..first + run.min(len)).filter_map(|rank| database.tree.nth(rank % len));
-                drawn.extend(records.map(|record| (number, record)));
-            }
-        }
-        drawn
-    }
-
     /// Samples random keys, and returns the best candidates for eviction among them. Each comes with the hash
     /// under which the recency table tracks it.
+    ///
+    /// Each key is drawn separately, although neighbouring keys would be faster to reach. Neighbours share a database
+    /// and often a hash tag, so they tend to be hot or cold together, and a sample of them would evict hot keys.
     fn sample(&self, choice: Choice, index: LogIndex, rng: &mut Rng) -> Vec<(Victim, u32)> {
+        let draw = |_| {
+            let (number, database) = self.draw_database(rng)?;
+            let record = match choice.is_volatile {
+                true => database.deadlines.draw(rng).and_then(|(at, place)| database.expiring_at(at, place)),
+                false => database.tree.draw(rng),
+            };
+            Some((number, record?))
+        };
         let count = if choice.rank == Rank::Random { VICTIMS_PER_SAMPLE } else { SAMPLED_KEYS };
-        let rated = self.draw_evictable(choice, count, rng).into_iter().map(|(database, record)| {
+        let rated = (0..count).filter_map(draw).map(|(database, record)| {
             let hash = self.hash_for_recency(record.key());
             let staleness = self.recency.staleness(hash, record.meta().version, index, choice.rank);
             (Reverse(staleness), hash, database, record)
