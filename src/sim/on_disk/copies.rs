@@ -95,14 +95,15 @@ pub(super) fn snapshot_during_a_batch(seed: u64) -> Checked<()> {
     let mut world = World::new(seed, 3)?;
     let (_, follower) = world.roles()?;
     world.run_for(200 * MS)?;
-    world.cluster.machine(follower).state_times.batch = 7 * SECOND;
+    world.cluster.machine(follower).state_times.batch = 9 * SECOND;
     world.run_for(30 * MS)?;
     world.cluster.machine(follower).state_times.batch = 0;
     world.targets.retain(|node| *node != follower);
     world.cluster.network.partition(&[follower], world.cluster.nodes());
     world.run_for(5 * SECOND)?;
     world.cluster.network.heal();
-    world.run_for(3 * SECOND / 2)?;
+    // The next dial may take a second, and so may the transfer. The batch ends half a second after this wait.
+    world.run_for(7 * SECOND / 2)?;
     let (installed, begun) = (
         world.counters(follower).snapshots_installed,
         world.files[&follower].lock().count(Call::ImportBegin),
