@@ -35,6 +35,16 @@ fn run(name: &str) {
     println!("{}", summary(test, count, &sum));
 }
 
+/// With these seeds, the first server leads throughout, and could send the missing entries from its disk.
+#[test]
+fn snapshot_rpc_installs_a_snapshot_under_a_lasting_leader() {
+    let test =
+        catalogue().iter().find(|test| test.name == "snapshot_rpc_3b").expect("a test of the catalogue");
+    for seed in [6, 9, 41] {
+        test.run(seed).unwrap_or_else(|violation| panic!("{violation}"));
+    }
+}
+
 macro_rules! lab_tests {
     ($($name:ident)*) => {
         $(#[test]

@@ -7,7 +7,7 @@ use super::servers::{ET, MS};
 use super::service::{Call, Service};
 use super::{LabReport, LabTest};
 use crate::raft::NodeId;
-use crate::sim::cluster::{Checked, ClerkId};
+use crate::sim::cluster::{Checked, ClerkId, Crash};
 
 /// Checks the speed of 1,000 sequential appends from one client: on average, at least three must complete per
 /// 100 ms, the lab's heartbeat interval.
@@ -166,7 +166,10 @@ pub(super) fn snapshot_rpc(test: &LabTest, seed: u64) -> Checked<LabReport> {
     service.check_sizes()?;
 
     // Form a majority that includes the third server. The entries that it is missing now exist only in a
-    // snapshot.
+    // snapshot. The lab needs no restart for that, but our leader keeps its log on disk for a follower that it has
+    // begun to feed from there. The restart makes it forget that follower.
+    service.sim.crash(first, Crash::Process);
+    service.sim.start(first)?;
     service.partition(&[first, third].into());
     let with_third = service.clerk_of(&[first, third]);
     service.put(with_third, "c", "C")?;
