@@ -35,9 +35,9 @@ fn run(name: &str) {
     println!("{}", summary(test, count, &sum));
 }
 
-/// With these seeds, the first server leads throughout, and could send the missing entries from its disk.
+/// Without the scenario's restart, the leader of these seeds would send the missing entries from its disk.
 #[test]
-fn snapshot_rpc_installs_a_snapshot_under_a_lasting_leader() {
+fn snapshot_rpc_does_not_catch_up_from_the_log_on_disk() {
     let test =
         catalogue().iter().find(|test| test.name == "snapshot_rpc_3b").expect("a test of the catalogue");
     for seed in [6, 9, 41] {

@@ -49,9 +49,7 @@ def test_a_subscriber_that_causes_too_many_events_itself_gets_its_reply_before_i
         assert client("MSET", *(word for key in keys for word in (key, 1))) == "+OK"
         assert client("CONFIG SET memory-limit 1mb") == "+OK"
         client.socket.sendall(b"HELLO 3\r\nSUBSCRIBE news\r\n")
-        while client.file.readline() != b"news\r\n":
-            pass
-        assert client.reply() == 1
+        assert b"news\r\n" in iter(client.file.readline, b"") and client.reply() == 1
         script = "for n = 0, 49999 do redis.call('del', 'k' .. n) end return 7"
         assert client("EVAL", script, 0) == 7 and client.is_closed()
         until(lambda: "more messages than this node can hold" in nodes.whole_log(1))
