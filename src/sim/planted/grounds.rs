@@ -26,8 +26,12 @@ const HURRY: u64 = 8;
 /// such a bug, because the others would use up most of the time.
 pub(super) const RARE: &[(&str, &str)] = &[
     ("changes-overlap", "members"),
+    ("removed-node-never-campaigns", "members"),
+    ("reply-by-index-alone", "reigns"),
     ("recovery-keeps-the-suffix", "drops"),
+    ("uncommitted-ack-is-remembered", "drops"),
     ("failed-handshake-is-not-redialled", "members"),
+    ("refusal-never-ends", "disks"),
     ("expired-write-runs-again", "any"),
 ];
 
