@@ -1,5 +1,6 @@
 //! Checks Raft's safety invariants after every step of every node: at most one leader per term, Log Matching,
-//! Leader Completeness, durability of committed entries, and equal state at equal applied indexes.
+//! Leader Completeness, one membership change at a time, durability of committed entries, and equal state at
+//! equal applied indexes.
 
 use std::collections::BTreeMap;
 
@@ -151,6 +152,7 @@ impl Safety {
         if has_grown || !known.seen {
             let configured = self.ledger.configured(&known.log, raft, status.first_index)?;
             let before = core::mem::replace(&mut known.configuration, configured);
+            check_one_change_at_a_time(before, configured, status)?;
             let seldom = if known.seen {
                 self.ledger.switched(before, configured, known.log.cut, status)
             } else {
@@ -346,6 +348,27 @@ impl Held {
         self.persisted = if self.set_back { self.persisted.max(persisted) } else { persisted };
         Ok(())
     }
+}
+
+/// Checks that a leader has appended the configuration entry `now` only after it committed the previous one,
+/// `before` (dissertation §4.1).
+///
+/// Two changes in progress can have majorities that do not overlap. They lose data only if a partition also
+/// separates those majorities at that moment, which random runs almost never produce. The rule is therefore
+/// checked directly.
+fn check_one_change_at_a_time(
+    before: Option<LogId>,
+    now: Option<LogId>,
+    status: &Status,
+) -> Result<(), String> {
+    let (Some(before), Some(now)) = (before, now) else { return Ok(()) };
+    let has_appended = status.role == Role::Leader && now != before && now.term == status.term;
+    if has_appended && before.index > status.commit {
+        return Err(format!(
+            "membership changes: the leader appended {now:?} before it committed {before:?}"
+        ));
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -107,6 +107,13 @@ fn simulator_finds_planted_bugs_that_cause_wrong_replies() {
     ]);
 }
 
+#[test]
+fn simulator_finds_a_membership_change_that_overlaps_another() {
+    let bug = find("changes-overlap").expect("is in the catalogue");
+    let hunted = hunt(bug, grounds(Some(bug)), SEEDS, || true);
+    assert_eq!(hunted.found.as_ref().map(Found::checker), Some("membership changes"), "{hunted}");
+}
+
 /// Ordinary random runs rarely expose these bugs, so finding them relies on the specialized scenarios.
 #[test]
 #[ignore = "slow; see .ci/release rules"]
