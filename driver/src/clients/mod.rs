@@ -480,6 +480,9 @@ impl Clients {
 
     /// Wakes the connections whose timers have expired, and drops closing connections whose clients have
     /// stopped reading.
+    ///
+    /// Each connection is woken at most once. A connection with a backlog of commands asks to be woken again at
+    /// once, and must leave time for heartbeats and other clients first.
     pub(crate) fn wake<S: StateMachine>(
         &mut self,
         now: Now,
@@ -487,8 +490,12 @@ impl Clients {
         events: &mut Vec<node::Event<S>>,
     ) {
         self.lingering.turn(now.mono);
-        while let Some((at, key)) = self.timers.first().copied().filter(|(at, _)| *at <= now.mono) {
-            self.timers.remove(&(at, key));
+        let due: Vec<_> = self.timers.iter().copied().take_while(|(at, _)| *at <= now.mono).collect();
+        for (at, key) in due {
+            // Waking an earlier connection may have closed this one.
+            if !self.timers.remove(&(at, key)) {
+                continue;
+            }
             let Some(client) = self.clients.get_mut(key) else { continue };
             client.timer = None;
             let is_late = client.close_by.is_some_and(|by| by <= now.mono);

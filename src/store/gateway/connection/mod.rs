@@ -333,7 +333,8 @@ pub struct Connection {
     /// No input is read while at least this many bytes of output are buffered. The limit is small until the
     /// client logs in.
     output_limit: usize,
-    /// Whether commands have stopped running only because too much output was buffered.
+    /// Whether commands have stopped running only because too much output was buffered, or because a step has
+    /// run its share of the backlog that this caused.
     stopped_by_output: bool,
     /// Whether the driver has written output since the last step. That counts as client activity for timeouts.
     has_written: bool,

@@ -38,6 +38,12 @@ const CHUNK: usize = 16 * 1024;
 /// The maximum number of input bytes that are buffered while a blocking command such as BLPOP waits.
 const BEHIND_BLOCKED: usize = 1 << 20;
 
+/// The bytes of input after which a step ends, if the connection is catching up after a full output buffer.
+///
+/// A driver keeps reading from a client that sends a whole pipeline before it reads, so that backlog can hold
+/// millions of commands. This is as much as the `quorate` server reads from a client in one turn.
+const BACKLOG_PER_STEP: u64 = 128 << 10;
+
 /// The capacity, in arguments, that the argument vector keeps between commands.
 const ARGUMENTS_KEPT: usize = 64;
 
@@ -218,7 +224,7 @@ impl Connection {
     /// the held command. A new command is parsed only if none of these is outstanding, so commands start in the
     /// order in which the client sent them.
     fn pump(&mut self, step: &mut Step<'_>) {
-        self.stopped_by_output = false;
+        let backlog_start = mem::take(&mut self.stopped_by_output).then_some(self.inbound.consumed);
         loop {
             self.flush(step);
             self.end_refusal(step);
@@ -241,6 +247,10 @@ impl Connection {
                 self.stopped_by_output = self.has_much_output() && !self.inbound.input.filled().is_empty();
                 return;
             }
+            if backlog_start.is_some_and(|start| self.has_run_enough_since(start)) {
+                self.stopped_by_output = true;
+                return;
+            }
             match self.parse() {
                 Ok(true) => self.on_command(step),
                 Ok(false) => {
@@ -254,6 +264,16 @@ impl Connection {
                 }
             }
         }
+    }
+
+    /// Returns whether this step, which began at the input offset `start`, must leave the rest of the backlog
+    /// to later steps. A step ends early only with output to write, so that the driver sees the same as after a
+    /// full output buffer: it writes, and `wake_at` asks for the next step.
+    #[cold]
+    fn has_run_enough_since(&self, start: u64) -> bool {
+        self.inbound.consumed.wrapping_sub(start) >= BACKLOG_PER_STEP
+            && !self.output().is_empty()
+            && !self.inbound.input.filled().is_empty()
     }
 
     /// Replies with an error to input that is malformed or too long, and starts closing the connection. No

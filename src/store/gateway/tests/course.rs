@@ -235,6 +235,25 @@ fn soft_output_limit_stops_input_processing_until_the_client_reads() {
     assert_ne!(h.connection.wake_at(), Some(0));
 }
 
+/// A client that sends a whole pipeline before it reads leaves megabytes of input in the connection. A
+/// megabyte of short replies stands for over 100,000 commands, and one step that ran them all cost the leader
+/// an election.
+#[test]
+fn backlog_of_a_client_that_starts_reading_runs_in_short_steps() {
+    const COMMANDS: usize = 400_000;
+    let mut h = Harness::new();
+    h.feed(&b"PING\r\n".repeat(COMMANDS));
+    let mut answered = h.output().len() / "+PONG\r\n".len();
+    assert!(answered < COMMANDS / 2, "the output limit leaves a backlog");
+    while h.connection.wake_at() == Some(0) {
+        h.step(Event::Wake);
+        let in_step = h.output().len() / "+PONG\r\n".len();
+        assert!((1..25_000).contains(&in_step), "{in_step} commands in one step");
+        answered += in_step;
+    }
+    assert_eq!(answered, COMMANDS);
+}
+
 /// Guards against cross-protocol attacks: a web page in a local browser must not be able to write to a server
 /// that listens on loopback.
 #[test]

@@ -43,7 +43,7 @@ impl Connection {
         self.login.deadline.map_or(silence, |login| Some(silence.map_or(login, |at| at.min(login))))
     }
 
-    /// Returns whether commands were stopped by a full output buffer, and that buffer has drained since.
+    /// Returns whether commands were stopped by a full output buffer, and that buffer has room again.
     fn is_runnable(&self) -> bool {
         self.stopped_by_output && !self.has_much_output()
     }
