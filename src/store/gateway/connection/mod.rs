@@ -385,6 +385,9 @@ struct Inbound {
     has_ended: bool,
     /// Whether parsing failed because the input is not RESP at all.
     is_garbage: bool,
+    /// Whether input has piled up behind a full output buffer, and has not all been parsed since. Each step then
+    /// parses only a part of it.
+    has_backlog: bool,
 }
 
 /// The per-connection modes, most of which the client switches on with commands.

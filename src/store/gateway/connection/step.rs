@@ -111,6 +111,7 @@ impl Connection {
                 has_sent_command: false,
                 has_ended: false,
                 is_garbage: false,
+                has_backlog: false,
             },
             login: Login::default(),
             output_limit: Login::LIMITS.bytes,
@@ -224,7 +225,8 @@ impl Connection {
     /// the held command. A new command is parsed only if none of these is outstanding, so commands start in the
     /// order in which the client sent them.
     fn pump(&mut self, step: &mut Step<'_>) {
-        let backlog_start = mem::take(&mut self.stopped_by_output).then_some(self.inbound.consumed);
+        self.inbound.has_backlog |= mem::take(&mut self.stopped_by_output);
+        let start = self.inbound.consumed;
         loop {
             self.flush(step);
             self.end_refusal(step);
@@ -247,13 +249,15 @@ impl Connection {
                 self.stopped_by_output = self.has_much_output() && !self.inbound.input.filled().is_empty();
                 return;
             }
-            if backlog_start.is_some_and(|start| self.has_run_enough_since(start)) {
+            if self.inbound.has_backlog && self.inbound.consumed.wrapping_sub(start) >= BACKLOG_PER_STEP {
+                // With this flag set, `wake_at` asks the driver for the next step at once.
                 self.stopped_by_output = true;
                 return;
             }
             match self.parse() {
                 Ok(true) => self.on_command(step),
                 Ok(false) => {
+                    self.inbound.has_backlog = false;
                     if self.inbound.has_ended {
                         self.phase = Phase::Closing;
                     }
@@ -264,16 +268,6 @@ impl Connection {
                 }
             }
         }
-    }
-
-    /// Returns whether this step, which began at the input offset `start`, must leave the rest of the backlog
-    /// to later steps. A step ends early only with output to write, so that the driver sees the same as after a
-    /// full output buffer: it writes, and `wake_at` asks for the next step.
-    #[cold]
-    fn has_run_enough_since(&self, start: u64) -> bool {
-        self.inbound.consumed.wrapping_sub(start) >= BACKLOG_PER_STEP
-            && !self.output().is_empty()
-            && !self.inbound.input.filled().is_empty()
     }
 
     /// Replies with an error to input that is malformed or too long, and starts closing the connection. No

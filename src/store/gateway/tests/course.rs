@@ -254,6 +254,29 @@ fn backlog_of_a_client_that_starts_reading_runs_in_short_steps() {
     assert_eq!(answered, COMMANDS);
 }
 
+#[test]
+fn backlog_runs_in_short_steps_also_after_a_request_and_without_replies() {
+    let pings = "PING\r\n".repeat(200_000);
+    for (middle, has_request) in [("GET a\r\n", true), ("CLIENT REPLY OFF\r\n", false)] {
+        let mut h = Harness::with(&Settings { output_soft_limit: 1 << 20, ..apart() });
+        h.feed([&pings, middle, &pings].concat().as_bytes());
+        let mut answers = 0;
+        while h.connection.input_bytes() > 0 {
+            h.output();
+            let before = h.connection.input_bytes();
+            if h.connection.wake_at() == Some(0) {
+                h.step(Event::Wake);
+            } else {
+                h.answer(Outcome::Reply("$-1\r\n".into()));
+                answers += 1;
+            }
+            let in_step = before - h.connection.input_bytes();
+            assert!(in_step < 150_000, "{in_step} bytes in one step after {middle}");
+        }
+        assert_eq!(answers, usize::from(has_request));
+    }
+}
+
 /// Guards against cross-protocol attacks: a web page in a local browser must not be able to write to a server
 /// that listens on loopback.
 #[test]
