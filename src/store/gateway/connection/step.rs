@@ -38,10 +38,11 @@ const CHUNK: usize = 16 * 1024;
 /// The maximum number of input bytes that are buffered while a blocking command such as BLPOP waits.
 const BEHIND_BLOCKED: usize = 1 << 20;
 
-/// The bytes of input after which a step ends, if the connection is catching up after a full output buffer.
+/// The bytes of input after which a step ends, if input has piled up behind a full output buffer.
 ///
-/// A driver keeps reading from a client that sends a whole pipeline before it reads, so that backlog can hold
-/// millions of commands. This is as much as the `quorate` server reads from a client in one turn.
+/// Many clients send a whole pipeline before they read, and the driver keeps reading from them. The backlog can
+/// then hold millions of commands, and running them in one step would delay heartbeats. The value is the amount
+/// that the `quorate` server reads from a client in one turn.
 const BACKLOG_PER_STEP: u64 = 128 << 10;
 
 /// The capacity, in arguments, that the argument vector keeps between commands.

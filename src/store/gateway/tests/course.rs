@@ -236,8 +236,8 @@ fn soft_output_limit_stops_input_processing_until_the_client_reads() {
 }
 
 /// A client that sends a whole pipeline before it reads leaves megabytes of input in the connection. A
-/// megabyte of short replies stands for over 100,000 commands, and one step that ran them all cost the leader
-/// an election.
+/// megabyte of short replies stands for over 100,000 commands, and running them all in one step can cost the
+/// leader an election.
 #[test]
 fn backlog_of_a_client_that_starts_reading_runs_in_short_steps() {
     const COMMANDS: usize = 400_000;
