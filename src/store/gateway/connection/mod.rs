@@ -8,7 +8,7 @@
 //! 1. `step.rs` parses the command from the input buffer.
 //! 2. `dispatch.rs` runs the admission checks. It then calls the handler of a server command, or encodes a data
 //!    command as a request for the node.
-//! 3. `step.rs` sends the request, joined with neighbouring commands if possible. If the request must wait for
+//! 3. `submit.rs` sends the request, joined with neighbouring commands if possible. If the request must wait for
 //!    earlier requests, it is stored in `Connection::held`.
 //! 4. Each command gets a numbered entry in the reply queue. The node's reply carries that number, and may
 //!    arrive out of order. If the command needs further requests, its `Continuation` says how to go on.
@@ -32,8 +32,9 @@
 //! | --- | --- |
 //! | `mod.rs` | the `Connection` type, its events and its public interface |
 //! | `action.rs` | the actions that a connection asks its driver to perform |
-//! | `step.rs` | the main loop: parses commands, sends requests and writes replies |
+//! | `step.rs` | the main loop: parses commands and writes replies |
 //! | `dispatch.rs` | admits one command, and turns it into a reply or a request |
+//! | `submit.rs` | sends a request to the node, or holds it back to keep the commands in order |
 //! | `admission/` | the checks before a command runs: login, limits, hash slots, memory for the reply |
 //! | `batching/` | sends several commands as one request: pipelines and transactions |
 //! | `continuation/` | commands that need several requests, such as BLPOP, KEYS and SUBSCRIBE |
@@ -50,6 +51,7 @@ mod inspection;
 mod lifecycle;
 mod replies;
 mod step;
+mod submit;
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;

@@ -6,7 +6,7 @@
 //! * `slots.rs` applies the hash slot rules of Redis Cluster in a sharded cluster.
 //! * `guards.rs` applies the node's options, such as `min-replicas-to-write` and the output buffer limits.
 //!
-//! `step.rs` applies these checks when it submits a request to the node:
+//! `submit.rs` applies these checks when it submits a request to the node:
 //!
 //! * `refusal.rs` refuses the rest of a pipeline after a refused write.
 //! * `reservation.rs` delays a write until there is memory for its reply.

@@ -2,7 +2,7 @@
 //!
 //! Each command gets an entry with a consecutive number, which also identifies its request to the node. Replies
 //! may arrive in any order, but only the entry at the front can leave the queue. The queue also counts the
-//! pending requests by kind, which `step.rs` uses to order reads and writes and to apply backpressure.
+//! pending requests by kind, which the connection uses to order reads and writes and to apply backpressure.
 
 use alloc::collections::VecDeque;
 
