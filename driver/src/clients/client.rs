@@ -1,13 +1,13 @@
 //! The state of a single client: its socket, its [`Connection`], and the code that copies bytes between the
 //! two.
 
-use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
 
 use quorate::gateway::Connection;
 use quorate::time::{Micros, Now};
 
 use super::ring;
+use super::timers::Timers;
 use crate::net::read_size::ReadSize;
 use crate::net::work_list::WorkList;
 use crate::tls::Stream;
@@ -59,8 +59,8 @@ pub(super) struct Client {
     pub(super) fresh: bool,
     /// Whether the connection closes as soon as its output is written.
     pub(super) closing: bool,
-    /// Whether the client is held back because the node is congested. Its input is not parsed, and its socket
-    /// is not read, until the node can take large writes again.
+    /// Whether the client is held back, because the node is congested or because a turn of the event loop had
+    /// no time left for its input. Its socket is not read until that input has been parsed.
     pub(super) is_held: bool,
     /// Whether the client is waiting for permission to send a large command while memory is tight (see
     /// `memory.rs`). Its socket is not read meanwhile.
@@ -104,6 +104,11 @@ impl Client {
         self.read_size.get() >= READ_SPACE
     }
 
+    /// Returns whether so much input is unparsed that the connection's next step may take noticeable time.
+    pub(super) fn has_much_to_parse(&self) -> bool {
+        self.connection.input_bytes() >= READ_SPACE
+    }
+
     /// Adds the client to `ready` if it can read, and to `dirty` if it can write, unless it is already in that
     /// list.
     pub(super) fn queue(&mut self, key: u64, ready: &mut WorkList, dirty: &mut WorkList) {
@@ -117,16 +122,10 @@ impl Client {
         }
     }
 
-    /// Registers the connection's next wake-up time in `timers`. If the time has only moved later, the old
-    /// entry is kept and fires early. This avoids updating the set for every command, since most commands move
-    /// the time.
-    pub(super) fn arm(&mut self, key: u64, timers: &mut BTreeSet<(Micros, u64)>) {
-        let wake_at = self.connection.wake_at().into_iter().chain(self.close_by).min();
-        if let Some(at) = wake_at.filter(|at| self.timer.is_none_or(|timer| *at < timer)) {
-            if let Some(old) = self.timer.replace(at) {
-                timers.remove(&(old, key));
-            }
-            timers.insert((at, key));
+    /// Registers the connection's next wake-up time in `timers`.
+    pub(super) fn arm(&mut self, key: u64, timers: &mut Timers) {
+        if let Some(at) = self.connection.wake_at().into_iter().chain(self.close_by).min() {
+            timers.arm(key, &mut self.timer, at);
         }
     }
 

@@ -81,9 +81,7 @@ impl Clients {
     pub(super) fn forget(&mut self, key: u64) -> Option<Client> {
         let mut client = self.clients.remove(key)?;
         self.memory.forget(&mut client.connection);
-        if let Some(at) = client.timer {
-            self.timers.remove(&(at, key));
-        }
+        self.timers.cancel(key, client.timer);
         self.refused.full += u64::from(self.reserve.remove(&key) && !client.connection.is_logged_in());
         Some(client)
     }

@@ -10,6 +10,8 @@
 //! | --- | --- |
 //! | `admission` | accepts or refuses connections; `CLIENT KILL` and `CLIENT UNBLOCK` |
 //! | `client` | the state of one client, and the reads and writes on its socket |
+//! | `actions` | performs the actions of a connection's step |
+//! | `timers` | the order in which connections are woken |
 //! | `batch_io` | reads from or writes to many clients at once, using `ring` |
 //! | `ring` | the wrapper around `io_uring` |
 //! | `memory` | enforces `maxmemory-clients` |
@@ -17,6 +19,7 @@
 //! | `lingering_close` | keeps a closed connection's socket open until the last reply has arrived |
 //! | `denials` | rate-limits the audit log lines about denied logins and commands |
 
+mod actions;
 mod admission;
 mod batch_io;
 mod client;
@@ -25,6 +28,7 @@ mod denials;
 mod lingering_close;
 mod memory;
 mod ring;
+mod timers;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -44,10 +48,10 @@ use self::denials::Denials;
 use self::lingering_close::Lingering;
 use self::memory::Uploads;
 use self::ring::Ring;
+use self::timers::Timers;
 use crate::net::listener::{Listener, Socket};
 use crate::net::slots::Slots;
 use crate::net::work_list::WorkList;
-use crate::os::stderr::LogLevel;
 use crate::tls::{self, Handshakes};
 
 /// The maximum bytes of commands, and of replies that do not involve the node, to process in one turn of the
@@ -103,7 +107,7 @@ pub(crate) struct Clients {
     answered: WorkList,
     /// Clients with output to write.
     dirty: WorkList,
-    timers: BTreeSet<(Micros, u64)>,
+    timers: Timers,
     /// A reusable buffer for the actions of a connection's step, kept to avoid allocations. Empty between
     /// steps.
     actions: gateway::Actions,
@@ -163,7 +167,7 @@ impl Clients {
             held: None,
             answered: WorkList::default(),
             dirty: WorkList::default(),
-            timers: BTreeSet::new(),
+            timers: Timers::default(),
             actions: gateway::Actions::new(),
             spares: Vec::new(),
             ring: io_uring.then(Ring::new).flatten(),
@@ -239,7 +243,7 @@ impl Clients {
 
     /// Returns whether [`step`](Self::step) or [`wake`](Self::wake) has any work to do at `now`.
     pub(crate) fn is_due(&self, now: Now) -> bool {
-        let timer = self.timers.first().map(|(at, _)| *at).into_iter().chain(self.lingering.wake_at()).min();
+        let timer = self.timers.first().into_iter().chain(self.lingering.wake_at()).min();
         !self.touched.is_empty() || !self.listing.is_empty() || timer.is_some_and(|at| at <= now.mono)
     }
 
@@ -257,7 +261,7 @@ impl Clients {
     /// Returns the next time at which [`wake`](Self::wake) or a listener has work.
     pub(crate) fn wake_at(&self) -> Option<Micros> {
         let pause = self.listeners.iter().filter_map(Listener::wake_at).min();
-        self.timers.first().map(|(at, _)| *at).into_iter().chain(pause).chain(self.lingering.wake_at()).min()
+        self.timers.first().into_iter().chain(pause).chain(self.lingering.wake_at()).min()
     }
 
     /// Handles a readiness event of the client at `index`.
@@ -349,16 +353,19 @@ impl Clients {
         }
     }
 
-    /// Lets the connections parse their input, and hands their requests to the node.
+    /// Lets the connections parse their input, and hands their requests to the node. Once `is_late` reports
+    /// that the time for this is used up, the remaining clients with much input wait for the next turn.
     pub(crate) fn step<S: StateMachine>(
         &mut self,
         now: Now,
         context: &Context<'_>,
         events: &mut Vec<node::Event<S>>,
+        is_late: impl Fn() -> bool,
     ) {
         let mut touched = self.touched.take();
         let mut begun = events.len();
         let (mut bytes, before) = (0, self.memory.used());
+        let mut ends = false;
         for key in touched.drain(..) {
             bytes += events.get(begun..).unwrap_or_default().iter().map(command_len).sum::<usize>();
             begun = events.len();
@@ -372,6 +379,13 @@ impl Clients {
                 held.push(key);
                 continue;
             }
+            let may_take_long = client.has_much_to_parse();
+            if ends && may_take_long {
+                // More input would only make the client's next step longer.
+                client.is_held = true;
+                self.touched.push(key);
+                continue;
+            }
             (client.in_touched, client.is_held) = (false, false);
             if mem::take(&mut client.fresh) {
                 client.connection.step(now, gateway::Event::Input, context, &mut self.actions);
@@ -380,6 +394,7 @@ impl Clients {
                 client.connection.step(now, gateway::Event::InputEnded, context, &mut self.actions);
             }
             self.after_step(now, key, events);
+            ends |= may_take_long && is_late();
         }
         self.touched.give_back(touched);
         // Building a `CLIENT LIST` reply visits every client, so build at most one per turn of the event loop.
@@ -481,28 +496,25 @@ impl Clients {
     /// Wakes the connections whose timers have expired, and drops closing connections whose clients have
     /// stopped reading.
     ///
-    /// Each connection is woken at most once. A connection with a backlog of commands asks to be woken again at
-    /// once, and must leave time for heartbeats and other clients first.
+    /// Each connection is woken at most once, and may then run a part of its backlog of commands. Once `is_late`
+    /// reports that the time for this is used up, the remaining connections wait for the next turn.
     pub(crate) fn wake<S: StateMachine>(
         &mut self,
         now: Now,
         context: &Context<'_>,
         events: &mut Vec<node::Event<S>>,
+        is_late: impl Fn() -> bool,
     ) {
         self.lingering.turn(now.mono);
-        let due: Vec<_> = self.timers.iter().copied().take_while(|(at, _)| *at <= now.mono).collect();
-        for (at, key) in due {
-            // Waking an earlier connection may have closed this one.
-            if !self.timers.remove(&(at, key)) {
-                continue;
-            }
+        while let Some(key) = self.timers.pop(now.mono) {
             let Some(client) = self.clients.get_mut(key) else { continue };
             client.timer = None;
-            let is_late = client.close_by.is_some_and(|by| by <= now.mono);
-            if is_late || !client.connection.is_reading(now, Connection::PATIENCE) {
+            let may_take_long = client.has_much_to_parse();
+            let is_overdue = client.close_by.is_some_and(|by| by <= now.mono);
+            if is_overdue || !client.connection.is_reading(now, Connection::PATIENCE) {
                 match client.has_read_more(now, &mut self.bytes_out) {
-                    true if is_late => client.extend_closing(now),
-                    false if is_late => {
+                    true if is_overdue => client.extend_closing(now),
+                    false if is_overdue => {
                         self.cut(now.mono, key, events);
                         continue;
                     }
@@ -513,65 +525,9 @@ impl Clients {
                 client.connection.step(now, gateway::Event::Wake, context, &mut self.actions);
             }
             self.after_step(now, key, events);
-        }
-    }
-
-    /// Performs the actions of a connection's last step.
-    fn after_step<S: StateMachine>(&mut self, now: Now, key: u64, events: &mut Vec<node::Event<S>>) {
-        while let Some(action) = self.actions.pop() {
-            self.perform(now, key, action, events);
-        }
-        let Some(client) = self.clients.get_mut(key) else { return };
-        if client.closing && client.connection.output().is_empty() {
-            return self.close(now.mono, key, events);
-        }
-        client.connection.give_back(&mut self.spares, MAX_SPARES);
-        self.memory.count(&mut client.connection);
-        client.queue(key, &mut self.ready, &mut self.dirty);
-        client.arm(key, &mut self.timers);
-    }
-
-    fn perform<S: StateMachine>(
-        &mut self,
-        now: Now,
-        key: u64,
-        action: gateway::Action,
-        events: &mut Vec<node::Event<S>>,
-    ) {
-        match action {
-            gateway::Action::Request { id, epoch, request } => {
-                events.push(node::Event::Request { id, epoch, deadline: None, request });
+            if may_take_long && is_late() {
+                break;
             }
-            gateway::Action::ListClients => self.listing.push_back(key),
-            gateway::Action::Listen { topic, listens } => {
-                events.push(node::Event::Listen { connection: key, topic, listens })
-            }
-            gateway::Action::Observe(interest) => {
-                events.push(node::Event::Observe { connection: key, interest })
-            }
-            gateway::Action::Tell { to, notice } => self.notices.push((key, to, notice)),
-            gateway::Action::Order { id, order } => self.orders.push((id, *order)),
-            gateway::Action::Audit { line, is_routine: true } => {
-                self.handshakes.stderr().log(LogLevel::Debug, line)
-            }
-            gateway::Action::Audit { line, is_routine: false } => {
-                if let Some(line) = self.denials.admit(now.mono, line) {
-                    self.handshakes.stderr().audit(line);
-                }
-            }
-            gateway::Action::TakeSnapshot => events.push(node::Event::TakeSnapshot),
-            gateway::Action::Close => {
-                if let Some(client) = self.clients.get_mut(key) {
-                    // Cork the socket so that the last reply and the FIN arrive together. A connection pool
-                    // then sees that the connection is closed before it sends another command.
-                    #[cfg(target_os = "linux")]
-                    let _ = rustix::net::sockopt::set_tcp_cork(&client.stream.socket, true);
-                    client.closing = true;
-                    client.extend_closing(now);
-                }
-            }
-            // Ignore an unknown action from a newer version of the library, and keep the connection open.
-            _ => {}
         }
     }
 

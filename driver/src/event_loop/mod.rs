@@ -64,6 +64,7 @@
 //! | file | purpose |
 //! | --- | --- |
 //! | `start`, `stop` | builds the loop; performs a graceful shutdown |
+//! | `actions` | performs the node's actions |
 //! | `alarm` | decides in which turn the node's timer fires |
 //! | `sleep_timer`, `busy_poll` | sleeps in the poll; decides when to busy-poll instead |
 //! | `mailbox` | carries messages from helper threads to the loop |
@@ -74,6 +75,7 @@
 //! | `pulse` | produces the health report once a second |
 //! | `disk_health`, `memory` | monitor the disk and the memory usage; `memory` also defragments the state |
 
+mod actions;
 mod alarm;
 pub(crate) mod backups;
 mod busy_poll;
@@ -94,14 +96,13 @@ pub use start::{End, Setup, StartError};
 
 use std::cell::LazyCell;
 use std::io;
-use std::slice;
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 
 use mio::net::TcpListener;
 use mio::{Events, Poll, Token};
-use quorate::gateway::{self, Commands, Context, Process, Push};
-use quorate::node::{Action, Actions, Event, Fault, Garbage, Job, Node, Phase};
+use quorate::gateway::{self, Commands, Context, Process};
+use quorate::node::{Actions, Event, Fault, Garbage, Job, Node, Phase};
 use quorate::raft::NodeId;
 use quorate::replica::StateMachine;
 use quorate::storage::DiskBatch;
@@ -153,6 +154,10 @@ const LOG_FIRST_BYTES: usize = 32 << 10;
 /// The maximum time per turn of the loop for reading large commands from clients, in microseconds. Longer
 /// reading would delay heartbeats.
 const READ_TIME: Micros = 10_000;
+
+/// The time per turn of the loop after which the long pipelines of further clients wait for the next turn, in
+/// microseconds. A limit in bytes does not suffice: the commands that a `MULTI` queues send nothing to the node.
+const COMMAND_TIME: Micros = 10_000;
 
 /// How often the process's memory usage and CPU time are measured, in microseconds.
 const MEMORY_AGE: Micros = 1_000_000;
@@ -408,8 +413,9 @@ where
         if self.clients.is_due(now) {
             self.count();
             let context = Context { node: &LazyCell::new(|| self.node.status()), process: &self.process };
-            self.clients.step(now, &context, &mut self.events);
-            self.clients.wake(now, &context, &mut self.events);
+            let is_late = || self.clock.mono() >= now.mono.saturating_add(COMMAND_TIME);
+            self.clients.step(now, &context, &mut self.events, is_late);
+            self.clients.wake(now, &context, &mut self.events, is_late);
         }
         self.peers.expire(now.mono, &mut self.events);
         self.calls.retry(now.mono, self.node.version().machine, &mut self.events);
@@ -493,69 +499,6 @@ where
         let slow = self.node.replica().map(|replica| replica.state().take_slow());
         for command in slow.unwrap_or_default() {
             self.process.slow_log.note_work(self.clock.mono(), command);
-        }
-    }
-
-    /// Performs the actions from the node's last step. Any events that result are passed to the node in the
-    /// next turn of the loop.
-    fn perform(&mut self) {
-        let replies = self.actions.iter().any(|action| matches!(action, Action::Reply { .. }));
-        if replies {
-            // Read the clock again, so that the measured latency of the replies includes the node's step.
-            self.now = self.clock.now();
-            self.count();
-        }
-        let (now, events) = (self.now, &mut self.events);
-        let context = Context { node: &LazyCell::new(|| self.node.status()), process: &self.process };
-        for action in self.actions.drain() {
-            match action {
-                Action::Log(batch) => {
-                    self.jobs.logged(written_bytes(slice::from_ref(&batch)));
-                    self.batches.push(batch);
-                }
-                Action::Job(job) => self.jobs.submit(job),
-                Action::RunScript(script) => {
-                    self.process.note_long_script(&script, self.now.mono);
-                    let limits = (self.settings.script_timeout, self.memory.memory_budget.request());
-                    self.scripts.start(*script, limits, &self.process, &self.mailbox)
-                }
-                Action::RunTask(task) => tasks::start("task", &self.mailbox, || Message::Task(task.run())),
-                Action::Dial { peer, address } => self.peers.dial(now.mono, peer, address, events),
-                Action::Send { link, frame } => self.peers.send(link, frame, events),
-                Action::CloseLink { link } => self.peers.close(now.mono, link, events),
-                Action::Reply { request, outcome } if Calls::have(request) => {
-                    self.calls.answer(now.mono, request, outcome, events);
-                }
-                Action::Reply { request, outcome } => {
-                    self.clients.reply(now, request, outcome, &context, events);
-                }
-                Action::Deliver { to, delivery } => {
-                    self.clients.deliver(now, &to, &Push::new(*delivery), events)
-                }
-                Action::Dismiss { connection } => {
-                    self.clients.notify(now, connection, gateway::Event::Kill, &context, events)
-                }
-                Action::Invalidate { connection, keys } => {
-                    self.clients.notify(now, connection, gateway::Event::Invalidate(keys), &context, events)
-                }
-                Action::WakeAt(at) => self.alarm.set(at),
-                Action::Discard(garbage) => self.jobs.discard(garbage),
-                Action::Note(note) => self.stderr.note(note.0),
-                Action::Warn(note) => self.stderr.warn(note.0),
-                Action::Stopped => self.stopped = true,
-                Action::Halt(fault) => self.fault = Some(fault),
-                // Halt on an unknown action from a newer version of the library. Ignoring the action could
-                // break the library's guarantees.
-                _ => {
-                    self.fault = Some(Fault::Directory(
-                        "the library requests an action that this driver does not support".into(),
-                    ))
-                }
-            }
-        }
-        self.clients.after_replies(now, events);
-        if replies || !self.batches.is_empty() || self.node.has_requests() {
-            self.jobs.served();
         }
     }
 
