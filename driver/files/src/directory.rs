@@ -15,7 +15,7 @@ use std::io::{self, IoSlice};
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use quorate_core::storage::{DiskBatch, DiskError, DiskJob, DiskOp, DiskReply, DiskResult, FileName};
@@ -43,7 +43,8 @@ const ZERO_SYNC: u64 = 4 << 20;
 /// in use.
 const MAX_SLICES: usize = 1024;
 
-pub(crate) static ZEROS: [u8; ZERO_CHUNK] = [0; ZERO_CHUNK];
+/// The source of writes of zeros. An array in a static would be stored in the executable, byte for byte.
+pub(crate) static ZEROS: LazyLock<Vec<u8>> = LazyLock::new(|| vec![0; ZERO_CHUNK]);
 
 /// The data directory of one node. The directory stays locked until all clones of this value are dropped.
 ///

@@ -35,6 +35,7 @@ pub use weather::{DiskWeather, Pace};
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
 use bytes::Bytes;
 
@@ -543,8 +544,8 @@ fn whole(data: &[Bytes]) -> Bytes {
     }
 }
 
-/// Returns `len` zero bytes. Lengths up to 128 KiB use a static buffer and need no allocation.
+/// Returns `len` zero bytes. Lengths up to 128 KiB share one buffer, which is allocated once.
 fn zeros(len: usize) -> Bytes {
-    static ZEROS: [u8; 1 << 17] = [0; 1 << 17];
+    static ZEROS: LazyLock<Vec<u8>> = LazyLock::new(|| vec![0; 1 << 17]);
     ZEROS.get(..len).map_or_else(|| vec![0; len].into(), Bytes::from_static)
 }
