@@ -336,7 +336,7 @@ pub struct Connection {
     /// client logs in.
     output_limit: usize,
     /// Whether commands have stopped running only because too much output was buffered, or because a step has
-    /// run its share of the backlog that this caused.
+    /// run its share of a backlog.
     stopped_by_output: bool,
     /// Whether the driver has written output since the last step. That counts as client activity for timeouts.
     has_written: bool,
@@ -387,8 +387,8 @@ struct Inbound {
     has_ended: bool,
     /// Whether parsing failed because the input is not RESP at all.
     is_garbage: bool,
-    /// Whether input has piled up behind a full output buffer, and has not all been parsed since. Each step then
-    /// parses only a part of it.
+    /// Whether input has piled up while commands could not run, and has not all been parsed since. Each step
+    /// then parses only a part of it.
     has_backlog: bool,
 }
 

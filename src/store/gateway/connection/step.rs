@@ -35,12 +35,20 @@ const CHUNK: usize = 16 * 1024;
 /// The maximum number of input bytes that are buffered while a blocking command such as BLPOP waits.
 const BEHIND_BLOCKED: usize = 1 << 20;
 
-/// The bytes of input after which a step ends, if input has piled up behind a full output buffer.
+/// The bytes of input after which a step ends, if input has piled up while commands could not run.
 ///
-/// Many clients send a whole pipeline before they read, and the driver keeps reading from them. The backlog can
-/// then hold millions of commands, and running them in one step would delay heartbeats. The value is the amount
-/// that the `quorate` server reads from a client in one turn.
+/// Many clients send a whole pipeline before they read, and the driver keeps reading from them while the output
+/// buffer is full or a command waits. The backlog can then hold millions of commands, and running them in one
+/// step would delay heartbeats. The value is the amount that the `quorate` server reads from a client in one
+/// turn.
 const BACKLOG_PER_STEP: u64 = 128 << 10;
+
+/// The number of commands after which a step ends, unless its event is input or a wake-up.
+///
+/// A driver can spread input and wake-ups over the turns of its event loop, but not replies: one `RPUSH` may
+/// serve hundreds of blocked clients, each with a backlog. A higher `Settings::max_pipeline` replaces this
+/// value, so that a reply can always refill the pipeline.
+const COMMANDS_PER_REPLY: usize = 1024;
 
 /// The capacity, in arguments, that the argument vector keeps between commands.
 const ARGUMENTS_KEPT: usize = 64;
@@ -151,6 +159,11 @@ impl Connection {
     pub(super) fn on_event(&mut self, event: Event, step: &mut Step<'_>) {
         self.note_progress(step.now);
         self.review_readonly(step);
+        let max_commands = if matches!(event, Event::Input | Event::InputEnded | Event::Wake) {
+            usize::MAX
+        } else {
+            COMMANDS_PER_REPLY.max(self.settings.max_pipeline)
+        };
         match event {
             Event::Input if self.phase == Phase::Open => self.client.note_activity(step.now),
             Event::Input => self.discard_input(),
@@ -190,7 +203,7 @@ impl Connection {
         {
             self.follow_command_limits(command_limits);
         }
-        self.pump(step);
+        self.pump(max_commands, step);
         if self.is_blocked {
             self.tend_blocking(step);
         }
@@ -221,10 +234,11 @@ impl Connection {
     ///
     /// Each iteration handles the oldest work first: it flushes replies, continues a chunked reply, and retries
     /// the held command. A new command is parsed only if none of these is outstanding, so commands start in the
-    /// order in which the client sent them.
-    fn pump(&mut self, step: &mut Step<'_>) {
+    /// order in which the client sent them. After `max_commands`, or after its share of a backlog, the step
+    /// leaves the remaining input to a wake-up.
+    fn pump(&mut self, max_commands: usize, step: &mut Step<'_>) {
         self.inbound.has_backlog |= mem::take(&mut self.stopped_by_output);
-        let start = self.inbound.consumed;
+        let (start, mut commands) = (self.inbound.consumed, 0);
         loop {
             self.flush(step);
             self.end_refusal(step);
@@ -232,28 +246,34 @@ impl Connection {
                 return;
             }
             if self.long.is_some() {
-                return self.ask_for_chunk(step);
+                self.ask_for_chunk(step);
+                break;
             }
             if self.held.is_some() {
                 if self.release(step) {
                     continue;
                 }
-                return;
+                break;
             }
             if self.phase != Phase::Open || self.is_blocked {
-                return;
+                break;
             }
             if self.is_full() {
                 self.stopped_by_output = self.has_much_output() && !self.inbound.input.filled().is_empty();
-                return;
+                break;
             }
-            if self.inbound.has_backlog && self.inbound.consumed.wrapping_sub(start) >= BACKLOG_PER_STEP {
+            if commands >= max_commands
+                || self.inbound.has_backlog && self.inbound.consumed.wrapping_sub(start) >= BACKLOG_PER_STEP
+            {
                 // With this flag set, `wake_at` asks the driver for the next step at once.
                 self.stopped_by_output = true;
                 return;
             }
             match self.parse() {
-                Ok(true) => self.on_command(step),
+                Ok(true) => {
+                    commands += 1;
+                    self.on_command(step);
+                }
                 Ok(false) => {
                     self.inbound.has_backlog = false;
                     if self.inbound.has_ended {
@@ -266,6 +286,8 @@ impl Connection {
                 }
             }
         }
+        // The connection waits for something, and the driver may go on reading meanwhile.
+        self.inbound.has_backlog |= self.inbound.input.filled().len() as u64 > BACKLOG_PER_STEP;
     }
 
     /// Replies with an error to input that is malformed or too long, and starts closing the connection. No

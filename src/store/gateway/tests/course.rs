@@ -254,6 +254,37 @@ fn backlog_of_a_client_that_starts_reading_runs_in_short_steps() {
     assert_eq!(answered, COMMANDS);
 }
 
+/// A driver spreads wake-ups over the turns of its event loop, but cannot postpone replies. One write can serve
+/// many blocked clients, so the step for each reply must be very short.
+#[test]
+fn reply_leaves_a_backlog_to_the_wake_ups() {
+    let mut h = Harness::with(&apart());
+    h.feed(["GET a\r\n", &"PING\r\n".repeat(20_000)].concat().as_bytes());
+    h.answer(Outcome::Reply("$-1\r\n".into()));
+    let with_reply = h.output().len() / "+PONG\r\n".len();
+    assert!(with_reply < 2_100, "{with_reply} replies in one step");
+    assert_eq!(h.connection.wake_at(), Some(0));
+    h.step(Event::Wake);
+    assert_eq!(with_reply + h.output().len() / "+PONG\r\n".len(), 20_000);
+}
+
+#[test]
+fn backlog_behind_a_paused_command_runs_in_short_steps() {
+    let mut h = Harness::with(&apart());
+    h.process.watchers.pause(h.now.mono, h.now.mono + 1_000, true);
+    h.feed(&b"PING\r\n".repeat(100_000));
+    assert_eq!(h.output(), b"".as_slice());
+    h.now.mono += 1_000;
+    let mut answered = 0;
+    while h.connection.wake_at().is_some_and(|at| at <= h.now.mono) {
+        h.step(Event::Wake);
+        let in_step = h.output().len() / "+PONG\r\n".len();
+        assert!((1..25_000).contains(&in_step), "{in_step} commands in one step");
+        answered += in_step;
+    }
+    assert_eq!(answered, 100_000);
+}
+
 #[test]
 fn backlog_runs_in_short_steps_also_after_a_request_and_without_replies() {
     let pings = "PING\r\n".repeat(200_000);
