@@ -18,6 +18,10 @@ pub use self::memory::{MemoryBudget, Pressure};
 /// state's size is larger, that amount is kept instead.
 pub(crate) const LOG: usize = 32 << 20;
 
+/// The bytes of committed entries that may wait to be applied at a follower with a memory limit or `maxmemory`.
+/// Beyond this the follower takes no entries, and the leader sends them again later.
+pub(crate) const UNAPPLIED: usize = 64 << 20;
+
 /// The default limit, in bytes, for the buffers of all client connections together. See `ClientMemory`.
 pub const CLIENTS: usize = 256 << 20;
 

@@ -202,13 +202,25 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
+    /// Returns whether the committed entries that wait to be applied exceed their budget.
+    ///
+    /// A leader appends nothing while a heavy entry runs. A follower that catches up, however, receives the later
+    /// entries at the speed of the network while it runs the same entry, and must keep them all in memory.
+    fn has_too_much_to_apply(&self) -> bool {
+        let memory = &self.memory_budget;
+        (memory.limit.is_some() || memory.maxmemory > 0)
+            && self.replica().is_some_and(|replica| {
+                replica.raft().committed_bytes_after(replica.applied().index) > memory.soft(budget::UNAPPLIED)
+            })
+    }
+
     /// Returns whether a follower must drop an append with `entries`: the node is behind, or the disk is full
     /// and the entries do not fit after the appends that are already in the inbox.
     ///
     /// Dropping the append keeps a full disk from causing a failed log write, which would halt the node (disk
     /// fault test `storage_rows` 7).
     pub(super) fn lacks_space_for(&self, entries: &Entries) -> bool {
-        if self.is_behind() {
+        if self.is_behind() || self.has_too_much_to_apply() {
             return !entries.is_empty();
         }
         let log = self.member.as_ref().map(|member| &member.log);

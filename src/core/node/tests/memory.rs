@@ -98,3 +98,26 @@ fn write_batching_does_not_wait_for_a_stalled_leader_disk() {
     (1..=3).for_each(|id| world.machine(id).disk_stalls = id == leader);
     assert!(matches!(world.answer(leader, write), Outcome::Reply(_)));
 }
+
+#[test]
+fn follower_takes_few_entries_while_it_runs_a_heavy_entry() {
+    static VALUE: [u8; 100_000] = [b'a'; 100_000];
+    let mut world = World::running(3);
+    let (leader, follower) = (world.leader(), world.follower());
+    let mut memory_budget = MemoryBudget::default();
+    memory_budget.limit = Some(128 << 20);
+    let node = world.machine(follower).node.as_mut().unwrap();
+    node.set_allowance(memory_budget);
+    node.defer_heavy_work(1_000);
+
+    world.write_through(leader, b"toil 1000");
+    (0..150).for_each(|_| _ = world.write_through(leader, &VALUE));
+    world.run_for(1_000_000);
+    let held = log_bytes(&world, follower) >> 20;
+    assert!((8..10).contains(&held), "{held} MiB of entries wait, and the budget is 8 MiB");
+
+    let task = world.machine(follower).tasks.pop().expect("the heavy entry is still to run");
+    world.tell(follower, Event::TaskDone(task.run()));
+    run_until_alike(&mut world, leader, follower);
+    assert_eq!(world.leader(), leader);
+}

@@ -91,6 +91,8 @@ pub(super) struct Machine {
     pub(super) jobs_done: Vec<&'static str>,
     /// The long-running scripts that the node has handed to the driver. The test decides when they run.
     pub(super) scripts: Vec<crate::replica::LongScript<Tape>>,
+    /// The heavy work that the node has handed to the driver. The test decides when it runs.
+    pub(super) tasks: Vec<crate::replica::Task<Tape>>,
     log: VecDeque<DiskBatch>,
     jobs: VecDeque<Job<Tape>>,
     inbox: Vec<Event<Tape>>,
@@ -386,7 +388,7 @@ impl World {
             match action {
                 Action::Log(batch) => self.machine(id).log.push_back(batch),
                 Action::Job(job) => self.machine(id).jobs.push_back(job),
-                Action::RunTask(_) => unreachable!("no node here defers heavy work"),
+                Action::RunTask(task) => self.machine(id).tasks.push(*task),
                 Action::RunScript(script) => self.machine(id).scripts.push(*script),
                 Action::Dial { peer, address } if self.foreign.contains(&address) => {
                     self.dial_foreign(id, peer)
@@ -521,6 +523,7 @@ impl Machine {
             jobs_from_the_end: false,
             jobs_done: Vec::new(),
             scripts: Vec::new(),
+            tasks: Vec::new(),
             log: VecDeque::new(),
             jobs: VecDeque::new(),
             inbox: Vec::new(),
