@@ -7,7 +7,8 @@ top=$(cd "$(dirname "$0")/.." && pwd)
 mkdir -p "${1:-$top/target/dist}"
 out=$(cd "${1:-$top/target/dist}" && pwd)
 if [ -z "${QUORATE:-}" ]; then
-  cargo build --release --locked --manifest-path "$top/Cargo.toml" --target-dir "$top/target"
+  QUORATE_COMMIT=$(git -C "$top" rev-parse --short=7 HEAD 2>/dev/null || true) \
+    cargo build --release --locked --manifest-path "$top/Cargo.toml" --target-dir "$top/target"
   QUORATE=$top/target/release/quorate
 fi
 name=quorate-$("$QUORATE" version | cut -d' ' -f2)-$(uname -sm | tr 'A-Z ' 'a-z-')
