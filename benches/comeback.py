@@ -58,14 +58,21 @@ def add_member(cluster: Cluster, leader: int) -> None:
     subprocess.run([cluster.binary, *words], check=True, capture_output=True)
 
 
+def stay_away(cluster: Cluster, leader: int, follower: int, seconds: float) -> None:
+    """Kills the follower. Returns after `seconds`, but not before the leader has dropped entries that it lacks."""
+    cluster.kill(follower)
+    last = int(cluster.info(leader)["last_index"])
+    time.sleep(seconds)
+    wait(300, "a shorter log at the leader", lambda: int(cluster.info(leader)["first_index"]) > last + 1)
+
+
 def catch_up(options: argparse.Namespace) -> Result:
     figures = {}
     for pipeline in (1, 16):
         with filled() as cluster, writers(cluster, pipeline) as load:
             leader = cluster.leader()
             follower = leader % 3 + 1
-            cluster.kill(follower)
-            time.sleep(options.away)
+            stay_away(cluster, leader, follower, options.away)
             cluster.start(follower)
             figures[f"a follower, pipeline {pipeline}"] = await_level(cluster, leader, follower)
             add_member(cluster, leader)
@@ -146,5 +153,5 @@ def scrub(options: argparse.Namespace) -> Result:
 
 if __name__ == "__main__":
     parser = measure.arguments(__doc__, 10)
-    parser.add_argument("--away", type=float, default=60, help="seconds for which the follower is down (60)")
+    parser.add_argument("--away", type=float, default=60, help="the least seconds for which the follower is down (60)")
     run_parts(parser, {"catch-up": catch_up, "repair": repair, "scrub": scrub}, with_valkey=set())

@@ -3,6 +3,7 @@
 
   cost   Time, the leader's processor time and its added memory: at the leader, through a follower, at a tenth of the
          size, and at a Valkey that syncs. Fails at an election, an error, or unequal digests.
+  check  The same at the leader and through a follower, without the figures to compare with.
   kill   Each command through a follower, while the leader is killed. Fails unless it runs exactly once.
 """
 
@@ -99,12 +100,12 @@ def others(ports: list[int]) -> Iterator[None]:
 
 
 def perform(client: Client, trial: Trial) -> None:
-    sent, expected, check, result = trial
+    sent, expected, query, result = trial
     client.socket.sendall(sent)
     if (got := client.replies.peek(1)).startswith(b"-") or (got := client.replies.read(len(expected))) != expected:
         raise SystemExit(f"the reply ends with {got[-200:]!r}")
-    if (found := client(*check)) != result:
-        raise SystemExit(f"{check} gives {found}")
+    if (found := client(*query)) != result:
+        raise SystemExit(f"{query} gives {found}")
 
 
 def peak(pid: int) -> int:
@@ -149,6 +150,11 @@ def chosen(options: argparse.Namespace) -> dict[str, Case]:
     return {name: case for name, case in CASES.items() if re.search(options.only, name)}
 
 
+def cost_table(columns: list[str], figures: dict[str, list[tuple[float, float, int]]]) -> str:
+    rows = [[name, *(f"{a:.2f}; {b:.2f}; {c}" for a, b, c in row)] for name, row in figures.items()]
+    return str(measure.table(["s; processor, s; MiB", *columns], rows))
+
+
 def cost(options: argparse.Namespace) -> Result:
     figures, syncs = {}, ("--appendonly", "yes", "--appendfsync", "always", "--auto-aof-rewrite-percentage", "0")
     for name, case in chosen(options).items():
@@ -156,8 +162,12 @@ def cost(options: argparse.Namespace) -> Result:
             theirs = timed(case, 10**6, [port], pid)
         figures[name] = [ours(case, 10**5, True), ours(case, 10**6, True), ours(case, 10**6, False), theirs]
         measure.say(f"{name}: {figures[name]}")
-    rows = [[name, *(f"{a:.2f}; {b:.2f}; {c}" for a, b, c in row)] for name, row in figures.items()]
-    return measure.table(["s; processor, s; MiB", "a tenth", "leader", "follower", "Valkey"], rows), figures
+    return cost_table(["a tenth", "leader", "follower", "Valkey"], figures), figures
+
+
+def check(options: argparse.Namespace) -> Result:
+    figures = {name: [ours(case, 10**6, True), ours(case, 10**6, False)] for name, case in chosen(options).items()}
+    return cost_table(["leader", "follower"], figures), figures
 
 
 def survive(case: Case, entries: int) -> float:
@@ -184,4 +194,4 @@ def kill(options: argparse.Namespace) -> Result:
 if __name__ == "__main__":
     parser = measure.arguments(__doc__, 1)
     parser.add_argument("--only", metavar="REGEX", default="", help="the commands with such names")
-    run_parts(parser, {"cost": cost, "kill": kill}, with_valkey={"cost"})
+    run_parts(parser, {"cost": cost, "check": check, "kill": kill}, with_valkey={"cost"})

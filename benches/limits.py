@@ -3,8 +3,8 @@
 
   soak     Three nodes bear all clients of greedy.py at once, beside 16 that behave. Each node is in a cgroup, with the
            maxmemory that the manual's rule gives. A follower is killed once a minute, and all restart at the end. Fails
-           if the kernel ends a node, an election is held, no snapshot is sent, a directory exceeds its rule, or a
-           client that behaves gets an error other than OOM.
+           if the kernel ends a node, an election is held, no snapshot is sent, no key is evicted, a directory
+           exceeds its rule, or a client that behaves gets an error other than OOM.
   disk     The largest directory while one key of 100 KB is overwritten, and while 100 MiB of them are, at full speed.
   scale    Processor time and memory of one node for each key, subscription and waiter, and at ten times as many.
   freed    The most processor time that the event loop takes for one write, after FLUSHALL has freed 1,800,000 keys.
@@ -35,6 +35,9 @@ from servers import settle
 
 class Confined(Cluster):
     """Three nodes, each in a new cgroup below `parent`."""
+
+    # A node reads up to gigabytes of snapshot and log when it starts, beside two others and the greedy clients.
+    start_seconds = 180
 
     def __init__(self, parent: Path, memory: int) -> None:
         super().__init__(3)
@@ -131,7 +134,7 @@ def soak(options: argparse.Namespace) -> Result:
         for name in ("evicted_clients", "evicted_keys", "process_stalls", "snapshots_installed"):
             figures[name] = sum(int(it[name]) for it in infos)
         table = measure.table(["", ""], [*figures.items(), *errors.items(), *visits.items()])
-        if has_failed or not figures["snapshots_installed"]:
+        if has_failed or not (figures["snapshots_installed"] and figures["evicted_keys"]):
             raise SystemExit("\n".join([*incidents(cluster), table]))
     return table, figures
 

@@ -16,10 +16,10 @@ if ! command -v valgrind >/dev/null; then
   exit 0
 fi
 
-# With the driver, so that the library has the features, and is the build, of a release.
+# With the driver, so that the library has the features, and is the build, of a release. The command itself is not built.
 # What is built piece by piece is inlined otherwise, and counts otherwise.
 export CARGO_INCREMENTAL=0
-cargo build --release --quiet -p quorate-driver -p quorate-instructions
+cargo build --release --quiet -p quorate-driver -p quorate-instructions --bin quorate-instructions
 program="$(realpath "${CARGO_TARGET_DIR:-target}")/release/quorate-instructions"
 counts="$(mktemp -d)"
 trap 'rm -rf "$counts"' EXIT

@@ -18,6 +18,11 @@ from cluster import BINARY, Cluster, free_ports
 RETRY = ("-TRYAGAIN", "-CLUSTERDOWN", "-UNDETERMINED", "-LOADING")
 
 
+def amount(brief: int, full: int) -> int:
+    """The size of a long test. `run.sh brief` chooses the smaller one."""
+    return brief if os.environ.get("QUORATE_BRIEF") else full
+
+
 def until(condition: Callable[[], Any], seconds: float = 30) -> Any:
     """Waits for a true value, and returns it."""
     end = time.monotonic() + seconds

@@ -2,7 +2,8 @@
 # What operators and scripts do, with real processes and clients. Needs a release build and Debian's redis-server.
 #
 # run.sh [PYTEST FLAGS]         the quick tests
-# run.sh all [PYTEST FLAGS]     also the long ones, for .ci/release. Needs root; installs what they use
+# run.sh all [PYTEST FLAGS]     also the long ones. Needs root; installs what they use
+# run.sh brief [PYTEST FLAGS]   the same tests with smaller amounts, most of them side by side
 set -euo pipefail
 cd "$(dirname "$0")"
 target="$(realpath "${CARGO_TARGET_DIR:-../../../target}")"
@@ -14,14 +15,14 @@ bash ../clients/install.sh
 bash ../compare/redis_server.sh "$target/redis"
 command -v curl >/dev/null || debian curl
 "$target/python/bin/pip" install --quiet --disable-pip-version-check 'pytest>=8,<10' prometheus-client pyyaml
-marks="not long"
-if [ "${1:-}" = all ]; then
+mode=quick
+if [ "${1:-}" = all ] || [ "${1:-}" = brief ]; then
+  mode="$1"
   shift
-  marks=""
   npm ci --silent --prefix ../clients/tls
   npm ci --silent --prefix ../queues
   { command -v ip && command -v systemd-analyze; } >/dev/null || debian iproute2 systemd
-  "$target/python/bin/pip" install --quiet --disable-pip-version-check kubernetes-validate playwright
+  "$target/python/bin/pip" install --quiet --disable-pip-version-check kubernetes-validate playwright pytest-xdist
   command -v chromium >/dev/null || debian chromium fonts-dejavu-core
   [ -x "$target/valkey/bin/valkey-server" ] ||
     micromamba create --yes --quiet --prefix "$target/valkey" --override-channels --channel conda-forge valkey-server=9
@@ -35,4 +36,19 @@ if [ "${1:-}" = all ]; then
       for package in *.deb; do dpkg -x "$package" .; done)
   fi
 fi
-exec "$target/python/bin/python" -m pytest -m "$marks" "$@"
+
+python="$target/python/bin/python"
+case "$mode" in
+  quick) exec "$python" -m pytest -m "not long" "$@" ;;
+  all) exec "$python" -m pytest "$@" ;;
+esac
+
+# A test needs this release. Its build may need the registry, which the workers below cannot reach.
+QUORATE_RELEASE=7a7c1b6 ../../../.ci/upgrade build
+export QUORATE_BRIEF=1
+failed=0
+# Pytest exits with 5 if the flags select none of a part's tests.
+part() { "$python" -m pytest "$@" || [ $? = 5 ] || failed=1; }
+part -m "not alone" --dist worksteal --tx "3*popen//python=../clients/own_network.sh $python" "$@"
+part -m alone "$@"
+exit "$failed"

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from cluster import BINARY, ROOT
-from nodes import Client, Nodes, Writers, missing, quorate, restored, until
+from nodes import Client, Nodes, Writers, amount, missing, quorate, restored, until
 
 
 def relay_until(piece, port, file, *others):
@@ -85,7 +85,7 @@ def test_a_kill_at_any_piece_leaves_the_old_file(victim, tmp_path):
         assert "No space left" in nodes.run("snapshot", "save", "/dev/full", code=3)
 
 
-@pytest.mark.parametrize("count", [30, pytest.param(1000, marks=pytest.mark.long)])
+@pytest.mark.parametrize("count", [30, pytest.param(amount(200, 1000), marks=pytest.mark.long)])
 def test_no_flipped_bit_is_accepted(count, tmp_path):
     whole = Path(ROOT, "tests/golden/0.1.3/backup.qs").read_bytes()
     for bit in random.Random(1).sample(range(8 * len(whole)), count):

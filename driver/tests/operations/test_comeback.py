@@ -10,7 +10,7 @@ import time
 from pathlib import Path
 
 import pytest
-from nodes import Nodes, missing, quorate, until
+from nodes import Nodes, amount, missing, quorate, until
 
 FLAGS = "--self-repair=yes", "--segment-bytes=64KiB", "--snapshot-log-bytes=128KiB"
 
@@ -65,7 +65,7 @@ def flip(directory, draw):
     return file.name.partition("-")[0]
 
 
-@pytest.mark.parametrize("flips", [8, pytest.param(200, marks=pytest.mark.long)])
+@pytest.mark.parametrize("flips", [8, pytest.param(amount(30, 200), marks=pytest.mark.long)])
 def test_node_is_a_voter_again_after_each_flipped_bit(flips):
     draw, done, outcomes = random.Random(flips), [], collections.Counter()
     with Nodes(3, *FLAGS) as nodes:

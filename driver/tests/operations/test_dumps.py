@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from cluster import BINARY, redis_server
-from nodes import Client, Nodes, quorate, until
+from nodes import Client, Nodes, amount, quorate, until
 
 # Unlike DEBUG DIGEST, this includes the values of deadlines.
 DIGEST = """local sum, keys = 0, redis.call('KEYS', '*')
@@ -70,7 +70,7 @@ def other_types(client):
     client("HEXPIRE h2 999 FIELDS 1 1")
 
 
-@pytest.mark.parametrize("count", [5000, pytest.param(1_000_000, marks=pytest.mark.long)])
+@pytest.mark.parametrize("count", [5000, pytest.param(amount(200_000, 1_000_000), marks=pytest.mark.long)])
 def test_strings_go_in_and_out_with_their_deadlines(count, nodes, tmp_path):
     with redis() as source:
         assert source("EVAL", STRINGS, 0, count - 2) is None
@@ -197,7 +197,7 @@ def test_a_user_with_the_rights_of_the_manual_imports(nodes, tmp_path):
 
 @pytest.mark.long
 def test_a_huge_list_goes_in_and_out(nodes, tmp_path):
-    count = 10_000_000
+    count = amount(2_000_000, 10_000_000)
     with redis() as source:
         for start in range(0, count, 500_000):
             source("EVAL", "for n = ARGV[1], ARGV[1] + 499999 do redis.call('RPUSH', 'list', n) end", 0, start)

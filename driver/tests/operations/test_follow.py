@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from cluster import BINARY
-from nodes import Client, Nodes, until
+from nodes import Client, Nodes, amount, until
 from round_trip import change, compare, fill, fill_streams, server, state
 
 AT_ONCE = "--repl-diskless-sync-delay", "0"
@@ -177,8 +177,10 @@ return cmsgpack.pack(all)"""
 
 @pytest.mark.long
 def test_a_million_keys_are_followed_through_kills_of_the_leader(tmp_path):
+    # The copy must last over a second, or the import does not say "copying".
+    total = amount(504_000, 1_002_000)
     with server("valkey-server", tmp_path, *AT_ONCE) as source, Nodes(3, "--segment-bytes=64MiB") as nodes:
-        for first in range(0, 1_002_000, 6000):
+        for first in range(0, total, 6000):
             assert source("EVAL", FILL, 0, first) is None
         began = time.monotonic()
         with Import(source, nodes) as follower:
@@ -195,7 +197,7 @@ def test_a_million_keys_are_followed_through_kills_of_the_leader(tmp_path):
             follower.switch()
             assert target("SET first 1") == source("SET first 1")
             print(f"the writers stopped for {time.monotonic() - stopped:.3f} s")
-        for db, keys in (1, 6000), (0, 1_002_000):
+        for db, keys in (1, 6000), (0, total):
             for line in ["SELECT", db], ["DBSIZE"], ["GET n"], *(["EVAL_RO", READ, 0, n] for n in range(0, keys, 600)):
                 assert (found := target(*line)) == source(*line) and not str(found).startswith("-")
         print(target("DBSIZE"), "keys are equal")

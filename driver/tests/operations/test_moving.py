@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from cluster import free_ports
-from nodes import Client, Nodes, until
+from nodes import Client, Nodes, amount, until
 from recipe import blocks
 from round_trip import DATE, change, compare, fill, fill_streams, server, state
 from test_follow import AT_ONCE, Import, port
@@ -216,7 +216,7 @@ DAMAGE = {
 }
 
 
-@pytest.mark.parametrize("elements", [80_000, pytest.param(1_000_000, marks=pytest.mark.long)])
+@pytest.mark.parametrize("elements", [80_000, pytest.param(amount(250_000, 1_000_000), marks=pytest.mark.long)])
 def test_verify_names_each_difference_and_a_second_scan_carries_over_only_those(elements, tmp_path):
     with server("redis-server-7.4", tmp_path) as source, Nodes(1, "--segment-bytes=64MiB") as nodes:
         fill(source)

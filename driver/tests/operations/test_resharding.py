@@ -14,11 +14,14 @@ from pathlib import Path
 import pytest
 import redis
 from cluster import BINARY, ROOT
-from nodes import Nodes, quorate, until
+from nodes import Nodes, amount, quorate, until
 from test_shards import PROGRAMS, at, every, running, sharded
 
 TYPES = "SET k:{0} {0}", "RPUSH k:{0} a {0}", "SADD k:{0} a {0}", "ZADD k:{0} {0} a", "HSET k:{0} a {0}"
 TYPES = (*TYPES, *TYPES[:3], "SET k:{0} {0} EX 9000", "XADD k:{0} 1-1 a {0}")
+
+# With so many keys, the large value of `upgraded` is still above the 8 MiB that move without `--long-pause`.
+FEWEST_KEYS = 250_000
 
 # The next cursor; then of a page of keys their number, a sum of their hashes, and how many have a lifetime.
 CENSUS = """local page, sum, mortal = redis.call('SCAN', ARGV[1], 'MATCH', 'k:*', 'COUNT', 5000), 0, 0
@@ -48,13 +51,16 @@ def pipeline(client, lines):
 
 @contextlib.contextmanager
 def upgraded(keys):
-    """A cluster that the last release without shards has filled."""
+    """A cluster that the last release without shards has filled.
+
+    The long list and the large value grow with the number of keys, so that three groups can hold equal shares.
+    """
     subprocess.run([f"{ROOT}/.ci/upgrade", "build"], check=True, env=os.environ | {"QUORATE_RELEASE": "7a7c1b6"})
     nodes = Nodes(3, "--segment-bytes=16MiB", "--election-timeout-ms=1000")
     nodes.binary = str(Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache"), "quorate/7a7c1b6/quorate"))
     with nodes:
         pipeline(client := nodes.connect(nodes.leader()), (TYPES[n % 10].format(n) for n in range(keys)))
-        for first in range(0, 1_000_000, 5000):
+        for first in range(0, max(keys, FEWEST_KEYS), 5000):
             assert client("RPUSH k:long", *range(first, first + 5000)) == first + 5000
         assert "quorate upgrade" in quorate("shard", "create", at(nodes), "--yes", code=2)
         nodes.binary = BINARY
@@ -63,7 +69,7 @@ def upgraded(keys):
             nodes.start(i)
             nodes.ready(i)
         nodes.run("upgrade", "--yes")
-        assert nodes.connect(nodes.leader())("SET k:large", os.urandom(50_000_000)) == "+OK"
+        assert nodes.connect(nodes.leader())("SET k:large", os.urandom(50 * max(keys, FEWEST_KEYS))) == "+OK"
         yield nodes
 
 
@@ -145,7 +151,7 @@ def through_kills(groups, rng, *words):
 
 @pytest.mark.long
 def test_a_released_cluster_grows_and_shrinks_without_an_error_and_then_through_kills():
-    keys, rng = int(os.environ.get("QUORATE_KEYS", 1_000_000)), random.Random(1)
+    keys, rng = int(os.environ.get("QUORATE_KEYS", amount(FEWEST_KEYS, 1_000_000))), random.Random(1)
     with upgraded(keys) as first, every(Nodes(3, *first.flags) for _ in range(3)) as (second, third, fourth):
         expected = census([first])
         assert expected[::2] == [keys + 2, keys // 10]
@@ -161,7 +167,7 @@ def test_a_released_cluster_grows_and_shrinks_without_an_error_and_then_through_
             shard("add", at(third))
             assert "longest expected wait" in shard("balance")
             sizes = [it.metric(it.leader(), "quorate_data_bytes") for it in (first, second, third)]
-            assert max(sizes) < 1.1 * min(sizes) or keys < 1_000_000
+            assert max(sizes) < 1.1 * min(sizes) or keys < FEWEST_KEYS
             assert "--long-pause" in shard("move", client.keyslot("k:large"), "--to=1", code=2)
             for key in "k:large", "k:long":
                 shard("move", client.keyslot(key), "--to=1", "--long-pause")

@@ -39,6 +39,7 @@ def test_a_script_that_meets_a_limit_has_done_nothing_and_the_leader_stays():
 
 
 @pytest.mark.long
+@pytest.mark.alone
 def test_the_same_at_the_default_election_timeout():
     with Nodes(3, "--election-timeout-ms=150", "--script-timeout-ms=300") as nodes:
         abort_all(nodes)

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 from cluster import TARGET
-from nodes import RETRY, Nodes, Writers, quorate, restored, until
+from nodes import RETRY, Nodes, Writers, amount, quorate, restored, until
 from tls import HERE
 
 NOAUTH, FULL = "-NOAUTH Authentication required.", "-ERR max number of clients reached"
@@ -165,7 +165,7 @@ def test_an_administrator_gets_into_a_full_server_and_makes_room(aclfile):
         assert nodes.connect(1, "root SECRET")("CONFIG SET timeout 1") == "+OK" and idle.is_closed()
 
 
-@pytest.mark.parametrize("mib, seconds", [(2, 0), pytest.param(256, 600, marks=pytest.mark.long)])
+@pytest.mark.parametrize("mib, seconds", [(2, 0), pytest.param(256, amount(20, 600), marks=pytest.mark.long)])
 def test_writers_that_do_not_stop_fill_no_node(mib, seconds):
     def write(number):
         """New keys of one size. After some refusals, one is deleted, so that the data keeps changing."""
@@ -186,7 +186,7 @@ def test_writers_that_do_not_stop_fill_no_node(mib, seconds):
         for thread in threads:
             thread.start()
         time.sleep(seconds)
-        until(lambda: replies.count("-OOM") > 100)
+        until(lambda: replies.count("-OOM") > 100, 120)
         assert all(thread.is_alive() for thread in threads) and nodes.alive() == nodes.ids
         stop.set()
         for thread in threads:

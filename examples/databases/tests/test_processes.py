@@ -8,6 +8,8 @@ large   Fills a database of 1 GB, with each node in a cgroup of 256 MiB. Checks 
         copied while no follower lags, and that an empty node joins while a client writes. Needs strace, and the right
         to make cgroups.
 backup  Founds a new cluster from a backup that was made while clients wrote, and from a node without a majority.
+
+QUORATE_KILLS and QUORATE_DATABASE_MB set other amounts than 200 and 1000.
 """
 
 import contextlib
@@ -31,6 +33,8 @@ from pathlib import Path
 
 SERVER = sys.argv[1]
 MIB = 1 << 20
+KILLS = int(os.environ.get("QUORATE_KILLS", 200))
+DATABASE_MB = int(os.environ.get("QUORATE_DATABASE_MB", 1000))
 
 
 def wait(what, is_reached, seconds=120):
@@ -205,8 +209,11 @@ def kills():
         ballast, witness = Writer(cluster, 4 * MIB), Writer(cluster)
         ballast.write()
         old_request, writers, interrupted = witness.write(), [Writer(cluster) for _ in range(4)], 0
+        rounds = 0
         with writing(writers):
-            for _ in range(50):
+            # Chance decides whether a kill hits an installation, so a short series goes on until enough have.
+            while rounds < KILLS // 4 or (interrupted < KILLS // 20 and rounds < 50):
+                rounds += 1
                 for is_last in (False, False, True):
                     i = random.choice((1, 2, 3))
                     time.sleep(random.uniform(0, 0.5))
@@ -219,8 +226,8 @@ def kills():
             assert cluster.insist(*old_request[:2], node=i) == old_request[2]
         expected = {row: name for it in (ballast, witness, *writers) for row, name in it.replies.items()}
         assert cluster.stop_and_compare() == expected, "the rows are not those of the replies"
-        assert interrupted >= 10, f"only {interrupted} kills have hit an installation"
-        print(f"kills: 200, of which {interrupted} within an installation; {len(expected)} inserts, each sent twice")
+        assert interrupted >= KILLS // 20, f"only {interrupted} kills have hit an installation"
+        print(f"kills: {4 * rounds}, {interrupted} within an installation; {len(expected)} inserts, each sent twice")
 
 
 def restart(cluster, i, how):
@@ -252,12 +259,12 @@ def large():
         # The rows pass through the log, so that it is cut many times.
         body = {"sql": "INSERT INTO t VALUES ('filler', x'00', ?)", "params": ["z" * 100_000]}
         with ThreadPoolExecutor(4) as pool:
-            list(pool.map(lambda _: cluster.insist("/execute", body), range(10_000)))
+            list(pool.map(lambda _: cluster.insist("/execute", body), range(10 * DATABASE_MB)))
         size = (cluster.root / "1/database/data.sqlite").stat().st_size
         log = max(sum(it.stat().st_size for it in (cluster.root / f"{i}/log").iterdir()) for i in (1, 2, 3))
         copies = sum(cluster.status(i)["snapshots_made"] for i in (1, 2, 3))
         print(f"large: the database has {size} bytes and the log {log}; {copies} copies were made")
-        assert size > 990_000_000 and log < size / 4 and copies == 0
+        assert size > 990_000 * DATABASE_MB and log < size / 4 and copies == 0
         for how in (signal.SIGINT, signal.SIGKILL):
             restart(cluster, cluster.leader() % 3 + 1, how)
 

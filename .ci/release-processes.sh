@@ -1,0 +1,105 @@
+# The steps of .ci/release that drive real processes from scripts, and those that need a build of their own.
+#
+# .ci/release sources this file from the root of the repository. It exports QUORATE, the path of the release build, and
+# defines `amount SHORT FULL`. Both modes run every scenario with every check.
+# shellcheck shell=bash
+
+is_full() { [ "$(amount no yes)" = yes ]; }
+
+# from_conda DIRECTORY PROGRAM PACKAGE installs the package into target/DIRECTORY, unless the program is there.
+from_conda() {
+  [ -x "target/$1/bin/$2" ] ||
+    micromamba create --yes --quiet --prefix "$PWD/target/$1" --override-channels --channel conda-forge "$3"
+}
+
+install_ip() { command -v ip >/dev/null || { apt-get update -qq && apt-get install -y -qq iproute2; }; }
+
+# side_by_side COUNT COMMAND… runs the command once for each line of its input, with the words of the line at its end.
+# COUNT of them run at once, each in a network of its own. All run to their end, whatever becomes of the others.
+side_by_side() {
+  install_ip </dev/null && xargs -L 1 -P "$1" driver/tests/clients/own_network.sh "${@:2}"
+}
+
+step_operations() { bash driver/tests/operations/run.sh "$(amount brief all)" -rP --durations=20; }
+
+step_chart() { QUORATE_WORKERS="$(amount 4 1)" bash driver/tests/chart/run.sh -rP --durations=10; }
+
+step_queues() {
+  bash driver/tests/queues/run.sh --jobs "$(amount 2000 10000)"
+}
+
+step_restarts() {
+  local -x PYTHONPATH=driver/tests/clients
+  bash driver/tests/queues/install.sh &&
+    printf -- '--mode %s\n' balancer sentinel tls |
+    side_by_side "$(amount 3 1)" python3 driver/tests/queues/restarts.py --rounds "$(amount 1 2)"
+}
+
+# A follower is killed once in each full minute. Without `sync`, writing back a build could stall the disk of a leader.
+step_limits() {
+  local memory failed=0
+  for memory in 256 2048; do
+    sync && benches/limits.py soak --seconds "$(amount 65 300)" --memory-mib "$memory" || failed=1
+  done
+  return "$failed"
+}
+
+step_databases() {
+  local example=(--quiet --manifest-path examples/databases/Cargo.toml) profile=debug
+  cargo clippy "${example[@]}" --all-targets -- -D warnings && cargo test "${example[@]}" || return
+  if is_full; then
+    cargo build "${example[@]}" --release || return
+    profile=release
+  fi
+  sync && QUORATE_KILLS="$(amount 40 200)" QUORATE_DATABASE_MB="$(amount 400 1000)" \
+    examples/databases/tests/test_processes.py "examples/databases/target/$profile/sqlite-server"
+}
+
+step_large() {
+  if is_full; then from_conda valkey valkey-server valkey-server=9 || return; fi
+  sync && benches/large_commands.py "$(amount check cost)" kill --valkey "$PWD/target/valkey/bin/valkey-server"
+}
+
+step_unnoticed() { sync && benches/unnoticed.py --rounds "$(amount 20 100)" faults slow-link one-link crowd; }
+
+# The build of the tests makes the example.
+step_groups() { cargo test --quiet --workspace --no-run && benches/groups.py target/debug/examples/groups idle kill; }
+
+# The follower stays away at least until it needs a snapshot.
+step_comeback() { benches/comeback.py catch-up --away "$(amount 0 60)"; }
+
+step_dumps() {
+  local -x PATH="$PWD/target/redis:$PATH"
+  bash driver/tests/compare/redis_server.sh target/redis && from_conda valkey valkey-server valkey-server=9 || return
+  python3 driver/tests/operations/round_trip.py "$(command -v redis-server)" "$(command -v redis-server-8)" \
+    "$PWD/target/valkey/bin/valkey-server"
+}
+
+step_clients() { sync && REQUESTS="$(amount 10000 50000)" bash driver/tests/clients/run.sh; }
+
+step_tls() { bash driver/tests/clients/tls/all.sh; }
+
+step_libraries() { bash driver/tests/libraries/run.sh; }
+
+step_packages() { .ci/packages; }
+
+step_instructions() { bash benches/instructions/check.sh; }
+
+# Versions of cargo-deny differ in where they take --config.
+step_licences() {
+  from_conda cargo-deny cargo-deny cargo-deny=0.19 &&
+    target/cargo-deny/bin/cargo-deny --workspace check --config .ci/deny.toml licenses bans sources
+}
+
+step_no_std() { CARGO_PROFILE_RELEASE_OPT_LEVEL=0 bash tests/no_std/build.sh; }
+
+# The compiler and its results have a directory of their own, so that other builds stay valid.
+step_oldest_rust() {
+  local version home
+  version="$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)"
+  [[ "$version" = *.*.* ]] || version+=.0
+  home="$PWD/target/rust-$version"
+  from_conda "rust-$version/tools" cargo "rust=$version" || return
+  PATH="$home/tools/bin:$PATH" RUSTC="$home/tools/bin/rustc" CARGO_INCREMENTAL=0 \
+    cargo check --workspace --all-targets --locked --keep-going --target-dir "$home/target"
+}
