@@ -3,11 +3,12 @@
 //!
 //! `handle` tests the API in memory, `files` uses real directories, `database` has a state on disk, `tls` uses
 //! a custom transport, and `turmoil` injects network faults and crashes. `store` is the state machine that they
-//! share.
+//! share, and `history` is the linearizability check of `turmoil`.
 
 mod database;
 mod files;
 mod handle;
+mod history;
 mod store;
 mod tls;
 mod turmoil;

@@ -8,13 +8,12 @@ use std::io;
 use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
-use quorate::codec::resp::Value;
-use quorate::sim::check::{End, HistoryOf, KvModel, KvOp, Verdict, linearizable};
 use quorate_core::rng::Rng;
 use quorate_tokio::{CallError, NodeId, Transport, memory, spawn};
 use tokio::time::sleep;
 use turmoil::net::{TcpListener, TcpStream};
 
+use crate::history::{End, History};
 use crate::store::{Command, Node, Reply, config};
 
 const HOSTS: [&str; 3] = ["one", "two", "three"];
@@ -43,7 +42,10 @@ impl Transport for Simulated {
 /// The state that all simulated hosts share with the test.
 #[derive(Default)]
 struct Shared {
-    history: RefCell<HistoryOf<KvModel>>,
+    /// The history of each key.
+    histories: [RefCell<History>; KEYS as usize],
+    /// Whether clients have stopped writing, so that their reads show the final values.
+    only_reads: Cell<bool>,
     /// The next client id. Ids are unique across all hosts and their restarts.
     clients: Cell<u64>,
     /// For each host, the simulated time of its most recently acknowledged write.
@@ -61,13 +63,10 @@ async fn client(node: Node, shared: Rc<Shared>, seed: u64) {
     let id = shared.clients.replace(shared.clients.get() + 1);
     let mut rng = Rng::stream(seed, id);
     for turn in 0.. {
-        let key = format!("k{}", rng.below(KEYS));
-        let tail = rng.chance(2, 3).then(|| format!("{id}.{turn} "));
-        let words = match &tail {
-            Some(tail) => vec!["APPEND".into(), key.clone().into(), tail.clone().into()],
-            None => vec!["GET".into(), key.clone().into()],
-        };
-        let op = shared.history.borrow_mut().ask(id, now().as_micros() as u64, KvOp::Command(words));
+        let number = rng.below(KEYS);
+        let (key, history) = (format!("k{number}"), &shared.histories[number as usize]);
+        let tail = (rng.chance(2, 3) && !shared.only_reads.get()).then(|| format!("{id}.{turn} "));
+        let call = history.borrow_mut().begin(tail.clone());
         let result = match tail {
             Some(tail) => node.write(Command::Append(key, tail)).await,
             None => node.read(key).await,
@@ -75,20 +74,19 @@ async fn client(node: Node, shared: Rc<Shared>, seed: u64) {
         if matches!(result, Ok(Reply::Length(_))) {
             shared.last_write[node.id().0 as usize - 1].set(now());
         }
-        record(&mut shared.history.borrow_mut(), op, result);
+        history.borrow_mut().end(call, end_of(result));
         shared.highest_term.set(shared.highest_term.get().max(node.role().borrow().term));
         sleep(Duration::from_millis(rng.below(100))).await;
     }
 }
 
-fn record(history: &mut HistoryOf<KvModel>, op: usize, result: Result<Reply, CallError>) {
-    let reply = match result {
-        Ok(Reply::Length(length)) => Value::Integer(length as i64),
-        Ok(Reply::Value(value)) => value.map_or(Value::Null, |it| Value::Bulk(it.into())),
-        Err(error) if error.may_have_run() => return,
-        Err(_) => return history.not_done(op),
-    };
-    history.replied(op, now().as_micros() as u64, reply);
+fn end_of(result: Result<Reply, CallError>) -> End {
+    match result {
+        Ok(Reply::Length(length)) => End::Length(length),
+        Ok(Reply::Value(value)) => End::Value(value),
+        Err(error) if error.may_have_run() => End::Unknown,
+        Err(_) => End::NotDone,
+    }
 }
 
 async fn host(id: u64, disk: memory::Disk, shared: Rc<Shared>, seed: u64) -> turmoil::Result {
@@ -151,6 +149,12 @@ fn run(seed: u64) -> Rc<Shared> {
         assert!(sim.elapsed() < calm + Duration::from_secs(30), "seed {seed}: a node does not recover");
         run_for(&mut sim, 100);
     }
+
+    shared.only_reads.set(true);
+    while !shared.histories.iter().all(|history| history.borrow().is_complete()) {
+        assert!(sim.elapsed() < calm + Duration::from_secs(60), "seed {seed}: a key cannot be read");
+        run_for(&mut sim, 100);
+    }
     shared
 }
 
@@ -160,11 +164,12 @@ fn client_history_is_linearizable_under_partitions_and_crashes() {
     let (mut answered, mut unknown, mut terms) = (0, 0, 0);
     for seed in 0..seeds {
         let shared = run(seed);
-        let history = shared.history.borrow();
-        let verdict = linearizable(&KvModel::default(), &history, 10_000_000);
-        assert!(matches!(verdict, Verdict::Ok { .. }), "seed {seed}: {verdict:?}");
-        answered += history.operations().iter().filter(|it| it.reply().is_some()).count() as u64;
-        unknown += history.operations().iter().filter(|it| it.end == End::Unknown).count();
+        for history in shared.histories.iter().map(RefCell::borrow) {
+            assert_eq!(history.check(), Ok(()), "seed {seed}");
+            let ends = || history.calls.iter().map(|call| &call.end);
+            answered += ends().filter(|end| matches!(end, End::Length(_) | End::Value(_))).count() as u64;
+            unknown += ends().filter(|end| **end == End::Unknown).count();
+        }
         terms += shared.highest_term.get();
     }
     println!("{seeds} seeds: {answered} calls answered, {unknown} undetermined, {terms} terms");
