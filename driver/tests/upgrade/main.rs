@@ -44,8 +44,15 @@ fn released_level() -> u64 {
     match released_version() {
         ..6 => 0,
         6 => 1,
-        _ => 2,
+        7 => 2,
+        8 => 3,
+        version => panic!("the store's level at cluster version {version} is not listed here"),
     }
+}
+
+/// Returns whether this build has a cluster version or a feature level that the released build lacks.
+fn is_newer() -> bool {
+    Version::new(CLUSTER_VERSION, KvStore::LEVEL) != Version::new(released_version(), released_level())
 }
 
 /// Starts three nodes with the released build, and waits until the cluster has reached that build's newest
@@ -227,11 +234,12 @@ fn settled(cluster: &Cluster, connection: &mut BlockingConnection, command: &[&s
     cluster.wait_for(command[0], || Some(ask(connection, command)).filter(|reply| !asks_for_retry(reply)))
 }
 
-/// Asserts that a backup which no node has served is not confirmed. That is an error only if no node runs the released
-/// build, because such a node cannot be asked.
+/// Asserts that a backup which no node has served is not confirmed. That is an error only if every node can be
+/// asked, and releases before cluster version 8 cannot.
 fn check_unknown_backup(cluster: &Cluster, has_old_nodes: bool) {
     let output = cluster.run(&["snapshot", "confirm", &"0".repeat(32)]);
-    let (code, text) = if has_old_nodes { (0, &output.stdout) } else { (3, &output.stderr) };
+    let asks_all = !has_old_nodes || released_version() >= 8;
+    let (code, text) = if asks_all { (3, &output.stderr) } else { (0, &output.stdout) };
     assert_eq!(output.status.code(), Some(code), "{output:?}");
     assert!(String::from_utf8_lossy(text).contains("is not confirmed"), "{output:?}");
 }
@@ -270,26 +278,27 @@ fn rolling_upgrades_and_downgrades_under_load_lose_no_data() {
             kept.iter().for_each(|kept| kept.check(&cluster));
             check_unknown_backup(&cluster, step + 1 < steps.len());
         }
-        if released_version() == CLUSTER_VERSION {
-            continue;
-        }
         let load = Load::start(&cluster, steps.len());
         if !has_collections {
             cluster.ids().into_iter().for_each(|id| Newer(&cluster).are_refused(id));
             Newer(&cluster).are_not_imported();
         }
+        let done = if is_newer() {
+            format!("done, the cluster is at version {CLUSTER_VERSION}\n")
+        } else {
+            format!("done already: the cluster is at version {CLUSTER_VERSION}")
+        };
         cluster.wait_for("a cluster that is raised", || {
-            let output = cluster.run(&["upgrade", "--yes"]);
-            (output.stdout == format!("done, the cluster is at version {CLUSTER_VERSION}\n").as_bytes())
-                .then_some(())
+            cluster.run(&["upgrade", "--yes"]).stdout.starts_with(done.as_bytes()).then_some(())
         });
         Newer(&cluster).work();
         load.finish(&cluster, steps.len());
         // Upgrading the cluster version may change how data is stored, so restart every node and check the data
-        // again as read from disk.
+        // again as read from disk. If there was nothing to upgrade, the released build must still read all of it.
         kept.iter().for_each(|kept| kept.check(&cluster));
         for id in cluster.ids() {
             cluster.fleet.stop(id, PATIENCE);
+            cluster.fleet.set_executable(id, if is_newer() { new } else { &released });
             cluster.restart(id);
         }
         kept.iter().for_each(|kept| kept.check(&cluster));
