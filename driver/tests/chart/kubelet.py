@@ -59,7 +59,8 @@ class Kubernetes:
             --tls-cert-file crt --tls-private-key-file key --token-auth-file tokens --authorization-mode RBAC
             --service-account-issuer https://{HUB} --service-account-key-file key --service-account-signing-key-file key
             --service-cluster-ip-range 10.8.0.0/24""")
-        until(lambda: self.api("namespaces/kube-system"), 120)
+        # The controllers give up if the API server is not healthy within ten seconds of their start.
+        until(lambda: self.request("readyz") and self.api("namespaces/kube-system"), 180)
         self.serve("""kube-controller-manager --kubeconfig config --leader-elect=false --secure-port 0
             --flex-volume-plugin-dir flex --controllers *,-nodelifecycle""")
         for zone in "abc":
@@ -71,12 +72,15 @@ class Kubernetes:
             subprocess.Popen(line.split(), stdout=log, stderr=log)
 
     def api(self, path: str, body: dict | None = None, method: str | None = None) -> dict:
+        return json.loads(self.request(f"api/v1/{path}", body, method))
+
+    def request(self, path: str, body: dict | None = None, method: str | None = None) -> bytes:
         kind = "strategic-merge-patch+json" if method == "PATCH" else "json"
         headers = {"Authorization": "Bearer test", "Content-Type": f"application/{kind}"}
         data = body and json.dumps(body).encode()
-        request = urllib.request.Request(f"https://{HUB}/api/v1/{path}", data, headers, method=method)
+        request = urllib.request.Request(f"https://{HUB}/{path}", data, headers, method=method)
         with urllib.request.urlopen(request, context=self.tls, timeout=30) as response:
-            return json.load(response)
+            return response.read()
 
     def watch(self) -> None:
         while True:
@@ -96,7 +100,7 @@ class Kubernetes:
                 lines += [f"{it.address} {it.name}.{service}.{it.space}.svc"]
                 lines += [f"{it.address} {service}-ready.{it.space}.svc"] * serves
         # In place, because pods have mounted the file.
-        with open("hosts", "r+") as file:
+        with open(self.dir / "hosts", "r+") as file:
             file.write("\n".join(lines).ljust(4000, "\n"))
 
     def pod(self, space: str, name: str) -> "Pod":
