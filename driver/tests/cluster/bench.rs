@@ -4,17 +4,17 @@
 use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Output;
 use std::thread;
 
 use quorate::codec::resp::Value;
 
-use crate::support::{Alone, Cluster, PATIENCE, QUORATE, ask};
+use crate::support::{Cluster, PATIENCE, ask, command, ports};
 
 /// Runs `quorate bench` in `directory` against `address`, with the space-separated arguments in `line`.
 fn bench(directory: &Path, address: &str, line: &str) -> Output {
     let words = line.split_whitespace();
-    Command::new(QUORATE)
+    command()
         .current_dir(directory)
         .args(["bench", "--json", "--warm-up=0", "--address", address])
         .args(words)
@@ -141,9 +141,8 @@ fn misbehaving(reply: &'static str) -> String {
 
 #[test]
 fn bench_reports_address_and_cause_when_a_server_is_down_or_misbehaves() {
-    let directory = Alone::new();
-    // Bind a free port and release it at once, to get an address on which nothing listens.
-    let nobody = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let directory = tempfile::tempdir().unwrap();
+    let nobody = ports::address();
     let table = [
         (nobody, 3, "cannot be reached"),
         (misbehaving("+OK\r\n+OK\r\n"), 4, "closed a connection"),
@@ -169,7 +168,7 @@ fn bench_reports_address_and_cause_when_a_server_is_down_or_misbehaves() {
 
 #[test]
 fn bench_exits_with_an_error_when_every_command_fails() {
-    let directory = Alone::new();
+    let directory = tempfile::tempdir().unwrap();
     let refusing = misbehaving("-NOAUTH Authentication required.\r\n");
     let output = bench(directory.path(), &refusing, "--connections 1 --requests 1");
     assert_eq!(output.status.code(), Some(3));
@@ -181,7 +180,7 @@ fn bench_exits_with_an_error_when_every_command_fails() {
 
 #[test]
 fn bench_counts_a_write_only_if_its_wait_command_also_succeeds() {
-    let directory = Alone::new();
+    let directory = tempfile::tempdir().unwrap();
     // Each case lists the mock server's replies to two writes, each followed by a `WAIT`. The benchmark never
     // reads past the last reply that it expects on a connection.
     let table = [

@@ -5,15 +5,21 @@ use std::fs;
 use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
 use std::path::Path;
-use std::process::{Command, Output, Stdio};
+use std::process::{Output, Stdio};
 
-use crate::support::Alone;
+use crate::support::{command, places, poll, ports};
 
+/// The members for command lines that are rejected before any port is bound.
 const CLUSTER: &str = "1=127.0.0.1:27201/127.0.0.1:27101,2=127.0.0.1:27202/127.0.0.1:27102";
 
 fn quorate(directory: &Path, line: &str) -> Output {
     let words = line.split_whitespace().map(|word| word.replace("CLUSTER", CLUSTER));
-    Command::new(env!("CARGO_BIN_EXE_quorate")).current_dir(directory).args(words).output().unwrap()
+    command().current_dir(directory).args(words).output().unwrap()
+}
+
+/// Returns a value for `--cluster` with `nodes` members at unused ports.
+fn members(nodes: u64) -> String {
+    crate::server::members(&places(Path::new(""), nodes))
 }
 
 fn refused(directory: &Path, line: &str, expected: &[&str]) {
@@ -30,7 +36,7 @@ fn refused(directory: &Path, line: &str, expected: &[&str]) {
 
 #[test]
 fn serve_rejects_invalid_flags_and_says_how_to_fix_them() {
-    let directory = Alone::new();
+    let directory = tempfile::tempdir().unwrap();
     let table: &[(&str, &[&str])] = &[
         ("serve", &["--id is missing", "serve --help"]),
         ("serve --id", &["--id", "serve --help"]),
@@ -85,7 +91,7 @@ fn serve_rejects_invalid_flags_and_says_how_to_fix_them() {
 
 #[test]
 fn other_subcommands_reject_invalid_flags_and_say_how_to_fix_them() {
-    let directory = Alone::new();
+    let directory = tempfile::tempdir().unwrap();
     let table: &[(&str, &[&str])] = &[
         ("frobnicate", &["'frobnicate'", "quorate help"]),
         ("dev --nodes 0", &["--nodes", "from 1"]),
@@ -137,19 +143,18 @@ fn other_subcommands_reject_invalid_flags_and_say_how_to_fix_them() {
 
 #[test]
 fn serve_fails_before_creating_files_if_its_address_is_in_use() {
-    let directory = Alone::new();
+    let directory = tempfile::tempdir().unwrap();
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap().to_string();
-    let line = format!("serve --id 1 --data-dir d --cluster CLUSTER --listen-client {address}");
+    let line = format!("serve --id 1 --data-dir d --cluster {} --listen-client {address}", members(2));
     refused(directory.path(), &line, &["--listen-client", &address, "another port"]);
     assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0, "nothing may be created");
 }
 
 #[test]
 fn cli_error_for_an_unreachable_cluster_lists_the_addresses_tried() {
-    let directory = Alone::new();
-    // Bind a free port and release it at once, to get an address on which nothing listens.
-    let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let directory = tempfile::tempdir().unwrap();
+    let address = ports::address();
     for command in ["get k", "put k v"] {
         let output = quorate(directory.path(), &format!("{command} --connect {address} --timeout-ms 100"));
         let said = String::from_utf8(output.stderr).unwrap();
@@ -166,31 +171,37 @@ fn cli_error_for_an_unreachable_cluster_lists_the_addresses_tried() {
 
 #[test]
 fn serve_rejects_a_data_dir_that_is_a_regular_file() {
-    let directory = Alone::new();
+    let directory = tempfile::tempdir().unwrap();
     fs::write(directory.path().join("d"), "mine").unwrap();
-    let line = "serve --id 1 --data-dir d --cluster 1=127.0.0.1:27303/127.0.0.1:27304";
+    let line = &format!("serve --id 1 --data-dir d --cluster {}", members(1));
     refused(directory.path(), line, &["data directory d is a file", "name a directory"]);
     assert_eq!(fs::read_to_string(directory.path().join("d")).unwrap(), "mine");
 }
 
 #[test]
 fn serve_rejects_the_data_directory_of_another_node() {
-    let directory = Alone::new();
+    let directory = tempfile::tempdir().unwrap();
+    let cluster = &members(2);
     let serve = |id: u64| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-        let cluster = "1=127.0.0.1:27305/127.0.0.1:27306,2=127.0.0.1:27307/127.0.0.1:27308";
+        let mut command = command();
         command.current_dir(directory.path()).args(["serve", "--data-dir=d", "--cluster", cluster]);
         command.args(["--id", &id.to_string()]);
         command
     };
-    let mut first =
-        serve(1).arg("--exit-with-parent").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let mut first = serve(1)
+        .arg("--exit-with-parent")
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::null())
+        .spawn()
+        .unwrap();
     // The node creates the `identity` file by a rename, so the file is complete as soon as it exists.
     let identity = directory.path().join("d/identity");
-    while !identity.exists() {
+    let is_created = || {
         assert!(first.try_wait().unwrap().is_none(), "it ended");
-        std::thread::yield_now();
-    }
+        identity.exists().then_some(())
+    };
+    poll(is_created).expect("an identity file");
     drop(first.stdin.take());
     assert!(first.wait().unwrap().success());
     let before = fs::read(&identity).unwrap();
@@ -203,11 +214,12 @@ fn serve_rejects_the_data_directory_of_another_node() {
 
 #[test]
 fn status_reports_that_a_cluster_has_not_formed_yet() {
-    let directory = Alone::new();
-    let mut first = Command::new(env!("CARGO_BIN_EXE_quorate"))
+    let directory = tempfile::tempdir().unwrap();
+    let places = places(directory.path(), 2);
+    let mut first = command()
         .current_dir(directory.path())
         .args(["serve", "--id=1", "--data-dir=d", "--exit-with-parent", "--cluster"])
-        .arg("1=127.0.0.1:27309/127.0.0.1:27310,2=127.0.0.1:27311/127.0.0.1:27312")
+        .arg(crate::server::members(&places))
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
@@ -217,13 +229,12 @@ fn status_reports_that_a_cluster_has_not_formed_yet() {
     BufReader::new(first.stdout.take().unwrap()).read_line(&mut ready).unwrap();
     assert!(ready.starts_with("ready id=1"), "{ready}");
     // The node accepts clients before it has read its data directory, so poll until it reports `forming`.
-    let said = loop {
-        let output = quorate(directory.path(), "status --connect 127.0.0.1:27310");
+    let forming = poll(|| {
+        let output = quorate(directory.path(), &format!("status --connect {}", places[0].client));
         assert_eq!(output.status.code(), Some(3));
-        if String::from_utf8_lossy(&output.stdout).contains("forming") {
-            break String::from_utf8(output.stderr).unwrap();
-        }
-    };
+        String::from_utf8_lossy(&output.stdout).contains("forming").then_some(output.stderr)
+    });
+    let said = String::from_utf8(forming.expect("a node that is forming")).unwrap();
     assert!(said.contains("does not exist yet") && said.contains("every node of --cluster"), "{said}");
     drop(first.stdin.take());
     assert!(first.wait().unwrap().success());
@@ -231,17 +242,16 @@ fn status_reports_that_a_cluster_has_not_formed_yet() {
 
 #[test]
 fn row_17_serve_rejects_a_locked_data_directory_and_names_the_lock_holder() {
-    let directory = Alone::new();
+    let directory = tempfile::tempdir().unwrap();
     let _held = quorate_driver::disk::Disk::open(&directory.path().join("d")).unwrap();
     let process = format!("process {}", std::process::id());
-    // Use ports that no other test uses, to avoid a conflict between tests.
-    let line = "serve --id 1 --data-dir d --cluster 1=127.0.0.1:27301/127.0.0.1:27302";
+    let line = &format!("serve --id 1 --data-dir d --cluster {}", members(1));
     refused(directory.path(), line, &["data directory d is in use", &process]);
 }
 
 #[test]
 fn every_subcommand_prints_its_usage_for_the_help_flag() {
-    let directory = Alone::new();
+    let directory = tempfile::tempdir().unwrap();
     let commands = [
         "serve", "dev", "demo", "get", "put", "append", "del", "status", "health", "member", "transfer",
         "upgrade", "recover", "bench",
@@ -263,23 +273,15 @@ fn every_subcommand_prints_its_usage_for_the_help_flag() {
 
 #[test]
 fn warning_about_an_ignored_environment_variable_omits_its_value() {
-    let directory = Alone::new();
-    let place = quorate_driver::fleet::free_base(1, 28_400).unwrap();
-    let place = quorate_driver::fleet::local_places(directory.path(), 1, place).remove(0);
+    let directory = tempfile::tempdir().unwrap();
     let ignored = ["REQUIREPASS", "MAXMEMORY", "MAXMEMORY_POLICY", "NOTIFY_KEYSPACE_EVENTS", "ACL_FILE"];
     let others = ["PASSWORD", "SERVICE_HOST", "PEERS_PORT_7201_TCP_ADDR"];
     // With `--exit-with-parent` the node exits right after it has started, because its standard input is
     // closed.
     for flag in ["--check", "--exit-with-parent"] {
-        let output = Command::new(env!("CARGO_BIN_EXE_quorate"))
+        let output = command()
             .current_dir(directory.path())
-            .args([
-                "serve",
-                "--id=1",
-                "--data-dir=d",
-                flag,
-                &format!("--cluster=1={}/{}", place.peer, place.client),
-            ])
+            .args(["serve", "--id=1", "--data-dir=d", flag, &format!("--cluster={}", members(1))])
             .env_clear()
             .envs(ignored.iter().chain(&others).map(|name| (format!("QUORATE_{name}"), "SECRET")))
             .envs([("QUORATE_PORT", "tcp://q:1"), ("QUORATE_SEGMENT_BYTES", "1MiB"), ("QUORATE_EMPTY", "")])

@@ -4,13 +4,13 @@
 use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Output;
 use std::{fs, thread};
 
 use quorate::codec::input::Input;
 use quorate::codec::resp::{ReplyParser, Value, write};
 
-use crate::support::{Cluster, QUORATE, ask, done};
+use crate::support::{Cluster, ask, command, done};
 
 const DUMP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/dumps/valkey-9.1.rdb");
 
@@ -23,7 +23,7 @@ fn said(output: Output, code: i32) -> String {
 }
 
 fn quorate(words: &[&str]) -> Output {
-    Command::new(QUORATE).args(words).output().unwrap()
+    command().args(words).output().unwrap()
 }
 
 fn path(cluster: &Cluster, name: &str) -> String {
@@ -123,7 +123,10 @@ fn import_with_a_lost_reply(cluster: &Cluster, meanwhile: impl FnOnce()) -> Outp
                     meanwhile();
                     break 'relay;
                 }
-                client.write_all(&reply).unwrap();
+                // The importer gives up a slow greeting and connects again.
+                if client.write_all(&reply).is_err() {
+                    continue 'relay;
+                }
             }
         }
     }
@@ -151,7 +154,7 @@ fn import_fails_if_a_partly_imported_key_is_deleted() {
 
 #[test]
 fn import_below_feature_level_1_accepts_only_strings_and_suggests_upgrade() {
-    let mut cluster = Cluster::planned(1, &[]);
+    let mut cluster = Cluster::calm(1, &[]);
     let (place, data) = (cluster.fleet.place(1).unwrap().clone(), cluster.data(1));
     let backup = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/golden/0.1.4/backup.qs");
     let node = ["--into", data.to_str().unwrap(), "--id=1", "--peer", &place.peer, "--client", &place.client];

@@ -6,14 +6,11 @@ use std::time::Instant;
 
 use quorate::codec::resp::Value;
 
-use crate::support::{Cluster, PATIENCE, ask, done};
-
-/// A request timeout so long that no request times out, even on a busy machine.
-const PATIENT: &str = "--request-timeout-ms=60000";
+use crate::support::{Cluster, PATIENCE, SLOW_ELECTIONS, ask, done};
 
 #[test]
 fn clients_of_a_follower_see_no_error_when_the_leader_is_killed() {
-    let mut cluster = Cluster::start(3, &[PATIENT]);
+    let mut cluster = Cluster::start(3, &[]);
     let (leader, follower) = (cluster.leader(), cluster.follower());
     cluster.wait_for("the newest version", || {
         (ask(&mut cluster.connection(follower), &["HSET", "h", "f", "v"]) == Value::Integer(1)).then_some(())
@@ -51,8 +48,7 @@ fn clients_of_a_follower_see_no_error_when_the_leader_is_killed() {
 
 #[test]
 fn concurrent_writes_of_large_values_from_many_clients_all_succeed() {
-    // The long election timeout prevents spurious elections on a busy machine.
-    let cluster = Cluster::start(3, &[PATIENT, "--election-timeout-ms=2000"]);
+    let cluster = Cluster::start(3, &[SLOW_ELECTIONS]);
     let value = &vec![b'v'; 1 << 20];
     thread::scope(|scope| {
         for id in [cluster.leader(), cluster.follower()].repeat(100) {
@@ -64,7 +60,8 @@ fn concurrent_writes_of_large_values_from_many_clients_all_succeed() {
 
 #[test]
 fn the_leadership_moves_to_the_member_with_the_highest_priority() {
-    let cluster = Cluster::start(3, &[]);
+    // The preferred member must be healthy for 20 election timeouts first. A stall only restarts that period.
+    let cluster = Cluster::start(3, &["--election-timeout-ms=400"]);
     let preferred = cluster.follower();
     done(&cluster, &["member", "priority", &preferred.to_string(), "5"]);
     cluster.wait_for("the preferred leader", || cluster.info(preferred)?.leads().then_some(()));
@@ -77,7 +74,7 @@ fn the_leadership_moves_to_the_member_with_the_highest_priority() {
 /// Regression test: a node that was shutting down answered `CLUSTERDOWN`, an error that makes job workers exit.
 #[test]
 fn leader_finishes_an_open_transaction_during_graceful_shutdown() {
-    let mut cluster = Cluster::start(3, &["--drain-ms=600000", "--election-timeout-ms=1000"]);
+    let mut cluster = Cluster::start(3, &["--drain-ms=600000"]);
     let leader = cluster.leader();
     let (connection, operator) = (&mut cluster.connection(leader), &mut cluster.connection(leader));
     ask(connection, &["WATCH", "n"]);

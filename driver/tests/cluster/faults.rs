@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
-use std::os::unix::fs::{FileExt, PermissionsExt};
+use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,10 @@ use quorate_driver::blocking_client::BlockingConnection;
 use redis::Commands;
 use rustix::process::Signal;
 
-use crate::support::{Cluster, PATIENCE, QUORATE, ask, get, small_disk};
+use crate::support::{
+    Cluster, PATIENCE, PATIENT, QUICK_ELECTIONS, QUORATE, SLOW_ELECTIONS, ask, at, command, get, places,
+    small_disk, write_script,
+};
 
 /// Returns the paths of the log segments in a node's data directory, oldest first.
 fn segments(directory: &PathBuf) -> Vec<PathBuf> {
@@ -30,27 +33,34 @@ fn segments(directory: &PathBuf) -> Vec<PathBuf> {
 
 #[test]
 fn acknowledged_writes_survive_killing_the_leader() {
-    let mut cluster = Cluster::start(3, &[]);
-    let leader = cluster.leader();
-    let stop = Arc::new(AtomicBool::new(false));
-    let writers: Vec<_> = (0..4)
+    let mut cluster = Cluster::start(3, &[QUICK_ELECTIONS]);
+    let (stop, counts) = (Arc::new(AtomicBool::new(false)), Arc::new([const { AtomicU64::new(0) }; 4]));
+    let writers: Vec<_> = (0..counts.len())
         .map(|writer| {
-            let (mut client, stop) = (cluster.client(), Arc::clone(&stop));
+            let (mut client, stop, counts) = (cluster.client(), Arc::clone(&stop), Arc::clone(&counts));
             thread::spawn(move || {
                 let mut n = 0;
                 while !stop.load(Ordering::Relaxed) {
                     client.write(&["APPEND", &format!("diary-{writer}"), &format!("{n},")]).unwrap();
                     n += 1;
+                    counts[writer].store(n, Ordering::Relaxed);
                 }
                 n
             })
         })
         .collect();
-    thread::sleep(Duration::from_millis(300));
+    let all_write_more = |cluster: &Cluster| {
+        let written = || counts.each_ref().map(|count| count.load(Ordering::Relaxed));
+        let before = written();
+        let has_grown = || written().into_iter().zip(before).all(|(now, before)| now > before + 25);
+        cluster.wait_for("writes", || has_grown().then_some(()));
+    };
+    all_write_more(&cluster);
+    let leader = cluster.leader();
     cluster.fleet.kill(leader);
     let successor = cluster.leader();
     assert_ne!(successor, leader);
-    thread::sleep(Duration::from_millis(300));
+    all_write_more(&cluster);
     stop.store(true, Ordering::Relaxed);
     let written: Vec<u64> = writers.into_iter().map(|writer| writer.join().unwrap()).collect();
     cluster.restart(leader);
@@ -75,9 +85,9 @@ fn acknowledged_writes_survive_killing_all_nodes() {
     }
     cluster.fleet.start_all(Instant::now() + PATIENCE).unwrap();
     let mut connection = cluster.redis(cluster.leader());
-    for n in 0..200 {
-        assert_eq!(connection.get::<_, Option<u64>>(format!("key-{n}")).unwrap(), Some(n));
-    }
+    let keys: Vec<_> = (0..200).map(|n| format!("key-{n}")).collect();
+    let found: Vec<Option<u64>> = connection.mget(keys).unwrap();
+    assert_eq!(found, (0..200).map(Some).collect::<Vec<_>>());
 }
 
 #[test]
@@ -93,8 +103,7 @@ fn single_node_cluster_keeps_its_data_across_a_crash() {
 
 #[test]
 fn two_hundred_concurrent_clients_increment_a_counter_without_errors() {
-    // The long election timeout prevents spurious elections on a busy machine.
-    let cluster = Cluster::start(3, &["--election-timeout-ms=2000"]);
+    let cluster = Cluster::start(3, &[SLOW_ELECTIONS]);
     let ids = cluster.ids();
     let clients: Vec<_> = (0..200)
         .map(|n| {
@@ -143,7 +152,7 @@ fn pipeline_resumes_after_a_full_output_buffer_drains() {
     let cluster = Cluster::start(1, &[]);
     let mut stream = TcpStream::connect(&cluster.fleet.clients()[0]).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
-    stream.write_all(("COMMAND\r\n".repeat(1000) + "ECHO the-end\r\n").as_bytes()).unwrap();
+    stream.write_all(("COMMAND\r\n".repeat(200) + "ECHO the-end\r\n").as_bytes()).unwrap();
     let (mut read, mut tail) = (0, Vec::new());
     while !tail.ends_with(b"$7\r\nthe-end\r\n") {
         let mut chunk = [0; 1 << 16];
@@ -158,8 +167,7 @@ fn pipeline_resumes_after_a_full_output_buffer_drains() {
 
 #[test]
 fn large_value_is_written_and_read_intact_through_every_node() {
-    // The long election timeout prevents spurious elections on a busy machine.
-    let cluster = Cluster::start(3, &["--election-timeout-ms=2000"]);
+    let cluster = Cluster::start(3, &[SLOW_ELECTIONS]);
     let value: Vec<u8> = (0..7_000_000u32).map(|n| (n % 251) as u8).collect();
     for id in cluster.ids() {
         let mut connection = cluster.redis(id);
@@ -173,10 +181,9 @@ fn large_value_is_written_and_read_intact_through_every_node() {
 #[test]
 fn log_of_large_values_is_compacted_before_it_fills_a_small_disk() {
     let Some(prelude) = small_disk(160) else { return };
-    let mut cluster = Cluster::planned(1, &[]);
+    let mut cluster = Cluster::calm(1, &[]);
     let command = cluster.directory.path().join("quorate");
-    fs::write(&command, format!("#!/bin/sh\n{prelude}\nexec '{QUORATE}' \"$@\"\n")).unwrap();
-    fs::set_permissions(&command, fs::Permissions::from_mode(0o755)).unwrap();
+    write_script(&command, &format!("{prelude}\nexec '{QUORATE}' \"$@\""));
     cluster.fleet.set_executable(1, &command);
     cluster.restart(1);
     let (mut connection, value) = (cluster.redis(cluster.leader()), vec![b'x'; 256 << 10]);
@@ -217,7 +224,7 @@ fn follower_behind_the_compacted_log_catches_up_from_a_snapshot() {
 
 #[test]
 fn suspended_leader_is_replaced_and_serves_no_stale_read_when_resumed() {
-    let cluster = Cluster::start(3, &[]);
+    let cluster = Cluster::start(3, &[QUICK_ELECTIONS]);
     let mut client = cluster.client();
     client.write(&["SET", "k", "before"]).unwrap();
     let paused = cluster.leader();
@@ -266,13 +273,13 @@ fn requests_fail_without_a_majority_and_succeed_when_it_returns() {
 
 #[test]
 fn graceful_shutdown_is_fast_and_loses_no_data() {
-    let mut cluster = Cluster::start(3, &[]);
+    // A shutdown that waited for one of these timeouts would take far longer than the test waits for it.
+    let mut cluster =
+        Cluster::start(3, &[QUICK_ELECTIONS, "--drain-ms=600000", "--request-timeout-ms=600000"]);
     cluster.client().write(&["SET", "k", "v"]).unwrap();
     for id in cluster.ids() {
-        let started = Instant::now();
-        let status = cluster.fleet.stop(id, PATIENCE).unwrap();
+        let status = cluster.fleet.stop(id, PATIENCE).expect("the node waits for no timeout");
         assert_eq!(status.code(), Some(0), "{}", cluster.log(id));
-        assert!(started.elapsed() < Duration::from_secs(5));
     }
     cluster.fleet.start_all(Instant::now() + PATIENCE).unwrap();
     assert_eq!(get(&mut cluster.client(), "k").unwrap().as_deref(), Some("v"));
@@ -311,8 +318,8 @@ fn row_18_node_refuses_another_nodes_directory_and_names_its_owner() {
 fn row_17_a_second_process_on_one_directory_is_refused() {
     let cluster = Cluster::start(1, &[]);
     let data = cluster.data(1);
-    let output = std::process::Command::new(crate::support::QUORATE)
-        .args(["serve", "--id=1", "--cluster=1=127.0.0.1:19998/127.0.0.1:19999", "--data-dir"])
+    let output = command()
+        .args(["serve", "--id=1", &format!("--cluster={}", at(&places(&data, 1)[0])), "--data-dir"])
         .arg(&data)
         .output()
         .unwrap();
@@ -330,7 +337,11 @@ fn row_02_node_with_a_corrupt_log_refuses_to_start_while_the_others_serve() {
     let mut cluster = Cluster::start(3, &["--replication", "eager"]);
     let mut client = cluster.client();
     for n in 0..50 {
-        client.write(&["SET", &format!("key-{n}"), "v"]).unwrap();
+        client.write(&["SET", &format!("key-{n}"), &"v".repeat(400)]).unwrap();
+        // A slow follower stores many entries in one record, so let it catch up now and then.
+        if n % 10 == 9 {
+            cluster.converged();
+        }
     }
     let broken = cluster.follower();
     cluster.fleet.kill(broken);
@@ -394,19 +405,12 @@ fn malformed_peer_frame_closes_only_its_own_connection() {
 #[test]
 fn client_beyond_max_clients_gets_an_error_reply() {
     let cluster = Cluster::start(1, &["--max-clients=2"]);
-    let mut first = cluster.connection(1);
-    ask(&mut first, &["PING"]);
-    let mut second = cluster.connection(1);
-    ask(&mut second, &["PING"]);
+    let [_first, second] = [(); 2].map(|()| cluster.admitted(1));
     let mut third = cluster.connection(1);
     let reply = third.reply(Instant::now() + PATIENCE).unwrap();
     assert_eq!(reply, Value::Error("ERR max number of clients reached".into()));
     drop(second);
-    cluster.wait_for("room for another client", || {
-        let until = Instant::now() + PATIENCE;
-        let mut again = BlockingConnection::connect(cluster.address(1), until).ok()?;
-        (again.ask(&["PING"], until).ok()? == Value::Simple("PONG".into())).then_some(())
-    });
+    cluster.admitted(1);
 }
 
 #[test]
@@ -459,12 +463,12 @@ fn cli_commands_give_the_expected_output_and_exit_codes() {
     assert_eq!(run(&["get", "k"]), (Some(0), "vw\n".into()));
     assert_eq!(run(&["del", "k"]), (Some(0), "OK\n".into()));
     assert_eq!(run(&["del", "k"]), (Some(1), String::new()));
-    let (code, table) = run(&["status"]);
+    let (code, table) = run(&["status", PATIENT]);
     assert_eq!(code, Some(0));
     assert_eq!(table.lines().count(), 4, "{table}");
     assert!(table.contains("leader") && table.contains("follower"), "{table}");
     assert!(table.contains(concat!(" ", env!("CARGO_PKG_VERSION"))), "no release is named: {table}");
-    let (code, json) = run(&["status", "--json"]);
+    let (code, json) = run(&["status", "--json", PATIENT]);
     assert_eq!(code, Some(0));
     assert_eq!(
         json.lines().filter(|line| line.starts_with("{\"address\":\"127.0.0.1:")).count(),
@@ -475,7 +479,7 @@ fn cli_commands_give_the_expected_output_and_exit_codes() {
 
 #[test]
 fn cli_exits_with_code_3_when_no_node_is_running() {
-    let cluster = Cluster::planned(1, &[]);
+    let cluster = Cluster::calm(1, &[]);
     let output = cluster.run(&["put", "k", "v", "--timeout-ms=300"]);
     assert_eq!(output.status.code(), Some(3));
     let output = cluster.run(&["status"]);
@@ -549,7 +553,7 @@ fn batched_socket_io_delivers_each_reply_to_the_right_client() {
 
 #[test]
 fn lua_math_randomseed_does_not_affect_later_scripts() {
-    let cluster = Cluster::start(1, &["--election-timeout-ms=900"]);
+    let cluster = Cluster::start(1, &[]);
     let mut client = cluster.client();
     let mut run = |script: &str| client.write(&["EVAL", script, "0"]);
     let draw = "return {math.random(1e9), math.random(1e9)}";

@@ -9,11 +9,11 @@ use quorate_driver::{Running, Server};
 use redis::{cmd, pipe};
 
 use crate::server::members;
-use crate::support::{Alone, Cluster, PATIENCE, places};
+use crate::support::{Alone, Cluster, PATIENCE, SLOW_ELECTIONS, places, poll};
 
 #[test]
 fn very_large_requests_succeed_through_a_follower() {
-    let mut cluster = Cluster::start(3, &["--election-timeout-ms=1000"]);
+    let mut cluster = Cluster::start(3, &[SLOW_ELECTIONS]);
     let follower = cluster.follower();
     let (client, long) = (&mut cluster.redis(follower), b"0123456789a".repeat(1_600_000));
     cmd("SET").arg("page").arg(&long).exec(client).unwrap();
@@ -65,13 +65,14 @@ impl Slow {
 
 #[test]
 fn heavy_command_that_runs_for_five_seconds_causes_no_election() {
-    let directory = Alone::new();
+    let Some(directory) = Alone::enter() else { return };
     let places = places(directory.path(), 3);
     let members = crate::server::members(&places);
     let start = |place: &quorate_driver::fleet::Place| {
         let server = Server::<Slow>::new(place.id, &place.directory, &members).log(|_| ());
+        // A follower campaigns after at most two election timeouts, which is less than the five seconds.
         server
-            .set(|it| (it.segment_bytes, it.election_timeout) = (1 << 20, Duration::from_secs(1)))
+            .set(|it| (it.segment_bytes, it.election_timeout) = (1 << 20, Duration::from_secs(2)))
             .start()
             .unwrap()
     };
@@ -79,15 +80,16 @@ fn heavy_command_that_runs_for_five_seconds_causes_no_election() {
     // Waits until all three nodes report that they have been running `REBUILD` for at least `micros`
     // microseconds, and returns the current term.
     let term_after = |micros| {
-        let poll = |_| {
-            std::thread::sleep(PATIENCE / 500);
+        let term = || {
             let facts = nodes[0].handle().status().wait().ok()?;
             let busy = facts.process.reports.vitals.values().filter_map(|it| it.busy_with.as_ref());
             (busy.filter(|(name, time)| name == "REBUILD" && *time >= micros).count() == 3)
                 .then_some(facts.node.raft?.term)
         };
-        (0..500).find_map(poll).expect("the nodes name the command")
+        poll(term).expect("the nodes name the command")
     };
+    // Wait for the first election, so that it does not count against the command's request timeout.
+    poll(|| nodes[0].handle().status().wait().ok()?.node.raft?.leader).expect("a leader");
     let rebuild = nodes[0].handle().call(&["REBUILD"]);
     let term = term_after(0);
     let reports: Vec<_> = nodes.iter().map(|node| node.handle().call(&["REPORT"])).collect();
@@ -100,7 +102,7 @@ fn heavy_command_that_runs_for_five_seconds_causes_no_election() {
 
 #[test]
 fn a_panic_of_the_state_machine_is_reported_with_its_message() {
-    let directory = Alone::new();
+    let Some(directory) = Alone::enter() else { return };
     let places = places(directory.path(), 1);
     let server = Server::<Slow>::new(1, &places[0].directory, &members(&places)).log(|_| ());
     let node = server.set(|it| (it.segment_bytes, it.request_timeout) = (1 << 20, PATIENCE)).start().unwrap();

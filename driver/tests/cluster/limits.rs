@@ -105,9 +105,9 @@ fn deleting_a_user_or_killing_sessions_frees_the_sessions() {
 fn the_memory_of_deleted_keys_returns_to_the_system() {
     let cluster = Cluster::start(1, &[]);
     let (mut socket, mut commands) = (connect(&cluster), Vec::new());
-    (0..100_000).for_each(|n| write!(commands, "SETRANGE {n} 2999 x\r\n").unwrap());
+    (0..40_000).for_each(|n| write!(commands, "SETRANGE {n} 7499 x\r\n").unwrap());
     socket.write_all(&commands).unwrap();
-    assert_eq!(count_bytes(&socket, 700_000), 700_000);
+    assert_eq!(count_bytes(&socket, 280_000), 280_000);
     cluster.wait_for("the growth", || (field(&cluster, "used_memory_rss") > 280 << 20).then_some(()));
     run(&cluster, "FLUSHALL");
     cluster.wait_for("the return", || (field(&cluster, "used_memory_rss") < 100 << 20).then_some(()));

@@ -8,7 +8,7 @@ use quorate::codec::resp::{Value, write};
 use quorate::kv::KvStore;
 use quorate_driver::Server;
 
-use crate::support::{Alone, Cluster, PATIENCE, ask, at, places};
+use crate::support::{Alone, Cluster, PATIENCE, SLOW_ELECTIONS, ask, at, places};
 
 fn element(number: usize) -> String {
     format!("{number:010}").repeat(100)
@@ -31,7 +31,7 @@ fn expect(socket: &mut TcpStream, expected: &[u8]) {
 #[test]
 fn follower_finishes_a_large_reply_after_its_key_is_deleted() {
     const LEN: usize = 70_000;
-    let cluster = Cluster::start(3, &["--election-timeout-ms=2000"]);
+    let cluster = Cluster::start(3, &[SLOW_ELECTIONS]);
     let (follower, mut client) = (cluster.follower(), cluster.client());
     let (mut list, mut scores) = (Vec::new(), [b"*6000\r\n".to_vec(), b"*3000\r\n".to_vec()]);
     write::request(&mut list, &(0..LEN).map(element).collect::<Vec<_>>());
@@ -69,7 +69,7 @@ fn follower_finishes_a_large_reply_after_its_key_is_deleted() {
 
 #[test]
 fn in_process_call_receives_a_large_reply_in_full() {
-    let directory = Alone::new();
+    let Some(directory) = Alone::enter() else { return };
     let place = &places(directory.path(), 1)[0];
     let server = Server::<KvStore>::new(place.id, &place.directory, &at(place)).log(|_| ());
     let server =
@@ -83,7 +83,7 @@ fn in_process_call_receives_a_large_reply_in_full() {
 
 #[test]
 fn pipelined_large_reads_see_exactly_the_preceding_writes_on_every_node() {
-    let cluster = Cluster::start(3, &["--election-timeout-ms=2000"]);
+    let cluster = Cluster::start(3, &[SLOW_ELECTIONS]);
     let mut client = cluster.client();
     for node in 1..=3 {
         let key = format!("list{node}");

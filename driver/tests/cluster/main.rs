@@ -1,8 +1,7 @@
 //! Integration tests of the `quorate` command and of nodes that run as real processes. All modules form one
 //! test binary, so that they are linked only once.
 //!
-//! Each test begins by creating a [`support::Cluster`] or a [`support::Alone`]. Both hold a global lock, so the
-//! tests run one at a time.
+//! The tests run side by side. [`support`] has the rules that make this safe.
 //!
 //! * `bench`, `cli`, `commands`, `dumps`: `quorate bench`, usage errors, `demo` and `dev`, `import` and
 //!   `export`.

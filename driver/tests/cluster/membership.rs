@@ -3,14 +3,15 @@
 
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use quorate_driver::blocking_client::Client;
-use quorate_driver::fleet::{Place, local_places};
+use quorate_driver::fleet::Place;
 
-use crate::support::{Cluster, PATIENCE, at, done, get, lead};
+use crate::support::{Cluster, PATIENCE, QUICK_ELECTIONS, SLOW_ELECTIONS, at, done, get, lead, places};
 
 /// Background clients that each append consecutive numbers to their own key (`diary-N`), each number exactly
 /// once.
@@ -39,12 +40,18 @@ struct Account {
 
 impl Writers {
     /// Starts `count` writers. Each has its own client, which knows all the addresses in `nodes`.
+    /// Returns when every writer has had a write acknowledged.
     fn start(nodes: &[String], count: u64) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let pulse = Arc::new(Mutex::new(Pulse { last: Instant::now(), longest: Duration::ZERO }));
+        // Together the writers send at most 500 writes a second. Without a pause they would take all the
+        // processor time that they can get, for as long as the test runs.
+        let pause = Duration::from_millis(2 * count);
+        let (has_written, first_writes) = channel();
         let writer = |number| {
             let mut client = Client::new(nodes.to_vec(), PATIENCE).unwrap();
             let (stop, pulse) = (Arc::clone(&stop), Arc::clone(&pulse));
+            let mut has_written = Some(has_written.clone());
             thread::spawn(move || {
                 let (mut n, mut longest) = (0, Duration::ZERO);
                 while !stop.load(Ordering::Relaxed) {
@@ -53,11 +60,17 @@ impl Writers {
                     longest = longest.max(asked.elapsed());
                     pulse.lock().unwrap().beat();
                     n += 1;
+                    if let Some(first) = has_written.take() {
+                        first.send(()).unwrap();
+                    }
+                    thread::sleep(pause);
                 }
                 (n, longest)
             })
         };
         let threads = (0..count).map(writer).collect();
+        drop(has_written);
+        assert_eq!(first_writes.iter().count() as u64, count, "a writer has failed");
         Self { stop, pulse, threads }
     }
 
@@ -101,11 +114,8 @@ fn members(cluster: &Cluster) -> Vec<(u64, String)> {
 
 /// Returns ids, addresses and data directories for `count` nodes in addition to the cluster's initial members.
 fn more_places(cluster: &Cluster, count: u64) -> Vec<Place> {
-    let first = cluster.fleet.place(1).unwrap();
-    let base: u16 = first.client.rsplit(':').next().unwrap().parse().unwrap();
-    let founders = cluster.ids().len() as u64;
-    let all = local_places(cluster.directory.path(), founders + count, base);
-    all.into_iter().skip(usize::try_from(founders).unwrap()).collect()
+    let founders = cluster.ids().len();
+    places(cluster.directory.path(), founders as u64 + count).split_off(founders)
 }
 
 /// Starts a new node, adds it to the cluster, and promotes it to a voter once it has caught up.
@@ -187,7 +197,8 @@ fn cluster_restarted_at_new_addresses_reconnects_and_updates_its_member_list() {
     }
     (1..=3).for_each(|id| cluster.restart(id));
     cluster.leader();
-    assert!(cluster.log(1).contains("if it has moved there: quorate member move 2="));
+    let advice = "if it has moved there: quorate member move 2=";
+    cluster.wait_for(advice, || cluster.log(1).contains(advice).then_some(()));
     let mut client = Client::new(vec![cluster.address(1).to_owned()], PATIENCE).unwrap();
     assert_eq!(get(&mut client, "k").unwrap().as_deref(), Some("v"));
     let places: Vec<_> = (1..=3).map(|id| at(cluster.fleet.place(id).unwrap())).collect();
@@ -234,11 +245,10 @@ fn role(line: &str) -> Option<(&str, u64)> {
 fn leader_transfers_leadership_before_a_graceful_shutdown() {
     // The election timeout is longer than a leadership transfer takes, so no node starts an election of its own
     // against the old leader or its successor.
-    let mut cluster = Cluster::start(3, &["--election-timeout-ms=2000"]);
+    let mut cluster = Cluster::start(3, &[SLOW_ELECTIONS]);
     for _ in 0..3 {
         let leader = cluster.leader();
         let writers = Writers::start(&cluster.fleet.clients(), 4);
-        thread::sleep(Duration::from_millis(100));
         let status = cluster.fleet.stop(leader, PATIENCE);
         assert_eq!(status.and_then(|status| status.code()), Some(0));
         let log = cluster.log(leader);
@@ -270,7 +280,7 @@ fn transfer_command_moves_leadership_to_the_given_voter() {
     });
     assert!(output.status.success(), "{output:?}");
     assert_eq!(cluster.leader(), to);
-    let output = cluster.run(&["transfer", "9", "--timeout-ms", "1000"]);
+    let output = cluster.run(&["transfer", "9"]);
     assert_eq!(output.status.code(), Some(3));
     assert!(String::from_utf8_lossy(&output.stderr).contains("node 9 has no vote"));
 }
@@ -282,7 +292,7 @@ fn transfer_command_moves_leadership_to_the_given_voter() {
 #[ignore = "measures"]
 fn benchmark_measures_how_long_writes_stall_during_a_failover() {
     const TRIALS: usize = 10;
-    let mut cluster = Cluster::start(3, &[]);
+    let mut cluster = Cluster::start(3, &[QUICK_ELECTIONS]);
     for (how, stops) in [("SIGTERM", true), ("kill -9", false)] {
         let mut pauses = Vec::new();
         for _ in 0..TRIALS {

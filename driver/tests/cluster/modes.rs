@@ -6,7 +6,7 @@ use std::time::Instant;
 use quorate::codec::resp::Value;
 use quorate_driver::blocking_client::BlockingConnection;
 
-use crate::support::{Cluster, PATIENCE, ask, done};
+use crate::support::{Cluster, PATIENCE, ask, done, ports};
 
 /// Sends each command line and asserts that the reply contains the text paired with it. In a command line, `_`
 /// stands for a space inside an argument.
@@ -29,9 +29,8 @@ fn soon() -> Instant {
 
 #[test]
 fn standalone_mode_emulates_a_redis_master_and_a_sentinel() {
-    let mut cluster = Cluster::planned(3, &["--redis-mode=standalone", "--election-timeout-ms=1000"]);
-    let free = [(); 3].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
-    let sentinels = free.map(|it| it.local_addr().unwrap().to_string());
+    let mut cluster = Cluster::calm(3, &["--redis-mode=standalone"]);
+    let sentinels = [(); 3].map(|()| ports::address());
     for (id, at) in (1..).zip(&sentinels) {
         cluster
             .fleet

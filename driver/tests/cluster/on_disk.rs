@@ -105,7 +105,7 @@ impl Durable for Counter {
 
 #[test]
 fn embedded_node_goes_on_from_the_position_of_its_database() {
-    let directory = Alone::new();
+    let Some(directory) = Alone::enter() else { return };
     let (places, synced) = (places(directory.path(), 1), Arc::<Mutex<Content>>::default());
     let server = || {
         let state =

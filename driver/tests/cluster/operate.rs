@@ -4,12 +4,11 @@
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::process::{Command, Stdio};
-use std::time::Instant;
 
 use quorate::codec::resp::Value;
 use rustix::process::Signal;
 
-use crate::support::{Alone, Cluster, PATIENCE, QUORATE, ask, done};
+use crate::support::{Alone, Cluster, PATIENCE, PATIENT, QUORATE, ask, command, done};
 
 /// Regression test: the server closed the connection while the client was still sending, so the client saw a
 /// broken pipe instead of the error reply.
@@ -18,9 +17,9 @@ fn client_still_sending_an_oversized_command_receives_the_error_reply() {
     let cluster = Cluster::start(1, &[]);
     let mut client = TcpStream::connect(cluster.address(1)).unwrap();
     client.set_read_timeout(Some(PATIENCE)).unwrap();
-    let length = 600 << 20;
+    let (length, part) = (600 << 20, vec![b'x'; 64 << 20]);
     client.write_all(format!("*3\r\n$3\r\nSET\r\n$1\r\na\r\n${length}\r\n").as_bytes()).unwrap();
-    client.write_all(&vec![b'x'; 64 << 20]).unwrap();
+    client.write_all(&part).unwrap();
     let mut reply = String::new();
     client.read_to_string(&mut reply).unwrap();
     assert_eq!(reply, "-ERR Protocol error: invalid bulk length\r\n");
@@ -31,14 +30,7 @@ fn client_still_sending_an_oversized_command_receives_the_error_reply() {
 #[test]
 fn refusal_at_max_clients_is_sent_to_the_client_and_logged() {
     let cluster = Cluster::start(1, &["--max-clients=2"]);
-    // The connections that waited for the cluster to start may still count against the limit, so retry until a
-    // connection is served.
-    let served = || {
-        let mut connection = cluster.connection(1);
-        let reply = connection.ask(&["PING"], Instant::now() + PATIENCE).ok()?;
-        (reply == Value::Simple("PONG".into())).then_some(connection)
-    };
-    let held = [(); 2].map(|()| cluster.wait_for("a place", served));
+    let held = [(); 2].map(|()| cluster.admitted(1));
     let mut refused = TcpStream::connect(cluster.address(1)).unwrap();
     refused.set_read_timeout(Some(PATIENCE)).unwrap();
     refused.write_all(b"PING\r\n").unwrap();
@@ -51,7 +43,7 @@ fn refusal_at_max_clients_is_sent_to_the_client_and_logged() {
 
 #[test]
 fn low_open_file_limit_is_logged_at_startup() {
-    let cluster = Cluster::planned(1, &[]);
+    let cluster = Cluster::calm(1, &[]);
     let command = cluster.fleet.command(cluster.fleet.place(1).unwrap());
     let mut limited = Command::new("sh");
     limited.args(["-c", "ulimit -n 1024 && exec \"$0\" \"$@\"", QUORATE]).args(command.get_args());
@@ -78,14 +70,13 @@ fn sighup_does_not_stop_the_node() {
 /// of panicking.
 #[test]
 fn cli_exits_cleanly_when_stdout_is_a_broken_pipe() {
-    let _alone = Alone::new();
+    let Some(_alone) = Alone::enter() else { return };
     for words in
         [&["help"][..], &["version"], &["serve", "--help"], &["status", "--help"], &["sim", "--help"]]
     {
         let (reader, writer) = std::io::pipe().unwrap();
         drop(reader);
-        let output =
-            Command::new(QUORATE).args(words).stdout(writer).stderr(Stdio::piped()).output().unwrap();
+        let output = command().args(words).stdout(writer).stderr(Stdio::piped()).output().unwrap();
         assert_eq!((output.status.code(), output.stderr), (Some(0), vec![]), "{words:?}");
     }
 }
@@ -93,7 +84,7 @@ fn cli_exits_cleanly_when_stdout_is_a_broken_pipe() {
 #[test]
 fn health_command_reports_whether_writes_are_accepted() {
     let mut cluster = Cluster::start(3, &[]);
-    done(&cluster, &["health"]);
+    done(&cluster, &["health", PATIENT]);
     let keys = ask(&mut cluster.connection(1), &["DBSIZE"]);
     assert_eq!(keys, Value::Integer(0), "it leaves nothing behind");
     cluster.fleet.kill(1);

@@ -10,10 +10,10 @@ use std::process::{Command, Output, Stdio};
 use quorate::codec::resp::Value;
 use quorate_driver::fleet::{Fleet, Logs, Place};
 
-use crate::support::{Cluster, PATIENCE, QUORATE, ask, at, done, get};
+use crate::support::{Cluster, PATIENCE, QUORATE, ask, at, calm_flags, command, done, get};
 
 fn recover(old: &Path, new: &Path, flags: &[&str]) -> Output {
-    let mut command = Command::new(QUORATE);
+    let mut command = command();
     command.arg("recover").arg("--data-dir").arg(old).arg("--into").arg(new).args(flags);
     command.stdin(Stdio::null()).output().unwrap()
 }
@@ -41,7 +41,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 fn fleet(places: Vec<Place>) -> Fleet {
-    Fleet::new(Path::new(QUORATE), places, vec!["--segment-bytes=1MiB".into()], Logs::Files)
+    Fleet::new(Path::new(QUORATE), places, calm_flags(), Logs::Files)
 }
 
 #[test]
@@ -221,7 +221,7 @@ mkdir a b; mount -t tmpfs volume a; mount -t tmpfs volume b; mkdir b/lost+found
 "$0" recover --data-dir b --dry-run
 touch file; mount --bind file file
 "$0" export "$1" --format json file"#;
-    let cluster = Cluster::planned(1, &[]);
+    let cluster = Cluster::calm(1, &[]);
     let backup = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/golden/0.1.4/backup.qs");
     let mut shell = Command::new("unshare");
     shell.args(["--user", "--map-root-user", "--mount", "sh", "-ec", script, QUORATE, backup]);

@@ -26,6 +26,10 @@ fn with_diary(flags: &[&str]) -> (Cluster, String) {
     for _ in 0..60 {
         client.write(&["APPEND", "diary", "line,"]).unwrap();
     }
+    // A slow node stores many entries in one record, so the diary alone may not fill a page.
+    client.write(&["SET", "padding", &"x".repeat(8192)]).unwrap();
+    cluster.converged();
+    client.write(&["DEL", "padding"]).unwrap();
     cluster.converged();
     (cluster, diary)
 }

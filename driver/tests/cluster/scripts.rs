@@ -5,11 +5,10 @@ use std::thread;
 
 use quorate::codec::resp::Value;
 
-use crate::support::{Cluster, ask};
+use crate::support::{Cluster, SLOW_ELECTIONS, ask};
 
 /// Flags with timeouts so long that nothing times out and no election starts, even on a busy machine.
-const CALM: &[&str] =
-    &["--request-timeout-ms=60000", "--script-timeout-ms=40000", "--election-timeout-ms=2000"];
+const CALM: &[&str] = &["--script-timeout-ms=40000", SLOW_ELECTIONS];
 
 const ENDLESS: &str = "redis.call('set', 'k', 'script') while true do end";
 

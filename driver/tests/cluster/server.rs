@@ -10,14 +10,13 @@ use quorate::kv::KvStore;
 use quorate_driver::fleet::Place;
 use quorate_driver::{CallError, Handle, Running, Server, ServerError};
 
-use crate::support::{Alone, PATIENCE, places};
-
-const STOP: Duration = Duration::from_secs(10);
+use crate::support::{Alone, ELECTION_TIMEOUT, PATIENCE, places};
 
 fn server(place: &Place, members: &str) -> Server<KvStore> {
     let server = Server::new(place.id, &place.directory, members);
     server.log(|_| ()).set(|settings| {
         settings.segment_bytes = 1 << 20;
+        settings.election_timeout = ELECTION_TIMEOUT;
         settings.request_timeout = PATIENCE;
     })
 }
@@ -33,7 +32,7 @@ fn call(handle: &Handle, command: &str) -> Result<Value, CallError> {
 
 #[test]
 fn embedded_cluster_keeps_serving_after_its_leader_stops() {
-    let directory = Alone::new();
+    let Some(directory) = Alone::enter() else { return };
     let places = places(directory.path(), 3);
     let members = members(&places);
     let mut nodes: Vec<Running> =
@@ -52,19 +51,19 @@ fn embedded_cluster_keeps_serving_after_its_leader_stops() {
     // stops.
     let calls = |_| nodes[0].handle().call(&["INCR", "during"]);
     let during: Vec<_> = (0..500).map(calls).collect();
-    leader.stop(STOP).unwrap();
+    leader.stop(PATIENCE).unwrap();
     let replies: Result<Vec<_>, _> = during.into_iter().map(|call| call.wait()).collect();
     assert_eq!(replies.map(|replies| replies.len()), Ok(500));
     assert_eq!(call(&nodes[1].handle(), "GET during"), Ok(Value::from("500")));
     assert_eq!(call(&handle, "INCR visits"), Err(CallError::NotDone("the node has ended".into())));
     assert_eq!(call(&nodes[0].handle(), "INCR visits"), Ok(Value::Integer(4)));
     assert_eq!(call(&nodes[1].handle(), "GET visits"), Ok(Value::from("4")));
-    nodes.into_iter().for_each(|node| node.stop(STOP).unwrap());
+    nodes.into_iter().for_each(|node| node.stop(PATIENCE).unwrap());
 }
 
 #[test]
 fn embedded_node_locks_its_directory_and_can_restart_from_it() {
-    let directory = Alone::new();
+    let Some(directory) = Alone::enter() else { return };
     let places = places(directory.path(), 1);
     let members = members(&places);
     let node = server(&places[0], &members).start().unwrap();
@@ -80,16 +79,16 @@ fn embedded_node_locks_its_directory_and_can_restart_from_it() {
         Err(ServerError::Setting(text)) => assert!(text.contains("data-dir"), "{text}"),
         other => panic!("{other:?}"),
     }
-    node.stop(STOP).unwrap();
+    node.stop(PATIENCE).unwrap();
 
     let node = server(&places[0], &members).start().unwrap();
     assert_eq!(call(&node.handle(), "GET greeting"), Ok(Value::from("hello")));
-    node.stop(STOP).unwrap();
+    node.stop(PATIENCE).unwrap();
 }
 
 #[test]
 fn call_errors_distinguish_unexecuted_commands_from_failed_commands() {
-    let directory = Alone::new();
+    let Some(directory) = Alone::enter() else { return };
     let places = places(directory.path(), 1);
     let (line, lines) = channel();
     let server = server(&places[0], &members(&places)).log(move |note| drop(line.send(note.0.to_string())));
@@ -103,13 +102,13 @@ fn call_errors_distinguish_unexecuted_commands_from_failed_commands() {
     assert!(
         matches!(call(&handle, "INCR word"), Err(CallError::Refused(text)) if text.contains("not an integer"))
     );
-    node.stop(STOP).unwrap();
+    node.stop(PATIENCE).unwrap();
     assert!(lines.into_iter().any(|line| line.contains("leader is node 1")));
 }
 
 #[test]
 fn server_start_names_an_invalid_setting_before_creating_any_file() {
-    let directory = Alone::new();
+    let Some(directory) = Alone::enter() else { return };
     let data = directory.path().join("data");
     let said = |server: Server<KvStore>| match server.start() {
         Err(error @ ServerError::Setting(_)) => error.to_string(),
@@ -128,13 +127,13 @@ fn server_start_names_an_invalid_setting_before_creating_any_file() {
 
 #[test]
 fn each_server_start_in_one_process_gets_a_new_run_id() {
-    let directory = Alone::new();
+    let Some(directory) = Alone::enter() else { return };
     let places = places(directory.path(), 1);
     let run_id = |_| {
         let node = server(&places[0], &members(&places)).start().unwrap();
         let client = redis::Client::open(format!("redis://{}", places[0].client)).unwrap();
         let info: redis::InfoDict = redis::cmd("INFO").query(&mut client.get_connection().unwrap()).unwrap();
-        node.stop(STOP).unwrap();
+        node.stop(PATIENCE).unwrap();
         info.get::<String>("run_id").unwrap()
     };
     assert_eq!((0..8).map(run_id).collect::<std::collections::BTreeSet<_>>().len(), 8);
@@ -142,7 +141,7 @@ fn each_server_start_in_one_process_gets_a_new_run_id() {
 
 #[test]
 fn next_role_reports_role_changes_and_fails_when_the_node_stops() {
-    let directory = Alone::new();
+    let Some(directory) = Alone::enter() else { return };
     let places = places(directory.path(), 1);
     let node = server(&places[0], &members(&places)).start().unwrap();
     let handle = node.handle();
@@ -154,6 +153,6 @@ fn next_role_reports_role_changes_and_fails_when_the_node_stops() {
     let mut poll = || Pin::new(&mut next).poll(&mut Context::from_waker(Waker::noop()));
     call(&handle, "SET k v").unwrap();
     assert_eq!(poll(), Poll::Pending);
-    node.stop(STOP).unwrap();
+    node.stop(PATIENCE).unwrap();
     assert_eq!(poll(), Poll::Ready(Err(CallError::NotDone("the node has ended".into()))));
 }

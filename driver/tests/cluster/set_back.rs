@@ -15,7 +15,7 @@ use quorate_driver::blocking_client::{BlockingConnection, Client};
 use quorate_driver::fleet::{Fleet, Logs, Place};
 use rustix::process::Signal;
 
-use crate::support::{Cluster, PATIENCE, QUORATE, ask, get, lead, places};
+use crate::support::{Cluster, PATIENCE, QUICK_ELECTIONS, QUORATE, SLOW_ELECTIONS, ask, get, lead, places};
 
 /// The exit code of a node that the cluster refuses.
 const REFUSED: Option<i32> = Some(4);
@@ -48,12 +48,15 @@ impl Diary {
         Self { client: cluster.client(), written: 0 }
     }
 
-    /// Appends at least `pages` numbers, and keeps appending until the duration `least` has passed.
+    /// Appends at least `pages` numbers, and keeps appending slowly until the duration `least` has passed.
     fn write(&mut self, pages: u64, least: Duration) {
         let (last, begun) = (self.written + pages, Instant::now());
         while self.written < last || begun.elapsed() < least {
             self.client.write(&["APPEND", "diary", &format!("{},", self.written)]).unwrap();
             self.written += 1;
+            if self.written > last {
+                thread::sleep(Duration::from_millis(20));
+            }
         }
     }
 
@@ -105,7 +108,7 @@ fn names_the_cure(log: &str) -> bool {
 #[ignore = "slow; see .ci/release set-back"]
 fn node_restored_from_an_old_backup_is_refused_after_a_power_cut() {
     runs(|_| {
-        let mut cluster = Cluster::start(3, &[]);
+        let mut cluster = Cluster::start(3, &[QUICK_ELECTIONS]);
         let mut diary = Diary::new(&cluster);
         diary.write(100, Duration::ZERO);
         let backup = back_up(&mut cluster, 3);
@@ -135,7 +138,7 @@ fn node_restored_from_an_old_backup_is_refused_after_a_power_cut() {
 #[test]
 fn former_leader_restarted_from_an_old_backup_is_refused() {
     runs(|run| {
-        let mut cluster = Cluster::start(3, &[]);
+        let mut cluster = Cluster::start(3, &[QUICK_ELECTIONS]);
         let mut diary = Diary::new(&cluster);
         let leader = run % 3 + 1;
         let backup = back_up(&mut cluster, leader);
@@ -155,8 +158,7 @@ fn former_leader_restarted_from_an_old_backup_is_refused() {
 #[test]
 fn clone_of_a_running_leader_is_refused_without_disturbing_the_original() {
     runs(|run| {
-        // The long election timeout prevents spurious elections on a busy machine.
-        let cluster = Cluster::start(3, &["--election-timeout-ms=2000"]);
+        let cluster = Cluster::start(3, &[SLOW_ELECTIONS]);
         let mut diary = Diary::new(&cluster);
         let leader = run % 3 + 1;
         lead(&cluster, leader);
@@ -171,7 +173,7 @@ fn clone_of_a_running_leader_is_refused_without_disturbing_the_original() {
         let mut members = cluster.fleet.places().to_vec();
         members.retain(|place| place.id != leader);
         members.push(Place { id: leader, directory, ..place });
-        let flags = vec!["--segment-bytes=1MiB".to_owned(), "--election-timeout-ms=2000".to_owned()];
+        let flags = vec!["--segment-bytes=1MiB".to_owned(), SLOW_ELECTIONS.to_owned()];
         let mut copies = Fleet::new(Path::new(QUORATE), members, flags, Logs::Files);
 
         let over = AtomicBool::new(false);
@@ -185,6 +187,7 @@ fn clone_of_a_running_leader_is_refused_without_disturbing_the_original() {
                     if reply != done {
                         return Some(reply);
                     }
+                    thread::sleep(Duration::from_millis(2));
                 }
                 None
             });
@@ -218,7 +221,7 @@ fn clone_of_a_running_leader_is_refused_without_disturbing_the_original() {
 #[ignore = "slow; see .ci/release set-back"]
 fn cluster_with_a_rolled_back_node_serves_writes_or_logs_the_problem() {
     runs(|_| {
-        let mut cluster = Cluster::start(3, &["--request-timeout-ms=1000"]);
+        let mut cluster = Cluster::start(3, &[QUICK_ELECTIONS, "--request-timeout-ms=1000"]);
         let mut diary = Diary::new(&cluster);
         let first = cluster.leader();
         let [kept, back] =

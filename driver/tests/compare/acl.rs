@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate::codec::resp::write;
 use quorate::rng::Rng;
 
 use crate::redis::Redis;
@@ -21,9 +22,20 @@ impl Both {
     }
 
     fn agree(&mut self, line: &str, context: &str) -> Vec<u8> {
-        let [theirs, ours] = self.ask(line);
-        assert!(theirs == ours, "{context}\n{line}\nRedis: {}\nours: {}", shown(&theirs), shown(&ours));
-        ours
+        self.agree_on_all(&[line.to_owned()], context).remove(0)
+    }
+
+    /// Sends `lines` to both servers as one pipeline, asserts that their replies are equal, and returns them.
+    fn agree_on_all(&mut self, lines: &[String], context: &str) -> Vec<Vec<u8>> {
+        let mut bytes = Vec::new();
+        lines.iter().for_each(|line| write::request(&mut bytes, &line.split(' ').collect::<Vec<_>>()));
+        self.0.iter_mut().for_each(|wire| wire.send(&bytes).unwrap());
+        let agreed = |line: &String| {
+            let [theirs, ours] = self.0.each_mut().map(|wire| wire.reply().unwrap().expect(line));
+            assert!(theirs == ours, "{context}\n{line}\nRedis: {}\nours: {}", shown(&theirs), shown(&ours));
+            ours
+        };
+        lines.iter().map(agreed).collect()
     }
 
     fn sets(&mut self, line: &str) -> [BTreeSet<String>; 2] {
@@ -76,6 +88,7 @@ fn acl_dryrun_matches_redis_for_all_shared_commands_and_200_random_users() {
             definition += &format!(" ({})", rules(&mut rng, &names, &categories));
         }
         assert_eq!(both.agree(&definition, ""), b"+OK\r\n", "{definition}");
+        let mut trials = Vec::new();
         for (name, arity) in names.iter().zip(&arities) {
             let mut argv: Vec<_> = name.split('|').collect();
             let more = if *arity < 0 { rng.below(4) } else { u64::from(rng.chance(1, 30)) };
@@ -104,7 +117,9 @@ fn acl_dryrun_matches_redis_for_all_shared_commands_and_200_random_users() {
                 "zrank" | "zrevrank" => argv.truncate(3),
                 _ => {}
             }
-            let reply = both.agree(&format!("acl dryrun u{user} {}", argv.join(" ")), &definition);
+            trials.push(format!("acl dryrun u{user} {}", argv.join(" ")));
+        }
+        for reply in both.agree_on_all(&trials, &definition) {
             *verdicts.entry((char::from(reply[0]), reply.ends_with(b"key\r\n"))).or_default() += 1;
         }
     }

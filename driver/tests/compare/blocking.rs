@@ -1,9 +1,8 @@
 //! Compares blocking commands with Redis. Clients block at different nodes of a cluster, and each must get the
 //! reply that Redis gives.
 
-use std::time::{Duration, Instant};
-
 use super::{Cluster, Redis, Wire, shown};
+use crate::support::poll;
 
 /// The test scenarios. Each has the blocking commands, sent in order on separate connections, and the commands
 /// that another connection then sends to unblock them all.
@@ -56,10 +55,7 @@ fn block(address: &str, protocol: &str, line: &str) -> (Wire, String) {
     ask(&mut wire, &format!("HELLO {protocol}"));
     let (id, before) = (ask(&mut wire, "CLIENT ID").replace(|it: char| !it.is_ascii_digit(), ""), blocked());
     wire.send(format!("{line}\r\n").as_bytes()).unwrap();
-    let end = Instant::now() + Duration::from_secs(60);
-    while blocked() == before {
-        assert!(Instant::now() < end, "{line} does not block");
-    }
+    assert!(poll(|| (blocked() != before).then_some(())).is_some(), "{line} does not block");
     // This write follows the same path to the leader as the blocking command. Its reply therefore shows that
     // the blocking command has reached the leader.
     ask(&mut observer, "DEL z");

@@ -7,7 +7,8 @@
 //! rare. `QUORATE_SEED` selects other random commands.
 //!
 //! The comparisons are skipped, with a message, if `redis-server-7.4` is not in `PATH`. The comparisons with
-//! Redis 8 likewise need `redis-server-8`. `redis_server.sh` installs both.
+//! Redis 8 likewise need `redis-server-8`. `redis_server.sh` installs both. With
+//! `QUORATE_REQUIRE_REDIS=1`, a missing server fails the test instead.
 //!
 //! The harness:
 //!
@@ -180,7 +181,8 @@ fn replies_forwarded_through_a_follower_match_redis() {
 /// form of a command must succeed sometimes.
 #[test]
 fn harness_finds_no_difference_between_two_redis_servers() {
-    let (Some(redis), Some(other)) = (Redis::start(&[]), Redis::start(&[])) else { return };
+    let Some(redis) = Redis::start(&[]) else { return };
+    let other = Redis::start(&[]).unwrap();
     let servers =
         Servers { redis: redis.address.clone(), ours: [other.address.clone(), other.address.clone()] };
     let full = number("QUORATE_COMPARE");

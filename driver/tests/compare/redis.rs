@@ -1,15 +1,12 @@
 //! Runs a real redis-server process for the duration of a test.
 
 use std::env;
-use std::net::TcpListener;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::thread;
-use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-use crate::support::PATIENCE;
+use crate::support::{poll, ports, skip};
 use crate::wire::Wire;
 
 /// A redis-server process, configured with limits like those of a Quorate node. Dropping this value kills the
@@ -21,7 +18,8 @@ pub(crate) struct Redis {
 }
 
 impl Redis {
-    /// Starts Redis 7.4 with the extra `flags`. Prints a message and returns `None` if it is not installed.
+    /// Starts Redis 7.4 with the extra `flags`. If it is not installed, reports the test as skipped and returns
+    /// `None`, or fails the test if `QUORATE_REQUIRE_REDIS=1` is set.
     pub(crate) fn start(flags: &[&str]) -> Option<Self> {
         Self::start_named("redis-server-7.4", flags)
     }
@@ -33,31 +31,29 @@ impl Redis {
 
     fn start_named(name: &str, flags: &[&str]) -> Option<Self> {
         let Some(executable) = find(name) else {
-            println!("{name} is not installed: the comparison with it is left out");
+            let reason = format!("{name} is not in PATH; driver/tests/compare/redis_server.sh installs it");
+            assert!(env::var_os("QUORATE_REQUIRE_REDIS").is_none_or(|it| it != "1"), "{reason}");
+            skip(&reason);
             return None;
         };
-        // Retry, because another process may take the free port before redis-server binds it.
-        let redis = (0..5).find_map(|_| Self::try_start(&executable, flags));
-        Some(redis.expect("redis-server starts"))
+        Some(Self::launch(&executable, flags))
     }
 
     /// Starts a Redis server in cluster mode, as a single node that owns all slots.
     pub(crate) fn start_cluster() -> Option<Self> {
-        let bus = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port().to_string();
+        let bus = ports::port().to_string();
         let redis = Self::start(&["--cluster-enabled", "yes", "--cluster-port", &bus])?;
         let mut wire = Wire::connect(&redis.address).unwrap();
         wire.ask(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"]).unwrap();
-        let until = Instant::now() + PATIENCE;
-        while !wire.ask(&["CLUSTER", "INFO"]).unwrap().windows(16).any(|text| text == b"cluster_state:ok") {
-            assert!(Instant::now() < until, "a cluster of Redis with all slots");
-            thread::sleep(Duration::from_millis(10));
-        }
+        let mut is_ready =
+            || wire.ask(&["CLUSTER", "INFO"]).unwrap().windows(16).any(|text| text == b"cluster_state:ok");
+        poll(|| is_ready().then_some(())).expect("a cluster of Redis with all slots");
         Some(redis)
     }
 
-    fn try_start(executable: &PathBuf, flags: &[&str]) -> Option<Self> {
+    fn launch(executable: &Path, flags: &[&str]) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+        let port = ports::port();
         let child = Command::new(executable)
             .args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--dir"])
             .arg(directory.path())
@@ -71,14 +67,12 @@ impl Redis {
             .spawn()
             .unwrap();
         let mut redis = Self { address: format!("127.0.0.1:{port}"), child, _directory: directory };
-        let until = Instant::now() + PATIENCE;
-        while redis.child.try_wait().unwrap().is_none() && Instant::now() < until {
-            match Wire::connect(&redis.address).and_then(|mut wire| wire.ask(&["PING"])) {
-                Ok(pong) if pong == b"+PONG\r\n" => return Some(redis),
-                _ => thread::sleep(Duration::from_millis(10)),
-            }
-        }
-        None
+        let answers = || {
+            assert_eq!(redis.child.try_wait().unwrap(), None, "redis-server has ended");
+            Wire::connect(&redis.address).ok()?.ask(&["PING"]).ok().filter(|pong| pong == b"+PONG\r\n")
+        };
+        poll(answers).expect("redis-server starts");
+        redis
     }
 }
 

@@ -14,7 +14,7 @@
 //! * `network`: a proxy that delays and drops messages and creates partitions.
 //! * `history`: the clients (clerks) and the linearizability check.
 //! * `pace`: the full and the shortened durations.
-//! * `report`: prints statistics, and limits how many tests run at once.
+//! * `report`: prints statistics, and lets measured tests take turns.
 
 mod history;
 mod network;

@@ -1,39 +1,23 @@
-//! Prints each test's duration and traffic in the style of the MIT lab, and limits how many tests run at once.
+//! Prints each test's duration and traffic in the style of the MIT lab, and lets measured tests take turns.
 
 use std::io::{self, Write};
-use std::sync::{Condvar, Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use crate::network::Sent;
 use crate::pace::Pace;
 use crate::service::Service;
 
-/// The number of further tests that may start, or `None` before the first test starts.
-static FREE: Mutex<Option<u32>> = Mutex::new(None);
-
-/// Notified when a test ends, so that a waiting test can start.
-static ENDED: Condvar = Condvar::new();
-
-/// A permit to run a test. Normally two tests run at once, because they mostly wait for disks and delays. With
-/// `QUORATE_LAB=full` the tests are measured, so only one runs at a time.
-pub(crate) struct Turn(());
+/// A permit to run a test. With `QUORATE_LAB=full` the tests are measured, so only one runs at a time.
+/// Otherwise they run side by side.
+pub(crate) struct Turn {
+    _held: Option<MutexGuard<'static, ()>>,
+}
 
 impl Turn {
     pub(crate) fn wait() -> Self {
-        let mut free = FREE.lock().unwrap_or_else(PoisonError::into_inner);
-        while *free.get_or_insert(if Pace::is_full() { 1 } else { 2 }) == 0 {
-            free = ENDED.wait(free).unwrap_or_else(PoisonError::into_inner);
-        }
-        *free = free.map(|free| free - 1);
-        Self(())
-    }
-}
-
-impl Drop for Turn {
-    fn drop(&mut self) {
-        let mut free = FREE.lock().unwrap_or_else(PoisonError::into_inner);
-        *free = free.map(|free| free + 1);
-        ENDED.notify_one();
+        static MEASURING: Mutex<()> = Mutex::new(());
+        Self { _held: Pace::is_full().then(|| MEASURING.lock().unwrap_or_else(PoisonError::into_inner)) }
     }
 }
 

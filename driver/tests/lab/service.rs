@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use quorate_driver::blocking_client::Client;
@@ -16,7 +15,7 @@ use crate::history::{Book, Clerk};
 use crate::network::Network;
 use crate::network::fate::Party;
 use crate::pace::Pace;
-use crate::support::{PATIENCE, QUORATE, places};
+use crate::support::{PATIENCE, QUORATE, places, poll};
 
 /// The timeout of one client call. The MIT lab allows the same time for a whole test.
 const CALL_TIMEOUT: Duration = Duration::from_secs(120);
@@ -82,7 +81,7 @@ impl Service {
     /// Fetches `INFO` from server `id` directly, bypassing the proxy.
     pub(crate) fn info(&self, id: u64) -> Option<NodeInfo> {
         let address = &self.fleet.place(id)?.client;
-        NodeInfo::fetch(address, Instant::now() + Duration::from_secs(2)).ok()
+        NodeInfo::fetch(address, Instant::now() + PATIENCE).ok()
     }
 
     /// Waits until some server is leader, and returns the id of the leader with the highest term.
@@ -98,16 +97,7 @@ impl Service {
 
     /// Polls `find` until it returns a value. On timeout, panics with the servers' log output.
     pub(crate) fn wait_for<T>(&self, what: &str, find: impl Fn() -> Option<T>) -> T {
-        let until = Instant::now() + PATIENCE;
-        loop {
-            if let Some(found) = find() {
-                return found;
-            }
-            if Instant::now() > until {
-                panic!("waited too long for {what}\n{}", self.logs());
-            }
-            thread::sleep(Duration::from_millis(10));
-        }
+        poll(find).unwrap_or_else(|| panic!("waited too long for {what}\n{}", self.logs()))
     }
 
     /// Returns the concatenated log output of all servers.

@@ -1,105 +1,131 @@
 //! Shared helpers that run a cluster of real `quorate` processes for the driver's integration tests.
+//!
+//! The tests run side by side, on machines that may be very busy. A test therefore waits for a condition
+//! instead of sleeping, and its timeouts are so long that only a failure reaches them.
+//!
+//! * `ports`: local ports that no other test uses.
+//! * `processes`: child processes, and the rule that keeps them from disturbing other tests.
+//! * `skip`: reports a test that lacks a prerequisite.
 
-#![allow(dead_code, reason = "each test program uses its part")]
+#![allow(dead_code, unused_imports, reason = "each test program uses its part")]
+
+pub(crate) mod ports;
+mod processes;
+mod skip;
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
-use std::sync::atomic::{AtomicU16, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::process::Output;
+use std::sync::Once;
 use std::thread;
 use std::time::{Duration, Instant};
 
+pub(crate) use processes::{Alone, command, small_disk, works, write_script};
 use quorate::client::ClerkError;
 use quorate::codec::resp::Value;
 use quorate_driver::blocking_client::{BlockingConnection, Client};
-use quorate_driver::fleet::{Fleet, Logs, Place, free_base, local_places};
+use quorate_driver::fleet::{Fleet, Logs, Place};
 use quorate_driver::node_info::NodeInfo;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+pub(crate) use skip::skip;
 use tempfile::TempDir;
 
 /// The timeout for anything that a test waits for. Only a failing test reaches it.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A lock that makes the tests run one at a time. Concurrent tests would compete for the processors. Also, a
-/// newly forked child briefly holds all file descriptors of its parent, including another test's listening
-/// sockets, directory locks, and scripts that the other test is about to execute.
-static GATE: Mutex<()> = Mutex::new(());
+/// [`PATIENCE`] as a flag, for subcommands such as `status` and `health` that give up early by default.
+pub(crate) const PATIENT: &str = "--timeout-ms=60000";
 
-fn take_turn() -> MutexGuard<'static, ()> {
-    GATE.lock().unwrap_or_else(PoisonError::into_inner)
-}
+/// The election timeout of a test's nodes. A busy machine stalls a process for longer than the server's default
+/// of 150 ms, and the resulting election would fail a test that relies on who leads.
+pub(crate) const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The offset of the next block of ports to try. The ports lie below the ephemeral range that the system uses
-/// for outgoing connections.
-static NEXT_PORT: AtomicU16 = AtomicU16::new(0);
+/// A longer election timeout, for tests whose own load keeps an unoptimized node busy for long steps.
+pub(crate) const SLOW_ELECTIONS: &str = "--election-timeout-ms=2000";
+
+/// The server's default election timeout, for tests that pass however often the leader changes.
+pub(crate) const QUICK_ELECTIONS: &str = "--election-timeout-ms=150";
+
+/// Segments are preallocated, so small ones keep the nodes from writing many zeros.
+const SMALL_SEGMENTS: &str = "--segment-bytes=1MiB";
 
 pub(crate) const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
 
-/// Returns ids, free local ports, and data directories under `directory` for `nodes` nodes.
+/// Returns ids, unused local ports, and data directories under `directory` for `nodes` nodes.
 pub(crate) fn places(directory: &Path, nodes: u64) -> Vec<Place> {
-    let offset = NEXT_PORT.fetch_add(10, Ordering::Relaxed) % 90;
-    let process = u16::try_from(std::process::id() % 40).unwrap();
-    let base = free_base(nodes, 20_000 + 200 * process + offset).expect("free ports");
-    local_places(directory, nodes, base)
+    let place = |id| Place {
+        id,
+        client: ports::address(),
+        peer: ports::address(),
+        directory: directory.join(format!("node-{id}")),
+    };
+    (1..=nodes).map(place).collect()
 }
 
-/// Returns shell commands that mount a tmpfs of `mib` MiB on a node's data directory, for the lifetime of the
-/// node's process. Put the commands at the start of the script that launches the node. Returns `None` if this
-/// user may not mount file systems.
-///
-/// Call this function before creating a `Cluster`, because both take the global test lock.
-pub(crate) fn small_disk(mib: u64) -> Option<String> {
-    let _turn = take_turn();
-    let spaces = ["--user", "--map-root-user", "--mount"];
-    if !Command::new("unshare").args(spaces).arg("true").status().is_ok_and(|status| status.success()) {
-        eprintln!("not tested: this user may not mount small disks (unshare --user --mount)");
-        return None;
-    }
-    Some(format!(
-        r#"
-[ "$SMALL" ] || SMALL=1 exec unshare --user --map-root-user --mount "$0" "$@"
-for word; do [ "$before" = --data-dir ] && data="$word"; before="$word"; done
-mkdir -p "$data" && mount -t tmpfs -o size={mib}m tmpfs "$data" || exit 99"#
-    ))
+/// Returns the flags of a node whose timeouts a busy machine does not reach.
+pub(crate) fn calm_flags() -> Vec<String> {
+    vec![
+        SMALL_SEGMENTS.into(),
+        format!("--election-timeout-ms={}", ELECTION_TIMEOUT.as_millis()),
+        format!("--request-timeout-ms={}", PATIENCE.as_millis()),
+    ]
 }
 
-/// A temporary directory for a test that has no [`Cluster`]. Like a cluster, it holds the global test lock, so
-/// a test that creates both will deadlock.
-pub(crate) struct Alone {
-    directory: TempDir,
-    _turn: MutexGuard<'static, ()>,
+/// Polls `find` until it returns a value, or returns `None` after [`PATIENCE`]. The pauses grow, so that a long
+/// wait leaves the processors to the nodes.
+pub(crate) fn poll<T>(mut find: impl FnMut() -> Option<T>) -> Option<T> {
+    let (until, mut pause) = (Instant::now() + PATIENCE, Duration::from_millis(2));
+    loop {
+        let found = find();
+        if found.is_some() || Instant::now() > until {
+            return found;
+        }
+        thread::sleep(pause);
+        pause = (2 * pause).min(Duration::from_millis(100));
+    }
 }
 
-impl Alone {
-    pub(crate) fn new() -> Self {
-        Self { _turn: take_turn(), directory: tempfile::tempdir().unwrap() }
-    }
-
-    pub(crate) fn path(&self) -> &Path {
-        self.directory.path()
-    }
+/// Raises the limit of open files. Several tests open hundreds of connections, and together they would exceed
+/// the usual limit of 1,024.
+fn allow_many_files() {
+    static RAISED: Once = Once::new();
+    RAISED.call_once(|| {
+        let limit = getrlimit(Resource::Nofile);
+        let wanted = limit.maximum.unwrap_or(u64::MAX).min(8192);
+        setrlimit(Resource::Nofile, Rlimit { current: limit.current.map(|now| now.max(wanted)), ..limit })
+            .unwrap();
+    });
 }
 
 /// A cluster of real processes in a temporary directory. Dropping the cluster kills its processes.
 pub(crate) struct Cluster {
     pub(crate) fleet: Fleet,
     pub(crate) directory: TempDir,
-    _turn: MutexGuard<'static, ()>,
 }
 
 impl Cluster {
     /// Configures a cluster of `nodes` nodes with the given `flags`, without starting the nodes.
     pub(crate) fn planned(nodes: u64, flags: &[&str]) -> Self {
-        let turn = take_turn();
-        let directory = tempfile::tempdir().unwrap();
-        let places = places(directory.path(), nodes);
-        let mut all = vec!["--segment-bytes=1MiB".to_owned()];
-        all.extend(flags.iter().map(|flag| (*flag).to_owned()));
-        Self { fleet: Fleet::new(Path::new(QUORATE), places, all, Logs::Files), directory, _turn: turn }
+        Self::with_flags(nodes, vec![SMALL_SEGMENTS.into()], flags)
     }
 
-    /// Starts a cluster of `nodes` nodes with the given `flags`, and waits until it has a leader.
+    /// Like [`planned`](Self::planned), with timeouts that a busy machine does not reach. `flags` can override
+    /// them.
+    pub(crate) fn calm(nodes: u64, flags: &[&str]) -> Self {
+        Self::with_flags(nodes, calm_flags(), flags)
+    }
+
+    fn with_flags(nodes: u64, mut all: Vec<String>, flags: &[&str]) -> Self {
+        allow_many_files();
+        let directory = tempfile::tempdir().unwrap();
+        let places = places(directory.path(), nodes);
+        all.extend(flags.iter().map(|flag| (*flag).to_owned()));
+        Self { fleet: Fleet::new(Path::new(QUORATE), places, all, Logs::Files), directory }
+    }
+
+    /// Starts a [calm](Self::calm) cluster of `nodes` nodes with the given `flags`, and waits until it has a
+    /// leader.
     pub(crate) fn start(nodes: u64, flags: &[&str]) -> Self {
-        let mut cluster = Self::planned(nodes, flags);
+        let mut cluster = Self::calm(nodes, flags);
         cluster.fleet.start_all(Instant::now() + PATIENCE).unwrap();
         cluster.leader();
         cluster
@@ -123,29 +149,23 @@ impl Cluster {
     }
 
     pub(crate) fn info(&self, id: u64) -> Option<NodeInfo> {
-        NodeInfo::fetch(self.address(id), Instant::now() + Duration::from_secs(2)).ok()
+        NodeInfo::fetch(self.address(id), Instant::now() + PATIENCE).ok()
     }
 
     /// Polls `find` until it returns a value. On timeout, panics with `what` and the log output of all nodes.
-    pub(crate) fn wait_for<T>(&self, what: &str, mut find: impl FnMut() -> Option<T>) -> T {
-        let until = Instant::now() + PATIENCE;
-        loop {
-            if let Some(found) = find() {
-                return found;
-            }
-            if Instant::now() > until {
-                let logs: Vec<_> = self.ids().iter().map(|id| self.log(*id)).collect();
-                panic!("waited too long for {what}\n{}", logs.join("\n"));
-            }
-            thread::sleep(Duration::from_millis(10));
-        }
+    pub(crate) fn wait_for<T>(&self, what: &str, find: impl FnMut() -> Option<T>) -> T {
+        poll(find).unwrap_or_else(|| {
+            let logs: Vec<_> = self.ids().iter().map(|id| self.log(*id)).collect();
+            panic!("waited too long for {what}\n{}", logs.join("\n"));
+        })
     }
 
     /// Waits until all running nodes agree on a running leader, and returns the leader's id.
     pub(crate) fn leader(&self) -> u64 {
         self.wait_for("a leader that all follow", || {
             let running: Vec<_> = self.ids().into_iter().filter(|id| self.fleet.pid(*id).is_some()).collect();
-            let infos: Vec<_> = running.iter().map(|id| self.info(*id)).collect::<Option<_>>()?;
+            let led = |id: &u64| self.info(*id).filter(|info| info.leader().is_some());
+            let infos: Vec<_> = running.iter().map(led).collect::<Option<_>>()?;
             let leader = infos.first()?.leader()?;
             let agreed = infos.iter().all(|info| info.leader() == Some(leader));
             let leads = infos.iter().any(|info| info.leads() && info.number("node_id") == Some(leader));
@@ -178,6 +198,16 @@ impl Cluster {
         BlockingConnection::connect(self.address(id), Instant::now() + PATIENCE).unwrap()
     }
 
+    /// Opens a connection that node `id` serves despite a low `--max-clients`. Retries, because connections
+    /// that were closed a moment ago may still count against the limit.
+    pub(crate) fn admitted(&self, id: u64) -> BlockingConnection {
+        self.wait_for("room for a client", || {
+            let mut connection = self.connection(id);
+            let reply = connection.ask(&["PING"], Instant::now() + PATIENCE).ok()?;
+            (reply == Value::Simple("PONG".into())).then_some(connection)
+        })
+    }
+
     /// Opens a connection to node `id` with the redis-rs client library.
     pub(crate) fn redis(&self, id: u64) -> redis::Connection {
         redis::Client::open(format!("redis://{}/", self.address(id))).unwrap().get_connection().unwrap()
@@ -199,7 +229,7 @@ impl Cluster {
     /// Runs a `quorate` command that connects to this cluster.
     pub(crate) fn run(&self, words: &[&str]) -> Output {
         let clients = self.fleet.clients().join(",");
-        Command::new(QUORATE).args(words).args(["--connect", &clients]).output().unwrap()
+        command().args(words).args(["--connect", &clients]).output().unwrap()
     }
 }
 

@@ -5,8 +5,8 @@
 //! offset that the test controls. `quorate sim --lifetimes` checks the same in the simulator, with many more
 //! faults.
 
-use std::fs::{self, File};
-use std::os::unix::fs::{FileExt, PermissionsExt};
+use std::fs::File;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread;
@@ -15,7 +15,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use quorate::codec::resp::Value;
 use quorate_driver::blocking_client::BlockingConnection;
 
-use crate::support::{Cluster, PATIENCE, QUORATE, ask, small_disk};
+use crate::support::{Cluster, PATIENCE, QUORATE, ask, small_disk, works, write_script};
 
 const HOUR: i64 = 3600;
 
@@ -27,21 +27,14 @@ struct WallClock {
 }
 
 impl WallClock {
-    /// Creates a clock with an offset of zero. The shell commands in `prelude` run just before the node starts.
-    fn new(directory: &Path, id: u64, prelude: &str) -> Self {
-        let path = |what: &str| directory.join(format!("{what}-{id}"));
-        let (shim, command, file) = (path("shim"), path("quorate"), path("ahead"));
-        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/clocks/shim.c");
-        let status =
-            Command::new("cc").args(["-shared", "-fPIC", "-o"]).arg(&shim).arg(source).status().unwrap();
-        assert!(status.success(), "cc: {status}");
+    /// Creates a clock with an offset of zero, whose files lie beside the compiled `shim`. The shell commands
+    /// in `prelude` run just before the node starts.
+    fn new(shim: &Path, id: u64, prelude: &str) -> Self {
+        let [command, file] = ["quorate", "ahead"].map(|what| shim.with_file_name(format!("{what}-{id}")));
         let ahead = File::create(&file).unwrap();
         let (shim, file) = (shim.display(), file.display());
-        let script = format!(
-            "#!/bin/sh\n{prelude}\nCLOCK_AHEAD='{file}' LD_PRELOAD='{shim}' exec '{QUORATE}' \"$@\"\n"
-        );
-        fs::write(&command, script).unwrap();
-        fs::set_permissions(&command, fs::Permissions::from_mode(0o755)).unwrap();
+        let launch = format!("CLOCK_AHEAD='{file}' LD_PRELOAD='{shim}' exec '{QUORATE}' \"$@\"");
+        write_script(&command, &format!("{prelude}\n{launch}"));
         let clock = Self { command, ahead };
         clock.put(0);
         clock
@@ -60,10 +53,20 @@ struct Clocks {
 }
 
 impl Clocks {
-    fn start(ahead: [i64; 3], prelude: &str) -> Self {
-        let mut cluster = Cluster::planned(3, &["--snapshot-log-bytes=none"]);
+    /// Starts the nodes with their clocks `ahead` by so many seconds. Without a C compiler, reports the test as
+    /// skipped and returns `None`.
+    fn start(ahead: [i64; 3], prelude: &str) -> Option<Self> {
+        if !works("cc", &["--version"], "there is no C compiler (cc)") {
+            return None;
+        }
+        let mut cluster = Cluster::calm(3, &["--snapshot-log-bytes=none"]);
+        let shim = cluster.directory.path().join("shim");
+        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/clocks/shim.c");
+        let status =
+            Command::new("cc").args(["-shared", "-fPIC", "-o"]).arg(&shim).arg(source).status().unwrap();
+        assert!(status.success(), "cc: {status}");
         let clocks = cluster.ids().into_iter().zip(ahead).map(|(id, ahead)| {
-            let clock = WallClock::new(cluster.directory.path(), id, prelude);
+            let clock = WallClock::new(&shim, id, prelude);
             clock.put(ahead);
             cluster.fleet.set_executable(id, &clock.command);
             clock
@@ -79,7 +82,7 @@ impl Clocks {
             });
             versions.collect::<Option<Vec<_>>>()?.into_iter().all(|is_newest| is_newest).then_some(())
         });
-        clocks
+        Some(clocks)
     }
 
     /// Sets the offset of each node's clock, in seconds, and asserts that `TIME` on each node shows that
@@ -91,8 +94,14 @@ impl Clocks {
 
     fn have_moved(&self, expected: [i64; 3]) {
         for (id, expected) in self.cluster.ids().into_iter().zip(expected) {
-            let told = ahead(wall_clock(&mut self.cluster.connection(id)));
-            assert!((told - expected).abs() <= 2, "TIME of node {id} is {told} s ahead, not {expected} s");
+            let before = unix_seconds();
+            let told = wall_clock(&mut self.cluster.connection(id));
+            let possible = before - 2..=unix_seconds() + 2;
+            assert!(
+                possible.contains(&(told - expected)),
+                "TIME of node {id} is {} s ahead, not {expected} s",
+                told - before
+            );
         }
     }
 }
@@ -111,10 +120,9 @@ fn millis(duration: Duration) -> i64 {
     i64::try_from(duration.as_millis()).unwrap()
 }
 
-/// Returns by how many seconds the Unix time `told` is ahead of the real time.
-fn ahead(told: i64) -> i64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
-    told - i64::try_from(now.as_secs()).unwrap()
+/// Returns the real time as Unix time in seconds.
+fn unix_seconds() -> i64 {
+    i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs()).unwrap()
 }
 
 /// Returns a node's wall clock as Unix time in seconds, read with `TIME`.
@@ -127,14 +135,19 @@ fn wall_clock(node: &mut BlockingConnection) -> i64 {
 /// for two seconds.
 #[test]
 fn ttl_stays_accurate_after_all_wall_clocks_jump() {
-    let clocks = Clocks::start([HOUR; 3], "");
+    let Some(clocks) = Clocks::start([HOUR; 3], "") else { return };
     let mut node = clocks.cluster.connection(clocks.cluster.leader());
     for (ahead, what) in [(0, "corrected"), (-HOUR, "put back by an hour"), (0, "put forward by an hour")] {
         clocks.put([ahead; 3]);
         let begun = Instant::now();
         ask(&mut node, &["SET", "lock", "me", "PX", "2000"]);
         let (first, asked, told) = left(&mut node, "lock");
-        assert!(first > 0 && first <= 2_000, "{first} ms are left, with clocks {what}");
+        // `PTTL` answers -2 if the machine was so slow that the key has already expired.
+        let first = first.max(0);
+        assert!(
+            (2_000 - millis(told - begun) - 3..=2_000).contains(&first),
+            "{first} ms are left, with clocks {what}"
+        );
         thread::sleep(Duration::from_millis(500));
         let (second, asked_again, told_again) = left(&mut node, "lock");
         // The TTL must fall by the real time between the two `PTTL` calls. The bounds come from measured
@@ -154,7 +167,7 @@ fn ttl_stays_accurate_after_all_wall_clocks_jump() {
 /// and a node with a different clock takes over.
 #[test]
 fn ttl_stays_accurate_after_failover_to_a_leader_with_a_skewed_clock() {
-    let mut clocks = Clocks::start([8, 0, -8], "");
+    let Some(mut clocks) = Clocks::start([8, 0, -8], "") else { return };
     // The TTL of 20 s is long enough to outlast an election. Two rounds kill two leaders with different clocks.
     for _ in 0..2 {
         let leader = clocks.cluster.leader();
@@ -178,7 +191,7 @@ fn ttl_stays_accurate_after_failover_to_a_leader_with_a_skewed_clock() {
 #[test]
 fn key_expires_even_when_all_disks_are_full() {
     let Some(prelude) = small_disk(12) else { return };
-    let clocks = Clocks::start([0; 3], &prelude);
+    let Some(clocks) = Clocks::start([0; 3], &prelude) else { return };
     let leader = clocks.cluster.leader();
     let mut node = clocks.cluster.connection(leader);
     let is_full = |node: &mut BlockingConnection, key: &str| {
@@ -208,7 +221,7 @@ fn key_expires_even_when_all_disks_are_full() {
 #[test]
 fn absolute_expiry_time_follows_the_clocks_of_the_majority() {
     for wrong in [[8, 0, 0], [0, -8, 0]] {
-        let clocks = Clocks::start(wrong, "");
+        let Some(clocks) = Clocks::start(wrong, "") else { return };
         for id in clocks.cluster.ids() {
             let mut node = clocks.cluster.connection(clocks.cluster.leader());
             clocks.cluster.wait_for("a date by the right clock", || {
@@ -216,17 +229,13 @@ fn absolute_expiry_time_follows_the_clocks_of_the_majority() {
                 let begun = Instant::now();
                 let date = millis(now) + 20_000;
                 ask(&mut node, &["SET", "k", "v", "PXAT", &date.to_string()]);
-                let (left, _, told) = left(&mut node, "k");
+                let (left, asked, told) = left(&mut node, "k");
                 // The tolerance of 80 ms below allows for a clock error of 50 ms plus half a round trip.
-                let wrong = (left - (20_000 - millis(told - begun))).abs();
-                (wrong <= 80).then_some(())
+                let [least, most] = [told, asked].map(|at| 20_000 - millis(at - begun));
+                (least - 80..=most + 80).contains(&left).then_some(())
             });
             // Transfer leadership, so that the next round runs under a different leader.
-            Command::new(QUORATE)
-                .args(["transfer", &id.to_string()])
-                .arg(format!("--connect={}", clocks.cluster.fleet.clients().join(",")))
-                .output()
-                .unwrap();
+            clocks.cluster.run(&["transfer", &id.to_string()]);
         }
     }
 }

@@ -8,10 +8,9 @@ use std::thread::{self, JoinHandle};
 use quorate::codec::resp::Value;
 use quorate::kv::KvStore;
 use quorate_driver::{Server, TlsMode};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::*;
-use crate::support::{ask, get};
+use crate::support::{Alone, ask, get};
 
 /// Returns the election timeout flag: `TEST_ELECTION_MS`, or 1,000 ms if that is unset. A shared machine may
 /// stall for longer than the server's default timeout. `.ci/release` sets the variable to the server's default.
@@ -118,8 +117,6 @@ fn ping(client: &mut (impl Read + Write)) -> std::io::Result<[u8; 7]> {
 #[test]
 #[ignore = "slow; see .ci/release tls"]
 fn two_thousand_simultaneous_tls_handshakes_cause_no_election() {
-    let limit = getrlimit(Resource::Nofile);
-    setrlimit(Resource::Nofile, Rlimit { current: limit.current.map(|now| now.max(4096)), ..limit }).unwrap();
     let nodes = Secured::planned(3, &[&election_timeout(), "--tls-auth-clients=optional"]).start();
     let office = nodes.office();
     let load = Load::start(&nodes.cluster, &connector(&nodes.app));
@@ -169,6 +166,7 @@ fn failed_tls_reload_keeps_the_previous_certificates_and_settings() {
 
 #[test]
 fn embedded_server_can_reload_its_tls_settings() {
+    let Some(_alone) = Alone::enter() else { return };
     let nodes = Secured::planned(1, &[]);
     let place = nodes.cluster.fleet.place(1).unwrap();
     let server = Server::<KvStore>::new(1, &place.directory, &crate::support::at(place)).log(|_| ());

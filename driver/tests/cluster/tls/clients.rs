@@ -2,23 +2,31 @@
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
-use std::process::Command;
 use std::sync::Arc;
 
 use quorate::codec::resp::Value;
+use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned, SupportedProtocolVersion};
 
 use super::*;
-use crate::support::{QUORATE, ask, get};
+use crate::support::{PATIENT, SLOW_ELECTIONS, ask, command, get};
 
 /// Returns a plain rustls client configuration that trusts `ca`, uses only the TLS version `version`, and has
 /// no client certificate.
 pub(super) fn config(ca: &Ca, version: &'static SupportedProtocolVersion) -> Arc<ClientConfig> {
+    config_with(ca, version, aws_lc_rs::default_provider())
+}
+
+fn config_with(
+    ca: &Ca,
+    version: &'static SupportedProtocolVersion,
+    provider: CryptoProvider,
+) -> Arc<ClientConfig> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(&ca.file).unwrap()).unwrap();
-    ClientConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into())
+    ClientConfig::builder_with_provider(provider.into())
         .with_protocol_versions(&[version])
         .unwrap()
         .with_root_certificates(roots)
@@ -59,33 +67,58 @@ fn bad_server_certificate_is_rejected_and_both_sides_report_the_reason() {
     }
 }
 
+/// Asserts that a command exits with code 3 and names `reason`. `run` runs the command with the given timeout
+/// flag.
+///
+/// The command retries until its timeout, so a long timeout would make the test slow. But on a busy machine a
+/// short timeout can expire before any node has answered, and the command then knows no reason. The timeout
+/// therefore starts short and doubles.
+#[track_caller]
+fn assert_gives_up(run: impl Fn(&str) -> Output, reason: &str) {
+    let mut millis = 200;
+    loop {
+        let output = run(&format!("--timeout-ms={millis}"));
+        millis *= 2;
+        if output.status.code() != Some(3) || said(&output).contains(reason) || millis > PATIENCE.as_millis()
+        {
+            return assert_says(&output, 3, reason);
+        }
+    }
+}
+
 #[test]
 fn cli_tools_connect_over_tls_and_explain_tls_failures() {
-    let nodes = Secured::planned(3, &["--redirect=moved", "--election-timeout-ms=1000"]).start();
+    let nodes = Secured::planned(3, &["--redirect=moved"]).start();
     nodes.office();
     let run = |line: &str, files| nodes.cluster.run(&[line.split(' ').collect(), flags(files)].concat());
     let (plain, anonymous) = (TlsFiles::default(), anonymous(&nodes.app));
     for (line, answer) in
         [("put a 1", "OK"), ("status", "leader"), ("health", "accepted"), ("member list", "voter")]
     {
-        assert_says(&run(&format!("{line} --timeout-ms=30000"), &nodes.app), 0, answer);
-        let hasty = format!("{line} --timeout-ms=1000");
-        assert_says(&run(&hasty, &plain), 3, "this port speaks TLS only");
-        assert_says(&run(&hasty, &anonymous), 3, "it requires a certificate");
+        assert_says(&run(&format!("{line} {PATIENT}"), &nodes.app), 0, answer);
+        for (files, reason) in
+            [(&plain, "this port speaks TLS only"), (&anonymous, "it requires a certificate")]
+        {
+            assert_gives_up(|timeout| run(&format!("{line} {timeout}"), files), reason);
+        }
     }
     // Retrying cannot fix a missing TLS flag, so the command must fail at once instead of waiting for its
     // one-hour timeout.
     assert_says(&run("member promote 1 --timeout-ms=3600000", &plain), 3, "give --tls-ca-cert-file");
-    assert_says(&run("get a --tls-server-name server.test", &nodes.app), 0, "1");
+    assert_says(&run(&format!("get a --tls-server-name server.test {PATIENT}"), &nodes.app), 0, "1");
     assert_says(
-        &run("status --tls-server-name other.test", &nodes.app),
+        &run(&format!("status --tls-server-name other.test {PATIENT}"), &nodes.app),
         3,
         "not valid for the name other.test",
     );
     assert_says(&run("status --tls", &plain), 2, "--tls-ca-cert-file: is missing");
-    nodes.logs(1, "it speaks plain text");
-    nodes.logs(1, "it showed no certificate");
-    let mut bench = Command::new(QUORATE);
+    // The short attempts above may have ended before they reached node 1. A patient `status` waits for every
+    // node.
+    for (files, line) in [(&plain, "it speaks plain text"), (&anonymous, "it showed no certificate")] {
+        run(&format!("status {PATIENT}"), files);
+        nodes.logs(1, line);
+    }
+    let mut bench = command();
     bench.args(
         "bench --requests 300 --warm-up 0 --connections 3 --keys 9 --value-bytes 20k --json".split(' '),
     );
@@ -95,7 +128,7 @@ fn cli_tools_connect_over_tls_and_explain_tls_failures() {
 
 #[test]
 fn value_of_8_mib_round_trips_through_a_follower_over_tls() {
-    let nodes = Secured::planned(2, &["--election-timeout-ms=1000"]).start();
+    let nodes = Secured::planned(2, &[SLOW_ELECTIONS]).start();
     let value: String = (0..1 << 20).map(|n| format!("{n:08}")).collect();
     let follower = nodes.cluster.address(3 - nodes.office().0).to_owned();
     let mut client = Client::new(vec![follower], PATIENCE).unwrap().with_connector(connector(&nodes.app));
@@ -127,13 +160,22 @@ impl Read for Trickle {
 fn tls_port_detects_the_protocol_when_bytes_arrive_one_at_a_time() {
     let nodes = Secured::planned(1, &["--tls-auth-clients=no"]).start();
     for version in rustls::ALL_VERSIONS {
-        let StreamOwned { conn, sock } = open(&config(&nodes.client_ca, version), nodes.cluster.address(1));
+        // The node allows ten seconds for a handshake. On a busy machine, the 1,200 bytes of a post-quantum key
+        // share would take longer than that.
+        let kx_groups = vec![aws_lc_rs::kx_group::X25519, aws_lc_rs::kx_group::SECP256R1];
+        let config = config_with(
+            &nodes.client_ca,
+            version,
+            CryptoProvider { kx_groups, ..aws_lc_rs::default_provider() },
+        );
+        let StreamOwned { conn, sock } = open(&config, nodes.cluster.address(1));
         let mut stream = StreamOwned::new(conn, Trickle(sock));
         b"PING\r\nQUIT\r\n".iter().for_each(|&byte| stream.write_all(&[byte]).unwrap());
         assert_eq!(io::read_to_string(stream).unwrap(), "+PONG\r\n+OK\r\n");
     }
     let mut plain = Trickle(TcpStream::connect(nodes.cluster.address(1)).unwrap());
-    plain.write_all(b"PING\r\n").unwrap();
+    // The node answers the first bytes, and may have closed the socket before a slow client sends the last.
+    let _ = plain.write_all(b"PING\r\n");
     assert_eq!(io::read_to_string(plain).unwrap(), "-ERR this port speaks TLS only\r\n");
 }
 

@@ -43,7 +43,7 @@ struct Secured {
 impl Secured {
     /// Configures a cluster that requires TLS and certificates on both ports, without starting its nodes.
     fn planned(nodes: u64, flags: &[&str]) -> Self {
-        let cluster = Cluster::planned(nodes, flags);
+        let cluster = Cluster::calm(nodes, flags);
         let [client_ca, peer_ca] = ["clients", "peers"].map(|name| Ca::new(cluster.directory.path(), name));
         let [server, app] = ["server", "app"].map(|name| client_ca.issue(name, None));
         let mut this = Self { peer: peer_ca.issue("peer", None), cluster, client_ca, peer_ca, server, app };
@@ -162,9 +162,14 @@ fn flags(files: &TlsFiles) -> Vec<&str> {
     .collect()
 }
 
+/// Returns a command's standard output followed by its standard error.
+fn said(output: &Output) -> String {
+    String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
+}
+
 #[track_caller]
 fn assert_says(output: &Output, code: i32, text: &str) {
-    let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+    let said = said(output);
     assert!(output.status.code() == Some(code) && said.contains(text), "{text}: {}: {said}", output.status);
 }
 

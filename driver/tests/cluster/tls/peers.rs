@@ -31,9 +31,13 @@ fn peer_port_rejects_client_certificates_and_anonymous_connections() {
     for (files, why) in
         [(anonymous(&client), "it showed no certificate"), (client, "its certificate is not signed")]
     {
-        let (address, until) = (&nodes.cluster.fleet.place(1).unwrap().peer, Instant::now() + PATIENCE);
-        let mut connection = BlockingConnection::connect_with(&connector(&files), address, until).unwrap();
-        assert!(connection.reply(until).unwrap_err().to_string().contains("certificate"));
+        let address = &nodes.cluster.fleet.place(1).unwrap().peer;
+        // Retry, because the node drops a peer's handshake after two seconds, which a busy machine can exceed.
+        nodes.cluster.wait_for("a refusal of the certificate", || {
+            let until = Instant::now() + PATIENCE;
+            let mut connection = BlockingConnection::connect_with(&connector(&files), address, until).ok()?;
+            connection.reply(until).unwrap_err().to_string().contains("certificate").then_some(())
+        });
         nodes.logs(1, &format!("with a node at 127.0.0.1: {why}"));
     }
 }

@@ -92,7 +92,8 @@ fn newer_hash_and_sorted_set_commands_match_redis_8() {
 fn harness_finds_no_difference_between_two_redis_servers() {
     let older: fn() -> Option<Redis> = || Redis::start(&[]);
     for (start, subject) in [(older, &OF_REDIS_7), (Redis::start_newer, &OF_REDIS_8)] {
-        let (Some(redis), Some(other)) = (start(), start()) else { continue };
+        let Some(redis) = start() else { continue };
+        let other = start().unwrap();
         let ours = [other.address.clone(), other.address.clone()];
         let servers = Servers { redis: redis.address.clone(), ours };
         compare(&servers, subject, number("QUORATE_COMPARE").map_or(500, |full| full / 5));

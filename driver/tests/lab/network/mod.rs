@@ -166,7 +166,7 @@ mod tests {
     use std::net::TcpStream;
     use std::time::{Duration, Instant};
 
-    use crate::support::PATIENCE;
+    use crate::support::{PATIENCE, ports};
 
     const CLERK: Party = Party::Clerk(1);
 
@@ -236,7 +236,7 @@ mod tests {
     #[test]
     fn proxy_closes_the_connection_if_the_server_is_down() {
         let network = Network::start(3);
-        let nobody = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+        let nobody = ports::address();
         assert!(!ping(&mut connect(&network.door(CLERK, 2, &nobody))));
     }
 }
