@@ -183,7 +183,7 @@ mod tests {
             if sender.is_finished() {
                 break;
             }
-            std::thread::yield_now();
+            std::thread::sleep(std::time::Duration::from_millis(1));
         }
         assert!(now > 0);
         assert_eq!(sender.join().unwrap(), "-ERR too long\r\n");

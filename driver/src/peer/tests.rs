@@ -5,7 +5,8 @@ use bytes::Bytes;
 use mio::{Events, Poll};
 use quorate::codec::frame::FrameError;
 use quorate::replica::{Context, RestoreError, Restorer, View};
-use std::net::Shutdown;
+use rustix::net;
+use std::net::{Ipv4Addr, Shutdown, SocketAddrV4};
 use std::time::{Duration, Instant};
 
 const LISTENER: Token = Token(1);
@@ -239,8 +240,10 @@ fn dialling_a_host_name_resolves_it_and_opens_a_link() {
 
 #[test]
 fn refused_connection_is_reported_as_dial_failed() {
-    let (server, address) = Side::listening(PeerLimits::new(1 << 20));
-    drop(server);
+    // A socket that is bound but does not listen refuses connections, and keeps other tests from taking its port.
+    let bound = net::socket(net::AddressFamily::INET, net::SocketType::STREAM, None).unwrap();
+    net::bind(&bound, &SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0)).unwrap();
+    let address = SocketAddrV4::try_from(net::getsockname(&bound).unwrap()).unwrap().to_string();
     let mut client = Side::new(PeerLimits::new(1 << 20));
     let mut idle = Side::new(PeerLimits::new(1 << 20));
     client.peers.dial(0, NodeId(7), address, &mut client.events);

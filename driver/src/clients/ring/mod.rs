@@ -77,12 +77,18 @@ impl Ring {
 }
 
 #[cfg(test)]
+#[path = "../../../tests/support/skip.rs"]
+mod skip;
+
+#[cfg(test)]
 mod tests {
     use std::io::{ErrorKind, Read, Write};
     use std::os::fd::AsFd;
     use std::os::unix::net::UnixStream;
 
     use super::*;
+
+    const NO_RING: &str = "this system does not allow io_uring";
 
     /// Returns `count` socket pairs, as the ends that the ring uses and their peers. The sockets are blocking,
     /// so a transfer that waited for its socket would hang the test.
@@ -102,7 +108,7 @@ mod tests {
 
     #[test]
     fn io_uring_reads_a_batch_of_sockets_without_blocking() {
-        let Some(mut ring) = Ring::new() else { return };
+        let Some(mut ring) = Ring::new() else { return skip::skip(NO_RING) };
         let (own, mut other) = pairs(4);
         other[0].write_all(b"short").unwrap();
         other[2].write_all(&[7; SPACE + 1]).unwrap();
@@ -117,7 +123,7 @@ mod tests {
 
     #[test]
     fn closed_or_full_socket_does_not_affect_other_sends_in_the_batch() {
-        let Some(mut ring) = Ring::new() else { return };
+        let Some(mut ring) = Ring::new() else { return skip::skip(NO_RING) };
         let (own, mut other) = pairs(3);
         let long = vec![1; 32 << 20];
         assert!(matches!(send(&mut ring, &own[1..2], &long)[..], [Ok(n)] if n < long.len()));
@@ -131,7 +137,7 @@ mod tests {
 
     #[test]
     fn io_uring_sends_to_at_most_one_batch_of_sockets_per_call() {
-        let Some(mut ring) = Ring::new() else { return };
+        let Some(mut ring) = Ring::new() else { return skip::skip(NO_RING) };
         let (own, other) = pairs(BATCH + 1);
         assert_eq!(send(&mut ring, &own, b"x"), [Ok(1); BATCH]);
         assert_eq!(receive(&mut ring, &other), vec![Ok(b"x".to_vec()); BATCH]);
