@@ -20,12 +20,20 @@ side_by_side() {
   install_ip </dev/null && xargs -L 1 -P "$1" driver/tests/clients/own_network.sh "${@:2}"
 }
 
-step_operations() { bash driver/tests/operations/run.sh "$(amount brief all)" -rP --durations=20; }
+# A node takes each variable that begins with QUORATE_ for a setting, and some tests read its warnings.
+step_operations() { env -u QUORATE_FULL bash driver/tests/operations/run.sh "$(amount brief all)" -rP --durations=20; }
 
-step_chart() { QUORATE_WORKERS="$(amount 4 1)" bash driver/tests/chart/run.sh -rP --durations=10; }
+step_chart() { TEST_WORKERS="$(amount 4 1)" bash driver/tests/chart/run.sh -rP --durations=10; }
 
+# With fewer jobs, the harness could not demand that both workers go on after the kill. rq forks for each job, and takes
+# longer than all others together.
 step_queues() {
-  bash driver/tests/queues/run.sh --jobs "$(amount 2000 10000)"
+  local -x PYTHONPATH=driver/tests/clients
+  bash driver/tests/queues/install.sh || return
+  {
+    echo "rq --jobs $(amount 400 10000)"
+    printf "%s --jobs $(amount 5000 10000)\n" arq celery sidekiq dramatiq huey bullmq
+  } | side_by_side "$(amount 2 1)" python3 driver/tests/queues/harness.py
 }
 
 step_restarts() {
@@ -62,8 +70,11 @@ step_large() {
 
 step_unnoticed() { sync && benches/unnoticed.py --rounds "$(amount 20 100)" faults slow-link one-link crowd; }
 
-# The build of the tests makes the example.
-step_groups() { cargo test --quiet --workspace --no-run && benches/groups.py target/debug/examples/groups idle kill; }
+# The build of the tests makes the example, but without optimization it is too slow for 10,000 groups.
+step_groups() {
+  if is_full; then cargo build --quiet --release --example groups; else cargo test --quiet --workspace --no-run; fi &&
+    GROUPS_COUNT="$(amount 1000 10000)" benches/groups.py "target/$(amount debug release)/examples/groups" idle kill
+}
 
 # The follower stays away at least until it needs a snapshot.
 step_comeback() { benches/comeback.py catch-up --away "$(amount 0 60)"; }

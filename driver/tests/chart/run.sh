@@ -3,7 +3,7 @@
 #
 # usage: run.sh [PYTEST FLAGS]
 #
-# The tests wait most of the time. QUORATE_WORKERS=4 runs four at once, each beside an API server of its own.
+# The tests wait most of the time. TEST_WORKERS=4 runs four at once, each beside an API server of its own.
 set -euo pipefail
 cd "$(dirname "$0")"
 target="$(realpath -m "${CARGO_TARGET_DIR:-../../../target}")"
@@ -19,6 +19,6 @@ target="$(realpath -m "${CARGO_TARGET_DIR:-../../../target}")"
 export PATH="$target/kubernetes/bin:$PATH" PYTHONPATH=../clients:../operations no_proxy='*' NO_PROXY='*'
 confined=(unshare --net --mount --pid --kill-child --mount-proc)
 python="$target/python/bin/python"
-workers="${QUORATE_WORKERS:-1}"
+workers="${TEST_WORKERS:-1}"
 [ "$workers" -gt 1 ] || exec "${confined[@]}" "$python" -m pytest -p no:cacheprovider "$@"
 exec "$python" -m pytest -p no:cacheprovider --dist loadgroup --tx "$workers*popen//python=${confined[*]} $python" "$@"

@@ -20,7 +20,7 @@ RETRY = ("-TRYAGAIN", "-CLUSTERDOWN", "-UNDETERMINED", "-LOADING")
 
 def amount(brief: int, full: int) -> int:
     """The size of a long test. `run.sh brief` chooses the smaller one."""
-    return brief if os.environ.get("QUORATE_BRIEF") else full
+    return brief if os.environ.get("TEST_BRIEF") else full
 
 
 def until(condition: Callable[[], Any], seconds: float = 30) -> Any:

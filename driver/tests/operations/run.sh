@@ -45,7 +45,7 @@ esac
 
 # A test needs this release. Its build may need the registry, which the workers below cannot reach.
 QUORATE_RELEASE=7a7c1b6 ../../../.ci/upgrade build
-export QUORATE_BRIEF=1
+export TEST_BRIEF=1
 failed=0
 # Pytest exits with 5 if the flags select none of a part's tests.
 part() { "$python" -m pytest "$@" || [ $? = 5 ] || failed=1; }

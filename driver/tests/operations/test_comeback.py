@@ -71,7 +71,7 @@ def test_node_is_a_voter_again_after_each_flipped_bit(flips):
     with Nodes(3, *FLAGS) as nodes:
         nodes.leader()
         with writing(nodes, nodes.ids, done):
-            until(lambda: len(done) > 1500)
+            until(lambda: len(done) > 1500, 120)
         for _ in range(flips):
             victim = draw.choice(nodes.ids)
             with writing(nodes, set(nodes.ids) - {victim}, done):

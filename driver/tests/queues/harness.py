@@ -181,9 +181,10 @@ def run(name: str, options: argparse.Namespace) -> None:
             assert not lost and not doubled, f"lost: {lost[:50]}; run twice: {doubled[:50]}"
             assert len(acknowledged) == options.jobs and not errors and not restarts, "a program had trouble"
             assert all(each.process.poll() == 0 for each in producers), "a producer did not end well"
-            # One worker would hide that the other is stuck. With few jobs, one may take them all.
+            # One worker would hide that the other is stuck. With few jobs, one may take them all, but a worker of rq
+            # takes only one job at a time.
             stuck = any(each.count() == count for each, count in zip(workers, before, strict=True))
-            assert not stuck or options.jobs < 5000, "a worker ran no job after the kill"
+            assert not stuck or options.jobs < (100 if name == "rq" else 5000), "a worker ran no job after the kill"
         except BaseException:
             for each in producers + workers:
                 each.show()
