@@ -465,7 +465,9 @@ fn cli_commands_give_the_expected_output_and_exit_codes() {
     assert_eq!(run(&["del", "k"]), (Some(1), String::new()));
     let (code, table) = run(&["status", PATIENT]);
     assert_eq!(code, Some(0));
-    assert_eq!(table.lines().count(), 4, "{table}");
+    // On a busy machine, `status` rightly adds warnings about slow disks and stalls, each with a duration.
+    let is_about_speed = |line: &str| line.starts_with("warning: ") && line.contains(" ms");
+    assert_eq!(table.lines().filter(|line| !is_about_speed(line)).count(), 4, "{table}");
     assert!(table.contains("leader") && table.contains("follower"), "{table}");
     assert!(table.contains(concat!(" ", env!("CARGO_PKG_VERSION"))), "no release is named: {table}");
     let (code, json) = run(&["status", "--json", PATIENT]);

@@ -1,11 +1,13 @@
 //! Tests TLS between nodes: only a node with a valid peer certificate may connect to the peer port.
 
 use super::*;
+use crate::support::ports;
 
 #[test]
 fn bad_peer_certificate_is_rejected_and_both_nodes_log_the_reason() {
-    // Each case is a flaw and the node whose certificate has it. Node 2 connects first, so node 1 is the TLS
-    // server.
+    // Each case is a flaw and the node whose certificate has it. Node 1 is the TLS server. If node 2 were
+    // slow to connect, node 1 would connect instead, and a certificate that is only good for one side would
+    // pass. To prevent that, node 2 listens at an address that node 1 does not know.
     for (flaw, bad) in [
         (Flaw::WrongCa, 1),
         (Flaw::WrongCa, 2),
@@ -15,7 +17,9 @@ fn bad_peer_certificate_is_rejected_and_both_nodes_log_the_reason() {
         (Flaw::ClientOnly, 1),
         (Flaw::ServerOnly, 2),
     ] {
-        let nodes = Secured::planned(2, &[]);
+        let mut nodes = Secured::planned(2, &[]);
+        let config = format!("--config={}", nodes.config(2).display());
+        nodes.cluster.fleet.set_flags(2, vec![config, format!("--listen-peer={}", ports::address())]);
         nodes.configure(bad, &settings(&nodes.server, &nodes.peer_ca.issue("bad", Some(flaw))));
         let (nodes, (found, told)) = (nodes.start(), complaints(flaw));
         nodes.logs(3 - bad, found);
