@@ -555,7 +555,7 @@ fn batched_socket_io_delivers_each_reply_to_the_right_client() {
 
 #[test]
 fn lua_math_randomseed_does_not_affect_later_scripts() {
-    let cluster = Cluster::start(1, &[]);
+    let cluster = Cluster::start(1, &["--election-timeout-ms=900"]);
     let mut client = cluster.client();
     let mut run = |script: &str| client.write(&["EVAL", script, "0"]);
     let draw = "return {math.random(1e9), math.random(1e9)}";

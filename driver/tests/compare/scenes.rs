@@ -40,7 +40,7 @@ fn play(address: &str, scene: &str) -> Vec<String> {
 #[test]
 fn multi_connection_scenarios_get_the_same_replies_and_pushes_as_in_redis() {
     let (Some(redis), Some(newer)) = (Redis::start(&[]), Redis::start_newer()) else { return };
-    let (cluster, mut differences) = (Cluster::start(1, &[]), String::new());
+    let (cluster, mut differences) = (Cluster::start(1, &["--election-timeout-ms", "4000"]), String::new());
     for scene in include_str!("scenes.txt").split("\n\n") {
         let redis = if scene.starts_with("# Redis 8") { &newer } else { &redis };
         let pairs =

@@ -111,7 +111,10 @@ impl Cluster {
     /// Like [`planned`](Self::planned), with timeouts that a busy machine does not reach. `flags` can override
     /// them.
     pub(crate) fn calm(nodes: u64, flags: &[&str]) -> Self {
-        Self::with_flags(nodes, calm_flags(), flags)
+        let mut all = calm_flags();
+        // A single node cannot lose an election, so a long timeout would only delay its start.
+        all.extend((nodes == 1).then(|| QUICK_ELECTIONS.into()));
+        Self::with_flags(nodes, all, flags)
     }
 
     fn with_flags(nodes: u64, mut all: Vec<String>, flags: &[&str]) -> Self {

@@ -159,7 +159,7 @@ fn failed_tls_reload_keeps_the_previous_certificates_and_settings() {
     nodes.until_all_log("not reloaded, the old certificates stay: --tls-key-file", || {
         fs::copy(path(&nodes.app.key), path(&nodes.server.key)).unwrap();
     });
-    nodes.reload(&nodes.settings("request-timeout-ms = 7"), "only a restart changes request-timeout-ms\n");
+    nodes.reload(&nodes.settings("heartbeat-ms = 7"), "only a restart changes heartbeat-ms\n");
     nodes.info(1, &nodes.app).unwrap();
     assert!(!nodes.cluster.log(1).contains("reloaded:"));
 }
