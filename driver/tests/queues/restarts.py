@@ -17,7 +17,7 @@ import urllib.request
 from collections.abc import Callable
 from pathlib import Path
 
-from cluster import Cluster, free_ports
+from cluster import Cluster, command, free_ports, wait
 from harness import BIN, LIBRARIES, Program, at, drain, tally
 
 PIPELINES = [BIN / "python", "-m", "with_pipelines"]
@@ -58,6 +58,12 @@ class Nodes(Cluster):
             return True
         return False
 
+    def is_balanced(self) -> bool:
+        """Whether all nodes are ready, and HAProxy passes a command on."""
+        with contextlib.suppress(OSError, RuntimeError):
+            return all(map(self.is_ready, self.ids)) and command(self.balancer, "PING") == b"PONG"
+        return False
+
 
 def start(stack: contextlib.ExitStack, mode: str) -> tuple[Nodes, dict[str, str]]:
     """Returns the nodes, and the environment of their clients."""
@@ -72,21 +78,26 @@ def start(stack: contextlib.ExitStack, mode: str) -> tuple[Nodes, dict[str, str]
     servers = (f"  server n{n} 127.0.0.1:{nodes.client[n]} check port {nodes.http[n]} inter 500\n" for n in nodes.ids)
     Path(config).write_text(HAPROXY.format(port=nodes.balancer) + "".join(servers))
     stack.callback(stack.enter_context(subprocess.Popen(["haproxy", "-f", config], stderr=subprocess.DEVNULL)).kill)
-    time.sleep(1.5)
+    wait(60, "HAProxy", nodes.is_balanced)
     secure = {"REDIS_URL": f"rediss://127.0.0.1:{nodes.balancer}/0", "SSL_CERT_FILE": cert, "NODE_EXTRA_CA_CERTS": cert}
     return nodes, at(nodes.balancer) | (secure if mode == "tls" else {})
 
 
 def roll(nodes: Nodes, producers: list[Program], workers: list[Program], rounds: int, batch: int) -> int:
-    """Restarts the nodes while each producer gets `batch` jobs every 50 ms. Returns the number of jobs."""
-    numbers = itertools.count(0, batch)
+    """Restarts the nodes while each producer gets `batch` jobs every 50 ms. Returns the number of jobs.
+
+    Producers stay at most two seconds ahead of the workers. Otherwise a slower machine would get more jobs.
+    """
+    jobs, most_waiting = 0, 40 * batch * len(producers)
 
     def produce(what: str, until: Callable[[], object], then: float = 0) -> None:
+        nonlocal jobs
         deadline = time.monotonic() + 60
         while not until() or (then := then - 0.05) > 0:
             assert time.monotonic() < deadline, f"{what}: not within a minute"
-            for producer in producers:
-                producer.enqueue(first := next(numbers), first + batch)
+            if jobs - sum(each.count() for each in workers) < most_waiting:
+                for producer in producers:
+                    producer.enqueue(jobs, jobs := jobs + batch)
             time.sleep(0.05)
 
     produce("the first jobs", lambda: all(each.count() for each in workers))
@@ -97,7 +108,7 @@ def roll(nodes: Nodes, producers: list[Program], workers: list[Program], rounds:
         produce("a start", lambda node=node: nodes.is_ready(node), then=2)
     for producer in producers:
         producer.process.stdin.close()
-    return next(numbers)
+    return jobs
 
 
 def run(name: str, mode: str, rounds: int) -> bool:
