@@ -27,9 +27,17 @@ pub(crate) fn of(bytes: &[u8], seed: u64) -> u64 {
 pub fn wide(bytes: &[u8], seed: u64) -> u128 {
     #[cfg(feature = "simd")]
     if bytes.len() >= LONG {
-        return twox_hash::XxHash3_128::oneshot_with_seed(seed, bytes);
+        return wide_of_long(bytes, seed);
     }
     xxh3::xxh3_128_with_seed(bytes, seed)
+}
+
+/// Not inlined, so that a crate that is built without optimization, such as the store's unit tests, still calls
+/// the optimized loop.
+#[cfg(feature = "simd")]
+#[inline(never)]
+fn wide_of_long(bytes: &[u8], seed: u64) -> u128 {
+    twox_hash::XxHash3_128::oneshot_with_seed(seed, bytes)
 }
 
 /// Returns the 64-bit checksum of the concatenation of `first` and all chunks in `rest`.

@@ -45,7 +45,7 @@ const DIRECTORIES: [(&str, u64, u16); 6] = [
 ];
 
 fn golden(release: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(release)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../golden").join(release)
 }
 
 /// Runs a storage job against the real files in `directory`. Panics if the job tries to write.

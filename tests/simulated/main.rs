@@ -1,18 +1,36 @@
-//! Tests of whole clusters in the simulator, and other tests of the library's public API. All modules form one
-//! test binary, so that they are linked only once.
+//! The simulator with its unit tests, tests of whole clusters in it, and other tests of the library's public
+//! API.
 //!
+//! These tests need an optimized simulator, and optimizing it takes minutes. So they form one program, which
+//! compiles the simulator's sources itself and stands in for the crate `quorate`.
+//!
+//! * `sim`: the sources in `src/sim`, with their unit tests.
 //! * `clusters`: clusters under crashes and network faults.
 //! * `storage_rows`: one scenario for each documented disk fault.
 //! * `health`: the health reports of nodes.
 //! * `lab`: the tests of the MIT 6.824 labs.
 //! * `runs`: random simulator runs, compared with their recorded hashes.
 //! * `golden`: replays of data directories that earlier releases wrote.
-//! * `app`: what the library provides to an `App`.
+//! * `fuzz_corpus`: the stored inputs of the simulator's fuzz targets.
+//! * `apps`: what the library provides to an `App`.
 //! * `test_cluster`: the Redis store in the core's generic test cluster.
 //! * `support`: shared clients and checks.
+#![forbid(unsafe_code)]
 
-mod app;
+extern crate self as quorate;
+
+pub use bytes;
+pub use quorate_core::{
+    budget, clerk, client, codec, node, pubsub, raft, replica, rng, storage, time, typed,
+};
+pub use quorate_store::{app, command, gateway, kv, script, shard};
+
+#[path = "../../src/sim/mod.rs"]
+pub mod sim;
+
+mod apps;
 mod clusters;
+mod fuzz_corpus;
 mod golden;
 mod health;
 mod lab;

@@ -11,7 +11,7 @@ use quorate::sim::{KvWorkload, Plan, run, run_recorded};
 
 /// The path of the expected hashes. They are kept in a file so that `.ci/release` can check the release build
 /// of `quorate sim` against them too.
-const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/runs.txt");
+const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../runs.txt");
 
 const SECONDS: u64 = 20;
 

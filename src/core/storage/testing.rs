@@ -65,10 +65,14 @@ pub struct MemoryDisk {
 
 fn put(bytes: &mut Vec<u8>, offset: usize, data: &[u8]) {
     let end = offset + data.len();
-    if bytes.len() < end {
-        bytes.resize(end, 0);
-    }
+    grow(bytes, end);
     bytes[offset..end].copy_from_slice(data);
+}
+
+/// Appends zeros until there are `len` bytes. In a test without optimization, `resize` would write each byte
+/// with several calls.
+fn grow(bytes: &mut Vec<u8>, len: usize) {
+    bytes.extend_from_slice(&alloc::vec![0; len.saturating_sub(bytes.len())]);
 }
 
 fn apply(names: &mut BTreeMap<FileName, usize>, change: Name) {
@@ -158,7 +162,7 @@ impl MemoryDisk {
                     // the memory.
                     *bytes = alloc::vec![0; end];
                 } else {
-                    bytes.resize(bytes.len().max(end), 0);
+                    grow(bytes, end);
                     bytes[offset as usize..end].fill(0);
                 }
             }

@@ -1,6 +1,5 @@
 //! Checks that the simulator detects planted bugs. These tests use one or two bugs per module, which any good
-//! simulation finds within a few seeds. To search for all bugs with more seeds, run `cargo run --release
-//! --features planted-bugs -- sim --planted`.
+//! simulation finds within a few seeds. `recorded.rs` checks all bugs.
 
 use super::*;
 use quorate_core::planted;
@@ -26,7 +25,7 @@ fn sources(directory: &Path, found: &mut Vec<String>) {
 #[test]
 fn every_planted_bug_appears_exactly_once_in_the_source() {
     let mut found = Vec::new();
-    sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), &mut found);
+    sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../src"), &mut found);
     let places: BTreeMap<&str, usize> = all()
         .iter()
         .chain(guards())

@@ -40,7 +40,8 @@
 //! store/          the data: databases, values, expiry, eviction, events, the digest and snapshots
 //! reply, number   the writing of RESP replies; the parsing and formatting of numbers
 //! limits, level   the limits of one command; the feature level that each feature needs
-//! tests, tests/   the test client, and tests of the state machine as a whole
+//! test_client     runs commands for tests
+//! tests, tests/   tests of the state machine as a whole
 //! ```
 //!
 //! # Adding a command
@@ -100,6 +101,9 @@ mod strings;
 mod table;
 mod transaction;
 
+#[cfg(any(test, feature = "test-client"))]
+#[doc(hidden)]
+pub mod test_client;
 #[cfg(test)]
 mod tests;
 

@@ -41,9 +41,13 @@ struct Script {
     watched: Vec<String>,
 }
 
+/// The folder of the scripts. The path holds from both packages that compile this file: `src/core` and
+/// `tests/core`.
+const TESTDATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../src/core/raft/testdata");
+
 /// Runs the script `testdata/<name>.txt`, and asserts that its output equals the output recorded in that file.
 fn check(name: &str) {
-    let path = format!("{}/raft/testdata/{name}.txt", env!("CARGO_MANIFEST_DIR"));
+    let path = format!("{TESTDATA}/{name}.txt");
     let expected = std::fs::read_to_string(&path).unwrap();
     let mut script = Script { cluster: Cluster::new(&configuration(&[1], &[]), config), watched: Vec::new() };
     let mut found = String::new();
@@ -279,8 +283,7 @@ macro_rules! scenarios {
 
         #[test]
         fn every_file_in_testdata_has_a_golden_test() {
-            let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/raft/testdata");
-            let mut files: Vec<String> = std::fs::read_dir(folder)
+            let mut files: Vec<String> = std::fs::read_dir(TESTDATA)
                 .unwrap()
                 .map(|file| file.unwrap().file_name().into_string().unwrap())
                 .collect();

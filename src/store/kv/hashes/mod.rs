@@ -11,7 +11,7 @@
 //! listing         HKEYS, HVALS, HGETALL, HSCAN and HRANDFIELD
 //! take            HDEL, HGETDEL and HGETEX
 //! options         parsers for the `FIELDS numfields …` clause and the options around it
-//! tests, tests/   tests that span several commands, and a randomized test against a model
+//! tests           tests that span several commands
 //! ```
 
 mod assign;

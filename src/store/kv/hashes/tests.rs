@@ -1,7 +1,4 @@
-//! Helpers for the tests of hash commands, and tests that cover several commands. `tests/model.rs` compares
-//! random commands with a simple model.
-
-mod model;
+//! Helpers for the tests of hash commands, and tests that cover several commands.
 
 use crate::kv::tests::{Client, packed};
 use crate::kv::{Call, transaction};
@@ -100,14 +97,15 @@ fn transaction_of_many_hgets_is_refused_if_the_values_are_large() {
 
 #[test]
 fn corrupted_hash_command_encodings_get_a_reply_without_panicking() {
+    let mut before = client();
+    before.say("rename h k");
     for line in examples() {
         let whole = packed(line);
         for at in 1..whole.len() {
             for byte in [0, 1, 3, 6, 0x7f, 0xff] {
-                let (mut client, mut damaged, mut out) = (client(), whole.to_vec(), Vec::new());
-                client.say("rename h k");
+                let (mut store, mut damaged, mut out) = (before.store.fork(), whole.to_vec(), Vec::new());
                 damaged[at] = byte;
-                client.store.apply(Context::at(9, client.ms), &damaged, &mut out);
+                store.apply(Context::at(9, before.ms), &damaged, &mut out);
                 assert!(out.ends_with(b"\r\n"), "{line}: {damaged:?}");
             }
         }

@@ -7,7 +7,7 @@
 //! positions   LLEN, LINDEX, LSET, LRANGE and LTRIM
 //! search      LPOS, LINSERT and LREM
 //! end         helpers that the commands share for working at either end of a list
-//! tests       test helpers, and a randomized test against a model
+//! tests       test helpers
 //! ```
 
 mod end;

@@ -53,7 +53,8 @@ impl Lists for SMembers {
 mod tests {
     use alloc::collections::BTreeSet;
 
-    use crate::kv::sets::tests::{WRONGTYPE, add_all, strings};
+    use crate::kv::sets::tests::{WRONGTYPE, add_all};
+    use crate::kv::test_client::strings;
     use crate::kv::tests::Client;
 
     #[test]

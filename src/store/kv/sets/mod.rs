@@ -5,7 +5,7 @@
 //! listing   SMEMBERS and SSCAN
 //! random    SPOP and SRANDMEMBER
 //! combine   SINTER, SUNION, SDIFF, their STORE forms, and SINTERCARD
-//! tests     test helpers, and a randomized test against a model
+//! tests     test helpers
 //! ```
 
 mod combine;

@@ -10,7 +10,7 @@
 //! combine         ZUNION, ZINTER, ZDIFF, their STORE forms, and ZINTERCARD
 //! algebra         computes the unions, intersections and differences for `combine`
 //! interval        converts a range by rank, score or name into a range of ranks
-//! tests, tests/   test helpers, and a randomized test against a model
+//! tests           test helpers, and tests that span several commands
 //! ```
 
 mod add;

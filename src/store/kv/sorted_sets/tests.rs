@@ -1,7 +1,4 @@
-//! Helpers for the tests of sorted-set commands, and tests that cover several commands. `tests/model.rs`
-//! compares random commands with a simple model.
-
-mod model;
+//! Helpers for the tests of sorted-set commands, and tests that cover several commands.
 
 use core::ops::Range;
 

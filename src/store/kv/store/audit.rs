@@ -26,15 +26,18 @@ impl KvStore {
         fork.digest_of_keys()
     }
 
+    #[cfg(test)]
     pub(in crate::kv) fn key_of_rank(&self, rank: usize) -> Option<&[u8]> {
         self.databases[0].tree.nth(rank).map(|record| record.key())
     }
 
     /// Returns the expiry index of database 0.
+    #[cfg(test)]
     pub(in crate::kv) fn deadlines(&self) -> &Deadlines {
         &self.databases[0].deadlines
     }
 
+    #[cfg(test)]
     pub(in crate::kv) fn deadlines_from_scratch(&self) -> Deadlines {
         self.index_of(0, |record| [record.meta().deadline, 0])
     }

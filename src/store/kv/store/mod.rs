@@ -29,7 +29,7 @@
 //! ```
 
 mod access;
-#[cfg(test)]
+#[cfg(any(test, feature = "test-client"))]
 mod audit;
 mod collection;
 mod eviction;

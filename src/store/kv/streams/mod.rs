@@ -22,7 +22,7 @@
 //! arguments   parsers for IDs, counts and names
 //! lag         the entries-read and lag counters of a consumer group
 //! shared      helpers for command specs, errors, replies and costs
-//! tests       tests, with a reference model and recorded replies in tests/
+//! tests       tests, with recorded replies in tests/
 //! ```
 
 mod add;

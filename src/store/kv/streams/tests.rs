@@ -1,8 +1,5 @@
 //! Tests of the stream commands. They compare replies with those recorded from Redis in `tests/replies.txt`,
-//! and cover timing, size limits and the interaction with the rest of the store. `tests/model.rs` has a
-//! randomized test against a reference model.
-
-mod model;
+//! and cover timing, size limits and the interaction with the rest of the store.
 
 use bytes::{Bytes, BytesMut};
 
@@ -11,10 +8,8 @@ use crate::kv::encoding::Blocks;
 use crate::kv::encoding::{Operation, Parser};
 use crate::kv::store::DbIndex;
 use crate::kv::tests::{Client, packed};
-use crate::kv::{Call, MAX_REPLY, MAX_VALUE, Prefix, transaction};
-use crate::replica::{Answer, Context, MemoryLimit, StateMachine};
-
-const MOST_ENTRIES: usize = crate::kv::limits::old::STREAM_READ_ENTRIES;
+use crate::kv::{Call, MAX_REPLY, MAX_VALUE, Prefix};
+use crate::replica::{Context, MemoryLimit, StateMachine};
 
 /// Creates a store with a stream `s` that has the entries 1-0 to `len`-0, and a group `g` that has not read any
 /// of them.
@@ -153,33 +148,6 @@ fn streams_support_generic_key_commands_expiry_and_maxmemory() {
     assert_eq!(client.store.usage().bytes, Some(0));
     assert_eq!(&packed("xadd k * f v")[..], b"\x60\x01k\x01*\x01f\x01v");
     assert!(Client::at_level(0).say("xlen k").starts_with("-ERR no command of this version"));
-}
-
-#[test]
-fn long_stream_is_read_in_batches_and_freed_in_the_background() {
-    let mut client = client(MOST_ENTRIES + 1);
-    let range =
-        client.store.query_in_pieces(Context::at(1, client.ms), &packed("xrange s - +"), &mut Vec::new());
-    assert!(matches!(range, Answer::Pieces(_)));
-    assert!(client.say("xread streams s s 0 0").starts_with("%1|$1|s|*100000|"));
-    assert!(client.say("xreadgroup group g a streams s >").starts_with("%1|$1|s|*100000|"));
-    assert!(client.say("xreadgroup group g a streams s >").starts_with("%1|$1|s|*1|"));
-    // The estimated cost depends on the requested range, not on the stream's length. A transaction of 500 small
-    // reads must therefore stay within the work limit.
-    let few = [
-        "xrange s 5 6",
-        "xpending s g - + 3",
-        "xpending s g",
-        "xinfo stream s full",
-        "xread streams s 99999",
-    ];
-    let calls: Vec<_> = few.iter().cycle().take(500).map(|line| Call::Read(packed(line))).collect();
-    assert!(apply(&mut client, transaction(&[], &calls)).starts_with("*500|"));
-    client.say("copy s t");
-    for line in ["xgroup destroy s g", "xgroup delconsumer t g a", "xtrim s maxlen 1", "del t"] {
-        client.store.take_garbage();
-        assert!(client.say(line).starts_with(':') && client.store.take_garbage().is_some(), "{line}");
-    }
 }
 
 #[test]

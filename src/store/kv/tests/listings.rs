@@ -143,15 +143,3 @@ fn oversized_lrange_reply_is_refused_unless_it_can_be_streamed() {
     assert!(at_once(&client, &packed("lrange l 0 14")).starts_with(b"*15\r\n"));
     assert!(ask(&client, &query).is_err());
 }
-
-/// A follower could not relay such a long reply to its client, so the popped elements would be lost.
-#[test]
-fn pop_fails_and_removes_nothing_if_its_reply_would_be_too_long() {
-    for (add, pop) in [("rpush k", "lpop k 3"), ("sadd k", "spop k 3"), ("zadd k 0", "zpopmin k 3")] {
-        let mut client = Client::at_level(1);
-        ["a", "b", "c"].iter().for_each(|it| _ = client.say(&format!("{add} {}", it.repeat(6 << 20))));
-        let digest = client.store.digest();
-        assert!(client.say(pop).ends_with("pop fewer elements|"), "{pop}");
-        assert_eq!(client.store.digest(), digest);
-    }
-}

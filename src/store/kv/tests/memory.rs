@@ -175,38 +175,3 @@ fn lru_does_not_evict_a_stream_that_is_only_read_with_xreadgroup() {
         client.check(&[(&format!("set {n} {n:0100}"), "+OK|")]);
     }
 }
-
-#[test]
-fn defragmentation_between_commands_changes_no_reply_and_no_snapshot() {
-    use crate::replica::defrag::{Pass, Walk};
-
-    let mut rng = Rng::new(100);
-    let (mut plain, mut moved) = (Client::at_level(KvStore::LEVEL), Client::at_level(KvStore::LEVEL));
-    let (mut pass, mut passes, mut pauses) = (Pass::moving_all(), 0, 0);
-    for turn in 0..12_000 {
-        let (key, db) = (rng.below(3_000), rng.below(2) * 7);
-        let value = "v".repeat(1 + rng.below([20, 300, 9_000][turn % 3]) as usize);
-        let line = match rng.below(8) {
-            0 | 1 => format!("set {key} {value} px {}", 1 + rng.below(20_000)),
-            2 => format!("set {key} {value} pxat {}", plain.ms + rng.below(20_000)),
-            3 => format!("append {key} {value}"),
-            4 => format!("hset h{key} f {value}"),
-            5 => format!("copy {key} {} db {db} replace", key + 1),
-            6 => format!("getdel {key}"),
-            _ => format!("mget {key} {}", key + 1),
-        };
-        assert_eq!(moved.say(&line), plain.say(&line), "{line}");
-        [&mut plain, &mut moved].into_iter().for_each(|client| client.tick(1, 10));
-        if turn % 20 == 0 {
-            pass.resume();
-            match moved.store.defragment(&mut pass) {
-                Walk::Paused => pauses += 1,
-                Walk::Finished => (pass, passes) = (Pass::moving_all(), passes + 1),
-                Walk::Shared => panic!("nothing shares the store"),
-            }
-        }
-    }
-    assert!(passes > 10 && pauses > passes, "{passes} passes with {pauses} pauses");
-    assert_eq!(moved.restored().store.digest(), plain.store.digest());
-    assert!(read_all(moved.store.view(), 4_096) == read_all(plain.store.view(), 4_096));
-}

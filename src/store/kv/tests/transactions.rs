@@ -3,34 +3,9 @@
 
 use super::*;
 use crate::kv::encoding::Packer;
+use crate::kv::test_client::{exec, watch};
 use crate::kv::transaction::{READS, WRITES};
-use crate::kv::{MAX_VALUE, transaction, versions};
-
-/// Queries the current versions of the keys in `line`, as WATCH does, and returns each key with its version.
-fn watch(client: &Client, line: &str) -> Vec<(Bytes, u64)> {
-    let keys = words(line);
-    let newest = |query| if client.store.has_tombstones() { crate::kv::watch(&query) } else { query };
-    let Ok(Call::Read(packed)) = versions(&keys).map(newest) else { panic!("it is a read") };
-    let mut out = Vec::new();
-    client.store.query(client.context(), &packed, &mut out);
-    let reply = String::from_utf8(out).unwrap();
-    let told = reply.split("\r\n:").skip(1).map(|number| number.trim_end().parse().unwrap());
-    keys.into_iter().zip(told).collect()
-}
-
-fn exec(client: &mut Client, watched: &[(Bytes, u64)], lines: &[&str]) -> String {
-    let calls: Vec<Call> = lines.iter().map(|line| parse(&words(line)).unwrap()).collect();
-    let mut out = Vec::new();
-    match transaction(watched, &calls) {
-        Call::Write(packed) => {
-            client.index += 1;
-            client.store.apply(client.context(), &packed, &mut out);
-        }
-        Call::Read(packed) => client.store.query(client.context(), &packed, &mut out),
-    }
-    assert_one_value(&out);
-    String::from_utf8(out).unwrap().replace("\r\n", "|")
-}
+use crate::kv::{MAX_VALUE, transaction};
 
 #[test]
 fn exec_runs_commands_in_order_and_reports_errors_inline_without_rollback() {
@@ -242,22 +217,4 @@ fn exec_aborts_if_a_watched_key_was_created_and_removed_again() {
             assert_eq!(exec(&mut client, &again, &["incr n"]), "*1|:1|", "{lines:?}");
         }
     }
-}
-
-#[test]
-fn deleting_unrelated_keys_rarely_aborts_a_watched_transaction() {
-    let mut client = Client::at_level(2);
-    let watches: Vec<_> = (0..1_000).map(|n| watch(&client, &format!("q{n}"))).collect();
-    let churn = |client: &mut Client, name: &str, count: usize| {
-        for n in 0..count {
-            client.check(&[(&format!("incr {name}{n}"), ":1|"), (&format!("del {name}{n}"), ":1|")]);
-        }
-        watches.iter().filter(|watched| exec(client, watched, &[]) == "_|").count()
-    };
-    assert_eq!(churn(&mut client, "a", 10_000), 0);
-    assert!(churn(&mut client, "b", 40_000) <= 20);
-    assert_eq!(churn(&mut client, "q", 1_000), 1_000);
-    assert_eq!(churn(&mut client, "c", 150_000), 1_000);
-    let copy = client.restored();
-    assert!(read_all(copy.store.view(), 1 << 20) == read_all(client.store.view(), 1 << 20));
 }

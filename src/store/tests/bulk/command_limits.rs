@@ -1,9 +1,9 @@
 //! Tests of the configurable command limits of feature level 2. Large commands run if they are within the
 //! limits, and a command that exceeds a limit changes nothing.
 
-use super::*;
-use crate::kv::transaction;
-use crate::replica::{Answer, MemoryLimit};
+use quorate_core::replica::{Answer, MemoryLimit, StateMachine};
+use quorate_store::kv::test_client::{Client, packed, parse_long, words};
+use quorate_store::kv::{Call, transaction};
 
 const MIB: u64 = 1 << 20;
 

@@ -5,7 +5,7 @@
 //! cluster with raft-rs, and also counts allocations.
 
 #[allow(dead_code)]
-#[path = "cores/src/trio.rs"]
+#[path = "../cores/src/trio.rs"]
 mod trio;
 
 use bytes::Bytes;

@@ -1,11 +1,11 @@
 //! Runs random sorted-set commands, and compares the replies with a simple model and with a second store that
 //! is restored from a snapshot halfway through.
 
-use alloc::collections::BTreeMap;
+use std::collections::BTreeMap;
 
-use crate::kv::tests::Client;
-use crate::replica::StateMachine;
-use crate::rng::Rng;
+use quorate_core::replica::StateMachine;
+use quorate_core::rng::Rng;
+use quorate_store::kv::test_client::Client;
 
 type Member = (f64, String);
 

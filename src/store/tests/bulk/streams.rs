@@ -1,11 +1,11 @@
 //! Runs random stream commands, and compares the replies with a simple reference model. A second store runs the
 //! same commands but is periodically restored from its own snapshot, and must keep the same digest.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet};
 
-use crate::kv::tests::Client;
-use crate::replica::StateMachine;
-use crate::rng::Rng;
+use quorate_core::replica::StateMachine;
+use quorate_core::rng::Rng;
+use quorate_store::kv::test_client::Client;
 
 #[derive(Clone)]
 struct Delivery {
@@ -179,7 +179,7 @@ fn random_stream_commands_match_a_model_across_snapshots() {
         if step % (STEPS / 4) == STEPS / 8 {
             clients[1] = clients[1].restored();
             let mut fork = clients[0].restored();
-            fork.store = clients[0].store.fork();
+            fork.store = clients[0].store.fork_state().expect("the store can fork");
             forks.push((fork.say("xinfo stream s full count 0"), fork));
         }
         longest = longest.max(model.groups[0].pending.len());

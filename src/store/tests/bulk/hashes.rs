@@ -1,11 +1,11 @@
 //! Runs random hash commands, and compares the replies with a `BTreeMap` model and with a second store that was
 //! restored from a snapshot.
 
-use alloc::collections::BTreeMap;
+use std::collections::BTreeMap;
 
-use crate::kv::tests::Client;
-use crate::replica::StateMachine;
-use crate::rng::Rng;
+use quorate_core::replica::StateMachine;
+use quorate_core::rng::Rng;
+use quorate_store::kv::test_client::Client;
 
 /// The model of a hash, which maps each field to its value and expiry time. An expiry time of 0 means no
 /// expiry.

@@ -1,0 +1,26 @@
+//! The store's random and bulk tests. They link the optimized library, because they would take minutes
+//! among the unit tests, which are not optimized.
+//!
+//! * `hashes`, `lists`, `sets`, `sorted_sets`, `streams`: random commands, compared with a model.
+//! * `floats`: random numbers, compared with another implementation.
+//! * `command_limits`: commands just within and beyond the configurable limits.
+//! * `large`: other tests with very many commands or very long values.
+
+extern crate alloc;
+
+use quorate_core::rng;
+
+#[path = "../../kv/encoding"]
+mod encoding {
+    #[allow(dead_code, reason = "the library uses the rest")]
+    pub(crate) mod float;
+}
+
+mod command_limits;
+mod floats;
+mod hashes;
+mod large;
+mod lists;
+mod sets;
+mod sorted_sets;
+mod streams;
