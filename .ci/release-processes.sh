@@ -43,7 +43,8 @@ step_restarts() {
     side_by_side "$(amount 3 1)" python3 driver/tests/queues/restarts.py --rounds "$(amount 1 2)"
 }
 
-# A follower is killed once in each full minute. Without `sync`, writing back a build could stall the disk of a leader.
+# A follower is killed once in each full minute, and the soak goes on until it has come back for a snapshot. Without
+# `sync`, writing back a build could stall the disk of a leader.
 step_limits() {
   local memory failed=0
   for memory in 256 2048; do

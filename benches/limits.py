@@ -18,6 +18,7 @@ import itertools
 import os
 import random
 import resource
+import threading
 import time
 from collections import Counter
 from collections.abc import Callable
@@ -77,6 +78,18 @@ def incidents(cluster: Cluster) -> list[str]:
     return sorted(line for line in lines if " audit: " not in line and "connection of client" not in line)
 
 
+def stay_away(cluster: Cluster, seconds: int) -> None:
+    """Returns after `seconds`, but not before a follower that has just been killed needs a snapshot."""
+
+    def of_leader(field: str) -> int:
+        return int(cluster.info(cluster.leader())[field])
+
+    last = of_leader("last_index")
+    time.sleep(seconds)
+    while of_leader("first_index") <= last + 1 and (seconds := seconds + 1) < 300:
+        time.sleep(1)
+
+
 def soak(options: argparse.Namespace) -> Result:
     memory = options.memory_mib * MIB
     maxmemory = (memory - min(memory // 8, 256 * MIB) - 96 * MIB) * 2 // 5
@@ -87,11 +100,11 @@ def soak(options: argparse.Namespace) -> Result:
             measure.command(port_of(cluster), "CONFIG", "SET", *setting.split())
         term, end = int(cluster.info(1)["term"]), time.monotonic() + options.seconds
         visits, errors, infos = Counter[str](), Counter[str](), list[dict[str, str]]()
-        restarted = cluster.leader() % 3 + 1
+        restarted, restarts_have_ended = cluster.leader() % 3 + 1, threading.Event()
 
         def repeat(client: Callable[[int], list[str] | None]) -> None:
             ports = [port for i, port in cluster.client.items() if i != restarted or client is not behave]
-            while time.monotonic() < end:
+            while time.monotonic() < end or not restarts_have_ended.is_set():
                 try:
                     errors.update(client(random.choice(ports)) or [])
                 except OSError as error:
@@ -99,7 +112,7 @@ def soak(options: argparse.Namespace) -> Result:
                 visits[client.__name__] += 1
                 time.sleep(0.1 if client is behave else 2)
 
-        def restart(nodes: list[int], pause: int) -> None:
+        def kill(nodes: list[int]) -> None:
             # The terms are read first, because the others hold an election while a killed leader frees its memory.
             infos.extend(cluster.info(i) for i in nodes if i in cluster.alive())
             for i in nodes:
@@ -107,20 +120,24 @@ def soak(options: argparse.Namespace) -> Result:
                     cluster.kill(i)
                 else:
                     errors[f"node {i} has ended"] += 1
-            time.sleep(pause)
-            for i in nodes:
-                cluster.start(i)
 
         def restart_follower() -> None:
-            while time.monotonic() + 60 < end:
-                time.sleep(35)
-                restart([restarted], 20)
+            try:
+                while time.monotonic() + 60 < end:
+                    time.sleep(35)
+                    kill([restarted])
+                    stay_away(cluster, 20)
+                    cluster.start(restarted)
+            finally:
+                restarts_have_ended.set()
 
         running = [pool.submit(restart_follower), *(pool.submit(repeat, it) for it in [*GREEDY, *[behave] * 16])]
         disk = largest_directory(cluster, lambda: not all(it.done() for it in running))
         for each in running:
             each.result()
-        restart(cluster.ids, 0)
+        kill(cluster.ids)
+        for i in cluster.ids:
+            cluster.start(i)
         figures = {
             "elections": max(int(it["term"]) for it in infos) - term,
             "errors but OOM": sum(count for text, count in errors.items() if not text.startswith("OOM")),
