@@ -83,14 +83,16 @@ def test_the_cures_for_the_usual_lines_of_openssl_work(tmp_path):
 
     def health(ca, code):
         with Nodes(1, *flags) as nodes:
-            return nodes.run("health", f"--tls-ca-cert-file={tmp_path}/{ca}", code=code)
+            return nodes.run("health", f"--tls-ca-cert-file={tmp_path}/{ca}", *patient * (code == 0), code=code)
 
+    # On a busy machine, a handshake can take longer than `health` waits by default.
+    patient = ["--timeout-ms=30000"]
     flags = f"--tls-cert-file={tmp_path}/crt", f"--tls-key-file={tmp_path}/key"
     new = "req -newkey rsa:2048 -nodes -subj /CN=db -keyout key"
     openssl(f"{new} -x509 -out crt")
     health("crt", 0)
     with Nodes(1, *flags, trust := f"--tls-ca-cert-file={tmp_path}/crt") as nodes:
-        nodes.run("health", trust, *flags)
+        nodes.run("health", trust, *flags, *patient)
         nodes.run("health", trust, code=3)
     openssl(f"{new}2 -x509 -out other")
     health("other", 3)

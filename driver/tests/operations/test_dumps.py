@@ -70,6 +70,7 @@ def other_types(client):
     client("HEXPIRE h2 999 FIELDS 1 1")
 
 
+@pytest.mark.alone
 @pytest.mark.parametrize("count", [5000, pytest.param(amount(200_000, 1_000_000), marks=pytest.mark.long)])
 def test_strings_go_in_and_out_with_their_deadlines(count, nodes, tmp_path):
     with redis() as source:
@@ -196,6 +197,7 @@ def test_a_user_with_the_rights_of_the_manual_imports(nodes, tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.alone
 def test_a_huge_list_goes_in_and_out(nodes, tmp_path):
     count = amount(2_000_000, 10_000_000)
     with redis() as source:

@@ -176,6 +176,7 @@ return cmsgpack.pack(all)"""
 
 
 @pytest.mark.long
+@pytest.mark.alone
 def test_a_million_keys_are_followed_through_kills_of_the_leader(tmp_path):
     # The copy must last over a second, or the import does not say "copying".
     total = amount(504_000, 1_002_000)

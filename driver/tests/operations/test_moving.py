@@ -216,6 +216,7 @@ DAMAGE = {
 }
 
 
+@pytest.mark.alone
 @pytest.mark.parametrize("elements", [80_000, pytest.param(amount(250_000, 1_000_000), marks=pytest.mark.long)])
 def test_verify_names_each_difference_and_a_second_scan_carries_over_only_those(elements, tmp_path):
     with server("redis-server-7.4", tmp_path) as source, Nodes(1, "--segment-bytes=64MiB") as nodes:

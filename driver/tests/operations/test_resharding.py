@@ -150,6 +150,7 @@ def through_kills(groups, rng, *words):
 
 
 @pytest.mark.long
+@pytest.mark.alone
 def test_a_released_cluster_grows_and_shrinks_without_an_error_and_then_through_kills():
     keys, rng = int(os.environ.get("QUORATE_KEYS", amount(FEWEST_KEYS, 1_000_000))), random.Random(1)
     with upgraded(keys) as first, every(Nodes(3, *first.flags) for _ in range(3)) as (second, third, fourth):

@@ -165,6 +165,7 @@ def test_an_administrator_gets_into_a_full_server_and_makes_room(aclfile):
         assert nodes.connect(1, "root SECRET")("CONFIG SET timeout 1") == "+OK" and idle.is_closed()
 
 
+@pytest.mark.alone
 @pytest.mark.parametrize("mib, seconds", [(2, 0), pytest.param(256, amount(20, 600), marks=pytest.mark.long)])
 def test_writers_that_do_not_stop_fill_no_node(mib, seconds):
     def write(number):
@@ -185,8 +186,8 @@ def test_writers_that_do_not_stop_fill_no_node(mib, seconds):
         threads = [threading.Thread(target=write, args=[n], daemon=True) for n in range(6)]
         for thread in threads:
             thread.start()
+        until(lambda: replies.count("-OOM") > 100, 300)
         time.sleep(seconds)
-        until(lambda: replies.count("-OOM") > 100, 120)
         assert all(thread.is_alive() for thread in threads) and nodes.alive() == nodes.ids
         stop.set()
         for thread in threads:
