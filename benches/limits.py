@@ -37,9 +37,6 @@ from servers import settle
 class Confined(Cluster):
     """Three nodes, each in a new cgroup below `parent`."""
 
-    # A node reads up to gigabytes of snapshot and log when it starts, beside two others and the greedy clients.
-    start_seconds = 180
-
     def __init__(self, parent: Path, memory: int) -> None:
         super().__init__(3)
         self.groups = {i: parent / f"quorate-{os.getpid()}-{i}" for i in self.ids}

@@ -27,8 +27,6 @@ def wait(seconds, what, condition):
 
 
 class Cluster:
-    start_seconds = 20
-
     def __init__(self, nodes=3, *flags, binary=None):
         self.binary, self.flags, self.ids = binary or BINARY, list(flags), list(range(1, nodes + 1))
         self.dir = tempfile.mkdtemp(prefix="quorate-test-")
@@ -98,7 +96,7 @@ class Cluster:
             except RuntimeError:
                 # Such as NOAUTH: it serves.
                 return True
-        wait(self.start_seconds, f"node {i} is ready", accepts)
+        wait(180, f"node {i} is ready", accepts)
 
     def log(self, i):
         return open(os.path.join(self.dir, f"n{i}.log"), errors="replace").read()[-2000:]
