@@ -53,8 +53,10 @@ step_limits() {
   return "$failed"
 }
 
+# By default, one lightly optimized build serves the tests and the processes. The database is larger than their memory.
 step_databases() {
   local example=(--quiet --manifest-path examples/databases/Cargo.toml) profile=debug
+  is_full || local -x CARGO_PROFILE_DEV_OPT_LEVEL=1 CARGO_PROFILE_DEV_DEBUG=false CARGO_INCREMENTAL=0
   cargo clippy "${example[@]}" --all-targets -- -D warnings && cargo test "${example[@]}" || return
   if is_full; then
     cargo build "${example[@]}" --release || return

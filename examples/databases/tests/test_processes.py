@@ -264,7 +264,7 @@ def large():
         log = max(sum(it.stat().st_size for it in (cluster.root / f"{i}/log").iterdir()) for i in (1, 2, 3))
         copies = sum(cluster.status(i)["snapshots_made"] for i in (1, 2, 3))
         print(f"large: the database has {size} bytes and the log {log}; {copies} copies were made")
-        assert size > 990_000 * DATABASE_MB and log < size / 4 and copies == 0
+        assert size > 990_000 * DATABASE_MB and log < 250_000_000 and copies == 0
         for how in (signal.SIGINT, signal.SIGKILL):
             restart(cluster, cluster.leader() % 3 + 1, how)
 
