@@ -6,14 +6,15 @@ from pathlib import Path
 
 import pytest
 from kubelet import HUB, Kubernetes
-from releases import LOGIN, REMOTES
+from releases import LOGIN, PORTS, REMOTES
 
 
 @pytest.fixture(scope="session")
 def kubernetes(tmp_path_factory: pytest.TempPathFactory) -> Kubernetes:
     it = Kubernetes(tmp_path_factory.mktemp("kubernetes"))
     os.environ |= {f"AWS_{name}": value for name, value in LOGIN.items()}
-    it.serve(f"weed server -s3 -ip={HUB} -dir=. -volume.max=99 -master.volumeSizeLimitMB=32")
+    ports = " ".join(f"-{name}.port={port}" for name, port in PORTS.items())
+    it.serve(f"weed server -s3 -ip={HUB} -dir=. -volume.max=99 -master.volumeSizeLimitMB=32 {ports}")
     os.mkdir("dav")
     it.serve(f"rclone serve webdav dav --addr {HUB}:8444")
     # There is no kubelet to take `kubectl --namespace N exec POD -- COMMAND`.

@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import os
 import re
 import socket
 import threading
@@ -17,7 +18,10 @@ from kubelet import HUB, Kubernetes, Pod, sh
 from nodes import until
 
 CHART = f"{ROOT}/dist/chart"
-S3 = {"TYPE": "s3", "PROVIDER": "SeaweedFS", "ENDPOINT": f"http://{HUB}:8333"}
+# SeaweedFS also listens on sockets in /tmp, which it names by its ports. So each worker of pytest has other ports.
+WORKER = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
+PORTS = {"master": 9333 + WORKER, "volume": 8080 + WORKER, "filer": 8888 + WORKER, "s3": 8333 + WORKER}
+S3 = {"TYPE": "s3", "PROVIDER": "SeaweedFS", "ENDPOINT": f"http://{HUB}:{PORTS['s3']}"}
 LOGIN = {"ACCESS_KEY_ID": "test", "SECRET_ACCESS_KEY": "only-for-this-test"}
 REMOTES = {f"RCLONE_CONFIG_S3_{name}": it for name, it in (S3 | LOGIN).items()}
 REMOTES |= {"RCLONE_CONFIG_DAV_TYPE": "webdav", "RCLONE_CONFIG_DAV_URL": f"http://{HUB}:8444"}
@@ -119,7 +123,7 @@ class Release:
         return kind(f"q-ready.{self.space}.svc", 7101, ssl=True, **login)
 
     def backup(self, name: str) -> str:
-        until(lambda: socket.create_connection((HUB, 8333)), 60).close()
+        until(lambda: socket.create_connection((HUB, PORTS["s3"])), 60).close()
         self.kubectl(f"create job {name} --from cronjob/q-backup")
         with self.logs_on_failure():
             assert self.end_of(name) == "Complete"
