@@ -2,6 +2,8 @@
 #
 # .ci/release sources this file from the root of the repository. It exports QUORATE, the path of the release build, and
 # defines `amount SHORT FULL`. Both modes run every scenario with every check.
+#
+# A function named `processes_NAME` is one part of a step that .ci/release completes.
 # shellcheck shell=bash
 
 is_full() { [ "$(amount no yes)" = yes ]; }
@@ -54,7 +56,7 @@ step_limits() {
 }
 
 # By default, one lightly optimized build serves the tests and the processes. The database is larger than their memory.
-step_databases() {
+processes_databases() {
   local example=(--quiet --manifest-path examples/databases/Cargo.toml) profile=debug
   is_full || local -x CARGO_PROFILE_DEV_OPT_LEVEL=1 CARGO_PROFILE_DEV_DEBUG=false CARGO_INCREMENTAL=0
   cargo clippy "${example[@]}" --all-targets -- -D warnings && cargo test "${example[@]}" || return
@@ -74,13 +76,13 @@ step_large() {
 step_unnoticed() { sync && benches/unnoticed.py --rounds "$(amount 20 100)" faults slow-link one-link crowd; }
 
 # The build of the tests makes the example, but without optimization it is too slow for 10,000 groups.
-step_groups() {
+processes_groups() {
   if is_full; then cargo build --quiet --release --example groups; else cargo test --quiet --workspace --no-run; fi &&
     GROUPS_COUNT="$(amount 1000 10000)" benches/groups.py "target/$(amount debug release)/examples/groups" idle kill
 }
 
 # The follower stays away at least until it needs a snapshot.
-step_comeback() { benches/comeback.py catch-up --away "$(amount 0 60)"; }
+processes_comeback() { benches/comeback.py catch-up --away "$(amount 0 60)"; }
 
 step_dumps() {
   local -x PATH="$PWD/target/redis:$PATH"
@@ -91,7 +93,7 @@ step_dumps() {
 
 step_clients() { sync && REQUESTS="$(amount 10000 50000)" bash driver/tests/clients/run.sh; }
 
-step_tls() { bash driver/tests/clients/tls/all.sh; }
+processes_tls() { bash driver/tests/clients/tls/all.sh; }
 
 step_libraries() { bash driver/tests/libraries/run.sh; }
 
