@@ -58,12 +58,18 @@ def add_member(cluster: Cluster, leader: int) -> None:
     subprocess.run([cluster.binary, *words], check=True, capture_output=True)
 
 
-def stay_away(cluster: Cluster, leader: int, follower: int, seconds: float) -> None:
-    """Kills the follower. Returns after `seconds`, but not before the leader has dropped entries that it lacks."""
-    cluster.kill(follower)
-    last = int(cluster.info(leader)["last_index"])
+def stay_away(cluster: Cluster, seconds: float) -> None:
+    """Returns after `seconds`, but not before a follower that has just been killed needs a snapshot.
+
+    A leader also sends entries from its disk, so the segments that hold the follower's next entry must be gone.
+    """
+    segments = {i: list(Path(cluster.data_dir(i)).glob("segment-*")) for i in cluster.alive()}
     time.sleep(seconds)
-    wait(300, "a shorter log at the leader", lambda: int(cluster.info(leader)["first_index"]) > last + 1)
+    end = time.monotonic() + 600
+    while any(it.exists() for it in segments[cluster.leader()]):
+        if time.monotonic() > end:
+            raise SystemExit("the leader has kept its log for ten minutes")
+        time.sleep(0.5)
 
 
 def catch_up(options: argparse.Namespace) -> Result:
@@ -72,7 +78,8 @@ def catch_up(options: argparse.Namespace) -> Result:
         with filled() as cluster, writers(cluster, pipeline) as load:
             leader = cluster.leader()
             follower = leader % 3 + 1
-            stay_away(cluster, leader, follower, options.away)
+            cluster.kill(follower)
+            stay_away(cluster, options.away)
             cluster.start(follower)
             figures[f"a follower, pipeline {pipeline}"] = await_level(cluster, leader, follower)
             add_member(cluster, leader)

@@ -28,6 +28,7 @@ from pathlib import Path
 import greedy
 import measure
 from allocators import resident
+from comeback import stay_away
 from data_types import Result, run_parts, valkey
 from greedy import GREEDY, MIB, Client, behave
 from measure import Bench, Cluster, load, port_of, wait
@@ -73,18 +74,6 @@ def incidents(cluster: Cluster) -> list[str]:
     """The logs of all nodes in the order of time, without what each greedy client causes."""
     lines = (line for log in Path(cluster.dir).glob("n*.log") for line in log.read_text(errors="replace").splitlines())
     return sorted(line for line in lines if " audit: " not in line and "connection of client" not in line)
-
-
-def stay_away(cluster: Cluster, seconds: int) -> None:
-    """Returns after `seconds`, but not before a follower that has just been killed needs a snapshot."""
-
-    def of_leader(field: str) -> int:
-        return int(cluster.info(cluster.leader())[field])
-
-    last = of_leader("last_index")
-    time.sleep(seconds)
-    while of_leader("first_index") <= last + 1 and (seconds := seconds + 1) < 300:
-        time.sleep(1)
 
 
 def soak(options: argparse.Namespace) -> Result:
