@@ -56,7 +56,8 @@ fn manual_lists_exactly_the_commands_of_the_command_table() {
         let names = specs.chain(command.subcommands()).map(|spec| spec.name.replace('|', " ").to_uppercase());
         table.entry(command.group.name()).or_default().extend(names.filter(|name| !name.ends_with(" HELP")));
     }
-    let page = std::fs::read_to_string("../docs/using/redis_compatibility.md").unwrap();
+    // The path holds from both packages that compile this file: `src/store` and `tests/store`.
+    let page = std::fs::read_to_string("../../src/docs/using/redis_compatibility.md").unwrap();
     let (_, section) = page.split_once("\n## Commands\n").unwrap();
     let (section, _) = section.split_once("\n## ").unwrap();
     let listed = section.split("\n* ").skip(1).map(|item| {
