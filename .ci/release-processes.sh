@@ -1,12 +1,10 @@
 # The steps of .ci/release that drive real processes from scripts, and those that need a build of their own.
 #
 # .ci/release sources this file from the root of the repository. It exports QUORATE, the path of the release build, and
-# defines `amount SHORT FULL`. Both modes run every scenario with every check.
+# defines `is_full` and `amount SHORT FULL`. Both modes run every scenario with every check.
 #
 # A function named `processes_NAME` is one part of a step that .ci/release completes.
 # shellcheck shell=bash
-
-is_full() { [ "$(amount no yes)" = yes ]; }
 
 # from_conda DIRECTORY PROGRAM PACKAGE installs the package into target/DIRECTORY, unless the program is there.
 from_conda() {
@@ -22,8 +20,7 @@ side_by_side() {
   install_ip </dev/null && xargs -L 1 -P "$1" driver/tests/clients/own_network.sh "${@:2}"
 }
 
-# A node takes each variable that begins with QUORATE_ for a setting, and some tests read its warnings.
-step_operations() { env -u QUORATE_FULL bash driver/tests/operations/run.sh "$(amount brief all)" -rP --durations=20; }
+step_operations() { bash driver/tests/operations/run.sh "$(amount brief all)" -rP --durations=20; }
 
 step_chart() { TEST_WORKERS="$(amount 4 1)" bash driver/tests/chart/run.sh -rP --durations=10; }
 
