@@ -12,9 +12,12 @@
 //! * `grounds.rs` has the scenarios in which the bugs are searched for.
 //! * `hunt.rs` runs the search and reports its result.
 //! * `tests.rs` checks a selection of bugs that are quick to find.
+//! * `recorded.rs` checks all bugs, each at a seed that is known to expose it.
 
 mod grounds;
 mod hunt;
+#[cfg(test)]
+mod recorded;
 #[cfg(test)]
 mod tests;
 
