@@ -1,7 +1,7 @@
 //! Checks that the simulator finds every planted bug, without searching from the first seed each time.
 //!
 //! `recorded.txt` has a line for each bug: its name, and the scenario and seed at which its search begins.
-//! That run usually exposes the bug at once, but a change of the code can alter what a seed generates. The test
+//! The first run usually exposes the bug, but a change of the code can alter what a seed generates. The test
 //! then searches on, first in the recorded scenario and then in all others, and fails only if the bug survives.
 //! To record the seeds that it finds, run:
 //!
