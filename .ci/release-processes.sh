@@ -104,7 +104,11 @@ step_licences() {
     target/cargo-deny/bin/cargo-deny --workspace check --config .ci/deny.toml licenses bans sources
 }
 
-step_no_std() { CARGO_PROFILE_RELEASE_OPT_LEVEL=0 bash tests/no_std/build.sh; }
+# Without the simulator the library has no `std`. The lints of .ci/run see the same sources with all features.
+step_no_std() {
+  cargo clippy --quiet --package quorate-driver --no-default-features -- -D warnings &&
+    CARGO_PROFILE_RELEASE_OPT_LEVEL=0 bash tests/no_std/build.sh
+}
 
 # The compiler and its results have a directory of their own, so that other builds stay valid.
 step_oldest_rust() {

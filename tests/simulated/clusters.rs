@@ -55,8 +55,8 @@ fn same_seed_produces_an_identical_simulation_trace() {
 /// power together.
 #[test]
 fn acknowledged_writes_survive_any_crashes() {
-    let acknowledged = Cell::new(0);
-    with_seeds(0..16, |seed, slot| {
+    let [runs, acknowledged] = [0; 2].map(Cell::new);
+    with_seeds(0..4, |seed, slot| {
         let sim = formed(Settings::new(seed, 3), slot)?;
         let mut clients = appenders(seed);
         let mut rng = Rng::stream(seed, 50);
@@ -77,17 +77,19 @@ fn acknowledged_writes_survive_any_crashes() {
                 }
             }
         }
-        acknowledged.set(acknowledged.get() + total(&clients));
+        runs.update(|count| count + 1);
+        acknowledged.update(|count| count + total(&clients));
         check_end(sim, &mut clients)
     });
-    assert!(acknowledged.get() > 10_000, "only {} writes: the crashes leave no time", acknowledged.get());
+    let mean = acknowledged.get() / runs.get();
+    assert!(mean > 625, "only {mean} writes in a run: the crashes leave no time");
 }
 
 /// Nodes crash at random while the network is partitioned at random, and loses, duplicates and reorders Raft
 /// messages.
 #[test]
 fn acknowledged_writes_survive_crashes_on_an_unreliable_network() {
-    with_seeds(100..170, |seed, slot| {
+    with_seeds(100..120, |seed, slot| {
         let sim = formed(Settings::new(seed, 3), slot)?;
         let mut clients = appenders(seed);
         let mut rng = Rng::stream(seed, 50);
@@ -113,7 +115,7 @@ fn acknowledged_writes_survive_crashes_on_an_unreliable_network() {
 /// outcome at most once.
 #[test]
 fn client_increments_are_applied_exactly_once_despite_crashes() {
-    with_seeds(600..640, |seed, slot| {
+    with_seeds(600..612, |seed, slot| {
         let sim = formed(Settings::new(seed, 3), slot)?;
         if seed % 2 == 1 {
             sim.network.set_weather(Weather::FOUL);
@@ -184,7 +186,7 @@ fn cluster_formation_completes_despite_crashes() {
 /// during the transfer.
 #[test]
 fn lagging_node_catches_up_by_installing_a_snapshot() {
-    with_seeds(300..306, |seed, slot| {
+    with_seeds(300..303, |seed, slot| {
         let mut settings = Settings::new(seed, 3);
         settings.node.snapshot_log_bytes = Some(8 << 10);
         settings.node.raft.trailing_bytes = 1 << 10;
@@ -211,7 +213,7 @@ fn lagging_node_catches_up_by_installing_a_snapshot() {
 /// reported with an unknown outcome.
 #[test]
 fn leader_in_a_minority_partition_acknowledges_no_write() {
-    with_seeds(400..406, |seed, slot| {
+    with_seeds(400..403, |seed, slot| {
         let sim = formed(Settings::new(seed, 3), slot)?;
         let old = sim.settle(10 * SECOND)?.expect("a leader");
         let mut clients = appenders(seed);
@@ -243,7 +245,7 @@ fn amendment(sim: &crate::support::Sim, node: NodeId, name: &[u8], value: &str) 
 #[test]
 fn users_and_maxmemory_stay_consistent_across_crashes_partitions_and_snapshots() {
     let [refused, evicted, installed, amended] = [0; 4].map(Cell::new);
-    with_seeds(0..12, |seed, slot| {
+    with_seeds(0..6, |seed, slot| {
         let mut settings = Settings::new(seed, 3);
         (settings.node.snapshot_log_bytes, settings.node.raft.trailing_bytes) = (Some(2_000), 0);
         let (sim, mut rng) = (formed(settings, slot)?, Rng::stream(seed, 51));

@@ -38,3 +38,7 @@ mod runs;
 mod storage_rows;
 mod support;
 mod test_cluster;
+
+/// The allocator of the `quorate` command. A simulation allocates for every message.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

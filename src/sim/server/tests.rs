@@ -4,6 +4,12 @@ use super::*;
 use crate::sim::planted::{find, with};
 
 #[test]
+fn server_simulation_passes() {
+    (0..3).for_each(|seed| drop(run(seed).unwrap()));
+}
+
+#[test]
+#[ignore = "slow; see .ci/release rules"]
 fn server_simulation_passes_with_the_expected_coverage() {
     let mut tally = Tally::default();
     (0..14).for_each(|seed| tally.merge(&run(seed).unwrap()));
