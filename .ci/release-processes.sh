@@ -1,7 +1,7 @@
 # The steps of .ci/release that drive real processes from scripts, and those that need a build of their own.
 #
 # .ci/release sources this file from the root of the repository. It exports QUORATE, the path of the release build, and
-# defines `is_full` and `amount SHORT FULL`. Both modes run every scenario with every check.
+# defines `is_full` and `amount SHORT FULL`. Both modes run every scenario with every checker.
 #
 # A function named `processes_NAME` is one part of a step that .ci/release completes.
 # shellcheck shell=bash

@@ -46,9 +46,10 @@ esac
 # A test needs this release. Its build may need the registry, which the workers below cannot reach.
 QUORATE_RELEASE=7a7c1b6 ../../../.ci/upgrade build
 export TEST_BRIEF=1
-failed=0
+failed=0 empty=0
 # Pytest exits with 5 if the flags select none of a part's tests.
-part() { "$python" -m pytest "$@" || [ $? = 5 ] || failed=1; }
+part() { "$python" -m pytest "$@" || if [ $? = 5 ]; then empty=$((empty + 1)); else failed=1; fi; }
 part -m "not alone" --dist worksteal --tx "3*popen//python=../clients/own_network.sh $python" "$@"
 part -m alone "$@"
+[ "$empty" -lt 2 ] || exit 5
 exit "$failed"

@@ -14,10 +14,11 @@ use std::ops::Range;
 use std::sync::Mutex;
 use std::{env, fs, thread};
 
+use super::tests::source_root;
 use super::{Bug, Found, Profile, all, grounds, hunt};
 use crate::sim::exhaustive::Bounds;
 
-const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../src/sim/planted/recorded.txt");
+const FILE: &str = "sim/planted/recorded.txt";
 
 /// The scenario and the seed of each bug, by the bug's name.
 type Records = BTreeMap<String, (String, u64)>;
@@ -27,12 +28,13 @@ fn read() -> Records {
         [bug, scenario, seed] => (bug.into(), (scenario.into(), seed.parse().expect("a seed"))),
         _ => panic!("not a bug, a scenario and a seed: {line}"),
     };
-    fs::read_to_string(FILE).expect("the file exists").lines().map(record).collect()
+    let text = fs::read_to_string(source_root().join(FILE)).expect("the file exists");
+    text.lines().map(record).collect()
 }
 
 fn write(records: &Records) {
     let lines = records.iter().map(|(bug, (scenario, seed))| format!("{bug} {scenario} {seed}\n"));
-    fs::write(FILE, lines.collect::<String>()).expect("the file can be written");
+    fs::write(source_root().join(FILE), lines.collect::<String>()).expect("the file can be written");
 }
 
 fn scenario(bug: &Bug, name: &str) -> Option<&'static Profile<'static>> {
@@ -66,7 +68,7 @@ fn every_planted_bug_has_a_recorded_scenario() {
         let known = records.remove(bug.name).and_then(|(name, _)| scenario(bug, &name));
         assert!(known.is_some(), "{} has no record: run QUORATE_UPDATE=1 .ci/release planted", bug.name);
     }
-    assert!(records.is_empty(), "remove the lines of bugs that do not exist from {FILE}: {records:?}");
+    assert!(records.is_empty(), "remove the lines of bugs that do not exist from src/{FILE}: {records:?}");
 }
 
 #[test]

@@ -6,7 +6,13 @@ use quorate_core::planted;
 use quorate_core::planted::{guards, is_any_active};
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+
+/// Returns the folder `src` of the repository. Two packages at different depths compile these tests.
+pub(super) fn source_root() -> PathBuf {
+    let mut candidates = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().map(|folder| folder.join("src"));
+    candidates.find(|folder| folder.join("sim").is_dir()).expect("the sources are there")
+}
 
 fn sources(directory: &Path, found: &mut Vec<String>) {
     for entry in fs::read_dir(directory).expect("the sources are there") {
@@ -25,7 +31,7 @@ fn sources(directory: &Path, found: &mut Vec<String>) {
 #[test]
 fn every_planted_bug_appears_exactly_once_in_the_source() {
     let mut found = Vec::new();
-    sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../src"), &mut found);
+    sources(&source_root(), &mut found);
     let places: BTreeMap<&str, usize> = all()
         .iter()
         .chain(guards())

@@ -25,8 +25,11 @@ use crate::run::{Servers, Tally};
 use crate::support::Cluster;
 use crate::{compare_episodes, number, print};
 
+/// The least length of a full run. Only such a run is long enough to meet the rarest intended difference.
+const FULL: u64 = 100_000;
+
 /// The minimum number of times that each command and option must succeed in a full run, in each of RESP2 and
-/// RESP3.
+/// RESP3. A shorter run must reach its share of this number.
 const ENOUGH: u64 = 20;
 
 /// Compares at least `length` collection commands in each of RESP2 and RESP3, and returns the statistics.
@@ -40,9 +43,10 @@ fn compare(servers: &Servers, subject: &Subject, length: u64) -> Tally {
     tally
 }
 
-fn assert_all_was_done(tally: &Tally, subject: &Subject) {
+fn assert_all_was_done(tally: &Tally, subject: &Subject, length: u64) {
+    let enough = ENOUGH * length.min(FULL) / FULL;
     let is_seldom = |label: &String| {
-        tally.counts.get(label).is_none_or(|count| count.resp3.min(count.done - count.resp3) < ENOUGH)
+        tally.counts.get(label).is_none_or(|count| count.resp3.min(count.done - count.resp3) < enough)
     };
     let seldom: Vec<_> = subject.labels().into_iter().filter(is_seldom).collect();
     assert!(seldom.is_empty(), "done too seldom: {seldom:?}");
@@ -57,8 +61,9 @@ fn collection_replies_and_keyspace_events_match_redis() {
     let Some(redis) = Redis::start(&[]) else { return };
     let (cluster, full) = (crate::cluster_of(1), number("QUORATE_COMPARE"));
     let tally = compare(&servers(&redis, &cluster, [1, 1]), &OF_REDIS_7, full.unwrap_or(2000));
-    if full.is_some() {
-        assert_all_was_done(&tally, &OF_REDIS_7);
+    let Some(length) = full else { return };
+    assert_all_was_done(&tally, &OF_REDIS_7, length);
+    if length >= FULL {
         let listed = exceptions::EXCEPTIONS.iter().map(|it| it.name);
         let unmet: Vec<_> = listed.filter(|name| !tally.exceptions.contains_key(name)).collect();
         assert!(unmet.is_empty(), "differences that were not met: {unmet:?}");
@@ -81,8 +86,8 @@ fn newer_hash_and_sorted_set_commands_match_redis_8() {
     let Some(redis) = Redis::start_newer() else { return };
     let (cluster, full) = (crate::cluster_of(1), number("QUORATE_COMPARE"));
     let tally = compare(&servers(&redis, &cluster, [1, 1]), &OF_REDIS_8, full.map_or(750, |full| full / 5));
-    if full.is_some() {
-        assert_all_was_done(&tally, &OF_REDIS_8);
+    if let Some(length) = full {
+        assert_all_was_done(&tally, &OF_REDIS_8, length);
     }
 }
 
