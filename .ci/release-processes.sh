@@ -22,7 +22,8 @@ side_by_side() {
 
 step_operations() { bash driver/tests/operations/run.sh "$(amount brief all)" -rP --durations=20; }
 
-step_chart() { TEST_WORKERS="$(amount 4 1)" bash driver/tests/chart/run.sh -rP --durations=10; }
+# With more workers than processors, the jobs of the chart miss their deadlines.
+step_chart() { TEST_WORKERS="$(amount 2 1)" bash driver/tests/chart/run.sh -rP --durations=10; }
 
 # With fewer jobs, the harness could not demand that both workers go on after the kill. rq forks for each job, and takes
 # longer than all others together.
@@ -106,8 +107,12 @@ step_licences() {
 
 # Without the simulator the library has no `std`. The lints of .ci/run see the same sources with all features.
 step_no_std() {
-  cargo clippy --quiet --package quorate-driver --no-default-features -- -D warnings &&
-    CARGO_PROFILE_RELEASE_OPT_LEVEL=0 bash tests/no_std/build.sh
+  cargo clippy --quiet --package quorate-driver --no-default-features -- -D warnings || return
+  if is_full; then
+    bash tests/no_std/build.sh
+  else
+    CARGO_PROFILE_RELEASE_OPT_LEVEL=0 cargo run --quiet --release --manifest-path tests/no_std/Cargo.toml
+  fi
 }
 
 # The compiler and its results have a directory of their own, so that other builds stay valid.

@@ -3,7 +3,7 @@
 #
 # usage: run.sh [PYTEST FLAGS]
 #
-# The tests wait most of the time. TEST_WORKERS=4 runs four at once, each beside an API server of its own.
+# TEST_WORKERS=2 runs two tests at once, each beside an API server of its own. Each needs about one processor.
 set -euo pipefail
 cd "$(dirname "$0")"
 target="$(realpath -m "${CARGO_TARGET_DIR:-../../../target}")"

@@ -161,7 +161,8 @@ impl Groups {
                     || (it.knows_of_moves() && !self.survey.tables().any(|it| it.moves.are_open()))
             });
             let Some(deaf) = deaf else {
-                return super::show(&self.flags, &crate::tools::node_info::GroupInfo::of(first));
+                let groups = crate::tools::node_info::GroupInfo::of(first);
+                return super::status::show_by(&self.flags, &groups, end);
             };
             if Instant::now() > end {
                 let why = printable(&deaf.warnings().join("; "));

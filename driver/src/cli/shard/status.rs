@@ -109,6 +109,24 @@ fn coverage_fault(mut ranges: Vec<RangeInclusive<usize>>) -> Option<String> {
     None
 }
 
+/// Calls `ask` until the answers show no fault that may pass by itself. `pause` waits a moment, or returns
+/// false if no time is left.
+fn settled_answers(mut ask: impl FnMut() -> Vec<Answer>, mut pause: impl FnMut() -> bool) -> Vec<Answer> {
+    let mut answers = ask();
+    // A group reports its failure to reach another group with a delay. So the report of a failure from before a
+    // repair may appear after the repair, and stays until the group's next attempt.
+    let misses_a_group = |it: &Answer| it.info().and_then(|info| info.number("shard_unreached")) > Some(0);
+    while answers.iter().any(misses_a_group) && pause() {
+        answers = ask();
+    }
+    if answers.iter().all(|it| it.fault().is_none()) && !faults(&answers).is_empty() {
+        // Ask once more before reporting an inconsistency: a short migration may have started and finished
+        // between the answers of two groups.
+        answers = ask();
+    }
+    answers
+}
+
 /// Prints the status of the sharded cluster that the first answering node belongs to. Fails if a group is
 /// unhealthy, or if the given nodes belong to unrelated clusters.
 pub(super) fn run(target: &ConnectFlags) -> Result<(), Failure> {
@@ -128,14 +146,16 @@ pub(super) fn run(target: &ConnectFlags) -> Result<(), Failure> {
 /// Prints a line for each group, followed by their warnings. Fails unless each slot is served by exactly one
 /// group, and all groups accept writes, reach each other and have no stuck migration.
 pub(in crate::cli) fn show(target: &ConnectFlags, groups: &[GroupInfo]) -> Result<(), Failure> {
+    show_by(target, groups, Instant::now())
+}
+
+/// Like [`show`], but waits until `end` for the groups to reach each other.
+pub(super) fn show_by(target: &ConnectFlags, groups: &[GroupInfo], end: Instant) -> Result<(), Failure> {
     let connector = target.credentials.connector()?;
-    let ask = || groups.iter().map(|it| Answer::ask(&connector, it)).collect::<Vec<_>>();
-    let mut answers = ask();
-    if answers.iter().all(|it| it.fault().is_none()) && !faults(&answers).is_empty() {
-        // Ask once more before reporting an inconsistency: a short migration may have started and finished
-        // between the answers of two groups.
-        answers = ask();
-    }
+    let answers = settled_answers(
+        || groups.iter().map(|it| Answer::ask(&connector, it)).collect(),
+        || (Instant::now() < end).then(|| thread::sleep(PAUSE)).is_some(),
+    );
     let width = groups.iter().map(|it| it.slots.len()).max().unwrap_or(0).clamp(11, 48);
     let line = |[group, slots, leader, nodes, keys, bytes, version]: [&str; 7]| {
         say(printable(
@@ -233,14 +253,29 @@ pub(super) fn list(target: &ConnectFlags) -> Result<(), Failure> {
 mod tests {
     use super::*;
 
-    /// Returns the faults of two otherwise healthy groups when the second group's leader also reports the INFO
+    /// Returns the answers of two otherwise healthy groups when the second group's leader also reports the INFO
     /// `lines`.
-    fn faults_with(lines: &str) -> Vec<String> {
+    fn answers_with(lines: &str) -> Vec<Answer> {
         let answer = |id, slots, more| {
             let text = format!("shard_group:{id}\nshard_id:7\ngroup{id}:slots={slots},nodes=a:1\n{more}");
             Answer { id, leader: Some(("a:1".into(), NodeInfo::parse(&text))), ..Answer::default() }
         };
-        faults(&[answer(0, "0-8191", ""), answer(1, "8192-16383", lines)])
+        vec![answer(0, "0-8191", ""), answer(1, "8192-16383", lines)]
+    }
+
+    fn faults_with(lines: &str) -> Vec<String> {
+        faults(&answers_with(lines))
+    }
+
+    #[test]
+    fn status_after_a_change_waits_until_the_groups_reach_each_other() {
+        let faults_after = |pauses| {
+            let mut reports = ["shard_unreached:1", "shard_unreached:1", ""].into_iter();
+            let mut pauses = 0..pauses;
+            faults(&settled_answers(|| answers_with(reports.next().unwrap()), || pauses.next().is_some()))
+        };
+        assert_eq!(faults_after(5), [""; 0]);
+        assert_eq!(faults_after(1), ["group 1: it cannot reach all other groups"]);
     }
 
     #[test]
