@@ -36,11 +36,10 @@ step_queues() {
   } | side_by_side "$(amount 2 1)" python3 driver/tests/queues/harness.py
 }
 
+# The cases run one after another. No call may fail, so HAProxy needs a free processor to notice a stop in time.
 step_restarts() {
   local -x PYTHONPATH=driver/tests/clients
-  bash driver/tests/queues/install.sh &&
-    printf -- '--mode %s\n' balancer sentinel tls |
-    side_by_side "$(amount 3 1)" python3 driver/tests/queues/restarts.py --rounds "$(amount 1 2)"
+  bash driver/tests/queues/install.sh && python3 driver/tests/queues/restarts.py --rounds "$(amount 1 2)"
 }
 
 # A follower is killed once in each full minute, and the soak goes on until it has come back for a snapshot. Without
