@@ -36,7 +36,7 @@ step_queues() {
   } | side_by_side "$(amount 2 1)" python3 driver/tests/queues/harness.py
 }
 
-# The cases run one after another. No call may fail, so HAProxy needs a free processor to notice a stop in time.
+# The cases run one after another, because no call may fail, and a TLS handshake can fail on an overloaded machine.
 step_restarts() {
   local -x PYTHONPATH=driver/tests/clients
   bash driver/tests/queues/install.sh && python3 driver/tests/queues/restarts.py --rounds "$(amount 1 2)"
