@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorate::gateway::{SlowCommand, SlowLog};
+use quorate::raft::Version;
 use quorate::replica::defrag::{Pass, Walk};
 use quorate::replica::{
     Answer, Context, Durable, Export, Import, MemoryLimit, RestoreError, Restorer, StateError, StateMachine,
@@ -93,6 +94,7 @@ impl<S: StateMachine> StateMachine for Timed<S> {
 
     const LEVEL: u64 = S::LEVEL;
     const LOG_TIME: bool = S::LOG_TIME;
+    const WRITES_EVERY_REPLY: bool = S::WRITES_EVERY_REPLY;
 
     fn raised(&mut self, level: u64) {
         self.state.raised(level);
@@ -108,6 +110,10 @@ impl<S: StateMachine> StateMachine for Timed<S> {
 
     fn understands(&self, command: &[u8]) -> bool {
         self.state.understands(command)
+    }
+
+    fn tolerates(&self, command: &[u8]) -> bool {
+        self.state.tolerates(command)
     }
 
     fn words(command: &[u8]) -> Vec<Bytes> {
@@ -311,6 +317,10 @@ pub struct TimedRestorer<S: StateMachine>(S::Restorer);
 
 impl<S: StateMachine> Restorer for TimedRestorer<S> {
     type State = Timed<S>;
+
+    fn note_version(&mut self, version: Version) {
+        self.0.note_version(version);
+    }
 
     fn push(&mut self, chunk: &[u8]) -> Result<(), RestoreError> {
         self.0.push(chunk)

@@ -317,6 +317,11 @@ impl Host {
             Action::SaveSnapshot { point, mut view } => {
                 let mut bytes = Vec::new();
                 while view.read(4 << 10, &mut bytes) {}
+                if let Some(error) = view.take_error() {
+                    eprintln!("group {id} keeps its log: {error}");
+                    self.post(id, Event::SnapshotNotSaved);
+                    return Ok(());
+                }
                 let id = SnapshotId { last: point.last, checksum: xxh3_64(&bytes) };
                 let meta = SnapshotMeta {
                     id,

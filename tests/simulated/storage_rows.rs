@@ -922,7 +922,7 @@ fn row_22_node_refuses_a_file_of_unknown_version_and_names_the_file() {
 #[test]
 fn random_faults_on_one_disk_are_handled_as_documented() {
     let (halts, refusals) = (Cell::new(0), Cell::new(0));
-    with_seeds(1300..1306, |seed, slot| {
+    with_seeds(1300..1312, |seed, slot| {
         let sim = formed(tolerant(seed), slot)?;
         let mut clients = appenders(seed);
         let mut rng = Rng::stream(seed, 50);

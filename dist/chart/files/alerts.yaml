@@ -79,6 +79,11 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations: {summary: "the disk of {{ $labels.instance }} has damaged or lost data; check it"}
+      - alert: QuorateNodesDiffer
+        expr: increase(quorate_disagreements_total[1d]) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "the state of {{ $labels.instance }} has differed from another node's"}
       - alert: QuorateRepairStuck
         expr: quorate_repair_age_seconds > 1800
         for: 1m

@@ -129,7 +129,7 @@ impl Backups {
         // after the node has restarted.
         let id = random_u128()? as u64 >> 12;
         let ((reads, requests), ledger) = (channel(), Arc::clone(&self.ledger));
-        let mut stream = Stream { view, start: 0, window: Vec::new() };
+        let mut stream = Stream::of(view);
         thread::Builder::new().name("backup".into()).spawn(move || {
             for (request, offset, count) in requests {
                 let answer = stream.read(offset, count);
@@ -215,11 +215,18 @@ struct Stream<V> {
     view: V,
     start: u64,
     window: Vec<u8>,
+    /// The error with which the view has ended early. It is kept, so that a repeated read does not look like the end.
+    error: Option<String>,
 }
 
 impl<V: View> Stream<V> {
+    fn of(view: V) -> Self {
+        Self { view, start: 0, window: Vec::new(), error: None }
+    }
+
     fn fill(&mut self, len: usize) {
         while self.window.len() < len && self.view.read(len - self.window.len(), &mut self.window) {}
+        self.error = self.error.take().or_else(|| Some(self.view.take_error()?.to_string()));
     }
 
     fn read(&mut self, offset: u64, count: u64) -> Answer {
@@ -231,8 +238,10 @@ impl<V: View> Stream<V> {
         self.start = offset;
         let (count, mut reply) = (count.min(CHUNK as u64) as usize, Vec::new());
         self.fill(count);
-        if let Some(error) = self.view.take_error() {
-            return Err(format!("ERR the backup is incomplete, because the database has failed: {error}"));
+        if let Some(error) = &self.error {
+            return Err(format!(
+                "ERR the backup is incomplete, because the state could not be read: {error}"
+            ));
         }
         write::bulk(&mut reply, self.window.get(..count).unwrap_or(&self.window));
         Ok(reply)
@@ -245,7 +254,7 @@ mod tests {
 
     #[test]
     fn backup_allows_rereading_the_last_chunk_but_not_earlier_chunks() {
-        let mut stream = Stream { view: b"abcde".to_vec(), start: 0, window: Vec::new() };
+        let mut stream = Stream::of(b"abcde".to_vec());
         for (offset, expected) in [
             (0, Some("ab")),
             (2, Some("cd")),

@@ -141,6 +141,9 @@ where
         node.reply_in_pieces();
         node.gather_writes(GATHERING);
         node.defer_heavy_work(heavy);
+        if !settings.may_found {
+            node.never_found();
+        }
         if settings.self_repair {
             node.repair_itself();
         }

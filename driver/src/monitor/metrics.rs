@@ -40,6 +40,8 @@ const NODE: &[MetricSpec<Facts>] = &[
     ("quorate_scrubs_total", "Scrubs that have ended.", |it| it.node.counters.scrubs),
     ("quorate_scrub_age_seconds", "The time since this node last read all its files.",
         |it| own_report(it).map_or(0, |own| own.scrub_age_us / 1_000_000)),
+    ("quorate_disagreements_total", "Comparisons in which the state of another node differed from this node's.",
+        |it| it.node.counters.disagreements),
     ("quorate_damaged_files_total", "Files that this node found damaged while it ran.", |it| it.node.counters.damaged_files),
     ("quorate_damaged_files_pending", "Damaged files that have not been replaced yet.",
         |it| own_report(it).map_or(0, |own| own.damaged_files.len() as u64)),

@@ -74,6 +74,9 @@ pub struct Settings {
     /// The time within which the node reads all its files once, and replaces any damaged file from its memory.
     /// `None` turns regular scrubs off.
     pub scrub_interval: Option<Duration>,
+    /// Whether a founder with an empty directory founds a cluster. Turn this off after the first start, so that a
+    /// node that has lost its directory waits for its cluster. See [`Node::never_found`](node::Node::never_found).
+    pub may_found: bool,
     /// Whether a node whose directory is damaged, rolled back or empty asks the leader to replace it, instead of
     /// exiting. See [`Node::repair_itself`](node::Node::repair_itself).
     pub self_repair: bool,
@@ -168,6 +171,7 @@ impl Default for Settings {
             history: None,
             history_bytes: 0,
             scrub_interval: Some(Duration::from_secs(24 * 3600)),
+            may_found: true,
             self_repair: false,
             io_uring: true,
             direct_io: true,

@@ -63,7 +63,7 @@ pub(crate) const ROWS: &[SettingSpec] = &[
         "the founding nodes: ID=PEER/CLIENT for each, both HOST:PORT, as the other nodes and the clients reach \
          it. Once the cluster exists, the membership stored in it takes precedence. If a node starts with \
          another address of its own than last time, the cluster adopts the new one. If all founding nodes have \
-         lost their data, they form a new cluster. A node that is started with --join never does",
+         lost their data, they form a new cluster. A node that is started with --join or --may-found no never does",
     ),
     about(
         "join",
@@ -71,6 +71,14 @@ pub(crate) const ROWS: &[SettingSpec] = &[
         |to, flag, value| set(&mut to.join, flags::text(flag, value).map(Some)),
         "instead of --cluster, for a node that is added to a running cluster: some of its members. The node \
          waits until 'quorate member add' adds it",
+    ),
+    setting(
+        "may-found",
+        "yes|no",
+        |to, flag, value| set(&mut to.settings.may_found, yes_or_no(flag, &value)),
+        |of| switch(of.may_found),
+        "no: with an empty directory, wait to be added or repaired, and never found a cluster. Set it after the \
+         first start, so that a lost directory cannot lead to a second cluster",
     ),
     about(
         "listen-client",

@@ -59,8 +59,8 @@ impl<S: StateMachine> Handle<S> {
 /// Founds a new cluster from a [`backup`](Handle::backup), in the empty directory `files`. Its only member is the
 /// node `id`, which the others will reach at `address`. This function blocks, and reads `backup` twice from its start.
 ///
-/// Then start that node with itself as the only founder, and with a new database if its state is on disk. Add
-/// further nodes with [`Handle::add_learner`]. The new cluster has a new id, so the old nodes cannot join it.
+/// Then start that node with itself as the only founder, with [`Config::may_found`] turned off, and with a new
+/// database if its state is on disk. Add further nodes with [`Handle::add_learner`]. The new cluster has a new id, so the old nodes cannot join it.
 ///
 /// # Errors
 ///

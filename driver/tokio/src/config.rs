@@ -27,6 +27,10 @@ pub struct Config {
     /// The settings of the underlying node: timeouts, limits and snapshots. [`spawn`](crate::spawn) overwrites
     /// `fresh_disk` and `raft.seed`.
     pub node: node::Config,
+    /// Whether a founder with an empty directory founds a cluster. The default is `true`. Turn this off for every start
+    /// but the first, so that a node that has lost its directory cannot found a second cluster beside the first.
+    /// See [`Node::never_found`](node::Node::never_found).
+    pub may_found: bool,
     /// How long a call is retried before it fails, for example while there is no leader. The default is 10 s.
     pub call_timeout: Duration,
     /// The time within which the node reads all its files once, and [replaces](node::Node::scrub_every) any
@@ -46,7 +50,7 @@ impl Config {
     /// `founders` are the cluster's initial members, each with the address at which the other nodes'
     /// [transport](crate::Transport) reaches it. All founders need the same list, and the cluster forms once
     /// all of them are running. Pass the same values on later starts, although the membership is then read from
-    /// the log.
+    /// the log, and turn [`may_found`](Self::may_found) off.
     ///
     /// To add a node to a running cluster, pass the current members as `founders`, and an `id` that is not
     /// among them. The node waits until the leader [adds it](crate::Handle::add_learner).
@@ -58,6 +62,7 @@ impl Config {
         (node.segment_bytes, node.session_reply_bytes) = (SEGMENT_BYTES, SESSION_REPLY_BYTES);
         Self {
             node,
+            may_found: true,
             call_timeout: Duration::from_secs(10),
             scrub_interval: Some(Duration::from_secs(24 * 3600)),
             seed: None,

@@ -58,7 +58,7 @@ pub(crate) struct Translated<'a>(pub(crate) &'a str);
 
 impl fmt::Display for Translated<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const COUNTERPARTS: [(&str, &str); 8] = [
+        const COUNTERPARTS: [(&str, &str); 9] = [
             (
                 "quorate recover",
                 "restore with a backup, which Handle::backup_local makes on a node that still starts",
@@ -68,6 +68,7 @@ impl fmt::Display for Translated<'_> {
             ("member remove", "Handle::remove"),
             ("--cluster", "the founders of Config::new"),
             ("--join", "a Config::new whose founders are the other members"),
+            ("--may-found", "Config::may_found"),
             ("--id", "the id of Config::new"),
             ("--data-dir", "the path of Files::open"),
         ];

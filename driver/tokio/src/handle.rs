@@ -19,6 +19,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep};
 
 use crate::Failure;
+use crate::error::Translated;
 use crate::random::random;
 use crate::request::{Look, TaskRequest};
 
@@ -278,6 +279,17 @@ impl<S: StateMachine> Handle<S> {
     /// The node has stopped.
     pub async fn status(&self) -> Result<Status, CallError> {
         self.look(|node| node.status()).await
+    }
+
+    /// Returns a sentence for each lasting problem of this node that needs an operator: a state that cannot be saved,
+    /// a peer whose state or replies differ, and settings that could found a second cluster. Show them wherever your
+    /// program shows its [`status`](Self::status).
+    ///
+    /// # Errors
+    ///
+    /// The node has stopped.
+    pub async fn warnings(&self) -> Result<Vec<String>, CallError> {
+        self.look(|node| node.warnings().iter().map(|text| Translated(text).to_string()).collect()).await
     }
 
     /// Waits until the node has stopped. A server should await this alongside its listener, and exit when it

@@ -109,7 +109,7 @@ fn start<S: StateMachine>(
     transport: impl Transport,
     create: impl FnOnce(node::Config, Now, &mut Actions<S>) -> Result<Node<S>, ConfigError>,
 ) -> Result<Handle<S>, StartError> {
-    let Config { node: mut settings, call_timeout, scrub_interval, seed, wall_clock } = config;
+    let Config { node: mut settings, may_found, call_timeout, scrub_interval, seed, wall_clock } = config;
     let id = settings.raft.id;
     if settings.founders.is_empty() || id.0 == 0 || settings.founders.keys().any(|founder| founder.0 == 0) {
         return Err(StartError::Config("a cluster needs founders, and the ids of nodes count from 1".into()));
@@ -128,6 +128,9 @@ fn start<S: StateMachine>(
     let (now, links) = (clock.now(), Links::new(transport, settings.max_frame_bytes()));
     let mut node =
         create(settings, now, &mut actions).map_err(|error| StartError::Config(error.to_string()))?;
+    if !may_found {
+        node.never_found();
+    }
     node.gather_writes(GATHERING);
     node.close_silent_links();
     node.scrub_every(scrub_interval.map(micros));

@@ -9,6 +9,8 @@
 //! curl localhost:8083/query   --json '{"sql": "SELECT * FROM notes"}'    # [[1,"hello"]]
 //! ```
 //!
+//! Add `--never-found` at every later start, so that a node that has lost its directory founds no second cluster.
+//!
 //! | route | effect |
 //! | --- | --- |
 //! | `POST /execute` | runs a statement on every node |
@@ -33,7 +35,7 @@ use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
 const USAGE: &str =
-    "usage: sqlite-server ID DIRECTORY HTTP_ADDRESS PEER_ADDRESS ID=PEER_ADDRESS,... [LOG_BYTES]
+    "usage: sqlite-server ID DIRECTORY HTTP_ADDRESS PEER_ADDRESS ID=PEER_ADDRESS,... [LOG_BYTES] [--never-found]
        sqlite-server restore BACKUP ID DIRECTORY PEER_ADDRESS";
 
 type Node = Handle<OnDisk<Sqlite>>;
@@ -155,16 +157,23 @@ async fn serve(
 
 async fn run(arguments: &[&str]) -> Result<(), StateError> {
     let number = |id: &str| id.parse::<u64>().map_err(|_| USAGE);
+    let (may_found, arguments) =
+        arguments.strip_suffix(&["--never-found"]).map_or((true, arguments), |it| (false, it));
     match *arguments {
         ["restore", backup, id, directory, peer] => {
             let (backup, id) = (File::open(backup)?, number(id)?);
-            Ok(restore(backup, &Files::open(&PathBuf::from(directory).join("log"))?, id, peer)?)
+            restore(backup, &Files::open(&PathBuf::from(directory).join("log"))?, id, peer)?;
+            eprintln!(
+                "start it: sqlite-server {id} {directory} HTTP_ADDRESS {peer} {id}={peer} --never-found"
+            );
+            Ok(())
         }
         [id, directory, http, peer, founders, ref rest @ ..] if rest.len() <= 1 => {
             let founders = founders
                 .split(',')
                 .map(|it| it.split_once('=').ok_or(USAGE).and_then(|(id, at)| Ok((number(id)?, at))));
-            let config = Config::new(number(id)?, founders.collect::<Result<Vec<_>, _>>()?);
+            let mut config = Config::new(number(id)?, founders.collect::<Result<Vec<_>, _>>()?);
+            config.may_found = may_found;
             serve(config, directory.into(), http, peer, rest).await
         }
         _ => Err(USAGE.into()),

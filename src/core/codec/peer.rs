@@ -188,6 +188,23 @@ pub enum PeerMessage {
     Reads(Vec<u32>),
     /// The sender's periodic health report.
     Vitals(alloc::boxed::Box<super::vitals::Vitals>),
+    /// A hash of the sender's replies to a range of log entries. Nodes warn if their hashes differ.
+    Replies {
+        /// The index before the first entry of the range.
+        after: LogIndex,
+        /// The index of the last entry of the range.
+        last: LogIndex,
+        /// The hash of the replies.
+        hash: u64,
+    },
+    /// An answer to a [`Refuse`](Self::Refuse), which says that the sender has dialled this address to reach a member
+    /// of its cluster. A node with that id that has just founded another cluster halts.
+    Claim {
+        /// The id of the member.
+        node: NodeId,
+        /// The id of the sender's cluster.
+        cluster: u128,
+    },
 }
 
 impl PeerMessage {
@@ -207,6 +224,7 @@ impl PeerMessage {
             | Self::Sighting { .. }
             | Self::Reads(_)
             | Self::Vitals(_) => 4,
+            Self::Replies { .. } | Self::Claim { .. } => 5,
             Self::Hello(_)
             | Self::Welcome(_)
             | Self::Refuse { .. }
@@ -234,6 +252,8 @@ impl PeerMessage {
             }
             Self::Formed { cluster } => header(kind::FORMED, &(Halves::from(*cluster),)),
             Self::Digest { index, digest } => header(kind::DIGEST, &(index, Halves::from(*digest))),
+            Self::Replies { after, last, hash } => numbers(kind::REPLIES, [*after, *last, *hash]),
+            Self::Claim { node, cluster } => header(kind::CLAIM, &(node.0, Halves::from(*cluster))),
             Self::Promised { disk, promise } => {
                 let Promise { term, vote, held } = *promise;
                 header(kind::PROMISED, &(Halves::from(disk.0), term, vote.map_or(0, |id| id.0), held))
@@ -530,6 +550,8 @@ mod tests {
             PeerMessage::Forward { term: 7, requests },
             PeerMessage::ForwardReply(vec![Answered { id: 1, outcome }]),
             PeerMessage::Digest { index: 4096, digest: 1 << 127 },
+            PeerMessage::Replies { after: 7, last: 4096, hash: u64::MAX },
+            PeerMessage::Claim { node: NodeId(1), cluster: 1 << 127 },
             PeerMessage::Promised {
                 disk: DiskId(1 << 99),
                 promise: Promise { term: 3, vote: None, held: 7 },

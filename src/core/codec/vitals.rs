@@ -75,6 +75,10 @@ pub struct Vitals {
     /// Why the node could not save its last snapshot, or could not take the leader's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub snapshot_trouble: Option<String>,
+    /// The node's other [warnings](crate::node::Node::warnings), each as the rest of a sentence that begins with the
+    /// node.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     /// The names of the node's files that are damaged and have not been replaced yet.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub damaged_files: Vec<String>,

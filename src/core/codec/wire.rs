@@ -64,6 +64,8 @@ pub(super) mod kind {
     pub(in crate::codec) const SLEEP: u8 = 38;
     pub(in crate::codec) const ASLEEP: u8 = 39;
     pub(in crate::codec) const TAKEOVER: u8 = 40;
+    pub(in crate::codec) const REPLIES: u8 = 41;
+    pub(in crate::codec) const CLAIM: u8 = 42;
 }
 
 /// A `u128` encoded as its high and low `u64`. This is shorter than a CBOR bignum, and has only one possible
@@ -122,6 +124,8 @@ pub(super) enum Wire {
     Reads((u64,)),
     Vitals((alloc::boxed::Box<super::vitals::Vitals>,)),
     Digest((u64, Halves)),
+    Replies((u64, u64, u64)),
+    Claim((u64, Halves)),
     Promised((Halves, u64, u64, u64)),
     Ping((u64,)),
     Pong((u64,)),
@@ -215,6 +219,10 @@ impl Wire {
             Self::Formed((cluster,)) => return Ok(PeerMessage::Formed { cluster: cluster.whole() }),
             Self::Digest((index, digest)) => {
                 return Ok(PeerMessage::Digest { index, digest: digest.whole() });
+            }
+            Self::Replies((after, last, hash)) => return Ok(PeerMessage::Replies { after, last, hash }),
+            Self::Claim((node, cluster)) => {
+                return Ok(PeerMessage::Claim { node: NodeId(node), cluster: cluster.whole() });
             }
             Self::Promised((disk, term, vote, held)) => {
                 let vote = Some(NodeId(vote)).filter(|id| id.0 > 0);
@@ -352,6 +360,8 @@ impl<'de> Visitor<'de> for EnvelopeVisitor {
             kind::SEEKING => Wire::Seeking(next(&mut seq)?),
             kind::SIGHTING => Wire::Sighting(next(&mut seq)?),
             kind::DIGEST => Wire::Digest(next(&mut seq)?),
+            kind::REPLIES => Wire::Replies(next(&mut seq)?),
+            kind::CLAIM => Wire::Claim(next(&mut seq)?),
             kind::PROMISED => Wire::Promised(next(&mut seq)?),
             kind::PING => Wire::Ping(next(&mut seq)?),
             kind::PONG => Wire::Pong(next(&mut seq)?),

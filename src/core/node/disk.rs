@@ -8,14 +8,15 @@
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::format;
+use alloc::string::String;
 
 use super::database::Copies;
 use super::job::Work;
 use super::stored_log::needed_index;
 use super::{Action, Actions, Config, Fault, Job, Member, Node};
-use crate::raft::{LogId, Persist, PersistId, SnapshotMeta};
-use crate::replica::{self, StateMachine};
-use crate::storage::{BatchId, Damage, DiskBatch, DiskError, FileName, LogWriter};
+use crate::raft::{LogId, Persist, PersistId};
+use crate::replica::{self, ReplicaView, StateMachine};
+use crate::storage::{BatchId, Damage, DiskBatch, DiskError, FileName, LogWriter, SaveSnapshot};
 
 /// Tracks the log writes in progress and the log's upkeep job, which creates spare segments and removes old
 /// files.
@@ -40,6 +41,8 @@ pub(super) struct DiskWork {
     pub(super) free_bytes: Option<u64>,
     /// Why the last snapshot could not be saved, or `None` if it was saved.
     pub(super) save_error: Option<DiskError>,
+    /// The state machine's own reason, if its view has made the last snapshot fail.
+    pub(super) view_error: Option<String>,
     /// The snapshots that are made of a state on disk. `None` if the state is in memory.
     pub(super) copies: Option<Box<Copies>>,
 }
@@ -197,7 +200,7 @@ impl<S: StateMachine> Node<S> {
             Work::Scrub(scrub) => self.scrubbed(scrub, out),
             Work::RewriteIdentity(rewrite) => self.identity_rewritten(rewrite.take(), out),
             Work::SetAside(moved) => self.files_moved(moved, out),
-            Work::Marker(_) => {}
+            Work::Marker(_) | Work::StoreVerdict(_) => {}
             Work::ReadRecords(database, read) => self.records_read(database, read, out),
             Work::Batch(batch) => self.batch_done(batch, out),
             Work::Import(snapshot, load) => self.imported(snapshot, load.take(), out),
@@ -214,7 +217,7 @@ impl<S: StateMachine> Node<S> {
                 Ok(()) => self.installed(snapshot, load.take(), out),
                 Err(error) => self.fault = Some(Fault::Disk(error)),
             },
-            Work::Save { save, .. } => self.snapshot_saved(save.take(), out),
+            Work::Save { save, .. } => self.snapshot_saved(save, out),
             Work::ReadChunk { to, term, snapshot, offset, read } => {
                 self.chunk_read(to, term, snapshot, offset, read.take(), out);
             }
@@ -251,7 +254,9 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Handles the result of saving a snapshot, and passes it on to the replica.
-    fn snapshot_saved(&mut self, saved: Result<SnapshotMeta, DiskError>, out: &mut Actions<S>) {
+    fn snapshot_saved(&mut self, save: SaveSnapshot<ReplicaView<S>>, out: &mut Actions<S>) {
+        self.disk.view_error = save.view_error().map(String::from);
+        let saved = save.take();
         self.disk.save_error = saved.as_ref().err().cloned();
         let error = match saved {
             Ok(snapshot) => {
@@ -264,6 +269,12 @@ impl<S: StateMachine> Node<S> {
         };
         self.counters.snapshots_failed += 1;
         self.inbox.push(replica::Event::SnapshotNotSaved);
+        if let Some(why) = &self.disk.view_error {
+            return out.warn(format!(
+                "could not save a snapshot: {why}; this node goes on serving, but its log grows until a snapshot \
+                 succeeds; remove that value with a command, or fix its type in a new build"
+            ));
+        }
         if error.is_full() {
             self.unpin_older();
         }

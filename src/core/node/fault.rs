@@ -18,7 +18,8 @@ pub enum Fault {
     /// The other members reject this node, for example because it was removed. The text says why, and what to
     /// do.
     Fenced(alloc::string::String),
-    /// This node's state differs from that of the majority at the same index.
+    /// This node's state differs from that of the majority at the same index. The node halts with this fault at
+    /// each start, until its directory or its database is replaced.
     Diverged {
         /// The log index at which the digests (hashes of the state) differed.
         index: u64,
@@ -67,8 +68,10 @@ impl fmt::Display for Fault {
             Self::Directory(text) | Self::Fenced(text) => f.write_str(text),
             Self::Diverged { index } => write!(
                 f,
-                "this node's state differs from the majority's at index {index}; remove and re-add the node. If this \
-                 happens again, the state machine is not deterministic: quorate::sim::check_machine finds out why"
+                "this node's state differs from the majority's at index {index}, so the node does not start until \
+                 that state is replaced; remove and re-add the node, with an empty directory and without its database. \
+                 If this happens again, the state machine is not deterministic: quorate::sim::check_machine finds out \
+                 why, or check_database for a state on disk"
             ),
         }
     }

@@ -15,7 +15,7 @@ use super::Addresses;
 use crate::raft::{Configuration, DiskId, MAX_MEMBERS, Member, NodeId};
 use crate::storage::ClusterId;
 
-/// The maximum number of nodes whose disk id and cluster id a joining node remembers.
+/// The maximum number of nodes whose disk id and cluster id an empty node remembers.
 const MAX_KNOWN_NODES: usize = MAX_MEMBERS;
 
 /// What this node knows about the founders (the initial members): their addresses, their disk ids, and which
@@ -63,18 +63,19 @@ impl Founding {
         self.is_joining
     }
 
-    /// Turns this node from a founder into a joining node, because the cluster was formed without its current
-    /// disk.
+    /// Turns this node from a founder into a joining node. Its hash changes, so that the other founders do not
+    /// found a cluster with its disk.
     pub(super) fn wait_to_be_added(&mut self) {
-        self.is_joining = true;
+        if !core::mem::replace(&mut self.is_joining, true) {
+            self.hash = !self.hash;
+        }
     }
 
-    /// Records the disk id of `node`, and the cluster that the disk belongs to, if any. A founder records only
-    /// founders. A joining node records any peer, up to `MAX_KNOWN_NODES`.
+    /// Records the disk id of `node`, and the cluster that the disk belongs to, if any. Other nodes than the
+    /// founders are recorded up to `MAX_KNOWN_NODES`, because any member may be the one that adds this node.
     pub(super) fn learn(&mut self, node: NodeId, disk: DiskId, cluster: Option<ClusterId>) {
         let is_known = self.founders.contains_key(&node) || self.disks.contains_key(&node);
-        let has_room = self.is_joining && self.disks.len() < MAX_KNOWN_NODES;
-        if !is_known && !has_room {
+        if !is_known && self.disks.len() >= MAX_KNOWN_NODES {
             return;
         }
         self.disks.insert(node, disk);
@@ -115,7 +116,7 @@ impl Founding {
         }
         let cluster = xxh3_128(&input);
         let alike = |formed: &ClusterId| *formed == cluster || planted!("founding-ignores-another-cluster");
-        let agreed = self.formed.values().all(alike);
+        let agreed = self.founders.keys().filter_map(|id| self.formed.get(id)).all(alike);
         (agreed && !members.is_empty()).then(|| (cluster, Configuration::of_voters(members)))
     }
 

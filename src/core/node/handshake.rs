@@ -8,6 +8,7 @@
 //! | another list of founders, before the cluster is formed | rejected |
 //! | lost its data, while this node is an empty founder | rejected, so that the two found no new cluster |
 //! | an unknown node id or disk id, but this cluster's id and a log that is not behind this node's | accepted, but its votes and acknowledgements are ignored |
+//! | any cluster id, while this node's directory is empty | accepted (`second_cluster.rs`) |
 //! | a node id that is not a member | rejected; it may be added later |
 //!
 //! Each rejection has a severity, which tells the rejected node whether to halt (`rejections.rs`). A member may
@@ -32,8 +33,7 @@ pub(super) struct Known {
     pub(super) own: NodeId,
     /// The id of this node's cluster, or `None` if its directory belongs to no cluster yet.
     pub(super) cluster: Option<ClusterId>,
-    /// Whether this node is waiting to be added to a cluster. It then accepts any member of a cluster, because
-    /// that member may bring the news that it was added.
+    /// Whether this node is waiting to be added to a cluster, and so founds none.
     pub(super) is_joining: bool,
     /// The hash of the founder list in this node's settings.
     pub(super) founders: u128,
@@ -73,8 +73,11 @@ pub(super) fn check_peer(known: &Known, facts: &Facts, applies: bool) -> Result<
     // An unknown peer of this cluster whose log is not behind ours may have been added by an entry that we have
     // not received yet. Accept such a peer, because it may be the new leader. Its replies are ignored until our
     // configuration lists it with its disk id.
-    let is_of_cluster = facts.cluster.is_some()
-        && (facts.cluster == known.cluster || (known.is_joining && known.cluster.is_none()));
+    //
+    // An empty node accepts any member of any cluster. That member may bring the news that this node was added, or
+    // that it is a member already and has lost its directory.
+    let is_open = known.cluster.is_none() && (known.is_joining || !planted!("founder-hears-only-founders"));
+    let is_of_cluster = facts.cluster.is_some() && (facts.cluster == known.cluster || is_open);
     // While we have a leader, our commit index is current, so the peer's log must reach beyond it to count as
     // newer. A peer whose log ends exactly at our commit index is usually a removed node that has received its
     // own removal and keeps dialling.
@@ -104,7 +107,7 @@ pub(super) fn check_peer(known: &Known, facts: &Facts, applies: bool) -> Result<
             format!(
                 "node {id} is known with disk {disk}, this directory has disk {}: its data was lost or replaced; \
                  restore its directory, or remove node {id} and add it again with its new disk: run 'quorate member \
-                 replace {id}=PEER/CLIENT', and start it again when that command asks for it",
+                 replace {id}=PEER/CLIENT', and start it with --join when that command asks for it",
                 facts.disk
             ),
         );
@@ -121,7 +124,7 @@ pub(super) fn check_peer(known: &Known, facts: &Facts, applies: bool) -> Result<
             Severity::Retry,
             format!(
                 "node {id} and node {} were started with different lists in --cluster; use the \
-                 same list for both",
+                 same list for both; a node that may not found, or that a cluster has called, founds with nobody",
                 known.own
             ),
         );
@@ -235,7 +238,7 @@ mod tests {
         let joining = Known { cluster: None, is_joining: true, commit: 0, member: None, ..known() };
         assert_eq!(check_peer(&joining, &facts(), false), Ok(()));
         assert!(check_peer(&joining, &Facts { cluster: None, ..facts() }, false).is_err());
-        assert!(check_peer(&Known { is_joining: false, ..joining }, &facts(), false).is_err());
+        assert_eq!(check_peer(&Known { is_joining: false, ..joining }, &facts(), false), Ok(()));
         // Regression: a removed node restarted with every committed entry in its log, was accepted, and stayed
         // connected for ever.
         let led = Known { has_leader: true, member: None, ..known() };

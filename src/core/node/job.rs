@@ -11,7 +11,7 @@ use crate::replica::{
 use crate::storage::{
     CheckSnapshot, DiskJob, DiskOp, DiskResult, EarlyLoad, FileName, Formation, LoadSnapshot, Mend,
     RaiseIdentity, ReadChunk, ReadEntries, ReadPromises, Reapply, Recovery, RemoveFile, RewriteIdentity,
-    SaveSnapshot, Scrub, SetAside, Upkeep, WriteChunk, WritePromises,
+    SaveSnapshot, Scrub, SetAside, StoreVerdict, Upkeep, WriteChunk, WritePromises,
 };
 
 /// A sequence of disk operations that the driver runs on a disk thread.
@@ -78,6 +78,8 @@ pub(super) enum Work<S: StateMachine> {
     RewriteIdentity(RewriteIdentity),
     /// Moves the files of a directory that has lost data into a folder.
     SetAside(SetAside),
+    /// Creates the file that keeps the node from starting again.
+    StoreVerdict(StoreVerdict),
     /// Does nothing. Its end shows that all earlier jobs of the same class have ended.
     Marker(Pace),
     /// Reads the records of a state on disk at startup, and holds the result of that.
@@ -119,6 +121,7 @@ impl<S: StateMachine> Job<S> {
             Work::Scrub(_) => "scrub",
             Work::RewriteIdentity(_) => "rewrite identity",
             Work::SetAside(_) => "set files aside",
+            Work::StoreVerdict(_) => "store verdict",
             Work::Marker(_) => "marker",
             Work::ReadRecords(..) => "read records",
             Work::Batch(_) => "batch",
@@ -167,6 +170,7 @@ impl<S: StateMachine> Job<S> {
             Work::Upkeep(upkeep) if upkeep.makes_spare() => Pace::Ahead,
             Work::ReadPromises(_)
             | Work::WritePromises(_)
+            | Work::StoreVerdict(_)
             | Work::ReadChunk { .. }
             | Work::ReadEntries { .. }
             | Work::WriteChunk { .. }
@@ -275,6 +279,7 @@ impl<S: StateMachine> DiskJob for Work<S> {
             Self::Scrub(job) => job.next(last),
             Self::RewriteIdentity(job) => job.next(last),
             Self::SetAside(job) => job.next(last),
+            Self::StoreVerdict(job) => job.next(last),
             Self::Marker(_) => None,
             Self::ReadRecords(database, read) => {
                 *read = database.read_records();

@@ -34,6 +34,9 @@ const MAX_GUESTS: usize = 16;
 /// The maximum backoff before a failed dial is retried.
 const BACKOFF_MAX: Micros = 1_000_000;
 
+/// The longest time between a failed dial and the next.
+pub(super) const LONGEST_PAUSE: Micros = LOWER_ID_DELAY + BACKOFF_MAX;
+
 /// The time after which a connection that has not completed its handshake is closed.
 const HANDSHAKE_TIMEOUT: Micros = 3_000_000;
 

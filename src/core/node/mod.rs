@@ -69,6 +69,7 @@
 //! | `timers.rs` | merges all timers into one wake-up time, and runs the housekeeping |
 //! | `startup.rs` | recovery, formation and the start of the replica |
 //! | `formation.rs` | what is known about the founders; derives the cluster id |
+//! | `second_cluster.rs` | keeps a member that has lost its directory from founding again |
 //! | `stop.rs` | draining and graceful shutdown |
 //! | `upgrade.rs` | upgrades of the cluster version |
 //! | `links.rs` | the table of connections, and when to dial |
@@ -80,7 +81,8 @@
 //! | `reach.rs` | finds out whether a node without a leader can expect to get a leader |
 //! | `duplicates.rs` | detects two processes that run on copies of one directory |
 //! | `promises.rs` | detects a directory that was rolled back |
-//! | `digest.rs` | detects state machines that have diverged |
+//! | `divergence/` | detects nodes whose states differ |
+//! | `verdict.rs` | halts a node so that a restart does not undo it |
 //! | `catalog.rs` | refuses requests while the list of users may be outdated |
 //! | `packing.rs` | caches encoded entries for the disk and for peers |
 //! | `disk.rs`, `job.rs` | log writes, and all other disk work |
@@ -102,8 +104,8 @@ mod action;
 mod catalog;
 mod config;
 mod database;
-mod digest;
 mod disk;
+mod divergence;
 mod duplicates;
 mod event;
 mod fault;
@@ -121,6 +123,7 @@ mod repair;
 mod requests;
 mod roster;
 mod scrub;
+mod second_cluster;
 mod silence;
 mod space;
 mod startup;
@@ -136,6 +139,7 @@ mod timers;
 mod tracking;
 mod transfers;
 mod upgrade;
+mod verdict;
 mod vitals;
 
 pub use crate::codec::vitals::{RepairReport, Vitals};
@@ -157,9 +161,8 @@ use core::fmt;
 use crate::raft::{NodeId, Role, Term};
 use crate::replica::{self, Replica, StateMachine};
 use crate::rng::Rng;
-use crate::storage::{Backup, Identity, LogWriter};
+use crate::storage::{Backup, FileName, Identity, LogWriter};
 use crate::time::Now;
-use digest::Digests;
 use disk::DiskWork;
 use duplicates::Duplicates;
 use formation::Founding;
@@ -219,6 +222,8 @@ pub struct Node<S: StateMachine> {
     phase: Phase,
     /// A fatal error that occurred during the current step. The node halts with it at the end of the step.
     fault: Option<Fault>,
+    /// The verdict that the node is storing, before it halts.
+    verdict: Option<FileName>,
     /// The node, disk and cluster ids of the data directory. `None` until recovery has read them.
     identity: Option<Identity>,
     member: Option<Member<S>>,
@@ -236,6 +241,7 @@ pub struct Node<S: StateMachine> {
     // State for startup and shutdown.
     startup: Startup<S>,
     founding: Founding,
+    caution: second_cluster::Caution,
     draining: Option<stop::Draining>,
     stopping: Option<Stopping>,
 
@@ -248,7 +254,7 @@ pub struct Node<S: StateMachine> {
     rejections: PeerRejections,
     duplicates: Duplicates,
     promises: Promises,
-    digests: Digests,
+    divergence: divergence::Divergence,
     packing: Packing,
 
     // State about this node's clients.
@@ -324,6 +330,7 @@ impl<S: StateMachine> Node<S> {
             now,
             phase: Phase::Recovering,
             fault: None,
+            verdict: None,
             identity: None,
             member: None,
             role: Role::Follower,
@@ -333,6 +340,7 @@ impl<S: StateMachine> Node<S> {
             process_number: 0,
             startup: Startup::new(),
             founding,
+            caution: Default::default(),
             draining: None,
             stopping: None,
             links: Links::new(own, configured, rng),
@@ -341,7 +349,7 @@ impl<S: StateMachine> Node<S> {
             rejections: PeerRejections::default(),
             duplicates: Duplicates::default(),
             promises: Promises::default(),
-            digests: Digests::default(),
+            divergence: Default::default(),
             packing: Packing::default(),
             requests: Requests::default(),
             subscriptions: Subscriptions::default(),
@@ -546,14 +554,15 @@ impl<S: StateMachine> Node<S> {
         self.member.as_mut().map_or(replica::defrag::Walk::Finished, |member| member.replica.defragment(pass))
     }
 
-    /// Returns a backup of the state that this node has applied. Returns `None` if nothing has been applied, or
-    /// if the state [is lent](Replica::is_state_lent) to another thread. A state [on disk](Self::open) is back
+    /// Returns a backup of the state that this node has applied. Returns `None` if nothing has been applied, if
+    /// the state has diverged, or if it [is lent](Replica::is_state_lent) to another thread. A state [on disk](Self::open) is back
     /// after each step that ends one of its jobs.
     ///
     /// A backup taken after a [`Barrier`](replica::Request::Barrier) contains every write that was acknowledged
     /// before that barrier.
     pub fn backup(&self) -> Option<Backup> {
-        let (replica, cluster) = (self.replica()?, self.identity?.cluster?);
+        let (replica, cluster) =
+            (self.replica().filter(|_| self.verdict.is_none())?, self.identity?.cluster?);
         match self.has_database() {
             true => replica.export().map(|(point, view)| Backup::new(cluster, &point, view)),
             false => replica.view().map(|(point, view)| Backup::new(cluster, &point, view)),

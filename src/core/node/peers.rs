@@ -142,7 +142,11 @@ impl<S: StateMachine> Node<S> {
                 self.close_link(link, out);
             }
             (Stage::Dialled { peer, .. }, PeerMessage::Refuse { text, severity }) => {
-                let is_legacy = Announcement::read(frame).link_level == 0;
+                let link_level = Announcement::read(frame).link_level;
+                let is_legacy = link_level == 0;
+                if severity == Severity::Retry {
+                    self.claim_member(link, link_level, out);
+                }
                 if !is_legacy {
                     self.return_promise(link, peer, out);
                 }
@@ -152,6 +156,9 @@ impl<S: StateMachine> Node<S> {
             (Stage::Rejected { peer, witness, .. }, PeerMessage::Promised { disk, promise }) => {
                 self.check_promise(peer, (witness, link), disk, promise, out);
                 self.close_link(link, out);
+            }
+            (Stage::Rejected { peer, .. }, PeerMessage::Claim { node, cluster }) => {
+                self.claimed(peer, node, cluster, out);
             }
             // An applicant has accepted this node and may send anything, but it is not a member yet.
             (Stage::Applicant { .. }, _) => {}
@@ -243,6 +250,9 @@ impl<S: StateMachine> Node<S> {
             {
                 return self.send_rejection(link, rejection, out);
             }
+            if self.await_claim(link, facts, announcement.link_level, out) {
+                return self.send_rejection(link, Rejection { severity: Severity::Retry, ..rejection }, out);
+            }
             self.reject(link, rejection, out);
             if let Some(text) =
                 foreign_cluster(known.own, cluster, facts).filter(|_| has_dialled && member.is_some())
@@ -279,7 +289,7 @@ impl<S: StateMachine> Node<S> {
         let cluster = self.identity.and_then(|identity| identity.cluster);
         let is_joining = self.founding.is_joining() && self.member.is_none();
         let has_dialled = matches!(self.links.stage(link), Some(Stage::Dialled { .. }));
-        if (self.member.is_some() || is_joining) && !self.links.admit_guest(peer) {
+        if (self.member.is_some() || is_joining || facts.cluster.is_some()) && !self.links.admit_guest(peer) {
             return self.close_link(link, out);
         }
         if let Some(older) = self.links.establish(link, peer) {
@@ -296,6 +306,7 @@ impl<S: StateMachine> Node<S> {
         self.await_amendment(facts.cluster.and(incarnation.announcement.amendment));
         if self.links.set_incarnation(peer, incarnation) && self.member.is_some() {
             self.inbox.push(replica::Event::Restarted { peer });
+            self.divergence.peer_restarted(peer);
         }
         self.rejections.accepted_by(peer);
         self.check_reach();
@@ -318,6 +329,7 @@ impl<S: StateMachine> Node<S> {
             self.send_handshake(link, &PeerMessage::Welcome(facts), out);
         }
         self.exchange_promises(peer, (incarnation.disk, link), out);
+        self.repeat_digest(peer, out);
         self.subscriptions.introduce_to(peer);
     }
 
@@ -359,6 +371,9 @@ impl<S: StateMachine> Node<S> {
             PeerMessage::Seeking => self.answer_seeker(link, out),
             PeerMessage::Sighting { has_leader } => self.sighted(peer, has_leader, out),
             PeerMessage::Digest { index, digest } => self.digest_claimed(peer, index, digest, out),
+            PeerMessage::Replies { after, last, hash } => {
+                self.replies_claimed(peer, (after, last), hash, out)
+            }
             PeerMessage::Formed { cluster } => {
                 self.founding.formed(peer, cluster);
                 self.advance_formation(out);
@@ -380,7 +395,7 @@ impl<S: StateMachine> Node<S> {
                 self.rejected(peer, text, severity, is_legacy, out);
                 self.close_link(link, out);
             }
-            PeerMessage::Hello(_) | PeerMessage::Welcome(_) => {
+            PeerMessage::Hello(_) | PeerMessage::Welcome(_) | PeerMessage::Claim { .. } => {
                 self.malformed(link, FrameError::Malformed("a second handshake"), out);
             }
         }

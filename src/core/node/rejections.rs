@@ -66,7 +66,7 @@ impl<S: StateMachine> Node<S> {
     /// * `Replaced` (this node's id belongs to another disk): one peer is enough if it has committed at least
     ///   as much as this node, and this node's committed configuration names its own disk. There is only one
     ///   committed log, so that peer knows the newer configuration. A node that is not a member yet needs a
-    ///   majority, as for `Identity`. A node that repairs itself asks to be replaced instead of halting.
+    ///   majority, as for `Identity`, but gives up founding at once. A node that repairs itself asks to be replaced instead of halting.
     /// * `Stranger` (not a member): the same test as for `Replaced` applies, or else this node has seen its own
     ///   removal and most peers confirm it. But the node may have been added again since, so it first waits two
     ///   election timeouts for a leader to make contact. It also keeps running while more peers accept it than
@@ -125,6 +125,9 @@ impl<S: StateMachine> Node<S> {
             }
             Severity::Replaced(_) if self.apply_as_empty(out) => false,
             Severity::Identity | Severity::Replaced(_) => {
+                if severity != Severity::Identity {
+                    self.give_up_founding(out);
+                }
                 self.rejections.rejected_by.insert(peer);
                 2 * self.rejections.rejected_by.len() > self.links.peers().count()
             }

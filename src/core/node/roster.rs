@@ -35,6 +35,7 @@ impl<S: StateMachine> Node<S> {
         let peers: BTreeSet<NodeId> = self.links.peers().collect();
         self.unpin_former_peers(&peers);
         self.rejections.retain(&peers);
+        self.warn_of_founding(out);
         self.check_removed();
     }
 

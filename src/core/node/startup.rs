@@ -75,6 +75,8 @@ pub(super) struct Startup<S: StateMachine> {
     /// version. Holds the last term in which this node proposed the upgrade, or 0 if it has not proposed it
     /// yet.
     pub(super) raised_in_term: Option<Term>,
+    /// Whether this process has founded the cluster.
+    pub(super) has_founded: bool,
 }
 
 impl<S: StateMachine> Startup<S> {
@@ -92,6 +94,7 @@ impl<S: StateMachine> Startup<S> {
             runner: None,
             applied_at_start: 0,
             raised_in_term: None,
+            has_founded: false,
         }
     }
 
@@ -165,7 +168,8 @@ impl<S: StateMachine> Node<S> {
                 self.identity = Some(identity);
                 self.founding.learn(identity.node, identity.disk, None);
                 self.enter(Phase::Forming);
-                if !self.explain_wait(out) {
+                self.restrain_founding(out);
+                if !self.explain_wait(out) && !self.caution.never_founds {
                     self.notices.log_missing_founders(&self.founding, out);
                 }
                 self.update_peers(out);
@@ -176,7 +180,13 @@ impl<S: StateMachine> Node<S> {
                 }
                 self.advance_formation(out);
             }
-            Ok(Opened::Formed { identity, recovered, mend, notes }) => {
+            Ok(Opened::Formed { identity, recovered, mut mend, notes }) => {
+                let has_new_state = self.startup.database.as_ref().is_some_and(|it| it.is_new());
+                match mend.verdict.filter(|_| !planted!("restart-forgets-a-verdict")) {
+                    Some(FileName::Diverged { .. }) if has_new_state => mend.lift_verdict(),
+                    Some(verdict) => return self.fault = Some(self.fault_of(verdict)),
+                    None => {}
+                }
                 for note in notes {
                     out.warn(note);
                 }
@@ -256,6 +266,13 @@ impl<S: StateMachine> Node<S> {
             Err(LoadError::Restore(RestoreError::Version(_))) => {
                 self.fault = Some(Fault::Raft(crate::raft::Fault::Outdated { version: None }));
             }
+            Err(LoadError::Restore(error)) => {
+                self.fault = Some(Fault::Directory(format!(
+                    "the snapshot file is intact, but this build cannot load it: {error}; nothing was changed; start \
+                     the build that wrote it, or correct this build: a new field needs #[serde(default)], and an old \
+                     field must stay"
+                )));
+            }
             Err(error @ LoadError::InDatabase) => self.fault = Some(Fault::Directory(error.to_string())),
             Err(error) => {
                 let (id, finding) =
@@ -314,13 +331,14 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Starts to write the new cluster's id and first configuration to this founder's empty directory, as soon
-    /// as the disk ids of all founders are known.
+    /// as the disk ids of all founders are known, and the node has listened for an old cluster for long enough.
     pub(super) fn advance_formation(&mut self, out: &mut Actions<S>) {
         let Some(identity) = self.identity.filter(|identity| identity.cluster.is_none()) else { return };
         if self.startup.forming.is_some() || self.phase != Phase::Forming || !self.is_founder() {
             return;
         }
-        if let Some((cluster, configuration)) = self.founding.first_configuration() {
+        let is_patient = self.caution.listens_until.is_some();
+        if let Some((cluster, configuration)) = self.founding.first_configuration().filter(|_| !is_patient) {
             self.form(identity, cluster, Recovered::formed(identity.disk, &configuration), out);
         }
     }
@@ -342,7 +360,7 @@ impl<S: StateMachine> Node<S> {
 
     /// Turns a founder with an empty directory into a node that waits to be added, whatever its settings say.
     ///
-    /// Called when a member of an existing cluster does not know this node, or has added it as a new member.
+    /// Called when a member of an existing cluster does not know this node, knows it with another disk, or has added it.
     /// Either this node's directory was wiped, or the cluster was founded again from another node's data.
     ///
     /// Only a message from such a member may trigger this. As long as no cluster exists, formation needs every
@@ -392,6 +410,7 @@ impl<S: StateMachine> Node<S> {
                 return;
             }
         };
+        self.startup.has_founded = self.is_founder();
         self.startup.raised_in_term = self.is_founder().then_some(0);
         self.identity = Some(identity);
         recovered.life = identity.boots;
@@ -417,6 +436,7 @@ impl<S: StateMachine> Node<S> {
         let is_past_formation =
             recovered.vote.term > 0 || recovered.snapshot.is_some() || last != 1 || !self.is_founder();
         self.await_amendment(crate::replica::last_amendment(recovered.entries.iter()));
+        self.begin_probation(&recovered);
         let vote = recovered.vote;
         self.term = vote.term;
         self.startup.applied_at_start =
@@ -449,6 +469,7 @@ impl<S: StateMachine> Node<S> {
         }
         self.startup.configure(&mut replica);
         replica.set_allowance(self.memory_budget);
+        replica.choose_reply_hashing(replica.digest());
         self.compare_addresses(replica.raft().configuration(), out);
         self.promises.begin(replica.raft(), self.config.raft.id, vote);
         self.disk.offer_stored_log(self.member.insert(Member { replica, log }), &self.config);
@@ -462,6 +483,7 @@ impl<S: StateMachine> Node<S> {
             self.inbox.push(crate::replica::Event::Stop);
         }
         self.update_peers(out);
+        self.warn_of_founding(out);
         self.links.redial_now(self.now.mono);
         if is_past_formation {
             self.complete_formation(out);

@@ -1,7 +1,10 @@
 //! What a node reports about itself: its status, phase, membership and counters.
 
 use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 
 use super::{Addresses, Member, Node};
 use crate::raft::{Configuration, DiskId, LogIndex, NodeId};
@@ -122,6 +125,8 @@ pub struct Counters {
     pub damaged_files: u64,
     /// The number of times that this node has asked to be replaced, because its disk had lost data.
     pub repairs: u64,
+    /// The number of comparisons in which a peer's digest or replies differed from this node's.
+    pub disagreements: u64,
 }
 
 impl<S: StateMachine> Node<S> {
@@ -156,6 +161,13 @@ impl<S: StateMachine> Node<S> {
             saves,
             counters,
         }
+    }
+
+    /// Returns a sentence for each lasting problem that needs an operator: a snapshot that cannot be saved or
+    /// loaded, a peer whose state or replies differ, and settings that could found a second cluster.
+    pub fn warnings(&self) -> Vec<String> {
+        let all = self.snapshot_trouble().into_iter().chain(self.differences()).chain(self.founding_risk());
+        all.map(|text| format!("node {} {text}", self.config.raft.id)).collect()
     }
 
     /// Returns the members of the current configuration, or the founders if there is no configuration yet.

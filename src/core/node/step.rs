@@ -26,13 +26,12 @@ impl<S: StateMachine> Node<S> {
         if self.phase == Phase::Halted || self.fault.is_some() {
             return refuse_while_halted(&event, out);
         }
-        if self.promises.is_halting() {
-            if let Event::JobDone(job) = event {
-                self.job_done(job, out);
-            } else {
-                refuse_while_halted(&event, out);
-            }
-            return;
+        if self.promises.is_halting() || self.verdict.is_some() {
+            return match (event, self.verdict) {
+                (Event::JobDone(job), Some(verdict)) => self.job_done_while_condemned(verdict, job, out),
+                (Event::JobDone(job), None) => self.job_done(job, out),
+                (event, _) => refuse_while_halted(&event, out),
+            };
         }
         match event {
             Event::DiskDone { batch, result } => self.disk_done(batch, result),
@@ -94,8 +93,10 @@ impl<S: StateMachine> Node<S> {
     /// waiting requests be sent. The rest of the function runs once per step, and emits the batched replies to
     /// peers, the dials, the log's upkeep job and the next wake-up time.
     pub(super) fn finish_batch(&mut self, out: &mut Actions<S>) {
-        if self.promises.is_halting() {
-            self.halt_once_recorded(out);
+        if self.promises.is_halting() || self.verdict.is_some() {
+            if self.verdict.is_none() {
+                self.halt_once_recorded(out);
+            }
             if let Some(fault) = self.fault.take() {
                 self.halt(fault, out);
             }
@@ -127,9 +128,12 @@ impl<S: StateMachine> Node<S> {
             self.read_chunks(out);
         }
         self.flush_answers(out);
-        self.sample_digest(out);
+        self.compare_after_step(out);
         if let Some(fault) = self.fault.take() {
             return self.halt(fault, out);
+        }
+        if self.verdict.is_some() {
+            return;
         }
         self.dial(out);
         if self.has_database() {

@@ -11,7 +11,7 @@ use crate::replica::{Replica, StateMachine};
 use crate::time::Micros;
 
 /// The interval of the periodic housekeeping, in microseconds. Housekeeping marks an idle log as fsynced,
-/// compares digests, stores acknowledged state, and retries failed log upkeep, among other things.
+/// compares states, stores acknowledged state, and retries failed log upkeep, among other things.
 const HOUSEKEEPING: Micros = 1_000_000;
 
 /// The node's pending wake-up times.
@@ -82,6 +82,9 @@ impl<S: StateMachine> Node<S> {
         for link in self.links.overdue(now) {
             self.close_link(link, out);
         }
+        if self.caution.listens_until.take_if(|at| *at <= now).is_some() {
+            self.advance_formation(out);
+        }
         self.resolve_duplicates(out);
         self.seek_leader(out);
         self.check_freshness(out);
@@ -117,7 +120,7 @@ impl<S: StateMachine> Node<S> {
         self.check_subscribers(out);
         self.housekeep_blocked(out);
         self.housekeep_upload(out);
-        self.housekeep_digests(out);
+        self.housekeep_comparisons(out);
     }
 
     /// Emits `Action::WakeAt` for the earliest of all timers, unless the driver already has that time.
@@ -132,6 +135,7 @@ impl<S: StateMachine> Node<S> {
             self.timers.housekeeping_at,
             self.timers.cleanup_at,
             self.timers.scrub_at,
+            self.caution.listens_until,
             self.requests.expires_at(),
             self.stopping.and_then(Stopping::wake_at),
             self.duplicates.wake_at(),

@@ -480,7 +480,9 @@ impl<S: StateMachine> Node<S> {
         let failure =
             self.transfers.failure.as_ref().filter(|(it, _)| it.last.index > replica.applied().index);
         let receiving = failure.map(|(_, why)| format!("cannot take the leader's snapshot: {why}"));
-        let saving = self.disk.save_error.as_ref().filter(|_| replica.saves().last_failed);
+        let saving =
+            self.disk.view_error.clone().or_else(|| self.disk.save_error.as_ref().map(ToString::to_string));
+        let saving = saving.filter(|_| replica.saves().last_failed);
         receiving.or_else(|| saving.map(|error| format!("cannot save a snapshot: {error}")))
     }
 

@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 use core::fmt;
 
 /// The highest cluster version that this build supports.
-pub const CLUSTER_VERSION: u16 = 8;
+pub const CLUSTER_VERSION: u16 = 9;
 
 /// A version of the log format and of the state machine. Describes either what a cluster's log may contain, or
 /// what a build supports.
@@ -143,6 +143,12 @@ impl Version {
     #[doc(hidden)]
     pub const fn has_repair(self) -> bool {
         self.cluster >= 8
+    }
+
+    /// Returns whether typed commands and snapshots are refused for any unknown field, even within `flatten`, `tag`
+    /// or `untagged` (from version 9). Earlier builds skipped such fields, so what they have stored may have some.
+    pub(crate) const fn has_exact_types(self) -> bool {
+        self.cluster >= 9
     }
 
     /// Returns whether the replicated catalog stores the leadership priorities of members (from version 6).

@@ -250,7 +250,8 @@ impl<S: StateMachine> Machine<S> {
             EntryKind::Clock => self.correct(&entry.data),
             EntryKind::Command => match envelope {
                 Some(Envelope::Write(command) | Envelope::Once { command, .. })
-                    if !self.state.understands(command) =>
+                    if !self.state.understands(command)
+                        && (self.version.has_exact_types() || !self.state.tolerates(command)) =>
                 {
                     Err(Fault::Outdated { version: None })
                 }

@@ -50,6 +50,7 @@
 //! | `backlog.rs` | committed entries that wait to be applied |
 //! | `pending.rs` | requests in progress and their deadlines |
 //! | `reply.rs` | the buffer for the replies of a step |
+//! | `reply_hashes.rs` | a running hash of the replies, which nodes compare |
 //! | `apply.rs` | the replicated state, and how one entry changes it |
 //! | `envelope.rs` | the encoding of requests in log entries |
 //! | `parts.rs` | requests that span several entries |
@@ -95,6 +96,7 @@ mod pending;
 mod policy;
 mod replay;
 mod reply;
+mod reply_hashes;
 mod request;
 mod scripts;
 mod session;
@@ -148,7 +150,7 @@ pub use state_machine::{Answer, Context, StateMachine, StateSize, Usage};
 #[cfg(feature = "sim")]
 #[doc(hidden)]
 pub use unix_time::UnixTime;
-pub use view::{FromView, RestoreError, Restorer, View, Whole};
+pub use view::{FromView, Reason, RestoreError, Restorer, View, Whole};
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
@@ -254,6 +256,8 @@ pub struct Replica<S: StateMachine> {
     evictions: eviction::Evictions,
     /// The number of times that a leader's snapshot has replaced the state.
     switches: u64,
+    /// The hashes of recent replies, if the node compares them with those of its peers.
+    reply_hashes: Option<Box<reply_hashes::ReplyHashes>>,
     policy: SnapshotPolicy,
     /// States restored from received snapshots. Each is kept until the core decides to switch to it or to drop
     /// it.
@@ -419,6 +423,7 @@ impl<S: StateMachine> Replica<S> {
             blocked: blocked::Blocked::default(),
             evictions: eviction::Evictions::default(),
             switches: 0,
+            reply_hashes: None,
             aside: BTreeMap::new(),
             successor: None,
             on_disk: None,

@@ -382,6 +382,7 @@ impl<S: StateMachine> ReplicaRestorer<S> {
             self.unix =
                 UnixTime { offset: fields.u64()?.cast_signed(), since: fields.u64()?, from: fields.u64()? };
         }
+        self.state.note_version(self.version);
         self.partial.clear();
         Ok(())
     }

@@ -190,6 +190,10 @@ pub trait StateMachine: Sized + Send + 'static {
     /// If this is `false`, all these times are Unix time that never decreases.
     const LOG_TIME: bool = false;
 
+    /// Whether every node writes the whole reply to every command, so that nodes can compare their replies.
+    #[doc(hidden)]
+    const WRITES_EVERY_REPLY: bool = false;
+
     /// Announces that Unix time equals log time plus `offset` milliseconds from this entry on. Called only for
     /// state machines that use [log time](Self::LOG_TIME): on every node at the same entry, and after a restore
     /// from a snapshot.
@@ -228,6 +232,14 @@ pub trait StateMachine: Sized + Send + 'static {
     fn understands(&self, command: &[u8]) -> bool {
         let _ = command;
         true
+    }
+
+    /// Returns whether a command that this build does not [understand](Self::understands) is applied nevertheless,
+    /// because it is from before cluster version 9, and the builds of that time applied it.
+    #[doc(hidden)]
+    fn tolerates(&self, command: &[u8]) -> bool {
+        let _ = command;
+        false
     }
 
     /// Returns the name and arguments of an encoded command or query, as a client would send them. Used only
@@ -343,7 +355,12 @@ pub trait StateMachine: Sized + Send + 'static {
     /// Returns a hash of the whole state. Equal states must have equal digests. Nodes compare digests to detect
     /// divergence and read them after each step, so maintain the hash incrementally with each command.
     ///
-    /// The default returns 0, in which case diverged nodes go undetected.
+    /// Nodes warn of any difference. A node whose digest differs from that of a majority halts, and does not start
+    /// again until its state is replaced.
+    ///
+    /// The default returns 0, which means no digest. Nodes then compare the replies to the commands of sessions, and
+    /// only warn. So a rolling upgrade can add a digest, if that depends on the data alone and not on when the node
+    /// was upgraded. To change how the digest is computed, first upgrade all nodes to a build that returns 0.
     fn digest(&self) -> u128 {
         0
     }

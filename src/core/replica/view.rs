@@ -7,6 +7,7 @@ use core::fmt;
 #[cfg(doc)]
 use super::Answer;
 use super::StateError;
+use crate::raft::Version;
 
 /// An immutable view of a state or of a long reply, which is read as a sequence of byte chunks. Dropping a view
 /// may be slow, and happens on the thread that read it.
@@ -43,6 +44,12 @@ impl fmt::Debug for dyn View {
 pub trait Restorer: Send + 'static {
     /// The type of the state that is restored.
     type State;
+
+    /// Says at which cluster version the snapshot was written. A replica calls this before the first chunk.
+    #[doc(hidden)]
+    fn note_version(&mut self, version: Version) {
+        let _ = version;
+    }
 
     /// Consumes the next chunk of the snapshot. The file's checksum has been verified, but an implementation
     /// should still validate the bytes.
@@ -124,6 +131,36 @@ pub enum RestoreError {
     Version(u32),
     /// The snapshot's contents are invalid. The text says what is wrong.
     Malformed(&'static str),
+    /// The snapshot is intact, but does not fit this build's types. The reason names the field.
+    Incompatible(Reason),
+}
+
+/// A short text in a [`RestoreError`]. The text is stored in place, so that the error can be `Copy`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct Reason {
+    len: u8,
+    bytes: [u8; 110],
+}
+
+impl Reason {
+    /// Creates a reason from the whole characters within the first 110 bytes of `text`.
+    pub fn new(text: &str) -> Self {
+        let mut bytes = [0; 110];
+        let len = (0..=bytes.len()).rfind(|len| text.is_char_boundary(*len)).unwrap_or(0);
+        bytes[..len].copy_from_slice(&text.as_bytes()[..len]);
+        Self { len: len as u8, bytes }
+    }
+
+    /// Returns the text.
+    pub fn as_str(&self) -> &str {
+        str::from_utf8(&self.bytes[..self.len.into()]).unwrap_or_default()
+    }
+}
+
+impl fmt::Debug for Reason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.as_str().fmt(f)
+    }
 }
 
 impl fmt::Display for RestoreError {
@@ -132,6 +169,9 @@ impl fmt::Display for RestoreError {
             Self::Length => f.write_str("the snapshot has the wrong length"),
             Self::Version(v) => write!(f, "the snapshot has version {v}, which this build does not know"),
             Self::Malformed(what) => write!(f, "the snapshot is malformed: {what}"),
+            Self::Incompatible(why) => {
+                write!(f, "the snapshot does not fit this build's types: {}", why.as_str())
+            }
         }
     }
 }

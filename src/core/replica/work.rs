@@ -119,6 +119,9 @@ impl<S: StateMachine> Replica<S> {
         if self.machine.room_for_messages.is_some() {
             self.collect_messages(entry.id.index);
         }
+        if self.reply_hashes.is_some() {
+            self.hash_reply(entry, start, &effect);
+        }
         self.policy.applied(entry.packed_len());
         self.resolve(entry, forwarded, start, effect, out);
         match entry.kind {

@@ -108,6 +108,8 @@ pub enum OpenError {
         /// The length that the log records for the snapshot, in bytes.
         expected: u64,
     },
+    /// The state from which a [new cluster](super::Refounding) was to start cannot be saved, for this reason.
+    State(String),
     /// `take` was called before the job was done, which is a bug in the caller.
     Unfinished,
 }
@@ -130,6 +132,7 @@ impl OpenError {
             | Self::Version { .. }
             | Self::Unformed
             | Self::Malformed { .. }
+            | Self::State(_)
             | Self::Unfinished => false,
         }
     }
@@ -207,6 +210,7 @@ impl fmt::Display for OpenError {
             Self::SnapshotLost { file, found: Some(found), expected } => {
                 write!(f, "{file} has {found} bytes and should have {expected}; {CURE}")
             }
+            Self::State(why) => write!(f, "no cluster was created: {why}"),
             Self::Unfinished => f.write_str("the recovery was taken before it was done"),
         }
     }

@@ -18,6 +18,7 @@
 //! | `spare-snapshot` | the previous snapshot's file, which the next snapshot overwrites |
 //! | `incoming-…`, `temporary-…` | incomplete files, which are useless after a crash |
 //! | `cut-…` | what recovery cut off the end of the log, kept for inspection |
+//! | `diverged-…`, `claimed-…` | an empty file that keeps the node from starting, and says why |
 //! | `damaged/…/` | the files of an earlier disk that lost data, until the cluster has taken the node back |
 //!
 //! A [`LogWriter`] turns each [`Persist`](crate::raft::Persist) into one [`DiskBatch`]: first the vote record
@@ -89,7 +90,7 @@
 //! | --- | --- |
 //! | disk operations, jobs and errors | `op.rs`, `steps.rs`, `error.rs` |
 //! | formats | `block.rs`, `record.rs`, `snapshot_format.rs` |
-//! | the small files | `identity.rs`, `vote.rs`, `promises.rs` |
+//! | the small files | `identity.rs`, `vote.rs`, `promises.rs`, `verdict.rs` |
 //! | locking out older builds after an upgrade | `raise.rs` |
 //! | writing the log | `writer.rs`, `writer/`, `segments.rs`, `upkeep.rs` |
 //! | reading old entries for a follower | `spans.rs` |
@@ -144,6 +145,7 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 mod upkeep;
+mod verdict;
 mod vote;
 mod writer;
 
@@ -167,4 +169,5 @@ pub use snapshot_load::LoadSnapshot;
 pub use snapshot_save::SaveSnapshot;
 pub(crate) use spans::ReadEntries;
 pub use upkeep::Upkeep;
+pub(crate) use verdict::StoreVerdict;
 pub use writer::LogWriter;

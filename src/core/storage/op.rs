@@ -64,6 +64,17 @@ pub enum FileName {
         /// The lower 64 bits of the disk's id.
         disk: u64,
     },
+    /// An empty file which says that this node's state has differed from the majority's: `diverged-<index 16 hex>`.
+    Diverged {
+        /// The log index at which the states differed.
+        index: u64,
+    },
+    /// An empty file which says that this node has founded a cluster although an older cluster counts it as a
+    /// member: `claimed-<node 16 hex>`.
+    Claimed {
+        /// The id of the node of the older cluster that has called.
+        by: u64,
+    },
 }
 
 impl fmt::Display for FileName {
@@ -80,6 +91,8 @@ impl fmt::Display for FileName {
             Self::Cut { segment, offset } => write!(f, "cut-{segment:016x}-{offset:016x}"),
             Self::Temporary(n) => write!(f, "temporary-{n:016x}"),
             Self::Damaged { cluster, disk } => write!(f, "damaged/{cluster:016x}-{disk:016x}"),
+            Self::Diverged { index } => write!(f, "diverged-{index:016x}"),
+            Self::Claimed { by } => write!(f, "claimed-{by:016x}"),
         }
     }
 }
@@ -106,6 +119,8 @@ impl FileName {
             Some(_) if name == SPARE_SNAPSHOT => Self::SpareSnapshot,
             Some(("segment", n)) => Self::Segment(hex(n)?),
             Some(("spare", n)) => Self::Spare(hex(n)?),
+            Some(("diverged", n)) => Self::Diverged { index: hex(n)? },
+            Some(("claimed", n)) => Self::Claimed { by: hex(n)? },
             Some(("temporary", n)) => Self::Temporary(hex(n)?),
             Some(("snapshot", p)) => pair(p).map(|(index, term)| Self::Snapshot { index, term })?,
             Some(("incoming", p)) => pair(p).map(|(index, term)| Self::Incoming { index, term })?,

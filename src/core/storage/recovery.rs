@@ -202,6 +202,8 @@ impl Recovery {
             | FileName::Snapshot { .. }
             | FileName::SpareSnapshot
             | FileName::Incoming { .. }
+            | FileName::Diverged { .. }
+            | FileName::Claimed { .. }
             | FileName::Cut { .. } => true,
             FileName::Identity
             | FileName::Vote
@@ -298,7 +300,8 @@ impl Recovery {
             votes,
         };
         let log = LogWriter::new(&self.settings, owner, stored.identity.boots, end);
-        let mend = Mend { skipped, repair, log: Box::new(log), outcome: None };
+        let verdict = self.files.iter().map(|&(file, _)| file).rfind(|file| file.is_verdict());
+        let mend = Mend { skipped, verdict, repair, log: Box::new(log), outcome: None };
         let (disk, life) = (stored.identity.disk, stored.identity.boots);
         let recovered = Recovered { disk, vote: vote.state, snapshot, entries, commit, life };
         let notes = mem::take(&mut self.notes);
@@ -370,12 +373,22 @@ pub struct Mend {
     /// The committed entries between the snapshot and the recovered entries, if recovery did not keep them in
     /// memory.
     pub(crate) skipped: Option<Skipped>,
+    /// The file that says why the directory must not be served, if there is any.
+    pub(crate) verdict: Option<FileName>,
     repair: Repair,
     log: Box<LogWriter>,
     outcome: Option<Result<(), DiskError>>,
 }
 
 impl Mend {
+    /// Makes this job delete the verdict, because the state that it was about has been replaced.
+    pub(crate) fn lift_verdict(&mut self) {
+        if let Some(file) = self.verdict.take() {
+            self.repair.op(DiskOp::Remove { file });
+            self.repair.op(DiskOp::SyncDirectory);
+        }
+    }
+
     /// Returns the writer for the repaired log. Call this after the job has finished.
     pub fn take(self) -> Result<LogWriter, DiskError> {
         self.outcome.unwrap_or(Err(DiskError::Io(None, 0))).map(|()| *self.log)

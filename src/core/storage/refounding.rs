@@ -97,6 +97,9 @@ impl<V: View> Refounding<V> {
                 Phase::Snapshot(SaveSnapshot::new(&owner, point, view), identity, term)
             }
             Phase::Snapshot(job, identity, term) => {
+                if let Some(why) = job.view_error() {
+                    return Err(OpenError::State(why.into()));
+                }
                 let recovered = after(&identity, term, job.take()?);
                 Phase::Log(Formation::new(self.settings, identity, self.cluster, &recovered))
             }

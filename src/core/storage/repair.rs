@@ -33,7 +33,7 @@ pub(super) struct Repair {
 }
 
 impl Repair {
-    fn op(&mut self, op: DiskOp) {
+    pub(super) fn op(&mut self, op: DiskOp) {
         self.steps.push_back(Step::Op(op));
     }
 
@@ -168,6 +168,8 @@ impl Repair {
                 | FileName::Promises
                 | FileName::Segment(_)
                 | FileName::SpareSnapshot
+                | FileName::Diverged { .. }
+                | FileName::Claimed { .. }
                 | FileName::Damaged { .. } => false,
             };
             if remove && !has_spare && is_snapshot(file) {

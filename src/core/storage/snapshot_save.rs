@@ -43,6 +43,8 @@ pub(super) const fn is_snapshot(file: FileName) -> bool {
         | FileName::Segment(_)
         | FileName::Spare(_)
         | FileName::Cut { .. }
+        | FileName::Diverged { .. }
+        | FileName::Claimed { .. }
         | FileName::Damaged { .. } => false,
     }
 }

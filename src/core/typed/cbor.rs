@@ -1,15 +1,28 @@
-//! Encodes and decodes serde values as CBOR, with human-readable error messages. The strict functions reject
-//! values that would lose information.
+//! Encodes and decodes serde values as CBOR, and refuses whatever would silently lose information.
+//!
+//! Information can be lost in two ways. A value may come back as another value, which the encoding side finds by
+//! decoding it once (`shape.rs`). And an old build may skip a field that a newer build has added, which the decoding
+//! side must notice.
+//!
+//! For most types, `watch.rs` sees the skipping. A type with `flatten`, `tag` or `untagged` hides it, so the decoded
+//! value is encoded again, and a field that has vanished is suspect. The build may still know such a field, for
+//! example as an `alias`, or with `skip_serializing_if`. So the input is decoded once more, with the suspect field
+//! doubled and a marker as its value. A type that knows the field refuses the duplicate, and a map refuses or keeps
+//! the marker. Only a type that skips the field gives the same value as before.
 
 use alloc::format;
-use alloc::string::String;
+use alloc::string::{String, ToString};
 use alloc::vec;
 use alloc::vec::Vec;
+use core::borrow::Borrow;
 
-use serde::de::{DeserializeOwned, Error};
-use serde::{Deserialize, Deserializer, Serialize};
+use ciborium::de::Error;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
-use super::ambiguity::is_ambiguous;
+use super::problem::Problem;
+use super::watch::{FailureDepth, UNKNOWN_FIELD, Watched};
+use super::{fields, shape};
 
 /// Inputs of up to this number of bytes are decoded with a scratch buffer on the stack, without an allocation.
 const SHORT: usize = 256;
@@ -18,70 +31,134 @@ const SHORT: usize = 256;
 /// borrowed `&str`, such as a URL, must fit into this buffer.
 const MAX_BUFFER: usize = 1 << 20;
 
+/// The length of an encoding, in bytes, from which a value is dropped before it is decoded as a check.
+const LARGE: usize = 16 << 20;
+
+/// The maximum number of different names that are examined among the vanished fields of one value. Each costs a
+/// decoding of the whole value.
+const MAX_SUSPECTS: usize = 64;
+
 /// Appends `value` to `out` as CBOR.
 ///
 /// # Errors
 ///
-/// The value contains a `Some(None)` or a `Some(())`, which CBOR cannot distinguish from `None`, or its
-/// `Serialize` implementation has failed. `out` is then unchanged.
+/// The value contains a `Some(None)` or a `Some(())`, which CBOR cannot distinguish from `None`, it has more than
+/// 256 levels of nesting, or its `Serialize` implementation has failed. `out` is then unchanged.
 pub fn encode<T: Serialize>(value: &T, out: &mut Vec<u8>) -> Result<(), String> {
-    if is_ambiguous(value) {
-        return Err("it has a Some(None) or a Some(()), which would come back as None; use an enum".into());
-    }
-    encode_leniently(value, out)
-}
-
-/// Like [`encode`], but accepts `Some(None)`, which will be decoded as `None`.
-pub(super) fn encode_leniently<T: Serialize>(value: &T, out: &mut Vec<u8>) -> Result<(), String> {
-    let start = out.len();
-    ciborium::into_writer(value, &mut *out).map_err(|error| {
-        out.truncate(start);
-        match error {
-            ciborium::ser::Error::Value(text) => text,
-            ciborium::ser::Error::Io(error) => format!("{error:?}"),
-        }
-    })
+    shape::refuse_lost_some(value).and_then(|()| write(value, out)).map_err(|problem| problem.to_string())
 }
 
 /// Decodes `bytes` as exactly one CBOR value.
 ///
 /// Serde skips unknown fields by default. This function rejects them, because an old build that skipped a new
 /// field of a command would apply the command differently from the other nodes. The check cannot see into types
-/// with `#[serde(flatten)]`, `tag` or `untagged`, so give those types `#[serde(deny_unknown_fields)]`.
+/// with `#[serde(flatten)]`, `tag` or `untagged`, so prefer [`decode_checked`].
 ///
 /// # Errors
 ///
-/// Returns a message that explains why the bytes are not a valid `T` for this build.
+/// Returns a message that explains why the bytes are not a valid `T` for this build, and names the field.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    decode_leniently(bytes).map(|Strict(value)| value)
+    read_plainly(bytes).map_err(|problem| problem.to_string())
 }
 
-/// Like [`decode`], but skips unknown fields.
-pub(super) fn decode_leniently<T: DeserializeOwned>(mut bytes: &[u8]) -> Result<T, String> {
-    let decoded = match bytes.len() {
-        ..=SHORT => ciborium::de::from_reader_with_buffer(&mut bytes, &mut [0; SHORT]),
-        len => ciborium::de::from_reader_with_buffer(&mut bytes, &mut vec![0; len.min(MAX_BUFFER)]),
+/// Like [`decode`], but also rejects unknown fields within types with `#[serde(flatten)]`, `tag` or `untagged`. A
+/// value that contains such a type is encoded again for that check.
+///
+/// # Errors
+///
+/// Returns a message that explains why the bytes are not a valid `T` for this build, and names the field.
+pub fn decode_checked<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+    read_exactly(bytes).map_err(|problem| problem.to_string())
+}
+
+/// One of the three functions that decode a value.
+pub(super) type Read<T> = fn(&[u8]) -> Result<T, Problem>;
+
+/// Appends `value` to `out`, if `read` gives the same value back. Otherwise `out` is unchanged.
+pub(super) fn write_verified<T: Serialize>(
+    value: impl Borrow<T>,
+    read: Read<T>,
+    out: &mut Vec<u8>,
+) -> Result<(), Problem> {
+    let (start, original) = (out.len(), shape::of(value.borrow())?);
+    write(value.borrow(), out)?;
+    // The original only serves to say where the two values differ, which is not worth another copy of a large state.
+    let value = Some(value).filter(|_| out.len() - start < LARGE || original.has_null_in_some);
+    let compare = |decoded| match (shape::of(&decoded)? == original, value) {
+        (true, _) => Ok(()),
+        (false, Some(value)) => Err(shape::difference(value.borrow(), &decoded)),
+        (false, None) => Err(Problem::new(shape::CHANGED)),
     };
-    match decoded {
-        Ok(value) if bytes.is_empty() => Ok(value),
-        Ok(_) => Err("bytes follow the value".into()),
-        Err(ciborium::de::Error::Semantic(_, text)) => Err(text),
-        Err(ciborium::de::Error::RecursionLimitExceeded) => {
-            Err("it has more than 256 levels of nesting".into())
+    read(&out[start..]).and_then(compare).inspect_err(|_| out.truncate(start))
+}
+
+/// Appends `value` to `out`. The caller must have walked the value, which limits its depth.
+pub(super) fn write<T: Serialize>(value: &T, out: &mut Vec<u8>) -> Result<(), Problem> {
+    let start = out.len();
+    ciborium::into_writer(value, &mut *out).map_err(|error| {
+        out.truncate(start);
+        match error {
+            ciborium::ser::Error::Value(text) => Problem::new(text),
+            ciborium::ser::Error::Io(error) => Problem::new(format!("{error:?}")),
         }
-        Err(ciborium::de::Error::Syntax(_) | ciborium::de::Error::Io(_)) => Err("it is not CBOR".into()),
+    })
+}
+
+/// Decodes a value, and skips unknown fields.
+pub(super) fn read_leniently<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
+    read::<T, false>(bytes).map(|it| it.value)
+}
+
+/// Decodes a value, and refuses unknown fields unless `flatten`, `tag` or `untagged` hides them.
+pub(super) fn read_plainly<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
+    read::<T, true>(bytes).map(|it| it.value)
+}
+
+/// Decodes a value, and refuses all unknown fields.
+pub(super) fn read_exactly<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
+    let Watched { value, is_buffered } = read::<T, true>(bytes)?;
+    match is_buffered.then(|| skipped_field(bytes, &value)).flatten() {
+        Some(field) => Err(field.locate(Problem::new(UNKNOWN_FIELD), bytes)),
+        None => Ok(value),
     }
 }
 
-/// A wrapper whose deserialization fails if the value has an unknown field at any depth.
-struct Strict<T>(T);
+/// Returns a field that was skipped when `value` was decoded from `bytes`. The head of this file has the method.
+fn skipped_field<T: Serialize + DeserializeOwned>(bytes: &[u8], value: &T) -> Option<fields::Member> {
+    let mut again = Vec::with_capacity(bytes.len());
+    write(value, &mut again).ok().filter(|()| again != bytes)?;
+    let suspects = fields::vanished(bytes, &again);
+    let is_skipped = |suspect: &Vec<fields::Member>| {
+        let Ok(other) = read_leniently::<T>(&fields::doubled(bytes, suspect)) else { return false };
+        again.clear();
+        shape::of(&other).ok() == shape::of(value).ok()
+            && write(&other, &mut again).is_ok()
+            && !again.windows(fields::MARKER.len()).any(|it| it == fields::MARKER)
+    };
+    suspects.into_iter().take(MAX_SUSPECTS).find(is_skipped)?.into_iter().next()
+}
 
-impl<'de, T: Deserialize<'de>> Deserialize<'de> for Strict<T> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let mut unknown = None;
-        let value = serde_ignored::deserialize(deserializer, |path| {
-            unknown.get_or_insert_with(|| format!("unknown field `{path}`"));
-        })?;
-        unknown.map_or(Ok(Self(value)), |text| Err(D::Error::custom(text)))
-    }
+fn read<T: DeserializeOwned, const IS_STRICT: bool>(bytes: &[u8]) -> Result<Watched<T, IS_STRICT>, Problem> {
+    let (problem, end) = match parse(bytes) {
+        (Ok(value), end) if end == bytes.len() => return Ok(value),
+        (Ok(_), _) => return Err(Problem::new("bytes follow the value")),
+        (Err(problem), end) => (problem, end),
+    };
+    let depth = parse::<FailureDepth<T, IS_STRICT>>(bytes).0.map_or(0, |it| it.0);
+    Err(fields::locate(problem, bytes, end, depth))
+}
+
+/// Runs ciborium. Returns its result, and the number of bytes that it has read.
+fn parse<T: DeserializeOwned>(bytes: &[u8]) -> (Result<T, Problem>, usize) {
+    let mut rest = bytes;
+    let parsed = match bytes.len() {
+        ..=SHORT => ciborium::de::from_reader_with_buffer(&mut rest, &mut [0; SHORT]),
+        len => ciborium::de::from_reader_with_buffer(&mut rest, &mut vec![0; len.min(MAX_BUFFER)]),
+    };
+    let explain = |error| match error {
+        Error::Semantic(_, text) => Problem::new(text),
+        Error::RecursionLimitExceeded => Problem::new(shape::TOO_DEEP),
+        Error::Syntax(_) | Error::Io(_) => Problem::new("it is not CBOR"),
+    };
+    (parsed.map_err(explain), bytes.len() - rest.len())
 }

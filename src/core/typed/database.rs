@@ -8,7 +8,7 @@ use core::ops::Deref;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{Decoded, TypedMachine, decode, encode};
+use super::{Decoded, TypedMachine, decode, read_query, write_reply};
 use crate::replica::{Context, Durable, Export, Import, NoRestorer, StateError, StateMachine};
 use crate::time::Millis;
 
@@ -57,7 +57,7 @@ pub trait Database: Durable + Send + 'static {
     }
 
     /// Returns a hash of the state, by which nodes detect that they have diverged. Keep a running hash in memory,
-    /// and store it with each commit. The default returns a constant, so no divergence is detected.
+    /// and store it with each commit. See [`Model::digest`](super::Model::digest), also for the default.
     fn digest(&self) -> u128 {
         0
     }
@@ -89,10 +89,10 @@ impl<D: Database> OnDisk<D> {
         self.database.as_mut().expect(MISSING)
     }
 
-    /// Appends the reply in `result` to `out`, or keeps its error. A reply that cannot be encoded stays empty.
+    /// Appends the reply in `result` to `out`, or keeps its error.
     fn reply(&self, result: Result<D::Reply, StateError>, out: &mut Vec<u8>) {
         match result {
-            Ok(reply) => _ = encode(&reply, out),
+            Ok(reply) => write_reply(&reply, out),
             Err(error) => self.error.set(Some(error)),
         }
     }
@@ -133,6 +133,7 @@ impl<D: Database> StateMachine for OnDisk<D> {
     type Restorer = NoRestorer<Self>;
 
     const LEVEL: u64 = D::LEVEL;
+    const WRITES_EVERY_REPLY: bool = true;
 
     fn empty(_seed: u128) -> Self {
         Self::new(None)
@@ -140,6 +141,10 @@ impl<D: Database> StateMachine for OnDisk<D> {
 
     fn understands(&self, command: &[u8]) -> bool {
         self.decoded.keep(command)
+    }
+
+    fn tolerates(&self, command: &[u8]) -> bool {
+        decode::<D::Command>(command).is_ok()
     }
 
     fn apply(&mut self, context: Context, command: &[u8], out: &mut Vec<u8>) {
@@ -151,7 +156,7 @@ impl<D: Database> StateMachine for OnDisk<D> {
     }
 
     fn query(&self, context: Context, query: &[u8], out: &mut Vec<u8>) {
-        if let Ok(query) = decode(query) {
+        if let Some(query) = read_query(query, out) {
             self.reply(D::query(self, context, query), out);
         }
     }

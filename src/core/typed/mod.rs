@@ -46,23 +46,73 @@
 //! remove a field of the state. Give a new field `#[serde(default, skip_serializing_if = "…")]`, so that old
 //! builds can load snapshots until the field is first used.
 //!
+//! Within types with `flatten`, `tag` or `untagged`, unknown fields are noticed from cluster version 9 on. What a
+//! cluster has stored before it reached that version is read as it was then.
+//!
+//! # Which values work
+//!
+//! Any value works that ciborium writes and reads back, including maps with keys of any type. Each command, query,
+//! reply and snapshot is decoded once before it is used, and is refused if it does not come back. These are the
+//! usual causes:
+//!
+//! | value | why it does not come back | instead |
+//! | --- | --- | --- |
+//! | `Some(None)`, `Some(())`, `Some(serde_json::Value::Null)` | CBOR has the same null for `None` | an enum |
+//! | more than 256 levels of nesting | ciborium does not read deeper | a flat map with paths as keys |
+//! | an `IpAddr` or a `u128` within `flatten`, `tag` or `untagged` | serde's buffer cannot give it back | a string |
+//! | a variant of an `untagged` enum that an earlier variant also fits | serde takes the first that fits | a tag |
+//! | `skip_serializing_if` without a matching `default` | the field is missing, or gets another value | the default |
+//!
+//! A refused command or query fails with [`CallError::Encoding`], and a refused reply with
+//! [`CallError::UnreadableReply`]. A refused state fails only its snapshot: the node keeps its log, goes on serving,
+//! and tries again as the log grows. Its log lines and its [warnings](crate::node::Node::warnings) name the value.
+//! Remove that value soon, because the log takes memory and disk space until a snapshot succeeds.
+//!
+//! The [test cluster](crate::node::testing) panics right after the command that makes a state unfit:
+//!
+//! ```should_panic
+//! # use quorate_core::{Context, Model, Typed, node::testing::Cluster};
+//! # #[derive(Default, Clone, serde::Serialize, serde::Deserialize)]
+//! # struct Profile { nickname: Option<Option<String>> }
+//! # impl Model for Profile {
+//! #     type Command = Option<String>;
+//! #     type Query = ();
+//! #     type Reply = ();
+//! #     fn apply(&mut self, _: Context, nickname: Option<String>) { self.nickname = Some(nickname) }
+//! #     fn query(&self, _: Context, (): ()) {}
+//! # }
+//! let mut cluster = Cluster::<Typed<Profile>>::of(1);
+//! cluster.write(None).unwrap();
+//! // snapshot: … a Some(None), Some(()) or Some(null) would come back as None; use an enum, at `nickname`
+//! ```
+//!
+//! The check compares types, fields and variants. It cannot see a field with `#[serde(skip)]`, or two variants of an
+//! untagged enum that have the same content.
+//!
 //! # The files
 //!
 //! * `mod.rs` has the `Model` trait and the `Typed` adapter.
 //! * `database.rs` has their counterparts for a state on disk, `Database` and `OnDisk`.
-//! * `cbor.rs` encodes and decodes values.
+//! * `cbor.rs` encodes and decodes values, and `problem.rs` has its errors.
 //! * `snapshot.rs` encodes and decodes whole states.
-//! * `ambiguity.rs` detects values that would not survive a round trip through CBOR.
-//! * `tests.rs` has the tests, and a small key-value model that other tests use too.
+//! * `shape.rs` detects values that would change in a round trip through CBOR.
+//! * `watch.rs` and `fields.rs` detect fields that this build would skip.
+//! * `tests.rs` has the tests, and a small key-value model that other tests use too. More tests are in
+//!   `driver/tokio/tests/values`.
 
-mod ambiguity;
 mod cbor;
 mod database;
+mod fields;
+mod problem;
+mod shape;
 #[doc(hidden)]
 pub mod snapshot;
 #[cfg(test)]
 pub(crate) mod tests;
+mod watch;
 
+use alloc::format;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::cell::Cell;
 use core::fmt;
@@ -74,11 +124,12 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use xxhash_rust::xxh3::xxh3_64;
 
-pub use self::cbor::{decode, encode};
+pub use self::cbor::{decode, decode_checked, encode};
 pub use self::database::{Database, OnDisk};
 use self::snapshot::Rules;
 use crate::clerk::CallError;
-use crate::replica::{Context, Outcome, RestoreError, Restorer, StateMachine, View};
+use crate::raft::Version;
+use crate::replica::{Context, Outcome, RestoreError, Restorer, StateError, StateMachine, View};
 use crate::time::Millis;
 
 /// A state that a cluster replicates, with the types of its commands, queries and replies.
@@ -95,9 +146,9 @@ use crate::time::Millis;
 ///   not depend on the iteration order of a `HashMap` or `HashSet`, and do not put either into a reply.
 /// * **Do not panic.** The command is already in the log, so a panic would crash every node, and crash it again
 ///   at each restart. Return an error as the reply instead.
-/// * **Do not use `Some(None)` or `Some(())`.** CBOR cannot distinguish them from `None`, so use an enum or a
-///   `bool`. In a command or a reply, such a value makes the call fail. In the state, it crashes the node at
-///   its next snapshot.
+///   A recursive type counts too: limit its depth, because its derived `Clone` and `Drop` can overflow the stack.
+/// * **Use [values that come back](self#which-values-work) from CBOR.** `Some(None)`, for example, does not. In a
+///   command or a reply, such a value makes the call fail. In the state, it makes snapshots fail.
 pub trait Model: Default + Clone + Serialize + DeserializeOwned + Send + 'static {
     /// The type of the requests that change the state. Commands are written to the log.
     type Command: Serialize + DeserializeOwned + Send;
@@ -142,8 +193,10 @@ pub trait Model: Default + Clone + Serialize + DeserializeOwned + Send + 'static
     }
 
     /// Returns a hash of the state. Nodes compare their hashes, and a node whose state differs from the
-    /// majority halts. This is called after each batch of events, so maintain a running hash in the state. The
-    /// default returns a constant, so no divergence is detected.
+    /// majority halts until it is replaced. This is called after each batch of events, so maintain the hash
+    /// incrementally. See [`StateMachine::digest`] for adding or changing a digest.
+    ///
+    /// The default returns 0, which means no digest. Nodes then only warn if their replies differ.
     fn digest(&self) -> u128 {
         0
     }
@@ -153,7 +206,7 @@ pub trait Model: Default + Clone + Serialize + DeserializeOwned + Send + 'static
 ///
 /// The typed methods of the [test cluster](crate::node::testing::Cluster) and of `quorate-tokio` work with any
 /// such machine, including [`Typed`]. Implement this trait yourself if your state writes its own snapshots, and
-/// use [`decode`] and [`encode`] in its methods.
+/// use [`decode_checked`] and [`encode`] in its methods.
 pub trait TypedMachine: StateMachine {
     /// The type of the requests that change the state. See [`Model::Command`].
     type Command: Serialize + DeserializeOwned;
@@ -176,29 +229,50 @@ pub trait TypedMachine: StateMachine {
 ///
 /// # Errors
 ///
-/// [`CallError::Encoding`] if the value cannot be serialized, or cannot be read back. Common causes are
-/// `#[serde(skip_serializing_if)]` without a default, and more than 256 levels of nesting.
+/// [`CallError::Encoding`] if the value cannot be serialized, or [does not come back](self#which-values-work).
 pub fn encode_checked<T: Serialize + DeserializeOwned>(value: &T) -> Result<Bytes, CallError> {
     let mut bytes = Vec::with_capacity(256);
-    encode(value, &mut bytes).and_then(|()| decode::<T>(&bytes)).map_err(CallError::Encoding)?;
-    Ok(bytes.into())
+    let written = cbor::write_verified::<T>(value, cbor::read_exactly, &mut bytes);
+    written.map(|()| bytes.into()).map_err(|problem| CallError::Encoding(problem.to_string()))
+}
+
+/// The first byte of a reply that is the text of an error. No CBOR value begins with this byte.
+const FAILED: u8 = 0xff;
+
+#[cold]
+fn write_failure(text: &str, out: &mut Vec<u8>) {
+    out.push(FAILED);
+    out.extend_from_slice(text.as_bytes());
+}
+
+/// Appends `reply` to `out`, or the reason why its caller would not get the same value.
+fn write_reply<T: Serialize + DeserializeOwned>(reply: &T, out: &mut Vec<u8>) {
+    if let Err(problem) = cbor::write_verified::<T>(reply, cbor::read_leniently, out) {
+        write_failure(&format!("the node could not encode its reply: {problem}"), out);
+    }
+}
+
+/// Decodes a query. If that fails, appends the reason to `out` as the reply.
+fn read_query<T: Serialize + DeserializeOwned>(query: &[u8], out: &mut Vec<u8>) -> Option<T> {
+    let fail = |why| write_failure(&format!("the node could not decode the query: {why}"), out);
+    decode_checked(query).map_err(fail).ok()
 }
 
 /// Decodes the reply of a call. Fields that this build does not know are ignored.
 ///
 /// # Errors
 ///
-/// [`CallError::UnreadableReply`] if the node that answered runs a build with incompatible query or reply
-/// types.
+/// [`CallError::UnreadableReply`] if the reply [does not come back](self#which-values-work) from CBOR, or if the
+/// node that answered runs a build with incompatible query or reply types.
 pub fn decode_reply<T: DeserializeOwned>(outcome: Outcome) -> Result<T, CallError> {
-    let reply = match outcome {
-        Outcome::Reply(reply) if !reply.is_empty() => reply,
-        _ => {
-            let text = "the node could not decode the query, or could not encode its reply";
-            return Err(CallError::UnreadableReply(text.into()));
-        }
+    let reply = if let Outcome::Reply(reply) = outcome { reply } else { Bytes::new() };
+    let decoded = match &reply[..] {
+        // Release 0.1.7 gives no reason.
+        [] => Err("the node could not decode the query, or could not encode its reply".into()),
+        [FAILED, text @ ..] => Err(String::from_utf8_lossy(text).into_owned()),
+        reply => cbor::read_leniently(reply).map_err(|problem| problem.to_string()),
     };
-    cbor::decode_leniently(&reply).map_err(CallError::UnreadableReply)
+    decoded.map_err(CallError::UnreadableReply)
 }
 
 /// A cache of the command that [`understands`](StateMachine::understands) decoded last, keyed by the hash of its
@@ -211,10 +285,10 @@ impl<C> Default for Decoded<C> {
     }
 }
 
-impl<C: DeserializeOwned> Decoded<C> {
+impl<C: Serialize + DeserializeOwned> Decoded<C> {
     /// Decodes `command` and keeps the result. Returns whether the command could be decoded.
     fn keep(&self, command: &[u8]) -> bool {
-        let decoded = decode(command).ok().map(|decoded| (xxh3_64(command), decoded));
+        let decoded = cbor::read_exactly(command).ok().map(|decoded| (xxh3_64(command), decoded));
         let is_understood = decoded.is_some();
         self.0.set(decoded);
         is_understood
@@ -266,13 +340,12 @@ impl<M: Model> TypedMachine for Typed<M> {
 /// The version of the snapshot format. A snapshot is a CBOR array of this number and the model.
 const SNAPSHOT_FORMAT: u32 = 1;
 
-// If a command or query cannot be decoded, or its reply cannot be encoded, the reply is left empty. No CBOR
-// value is empty, so `decode_reply` recognizes this as an error.
 impl<M: Model> StateMachine for Typed<M> {
     type View = TypedView<M>;
     type Restorer = TypedRestorer<M>;
 
     const LEVEL: u64 = M::LEVEL;
+    const WRITES_EVERY_REPLY: bool = true;
 
     fn empty(_seed: u128) -> Self {
         M::default().into()
@@ -282,15 +355,19 @@ impl<M: Model> StateMachine for Typed<M> {
         self.decoded.keep(command)
     }
 
+    fn tolerates(&self, command: &[u8]) -> bool {
+        decode::<M::Command>(command).is_ok()
+    }
+
     fn apply(&mut self, context: Context, command: &[u8], out: &mut Vec<u8>) {
         if let Some(command) = self.decoded.take(command) {
-            let _ = encode(&self.model.apply(context, command), out);
+            write_reply(&self.model.apply(context, command), out);
         }
     }
 
     fn query(&self, context: Context, query: &[u8], out: &mut Vec<u8>) {
-        if let Ok(query) = decode(query) {
-            let _ = encode(&self.model.query(context, query), out);
+        if let Some(query) = read_query(query, out) {
+            write_reply(&self.model.query(context, query), out);
         }
     }
 
@@ -309,7 +386,7 @@ impl<M: Model> StateMachine for Typed<M> {
     }
 
     fn restorer() -> TypedRestorer<M> {
-        TypedRestorer { bytes: Vec::new(), model: PhantomData }
+        TypedRestorer { bytes: Vec::new(), rules: Rules::Strict, model: PhantomData }
     }
 
     fn digest(&self) -> u128 {
@@ -324,6 +401,10 @@ impl<M: Model> View for TypedView<M> {
     fn read(&mut self, target: usize, out: &mut Vec<u8>) -> bool {
         self.0.read(target, out)
     }
+
+    fn take_error(&mut self) -> Option<StateError> {
+        self.0.take_error()
+    }
 }
 
 impl<M> fmt::Debug for TypedView<M> {
@@ -335,11 +416,16 @@ impl<M> fmt::Debug for TypedView<M> {
 /// Restores a [`Model`] from the bytes of its [view](TypedView).
 pub struct TypedRestorer<M> {
     bytes: Vec<u8>,
+    rules: Rules,
     model: PhantomData<fn() -> M>,
 }
 
 impl<M: Model> Restorer for TypedRestorer<M> {
     type State = Typed<M>;
+
+    fn note_version(&mut self, version: Version) {
+        self.rules = if version.has_exact_types() { Rules::Strict } else { Rules::Plain };
+    }
 
     fn push(&mut self, chunk: &[u8]) -> Result<(), RestoreError> {
         self.bytes.extend_from_slice(chunk);
@@ -347,7 +433,7 @@ impl<M: Model> Restorer for TypedRestorer<M> {
     }
 
     fn finish(self) -> Result<Typed<M>, RestoreError> {
-        match snapshot::restore::<(u32, M)>(&self.bytes, Rules::Strict)? {
+        match snapshot::restore::<(u32, M)>(&self.bytes, self.rules)? {
             (SNAPSHOT_FORMAT, model) => Ok(Typed::<M>::from(model)),
             (format, _) => Err(RestoreError::Version(format)),
         }

@@ -1,29 +1,53 @@
 //! Serializes a whole state as a snapshot: the state's CBOR encoding, followed by a 16-byte XXH3 checksum.
+//!
+//! Each function takes the state within a tuple or a struct that also has the version of the format. Messages
+//! leave that outermost value out of their paths.
 
-use alloc::string::String;
+use alloc::format;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
-use core::any::type_name;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::cbor;
-use crate::replica::RestoreError;
+use super::problem::Problem;
+use super::{cbor, shape};
+use crate::replica::{Reason, RestoreError, StateError, View};
 
 /// Selects whether saving and restoring a state may silently lose information.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rules {
-    /// Unknown fields and `Some(None)` are errors, because a node that dropped them would diverge from the
-    /// other nodes.
+    /// Unknown fields and values that would change are errors, because the node would diverge from the others.
     Strict,
+    /// Like `Strict`, but `flatten`, `tag` and `untagged` hide unknown fields. A snapshot from before cluster
+    /// version 9 is loaded this way, as the build that wrote it did.
+    Plain,
     /// Unknown fields are skipped, and `Some(None)` becomes `None`. Released builds handle the state of an
     /// `App` this way.
     Lenient,
 }
 
-/// Produces the bytes of a snapshot. The value is serialized lazily, in the first call of [`read`](Self::read),
-/// so that the work does not block the node's thread.
+impl Rules {
+    fn reader<T: Serialize + DeserializeOwned>(self) -> cbor::Read<T> {
+        match self {
+            Self::Strict => cbor::read_exactly,
+            Self::Plain => cbor::read_plainly,
+            Self::Lenient => cbor::read_leniently,
+        }
+    }
+}
+
+/// Produces the bytes of a snapshot. The value is serialized lazily, in the first call of `read`, so that the work
+/// does not block the node's thread.
+///
+/// The bytes are decoded once as a check. If that fails, the writer yields no bytes, and `take_error` returns the
+/// cause. The node would otherwise replace its log with a snapshot that it can never load.
+///
+/// # Panics
+///
+/// When it is dropped with an error that nobody has taken. That happens if a user's own view wraps this one and
+/// does not pass `take_error` on. The node would then take the empty output for a complete snapshot.
 #[derive(Debug)]
 pub struct Writer<T> {
     value: Option<T>,
@@ -31,36 +55,38 @@ pub struct Writer<T> {
     bytes: Vec<u8>,
     /// The number of bytes that `read` has already returned.
     offset: usize,
+    error: Option<String>,
 }
 
 impl<T: Serialize + DeserializeOwned> Writer<T> {
     /// Creates a writer for `value`, without serializing it yet.
     pub const fn new(value: T, rules: Rules) -> Self {
-        Self { value: Some(value), rules, bytes: Vec::new(), offset: 0 }
+        Self { value: Some(value), rules, bytes: Vec::new(), offset: 0, error: None }
     }
 
-    /// Appends the next chunk of the snapshot to `out`. See [`View::read`](crate::replica::View::read).
-    ///
-    /// # Panics
-    ///
-    /// If the value cannot be serialized, or cannot be deserialized again. The node would otherwise replace its
-    /// log with a snapshot that it can never load, and would notice the loss only at its next start.
-    pub fn read(&mut self, target: usize, out: &mut Vec<u8>) -> bool {
-        if let Some(value) = self.value.take() {
-            let encoded = match self.rules {
-                Rules::Strict => cbor::encode(&value, &mut self.bytes),
-                Rules::Lenient => cbor::encode_leniently(&value, &mut self.bytes),
-            };
+    fn encode(&mut self, value: T) -> Result<(), Problem> {
+        if self.rules == Rules::Lenient {
+            shape::of(&value).and_then(|_| cbor::write(&value, &mut self.bytes))?;
             drop(value);
-            if let Err(why) = encoded.and_then(|()| decode::<T>(&self.bytes, self.rules)) {
-                panic!(
-                    "the state `{}` does not survive serialization: {why}. No snapshot was saved and the log is \
-                     intact. Fix its Serialize or Deserialize, and start the new build",
-                    type_name::<T>()
-                );
+            return cbor::read_leniently::<T>(&self.bytes).map(drop);
+        }
+        cbor::write_verified::<T>(value, self.rules.reader(), &mut self.bytes)
+    }
+}
+
+impl<T: Serialize + DeserializeOwned + Send + 'static> View for Writer<T> {
+    fn read(&mut self, target: usize, out: &mut Vec<u8>) -> bool {
+        match self.value.take().map(|value| self.encode(value)) {
+            None => {}
+            Some(Ok(())) => {
+                let checksum = xxh3_128(&self.bytes);
+                self.bytes.extend_from_slice(&checksum.to_le_bytes());
             }
-            let checksum = xxh3_128(&self.bytes);
-            self.bytes.extend_from_slice(&checksum.to_le_bytes());
+            Some(Err(problem)) => {
+                self.error =
+                    Some(format!("the state does not survive serialization: {}", problem.unwrapped()));
+                self.bytes = Vec::new();
+            }
         }
         let rest = &self.bytes[self.offset..];
         let chunk = &rest[..target.max(1).min(rest.len())];
@@ -68,24 +94,32 @@ impl<T: Serialize + DeserializeOwned> Writer<T> {
         self.offset += chunk.len();
         !chunk.is_empty()
     }
+
+    fn take_error(&mut self) -> Option<StateError> {
+        self.error.take().map(Into::into)
+    }
+}
+
+impl<T> Drop for Writer<T> {
+    fn drop(&mut self) {
+        if let Some(error) = &self.error {
+            panic!(
+                "{error}. No snapshot was saved, and the log is intact. Call View::take_error after the last read"
+            );
+        }
+    }
 }
 
 /// Verifies and decodes the complete output of a [`Writer`].
 ///
 /// # Errors
 ///
-/// The bytes are damaged, or they are the state of another program.
-pub fn restore<T: DeserializeOwned>(bytes: &[u8], rules: Rules) -> Result<T, RestoreError> {
+/// The bytes are damaged, or they are the state of another program or build.
+pub fn restore<T: Serialize + DeserializeOwned>(bytes: &[u8], rules: Rules) -> Result<T, RestoreError> {
     let (body, checksum) = bytes.split_last_chunk().ok_or(RestoreError::Length)?;
     if xxh3_128(body) != u128::from_le_bytes(*checksum) {
         return Err(RestoreError::Malformed("the checksum is wrong"));
     }
-    decode(body, rules).map_err(|_| RestoreError::Malformed("this build's state does not have such fields"))
-}
-
-fn decode<T: DeserializeOwned>(bytes: &[u8], rules: Rules) -> Result<T, String> {
-    match rules {
-        Rules::Strict => cbor::decode(bytes),
-        Rules::Lenient => cbor::decode_leniently(bytes),
-    }
+    rules.reader()(body)
+        .map_err(|problem| RestoreError::Incompatible(Reason::new(&problem.unwrapped().to_string())))
 }

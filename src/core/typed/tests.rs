@@ -9,6 +9,7 @@ use super::*;
 use crate::node::Fault;
 use crate::node::testing::Cluster;
 use crate::raft::{self, NodeId};
+use crate::replica::Reason;
 
 #[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Store(pub(crate) BTreeMap<String, String>);
@@ -79,11 +80,14 @@ fn encode_checked_rejects_a_value_that_cannot_be_deserialized() {
 
     #[derive(Serialize, Deserialize)]
     struct Chain(Vec<Chain>);
-    let deep = (0..300).fold(Chain(Vec::new()), |chain, _| Chain(vec![chain]));
-    assert_eq!(
-        encode_checked(&deep),
-        Err(CallError::Encoding("it has more than 256 levels of nesting".into()))
-    );
+    let chain = |depth| (1..depth).fold(Chain(Vec::new()), |chain, _| Chain(vec![chain]));
+    let too_deep =
+        Err(CallError::Encoding("it has more than 256 levels of nesting, at `[0][0][0]…[0][0][0]`".into()));
+    assert!(encode_checked(&chain(256)).is_ok());
+    assert_eq!(encode_checked(&chain(257)), too_deep);
+    // Encoding a value of this depth would overflow the stack, and so would dropping it.
+    let abyss = core::mem::ManuallyDrop::new(chain(100_000));
+    assert_eq!(encode_checked(&*abyss), too_deep);
 }
 
 #[test]
@@ -116,10 +120,10 @@ fn old_build_rejects_a_snapshot_with_an_unknown_field() {
     }
     let loads = [None, Some(1)].map(|added| {
         let mut bytes = Vec::new();
-        snapshot::Writer::new(New { count: 1, added }, Rules::Strict).read(usize::MAX, &mut bytes);
-        snapshot::restore::<Old>(&bytes, Rules::Strict).is_ok()
+        snapshot::Writer::new((1, New { count: 1, added }), Rules::Strict).read(usize::MAX, &mut bytes);
+        snapshot::restore::<(u8, Old)>(&bytes, Rules::Strict).err()
     });
-    assert_eq!(loads, [true, false]);
+    assert_eq!(loads, [None, Some(RestoreError::Incompatible(Reason::new("unknown field, at `added`")))]);
 }
 
 #[test]
@@ -134,7 +138,9 @@ fn apply_ignores_the_decode_cache_if_it_holds_a_different_command() {
 fn undecodable_query_returns_an_error_and_does_not_halt_the_node() {
     let mut cluster = Cluster::<Typed<Store>>::of(1);
     let outcome = cluster.call(crate::clerk::Call::Read(encode_checked(&7).unwrap())).unwrap();
-    assert!(matches!(decode_reply::<String>(outcome), Err(CallError::UnreadableReply(_))));
+    assert!(
+        matches!(decode_reply::<String>(outcome), Err(CallError::UnreadableReply(why)) if why.contains("integer `7`"))
+    );
     assert_eq!(cluster.write(put("k", "a")).unwrap(), "a");
 }
 
@@ -171,22 +177,42 @@ fn encoding_of_commands_and_snapshots_is_stable() {
     assert_eq!(snapshot_of(Store([("k".into(), "a".into())].into()), 100), file);
 }
 
+/// A state that cannot be decoded once it has an empty basket, because the field has no default.
+#[derive(Default, Clone, Serialize, Deserialize)]
+struct Baskets(BTreeMap<u8, Basket>);
+
+#[derive(Clone, Serialize, Deserialize)]
+struct Basket {
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    items: Vec<u8>,
+}
+
+impl Model for Baskets {
+    type Command = Vec<u8>;
+    type Query = ();
+    type Reply = ();
+
+    fn apply(&mut self, _: Context, items: Vec<u8>) {
+        self.0.insert(7, Basket { items });
+    }
+
+    fn query(&self, _: Context, (): ()) {}
+}
+
 #[test]
-#[should_panic(expected = "does not survive serialization: missing field `items`. No snapshot was saved")]
-fn taking_a_snapshot_panics_if_the_state_cannot_be_deserialized() {
-    #[derive(Default, Clone, Serialize, Deserialize)]
-    struct Lossy {
-        #[serde(skip_serializing_if = "Vec::is_empty")]
-        items: Vec<u8>,
-    }
-    impl Model for Lossy {
-        type Command = ();
-        type Query = ();
-        type Reply = ();
-        fn apply(&mut self, _: Context, (): ()) {}
-        fn query(&self, _: Context, (): ()) {}
-    }
-    snapshot_of(Lossy::default(), 100);
+#[should_panic(
+    expected = "does not survive serialization: missing field `items`, at `[7]`. No snapshot was saved"
+)]
+fn view_whose_error_is_not_taken_panics_instead_of_passing_for_a_snapshot() {
+    snapshot_of(Baskets([(7, Basket { items: Vec::new() })].into()), 100);
+}
+
+#[test]
+#[should_panic(expected = "snapshot: node 1 cannot save its state after the command at index 6")]
+fn test_cluster_reveals_a_state_that_cannot_be_saved() {
+    let mut cluster = Cluster::<Typed<Baskets>>::of(3);
+    cluster.write(vec![1]).unwrap();
+    cluster.write(vec![]).unwrap();
 }
 
 #[test]

@@ -156,6 +156,7 @@ impl<S: StateMachine> Cluster<S> {
             Action::Note(note) | Action::Warn(note) => {
                 self.trace.record(self.now, node, "note", &[note.0.as_bytes()], || note.0.clone());
                 self.trace.event(self.now, node, || What::Note { text: note.0.clone() });
+                self.watch_note(node, &note.0)?;
                 self.machine(node).note(note.0);
             }
             Action::Deliver { to, delivery } => self.deliver_message(node, &to, *delivery),

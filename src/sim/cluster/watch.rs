@@ -220,6 +220,17 @@ impl<S: StateMachine> Cluster<S> {
         Ok(())
     }
 
+    /// Checks that `node`, which has just logged `text`, has raised no false alarm about a peer's state or replies.
+    pub(super) fn watch_note(&self, node: NodeId, text: &str) -> Checked<()> {
+        let diverged = Fault::Diverged { index: 0 };
+        let is_watched = self.settings.watched && self.machines.values().all(|it| it.is_watched);
+        let may_differ = !is_watched || !counts(&diverged) || (self.settings.tolerated)(&diverged);
+        match may_differ || self.status(node).is_none_or(|it| it.counters.disagreements == 0) {
+            true => Ok(()),
+            false => Err(self.violation(node, format!("state digest: {text}"))),
+        }
+    }
+
     /// Checks a frame that `node` sends: a vote or an acknowledgement must be backed by durable state.
     pub(super) fn watch_frame(
         &mut self,

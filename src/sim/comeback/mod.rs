@@ -12,10 +12,12 @@
 //! | `catch_up.rs` | a follower returns, and needs at most one snapshot |
 //! | `scrubs.rs` | running nodes find damaged files, and replace them |
 //! | `repairs.rs` | a node has lost data, and the leader replaces its disk |
+//! | `founders.rs` | a founder of a grown cluster has lost its disk, and founds no second cluster |
 //!
 //! [`Cluster`]: super::Cluster
 
 mod catch_up;
+mod founders;
 mod repairs;
 mod scrubs;
 #[cfg(test)]
@@ -69,6 +71,9 @@ pub const REPAIR: &[Scenario] = scenarios![
     repairs::slow_leader_after_a_removal,
     repairs::mistake_halts,
     repairs::storm,
+    founders::wiped_minority,
+    founders::claimed_founders,
+    founders::recovered_founder,
 ];
 
 /// Runs every scenario with `seed`, and returns their names as counters.

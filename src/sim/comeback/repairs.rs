@@ -274,7 +274,7 @@ pub(super) fn stray_process(seed: u64) -> Checked<()> {
 }
 
 /// Removes `node` as an operator does: asks again until the leader says that the node is not a member.
-fn remove(world: &mut World, node: NodeId) -> Checked<()> {
+pub(super) fn remove(world: &mut World, node: NodeId) -> Checked<()> {
     world.cluster.machine(node).provoked.insert(Fault::FENCED);
     for _ in 0..50 {
         let answer = world.ask_leader(Request::Reconfigure(Change::one(MemberChange::Remove(node))))?;

@@ -77,4 +77,9 @@ tests! {
         ["repair-acts-on-an-outdated-record"];
     fault_that_proves_no_loss_halts_the_node: mistake_halts, 3, ["every-fault-starts-a-repair"];
     all_voters_come_back_after_losses_among_crashes_and_partitions: storm, 8, [];
+    wiped_minority_of_a_grown_cluster_founds_no_second_cluster: wiped_minority, 12,
+        ["founder-hears-only-founders", "repairing-founder-does-not-listen"];
+    new_cluster_of_wiped_founders_stops_for_good_when_the_old_one_calls: claimed_founders, 12,
+        ["claimed-founder-goes-on", "restart-forgets-a-verdict"];
+    recovered_node_ignores_its_old_cluster: recovered_founder, 2, [];
 }

@@ -111,9 +111,11 @@ impl Said {
             PeerMessage::Sighting { has_leader } => {
                 (Kind::Pong, vec![number("leader", u64::from(*has_leader))])
             }
-            PeerMessage::Subscribers(_) | PeerMessage::Reads(_) | PeerMessage::Vitals(_) => {
-                (Kind::Unknown, Vec::new())
-            }
+            PeerMessage::Replies { .. }
+            | PeerMessage::Claim { .. }
+            | PeerMessage::Subscribers(_)
+            | PeerMessage::Reads(_)
+            | PeerMessage::Vitals(_) => (Kind::Unknown, Vec::new()),
             PeerMessage::Stamped { at, .. } => (Kind::Stamped, vec![position("at", *at)]),
             _ => unreachable!(),
         };

@@ -11,7 +11,7 @@ use xxhash_rust::xxh3::Xxh3Default;
 
 use super::{Answer, App, Call, Command, Run, Table, Timer, Words};
 use crate::codec::resp::write;
-use crate::replica::{Context, RestoreError, Restorer, StateMachine, View};
+use crate::replica::{Context, RestoreError, Restorer, StateError, StateMachine, View};
 use crate::time::Millis;
 
 /// The version number of the snapshot format.
@@ -165,6 +165,10 @@ pub struct AppView<A>(snapshot::Writer<Snapshot<A>>);
 impl<A: App> View for AppView<A> {
     fn read(&mut self, target: usize, out: &mut Vec<u8>) -> bool {
         self.0.read(target, out)
+    }
+
+    fn take_error(&mut self) -> Option<StateError> {
+        self.0.take_error()
     }
 }
 

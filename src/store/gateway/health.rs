@@ -21,13 +21,17 @@ const SLOW_SYNC: Micros = 50_000;
 /// timeout is used instead if that is less.
 const SLOW_LINK: Micros = 100_000;
 
+/// The number of a node's own warnings that are shown.
+const MAX_OF_NODE: usize = 16;
+
 /// Returns at most 300 characters of a peer's `text`, without the control characters that could end a line of
 /// INFO.
 fn one_line(text: &str) -> String {
     text.chars().take(300).map(|it| if it.is_control() { '?' } else { it }).collect()
 }
 
-/// The health of the cluster as one node sees it. The messages never contain a key, a value or a user name.
+/// The health of the cluster as one node sees it. The messages never contain a key, a value or a user name of the
+/// store. Only the path to a value that an [`App`](crate::app::App) cannot save may contain the keys of its maps.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Health {
@@ -101,7 +105,7 @@ impl Health {
         }
     }
 
-    /// Adds warnings for damaged files, failed snapshots and a repair in progress.
+    /// Adds warnings for damaged files, failed snapshots, what each node warns of itself, and a repair in progress.
     fn warn_of_damage(&mut self, node: &Status, process: &Process) {
         let is_heard = |id: &NodeId| *id == node.id || self.heard.contains(id);
         let reports = process.reports.vitals.iter().filter(|(id, _)| is_heard(id));
@@ -113,7 +117,8 @@ impl Health {
                     "node {id} has not replaced the damaged {files} yet: keep it running, and check its disk"
                 ));
             }
-            warnings.extend(it.snapshot_trouble.iter().map(|why| format!("node {id} {}", one_line(why))));
+            let own = it.snapshot_trouble.iter().chain(it.warnings.iter().take(MAX_OF_NODE));
+            warnings.extend(own.map(|text| format!("node {id} {}", one_line(text))));
         }
         // The leader knows more about a repair than the node that waits for it.
         let repairs = reports.filter_map(|(id, it)| Some((it.leader == Some(*id), it.repair.as_ref()?)));

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use quorate::codec::resp::Value;
 
 use super::{Options, PAUSE, applications, ask_leader, field};
-use crate::cli::{Failure, say};
+use crate::cli::{Failure, printable, say};
 use crate::tools::node_info::NodeInfo;
 
 /// The time within which a healthy member is expected to reconnect to the leader.
@@ -35,6 +35,8 @@ struct Sight {
     /// The node's peer address and client address in the cluster's configuration. Empty if the node is not a
     /// member.
     addresses: Vec<String>,
+    /// The other members, each as `ID=PEER/CLIENT`.
+    others: Vec<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -166,7 +168,7 @@ fn replace(
             }
             Step::AwaitReturn | Step::AwaitGreeting | Step::AwaitStart => {
                 if is_new {
-                    say(waiting(id, step));
+                    say(waiting(id, step, &sight));
                 }
                 // Back off, because a node may take long to start and each poll opens connections to all
                 // members.
@@ -184,7 +186,10 @@ fn look(options: &mut Options, id: &str) -> Result<Sight, Failure> {
     let leader = info(options, "quorate")?;
     let is_absent = leader.text("absent_members").is_some_and(|all| all.split(',').any(|it| it == id));
     let others = leader.groups().into_iter().filter(|it| Some(it.id) != leader.number("shard_group"));
+    let is_other = |it: &&Value| field(it, "id") != id && field(it, "role") != "applicant";
+    let place = |it| format!("{}={}/{}", field(it, "id"), field(it, "peer"), field(it, "client"));
     Ok(Sight {
+        others: members.iter().filter(is_other).map(place).collect(),
         foreign: others.flat_map(|group| group.nodes.into_iter().map(move |it| (it, group.id))).collect(),
         addresses: member.iter().flat_map(|it| [field(it, "peer"), field(it, "client")]).collect(),
         disk: member.map(|it| field(it, "disk")),
@@ -223,7 +228,7 @@ fn plan(id: &str, sight: &Sight) -> String {
 }
 
 /// Returns the message that tells the operator what to do while the command waits in `step`.
-fn waiting(id: &str, step: Step) -> String {
+fn waiting(id: &str, step: Step, sight: &Sight) -> String {
     if step == Step::AwaitReturn {
         let seconds = RECONNECT.as_secs();
         return format!(
@@ -231,7 +236,11 @@ fn waiting(id: &str, step: Step) -> String {
         );
     }
     let directory = if step == Step::AwaitStart { "that directory" } else { "an empty directory" };
-    format!("waiting for node {id}: start it now with {directory}, even if it was refused before")
+    format!(
+        "waiting for node {id}: start it now with {directory}, even if it was refused before. Unless its --cluster \
+         names another member, give it --join {} instead, with --listen-peer and --listen-client",
+        printable(&sight.others.join(","))
+    )
 }
 
 fn why_stuck(id: &str, sight: &Sight) -> String {

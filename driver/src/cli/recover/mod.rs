@@ -20,7 +20,7 @@ use quorate::kv::KvStore;
 use quorate::node::Addresses;
 use quorate::raft::SnapshotPoint;
 use quorate::replica::{Replay, StateMachine, View};
-use quorate::storage::{Backup, Identity};
+use quorate::storage::{Backup, FileName, Identity};
 
 pub(super) use self::next_steps::{group_of, next_steps, repair_step};
 use super::snapshot::Output;
@@ -132,6 +132,7 @@ pub(crate) fn run<S: Service>(parser: Parser) -> Result<(), Failure> {
 /// operator.
 fn read<S: StateMachine>(options: &Options) -> Result<(SourceDisk<S>, String), Failure> {
     let (paths, until) = (&with_moved_files(&options.data_dirs)[..], options.until);
+    paths.iter().try_for_each(|old| refuse_diverged(old))?;
     let (source, text) = match paths {
         [old] => match SourceDisk::<S>::read(old) {
             Ok(source) => read_intact(source, old, until)?,
@@ -147,6 +148,19 @@ fn read<S: StateMachine>(options: &Options) -> Result<(SourceDisk<S>, String), F
         _ => salvage::read(paths, until)?,
     };
     Ok((source, if options.backup.is_some() { text } else { text + OLD_MEMBERS }))
+}
+
+/// Fails if the node of the directory `old` has found that its state differs from the majority's.
+fn refuse_diverged(old: &Path) -> Result<(), Usage> {
+    let names = std::fs::read_dir(old).into_iter().flatten().flatten();
+    let mut files = names.filter_map(|it| FileName::parse(it.file_name().to_str()?));
+    let Some(verdict) = files.find(|it| matches!(it, FileName::Diverged { .. })) else { return Ok(()) };
+    let what = format!(
+        "the state in {} has differed from the majority's; nothing was done; use the directory of another node, or \
+         if none is left, delete its file {verdict}",
+        old.display()
+    );
+    Err(Usage::flag("data-dir", what))
 }
 
 /// Reports on the single, undamaged directory `old`, and takes its state back to `until` if given.
@@ -229,6 +243,9 @@ fn save<S: StateMachine>(source: &SourceDisk<S>, found: &str, mut output: Output
         (Backup::new(source.identity.cluster.unwrap_or(0), &point, source.replay.view()), Vec::new());
     while backup.read(1 << 20, &mut chunk) {
         output.write(chunk.drain(..).as_slice());
+    }
+    if let Some(error) = backup.take_error() {
+        return Err(Failure::not_done(format!("no backup was made: {error}")));
     }
     let report = if output.is_file() { say } else { super::complain };
     output.commit()?;

@@ -42,7 +42,8 @@ pub(in crate::cli) fn next_steps(node: NodeId, into: &Path, at: &Addresses, old:
     }
     let _ = writeln!(
         text,
-        "start it, with its other flags as before:\n  quorate serve --id {node} --data-dir {directory} --cluster {own}"
+        "start it, with its other flags as before:\n  quorate serve --id {node} --data-dir {directory} --cluster {own} \
+         --may-found no"
     );
     for (id, member) in old.members.iter().filter(|(id, _)| **id != node) {
         let (peer, client) = (&member.peer_address, &member.client_address);
@@ -93,7 +94,7 @@ mod tests {
         assert_eq!(
             text,
             "start it, with its other flags as before:\n  \
-             quorate serve --id 3 --data-dir '/a b' --cluster 3=p:1/p:2\n\n\
+             quorate serve --id 3 --data-dir '/a b' --cluster 3=p:1/p:2 --may-found no\n\n\
              add node 1, with an empty directory:\n  \
              quorate serve --id 1 --data-dir EMPTY --join 3=p:1/p:2 --listen-client h1:2 --listen-peer h1:1\n  \
              quorate member add 1=h1:1/h1:2 --connect p:2\n  quorate member promote 1 --connect p:2\n\n\

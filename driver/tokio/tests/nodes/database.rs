@@ -24,6 +24,8 @@ struct Text {
     content: Content,
     synced: Arc<Mutex<Content>>,
     applied: usize,
+    /// A character that this node wrongly appends after each command.
+    quirk: Option<char>,
 }
 
 impl Database for Text {
@@ -37,11 +39,16 @@ impl Database for Text {
         }
         self.applied += 1;
         self.content.text += &tail;
+        self.content.text.extend(self.quirk);
         self.query(context, ())
     }
 
     fn query(&self, _: Context, (): ()) -> Result<String, StateError> {
         Ok(self.content.text.clone())
+    }
+
+    fn digest(&self) -> u128 {
+        self.content.text.len() as u128
     }
 }
 
@@ -82,7 +89,8 @@ impl Durable for Text {
 }
 
 fn alone(directory: &Path, synced: &Arc<Mutex<Content>>) -> Handle<OnDisk<Text>> {
-    let state = Text { content: synced.lock().unwrap().clone(), synced: Arc::clone(synced), applied: 0 };
+    let state =
+        Text { content: synced.lock().unwrap().clone(), synced: Arc::clone(synced), applied: 0, quirk: None };
     let transport = memory::Network::default().bind("a");
     spawn_on_disk(config(1, [(1, "a")]), state.into(), Files::open(directory).unwrap(), transport).unwrap()
 }
@@ -101,6 +109,35 @@ async fn restarted_node_applies_nothing_again_and_repeats_the_first_reply() {
     assert_eq!(node.write_once(session, 1, "a".into()).await.unwrap(), "a");
     assert_eq!(node.inspect(|it| (it.content.text.clone(), it.applied)).await.unwrap(), ("ab".into(), 0));
     node.shutdown().await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_that_has_diverged_starts_again_only_with_a_new_database() {
+    let (network, disks) = (memory::Network::default(), <[memory::Disk; 3]>::default());
+    let start = |id: u64, content: Content, quirk| {
+        let state = OnDisk::from(Text { content, synced: Arc::default(), applied: 0, quirk });
+        spawn_on_disk(
+            config(id, (1..=3).map(|it| (it, it))),
+            state,
+            disks[id as usize - 1].clone(),
+            network.bind(id),
+        )
+        .unwrap()
+    };
+    let nodes =
+        [(1, None), (2, None), (3, Some('!'))].map(|(id, quirk)| start(id, Content::default(), quirk));
+    nodes[0].write("a".into()).await.unwrap();
+    let wrong = nodes[2].inspect(|it| it.content.clone()).await.unwrap();
+    let has_diverged = |ended| matches!(ended, Err(Failure::Halted(Fault::Diverged { .. })));
+    assert!(has_diverged(nodes[2].ended().await) && has_diverged(nodes[2].shutdown().await));
+
+    let restarted = start(3, wrong, None);
+    assert!(restarted.read(()).await.is_err() && has_diverged(restarted.shutdown().await));
+
+    let replaced = start(3, Content::default(), None);
+    let right = replaced.inspect(|it| it.content.clone()).await.unwrap();
+    replaced.shutdown().await.unwrap();
+    assert_eq!(start(3, right, None).read(()).await.unwrap(), "a");
 }
 
 #[tokio::test]

@@ -64,5 +64,5 @@ async fn a_panic_while_a_snapshot_is_written_is_reported_with_its_message() {
     // Ignore the result: this write triggers the snapshot that panics, so the node may stop before it replies.
     let _ = node.write(append(&"a".repeat(20_000))).await;
     let Err(Failure::Panicked(message)) = node.ended().await else { panic!("it has not panicked") };
-    assert!(message.contains("does not survive serialization: it is spoiled"), "{message}");
+    assert!(message.contains("it is spoiled"), "{message}");
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_tokio::{Config, Context, Handle, Model, Role, Typed};
-use serde::{Deserialize, Serialize, Serializer, ser::Error};
+use serde::{Deserialize, Serialize, Serializer};
 
 /// A map of strings. The feature level `LEVEL` simulates an old (0) or a new (1) build of the application. The
 /// `Clear` command requires level 1.
@@ -16,7 +16,8 @@ pub struct Store<const LEVEL: u64 = 0> {
 }
 
 fn fail_if_set<S: Serializer>(is_set: &bool, serializer: S) -> Result<S::Ok, S::Error> {
-    if *is_set { Err(S::Error::custom("it is spoiled")) } else { serializer.serialize_bool(false) }
+    assert!(!is_set, "it is spoiled");
+    serializer.serialize_bool(false)
 }
 
 #[derive(Serialize, Deserialize)]
@@ -24,7 +25,7 @@ pub enum Command {
     Append(String, String),
     Clear,
     Panic,
-    /// Makes serialization of the store fail, so that every later snapshot panics.
+    /// Makes serialization of the store panic, on the thread of every later snapshot.
     Spoil,
 }
 

@@ -164,6 +164,7 @@ impl<S: StateMachine> Node<S> {
         self.startup = old.startup.settings();
         self.disk = old.disk.remains();
         self.silence = old.silence.take();
+        self.caution.never_founds = old.caution.never_founds;
         (self.max_tracked_keys, self.gathering) = (old.max_tracked_keys, old.gathering);
         (self.memory_budget, self.scrubs.interval) = (old.memory_budget, old.scrubs.interval);
         (self.counters, self.background_tasks) = (old.counters, old.background_tasks);

@@ -248,6 +248,7 @@ impl<S: TypedMachine> Cluster<S> {
 
     /// Begins a [`write`](Self::write), but does not run the cluster.
     pub fn begin_write(&mut self, command: S::Command) -> Ticket<S::Reply> {
+        self.trial_bytes.get_or_insert(0);
         // The cluster's feature level is always `S::LEVEL`: all nodes of a test cluster run the same build, and
         // a new cluster starts at the level of that build.
         let call = match S::level(&command) {

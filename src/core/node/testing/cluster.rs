@@ -69,6 +69,7 @@ type Start<S> = Box<dyn FnMut(Config, Now, &mut Actions<S>) -> Result<Node<S>, C
 /// | election safety | a term has at most one leader |
 /// | state machine safety | all nodes apply the same command at an index, even after a crash |
 /// | determinism | all nodes give the same reply to a command, even after they have loaded a snapshot |
+/// | snapshot | the state can be saved; for typed commands, this is tried long before a snapshot is due |
 /// | exactly once | no command runs more often than it was called, and a refused call never runs |
 /// | linearizability | each call sees all calls that had ended before it began |
 ///
@@ -82,6 +83,9 @@ pub struct Cluster<S: StateMachine> {
     notices: VecDeque<(NodeId, Event<Recorded<S>>)>,
     pub(super) callers: Callers,
     pub(super) history: History,
+    /// The number of bytes that trial snapshots may still take, which keeps them cheap for a large state. `None`
+    /// until the test makes a typed call.
+    pub(super) trial_bytes: Option<i64>,
     start: Start<Recorded<S>>,
 }
 
@@ -158,6 +162,7 @@ impl<S: StateMachine> Cluster<S> {
             notices: VecDeque::new(),
             callers: Callers::default(),
             history: History::default(),
+            trial_bytes: None,
             start,
         };
         for &id in founders.keys() {

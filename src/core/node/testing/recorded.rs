@@ -12,7 +12,7 @@ use core::ops::Deref;
 use bytes::Bytes;
 
 use crate::pubsub;
-use crate::raft::LogIndex;
+use crate::raft::{LogIndex, Version};
 use crate::replica::{
     Answer, Context, Durable, Evictor, Export, Import, MemoryLimit, RestoreError, Restorer, StateError,
     StateMachine, StateSize, Usage,
@@ -93,6 +93,7 @@ impl<S: StateMachine> StateMachine for Recorded<S> {
 
     const LEVEL: u64 = S::LEVEL;
     const LOG_TIME: bool = S::LOG_TIME;
+    const WRITES_EVERY_REPLY: bool = S::WRITES_EVERY_REPLY;
 
     fn empty(seed: u128) -> Self {
         Self::new(S::empty(seed))
@@ -147,6 +148,7 @@ impl<S: StateMachine> StateMachine for Recorded<S> {
 
     forward! { &
         understands(command: &[u8]) -> bool;
+        tolerates(command: &[u8]) -> bool;
         next_deadline() -> Option<Millis>;
         work(command: &[u8]) -> u64;
         view() -> S::View;
@@ -204,6 +206,10 @@ pub struct RecordedRestorer<R>(R);
 
 impl<R: Restorer> Restorer for RecordedRestorer<R> {
     type State = Recorded<R::State>;
+
+    fn note_version(&mut self, version: Version) {
+        self.0.note_version(version);
+    }
 
     fn push(&mut self, chunk: &[u8]) -> Result<(), RestoreError> {
         self.0.push(chunk)

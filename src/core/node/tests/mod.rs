@@ -11,6 +11,7 @@
 //! | `chaos` | replies and the log under random faults |
 //! | `chunks` | large replies that are streamed in chunks |
 //! | `disks` | stalled and full disks |
+//! | `divergence` | digests that differ, and the verdict that a node stores |
 //! | `failovers` | client requests while the leader or a connection to it fails |
 //! | `membership` | adding and removing members, and leadership transfers |
 //! | `memory` | how much log stays in memory, and memory pressure |
@@ -28,6 +29,7 @@ mod budgets;
 mod chaos;
 mod chunks;
 mod disks;
+mod divergence;
 mod failovers;
 mod membership;
 mod memory;

@@ -64,6 +64,11 @@ impl<S: StateMachine> Handed<S> {
         Ok(())
     }
 
+    /// Returns whether the database has not applied any entry.
+    pub(crate) fn is_new(&self) -> bool {
+        matches!(self.content, Content::New)
+    }
+
     /// Returns whether the records were written by a build that is newer than this one.
     pub(crate) fn is_too_new(&self) -> bool {
         matches!(self.content, Content::Unreadable(RestoreError::Version(_)))

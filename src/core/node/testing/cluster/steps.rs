@@ -1,5 +1,6 @@
 //! Steps the nodes of a test cluster, one at a time or all together, and performs their actions.
 
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::mem;
 
@@ -8,11 +9,27 @@ use crate::node::testing::network::Route;
 use crate::node::testing::{Effect, Flight, Message, Party, Recorded};
 use crate::node::{Action, Actions, Event, Fault};
 use crate::raft::NodeId;
-use crate::replica::StateMachine;
+use crate::replica::{StateMachine, View};
 use crate::time::Micros;
 
 /// The simulated time that one message delivery or one fsync takes, in microseconds.
 const TICK: Micros = 20;
+
+/// The bytes of trial snapshots that each step with commands earns. A state of up to this size is tried after
+/// every such step, and a state of ten times this size after every tenth.
+const TRIAL_BYTES: i64 = 4 << 10;
+
+/// Serializes `state` if `allowance` permits it, and returns the error of its view.
+fn try_snapshot<S: StateMachine>(state: &S, allowance: &mut i64) -> Option<String> {
+    *allowance = TRIAL_BYTES.min(*allowance + TRIAL_BYTES);
+    if *allowance <= 0 {
+        return None;
+    }
+    let (mut view, mut bytes) = (state.view(), Vec::new());
+    while view.read(64 << 10, &mut bytes) {}
+    *allowance -= bytes.len() as i64;
+    view.take_error().map(|error| error.to_string())
+}
 
 /// Methods that step one node. Each returns the node's actions, or an empty list if the node is down.
 impl<S: StateMachine> Cluster<S> {
@@ -98,8 +115,20 @@ impl<S: StateMachine> Cluster<S> {
             if let Err(fault) = replica.raft().check_invariants() {
                 panic!("Raft invariant: node {id}: {fault}");
             }
+            let before = *applied;
             for record in replica.state().take_records() {
                 self.history.check(id, applied, record);
+            }
+            let is_changed = *applied != before && node.leads() && !node.has_database();
+            let trial = self
+                .trial_bytes
+                .as_mut()
+                .filter(|_| is_changed)
+                .and_then(|it| try_snapshot(replica.state(), it));
+            if let Some(why) = trial.or_else(|| node.disk.view_error.clone()) {
+                panic!(
+                    "snapshot: node {id} cannot save its state after the command at index {applied}: {why}"
+                );
             }
         }
         self.perform(id, actions)

@@ -417,7 +417,11 @@ fn quorate(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result 
 fn files(to: &mut String, context: &Context<'_>) -> core::fmt::Result {
     let (node, counters) = (context.node, &context.node.counters);
     write!(to, "entries_read:{}\r\nrepairs:{}\r\n", counters.entries_read, counters.repairs)?;
-    write!(to, "damaged_files_found:{}\r\n", counters.damaged_files)?;
+    write!(
+        to,
+        "damaged_files_found:{}\r\ndisagreements:{}\r\n",
+        counters.damaged_files, counters.disagreements
+    )?;
     write!(to, "snapshot_in_progress:{}\r\n", u8::from(node.saves.under_way))?;
     let Some(own) = context.process.reports.vitals.get(&node.id) else { return Ok(()) };
     write!(to, "scrubs:{}\r\nscrub_age_seconds:{}\r\n", own.scrubs, own.scrub_age_us / 1_000_000)?;

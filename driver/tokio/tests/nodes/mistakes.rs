@@ -1,0 +1,247 @@
+//! Tests of ordinary mistakes: a state that cannot be saved or loaded, a model that is not deterministic, and a lost
+//! disk at the first node. None may stop the cluster, split it, or go unnoticed.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorate_core::node::Fault;
+use quorate_core::replica::StateMachine;
+use quorate_tokio::{CallError, Config, Context, Failure, Handle, Model, Typed, memory, spawn};
+use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
+
+use crate::store::{Node, append, config, value};
+
+const A_WHILE: Duration = Duration::from_secs(5);
+
+#[derive(Default)]
+struct Site {
+    network: memory::Network,
+    disks: [memory::Disk; 4],
+}
+
+impl Site {
+    fn spawn<S: StateMachine>(&self, config: Config) -> Handle<S> {
+        let id = config.node.raft.id.0;
+        spawn(config, self.disks[id as usize - 1].clone(), self.network.bind(id)).unwrap()
+    }
+
+    fn start<S: StateMachine>(&self, id: u64, founders: u64) -> Handle<S> {
+        self.spawn(config(id, (1..=founders).map(|id| (id, id))))
+    }
+
+    /// Grows a cluster from node 1 to three nodes, and wipes node 1. Returns the other two nodes.
+    async fn grown_and_wiped(&mut self) -> [Node; 2] {
+        let (first, others): (Node, _) = (self.start(1, 1), [2, 3].map(|id| self.start(id, 1)));
+        first.write(append("old")).await.unwrap();
+        assert_eq!(first.warnings().await.unwrap(), [""; 0]);
+        for id in [2, 3] {
+            first.add_learner(id, id).await.unwrap();
+            first.promote(id).await.unwrap();
+        }
+        let warnings = first.warnings().await.unwrap().concat();
+        assert!(
+            warnings.contains("second cluster without node 2, 3") && warnings.contains("Config::may_found")
+        );
+        first.shutdown().await.unwrap();
+        self.disks[0] = memory::Disk::default();
+        others
+    }
+}
+
+/// Waits until `node` has halted and released its disk, and returns its message.
+async fn halted<S: StateMachine>(node: &Handle<S>) -> String {
+    let failure =
+        tokio::time::timeout(4 * A_WHILE, node.ended()).await.expect("the node goes on").unwrap_err();
+    assert_eq!(node.shutdown().await.as_ref(), Err(&failure));
+    failure.to_string()
+}
+
+/// Profiles by their keys. `BUILD` selects a variant of the program.
+#[derive(Default, Clone, Serialize, Deserialize)]
+struct Profiles<const BUILD: u8 = PLAIN> {
+    nicknames: BTreeMap<(u8, u8), Option<Option<String>>>,
+    total: u64,
+}
+
+const PLAIN: u8 = 0;
+/// This build counts wrongly, which stands for any result that differs between nodes.
+const ODD: u8 = 1;
+const WITH_DIGEST: u8 = 2;
+const ODD_WITH_DIGEST: u8 = 3;
+
+impl<const BUILD: u8> Model for Profiles<BUILD> {
+    type Command = (u8, Option<String>);
+    type Query = u8;
+    type Reply = Result<u64, Option<Option<String>>>;
+
+    fn apply(&mut self, _: Context, (key, nickname): Self::Command) -> Self::Reply {
+        self.nicknames.insert((key, 0), Some(nickname));
+        self.total += 1 + u64::from(BUILD & ODD);
+        Ok(self.total)
+    }
+
+    fn query(&self, _: Context, key: u8) -> Self::Reply {
+        Err(self.nicknames[&(key, 0)].clone())
+    }
+
+    fn digest(&self) -> u128 {
+        if BUILD & WITH_DIGEST == 0 { 0 } else { self.total.into() }
+    }
+}
+
+type Of<const BUILD: u8> = Handle<Typed<Profiles<BUILD>>>;
+
+/// Writes more than a snapshot's worth of log.
+async fn fill<const BUILD: u8>(node: &Of<BUILD>) {
+    for _ in 0..20 {
+        node.write((0, Some("x".repeat(1000)))).await.unwrap().unwrap();
+    }
+    sleep(A_WHILE).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn state_that_cannot_be_saved_fails_only_its_snapshots_until_a_command_removes_the_value() {
+    let site = Site::default();
+    let mut nodes: [Of<PLAIN>; 3] = [1, 2, 3].map(|id| site.start(id, 3));
+    fill(&nodes[0]).await;
+    nodes[0].write((7, None)).await.unwrap().unwrap();
+    assert!(
+        matches!(nodes[0].read(7).await, Err(CallError::UnreadableReply(why)) if why.contains("Some(None)"))
+    );
+    for _ in 0..2 {
+        fill(&nodes[0]).await;
+        for node in &nodes {
+            let warnings = node.warnings().await.unwrap().concat();
+            assert!(
+                warnings.contains("cannot save a snapshot") && warnings.contains("`nicknames[CBOR 820700]`"),
+                "{warnings}"
+            );
+        }
+        assert!(nodes[0].backup(Vec::new()).await.is_err_and(|why| why.to_string().contains("nicknames")));
+        nodes[0].shutdown().await.unwrap();
+        nodes[0] = site.start(1, 3);
+    }
+    nodes[0].write((7, Some("ann".into()))).await.unwrap().unwrap();
+    fill(&nodes[0]).await;
+    for node in &nodes {
+        let (status, warnings) = (node.status().await.unwrap(), node.warnings().await.unwrap());
+        assert!(
+            status.counters.snapshots_saved > 0 && !status.saves.last_failed && warnings.is_empty(),
+            "{warnings:?}"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn build_that_cannot_load_a_snapshot_names_the_field_and_changes_nothing() {
+    let site = Site::default();
+    let node: Of<PLAIN> = site.start(1, 1);
+    fill(&node).await;
+    node.shutdown().await.unwrap();
+    let other: Node = site.start(1, 1);
+    let message = halted(&other).await;
+    assert!(
+        message.contains("`nicknames`") && message.contains("start the build that wrote it"),
+        "{message}"
+    );
+    assert!(!message.contains("empty"), "{message}");
+    let node: Of<PLAIN> = site.start(1, 1);
+    assert_eq!(node.write((0, Some("x".into()))).await, Ok(Ok(21)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn replies_that_differ_warn_at_every_node_until_the_odd_node_restarts() {
+    let site = Site::default();
+    let (nodes, odd): ([Of<PLAIN>; 2], Of<ODD>) = ([1, 2].map(|id| site.start(id, 3)), site.start(3, 3));
+    nodes[0].write((0, Some("x".into()))).await.unwrap().unwrap();
+    sleep(A_WHILE).await;
+    for node in &nodes {
+        let warnings = node.warnings().await.unwrap();
+        assert!(
+            matches!(&warnings[..], [it] if it.contains("differs from node 3 in its replies")),
+            "{warnings:?}"
+        );
+    }
+    assert_eq!(
+        (odd.warnings().await.unwrap().len(), odd.status().await.unwrap().counters.disagreements),
+        (2, 2)
+    );
+
+    odd.shutdown().await.unwrap();
+    let fixed: Of<PLAIN> = site.start(3, 3);
+    fill(&fixed).await;
+    for node in nodes.iter().chain([&fixed]) {
+        assert_eq!(node.warnings().await.unwrap(), [""; 0]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn rolling_upgrade_that_adds_a_digest_halts_nobody() {
+    let site = Site::default();
+    let mut old: Vec<Of<PLAIN>> = (1..=3).map(|id| site.start(id, 3)).collect();
+    fill(&old[0]).await;
+    let mut new: Vec<Of<WITH_DIGEST>> = Vec::new();
+    while let Some(node) = old.pop() {
+        node.shutdown().await.unwrap();
+        new.push(site.start(node.id().0, 3));
+        fill(&new[0]).await;
+    }
+    for node in &new {
+        assert_eq!(node.warnings().await.unwrap(), [""; 0]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_that_has_diverged_stays_halted() {
+    let site = Site::default();
+    let nodes: [Of<WITH_DIGEST>; 2] = [1, 2].map(|id| site.start(id, 3));
+    let odd: Of<ODD_WITH_DIGEST> = site.start(3, 3);
+    nodes[0].write((0, Some("x".into()))).await.unwrap().unwrap();
+    halted(&odd).await;
+    for node in &nodes {
+        node.shutdown().await.unwrap();
+    }
+    let odd: Of<ODD_WITH_DIGEST> = site.start(3, 3);
+    halted(&odd).await;
+    assert!(matches!(odd.ended().await, Err(Failure::Halted(Fault::Diverged { .. }))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn wiped_first_node_stops_when_its_old_cluster_calls() {
+    let mut site = Site::default();
+    let others = site.grown_and_wiped().await;
+    for _ in 0..2 {
+        let first: Node = site.start(1, 1);
+        let message = halted(&first).await;
+        assert!(message.contains("of an older cluster counts it as a member"), "{message}");
+    }
+    assert_eq!(value(&others[0]).await, "old");
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_that_may_not_found_waits_even_if_nobody_calls() {
+    let mut site = Site::default();
+    for node in site.grown_and_wiped().await {
+        node.shutdown().await.unwrap();
+    }
+    let mut settings = config(1, [(1, 1)]);
+    settings.may_found = false;
+    let first: Node = site.spawn(settings);
+    assert!(first.write(append("new")).await.is_err_and(|error| !error.may_have_run()));
+    assert_eq!(first.status().await.unwrap().cluster, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn cluster_that_has_long_been_in_use_yields_to_no_other() {
+    let mut site = Site::default();
+    for node in site.grown_and_wiped().await {
+        node.shutdown().await.unwrap();
+    }
+    let first: Node = site.start(1, 1);
+    first.write(append("new")).await.unwrap();
+    sleep(Duration::from_secs(601)).await;
+    let _old: [Node; 2] = [2, 3].map(|id| site.start(id, 1));
+    sleep(A_WHILE).await;
+    assert_eq!(value(&first).await, "new");
+}

@@ -1,0 +1,241 @@
+//! Compares digests, which are hashes of the whole state, and halts a node that a majority contradicts.
+//!
+//! A node records a *sample*, its applied index and digest, after each step that applied entries. Followers
+//! apply up to the commit indexes that the leader sends, so they have samples for the same indexes as the leader.
+//!
+//! A state without a digest reports 0, and such a claim is *blank*. While a rolling upgrade adds a digest, some
+//! claims are blank and others are not, although all nodes have the right data. So a blank claim causes a warning,
+//! but does not count for a verdict on either side.
+
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+
+use super::{Claims, Kind};
+use crate::codec::peer::PeerMessage;
+use crate::node::{Actions, Node};
+use crate::raft::{LogIndex, NodeId, Role};
+use crate::replica::StateMachine;
+use crate::storage::FileName;
+
+/// The number of recent digests that this node keeps of its own state. The history must be long enough to still
+/// hold the index that a peer announces.
+const SAMPLES: usize = 256;
+
+/// The leader announces a digest after this many applied entries, and otherwise once a second.
+const ANNOUNCE_INTERVAL: LogIndex = 4096;
+
+/// The lowest link level of a build that knows blank claims. An older build without a digest halts as soon as a
+/// majority tells it of their digest.
+const KNOWS_BLANK: u16 = 5;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Sample {
+    pub(super) index: LogIndex,
+    pub(super) digest: u128,
+    /// The value of a blank claim at this index. It is not 0, because a claim also covers the catalog.
+    pub(super) blank: u128,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Digests {
+    samples: VecDeque<Sample>,
+    claims: Claims<LogIndex>,
+    /// The newest sample that this node has announced.
+    announced: Option<Sample>,
+}
+
+impl Digests {
+    fn sample(&mut self, sample: Sample) {
+        // The applied index never decreases, not even when a snapshot is installed. A lower index means a
+        // restart, so drop the old samples.
+        if self.last_index() > sample.index {
+            self.samples.clear();
+        }
+        if self.samples.len() == SAMPLES {
+            self.samples.pop_front();
+        }
+        self.samples.push_back(sample);
+    }
+
+    /// Returns the log index of the newest sample, or 0 if there is none.
+    pub(super) fn last_index(&self) -> LogIndex {
+        self.samples.back().map_or(0, |it| it.index)
+    }
+
+    fn at(&self, index: LogIndex) -> Option<Sample> {
+        self.samples.iter().rev().chain(&self.announced).find(|it| it.index == index).copied()
+    }
+
+    /// Returns the newest sample, if at least `entries` entries have been applied since the last announcement.
+    fn due(&self, entries: LogIndex) -> Option<Sample> {
+        let passed = self.last_index().saturating_sub(self.announced.map_or(0, |it| it.index));
+        self.samples.back().copied().filter(|_| passed >= entries)
+    }
+
+    /// Returns the digest on which a majority of `voters` agree at `index`, if there is any.
+    fn of_majority(&self, index: LogIndex, voters: &[NodeId]) -> Option<u128> {
+        let claims = || voters.iter().filter_map(|id| self.claims.of(index, *id));
+        claims().find(|digest| 2 * claims().filter(|it| it == digest).count() > voters.len())
+    }
+}
+
+impl<S: StateMachine> Node<S> {
+    /// Records `sample`, and announces it if a peer has announced the same index or the leader's interval has passed.
+    pub(super) fn sample_digest(&mut self, sample: Sample, out: &mut Actions<S>) {
+        let digests = &mut self.divergence.digests;
+        digests.sample(sample);
+        if digests.claims.awaits(sample.index, self.config.raft.id)
+            || (self.role == Role::Leader && digests.due(ANNOUNCE_INTERVAL).is_some())
+        {
+            self.announce_digest(sample, out);
+        }
+    }
+
+    /// Announces this node's newest digest, unless it has done so already.
+    pub(super) fn announce_newest_digest(&mut self, out: &mut Actions<S>) {
+        if let Some(sample) = self.divergence.digests.due(1) {
+            self.announce_digest(sample, out);
+        }
+    }
+
+    fn announce_digest(&mut self, sample: Sample, out: &mut Actions<S>) {
+        let (own, digests) = (self.config.raft.id, &mut self.divergence.digests);
+        let is_first = !digests.claims.awaits(sample.index, own);
+        digests.claims.record(sample.index, own, sample.digest);
+        if digests.announced.is_none_or(|it| it.index < sample.index) {
+            digests.announced = Some(sample);
+        }
+        for peer in self.links.open().map(|(peer, _)| peer).collect::<Vec<_>>() {
+            self.tell_digest(peer, sample, is_first, out);
+        }
+        self.compare_digests(sample, out);
+    }
+
+    /// Sends this node's claim to `peer`, unless that could halt an older build that has no digest.
+    ///
+    /// Such a peer is told once its own claim has shown that it has a digest. The first claim for an index, which
+    /// makes the peer answer, is safe unless this node alone is a majority.
+    fn tell_digest(&mut self, peer: NodeId, sample: Sample, is_first: bool, out: &mut Actions<S>) {
+        let Sample { index, digest, blank } = sample;
+        let is_safe = match self.divergence.digests.claims.of(index, peer) {
+            _ if digest == blank || self.knows_blank_claims(peer) => true,
+            Some(theirs) => theirs != blank,
+            None => is_first && self.roster.configuration.voters.len() > 1,
+        };
+        if is_safe {
+            self.send(peer, &PeerMessage::Digest { index, digest }, out);
+        }
+    }
+
+    fn knows_blank_claims(&self, peer: NodeId) -> bool {
+        self.links.route_to(peer).is_some_and(|route| route.level >= KNOWS_BLANK)
+    }
+
+    /// Repeats this node's newest claim to `peer`, which has just connected. In an idle cluster, a node that has
+    /// restarted would otherwise not be compared before the next write.
+    pub(in crate::node) fn repeat_digest(&mut self, peer: NodeId, out: &mut Actions<S>) {
+        let digests = &self.divergence.digests;
+        if let Some(sample) = digests.announced.filter(|it| it.index == digests.last_index()) {
+            self.tell_digest(peer, sample, false, out);
+        }
+    }
+
+    /// Handles a digest that a peer has announced: answers with this node's own digest, and compares the digests.
+    pub(in crate::node) fn digest_claimed(
+        &mut self,
+        peer: NodeId,
+        index: LogIndex,
+        digest: u128,
+        out: &mut Actions<S>,
+    ) {
+        let (own, digests) = (self.config.raft.id, &mut self.divergence.digests);
+        let is_news = digests.claims.of(index, peer).is_none();
+        digests.claims.record(index, peer, digest);
+        let Some(sample) = digests.at(index) else { return };
+        if digests.claims.awaits(index, own) {
+            return self.announce_digest(sample, out);
+        }
+        if is_news && digests.claims.of(index, own).is_some() && !self.knows_blank_claims(peer) {
+            self.tell_digest(peer, sample, false, out);
+        }
+        self.compare_digests(sample, out);
+    }
+
+    /// Notes which peers differ from this node's `sample`, and halts this node if a majority of the voters do.
+    fn compare_digests(&mut self, sample: Sample, out: &mut Actions<S>) {
+        let Sample { index, digest, blank } = sample;
+        for (peer, agrees) in self.divergence.digests.claims.compare(index, self.config.raft.id) {
+            let differences = &mut self.divergence.differences;
+            if !agrees {
+                self.note_difference(Kind::Digest, peer, index, out);
+            } else if differences.get(&(Kind::Digest, peer)).is_some_and(|seen| *seen <= index) {
+                differences.remove(&(Kind::Digest, peer));
+            }
+        }
+        let Some(theirs) = self.divergence.digests.of_majority(index, &self.roster.configuration.voters)
+        else {
+            return;
+        };
+        if theirs != digest && digest != blank && (theirs != blank || self.is_zero_a_digest()) {
+            self.condemn(FileName::Diverged { index }, out);
+        }
+    }
+
+    /// Returns whether the blank claims of a majority are real digests that happen to be 0, as for an empty state.
+    /// That is so if this process has founded the cluster, so that no upgrade has added its digest, and its
+    /// replies differ from the majority's too.
+    fn is_zero_a_digest(&self) -> bool {
+        let voters = &self.roster.configuration.voters;
+        let differs = |id: &&NodeId| self.divergence.differences.contains_key(&(Kind::Replies, **id));
+        self.startup.has_founded && 2 * voters.iter().filter(differs).count() > voters.len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sample(index: LogIndex) -> Sample {
+        Sample { index, digest: 7, blank: 0 }
+    }
+
+    #[test]
+    fn row_21_node_detects_that_its_state_hash_differs_from_the_majority() {
+        let (mut digests, voters) = (Digests::default(), [1, 2, 3].map(NodeId));
+        let mut majority = |(node, digest)| {
+            digests.claims.record(10, NodeId(node), digest);
+            digests.of_majority(10, &voters)
+        };
+        assert_eq!(
+            [(1, 8), (3, 7), (4, 8), (2, 9), (2, 8)].map(&mut majority),
+            [None, None, None, None, Some(8)]
+        );
+    }
+
+    #[test]
+    fn node_answers_a_state_hash_only_after_applying_the_same_index() {
+        let mut digests = Digests::default();
+        digests.sample(sample(9));
+        assert_eq!(digests.at(10), None);
+        digests.sample(sample(10));
+        assert_eq!(digests.at(10), Some(sample(10)));
+    }
+
+    #[test]
+    fn leader_broadcasts_its_state_hash_periodically_and_when_idle() {
+        let mut digests = Digests::default();
+        digests.sample(sample(5));
+        assert_eq!((digests.due(ANNOUNCE_INTERVAL), digests.due(1)), (None, Some(sample(5))));
+        digests.announced = Some(sample(5));
+        assert_eq!(digests.due(1), None);
+        digests.sample(sample(5 + ANNOUNCE_INTERVAL));
+        assert_eq!(digests.due(ANNOUNCE_INTERVAL), Some(sample(5 + ANNOUNCE_INTERVAL)));
+    }
+
+    #[test]
+    fn table_size_stays_at_its_limit_after_many_inserts() {
+        let mut digests = Digests::default();
+        (1..2_000).for_each(|index| digests.sample(sample(index)));
+        assert_eq!(digests.samples.len(), SAMPLES);
+    }
+}

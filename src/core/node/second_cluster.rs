@@ -1,0 +1,159 @@
+//! Keeps a node that has lost its directory from founding a second cluster.
+//!
+//! An empty founder cannot tell its first start from a start after the loss of its disk. Only the old members know,
+//! and they keep dialling it. The rule is therefore: **a node that a cluster calls as its member does not found
+//! another.**
+//!
+//! 1. While its directory is empty, a node accepts the call of any member of any cluster (`handshake.rs`). If the
+//!    caller knows this node's id with another disk, the node gives up founding.
+//! 2. A sole founder needs nobody else, so it has usually founded before the first call. A node that repairs itself
+//!    therefore listens for a while first. Any other founder is *on probation* for ten minutes. If a member of
+//!    another cluster *claims* it in that time, it halts for good (`verdict.rs`).
+//! 3. No wait covers every partition. So a node can be told never to found, and warns while it is not told so
+//!    although its cluster has other members than the founders.
+//!
+//! A claim is a message of its own, because a handshake does not say whom the caller has wanted to reach. A
+//! restored or recovered cluster starts from a snapshot, and so is never on probation.
+
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use super::links::{LONGEST_PAUSE, Stage};
+use super::{Actions, LinkId, Node};
+use crate::codec::peer::{Facts, PeerMessage};
+use crate::raft::{EntryKind, NodeId, Recovered};
+use crate::replica::StateMachine;
+use crate::storage::{ClusterId, FileName};
+use crate::time::Micros;
+
+/// The time for which an empty founder that repairs itself waits for a call of its old cluster.
+const LISTENING: Micros = LONGEST_PAUSE + 500_000;
+
+/// The time for which a new cluster yields to an older one. It is limited, so that a wrong address in another
+/// cluster cannot stop a cluster that is in use.
+const PROBATION: Micros = 600_000_000;
+
+/// The lowest link level of a build that sends claims.
+const SENDS_CLAIMS: u16 = 5;
+
+/// What protects this node from founding a second cluster.
+#[derive(Debug, Default)]
+pub(super) struct Caution {
+    /// Whether the driver has called [`Node::never_found`].
+    pub(super) never_founds: bool,
+    /// The time before which this founder does not found.
+    pub(super) listens_until: Option<Micros>,
+    probation_until: Micros,
+    has_warned: bool,
+}
+
+impl<S: StateMachine> Node<S> {
+    /// Makes this node wait to be added or repaired if its directory is empty, even if it is one of
+    /// [the founders](super::Config::founders). Call this before the first step, at every start after the first.
+    ///
+    /// A founder that has lost its directory otherwise founds a second cluster, if it reaches the other founders
+    /// with empty directories, or is the only founder, and no old member reaches it in time.
+    pub fn never_found(&mut self) {
+        self.caution.never_founds = true;
+    }
+
+    /// Decides whether and when this node may found, after it has found its directory empty.
+    pub(super) fn restrain_founding(&mut self, out: &mut Actions<S>) {
+        if self.founding.is_joining() {
+            return;
+        }
+        if self.caution.never_founds {
+            self.founding.wait_to_be_added();
+            let text = "the directory is empty, so this node waits until a cluster adds or replaces it; only for the \
+                        first start of a new cluster, use --may-found yes";
+            out.warn(text.into());
+        } else if self.repairs_itself() && !planted!("repairing-founder-does-not-listen") {
+            self.caution.listens_until = Some(self.now.mono.saturating_add(LISTENING));
+        }
+    }
+
+    /// Puts this node on probation if `recovered` is the log of a new cluster that has no command yet.
+    pub(super) fn begin_probation(&mut self, recovered: &Recovered) {
+        let count = |kind| recovered.entries.iter().filter(|entry| entry.kind == kind).count();
+        let is_new = recovered.snapshot.is_none()
+            && recovered.entries.iter().next().is_some_and(|it| it.id.index == 1);
+        if is_new && count(EntryKind::Configuration) == 1 && count(EntryKind::Command) == 0 {
+            self.caution.probation_until = self.now.mono.saturating_add(PROBATION);
+        }
+    }
+
+    /// Returns whether a claim by node `caller` of `cluster` would halt this node.
+    ///
+    /// A caller with the id of one of this node's own members is more likely a member with the wrong directory. And
+    /// an operator who has changed the membership has accepted the new cluster.
+    fn yields_to(&self, caller: NodeId, cluster: Option<ClusterId>) -> bool {
+        let (members, own) = (&self.roster.configuration.members, self.identity.and_then(|it| it.cluster));
+        self.now.mono < self.caution.probation_until
+            && cluster.is_some_and(|it| Some(it) != own)
+            && !members.contains_key(&caller)
+            && members.keys().eq(self.config.founders.keys())
+            && !planted!("claimed-founder-goes-on")
+    }
+
+    /// Handles the `Hello` of a node that this node has to reject, and whose build has the given `link_level`.
+    /// Returns whether the caller may claim this node, so that the rejection must not count against it.
+    pub(super) fn await_claim(
+        &mut self,
+        link: LinkId,
+        facts: &Facts,
+        link_level: u16,
+        out: &mut Actions<S>,
+    ) -> bool {
+        let is_awaited = self.yields_to(facts.node, facts.cluster) && self.links.await_witness(link, facts);
+        if is_awaited && link_level < SENDS_CLAIMS {
+            self.condemn(FileName::Claimed { by: facts.node.0 }, out);
+        }
+        is_awaited
+    }
+
+    /// Tells the node that has rejected this node's call on `link` that it is a member of this node's cluster.
+    pub(super) fn claim_member(&mut self, link: LinkId, link_level: u16, out: &mut Actions<S>) {
+        let Some(Stage::Dialled { peer, is_disputed: false, .. }) = self.links.stage(link) else { return };
+        let is_missed =
+            self.roster.configuration.members.contains_key(&peer) && self.links.link_of(peer).is_none();
+        if let Some(cluster) =
+            self.identity.and_then(|it| it.cluster).filter(|_| is_missed && link_level >= SENDS_CLAIMS)
+        {
+            self.send_on(link, &PeerMessage::Claim { node: peer, cluster }, out);
+        }
+    }
+
+    /// Handles the statement of `caller` that it has dialled this address to reach the member `node` of `cluster`.
+    pub(super) fn claimed(&mut self, caller: NodeId, node: NodeId, cluster: ClusterId, out: &mut Actions<S>) {
+        if node == self.config.raft.id && self.yields_to(caller, Some(cluster)) {
+            self.condemn(FileName::Claimed { by: caller.0 }, out);
+        }
+    }
+
+    /// If this node's settings could found a cluster without some of its present members, says so as the rest of a
+    /// sentence that begins with this node.
+    pub(super) fn founding_risk(&self) -> Option<String> {
+        let (founders, members) = (&self.config.founders, &self.roster.configuration.members);
+        let others: Vec<_> =
+            members.keys().filter(|id| !founders.contains_key(id)).map(NodeId::to_string).collect();
+        let may_found = !self.caution.never_founds && founders.contains_key(&self.config.raft.id);
+        (may_found && !others.is_empty()).then(|| {
+            format!(
+                "could found a second cluster without node {} if it loses its directory; restart it with \
+                 --may-found no",
+                others.join(", ")
+            )
+        })
+    }
+
+    /// Logs the [risk](Self::founding_risk) of founding a second cluster, once in the life of the process.
+    pub(super) fn warn_of_founding(&mut self, out: &mut Actions<S>) {
+        if !self.caution.has_warned
+            && let Some(risk) = self.founding_risk()
+        {
+            self.caution.has_warned = true;
+            out.warn(format!("this node {risk}"));
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! Says why a value cannot be encoded or decoded, and where in the value the cause lies.
+
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use core::fmt;
+
+/// The number of steps that are shown at each end of a long path.
+const SHOWN_STEPS: usize = 3;
+
+/// The number of characters that are shown of a map's key, and of serde's message. Both can hold a client's text.
+const SHOWN_KEY: usize = 40;
+const SHOWN_REASON: usize = 200;
+
+/// A reason with the path to the part of a value that it concerns, for example ``missing field `port`, at
+/// `backends[2]` ``.
+#[derive(Debug)]
+pub(super) struct Problem {
+    why: String,
+    /// The steps of the path, such as `.backends` and `[2]`. The innermost step comes first.
+    steps: Vec<String>,
+}
+
+impl Problem {
+    pub(super) fn new(why: impl fmt::Display) -> Self {
+        Self { why: one_line(&why.to_string(), SHOWN_REASON), steps: Vec::new() }
+    }
+
+    /// Adds the field or the key `name` to the front of the path.
+    #[cold]
+    pub(super) fn in_field(mut self, name: &str) -> Self {
+        self.steps.push(format!(".{}", one_line(name, SHOWN_KEY)));
+        self
+    }
+
+    /// Adds a position in a list, or a key that is not text, to the front of the path.
+    #[cold]
+    pub(super) fn in_element(mut self, position: impl fmt::Display) -> Self {
+        self.steps.push(format!("[{}]", one_line(&position.to_string(), SHOWN_KEY)));
+        self
+    }
+
+    /// Removes the front of the path, for a value that this library has wrapped in a value of its own.
+    pub(super) fn unwrapped(mut self) -> Self {
+        self.steps.pop();
+        self
+    }
+}
+
+/// Returns the first `most` characters of `text`, without control characters that could end a line of the log.
+fn one_line(text: &str, most: usize) -> String {
+    let mut characters = text.chars().map(|it| if it.is_control() { '?' } else { it });
+    let mut line: String = characters.by_ref().take(most).collect();
+    line.extend(characters.next().map(|_| '…'));
+    line
+}
+
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut steps: Vec<&str> = self.steps.iter().rev().map(String::as_str).collect();
+        if steps.len() > 2 * SHOWN_STEPS {
+            steps.splice(SHOWN_STEPS..steps.len() - SHOWN_STEPS, ["…"]);
+        }
+        match steps.concat() {
+            path if path.is_empty() => f.write_str(&self.why),
+            path => write!(f, "{}, at `{}`", self.why, path.strip_prefix('.').unwrap_or(&path)),
+        }
+    }
+}
+
+impl serde::ser::StdError for Problem {}
+
+impl serde::ser::Error for Problem {
+    fn custom<T: fmt::Display>(why: T) -> Self {
+        Self::new(why)
+    }
+}

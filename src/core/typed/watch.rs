@@ -1,0 +1,237 @@
+//! Watches a type while it deserializes itself: notices a field that it skips, and how deep it is when it fails.
+//!
+//! A derived `Deserialize` skips an unknown field by calling `deserialize_ignored_any`. To see that call at any
+//! depth, `Watch` wraps the deserializer, and each object through which serde passes the deserializer on.
+//!
+//! A type with `flatten`, `tag` or `untagged` first copies its input into a buffer, and skips fields within that
+//! buffer. `Watch` sees only the copying, which is a call of `deserialize_any`. `cbor.rs` then looks closer.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::cell::Cell;
+use core::fmt;
+use core::marker::PhantomData;
+
+use serde::de::{
+    Deserialize, DeserializeSeed, Deserializer, EnumAccess, Error, MapAccess, SeqAccess, VariantAccess,
+    Visitor,
+};
+
+pub(super) const UNKNOWN_FIELD: &str = "unknown field";
+
+/// A value with what was seen while it was deserialized. If `IS_STRICT` is set, an unknown field is an error.
+pub(super) struct Watched<T, const IS_STRICT: bool> {
+    pub(super) value: T,
+    /// Whether the type has copied a part of its input, so that it may have skipped fields unseen.
+    pub(super) is_buffered: bool,
+}
+
+impl<'de, T: Deserialize<'de>, const IS_STRICT: bool> Deserialize<'de> for Watched<T, IS_STRICT> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let seen = Seen { is_strict: IS_STRICT, ..Seen::default() };
+        let value = T::deserialize(Watch(deserializer, &seen))?;
+        // A hand-written `Deserialize` may have swallowed the error.
+        if seen.has_unknown_field.get() {
+            return Err(D::Error::custom(UNKNOWN_FIELD));
+        }
+        Ok(Self { value, is_buffered: seen.is_buffered.get() })
+    }
+}
+
+/// The number of fields and elements that enclose the place at which deserializing a `T` fails.
+pub(super) struct FailureDepth<T, const IS_STRICT: bool>(pub(super) usize, PhantomData<T>);
+
+impl<'de, T: Deserialize<'de>, const IS_STRICT: bool> Deserialize<'de> for FailureDepth<T, IS_STRICT> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let seen = Seen { is_strict: IS_STRICT, ..Seen::default() };
+        drop(T::deserialize(Watch(deserializer, &seen)));
+        Ok(Self(seen.depth.get(), PhantomData))
+    }
+}
+
+#[derive(Default)]
+struct Seen {
+    is_strict: bool,
+    is_buffered: Cell<bool>,
+    has_unknown_field: Cell<bool>,
+    /// The number of fields and elements out of which an error has been returned.
+    depth: Cell<usize>,
+}
+
+impl Seen {
+    /// Passes on the `result` of a field or an element.
+    #[inline]
+    fn leave<T, E>(&self, result: Result<T, E>) -> Result<T, E> {
+        result.inspect_err(|_| self.depth.set(self.depth.get() + 1))
+    }
+}
+
+/// Wraps a deserializer, a visitor, a seed, or the access to a container.
+struct Watch<'a, X>(X, &'a Seen);
+
+macro_rules! deserialize_leaves {
+    ($($method:ident)*) => {$(
+        #[inline]
+        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
+            self.0.$method(visitor)
+        }
+    )*};
+}
+
+macro_rules! deserialize_containers {
+    ($($method:ident($($argument:ident: $type:ty),*))*) => {$(
+        #[inline]
+        fn $method<V: Visitor<'de>>(self, $($argument: $type,)* visitor: V) -> Result<V::Value, D::Error> {
+            self.0.$method($($argument,)* Watch(visitor, self.1))
+        }
+    )*};
+}
+
+type Name = &'static str;
+
+impl<'de, D: Deserializer<'de>> Deserializer<'de> for Watch<'_, D> {
+    type Error = D::Error;
+
+    deserialize_leaves! {
+        deserialize_bool deserialize_char deserialize_str deserialize_string deserialize_bytes deserialize_byte_buf
+        deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64 deserialize_i128 deserialize_f32
+        deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64 deserialize_u128 deserialize_f64
+        deserialize_unit deserialize_identifier
+    }
+
+    deserialize_containers! {
+        deserialize_option() deserialize_seq() deserialize_map() deserialize_tuple(len: usize)
+        deserialize_unit_struct(name: Name) deserialize_newtype_struct(name: Name)
+        deserialize_tuple_struct(name: Name, len: usize) deserialize_struct(name: Name, fields: &'static [Name])
+        deserialize_enum(name: Name, variants: &'static [Name])
+    }
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
+        self.1.is_buffered.set(true);
+        self.0.deserialize_any(Watch(visitor, self.1))
+    }
+
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
+        if self.1.is_strict {
+            self.1.has_unknown_field.set(true);
+            return Err(D::Error::custom(UNKNOWN_FIELD));
+        }
+        self.0.deserialize_ignored_any(visitor)
+    }
+
+    fn is_human_readable(&self) -> bool {
+        self.0.is_human_readable()
+    }
+}
+
+macro_rules! visit_leaves {
+    ($($method:ident($($value:ident: $type:ty)?))*) => {$(
+        #[inline]
+        fn $method<E: Error>(self, $($value: $type)?) -> Result<V::Value, E> {
+            self.0.$method($($value)?)
+        }
+    )*};
+}
+
+macro_rules! visit_containers {
+    ($($method:ident($access:ident))*) => {$(
+        #[inline]
+        fn $method<A: $access<'de>>(self, access: A) -> Result<V::Value, A::Error> {
+            self.0.$method(Watch(access, self.1))
+        }
+    )*};
+}
+
+impl<'de, V: Visitor<'de>> Visitor<'de> for Watch<'_, V> {
+    type Value = V::Value;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.expecting(f)
+    }
+
+    // These are the methods that ciborium calls.
+    visit_leaves! {
+        visit_bool(it: bool) visit_i64(it: i64) visit_i128(it: i128) visit_u64(it: u64) visit_u128(it: u128)
+        visit_f64(it: f64) visit_str(it: &str) visit_string(it: String) visit_bytes(it: &[u8])
+        visit_byte_buf(it: Vec<u8>) visit_none() visit_unit()
+    }
+
+    visit_containers! {
+        visit_some(Deserializer) visit_newtype_struct(Deserializer)
+        visit_seq(SeqAccess) visit_map(MapAccess) visit_enum(EnumAccess)
+    }
+}
+
+impl<'de, S: DeserializeSeed<'de>> DeserializeSeed<'de> for Watch<'_, S> {
+    type Value = S::Value;
+
+    #[inline]
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<S::Value, D::Error> {
+        self.0.deserialize(Watch(deserializer, self.1))
+    }
+}
+
+impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Watch<'_, A> {
+    type Error = A::Error;
+
+    #[inline]
+    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, A::Error> {
+        self.1.leave(self.0.next_element_seed(Watch(seed, self.1)))
+    }
+
+    fn size_hint(&self) -> Option<usize> {
+        self.0.size_hint()
+    }
+}
+
+impl<'de, A: MapAccess<'de>> MapAccess<'de> for Watch<'_, A> {
+    type Error = A::Error;
+
+    #[inline]
+    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, A::Error> {
+        self.1.leave(self.0.next_key_seed(Watch(seed, self.1)))
+    }
+
+    #[inline]
+    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, A::Error> {
+        self.1.leave(self.0.next_value_seed(Watch(seed, self.1)))
+    }
+
+    fn size_hint(&self) -> Option<usize> {
+        self.0.size_hint()
+    }
+}
+
+impl<'a, 'de, A: EnumAccess<'de>> EnumAccess<'de> for Watch<'a, A> {
+    type Error = A::Error;
+    type Variant = Watch<'a, A::Variant>;
+
+    #[inline]
+    fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, Self::Variant), A::Error> {
+        self.0.variant_seed(seed).map(|(name, variant)| (name, Watch(variant, self.1)))
+    }
+}
+
+impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Watch<'_, A> {
+    type Error = A::Error;
+
+    fn unit_variant(self) -> Result<(), A::Error> {
+        self.0.unit_variant()
+    }
+
+    fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, A::Error> {
+        self.1.leave(self.0.newtype_variant_seed(Watch(seed, self.1)))
+    }
+
+    fn tuple_variant<V: Visitor<'de>>(self, len: usize, visitor: V) -> Result<V::Value, A::Error> {
+        self.1.leave(self.0.tuple_variant(len, Watch(visitor, self.1)))
+    }
+
+    fn struct_variant<V: Visitor<'de>>(
+        self,
+        fields: &'static [Name],
+        visitor: V,
+    ) -> Result<V::Value, A::Error> {
+        self.1.leave(self.0.struct_variant(fields, Watch(visitor, self.1)))
+    }
+}
